@@ -111,7 +111,7 @@ const config: OxlintConfig = defineConfig({
   },
   overrides: [
     {
-      files: ['oxlint.config.ts', 'vitest.config.ts', 'scripts/test/reporter.ts', 'site/.vitepress/config.mjs'],
+      files: ['oxlint.config.ts', 'vitest.config.ts', 'scripts/test/reporter.ts', 'docs/site/.vitepress/config.mjs'],
       rules: { 'import/no-default-export': 'off' },
     },
     {

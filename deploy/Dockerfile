@@ -1,10 +1,10 @@
-# A node as an image, from the Debian package that `npm run release -- --dry-run` leaves in `release`:
+# The container image, built from the Debian package that `npm run release -- --dry-run` writes to `release`:
 #
 #   docker build -f deploy/Dockerfile -t skein release
-#   docker run -v skein-data:/data skein                                  a node by itself
-#   docker exec <container> skein status                                  is it synced, and who is behind?
+#   docker run -v skein-data:/data skein                                  a standalone node
+#   docker exec <container> skein status                                  sync status and replication lag
 #
-# HTTP stays on the loopback of the container until an agent token was made (docs/reference/security.md).
+# HTTP listens only on the container's loopback interface until an agent token exists (docs/reference/security.md).
 
 FROM debian:bookworm-slim AS package
 ARG TARGETARCH
@@ -20,7 +20,7 @@ RUN ln -s /usr/lib/skein/node /usr/local/bin/node \
   && mkdir /data && chown 10001:10001 /data
 USER 10001:10001
 VOLUME /data
-# Not the volume itself: that cannot be set aside, and nothing can be restored in its place.
+# A subdirectory, because a mount point cannot be renamed for quarantine or replaced by a restore.
 ENV SKEIN_DIR=/data/node
 EXPOSE 7400
 HEALTHCHECK --interval=10s --timeout=10s --start-period=2m CMD ["node", "/app/bin/probe.js", "/healthz"]

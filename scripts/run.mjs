@@ -1,10 +1,10 @@
 /**
- * The door behind every npm script. From a bare checkout it sets up what is missing, then runs the asked task under the
- * pinned Node 24, whatever Node (20 or newer) started it.
+ * The entry point of every npm script. It installs whatever a fresh checkout is missing, then runs the requested task
+ * under the pinned Node 24, regardless of which Node (20 or newer) started it.
  *
- * It installs only when package-lock.json is not the one that node_modules was made from, so that a second run costs
- * nothing. Signals go to the child and the child's exit code comes back. Plain JavaScript without dependencies: it runs
- * before any of them exist.
+ * It installs only if package-lock.json has changed since node_modules was created, so later runs cost nothing. It
+ * forwards signals to the child and returns the child's exit code. It is plain JavaScript without dependencies, because
+ * it runs before any are installed.
  */
 
 import { spawn, spawnSync } from 'node:child_process'
@@ -12,11 +12,13 @@ import { createHash } from 'node:crypto'
 import {
   copyFileSync,
   existsSync,
+  mkdirSync,
   mkdtempSync,
   readFileSync,
   renameSync,
   rmSync,
   statSync,
+  symlinkSync,
   writeFileSync,
 } from 'node:fs'
 import { constants, tmpdir } from 'node:os'
@@ -28,15 +30,15 @@ const root = dirname(dirname(fileURLToPath(import.meta.url)))
 const at = (/** @type {string[]} */ ...parts) => join(root, ...parts)
 const stampPath = at('node_modules', '.skein-lock')
 
-/** The oldest Node that can run this file and npm 10. Everything after the set-up runs under the pinned one. */
+/** The oldest Node that can run this file and npm 10. Everything after the setup runs under the pinned Node. */
 const oldestNode = 20
-/** The oldest Node that runs the sources as they are, without a flag: type stripping is on from here. */
+/** The oldest Node that enables type stripping by default, and so runs the sources without a flag. */
 const strippingNode = 24
 /** A full install took 25 s on two cores; a lock older than this belongs to a process that died. */
 const staleLockMs = 600_000
-/** How often to look whether the shell that npm put above us still lives. A guess: a stop may take this much longer. */
+/** How often to check whether npm's intermediate shell is still alive. Untuned: a stop may be delayed by this much. */
 const parentPollMs = 500
-/** Beside its dependencies and Node, a node that runs from the sources needs the packages that a release includes or bundles. */
+/** The packages that a release bundles, which a node run from the sources needs besides its dependencies and Node. */
 const forStart = [
   'rolldown',
   'preact',
@@ -47,11 +49,11 @@ const forStart = [
   'zod',
   '@automerge/automerge',
 ]
-/** Common options of vitest whose value is a separate word, and no path. */
+/** Common vitest options whose value is a separate argument, which must not be mistaken for a path. */
 const optionsWithValue = ['-t', '--testNamePattern', '--reporter', '--maxWorkers', '--bail']
-/** npm tells the cause first and its own manual after it. */
+/** npm prints the cause of an error first, followed by its usage text. */
 const npmLinesShown = 15
-/** How often to look whether another process has finished installing. A guess. */
+/** How often to check whether another process has finished installing. Untuned. */
 const lockPollMs = 200
 
 /**
@@ -63,12 +65,12 @@ const checks = [
   { title: 'lint', command: ['oxlint'] },
   { title: 'types', command: ['tsc', '--noEmit'] },
   { title: 'console', command: ['tsc', '--noEmit', '-p', 'packages/console'] },
-  // Programs read our types under settings of their own, and most are less strict here.
+  // Applications check our types under their own settings, which are usually less strict about this.
   {
     title: 'callers',
     command: ['tsc', '--noEmit', '-p', 'tsconfig.build.json', '--exactOptionalPropertyTypes', 'false'],
   },
-  // What the bench compares with has packages of its own, which only the bench installs.
+  // The benchmark competitors have their own packages, which only the benchmarks install.
   {
     title: 'peers',
     command: ['tsc', '--noEmit', '-p', 'bench/convergence/competitors'],
@@ -89,7 +91,7 @@ const checks = [
 ]
 
 /**
- * Options alone are those of `up`.
+ * Options without a command are passed to `up`.
  * @param {string[]} args
  */
 function isForUp([first = '--']) {
@@ -97,44 +99,49 @@ function isForUp([first = '--']) {
 }
 
 /**
- * The tasks. A command is an installed tool or a file of ours (its name ends in .ts or .js), with its arguments.
- * @type {Record<string, { says: string, run: (args: string[]) => Promise<number> }>}
+ * The tasks. A command is an installed tool or a script in this repository (.ts or .js), with its arguments.
+ * @type {Record<string, { summary: string, run: (args: string[]) => Promise<number> }>}
  */
 const tasks = {
   start: {
-    says: 'run a node (`up`, with its options), or the command that is named',
+    summary: 'run a node (`up`, with its options), or another skein command',
     run: (args) => pass(['bin/skein.js', ...(isForUp(args) ? ['up'] : []), ...args]),
   },
-  test: { says: 'run the core tests, or the test files whose path is given', run: test },
-  'test:all': { says: 'run every test file', run: (args) => passWithCache(['vitest', 'run', ...args]) },
+  test: { summary: 'run the core tests, or the test files whose path is given', run: test },
+  'test:all': { summary: 'run every test file', run: (args) => passWithCache(['vitest', 'run', ...args]) },
   'test:suite': {
-    says: 'run a long suite, or list them',
+    summary: 'run a long suite, or list them',
     run: (args) => passWithCache(['scripts/test/run-suite.ts', ...args]),
   },
-  check: { says: checks.map((step) => step.title).join(', '), run: check },
-  bench: { says: 'measure', run: (args) => pass(['bench/harness/run.ts', ...args]) },
-  docs: { says: 'regenerate the reference tables; `site [DIR]` builds the web site instead', run: docs },
-  build: { says: 'compile src, and fill the dist of each package', run: build },
+  check: { summary: checks.map((step) => step.title).join(', '), run: check },
+  bench: { summary: 'run the benchmarks', run: (args) => pass(['bench/harness/run.ts', ...args]) },
+  docs: { summary: 'regenerate the reference tables; `site [DIR]` builds the web site instead', run: docs },
+  build: { summary: 'compile the sources, and pack the published packages as dist/*.tgz', run: build },
   release: {
-    says: 'with --dry-run: build all that a release has, and install each part on a bare system',
+    summary: 'with --dry-run: build the release artifacts, and install each on a minimal system',
     run: (args) => pass(['scripts/release/run.ts', ...args]),
   },
-  format: { says: 'format every file in place', run: (args) => pass(['oxfmt', ...(args.length === 0 ? ['.'] : args)]) },
+  format: {
+    summary: 'format every file in place',
+    run: (args) => pass(['oxfmt', ...(args.length === 0 ? ['.'] : args)]),
+  },
 }
 
-/** A problem that a sentence explains; anything else is a bug and keeps its stack. */
-class Sentence extends Error {}
+/** An expected failure, reported by its message alone. Any other error is a bug and keeps its stack trace. */
+class UserError extends Error {}
 
 async function main() {
   const [name = '', ...args] = process.argv.slice(2)
   const major = Number(process.versions.node.split('.')[0])
   if (major < oldestNode) {
-    throw new Sentence(`skein needs Node ${oldestNode} or newer to set itself up; this is ${process.version}.`)
+    throw new UserError(`skein needs Node ${oldestNode} or newer to set itself up; this is ${process.version}.`)
   }
+  if (name === 'prepack')
+    throw new UserError('The checkout is not the package: `npm run build` writes the tarballs to dist.')
   const task = Object.hasOwn(tasks, name) ? tasks[name] : undefined
   if (task === undefined) {
-    const list = Object.entries(tasks).map(([task, { says }]) => `  ${task.padEnd(12)} ${says}`)
-    throw new Sentence(`There is no task ${JSON.stringify(name)}. Tasks:\n${list.join('\n')}`)
+    const list = Object.entries(tasks).map(([task, { summary }]) => `  ${task.padEnd(12)} ${summary}`)
+    throw new UserError(`Unknown task ${JSON.stringify(name)}. Tasks:\n${list.join('\n')}`)
   }
   await install(name === 'start')
   return task.run(args)
@@ -142,7 +149,10 @@ async function main() {
 
 // --- setting up -------------------------------------------------------------------------------------------------
 
-/** Fills node_modules unless it was made from this very package-lock.json. `npm start` fetches a third, and everything else the rest. */
+/**
+ * Installs node_modules unless it matches package-lock.json. `npm start` installs only the third that a node needs, and
+ * any other task adds the rest.
+ */
 async function install(/** @type {boolean} */ isForStart) {
   const whole = lockHash()
   const part = `${whole} for npm start`
@@ -153,10 +163,11 @@ async function install(/** @type {boolean} */ isForStart) {
     if (isEnough(found)) return // another process was faster
     const isPart = isForStart && found === undefined
     const wanted = isPart ? part : whole
-    const why = found === undefined ? 'first run here' : found === part ? 'the rest' : 'package-lock.json has changed'
-    process.stderr.write(`Installing the pinned tools and dependencies with npm: ${why} ... `)
+    const reason =
+      found === undefined ? 'first run here' : found === part ? 'the rest' : 'package-lock.json has changed'
+    process.stderr.write(`Installing the pinned tools and dependencies with npm: ${reason} ... `)
     const startedMs = Date.now()
-    // A complete install for this platform is updated, which takes seconds. What an interrupted install left is removed.
+    // A complete install for this platform is updated in seconds. The remains of an interrupted one are removed.
     const isUpdate = found !== undefined && spawnSync(pinnedNode() ?? '', ['--version']).status === 0
     const old = isUpdate ? [stampPath, at('node_modules', '.package-lock.json')] : [at('node_modules')]
     for (const path of old) rmSync(path, { recursive: true, force: true })
@@ -164,21 +175,21 @@ async function install(/** @type {boolean} */ isForStart) {
       ? installForStart()
       : npmInstall(isUpdate ? ['install', '--no-save', '--prefer-offline'] : ['ci']))
     if (code === 0 && pinnedNode() === undefined) {
-      // A set-up without its Node is no set-up: it is not stamped.
+      // An install without the pinned Node is incomplete, and must not be stamped.
       process.stderr.write('failed\n')
-      throw new Sentence(noNode())
+      throw new UserError(noNode())
     }
     if (code !== 0) {
       process.stderr.write(`failed\n\n${output.trim().split('\n').slice(0, npmLinesShown).join('\n')}\n\n`)
-      throw new Sentence(whyNpmFailed(code, output))
+      throw new UserError(explainNpmFailure(code, output))
     }
-    if (lockHash() !== whole) throw new Sentence('package-lock.json changed during the install. Run it again.')
+    if (lockHash() !== whole) throw new UserError('package-lock.json changed during the install. Run it again.')
     writeFileSync(stampPath, wanted)
     process.stderr.write(`done in ${((Date.now() - startedMs) / 1000).toFixed(0)} s\n`)
   })
 }
 
-/** Installs in a folder of its own, from the part of the lockfile that a node needs. */
+/** Installs the part of the lockfile that a node needs, in a separate directory. */
 async function installForStart() {
   const { allowScripts, dependencies, devDependencies } = JSON.parse(readFileSync(at('package.json'), 'utf8'))
   const { optionalDependencies } = JSON.parse(readFileSync(at('scripts', 'node', 'package.json'), 'utf8'))
@@ -188,7 +199,7 @@ async function installForStart() {
   /** @type {Record<string, object>} */
   const packages = { '': start }
   const add = (/** @type {string} */ name, from = '') => {
-    // As Node looks for it: beside the package that needs it, and then further out.
+    // Resolve as Node does: next to the dependent package first, then in its ancestors.
     const place = `${from}${from === '' ? '' : '/'}node_modules/${name}`
     const found = lock.packages[place]
     if (found === undefined)
@@ -204,10 +215,20 @@ async function installForStart() {
     writeFileSync(join(folder, 'package-lock.json'), JSON.stringify({ ...lock, packages }))
     copyFileSync(at('.npmrc'), join(folder, '.npmrc'))
     const ended = await npmInstall(['ci'], folder)
-    if (ended.code === 0) renameSync(join(folder, 'node_modules'), at('node_modules'))
+    if (ended.code !== 0) return ended
+    renameSync(join(folder, 'node_modules'), at('node_modules'))
+    linkWorkspaces(lock.packages)
     return ended
   } finally {
     rmSync(folder, { recursive: true, force: true })
+  }
+}
+
+/** Links the `@skein` workspaces into node_modules, as a full install does. */
+function linkWorkspaces(/** @type {Record<string, { resolved: string }>} */ packages) {
+  mkdirSync(at('node_modules', '@skein'))
+  for (const [path, { resolved }] of Object.entries(packages)) {
+    if (path.startsWith('node_modules/@skein/')) symlinkSync(join('..', '..', resolved), at(path), 'junction')
   }
 }
 
@@ -216,7 +237,7 @@ function lockHash() {
     const hash = createHash('sha256').update(readFileSync(at('package-lock.json')))
     return hash.update(`${process.platform}-${process.arch}`).digest('hex') // the packages hold native code
   } catch {
-    throw new Sentence('package-lock.json cannot be read: is this checkout complete?')
+    throw new UserError('package-lock.json cannot be read: is this checkout complete?')
   }
 }
 
@@ -224,7 +245,7 @@ function stamp() {
   return existsSync(stampPath) ? readFileSync(stampPath, 'utf8') : undefined
 }
 
-/** Two installs at once would delete each other's files. */
+/** Serializes installs, because two concurrent ones would delete each other's files. */
 async function withInstallLock(/** @type {() => Promise<void>} */ work) {
   const lock = join(tmpdir(), `skein-install-${createHash('sha256').update(root).digest('hex').slice(0, 16)}`)
   for (let waited = false; ; waited = true) {
@@ -248,7 +269,7 @@ async function withInstallLock(/** @type {() => Promise<void>} */ work) {
   }
 }
 
-/** Does the process still run that wrote its number there? True where that cannot be told. */
+/** Reports whether the process whose PID is in the lock file is running. Returns true if that is unknown. */
 function isRunning(/** @type {string} */ lock) {
   try {
     return process.kill(Number(readFileSync(lock, 'utf8')), 0)
@@ -257,7 +278,7 @@ function isRunning(/** @type {string} */ lock) {
   }
 }
 
-/** Installs exactly what the lockfile names. `npm ci` refuses one that does not fit package.json. */
+/** Installs exactly what the lockfile specifies. `npm ci` rejects a lockfile that does not match package.json. */
 function npmInstall(/** @type {string[]} */ how, cwd = root) {
   const node = outerNode()
   const script = process.env['npm_execpath']
@@ -270,29 +291,31 @@ function npmInstall(/** @type {string[]} */ how, cwd = root) {
   })
 }
 
-/** A Node that survives the install: npm puts the pinned one first in the PATH, and that one is about to go. */
+/**
+ * Returns a Node that survives the install. npm puts the pinned one first in the PATH, and it is about to be replaced.
+ */
 function outerNode() {
   const candidates = [process.execPath, process.env['npm_node_execpath']]
   return candidates.find((path) => path !== undefined && !path.startsWith(at('node_modules')) && existsSync(path))
 }
 
-function whyNpmFailed(/** @type {number} */ code, /** @type {string} */ output) {
+function explainNpmFailure(/** @type {number} */ code, /** @type {string} */ output) {
   if (code === notFound) return 'npm was not found. It comes with Node: put it on the PATH and try again.'
   if (code > 128) return 'The install was interrupted. Run the same command again.'
   if (/ENOTFOUND|ECONNREFUSED|ECONNRESET|ETIMEDOUT|EAI_AGAIN|ENETUNREACH|network/i.test(output)) {
     return 'npm could not reach its registry. Check the network (or `npm config get registry` and `proxy`) and try again; only the first run needs it.'
   }
   if (/E40[134]|ETARGET/.test(output)) {
-    return 'The npm registry refused or lacks a package (see above). Check `npm config get registry`.'
+    return 'The npm registry rejected the request or is missing a package (see above). Check `npm config get registry`.'
   }
   if (/ENOSPC/.test(output)) return 'The disk is full: the install needs about 600 MB.'
-  if (/EACCES|EPERM/.test(output)) return 'No permission to write node_modules. Who owns this directory?'
-  return `npm ended with ${code}; its own words are above.`
+  if (/EACCES|EPERM/.test(output)) return 'No permission to write node_modules. Check the owner of this directory.'
+  return `npm exited with status ${code}; its output is above.`
 }
 
 /**
- * The Node that everything runs under: that of `scripts/node/package.json` for this platform. Where there is none, a newer Node that started us
- * will do.
+ * Returns the Node under which all tasks run: the one in `scripts/node/package.json` for this platform. If there is
+ * none, the current Node is used, provided that it is recent enough.
  */
 function pinnedNode() {
   const binary = process.platform === 'win32' ? 'node.exe' : 'node'
@@ -313,7 +336,7 @@ function noNode() {
 
 // --- running ----------------------------------------------------------------------------------------------------
 
-/** Runs one command with our terminal as its own. */
+/** Runs a command with inherited standard streams. */
 async function pass(/** @type {string[]} */ command) {
   const { code } = await run(...underPinnedNode(command), { capture: false })
   return code
@@ -334,24 +357,24 @@ function test(/** @type {string[]} */ args) {
 }
 
 function docs(/** @type {string[]} */ [target, ...args]) {
-  if (target === 'site') return pass(['site/build.ts', ...args])
-  if (target !== undefined) throw new Sentence(`unknown argument ${target}; usage: npm run docs [-- site [DIR]]`)
+  if (target === 'site') return pass(['docs/site/build.ts', ...args])
+  if (target !== undefined) throw new UserError(`unknown argument ${target}; usage: npm run docs [-- site [DIR]]`)
   process.env['UPDATE_DOCS'] = '1'
   return pass(['vitest', 'run', 'test/repo/docs.test.ts', '-t', 'generated tables'])
 }
 
-/** Every check runs, even after one has failed: one look shows all there is to mend. */
+/** Runs every check even after one has failed, so that a single run shows all problems. */
 async function check(/** @type {string[]} */ only) {
   const unknown = only.filter((title) => !checks.some((step) => step.title === title))
   if (unknown.length > 0) {
-    throw new Sentence(`No check is called ${unknown.join(', ')}: ${checks.map((step) => step.title).join(', ')}.`)
+    throw new UserError(`Unknown check ${unknown.join(', ')}. Checks: ${checks.map((step) => step.title).join(', ')}.`)
   }
   const steps = checks.filter((step) => only.length === 0 || only.includes(step.title))
   let failed = 0
   for (const { title, command, needs } of steps) {
     process.stdout.write(`${title.padEnd(14)}`)
     if (needs !== undefined && !existsSync(at(needs))) {
-      process.stdout.write('left out: its packages are not installed\n')
+      process.stdout.write('skipped: its packages are not installed\n')
       continue
     }
     const startedMs = Date.now()
@@ -365,7 +388,7 @@ async function check(/** @type {string[]} */ only) {
   return failed === 0 ? 0 : 1
 }
 
-/** dist is emptied first: a file that was renamed must not live on in the package. */
+/** Empties dist first, so that a renamed file does not remain in the package. */
 async function build() {
   rmSync(at('dist'), { recursive: true, force: true })
   const steps = [['tsc', '-p', 'tsconfig.build.json'], ['scripts/build/packages.mjs']]
@@ -376,30 +399,30 @@ async function build() {
   return 0
 }
 
-/** [Node, arguments] for a tool by its name, or for a file of ours. */
+/** Returns the Node binary and arguments that run a tool or a script in this repository. */
 function underPinnedNode(/** @type {string[]} */ [name, ...args]) {
   const file = /\.m?[jt]s$/.test(name) ? at(name) : toolPath(name)
-  if (!existsSync(file)) throw new Sentence(`${name} does not exist yet.`)
+  if (!existsSync(file)) throw new UserError(`${name} does not exist yet.`)
   const node = pinnedNode()
-  if (node === undefined) throw new Sentence(noNode())
+  if (node === undefined) throw new UserError(noNode())
   return /** @type {const} */ ([node, [file, ...args]])
 }
 
-/** The script that a tool's package declares under its own name. */
+/** Returns the executable that a tool's package declares under its own name. */
 function toolPath(/** @type {string} */ tool) {
   const home = at('node_modules', tool === 'tsc' ? 'typescript' : tool)
   const { bin } = JSON.parse(readFileSync(join(home, 'package.json'), 'utf8'))
   return join(home, typeof bin === 'string' ? bin : bin[tool])
 }
 
-/** The exit code of a command that could not be started, as a shell has it. */
+/** The exit code that a shell returns for a command that could not be started. */
 const notFound = 127
 
 /**
- * Runs a command to its end. Captured output comes back as text, otherwise the child has our terminal.
+ * Runs a command to completion. Its output is either captured and returned, or inherited.
  *
- * Signals go to the child, which decides how to end. One exception: a terminal sends Ctrl-C to the whole foreground
- * group itself; passed on, the child would see it twice and take the second for "at once".
+ * Signals are forwarded, so the child decides how to exit. The exception is Ctrl-C, which a terminal sends to the whole
+ * foreground group: if it were forwarded, the child would receive it twice and exit immediately.
  * @returns {Promise<{ code: number, output: string }>}
  */
 function run(
@@ -423,10 +446,10 @@ function run(
     }
     const signals = /** @type {const} */ (['SIGINT', 'SIGTERM', 'SIGHUP'])
     for (const signal of signals) process.on(signal, forward)
-    // npm hands a SIGTERM to the shell between us and it, and that shell dies without telling: we see it by our parent.
+    // npm sends SIGTERM to the intermediate shell, which exits without forwarding it. A change of parent reveals that.
     const parent = process.ppid
     const orphaned = () => {
-      // Once: a second signal would tell the child to end at once.
+      // Signal only once, because a second signal would make the child exit immediately.
       if (process.ppid !== parent && !told) forward('SIGTERM')
     }
     const watch = process.env['npm_lifecycle_event'] === undefined ? undefined : setInterval(orphaned, parentPollMs)
@@ -446,7 +469,7 @@ function run(
 try {
   process.exitCode = await main()
 } catch (error) {
-  if (!(error instanceof Sentence)) throw error
+  if (!(error instanceof UserError)) throw error
   process.stderr.write(`${error.message}\n`)
   process.exitCode = 1
 }

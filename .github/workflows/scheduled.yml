@@ -35,7 +35,7 @@ jobs:
           - test:suite -- health
           - test:suite -- provisioning
           - test:suite -- opentofu
-          - test:suite -- coding-agents --cut 10
+          - test:suite -- coding-agents --partition 10
           - test:suite -- memory-clients
           - test:suite -- conformance
           - test:suite -- mutation

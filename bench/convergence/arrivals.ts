@@ -7,7 +7,7 @@ const tenthUs = 100_000
 
 export class Arrivals {
   /** For keys that are written repeatedly: how many of their writes have been counted. */
-  readonly #told = new Map<string, number>()
+  readonly #counted = new Map<string, number>()
   readonly #lag = new Histogram()
   readonly #service = new Histogram()
   readonly #timeline = new Map<number, { count: number; maxUs: number }>()
@@ -20,12 +20,12 @@ export class Arrivals {
    */
   add(key: string, { dueUs, writtenUs, earlier, everyUs }: Stamp, atUs: number): void {
     if (everyUs === 0) return this.#one(dueUs, writtenUs, atUs)
-    const told = this.#told.get(key) ?? 0
-    for (let at = told; at <= earlier; at++) {
+    const counted = this.#counted.get(key) ?? 0
+    for (let at = counted; at <= earlier; at++) {
       const agoUs = (earlier - at) * everyUs
       this.#one(dueUs - agoUs, writtenUs - agoUs, atUs)
     }
-    if (earlier >= told) this.#told.set(key, earlier + 1)
+    if (earlier >= counted) this.#counted.set(key, earlier + 1)
   }
 
   #one(dueUs: number, writtenUs: number, atUs: number): void {

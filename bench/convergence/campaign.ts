@@ -1,4 +1,4 @@
-/** Runs the steps of a plan. Contestants take turns within each round, and each round starts with another one. */
+/** Runs the steps of a plan. Contestants are interleaved within each round, and the starting contestant rotates. */
 import { performance } from 'node:perf_hooks'
 import type { Contestant } from './contestant.ts'
 import type { Step } from './plan.ts'
@@ -11,14 +11,14 @@ import { lag } from './runs/lag.ts'
 import { load } from './runs/load.ts'
 import { missed } from './runs/missed.ts'
 import { partition } from './runs/partition.ts'
-import { rush } from './runs/rush.ts'
+import { burst } from './runs/burst.ts'
 import { slow } from './runs/slow.ts'
 import { steady } from './runs/steady.ts'
 
 type Kind = Exclude<Run['kind'], 'lag'>
 type Runners = { readonly [K in Kind]: (course: Course<Run & { readonly kind: K }>) => Promise<Result[]> }
 
-const runners: Runners = { bulk, crash, documents, load, missed, partition, rush, slow, steady }
+const runners: Runners = { bulk, crash, documents, load, missed, partition, burst, slow, steady }
 
 export interface Campaign {
   readonly steps: readonly Step[]
@@ -28,14 +28,14 @@ export interface Campaign {
    */
   readonly withinSeconds?: number
   readonly seed?: number
-  readonly told: (sample: Sample) => void
+  readonly onSample: (sample: Sample) => void
   readonly progress: (text: string) => void
   /** Called after each step, with an estimate for the remaining ones if the machine stays equally busy. */
-  readonly finished: (took: Took, leftSeconds: number) => void
+  readonly finished: (took: Timing, leftSeconds: number) => void
 }
 
 /** The wall time of a setting, to plan campaigns by. */
-export interface Took {
+export interface Timing {
   readonly scenario: string
   readonly setting: string
   readonly seconds: number
@@ -46,7 +46,7 @@ export interface Turns {
   readonly among: readonly Contestant[]
   readonly say: (contestant: Contestant, round: number, result: Result) => void
   readonly progress: (text: string) => void
-  /** For the randomness of the links. */
+  /** Seeds the simulated delay and loss on the links. */
   readonly seed: number
   readonly hasTime: () => boolean
 }
@@ -55,9 +55,9 @@ function secondsOf(steps: readonly Step[]): number {
   return steps.reduce((sum, { seconds }) => sum + seconds, 0)
 }
 
-export async function campaign(options: Campaign): Promise<Took[]> {
-  const { steps, withinSeconds = Infinity, seed = 1, told, progress, finished } = options
-  const took: Took[] = []
+export async function campaign(options: Campaign): Promise<Timing[]> {
+  const { steps, withinSeconds = Infinity, seed = 1, onSample, progress, finished } = options
+  const took: Timing[] = []
   const beganMs = performance.now()
   const own: Sample[] = []
   for (const [at, { scenario, setting, among, seconds: expected }] of steps.entries()) {
@@ -72,7 +72,7 @@ export async function campaign(options: Campaign): Promise<Took[]> {
         for (const one of isAll && setting.also !== undefined ? [letter, setting.also] : [letter]) {
           const sample = { scenario: one, setting: setting.label, ...result, system: contestant.id, round }
           own.push(sample)
-          told(sample)
+          onSample(sample)
         }
       },
       progress: (text) => progress(`(${letter}) ${text}`),
@@ -87,7 +87,7 @@ export async function campaign(options: Campaign): Promise<Took[]> {
     })
     const inOrder = { ...turns, among: failedLast(included, own) }
     if (setting.run.kind === 'lag') await lag(setting as Setting<LagRun>, inOrder)
-    else await runInTurns(setting, inOrder)
+    else await runInterleaved(setting, inOrder)
     const nowMs = performance.now()
     const one = { scenario: letter, setting: setting.label, seconds: (nowMs - startedMs) / 1000 }
     took.push(one)
@@ -111,22 +111,22 @@ function failedLast(among: readonly Contestant[], own: readonly Sample[]): Conte
 /** Why a larger setting is skipped, judging by the results of a smaller one. */
 function whySkipped({ after }: Setting, earlier: readonly Sample[]): string | undefined {
   if (after === undefined) return undefined
-  const { setting, least } = after
+  const { setting, min } = after
   const before = earlier.filter((sample) => sample.setting === setting)
   if (before.some(hasFailed)) return `not tried, since ${setting} was not completed`
-  if (least === undefined) return undefined
-  const { metric, value: atLeast } = least
+  if (min === undefined) return undefined
+  const { metric, value: atLeast } = min
   const value = before[0]?.figures[metric]
   if (value === undefined || value >= atLeast) return undefined
   const { unit, says } = metrics[metric]
   return `not tried: ${Math.round(value).toLocaleString('en')}${unit} ${says}, at ${setting}`
 }
 
-async function runInTurns(
+async function runInterleaved(
   { label, run, rounds, withinSeconds }: Setting,
   { among, say, progress, hasTime }: Turns,
 ): Promise<void> {
-  /** A contestant that failed once is not tried again: every further round would hit the same time limit. */
+  /** A contestant that failed once is not retried, because every further round would hit the same time limit. */
   const failedContestants = new Set<Contestant>()
   for (let round = 0; round < rounds; round++) {
     for (let turn = 0; turn < among.length; turn++) {

@@ -117,10 +117,10 @@ export interface BarRow {
 /** Bars start at zero, so that their lengths are proportional. A thin line shows the lowest and the highest round. */
 export function bars(title: string, rows: readonly BarRow[], unit: string): string {
   const height = rows.length * rowHeight + 12
-  const most = Math.max(...rows.map(({ value, high }) => Math.max(value, high)), 1e-9)
+  const max = Math.max(...rows.map(({ value, high }) => Math.max(value, high)), 1e-9)
   const from = labelWidth
   const to = width - right - 40
-  const place = (value: number): number => from + (Math.max(0, value) / most) * (to - from)
+  const place = (value: number): number => from + (Math.max(0, value) / max) * (to - from)
   const parts = rows.map(({ name, kind, value, low, high }, at) => {
     const y = 18 + at * rowHeight
     const range =
@@ -190,8 +190,8 @@ export interface TimelineRow {
 }
 
 /**
- * One band per system. It shows the age of the changes that arrived in each tenth of a second, and stays empty where
- * none arrived. The cut is shaded.
+ * One band per system, showing the age of the changes that arrived in each 100 ms bucket. Buckets without arrivals stay
+ * empty, and the partition is shaded.
  */
 export function timelines(title: string, rows: readonly TimelineRow[]): string {
   const band = 64

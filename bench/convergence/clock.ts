@@ -6,7 +6,7 @@ export function nowUs(): number {
   return seconds * 1e6 + nanoseconds / 1000
 }
 
-/** On an idle machine, timers may be this much late. The rest is awaited in turns of the event loop. */
+/** The timer slack on an idle machine. The final stretch of this length is awaited by spinning the event loop. */
 const timerSlackMs = 2
 
 /**

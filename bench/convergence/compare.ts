@@ -13,16 +13,16 @@ import { hasFailed, metrics, type MetricName, type Sample } from './sample.ts'
 const draws = 2_000
 /** Many figures are compared, so each needs more certainty than the usual 95 %. */
 const certainty = 0.99
-/** Smaller differences are ignored. A guess. */
+/** The smallest difference that is reported. Untuned. */
 const relevantChange = 0.05
 /** With fewer rounds there is no meaningful spread. */
-const leastRounds = 3
+const minRounds = 3
 /**
  * With too few rounds, a figure is still reported if it is this many times worse. Single rounds of one run hardly
  * ever differ by as much.
  */
 const muchWorseTimes = 4
-/** Except for these metrics, which rest on a few changes or are a difference of two figures. */
+/** Exempt from that rule: these metrics depend on a few changes, or are the difference of two figures. */
 const unsteady: readonly MetricName[] = ['p999', 'max', 'memoryGrowth', 'diskGrowth']
 
 export interface Interval {
@@ -60,7 +60,7 @@ export interface Compared extends Interval {
 }
 
 export function verdictOf({ ratio, low, high }: Interval, better: 'less' | 'more', rounds: number): Verdict {
-  if (rounds < leastRounds) return 'too few rounds'
+  if (rounds < minRounds) return 'too few rounds'
   if ((low <= 1 && high >= 1) || Math.abs(ratio - 1) < relevantChange) return 'noise'
   return ratio > 1 === (better === 'less') ? 'regression' : 'better'
 }
@@ -92,8 +92,8 @@ function roundsOf(
 const noInterval: Interval = { ratio: Number.NaN, low: Number.NaN, high: Number.NaN }
 
 /**
- * Samples that failed in one run and were measured in the other. If a contestant measures several settings in one go,
- * its failure has none of their names.
+ * Samples that failed in one run and were measured in the other. If a contestant measures several settings in one run,
+ * its failure is not attributed to any single setting.
  */
 function failedOnlyIn(run: Results, other: Results): Sample[] {
   const found = new Map<string, Sample>()
@@ -165,7 +165,7 @@ export function compared(before: Results, after: Results): Compared[] {
 const help = `npm run bench -- compare A.json B.json [--all]
 
 Compares two runs (bench -- convergence --json). For each figure it says whether B is a regression, better, or noise.
-A side may be several files, separated by commas. Their rounds are combined, and a verdict needs ${leastRounds} of them.
+A side may be several files, separated by commas. Their rounds are combined, and a verdict needs ${minRounds} of them.
 Exits with 1 if there is a regression, or if Skein is ${muchWorseTimes} times worse with too few rounds for a verdict.
 --all also shows noise.
 `

@@ -1,9 +1,9 @@
 /**
- * The orders of the benchmark to the processes of a fleet, and their answers. They go over IPC, and never while a
- * write is in flight.
+ * The commands that the benchmark sends to the processes of a fleet, and their responses. They use IPC, and are never
+ * sent while a write is in flight.
  */
 import type { HistogramData } from './histogram.ts'
-import type { HubPlace, Place, Told } from './system.ts'
+import type { HubPlace, Place, NodeStats } from './system.ts'
 
 /** Writes on a fixed schedule, independent of the progress of earlier writes. */
 export interface Pace {
@@ -23,8 +23,8 @@ export interface Pace {
 }
 
 /** Writes as fast as the system accepts, with a limit on unacknowledged writes. */
-export interface Rush {
-  readonly kind: 'rush'
+export interface Burst {
+  readonly kind: 'burst'
   readonly phase: number
   readonly count: number
   readonly keys: Keys
@@ -44,7 +44,7 @@ export interface Keys {
 
 export interface Written {
   readonly written: number
-  /** The number of refused writes, and the message of the first refusal. */
+  /** The number of rejected writes, and the first error message. */
   readonly refused: number
   readonly why: string
   readonly startedUs: number
@@ -72,47 +72,47 @@ export interface Wire {
   readonly receivedBytes: number
 }
 
-/** Each order with its answer. */
-export interface Orders {
+/** Maps each command to its arguments and response. */
+export interface Commands {
   readonly openHub: {
-    readonly order: { readonly system: string; readonly place: HubPlace }
-    readonly answer: HubOpened
+    readonly command: { readonly system: string; readonly place: HubPlace }
+    readonly response: HubOpened
   }
-  readonly open: { readonly order: { readonly system: string; readonly place: Place }; readonly answer: Opened }
-  readonly ready: { readonly order: object; readonly answer: { readonly isReady: boolean } }
-  readonly write: { readonly order: Pace | Rush; readonly answer: Written }
+  readonly open: { readonly command: { readonly system: string; readonly place: Place }; readonly response: Opened }
+  readonly ready: { readonly command: object; readonly response: { readonly isReady: boolean } }
+  readonly write: { readonly command: Pace | Burst; readonly response: Written }
   readonly arrived: {
-    /** `forgets`: this phase will not be asked for again. */
-    readonly order: { readonly phase: number; readonly forgets?: boolean }
-    readonly answer: Arrived
+    /** With `forgets`, the process discards the phase's data after responding. */
+    readonly command: { readonly phase: number; readonly forgets?: boolean }
+    readonly response: Arrived
   }
-  readonly count: { readonly order: object; readonly answer: { readonly count: number } }
-  /** Answers once this many entries can be read here, or when the time is over. */
+  readonly count: { readonly command: object; readonly response: { readonly count: number } }
+  /** Responds once this many entries are readable on the node, or on timeout. */
   readonly until: {
-    readonly order: { readonly count: number; readonly untilUs: number }
-    readonly answer: { readonly count: number; readonly atUs: number }
+    readonly command: { readonly count: number; readonly untilUs: number }
+    readonly response: { readonly count: number; readonly atUs: number }
   }
   /** One hash over the values of these keys, and how many of the keys exist. */
   readonly digest: {
-    readonly order: { readonly keys: readonly string[] }
-    readonly answer: { readonly digest: string; readonly found: number }
+    readonly command: { readonly keys: readonly string[] }
+    readonly response: { readonly digest: string; readonly found: number }
   }
   /** From now on, arriving fields of the JSON document are counted. */
-  readonly follow: { readonly order: object; readonly answer: object }
+  readonly follow: { readonly command: object; readonly response: object }
   /** Types this many edits of the recorded session, as fast as possible. */
   readonly type: {
-    readonly order: { readonly count: number; readonly startUs: number }
-    readonly answer: object
+    readonly command: { readonly count: number; readonly startUs: number }
+    readonly response: object
   }
-  readonly text: { readonly order: object; readonly answer: { readonly digest: string; readonly length: number } }
-  readonly wire: { readonly order: object; readonly answer: Wire }
-  readonly told: { readonly order: object; readonly answer: { readonly told: Told | undefined } }
+  readonly text: { readonly command: object; readonly response: { readonly digest: string; readonly length: number } }
+  readonly wire: { readonly command: object; readonly response: Wire }
+  readonly stats: { readonly command: object; readonly response: { readonly stats: NodeStats | undefined } }
   /** The sequence number of the write that each key shows, or -1 if the key is missing. */
   readonly shown: {
-    readonly order: { readonly keys: readonly string[] }
-    readonly answer: { readonly seqs: readonly number[] }
+    readonly command: { readonly keys: readonly string[] }
+    readonly response: { readonly seqs: readonly number[] }
   }
-  readonly close: { readonly order: object; readonly answer: object }
+  readonly close: { readonly command: object; readonly response: object }
 }
 
 export interface Opened {
@@ -125,21 +125,21 @@ export interface HubOpened {
   readonly isElsewhere: boolean
 }
 
-export type OrderName = keyof Orders
+export type CommandName = keyof Commands
 
 export interface Envelope {
   readonly id: number
-  readonly name: OrderName
-  readonly order: unknown
+  readonly name: CommandName
+  readonly command: unknown
 }
 
-/** Sent without a request: this write was acknowledged. */
+/** An unsolicited notification that this write was acknowledged. */
 export interface Note {
   readonly acknowledged: number
 }
 
 export interface Reply {
   readonly id: number
-  readonly answer?: unknown
+  readonly response?: unknown
   readonly failed?: string
 }

@@ -1,4 +1,7 @@
-/** The convergence bench on a few real processes: every figure that it reports was measured, and it notices writes that did not arrive. */
+/**
+ * Runs the convergence benchmark on a few real processes, to check that every reported figure was measured and that
+ * lost writes are detected.
+ */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempDisposable, readdir } from 'node:fs/promises'
@@ -14,7 +17,7 @@ import { edited, session } from './edits.ts'
 import { Fleet } from './fleet.ts'
 import { Histogram } from './histogram.ts'
 import { campaign } from './campaign.ts'
-import { mostSeconds, planned, quickSystems, type Plan } from './plan.ts'
+import { maxSeconds, planned, quickSystems, type Plan } from './plan.ts'
 import { convergence } from './run.ts'
 import { relinkFigures } from './runs/bulk.ts'
 import { highestRate } from './runs/load.ts'
@@ -24,7 +27,7 @@ import { scenarios } from './scenarios.ts'
 import { lagAmong, writePaced, soonUs } from './stage.ts'
 import { stamped, stampOf } from './stamp.ts'
 import { loadSystem, systemFiles } from './systems.ts'
-import { rush } from './writing.ts'
+import { burst } from './writing.ts'
 
 async function contestant(id: string): Promise<Contestant> {
   const found = (await contestants()).present.find((one) => one.id === id)
@@ -73,7 +76,7 @@ test('a write also counts for earlier writes to its key that it replaced, each o
   expect(lag.max).toBe(7_000)
 })
 
-test('a member that is cut off for a while is waited for, and one that never returns counts as slow instead of being left out', async () => {
+test('a temporarily partitioned node is awaited, and one that never returns counts as slow instead of being omitted', async () => {
   await using fleet = await Fleet.open(await contestant('raw ws'), { nodes: 3, isShaped: true })
   const keys = { of: 'own', name: 'late', count: 3 } as const
   const order = { keys, valueBytes: 96, rate: 300, writes: 30, exactly: false, withinMs: 60_000 }
@@ -99,16 +102,16 @@ test('no write is made before it is due, even if a timer fires early', async () 
   }
 })
 
-test('a burst of writes that would take minutes is given up early, but not one that only starts late', async () => {
+test('a burst that would take minutes is aborted early, but not one that merely starts late', async () => {
   const node = { read: () => undefined, count: () => 0, onChange() {}, ready: () => true, close() {} }
   const keys = { of: 'own', name: 'slow', count: 10 } as const
-  const order = { kind: 'rush', phase: 0, keys, count: 8_000, window: 1, valueBytes: 96, withinMs: 1_000 } as const
+  const order = { kind: 'burst', phase: 0, keys, count: 8_000, window: 1, valueBytes: 96, withinMs: 1_000 } as const
   const startUs = nowUs()
-  const slow = rush({ ...node, write: () => sleep(1) }, 0, { ...order, startUs })
+  const slow = burst({ ...node, write: () => sleep(1) }, 0, { ...order, startUs })
   await expect(slow).rejects.toThrow(/given up, with [\d,]+ of 8,000 writes after ([3-9]|\d\d+) s/)
   let writes = 0
   const late = { ...node, write: () => (writes++ === 0 ? sleep(3_200) : undefined) }
-  expect(await rush(late, 0, { ...order, startUs: nowUs() })).toMatchObject({ written: 8_000, refused: 0 })
+  expect(await burst(late, 0, { ...order, startUs: nowUs() })).toMatchObject({ written: 8_000, refused: 0 })
 })
 
 test('the search for the highest rate ends when the rate no longer grows', async () => {
@@ -117,13 +120,13 @@ test('the search for the highest rate ends when the rate no longer grows', async
 })
 
 test('an unwritable output file is reported before anything is measured', async () => {
-  const told = vi.spyOn(process.stderr, 'write').mockReturnValue(true)
+  const stderr = vi.spyOn(process.stderr, 'write').mockReturnValue(true)
   expect(await convergence(['--quick', '--systems', 'raw tcp', '--json', tmpdir()])).toBe(2)
-  expect(told.mock.calls.join()).toContain('EISDIR')
-  told.mockRestore()
+  expect(stderr.mock.calls.join()).toContain('EISDIR')
+  stderr.mockRestore()
 })
 
-test('a signal ends the bench with all its fleets, and leaves no data behind', async () => {
+test('a signal stops the benchmark and all its fleets, and leaves no data behind', async () => {
   await using folder = await mkdtempDisposable(join(tmpdir(), 'skein-signal-'))
   const program = fileURLToPath(new URL('../harness/run.ts', import.meta.url))
   const bench = spawn(process.execPath, [program, 'convergence', '--only', 'a', '--systems', 'raw tcp'], {
@@ -161,14 +164,14 @@ async function ranAll(settings: readonly Setting[], ids: readonly string[], time
   await campaign({
     steps: settings.map((setting) => ({ scenario, setting, among, seconds: 1 })),
     withinSeconds: time,
-    told: (sample) => samples.push(sample),
+    onSample: (sample) => samples.push(sample),
     progress: () => undefined,
     finished: () => undefined,
   })
   return samples
 }
 
-test('a complete run fits into its time, has every scenario, and says what it leaves out', async () => {
+test('a complete run fits its time budget, covers every scenario, and lists what it omits', async () => {
   // Includes systems that are not installed here.
   const systems = await Promise.all(systemFiles.map(async (file) => ({ file, system: await loadSystem(file) })))
   const all = systems.flatMap(({ file, system }) =>
@@ -182,8 +185,8 @@ test('a complete run fits into its time, has every scenario, and says what it le
   // (j) is measured in the runs of (e).
   expect(letters(quick)).toBe('abcdefghikl')
   expect(letters(whole)).toBe('abcdefghik')
-  expect(seconds(quick)).toBeLessThan(mostSeconds.quick)
-  expect(seconds(whole)).toBeLessThan(mostSeconds.all)
+  expect(seconds(quick)).toBeLessThan(maxSeconds.quick)
+  expect(seconds(whole)).toBeLessThan(maxSeconds.all)
   expect(quickSystems.filter((id) => !all.some((one) => one.id === id))).toEqual([])
   expect(quick.leftOut.join(' ')).toMatch(/N = 32.* 10 in 1,000,000.* an hour.*skein disk.*gossipsub/s)
   expect(whole.leftOut).toEqual(['Scenarios that are not run: (l) an hour of steady load.'])
@@ -199,10 +202,10 @@ test('a complete run fits into its time, has every scenario, and says what it le
 })
 
 test('if the time is too short, one system is measured, and the others are reported as left out', async () => {
-  const rush = { kind: 'rush', nodes: 2, valueBytes: 96, warming: 10, count: 20, keys: 'distinct' } as const
+  const burst = { kind: 'burst', nodes: 2, valueBytes: 96, warming: 10, count: 20, keys: 'distinct' } as const
   const warming = [{ writes: 9, rate: 100 }]
   const slices = { slices: 2, sliceWrites: 10, isTogether: true }
-  for (const run of [rush, { kind: 'lag', nodes: 2, rate: 100, valueBytes: 96, warming, ...slices } as const]) {
+  for (const run of [burst, { kind: 'lag', nodes: 2, rate: 100, valueBytes: 96, warming, ...slices } as const]) {
     const samples = await ran(run, ['raw tcp', 'raw ws'], 120, 0)
     const said = new Map(samples.map(({ system, failed }) => [system, failed]))
     expect(said).toEqual(
@@ -242,7 +245,7 @@ test('(a) lag: every process sees every write of the others, and the bytes are c
 
 test('(c) throughput: a burst of writes ends when all nodes have all of them, on distinct keys and on one', async () => {
   for (const keys of ['distinct', 'one'] as const) {
-    const [sample] = await ran({ kind: 'rush', nodes: 2, valueBytes: 96, warming: 100, count: 200, keys }, [
+    const [sample] = await ran({ kind: 'burst', nodes: 2, valueBytes: 96, warming: 100, count: 200, keys }, [
       'skein memory',
     ])
     expect(sample?.failed).toBeUndefined()
@@ -261,7 +264,7 @@ test('(d) catch-up: missed writes arrive when the links heal', async () => {
   expect(overhead).toBeGreaterThan(encoded)
 })
 
-test('(d) catch-up: a system that never sends missed writes again fails, with the number of its entries', async () => {
+test('(d) catch-up: a system that never retransmits missed writes fails, and its entry count is reported', async () => {
   const [raw] = await ran(missed, ['raw ws'], 8)
   expect(raw?.failed).toMatch(/raw ws, node 2 has \d+ of 250 entries/)
 })
@@ -293,8 +296,8 @@ test('(e, j) bulk: few differences cost few bytes, and a new node gets all entri
     ['e', undefined],
     ['j', undefined],
   ])
-  // The bytes as it encodes them, in one exchange. They include news of members that were sent meanwhile.
-  // An estimate of that is subtracted, so nothing may be left.
+  // The encoded bytes of one exchange include membership gossip that was sent meanwhile. An estimate of that is
+  // subtracted, so the result may be zero.
   expect(samples[0]?.figures.envelope ?? 0).toBeLessThan(2_000)
   expect(samples[0]?.figures.trips).toBe(1)
   expect(samples[1]?.figures.overhead).toBeGreaterThan(1)
@@ -308,14 +311,14 @@ test('(e) bulk: bytes are the median of several exchanges, and negative differen
   expect(relinkFigures(noisy, 1)).toEqual({ equal: 0.2, first: 0.1, exchanged: 200, trips: 1 })
 })
 
-test('(f) partition: both halves are equal after the cut has healed, and nothing arrives during the cut', async () => {
+test('(f) partition: both halves converge after the heal, and nothing crosses the partition', async () => {
   const run = { kind: 'partition', nodes: 2, valueBytes: 96, rate: 50, beforeSeconds: 1, cutSeconds: 4 } as const
   const [sample] = await ran(run, ['skein memory'])
   expect(sample?.failed).toBeUndefined()
   expect(sample?.figures.lost).toBe(0)
   const { arrivals = [], marks = [] } = sample?.timeline ?? {}
   const [cut = 0, healed = 0] = marks.map(({ second }) => second)
-  // A busy machine reads later what came before the cut.
+  // On a busy machine, data sent before the partition may be read after it began.
   expect(arrivals.filter(([second]) => second > cut + 2 && second < healed - 0.3)).toEqual([])
   expect(arrivals.some(([second, , maxMs]) => second > healed - 0.3 && maxMs > 1_000)).toBe(true)
 })
@@ -361,7 +364,7 @@ test('(k) documents: all nodes read the typed text, and see the changes to field
   expect(raw?.failed).toMatch(/no texts/)
 })
 
-test('the recorded session ends in the text that its author ended with', () => {
+test('replaying the recorded session produces its final text', () => {
   const { edits, text } = session()
   expect(edits).toHaveLength(19_749)
   expect(edited(edits)).toBe(text)

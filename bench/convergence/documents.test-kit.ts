@@ -1,6 +1,6 @@
 /**
- * A program for convergence-systems.test.ts: a text and a JSON document of one system, edited on two nodes. Says `good`, or
- * why there is nothing to try.
+ * A child process for systems.scheduled.test.ts: edits a text and a JSON document of one system on two nodes. Prints
+ * `good`, or the reason why the system cannot be tested.
  */
 import assert from 'node:assert/strict'
 import { mkdtemp, rm } from 'node:fs/promises'
@@ -22,7 +22,7 @@ async function until(holds: () => boolean | Promise<boolean>, what: string): Pro
   }
 }
 
-/** Two nodes of a system, and its hub, all here. */
+/** Two nodes of a system and its hub, all in this process. */
 async function opened(system: System, dir: string): Promise<readonly [OpenNode, OpenNode]> {
   const members = [
     { host, port: await freePort() },
@@ -44,14 +44,14 @@ async function opened(system: System, dir: string): Promise<readonly [OpenNode, 
 async function edited([one, two]: readonly [OpenNode, OpenNode]): Promise<string> {
   const [text, other] = [one.text, two.text]
   if (text === undefined || other === undefined) return 'it has no text'
-  let told = 0
-  other.onChange(() => told++)
+  let events = 0
+  other.onChange(() => events++)
   await text.insert(0, 'plan the work')
   await until(() => other.read() === 'plan the work', 'the text of one is at the other')
   await other.delete(0, 5)
   await other.insert(8, ', now')
   await until(() => text.read() === 'the work, now', 'the edits of the other are at the one')
-  assert(told > 0, 'nobody told of the text')
+  assert(events > 0, 'no change event for the text')
   const changes: string[] = []
   two.json?.onChange((path, value) => changes.push(`${path.join('.')} = ${value}`))
   await one.json?.set(['tasks', 't-1', 'title'], 'refund')

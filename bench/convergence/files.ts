@@ -22,8 +22,8 @@ function systemsOf(runs: readonly Results[]): Results['systems'] {
 
 /** Combines the runs into one that has the rounds of all of them. */
 export function asRounds(runs: Runs): Results {
-  const most = 1 + Math.max(...runs.flatMap(({ samples }) => samples.map(({ round }) => round)))
-  const samples = runs.flatMap((run, at) => run.samples.map((one) => ({ ...one, round: at * most + one.round })))
+  const max = 1 + Math.max(...runs.flatMap(({ samples }) => samples.map(({ round }) => round)))
+  const samples = runs.flatMap((run, at) => run.samples.map((item) => ({ ...item, round: at * max + item.round })))
   return { ...runs[0], systems: systemsOf(runs), samples }
 }
 
@@ -34,10 +34,10 @@ export function asRounds(runs: Runs): Results {
 export function joined(runs: Runs, scenarios: readonly Scenario[]): Results {
   if (runs.length === 1) return runs[0]
   const last = new Map(runs.flatMap((run) => lettersOf(run).map((letter) => [letter, run])))
-  const own = (run: Results, letters: readonly string[]): string[] => letters.filter((one) => last.get(one) === run)
+  const own = (run: Results, letters: readonly string[]): string[] => letters.filter((item) => last.get(item) === run)
   const used = runs.filter((run) => own(run, lettersOf(run)).length > 0)
   const systems = systemsOf(used)
-  const absent = new Map(used.flatMap((run) => run.absent.map((one) => [one.id, one])))
+  const absent = new Map(used.flatMap((run) => run.absent.map((item) => [item.id, item])))
   return {
     ...runs[0],
     quick: used.some(({ quick }) => quick),

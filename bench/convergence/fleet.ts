@@ -7,7 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { freePort } from '../../test/cluster/ports.ts'
 import { nowUs } from './clock.ts'
 import type { Contestant } from './contestant.ts'
-import type { OrderName, Orders, Wire } from './control.ts'
+import type { CommandName, Commands, Wire } from './control.ts'
 import { Member } from './member.ts'
 import { Shaper } from './shaper.ts'
 import type { Address, Place } from './system.ts'
@@ -69,7 +69,7 @@ export class Fleet implements AsyncDisposable {
   readonly #members: Member[] = []
   #hub: Member | undefined
   /** The last two measurements. */
-  #looks: readonly Taken[] = []
+  #snapshots: readonly Taken[] = []
   readonly #home: string
   readonly #nodeOptions: readonly string[]
   /** The address at which each party listens. */
@@ -165,13 +165,13 @@ export class Fleet implements AsyncDisposable {
     return member
   }
 
-  /** Sends the same order to every started node. */
-  all<Name extends OrderName>(
+  /** Sends the same command to every started node. */
+  all<Name extends CommandName>(
     name: Name,
-    order: Orders[Name]['order'],
+    command: Commands[Name]['command'],
     withinMs?: number,
-  ): Promise<Orders[Name]['answer'][]> {
-    return Promise.all(this.#members.map((member) => member.ask(name, order, withinMs)))
+  ): Promise<Commands[Name]['response'][]> {
+    return Promise.all(this.#members.map((member) => member.ask(name, command, withinMs)))
   }
 
   async ready(): Promise<void> {
@@ -193,13 +193,13 @@ export class Fleet implements AsyncDisposable {
       ...(wires[index] as Wire),
     }))
     const taken = { nodes, hub: this.#hub?.usage() }
-    this.#looks = [...this.#looks.slice(-1), taken]
+    this.#snapshots = [...this.#snapshots.slice(-1), taken]
     return taken
   }
 
   /** The usage of each process between the last two measurements. */
   get took(): readonly ProcessTook[] {
-    const [before, after] = this.#looks
+    const [before, after] = this.#snapshots
     if (before === undefined || after === undefined) return []
     const nodes = after.nodes.map(({ cpuSeconds, peakBytes, sentBytes, receivedBytes }, at) => ({
       name: `node ${at}`,
@@ -224,7 +224,7 @@ export class Fleet implements AsyncDisposable {
     return (await Promise.all(sizes)).reduce((sum, size) => sum + size, 0)
   }
 
-  /** Cuts every shaped link between some nodes and the others. The hub belongs to the others. */
+  /** Partitions some nodes from the others by blocking the shaped links between them. The hub stays with the others. */
   async cut(some: readonly number[], how: 'hold' | 'reset'): Promise<void> {
     const others = Array.from({ length: this.nodes }, (_, index) => index).filter((index) => !some.includes(index))
     if (this.hubParty !== undefined) others.push(this.hubParty)
@@ -271,7 +271,7 @@ function addressAt(addresses: readonly Address[], party: number): Address {
   return address
 }
 
-/** Asks the hub to close first, because it may have started programs of its own. */
+/** Asks the hub to close first, because it may have child processes. */
 async function closeHub(hub: Member): Promise<void> {
   await Promise.race([hub.ask('close', {}).catch(() => undefined), sleep(closeWithinMs)])
   await hub.kill()

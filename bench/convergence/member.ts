@@ -1,10 +1,10 @@
-/** The parent's side of one process in a fleet: orders, answers, and resource usage from the kernel. */
+/** The parent's handle on one process of a fleet: commands, responses, and resource usage from the kernel. */
 import { fork, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import type { Envelope, Note, OrderName, Orders, Reply } from './control.ts'
+import type { Envelope, Note, CommandName, Commands, Reply } from './control.ts'
 import { usageOf, type Usage } from './usage.ts'
 
 const program = fileURLToPath(new URL('process.ts', import.meta.url))
@@ -21,11 +21,11 @@ process.on('exit', () => {
   for (const child of living) child.kill('SIGKILL')
 })
 
-/** The longest order is an hour of load. A process that has not answered by then never will. */
-const answersWithinMs = 2 * 3_600_000
+/** The longest command is an hour of load, so a process that has not responded by then is hung. */
+const responseTimeoutMs = 2 * 3_600_000
 
 interface Waiting {
-  resolve(answer: unknown): void
+  resolve(response: unknown): void
   reject(error: Error): void
 }
 
@@ -38,7 +38,7 @@ export class Member {
   pids: readonly number[] = []
   /** Only `pids` are measured, not this process. */
   isElsewhere = false
-  /** The sequence numbers of acknowledged writes, for orders that ask for them. */
+  /** The sequence numbers of acknowledged writes, for commands that request them. */
   readonly acknowledged: number[] = []
   /** How long opening took, measured inside the process. */
   openedMs = 0
@@ -56,10 +56,10 @@ export class Member {
     living.add(this.#child)
     this.#child.on('message', (message: Reply | Note) => {
       if ('acknowledged' in message) return void this.acknowledged.push(message.acknowledged)
-      const { id, answer, failed } = message
+      const { id, response, failed } = message
       const waiting = this.#waiting.get(id)
       this.#waiting.delete(id)
-      if (failed === undefined) waiting?.resolve(answer)
+      if (failed === undefined) waiting?.resolve(response)
       else waiting?.reject(new Error(`${name}: ${failed}`))
     })
     this.#child.once('exit', (code, signal) => {
@@ -73,28 +73,28 @@ export class Member {
     return this.#child.pid ?? -1
   }
 
-  ask<Name extends OrderName>(
+  ask<Name extends CommandName>(
     name: Name,
-    order: Orders[Name]['order'],
-    withinMs: number = answersWithinMs,
-  ): Promise<Orders[Name]['answer']> {
+    command: Commands[Name]['command'],
+    withinMs: number = responseTimeoutMs,
+  ): Promise<Commands[Name]['response']> {
     const id = this.#nextId++
     return new Promise((resolve, reject) => {
       const late = setTimeout(() => {
         this.#waiting.delete(id)
-        reject(new Error(`${this.name} has not answered to ${name} within ${Math.round(withinMs / 1000)} s`))
+        reject(new Error(`${this.name} did not respond to ${name} within ${Math.round(withinMs / 1000)} s`))
       }, withinMs)
       this.#waiting.set(id, {
         resolve(given) {
           clearTimeout(late)
-          resolve(given as Orders[Name]['answer'])
+          resolve(given as Commands[Name]['response'])
         },
         reject(error) {
           clearTimeout(late)
           reject(error)
         },
       })
-      const envelope: Envelope = { id, name, order }
+      const envelope: Envelope = { id, name, command }
       this.#child.send(envelope, (error) => {
         if (error === null) return
         this.#waiting.get(id)?.reject(new Error(`${this.name}: ${error.message}`))

@@ -1,4 +1,4 @@
-/** The report for people: a single self-contained HTML page. */
+/** The human-readable report: a single self-contained HTML page. */
 import { goalText, number } from '../harness/report.ts'
 import { svgOf } from '../harness/plot.ts'
 import { verdict, type Figure, type Series } from '../harness/scenario.ts'
@@ -40,7 +40,7 @@ nav{margin:12px 0;font-size:14px}nav a{color:inherit;margin-right:14px}.legend s
 .many{font-size:13px}.many li{margin:1px 0}.glance a{color:inherit}summary{cursor:pointer;margin:12px 0}ul{padding-left:20px}li{margin:4px 0;max-width:86ch}
 `
 
-/** The figures that a scenario is drawn with: the one that answers its question, and those that show the price. */
+/** The figures that are charted for a scenario: its headline metric, and those that show the cost. */
 const drawn: Readonly<Record<string, readonly MetricName[]>> = {
   c: ['rate', 'peak'],
   d: ['equal', 'overhead'],
@@ -96,8 +96,8 @@ function rangeText({ value, unit }: Figure): string {
 /** One line per scenario for a quick look: Skein, the best of the others, and the floor. */
 function glance(results: Results, there: readonly Scenario[]): string {
   const rows = there.flatMap(({ letter, asks, answer }) => {
-    const setting = settingsOf(results, letter).find((one) =>
-      sorted(results, letter, one, answer).some(([{ id }]) => id === 'skein os'),
+    const setting = settingsOf(results, letter).find((item) =>
+      sorted(results, letter, item, answer).some(([{ id }]) => id === 'skein os'),
     )
     if (setting === undefined) return []
     const all = sorted(results, letter, setting, answer)
@@ -106,12 +106,12 @@ function glance(results: Results, there: readonly Scenario[]): string {
       all.find(([{ kind }]) => kind !== 'skein' && kind !== 'floor'),
       all.find(([{ kind }]) => kind === 'floor'),
     ]
-    const most = Math.max(...shown.map((one) => one?.[1] ?? 0))
+    const max = Math.max(...shown.map((item) => item?.[1] ?? 0))
     const { unit, better, says } = metrics[answer]
-    const cells = shown.map((one) => {
-      if (one === undefined) return '<td class="soft">–</td>'
-      const [{ id, kind }, value] = one
-      const share = most === 0 ? 0 : (100 * value) / most
+    const cells = shown.map((item) => {
+      if (item === undefined) return '<td class="soft">–</td>'
+      const [{ id, kind }, value] = item
+      const share = max === 0 ? 0 : (100 * value) / max
       return `<td><b>${brief(value)} ${unit}</b> <small>${escaped(id)}</small><div class="bar" style="width:${share.toFixed(1)}%;background:${colours[kind]}"></div></td>`
     })
     const longer = better === 'more' ? '; longer is better' : ''
@@ -120,7 +120,7 @@ function glance(results: Results, there: readonly Scenario[]): string {
     ]
   })
   if (rows.length === 0) return ''
-  return `<h2>At a glance</h2><p>Shorter bars are better unless a line says otherwise. Bars are to be compared within a line.</p><table class="glance"><tr><th></th><th>Skein</th><th>best of the others</th><th>floor: nobody can be better</th></tr>${rows.join('')}</table>`
+  return `<h2>At a glance</h2><p>Shorter bars are better unless a line says otherwise. Bars are to be compared within a line.</p><table class="glance"><tr><th></th><th>Skein</th><th>best of the others</th><th>floor: the lower bound</th></tr>${rows.join('')}</table>`
 }
 
 function goalTable(goals: readonly Judged[]): string {
@@ -134,7 +134,7 @@ function goalTable(goals: readonly Judged[]): string {
   }
   const [met, short] = [true, false].map((isMet) => goals.filter((goal) => (verdict(goal) === 'ok') === isMet))
   return [
-    `<h2>Goals</h2><p><b>${met?.length} of ${goals.length} goals are met.</b> Most are ratios of two things measured in turn within this run.</p>`,
+    `<h2>Goals</h2><p><b>${met?.length} of ${goals.length} goals are met.</b> Most are ratios of two measurements that were interleaved within this run.</p>`,
     short?.length === 0 ? '' : table(short ?? []),
     met?.length === 0 ? '' : `<details><summary>Goals that are met</summary>${table(met ?? [])}</details>`,
     list(repeatability(goals)),
@@ -268,7 +268,8 @@ function cell(results: Results, letter: string, setting: string, id: string, met
   const { low, high, rounds, median } = value
   const about = rounds > 1 && high > low ? [`${brief(low)} to ${brief(high)}, ${rounds} rounds`] : []
   const of = ofEach[metric]
-  const each = of === undefined ? [] : (samples.at(-1)?.processes ?? []).map((one) => `${one.name} ${brief(of(one))}`)
+  const each =
+    of === undefined ? [] : (samples.at(-1)?.processes ?? []).map((item) => `${item.name} ${brief(of(item))}`)
   if (each.length > 0) about.push(`${rounds > 1 ? 'in the last: ' : ''}${each.join(', ')}`)
   return `<span${about.length === 0 ? '' : ` title="${about.join('; ')}"`}>${brief(median)}</span>`
 }

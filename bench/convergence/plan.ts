@@ -18,8 +18,8 @@ export const quickSystems: readonly string[] = [
   'redis memory',
 ]
 
-/** The longest time that a run may take, minus the time by which the last turn may be late. */
-export const mostSeconds: { readonly quick: number; readonly all: number } = { quick: 280, all: 4_200 }
+/** The time budget of a run, minus a margin for the last measurement to overrun. */
+export const maxSeconds: { readonly quick: number; readonly all: number } = { quick: 280, all: 4_200 }
 
 export interface Step {
   readonly scenario: Scenario
@@ -31,18 +31,18 @@ export interface Step {
 
 export interface Plan {
   readonly steps: readonly Step[]
-  /** In plain sentences. */
+  /** Human-readable sentences. */
   readonly leftOut: readonly string[]
 }
 
-export interface Wishes {
+export interface PlanOptions {
   readonly quick: boolean
   readonly letters: readonly string[]
-  /** Words that the names of the wanted systems contain. */
+  /** Substrings that select systems by name. */
   readonly words: readonly string[]
 }
 
-function chosen(all: readonly Contestant[], { quick, words }: Wishes): Contestant[] {
+function chosen(all: readonly Contestant[], { quick, words }: PlanOptions): Contestant[] {
   if (words.length > 0) return all.filter(({ id }) => words.some((word) => id.includes(word)))
   return quick ? all.filter(({ id }) => quickSystems.includes(id)) : [...all]
 }
@@ -50,21 +50,21 @@ function chosen(all: readonly Contestant[], { quick, words }: Wishes): Contestan
 function contestantsOf(
   { isLong }: Setting,
   among: readonly Contestant[],
-  { letters, words }: Wishes,
+  { letters, words }: PlanOptions,
 ): readonly Contestant[] {
   if (isLong !== true || (letters.length > 0 && words.length > 0)) return among
   return letters.length === 0 ? [] : among.filter(({ id }) => id === 'skein os')
 }
 
-export function planned(scenarios: readonly Scenario[], all: readonly Contestant[], wishes: Wishes): Plan {
-  const { quick, letters } = wishes
-  const among = chosen(all, wishes)
+export function planned(scenarios: readonly Scenario[], all: readonly Contestant[], options: PlanOptions): Plan {
+  const { quick, letters } = options
+  const among = chosen(all, options)
   const isNamed = (letter?: string): boolean => letter !== undefined && letters.includes(letter)
   const isWanted = ({ letter, settings }: Scenario): boolean =>
     letters.length === 0 || isNamed(letter) || settings.full.some(({ also }) => isNamed(also))
   const steps = scenarios.filter(isWanted).flatMap((scenario) =>
     scenario.settings[quick ? 'quick' : 'full'].flatMap((setting): Step[] => {
-      const own = contestantsOf(setting, among, wishes).filter(
+      const own = contestantsOf(setting, among, options).filter(
         (one) => (scenario.excludes(one) ?? setting.excludes?.(one)) === undefined,
       )
       return own.length === 0 ? [] : [{ scenario, setting, among: own, seconds: setting.seconds * own.length }]

@@ -1,23 +1,23 @@
-/** One process of a fleet: the node or the hub of one system. It only acts on orders of its parent. */
+/** One process of a fleet: a node or the hub of one system. It acts only on commands from its parent. */
 import { createHash } from 'node:crypto'
 import { flushCompileCache } from 'node:module'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Arrivals } from './arrivals.ts'
 import { onWire } from './wire.ts'
 import { nowUs, untilUs } from './clock.ts'
-import type { Envelope, OrderName, Orders } from './control.ts'
+import type { Envelope, CommandName, Commands } from './control.ts'
 import { session } from './edits.ts'
 import { stampOf } from './stamp.ts'
 import type { Hub, OpenNode } from './system.ts'
 import { loadSystem } from './systems.ts'
-import { writesPerTurn, pace, rush } from './writing.ts'
+import { writesPerTick, pace, burst } from './writing.ts'
 
 let node: OpenNode | undefined
 let hub: Hub | undefined
 let index = -1
 
 /** The polling interval of `until`. */
-const lookMs = 2
+const pollMs = 2
 
 const phases = new Map<number, Arrivals>()
 
@@ -36,7 +36,7 @@ function opened(): OpenNode {
 }
 
 type Handlers = {
-  readonly [Name in OrderName]: (order: Orders[Name]['order']) => Promise<Orders[Name]['answer']>
+  readonly [Name in CommandName]: (command: Commands[Name]['command']) => Promise<Commands[Name]['response']>
 }
 
 const handlers: Handlers = {
@@ -58,7 +58,7 @@ const handlers: Handlers = {
   async ready() {
     return { isReady: await opened().ready() }
   },
-  write: (order) => (order.kind === 'pace' ? pace(opened(), index, order) : rush(opened(), index, order)),
+  write: (command) => (command.kind === 'pace' ? pace(opened(), index, command) : burst(opened(), index, command)),
   async arrived({ phase, forgets = false }) {
     const arrivals = phases.get(phase) ?? new Arrivals()
     if (forgets) phases.delete(phase)
@@ -72,7 +72,7 @@ const handlers: Handlers = {
       const there = await opened().count()
       const atUs = nowUs()
       if (there >= count || atUs >= endUs) return { count: there, atUs }
-      await sleep(lookMs)
+      await sleep(pollMs)
     }
   },
   async digest({ keys }) {
@@ -99,7 +99,7 @@ const handlers: Handlers = {
     for (const [at, edit] of edits.entries()) {
       if (edit.removed > 0) await text.delete(edit.at, edit.removed)
       if (edit.inserted !== '') await text.insert(edit.at, edit.inserted)
-      if (at % writesPerTurn === writesPerTurn - 1) await new Promise((resolve) => setImmediate(resolve))
+      if (at % writesPerTick === writesPerTick - 1) await new Promise((resolve) => setImmediate(resolve))
     }
     return {}
   },
@@ -110,8 +110,8 @@ const handlers: Handlers = {
   async wire() {
     return node?.wire?.() ?? onWire()
   },
-  async told() {
-    return { told: opened().told?.() }
+  async stats() {
+    return { stats: opened().stats?.() }
   },
   async shown({ keys }) {
     const seqs: number[] = []
@@ -125,11 +125,11 @@ const handlers: Handlers = {
   },
 }
 
-process.on('message', ({ id, name, order }: Envelope) => {
-  // Each handler receives the order of its own name, which the compiler cannot infer from the table.
-  const handler = handlers[name] as (order: unknown) => Promise<unknown>
-  handler(order).then(
-    (answer) => process.send?.({ id, answer }),
+process.on('message', ({ id, name, command }: Envelope) => {
+  // Each handler receives the command of its own name, which the compiler cannot infer from the table.
+  const handler = handlers[name] as (command: unknown) => Promise<unknown>
+  handler(command).then(
+    (response) => process.send?.({ id, response }),
     (error: unknown) => {
       const failed = error instanceof Error ? error.message : String(error)
       process.send?.({ id, failed })

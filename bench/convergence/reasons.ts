@@ -30,7 +30,7 @@ const reasons: readonly Reason[] = [
     fits: ({ durability }) => durability === 'memory',
   },
   {
-    says: 'One server keeps the state, so its clients have nothing to merge, store or adopt',
+    says: 'One server keeps the state, so its clients have nothing to merge or store',
     metrics: [...lags, ...work, 'acked', 'equal', 'first', 'transfer', 'overhead', 'flows'],
     fits: isServer,
   },
@@ -70,13 +70,13 @@ const reasons: readonly Reason[] = [
     fits: isReplica,
   },
   {
-    says: 'Skein declares silent members dead, so after a partition it has to dial them again and ask for missed changes',
+    says: "Skein's failure detector declares unreachable members dead, so after a partition it must redial them and request the missed changes",
     metrics: ['equal'],
     scenarios: 'f',
     fits: isReplica,
   },
   {
-    says: 'Behind a slow link, Skein also asks for changes that are still in flight, so some of them arrive more than once',
+    says: 'Behind a slow link, Skein also requests changes that are still in flight, so some of them arrive more than once',
     metrics: ['equal'],
     scenarios: 'g',
     fits: isReplica,
@@ -88,7 +88,7 @@ const reasons: readonly Reason[] = [
     fits: isReplica,
   },
   {
-    says: 'Skein sends more with each write (author, time, causal context, hash link), and its nodes exchange news about members and their state',
+    says: 'Skein sends more with each write (author, time, causal context, hash link), and its nodes exchange membership gossip and digests',
     metrics: sizes,
     fits: (theirs) => isReplica(theirs) || isServer(theirs),
   },
@@ -117,18 +117,18 @@ export function explainAhead(
   const byReason = new Map<string, Map<string, Ahead[]>>(
     [...reasons, { says: unknown }].map(({ says }) => [says, new Map()]),
   )
-  for (const one of ahead(results, shows)) {
-    const theirs = results.systems.find(({ id }) => id === one.system)
+  for (const item of ahead(results, shows)) {
+    const theirs = results.systems.find(({ id }) => id === item.system)
     if (theirs === undefined) continue
-    const figures = byReason.get(reasonOf(one, theirs))
-    const name = `${one.scenario}, ${one.setting}, ${metrics[one.metric].says}`
-    figures?.set(name, [...(figures.get(name) ?? []), one])
+    const figures = byReason.get(reasonOf(item, theirs))
+    const name = `${item.scenario}, ${item.setting}, ${metrics[item.metric].says}`
+    figures?.set(name, [...(figures.get(name) ?? []), item])
   }
   return [...byReason].flatMap(([says, figures]) => {
     const lines = [...figures].map(([name, all]) => {
       const [{ metric, ours }] = all as [Ahead]
       const { unit } = metrics[metric]
-      const theirs = all.map((one) => `${one.system} ${brief(one.theirs)} ${unit}`).join(', ')
+      const theirs = all.map((item) => `${item.system} ${brief(item.theirs)} ${unit}`).join(', ')
       return `${name}: ${theirs}, ours ${brief(ours)} ${unit}`.trimEnd()
     })
     return lines.length === 0 ? [] : [[says, lines] as const]

@@ -1,4 +1,4 @@
-/** Reports on a campaign: goals, systems ahead of Skein, the page, and the comparison with another run. */
+/** Campaign reports: goals, systems ahead of Skein, the HTML page, and the comparison with another run. */
 import { mkdtempDisposable, readFile, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -78,7 +78,7 @@ test('a scenario that Skein fails misses its goal, and is reported with the reas
 
 test('the report says whether the ratios to a floor are the same in all rounds', () => {
   const goal = { setting: 'N = 3', metric: 'p50', of: 'skein os', atMost: 1.5 } as const
-  const told = (own: readonly number[]): string => {
+  const output = (own: readonly number[]): string => {
     const all = results([
       ...samples(
         'skein os',
@@ -93,9 +93,9 @@ test('the report says whether the ratios to a floor are the same in all rounds',
       [judged(all, 'a', { ...goal, over: { ids: ['raw ws'], says: 'the floor' } }) ?? []].flat(),
     ).join()
   }
-  expect(told([2, 2.6])).toMatch(/that repeat within 15 % .*: a, N = 3, skein os \/ the floor.* \(2.00 x to 2.60 x\)/)
-  expect(told([2, 2.8])).toMatch(/that do not repeat/)
-  expect(told([2])).toMatch(/measured only once/)
+  expect(output([2, 2.6])).toMatch(/that repeat within 15 % .*: a, N = 3, skein os \/ the floor.* \(2.00 x to 2.60 x\)/)
+  expect(output([2, 2.8])).toMatch(/that do not repeat/)
+  expect(output([2])).toMatch(/measured only once/)
 })
 
 test('a goal relative to a kind of systems is compared with the best of them', () => {
@@ -195,14 +195,14 @@ test('a report can be made from files, and only complete runs go into the docs',
   await using folder = await mkdtempDisposable(join(tmpdir(), 'skein-report-'))
   const [file, html] = [join(folder.path, 'run.json'), join(folder.path, 'run.html')]
   await writeFile(file, JSON.stringify(measured))
-  const told = vi.spyOn(process.stdout, 'write').mockReturnValue(true)
+  const output = vi.spyOn(process.stdout, 'write').mockReturnValue(true)
   const warned = vi.spyOn(process.stderr, 'write').mockReturnValue(true)
   expect(await convergence([file, file, '--html', html])).toBe(0)
   expect(await readFile(html, 'utf8')).toContain('2026-01-02, seed 7: a')
   expect(await convergence([file, '--docs'])).toBe(2)
   expect(warned.mock.calls.join()).toMatch(/complete runs.*not run: \(b\)/)
   expect(await convergence([file, '--quick'])).toBe(2)
-  told.mockRestore()
+  output.mockRestore()
   warned.mockRestore()
 })
 
@@ -319,14 +319,14 @@ test('compare exits with 1 if a single round is many times worse, and says what 
     return path
   }
   const [one, ten] = [await file('one', once(2)), await file('ten', once(20))]
-  const told = vi.spyOn(process.stdout, 'write').mockReturnValue(true)
+  const output = vi.spyOn(process.stdout, 'write').mockReturnValue(true)
   expect(compare([one, one])).toBe(0)
   expect(compare([one, ten])).toBe(1)
-  expect(told.mock.calls.join()).toMatch(/perhaps worse .*skein os.*--only a/s)
+  expect(output.mock.calls.join()).toMatch(/perhaps worse .*skein os.*--only a/s)
   expect(compare([`${one},${one},${one}`, `${one},${one},${one}`])).toBe(0)
   expect(compare([`${one},${one},${one}`, `${ten},${ten},${ten}`])).toBe(1)
-  expect(told.mock.calls.join()).toMatch(/regression .*skein os.*3 regressions/s)
-  told.mockRestore()
+  expect(output.mock.calls.join()).toMatch(/regression .*skein os.*3 regressions/s)
+  output.mockRestore()
 })
 
 test('an exact figure that changed, is new or is missing is a difference', () => {

@@ -3,7 +3,7 @@ import { spread } from '../harness/measure.ts'
 import type { Machine } from '../harness/host-info.ts'
 import { machineLines, number } from '../harness/report.ts'
 import type { Figure, Spread } from '../harness/scenario.ts'
-import type { Took } from './campaign.ts'
+import type { Timing } from './campaign.ts'
 import type { Absent, Contestant } from './contestant.ts'
 import { Histogram } from './histogram.ts'
 import { hasFailed, lagFigures, metrics, type Metric, type MetricName, type Sample } from './sample.ts'
@@ -45,7 +45,7 @@ export interface Results extends Omit<Part, 'letters'> {
   /** The parts that only a larger run includes, one sentence each. */
   readonly leftOut: readonly string[]
   readonly samples: readonly Sample[]
-  readonly took: readonly Took[]
+  readonly took: readonly Timing[]
 }
 
 export function factsOf({ id, system, variant }: Contestant): SystemFacts {
@@ -79,7 +79,8 @@ export function originsOf(results: Results): { command: string; says: string; li
 
 export function samplesOf(results: Results, scenario: string, setting: string, system?: string): Sample[] {
   return results.samples.filter(
-    (one) => one.scenario === scenario && one.setting === setting && (system === undefined || one.system === system),
+    (item) =>
+      item.scenario === scenario && item.setting === setting && (system === undefined || item.system === system),
   )
 }
 
@@ -124,7 +125,7 @@ export function measuredText({ failed, value, unit }: Judged): string {
 
 const noSpread: Spread = { median: Number.NaN, low: Number.NaN, high: Number.NaN, rounds: 0 }
 
-/** Judges a goal. Undefined if its system or its reference was not measured. */
+/** Evaluates a goal. Undefined if its system or its reference was not measured. */
 export function judged(results: Results, scenario: string, goal: Goal): Judged | undefined {
   const { setting, metric, of, over, atMost, atLeast } = goal
   const own = samplesOf(results, scenario, setting, of)
@@ -146,7 +147,7 @@ export function judged(results: Results, scenario: string, goal: Goal): Judged |
   const theirs = samplesOf(results, scenario, setting, other)
   const whole = (value.median || Number.NaN) / (valueOf(theirs, metric)?.median ?? Number.NaN)
   const ratios = own.flatMap(({ round, figures }) => {
-    const paired = theirs.find((one) => one.round === round)?.figures[metric]
+    const paired = theirs.find((item) => item.round === round)?.figures[metric]
     return paired === undefined || figures[metric] === undefined ? [] : [figures[metric] / paired]
   })
   const name = `${of} / ${over.says}${over.kinds === undefined ? '' : ` (${other})`}: ${says}`
@@ -172,12 +173,10 @@ export function ownFailures({ samples, systems }: Results): string[] {
   return [...new Set(lines)]
 }
 
-/** Rounds count as alike if the lowest and the highest are within this distance of their middle. */
+/** Rounds are consistent if the lowest and the highest are within this distance of their midpoint. */
 const alikeRange = 0.15
 
-/**
- * Sentences that say which ratios to a floor repeat from round to round, which do not, and which have too few rounds.
- */
+/** Describes which ratios to a floor are repeatable across rounds, which are not, and which have too few rounds. */
 export function repeatability(goals: readonly Judged[]): string[] {
   const ratios = goals.filter(({ isOverFloor, failed }) => isOverFloor === true && failed === undefined)
   const isAlike = ({ value: { low, high } }: Judged): boolean => high - low <= alikeRange * (high + low)

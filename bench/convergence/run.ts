@@ -16,7 +16,7 @@ import { contestants, type Absent, type Contestant } from './contestant.ts'
 import { markdown } from './docs.ts'
 import { joined, readResults } from './files.ts'
 import { page } from './page.ts'
-import { minutesText, mostSeconds, notRunText, planned, type Step } from './plan.ts'
+import { minutesText, maxSeconds, notRunText, planned, type Step } from './plan.ts'
 import { factsOf, judged, lettersOf, ownFailures, repeatability, type Results } from './results.ts'
 import { installPackages } from './competitors/packages.ts'
 import { metrics, type Sample } from './sample.ts'
@@ -139,7 +139,7 @@ function textOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error)
 }
 
-/** Why one of these files cannot be written. It is better to know this before an hour of measuring. */
+/** Returns why one of these files is unwritable, so that the run fails before an hour of measuring. */
 function whyUnwritable(files: readonly (string | URL | undefined)[]): string | undefined {
   try {
     for (const file of files) if (file !== undefined) closeSync(openSync(file, 'a'))
@@ -270,9 +270,9 @@ async function measure(letters: readonly string[], values: Options): Promise<Res
   const date = new Date().toISOString()
   const took = await campaign({
     steps,
-    ...(isWhole && { withinSeconds: mostSeconds[quick ? 'quick' : 'all'] }),
+    ...(isWhole && { withinSeconds: maxSeconds[quick ? 'quick' : 'all'] }),
     seed,
-    told: (sample) => samples.push(sample),
+    onSample: (sample) => samples.push(sample),
     progress,
     finished({ scenario, setting, seconds }, leftSeconds) {
       progress('')

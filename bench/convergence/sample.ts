@@ -10,7 +10,7 @@ export interface Metric {
   readonly says: string
   /** The value is an input of the scenario, so no system is better by it. */
   readonly isInput?: true
-  /** Beyond this value there is no improvement: a slow peer cannot affect the others less than not at all. */
+  /** Values beyond this one are no improvement: a slow peer can at best have no effect on the others. */
   readonly enough?: number
 }
 
@@ -142,7 +142,7 @@ export function lagOf(
   const whole = Histogram.of(...arrived.map(({ lag }) => lag))
   const seen = (100 * whole.count) / expected
   while (whole.count < expected) whole.record(waitedUs)
-  const service = Histogram.of(...arrived.map((one) => one.service)).data()
+  const service = Histogram.of(...arrived.map((item) => item.service)).data()
   return { figures: { ...lagFigures(whole), seen }, lag: whole.data(), service }
 }
 

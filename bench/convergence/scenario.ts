@@ -5,23 +5,20 @@
 import type { Contestant } from './contestant.ts'
 import type { MetricName, Sample } from './sample.ts'
 
-/** One write at a time. The nodes take turns. */
+/** One write at a time, with the nodes writing round-robin. */
 export interface LagRun {
   readonly kind: 'lag'
   readonly nodes: number
   /** Writes per second of all nodes together. */
   readonly rate: number
   readonly valueBytes: number
-  /**
-   * Phases of writing before the measurement, because code that ran more often is faster. A contestant that lags
-   * after one phase skips the next.
-   */
+  /** Warm-up phases, which let V8 compile the hot code. A contestant that lags after one phase skips the next. */
   readonly warming: readonly { readonly writes: number; readonly rate: number }[]
   readonly slices: number
   readonly sliceWrites: number
   /**
-   * All fleets exist at the same time and take turns slice by slice, instead of one after the other. This needs
-   * enough memory.
+   * All fleets run concurrently and are interleaved slice by slice, instead of running sequentially. This needs enough
+   * memory.
    */
   readonly isTogether: boolean
   /** The properties of every link, which a shaper produces. */
@@ -39,8 +36,8 @@ export interface LoadRun {
 }
 
 /** All nodes write as fast as they can, until every node has every write. */
-export interface RushRun {
-  readonly kind: 'rush'
+export interface BurstRun {
+  readonly kind: 'burst'
   readonly nodes: number
   readonly valueBytes: number
   /** Writes per node before the measurement. */
@@ -50,7 +47,7 @@ export interface RushRun {
   readonly keys: 'distinct' | 'one'
 }
 
-/** One node is cut off while the others write. */
+/** One node is partitioned while the others write. */
 export interface MissedRun {
   readonly kind: 'missed'
   readonly valueBytes: number
@@ -64,7 +61,7 @@ export interface BulkRun {
   readonly valueBytes: number
   readonly entries: number
   readonly differing: number
-  /** How often the nodes are cut off and reconnected, each time first with new differences and then without. */
+  /** How often the nodes are partitioned and reconnected, each time first with new differences and then without. */
   readonly relinks: number
 }
 
@@ -128,7 +125,7 @@ export interface DocumentsRun {
 export type Run =
   | LagRun
   | LoadRun
-  | RushRun
+  | BurstRun
   | MissedRun
   | BulkRun
   | PartitionRun
@@ -153,7 +150,7 @@ export interface Setting<Of extends Run = Run> {
   /** Only contestants that completed an earlier setting, and well enough, run. The others would hit the time limit. */
   readonly after?: {
     readonly setting: string
-    readonly least?: { readonly metric: MetricName; readonly value: number }
+    readonly min?: { readonly metric: MetricName; readonly value: number }
   }
   /** Runs only if the scenario is named, and then only with `skein os`, unless systems are named too. */
   readonly isLong?: true
@@ -175,7 +172,7 @@ export interface Goal {
 export interface Scenario {
   readonly letter: string
   readonly name: string
-  /** The question of a reader with little time, and the metric that answers it. */
+  /** The scenario's question for the summary table, and the metric that answers it. */
   readonly asks: string
   readonly answer: MetricName
   /** Describes the scenario and its measurement for readers of the report. */

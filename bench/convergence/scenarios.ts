@@ -1,7 +1,4 @@
-/**
- * The scenarios (a) to (l) as data, with their goals. They answer the questions of somebody who has to choose a
- * system.
- */
+/** The scenarios (a) to (l) as data, with their goals. They address the questions that arise when choosing a system. */
 import type { Contestant } from './contestant.ts'
 import type { LagRun, Scenario, Setting } from './scenario.ts'
 
@@ -54,10 +51,10 @@ function healing(contestant: Contestant): string | undefined {
   return catchesUp(contestant) ?? oneVariant(contestant)
 }
 
-/** For scenarios in which half of the nodes write while they are cut off, and are compared afterwards. */
+/** For scenarios in which half of the nodes write during a partition, and are compared afterwards. */
 function muchState(contestant: Contestant): string | undefined {
   if (contestant.system.kind === 'server')
-    return 'clients that are cut off from the server cannot write, and they hold no state'
+    return 'clients that are partitioned from the server cannot write, and they hold no state'
   return quickEnough(contestant) ?? oneVariant(contestant)
 }
 
@@ -114,7 +111,7 @@ export const scenarios: readonly Scenario[] = [
     asks: 'How soon do other nodes see a write?',
     answer: 'p50',
     measures:
-      'The nodes take turns and write 50 times a second, in fleets that have already made thousands of writes. Measured: milliseconds from the time when a write was due until each other node can read it.',
+      'The nodes write round-robin, 50 times a second, in fleets that have already made thousands of writes. Measured: milliseconds from the time when a write was due until each other node can read it.',
     shows: ['p50', 'p90', 'p99', 'p999', 'max', 'seen', 'cpu', 'peak', 'hubPeak', 'bytes'],
     excludes: includesAll,
     settings: {
@@ -195,7 +192,7 @@ export const scenarios: readonly Scenario[] = [
           rounds: 3,
           withinSeconds: 30,
           seconds: 17,
-          run: { kind: 'rush', nodes: 3, valueBytes, warming: 8_000, count: 10_000, keys: 'distinct' },
+          run: { kind: 'burst', nodes: 3, valueBytes, warming: 8_000, count: 10_000, keys: 'distinct' },
         },
         {
           label: '3 x 3,000 writes to one key',
@@ -203,7 +200,7 @@ export const scenarios: readonly Scenario[] = [
           withinSeconds: 30,
           seconds: 5,
           excludes: oneOfEach,
-          run: { kind: 'rush', nodes: 3, valueBytes, warming: 8_000, count: 3_000, keys: 'one' },
+          run: { kind: 'burst', nodes: 3, valueBytes, warming: 8_000, count: 3_000, keys: 'one' },
         },
       ],
       quick: [
@@ -212,7 +209,7 @@ export const scenarios: readonly Scenario[] = [
           rounds: 1,
           withinSeconds: 15,
           seconds: 4,
-          run: { kind: 'rush', nodes: 3, valueBytes, warming: 500, count: 1_000, keys: 'distinct' },
+          run: { kind: 'burst', nodes: 3, valueBytes, warming: 500, count: 1_000, keys: 'distinct' },
         },
       ],
     },
@@ -229,7 +226,7 @@ export const scenarios: readonly Scenario[] = [
     asks: 'How soon does a node catch up?',
     answer: 'equal',
     measures:
-      'One node of three is cut off while the others write, then its links heal. Measured: seconds until it has everything, and the bytes that it needs for this.',
+      'One node of three is partitioned while the others write, then its links heal. Measured: seconds until it has caught up, and the bytes that this takes.',
     shows: ['equal', 'first', 'transfer', 'overhead', 'encoded', 'cpu', 'peak'],
     excludes: quickEnough,
     settings: {
@@ -272,7 +269,7 @@ export const scenarios: readonly Scenario[] = [
     asks: 'How soon are a few differences found in much?',
     answer: 'equal',
     measures:
-      'Two nodes with the same entries are cut off from each other, receive 10 writes and are reconnected, five times. Measured: seconds until both are equal, and the bytes on top of these entries. The bytes of a reconnection without differences are subtracted.',
+      'Two nodes with the same entries are partitioned, receive 10 writes and are reconnected, five times. Measured: seconds until they converge, and the bytes in addition to these entries. The bytes of a reconnection without differences are subtracted.',
     shows: ['equal', 'first', 'exchanged', 'envelope', 'trips', 'fill'],
     excludes: muchState,
     settings: {
@@ -291,7 +288,7 @@ export const scenarios: readonly Scenario[] = [
           withinSeconds: 240,
           seconds: 260,
           excludes: only('skein os'),
-          after: { setting: '10 in 100,000', least: { metric: 'fill', value: 6_000 } },
+          after: { setting: '10 in 100,000', min: { metric: 'fill', value: 6_000 } },
           also: 'j',
           run: { kind: 'bulk', valueBytes, entries: 1_000_000, differing: 10, relinks: 5 },
         },
@@ -318,7 +315,7 @@ export const scenarios: readonly Scenario[] = [
     asks: 'How soon are two halves equal again?',
     answer: 'equal',
     measures:
-      'Four nodes write 100 times a second in all. Two of them are cut off from the other two, and the network holds back their messages. Then the links heal and the writes stop. Measured: seconds until all are equal.',
+      'Four nodes write 100 times a second in total. Two of them are partitioned from the other two, and the network holds back their messages. Then the links heal and the writes stop. Measured: seconds until all nodes converge.',
     shows: ['equal', 'lost', 'refused', 'bytes', 'peak'],
     excludes: healing,
     settings: {
@@ -432,7 +429,8 @@ export const scenarios: readonly Scenario[] = [
     },
     goals: [
       { setting: 'kill -9', metric: 'lost', of: 'skein os', atMost: 0 },
-      // The others load less code and have no data on disk to verify. The limit is a guess at an acceptable delay.
+      // The other systems load less code and have no data on disk to verify. The limit is an estimate of an acceptable
+      // delay.
       { setting: 'kill -9', metric: 'flows', of: 'skein os', over: crdts, atMost: 3 },
     ],
   },
@@ -470,7 +468,7 @@ export const scenarios: readonly Scenario[] = [
     asks: 'How many keystrokes a second reach all nodes?',
     answer: 'rate',
     measures:
-      'One of three nodes types a recorded session, in which somebody wrote a program, as fast as it can. Measured: edits a second until all nodes show the same text. Then all three take turns to set fields of one JSON document. Measured: the lag.',
+      'One of three nodes replays a recorded source-code editing session as fast as it can. Measured: edits a second until all nodes show the same text. Then all three set fields of one JSON document, round-robin. Measured: the lag.',
     shows: ['rate', 'p50', 'p90', 'p99', 'max', 'seen', 'cpu', 'peak', 'bytes'],
     excludes: documented,
     settings: {

@@ -6,7 +6,7 @@ import { readFileSync } from 'node:fs'
 import { Proxies, clear } from '../../test/cluster/proxy.ts'
 import { processOf } from '../../test/cluster/dialler.ts'
 import { prng } from '../../src/base/prng.ts'
-import type { ShaperAnswer, ShaperOrder } from './shaper.ts'
+import type { ShaperResponse, ShaperCommand } from './shaper.ts'
 
 /** The processes of each party. */
 let pids: readonly (readonly number[])[] = []
@@ -31,12 +31,12 @@ const proxies = new Proxies(
   () => random.uint32() / 2 ** 32,
 )
 
-async function obey(order: ShaperOrder): Promise<ShaperAnswer> {
-  switch (order.kind) {
+async function execute(command: ShaperCommand): Promise<ShaperResponse> {
+  switch (command.kind) {
     case 'open': {
-      random = prng(order.seed)
+      random = prng(command.seed)
       const ports: number[] = []
-      for (const [party, port] of order.ports.entries()) {
+      for (const [party, port] of command.ports.entries()) {
         await proxies.open(party, port)
         proxies.up(party, true)
         ports.push(Number(new URL(proxies.place(party).advertise).port))
@@ -44,10 +44,10 @@ async function obey(order: ShaperOrder): Promise<ShaperAnswer> {
       return { ports }
     }
     case 'pids':
-      pids = order.pids
+      pids = command.pids
       break
     case 'rules':
-      for (const { from, to, rule } of order.rules) proxies.set(from, to, { ...clear, ...rule })
+      for (const { from, to, rule } of command.rules) proxies.set(from, to, { ...clear, ...rule })
       break
     case 'heal':
       proxies.heal()
@@ -55,7 +55,7 @@ async function obey(order: ShaperOrder): Promise<ShaperAnswer> {
   return { ports: [] }
 }
 
-process.on('message', (order: ShaperOrder) => {
-  void obey(order).then((answer) => process.send?.(answer))
+process.on('message', (command: ShaperCommand) => {
+  void execute(command).then((response) => process.send?.(response))
 })
 process.on('disconnect', () => process.exit(0))

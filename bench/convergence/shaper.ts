@@ -10,13 +10,13 @@ export interface DirectedRule {
   readonly rule: Partial<Rule>
 }
 
-export type ShaperOrder =
+export type ShaperCommand =
   | { readonly kind: 'open'; readonly seed: number; readonly ports: readonly number[] }
   | { readonly kind: 'pids'; readonly pids: readonly (readonly number[])[] }
   | { readonly kind: 'rules'; readonly rules: readonly DirectedRule[] }
   | { readonly kind: 'heal' }
 
-export interface ShaperAnswer {
+export interface ShaperResponse {
   readonly ports: readonly number[]
 }
 
@@ -65,9 +65,9 @@ export class Shaper {
   }
 }
 
-/** One order at a time: callers wait for each answer. */
-async function ask(child: ChildProcess, order: ShaperOrder): Promise<ShaperAnswer> {
-  const answer = once(child, 'message') as Promise<[ShaperAnswer]>
-  child.send(order)
-  return (await answer)[0]
+/** Callers must await each response before sending the next command. */
+async function ask(child: ChildProcess, command: ShaperCommand): Promise<ShaperResponse> {
+  const response = once(child, 'message') as Promise<[ShaperResponse]>
+  child.send(command)
+  return (await response)[0]
 }

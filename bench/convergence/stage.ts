@@ -1,38 +1,35 @@
-/**
- * The building blocks of scenarios: write, wait until everything has arrived, check that all nodes are equal. Every
- * wait has a limit.
- */
+/** The building blocks of scenarios: write, wait for delivery, and check convergence. Every wait has a timeout. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { nowUs } from './clock.ts'
-import type { Arrived, Keys, Pace, Rush, Written } from './control.ts'
+import type { Arrived, Keys, Pace, Burst, Written } from './control.ts'
 import type { Fleet } from './fleet.ts'
 import type { Member } from './member.ts'
 import { lagOf, type Timeline } from './sample.ts'
 import { keyOf } from './writing.ts'
 
-/** The time between an order and its first write, so that the order can arrive. */
+/** The delay between sending a command and its first write, so that the command arrives in time. */
 const leadUs = 50_000
-/** The maximum of unacknowledged writes per node, as in a program that does not wait for each write. A guess. */
+/** The maximum number of unacknowledged writes per node, as in an application that pipelines writes. Untuned. */
 const window = 256
 const lookMs = 20
 const quietMs = 200
-/** A busy process may answer this much later than its order says. */
-const answerMs = 10_000
+/** A busy process may respond this much later than its command's timeout. */
+const responseMs = 10_000
 
 export function soonUs(): number {
   return nowUs() + leadUs
 }
 
-/** Lets some nodes write, and throws if a write was refused. */
+/** Makes some nodes write, and throws if a write was rejected. */
 async function writeAll(
   members: readonly Member[],
-  orders: readonly (Pace | Rush)[],
+  orders: readonly (Pace | Burst)[],
   endUs: number,
 ): Promise<Written[]> {
-  const withinMs = (endUs - nowUs()) / 1000 + answerMs
-  const all = await Promise.all(members.map((member, at) => member.ask('write', orders[at] as Pace | Rush, withinMs)))
-  const refused = all.find((one) => one.refused > 0)
-  if (refused !== undefined) throw new Error(`${refused.refused} writes were refused: ${refused.why}`)
+  const withinMs = (endUs - nowUs()) / 1000 + responseMs
+  const all = await Promise.all(members.map((member, at) => member.ask('write', orders[at] as Pace | Burst, withinMs)))
+  const refused = all.find((item) => item.refused > 0)
+  if (refused !== undefined) throw new Error(`${refused.refused} writes were rejected: ${refused.why}`)
   return all
 }
 
@@ -40,7 +37,7 @@ export interface Paced {
   readonly phase: number
   readonly keys: Keys
   readonly valueBytes: number
-  /** Writes per second of all nodes together, which take turns. */
+  /** The total writes per second, spread round-robin over the nodes. */
   readonly rate: number
   readonly writes: number
   readonly exactly: boolean
@@ -50,7 +47,7 @@ export interface Paced {
   readonly isJson?: boolean
 }
 
-/** These nodes take turns to write. Returns the number of writes, and when the last was due. */
+/** Makes these nodes write round-robin. Returns the number of writes, and when the last was due. */
 export async function writePaced(
   members: readonly Member[],
   paced: Paced,
@@ -79,11 +76,11 @@ export async function writePaced(
 
 export interface Offered {
   readonly refused: number
-  /** Writes that were neither acknowledged nor refused before the time limit, or before the node was gone. */
+  /** Writes that were neither acknowledged nor rejected before the timeout, or before the node died. */
   readonly unanswered: number
 }
 
-/** Like `paced`, but refusals are counted instead of thrown, and `withinMs` counts from now. */
+/** Like `paced`, but rejections are counted instead of thrown, and `withinMs` counts from now. */
 export async function writeOffered(members: readonly Member[], { withinMs, ...load }: Paced): Promise<Offered> {
   const count = Math.ceil(load.writes / members.length)
   const betweenUs = 1e6 / load.rate
@@ -91,17 +88,17 @@ export async function writeOffered(members: readonly Member[], { withinMs, ...lo
   const all = await Promise.all(
     members.map((member, at) => {
       const times = { firstUs: load.firstUs + at * betweenUs, periodUs: members.length * betweenUs }
-      const order: Pace = { kind: 'pace', phase, keys, valueBytes, exactly, count, tells: true, ...times }
+      const command: Pace = { kind: 'pace', phase, keys, valueBytes, exactly, count, tells: true, ...times }
       const late = sleep(withinMs, undefined, { ref: false })
-      return Promise.race([member.ask('write', order).catch(() => undefined), late])
+      return Promise.race([member.ask('write', command).catch(() => undefined), late])
     }),
   )
-  const refused = all.reduce((sum, one) => sum + (one?.refused ?? 0), 0)
+  const refused = all.reduce((sum, item) => sum + (item?.refused ?? 0), 0)
   const acknowledged = members.reduce((sum, { acknowledged }) => sum + acknowledged.length, 0)
   return { refused, unanswered: Math.max(0, count * members.length - refused - acknowledged) }
 }
 
-export interface Rushed {
+export interface BurstWrites {
   readonly phase: number
   readonly keys: Keys
   readonly valueBytes: number
@@ -111,20 +108,20 @@ export interface Rushed {
   readonly withinMs: number
 }
 
-export function writeRushed(members: readonly Member[], rush: Rushed): Promise<Written[]> {
+export function writeBurst(members: readonly Member[], burst: BurstWrites): Promise<Written[]> {
   return writeAll(
     members,
-    members.map(() => ({ kind: 'rush', window, ...rush })),
-    rush.startUs + 1000 * rush.withinMs,
+    members.map(() => ({ kind: 'burst', window, ...burst })),
+    burst.startUs + 1000 * burst.withinMs,
   )
 }
 
 /** When each of these nodes could read this many entries. Throws with the actual count if one never could. */
 export async function whenAll(members: readonly Member[], count: number, withinMs: number): Promise<number> {
   const all = await Promise.all(
-    members.map((member) => member.ask('until', { count, untilUs: nowUs() + 1000 * withinMs }, withinMs + answerMs)),
+    members.map((member) => member.ask('until', { count, untilUs: nowUs() + 1000 * withinMs }, withinMs + responseMs)),
   )
-  const short = all.findIndex((one) => one.count < count)
+  const short = all.findIndex((item) => item.count < count)
   if (short >= 0) {
     const there = (all[short]?.count ?? 0).toLocaleString('en')
     throw new Error(
@@ -152,8 +149,8 @@ export async function whenEqual(
   const endUs = nowUs() + 1000 * withinMs
   let equalUs: number | undefined
   for (;;) {
-    const lookedUs = nowUs()
-    const all = await Promise.all(members.map((member) => member.ask('digest', { keys }, withinMs + answerMs)))
+    const checkedUs = nowUs()
+    const all = await Promise.all(members.map((member) => member.ask('digest', { keys }, withinMs + responseMs)))
     const atUs = nowUs()
     const [first] = all
     const isEqual = all.every(({ digest, found }) => digest === first?.digest && found === keys.length)
@@ -161,13 +158,13 @@ export async function whenEqual(
     else if (equalUs === undefined) equalUs = atUs
     else return equalUs
     if (atUs > endUs) {
-      const found = all.map((one) => one.found).join(', ')
+      const found = all.map((item) => item.found).join(', ')
       throw new Error(
         `not equal within ${Math.round(withinMs / 1000)} s: of ${keys.length} keys, the nodes have ${found}`,
       )
     }
     // Reading many keys takes processor time, which the nodes that still catch up need.
-    await sleep(Math.max(lookMs, (atUs - lookedUs) / 1000))
+    await sleep(Math.max(lookMs, (atUs - checkedUs) / 1000))
   }
 }
 
@@ -186,7 +183,7 @@ export async function lagAmong(
 ): Promise<ReturnType<typeof lagOf>> {
   const expected = writes * (members.length - 1)
   const arrived = (forgets: boolean): Promise<Arrived[]> =>
-    Promise.all(members.map((member) => member.ask('arrived', { phase, forgets }, withinMs + answerMs)))
+    Promise.all(members.map((member) => member.ask('arrived', { phase, forgets }, withinMs + responseMs)))
   const endUs = nowUs() + 1000 * withinMs
   while (nowUs() < endUs) {
     const all = await arrived(false)
@@ -229,7 +226,7 @@ export async function warmUp(fleet: Fleet, count: number, valueBytes: number, wi
   const nodes = fleet.members.length
   const entries = nodes * keys.count
   await Promise.all([
-    writeRushed(fleet.members, { phase: 0, keys, valueBytes, count, startUs: soonUs(), withinMs }),
+    writeBurst(fleet.members, { phase: 0, keys, valueBytes, count, startUs: soonUs(), withinMs }),
     whenAll(fleet.members, entries, withinMs),
   ])
   if (fleet.contestant.system.catchesUp) await whenEqual(fleet.members, keysOf(keys, nodes), withinMs)

@@ -1,11 +1,9 @@
 /**
  * The interface that a system implements for the convergence benchmark: a file in `systems/` and a line in
- * `systems.ts`. Every node of a fleet is a separate process that loads this file, opens one node and follows orders.
- * It knows the other processes only by their addresses.
- *
- * An adapter uses its system as real users do: through its public interface, with its defaults, and in the fastest
- * sound way for this data (strings under keys). If there is a choice to make, it favours the system, and a line in
- * `notComparable` says so.
+ * `systems.ts`. Every node of a fleet is a separate process that loads this file, opens one node and executes commands.
+ * It knows the other processes only by their addresses. An adapter uses its system as real users do: through its public
+ * interface, with its defaults, and in the fastest sound way for this data (strings under keys). Any remaining choice
+ * favours the system, and is listed in `notComparable`.
  */
 import type { Wire } from './control.ts'
 
@@ -43,8 +41,8 @@ export interface Place {
 
 export interface OpenNode {
   /**
-   * Applies a write. The promise resolves once the write is acknowledged with the durability of the variant. If that
-   * is already so when the call returns, it returns undefined. A rejection means that the write was refused.
+   * Applies a write. The promise resolves once the write is acknowledged with the variant's durability, and rejects if
+   * the write fails. Returns undefined if the write is acknowledged synchronously.
    */
   write(key: string, value: string): void | Promise<void>
   /** The value that a reader on this node sees now. */
@@ -63,14 +61,14 @@ export interface OpenNode {
   readonly pids?: readonly number[]
   /** Bytes on the sockets between nodes, if they belong to another process. */
   wire?(): Promise<Wire>
-  told?(): Told
+  stats?(): NodeStats
   /** Documents, where the system has them. */
   readonly text?: TextDocument
   readonly json?: JsonDocument
 }
 
 /** Facts about one node that only the system itself knows. */
-export interface Told {
+export interface NodeStats {
   /** Bytes that are queued here for slow peers. */
   readonly heldBytes: number
   /** The size of all writes of all nodes in the encoding of the system, counted once and without network overhead. */

@@ -34,7 +34,10 @@ async function seenByAll(fleet: Fleet, phase: number, name: string, entries: num
   await whenEqual(fleet.members, keysOf(keysNamed(name), nodes), withinMs)
 }
 
-/** Writes on both sides of a cut are on both once it has healed. A server takes none from members that cannot reach it. */
+/**
+ * Writes on both sides of a partition reach the other side after the heal. A server accepts no writes from clients that
+ * cannot reach it.
+ */
 async function caughtUp(fleet: Fleet, isServer: boolean): Promise<void> {
   const [first, second, away] = [fleet.member(0), fleet.member(1), fleet.member(2)]
   await fleet.cut([2], 'reset')
@@ -49,7 +52,7 @@ async function caughtUp(fleet: Fleet, isServer: boolean): Promise<void> {
 
 for (const file of systemFiles) {
   test(
-    `${file}: three nodes write, all read the writes and get events; a cut link recovers`,
+    `${file}: three nodes write, all read the writes and get events; a broken link recovers`,
     { timeout },
     async ({ skip }) => {
       const system = await loadSystem(file)

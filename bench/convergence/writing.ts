@@ -1,19 +1,19 @@
 /** The writer in a process of a fleet: on a fixed schedule, or as fast as the system accepts writes. */
 import { nowUs, untilUs } from './clock.ts'
-import type { Keys, Note, Pace, Rush, Written } from './control.ts'
+import type { Keys, Note, Pace, Burst, Written } from './control.ts'
 import { Histogram } from './histogram.ts'
 import { stamped } from './stamp.ts'
 import type { OpenNode } from './system.ts'
 
-/** Writes per turn of the event loop in a rush, so that sockets are served in between. A guess. */
-export const writesPerTurn = 64
+/** Writes per event-loop tick in a burst, so that sockets are served in between. Untuned. */
+export const writesPerTick = 64
 /**
- * The rate is measured once a second. A rush is given up if, at the best of the last few rates, it would take this
- * many times its time limit. Guesses.
+ * The rate is measured once a second. A burst is aborted if, at the best of the last few rates, it would take this many
+ * times its time limit. All three are untuned.
  */
 const rateWindowUs = 1_000_000
 const ratesKept = 3
-const hopelessTimes = 3
+const abortFactor = 3
 
 export function keyOf({ of, name, count }: Keys, writer: number, seq: number): string {
   return of === 'own' ? `${name}-${writer}-${seq % count}` : `${name}-${seq % count}`
@@ -96,8 +96,8 @@ function writeOne(write: Write, tally: Tally, { seq, key, dueUs, value }: Due): 
   }
 }
 
-export async function pace(node: OpenNode, writer: number, order: Pace): Promise<Written> {
-  const { phase, firstUs, periodUs, count, keys, valueBytes, exactly, tells, isJson } = order
+export async function pace(node: OpenNode, writer: number, command: Pace): Promise<Written> {
+  const { phase, firstUs, periodUs, count, keys, valueBytes, exactly, tells, isJson } = command
   const { json } = node
   if (isJson === true && json === undefined) throw new Error('this system has no JSON documents')
   const write: Write =
@@ -120,12 +120,12 @@ export async function pace(node: OpenNode, writer: number, order: Pace): Promise
   return tally.result()
 }
 
-export async function rush(node: OpenNode, writer: number, order: Rush): Promise<Written> {
-  const { phase, count, keys, valueBytes, window, startUs, withinMs } = order
+export async function burst(node: OpenNode, writer: number, command: Burst): Promise<Written> {
+  const { phase, count, keys, valueBytes, window, startUs, withinMs } = command
   await untilUs(startUs, true)
   const write: Write = (key, value) => node.write(key, value)
   const tally = new Tally()
-  let lookedUs = startUs
+  let checkedUs = startUs
   let settled = 0
   /** The latest rates, in writes per microsecond. A writer that is stuck adds none, and is ended by the time limit. */
   let latestRates: number[] = []
@@ -137,15 +137,15 @@ export async function rush(node: OpenNode, writer: number, order: Rush): Promise
       dueUs,
       value: (writtenUs) => stamped({ phase, writer, seq, dueUs, writtenUs, earlier: 0, everyUs: 0 }, valueBytes),
     })
-    if (seq % writesPerTurn === writesPerTurn - 1) await new Promise((resolve) => setImmediate(resolve))
+    if (seq % writesPerTick === writesPerTick - 1) await new Promise((resolve) => setImmediate(resolve))
     await tally.below(window)
     const atUs = nowUs()
-    if (atUs - lookedUs < rateWindowUs || tally.settled === settled) continue
-    latestRates = [...latestRates, (tally.settled - settled) / (atUs - lookedUs)].slice(-ratesKept)
-    lookedUs = atUs
+    if (atUs - checkedUs < rateWindowUs || tally.settled === settled) continue
+    latestRates = [...latestRates, (tally.settled - settled) / (atUs - checkedUs)].slice(-ratesKept)
+    checkedUs = atUs
     settled = tally.settled
     const leftMs = (count - settled) / Math.max(...latestRates) / 1000
-    if (latestRates.length === ratesKept && leftMs > hopelessTimes * withinMs) {
+    if (latestRates.length === ratesKept && leftMs > abortFactor * withinMs) {
       const done = `${settled.toLocaleString('en')} of ${count.toLocaleString('en')} writes`
       throw new Error(`given up, with ${done} after ${Math.round((atUs - startUs) / 1e6)} s`)
     }

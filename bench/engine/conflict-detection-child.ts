@@ -1,11 +1,11 @@
 /**
- * One process of the `merge` suite. `merge-child.ts write dir agent count rules` fills a directory and exits.
- * `merge-child.ts heal dir agent count rules [address]` opens it, connects to the other process, and reports how long
- * it took until this node had every conflict open, and how much memory that needed.
+ * One process of the `merge` suite. `conflict-detection-child.ts write dir agent count rules` fills a directory and
+ * exits. `conflict-detection-child.ts heal dir agent count rules [address]` opens it, connects to the other process,
+ * and reports the time and memory that this node needed to open every conflict.
  */
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import { boundYoungObjects } from '../../packages/cli/serve/young-objects.ts'
+import { limitYoungGeneration } from '../../packages/cli/daemon/v8-heap.ts'
 import { defineSpace, openNode, type RuleDeclaration, type SkeinNode } from '../../src/index.ts'
 import { keyOf } from '../harness/data.ts'
 import { indexed } from './conflict-detection-rules.ts'
@@ -26,7 +26,7 @@ export type HealAnswer =
     }
 
 const batchWrites = 1000
-const lookEveryMs = 50
+const pollIntervalMs = 50
 
 const [task = '', dir = '', agent = '', given = '', kind = '', address = ''] = process.argv.slice(2)
 const count = Number(given)
@@ -70,7 +70,7 @@ function isWhole(node: SkeinNode): boolean {
 
 async function heal(): Promise<void> {
   // `skein up` does the same.
-  boundYoungObjects()
+  limitYoungGeneration()
   // Open the node once before, so that code and caches are loaded before memory is first measured.
   await (await openNode({ dir, agent: 'bench' })).close()
   const heldBefore = heldBytes()
@@ -91,7 +91,7 @@ async function heal(): Promise<void> {
       startedMs = performance.now()
       startedAt = processorSeconds()
     }
-    await new Promise((resolve) => setTimeout(resolve, lookEveryMs))
+    await new Promise((resolve) => setTimeout(resolve, pollIntervalMs))
     peak = Math.max(peak, process.memoryUsage.rss())
   }
   const seconds = (performance.now() - startedMs) / 1000

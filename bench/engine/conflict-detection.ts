@@ -63,7 +63,7 @@ class Pair {
   }
 }
 
-/** Passes on the deltas that the other lacks, like gossip, but at once. */
+/** Delivers the deltas that the other node is missing, like gossip but synchronously. */
 function passMissing(from: SkeinNode, to: SkeinNode): number {
   const [source] = from.replica.spaces
   if (source === undefined) return 0
@@ -72,7 +72,7 @@ function passMissing(from: SkeinNode, to: SkeinNode): number {
   for (const [origin, last] of source.vector) {
     for (let seq = (space.vector.get(origin) ?? 0) + 1; seq <= last; seq++) {
       const entry = source.logs.get(origin)?.entry(seq)
-      if (entry === undefined) throw new Error('the log has the deltas that the other node lacks')
+      if (entry === undefined) throw new Error('the log has the deltas that the other node is missing')
       to.replica.receive(space, { origin, seq }, entry.body, Date.now())
       passed++
     }
@@ -144,7 +144,7 @@ function throughput({ name, measures, round, goal }: Throughput): Scenario {
             const [, pair, rates] = pairs[(i + turn + pairs.length) % pairs.length] as (typeof pairs)[number]
             const startedMs = processorMs()
             await round(pair, count, turn)
-            // The first turn is only a warm-up.
+            // The first round is a warm-up.
             if (turn >= 0) rates.push((1000 * count) / (processorMs() - startedMs))
           }
         }
@@ -171,8 +171,8 @@ function throughput({ name, measures, round, goal }: Throughput): Scenario {
 
 // --- classify ---------------------------------------------------------------------------------------------------
 
-async function until(look: () => boolean): Promise<void> {
-  while (!look()) await new Promise((resolve) => setTimeout(resolve, 5))
+async function until(condition: () => boolean): Promise<void> {
+  while (!condition()) await new Promise((resolve) => setTimeout(resolve, 5))
 }
 
 const classify: Scenario = {
@@ -202,7 +202,7 @@ const classify: Scenario = {
       await until(() => conflicts.of(space).stats.pending === 0)
       passMissing(node, peer)
       progress('classifying')
-      // New keys and keys with open conflicts take turns.
+      // Alternate between new keys and keys with open conflicts.
       const keyAt = (at: number): string => keyOf(at % 2 === 0 ? at % open : open + at)
       for (let at = 0; at < changes; at++) {
         here.record(keyAt(at)).set({ status: `again ${at}` })
@@ -297,24 +297,24 @@ const heal: Scenario = {
     const plain = await healPartition(count, 'none')
     progress(`the same under ${indexed.length} rules`)
     const many = await healPartition(count, 'indexed')
-    const most = (sides: typeof ruled, of: 'seconds' | 'processorSeconds' | 'peakBytes' | 'heldBytes'): number =>
+    const max = (sides: typeof ruled, of: 'seconds' | 'processorSeconds' | 'peakBytes' | 'heldBytes'): number =>
       Math.max(...sides.map((side) => side[of]))
     const figures: Figure[] = [
       {
         name: 'until all are open, processor time of one node',
         unit: 's',
-        value: exactly(most(ruled, 'processorSeconds')),
+        value: exactly(max(ruled, 'processorSeconds')),
         goal: { atMost: 20 },
       },
-      { name: 'until all are open, by the clock', unit: 's', value: exactly(most(ruled, 'seconds')) },
+      { name: 'until all are open, by the clock', unit: 's', value: exactly(max(ruled, 'seconds')) },
       {
         name: 'resident at most, more than without rules',
         unit: 'MB',
-        value: exactly((most(ruled, 'peakBytes') - most(plain, 'peakBytes')) / 1e6),
+        value: exactly((max(ruled, 'peakBytes') - max(plain, 'peakBytes')) / 1e6),
         goal: { atMost: 200 },
       },
-      { name: 'resident at most, above an opened node', unit: 'MB', value: exactly(most(ruled, 'peakBytes') / 1e6) },
-      { name: 'held afterwards', unit: 'MB', value: exactly(most(ruled, 'heldBytes') / 1e6) },
+      { name: 'resident at most, above an opened node', unit: 'MB', value: exactly(max(ruled, 'peakBytes') / 1e6) },
+      { name: 'held afterwards', unit: 'MB', value: exactly(max(ruled, 'heldBytes') / 1e6) },
       {
         name: 'conflicts open on each',
         unit: 'entries',
@@ -324,15 +324,15 @@ const heal: Scenario = {
       {
         name: `under ${indexed.length} rules: until all are open, processor time of one node`,
         unit: 's',
-        value: exactly(most(many, 'processorSeconds')),
+        value: exactly(max(many, 'processorSeconds')),
       },
       {
         name: 'without rules: until equal, processor time of one node',
         unit: 's',
-        value: exactly(most(plain, 'processorSeconds')),
+        value: exactly(max(plain, 'processorSeconds')),
       },
-      { name: 'without rules: resident at most', unit: 'MB', value: exactly(most(plain, 'peakBytes') / 1e6) },
-      { name: 'without rules: held afterwards', unit: 'MB', value: exactly(most(plain, 'heldBytes') / 1e6) },
+      { name: 'without rules: resident at most', unit: 'MB', value: exactly(max(plain, 'peakBytes') / 1e6) },
+      { name: 'without rules: held afterwards', unit: 'MB', value: exactly(max(plain, 'heldBytes') / 1e6) },
     ]
     return {
       figures,
@@ -346,7 +346,8 @@ const heal: Scenario = {
 
 export const merge: Suite = {
   name: 'merge',
-  says: 'conflicts: the cost of rules for writers, a change while many conflicts are open, the healing of a partition',
+  description:
+    'conflicts: the cost of rules for writers, a change while many conflicts are open, the healing of a partition',
   scenarios: [
     throughput({
       name: 'writes to a space with rules',

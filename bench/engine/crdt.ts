@@ -5,8 +5,8 @@
  */
 import { Doc, applyUpdate, encodeStateAsUpdate } from 'yjs'
 import { openNode, type SkeinNode } from '../../src/index.ts'
-import { encodeSnapshot } from '../../src/crdt/snapshot.ts'
-import type { Path, Siblings, TypeId } from '../../src/crdt/merge-cell.ts'
+import { encodeSnapshot } from '../../src/crdt/canonical-snapshot.ts'
+import type { Path, Siblings, TypeId } from '../../src/crdt/cell-model-and-merge.ts'
 import { counter } from '../../src/crdt/types/counter.ts'
 import { register } from '../../src/crdt/types/register.ts'
 import { prng } from '../../src/base/prng.ts'
@@ -143,10 +143,10 @@ const remote: Scenario = race({
     ),
     yjsReceives(
       'yjs',
-      'applyUpdate of each update, with an update listener, which a program needs to forward or store updates',
+      'applyUpdate of each update, with an update listener, which an application needs to forward or store updates',
       (doc) => doc.on('update', () => undefined),
     ),
-    yjsReceives('yjs without listener', 'the same, for programs that only read'),
+    yjsReceives('yjs without listener', 'the same, for read-only applications'),
   ],
 })
 
@@ -324,7 +324,7 @@ async function afterWritesAndPrune(writes: number): Promise<Map<string, number>>
     space.record('task-000123').set({ status: `step ${String(i).padStart(6, '0')}` })
     if (i % 1000 === 999) await node.flush()
   }
-  await node.prune({ keepMs: 0, keepBytes: 0 })
+  await node.prune({ retentionMs: 0, retentionBytes: 0 })
   return await rowBytes(node)
 }
 
@@ -353,7 +353,7 @@ const overwriteGrowth: Scenario = {
 
 export const crdt: Suite = {
   name: 'crdt',
-  says: 'the state engine compared with Yjs, Automerge and Loro',
+  description: 'the state engine compared with Yjs, Automerge and Loro',
   scenarios: [
     fieldWrites(
       'local writes, mixed',

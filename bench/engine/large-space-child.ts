@@ -1,11 +1,13 @@
-/** One step of the memory benchmark in its own process: `memory-child.ts step dir count` prints one line of JSON. */
+/**
+ * One step of the memory benchmark in its own process: `large-space-child.ts step dir count` prints one line of JSON.
+ */
 import { join } from 'node:path'
 import { Level } from 'level'
 import { prng } from '../../src/base/prng.ts'
 import { openNode, type Retention, type SkeinNode, type SpaceHandle } from '../../src/index.ts'
 import { table } from '../../src/replica/row-keys.ts'
-import { reservedByte } from '../../src/store/store.ts'
-import { names } from '../../src/store/directory.ts'
+import { reservedByte } from '../../src/store/store-interface.ts'
+import { names } from '../../src/store/data-directory-layout.ts'
 import { keyOf } from '../harness/data.ts'
 
 export interface TableSize {
@@ -123,7 +125,9 @@ const steps: { readonly [Name in StepName]: (dir: string, count: number) => Prom
   fill: async (dir, count) => ({ seconds: await runForAll(dir, count, {}, write) }),
   read,
   size,
-  clear: async (dir, count) => ({ seconds: await runForAll(dir, count, { keepMs: 0, keepBytes: 0 }, remove) }),
+  clear: async (dir, count) => ({
+    seconds: await runForAll(dir, count, { retentionMs: 0, retentionBytes: 0 }, remove),
+  }),
 }
 
 const [name = '', dir = '', count = ''] = process.argv.slice(2)

@@ -96,6 +96,6 @@ const million: Scenario = {
 
 export const memory: Suite = {
   name: 'memory',
-  says: 'a million entries: open, read, measure, delete',
+  description: 'a million entries: open, read, measure, delete',
   scenarios: [million],
 }

@@ -1,6 +1,6 @@
 /**
- * The other libraries, used as in a program that sends every write to other replicas at once. Such a program needs
- * the bytes of each change, so the listener or call that produces them is part of the operation.
+ * The other libraries, used as in an application that replicates every write immediately. Such an application needs the
+ * bytes of each change, so the listener or call that produces them is part of the operation.
  */
 import { change, from, getLastLocalChange, splice } from '@automerge/automerge'
 import { LoroDoc } from 'loro-crdt'

@@ -3,11 +3,11 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Level } from 'level'
-import type { RowReader, RowScanner } from '../../src/base/rows.ts'
+import type { RowReader, RowScanner } from '../../src/base/row-interfaces.ts'
 import type { Durability, SpaceHandle } from '../../src/index.ts'
 import { SkeinNode } from '../../src/node/node.ts'
 import { openLevelStore } from '../../src/store/level.ts'
-import type { Batch, Store } from '../../src/store/store.ts'
+import type { Batch, Store } from '../../src/store/store-interface.ts'
 import type { FieldWrite } from '../harness/data.ts'
 
 export const writers = 64
@@ -89,10 +89,10 @@ export async function recorded(writes: readonly FieldWrite[], durability: Durabi
     store: recording(await openLevelStore({ dir: join(dir, 'data') }), batches),
     agent: 'bench',
     durability,
-    retention: { keepMs: Infinity, keepBytes: Infinity },
+    retention: { retentionMs: Infinity, retentionBytes: Infinity },
     cacheBytes: 32 * 2 ** 20,
     node: '00000000000000aa',
-    fresh: () => '0000000000000004',
+    randomId: () => '0000000000000004',
     now: Date.now,
   })
   batches.length = 0

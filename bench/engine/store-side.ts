@@ -1,7 +1,7 @@
 /**
- * One side of the `store` suite: `store-side.ts skein|bare os|disk`. It runs a step for each message, and answers
- * when the step is done. Each side has its own process. In a shared one, the garbage collector would scan the
- * recorded rows of the bare side at the expense of the node, which alone creates garbage.
+ * One side of the `store` suite: `store-side.ts skein|bare os|disk`. It runs a step for each message, and responds when
+ * the step is done. Each side has its own process, because in a shared one the garbage collector would scan the bare
+ * side's recorded rows at the expense of the node, which alone creates garbage.
  */
 import { join } from 'node:path'
 import { openNode } from '../../src/index.ts'
@@ -20,8 +20,8 @@ function memoized<T>(make: (count: number) => T): (count: number) => T {
 }
 
 /**
- * After a pause both sides are slower for some thousand writes, until the system's scheduler has adapted. So each
- * turn starts with this share of its writes before the clock starts.
+ * After a pause both sides are slower for a few thousand writes, until the OS scheduler has adapted. Each round
+ * therefore makes this share of its writes before the clock starts.
  */
 const warmUpShare = 1 / 4
 

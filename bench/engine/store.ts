@@ -55,7 +55,7 @@ function throughput(
     operations,
     clock: 'wall',
     rounds: { full: 9, quick: 3 },
-    // V8 still compiles some sixty functions of the node in the second turn, and a few in the fifth.
+    // V8 still compiles about sixty of the node's functions in the second round, and a few in the fifth.
     warmUps: 5,
     goals: { 'bare level': { atLeast: 0.7 } },
     contenders: [
@@ -91,7 +91,7 @@ function median(values: readonly number[]): number {
 const lone: Scenario = {
   name: 'a lone disk write',
   measures:
-    'Milliseconds until one field write is on the disk while the node is otherwise idle, compared with one synced put of a row of the same size. The two take turns write by write.',
+    'Milliseconds until one field write is on the disk while the node is otherwise idle, compared with one synced put of a row of the same size. The two alternate write by write.',
   async run({ quick, progress }) {
     const rounds = quick ? 3 : 7
     const each = quick ? 40 : 150
@@ -146,7 +146,7 @@ const lone: Scenario = {
 
 export const store: Suite = {
   name: 'store',
-  says: 'a node on a disk compared with the bare database below it',
+  description: 'a node on a disk compared with the bare database below it',
   // The lone write comes first, because the others leave work for the disk.
   scenarios: [
     lone,

@@ -10,7 +10,10 @@ import { sync } from '../replication/sync.ts'
 
 const file = new URL('baseline.json', import.meta.url)
 
-/** The cheapest scenarios that cover greeting, catch-up from the log, the broadcast tree and a fleet at rest: some fifteen seconds. */
+/**
+ * The cheapest scenarios that cover digests, catch-up from the log, the broadcast tree and an idle fleet: about 15
+ * seconds.
+ */
 const chosen: readonly (readonly [suite: Suite, scenario: string])[] = [
   [sync, 'equal replicas'],
   [sync, 'missed writes'],
@@ -25,7 +28,7 @@ export type Baseline = Readonly<Record<string, number>>
 async function measured(): Promise<Baseline> {
   const figures: Record<string, number> = {}
   for (const [suite, name] of chosen) {
-    const scenario = suite.scenarios.find((one) => one.name === name)
+    const scenario = suite.scenarios.find((item) => item.name === name)
     if (scenario === undefined) throw new Error(`${suite.name} has no scenario ${name}`)
     const outcome = await scenario.run({ quick: true, progress: () => undefined })
     for (const { name: figure, unit, value } of outcome.figures) {

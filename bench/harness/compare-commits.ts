@@ -1,10 +1,10 @@
 /**
- * Compares this tree with other commits on a machine that others use too. The daemons of all trees run at the same
- * time, and the trees take turns with blocks of writes. Only processor time counts.
+ * Compares this tree with other commits on a shared machine. The daemons of all trees run concurrently, and blocks of
+ * writes alternate between the trees. Only CPU time counts.
  */
 import { execFileSync, fork, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdirSync, readFileSync, readdirSync, symlinkSync } from 'node:fs'
+import { mkdirSync, readFileSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -13,9 +13,10 @@ import { parseArgs } from 'node:util'
 import type { SkeinClient } from '../../packages/client/client.ts'
 import { inFolder } from './temp-dir.ts'
 import { percentile } from './measure.ts'
+import { linkNodeModules } from '../../test/support/link-modules.ts'
 
 const root = fileURLToPath(new URL('../..', import.meta.url))
-/** Writes without an answer, as in the scenario `c` of `convergence`. */
+/** Pipelined writes, as in the scenario `c` of `convergence`. */
 const windowWrites = 256
 /** With fewer rounds, the margin of error would be too optimistic. */
 const minRounds = 10
@@ -63,7 +64,7 @@ const sum = (values: readonly number[]): number => values.reduce((total, each) =
 const mean = (values: readonly number[]): number => sum(values) / values.length
 
 const workloads: Readonly<Record<string, Workload>> = {
-  // Other load makes blocks dearer, never cheaper, so the lower quartile is the most stable figure.
+  // Background load only ever makes blocks slower, so the lower quartile is the most stable figure.
   watch: {
     daemons: 2,
     warmingWrites: 30_000,
@@ -175,7 +176,7 @@ async function openWatcher(daemons: readonly Daemon[]): Promise<Side> {
     const { user, system } = process.cpuUsage()
     return user + system + daemonsUsedUs(daemons)
   }
-  // The programs of all trees share this process, so only the time of a side's own turns counts.
+  // The clients of all trees share this process, so only the time of a side's own blocks counts.
   let turnsUs = 0
   const write = async (count: number): Promise<void> => {
     const beforeUs = processUs()
@@ -192,8 +193,8 @@ async function openWatcher(daemons: readonly Daemon[]): Promise<Side> {
 }
 
 /**
- * Each agent has a connection of its own and awaits each write before the next. The daemons' time also counts between
- * turns, because they defer some of their work on conflicts.
+ * Each agent has its own connection and awaits each write before the next. The daemons' time also counts between
+ * blocks, because they defer some conflict detection.
  */
 async function openAgents(daemons: readonly Daemon[], keyOf: (agent: number, write: number) => string): Promise<Side> {
   const clients = await Promise.all(
@@ -248,7 +249,7 @@ async function compared(
         mkdirSync(tree)
         const files = execFileSync('git', ['archive', name], { cwd: root, maxBuffer: archiveBytes })
         execFileSync('tar', ['-x', '-C', tree], { input: files })
-        symlinkSync(join(root, 'node_modules'), join(tree, 'node_modules'))
+        linkNodeModules(tree)
       }
       sides.push(await workload.open(await startDaemons(tree, join(dir, `data-${at}`), workload.daemons, children)))
     }

@@ -15,11 +15,11 @@ export interface FieldWrite {
 }
 
 function fieldWrite(key: string, field: string, value: string): FieldWrite {
-  return { key, field, value, fields: { [field]: value }, flatKey: inOnePiece(`${key}/${field}`) }
+  return { key, field, value, fields: { [field]: value }, flatKey: flatten(`${key}/${field}`) }
 }
 
 /** Returns a flat copy of the string. Otherwise the first contender that encodes it would pay for joining its parts. */
-function inOnePiece(ascii: string): string {
+function flatten(ascii: string): string {
   return Buffer.from(ascii, 'latin1').toString('latin1')
 }
 
@@ -29,7 +29,7 @@ const words =
   'agent task plan retry budget tool call result summary waiting blocked done check source draft merge'.split(' ')
 
 export function keyOf(number: number): string {
-  return inOnePiece(`task-${String(number).padStart(6, '0')}`)
+  return flatten(`task-${String(number).padStart(6, '0')}`)
 }
 
 /** Text of 60 to 150 ASCII characters. The number makes values distinct. */
@@ -37,7 +37,7 @@ export function textOf(number: number, chance: Prng): string {
   const length = 60 + chance.below(91)
   let text = `${number}:`
   while (text.length < length) text += ` ${chance.pick(words)}`
-  return inOnePiece(text.slice(0, length))
+  return flatten(text.slice(0, length))
 }
 
 /** One write each to `count` new records. */

@@ -1,7 +1,6 @@
 /**
- * Timing in rounds. Contenders take turns within each round (A B C, A B C, …), and each round starts with another
- * one, so that other load on the machine affects all of them. Ratios are taken within a round, and the result is
- * their median.
+ * Timing in rounds. Contenders are interleaved within each round, and the starting contender rotates, so that
+ * background load affects them equally. Ratios are taken within a round, and the result is their median.
  */
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
@@ -48,7 +47,7 @@ export interface Race {
   readonly operations: { readonly full: number; readonly quick: number }
   readonly clock: Clock
   readonly rounds?: { readonly full: number; readonly quick: number }
-  /** Uncounted turns of each contender, until V8 has compiled the hot code. The default is 1. */
+  /** The number of unmeasured warm-up runs per contender, which let V8 compile the hot code. The default is 1. */
   readonly warmUps?: number
   /** The first contender is compared with each of the others. */
   readonly contenders: readonly [Contender, ...Contender[]]

@@ -3,37 +3,37 @@ import type { Series } from './scenario.ts'
 
 const panel = { width: 300, height: 240, left: 46, right: 14, top: 34, bottom: 38 }
 
-function ticks(least: number, most: number, logarithmic: boolean): number[] {
+function ticks(min: number, max: number, logarithmic: boolean): number[] {
   if (logarithmic) {
     const powers = Array.from({ length: 12 }, (_, at) => 10 ** at)
-    return powers.filter((power) => power >= least && power <= most)
+    return powers.filter((power) => power >= min && power <= max)
   }
-  const rough = (most - least) / 4
+  const rough = (max - min) / 4
   const power = 10 ** Math.floor(Math.log10(rough))
-  const step = ([1, 2, 5, 10].find((one) => one * power >= rough) ?? 10) * power
-  const first = Math.ceil(least / step)
-  return Array.from({ length: 12 }, (_, at) => (first + at) * step).filter((tick) => tick <= most)
+  const step = ([1, 2, 5, 10].find((item) => item * power >= rough) ?? 10) * power
+  const first = Math.ceil(min / step)
+  return Array.from({ length: 12 }, (_, at) => (first + at) * step).filter((tick) => tick <= max)
 }
 
 function panelOf({ name, x, logarithmic, points, goal = [] }: Series, offset: number): string {
   const all = [...points, ...goal]
-  const [leastX, mostX] = [Math.min(...all.map(([at]) => at)), Math.max(...all.map(([at]) => at))]
-  const mostY = Math.max(...all.map(([, value]) => value)) * 1.1
+  const [minX, maxX] = [Math.min(...all.map(([at]) => at)), Math.max(...all.map(([at]) => at))]
+  const maxY = Math.max(...all.map(([, value]) => value)) * 1.1
   const scaled = (value: number): number => (logarithmic ? Math.log10(value) : value)
   const placeX = (value: number): number => {
-    const share = (scaled(value) - scaled(leastX)) / (scaled(mostX) - scaled(leastX) || 1)
+    const share = (scaled(value) - scaled(minX)) / (scaled(maxX) - scaled(minX) || 1)
     return panel.left + share * (panel.width - panel.left - panel.right)
   }
   const placeY = (value: number): number =>
-    panel.height - panel.bottom - (value / mostY) * (panel.height - panel.top - panel.bottom)
+    panel.height - panel.bottom - (value / maxY) * (panel.height - panel.top - panel.bottom)
   const line = (of: readonly (readonly [number, number])[]): string =>
     of.map(([at, value]) => `${placeX(at).toFixed(1)},${placeY(value).toFixed(1)}`).join(' ')
   const bottom = panel.height - panel.bottom
-  const marksX = ticks(leastX, mostX, logarithmic).map(
+  const marksX = ticks(minX, maxX, logarithmic).map(
     (at) =>
       `<text x="${placeX(at).toFixed(1)}" y="${bottom + 15}" text-anchor="middle">${at.toLocaleString('en')}</text>`,
   )
-  const marksY = ticks(0, mostY, false).map((value) => {
+  const marksY = ticks(0, maxY, false).map((value) => {
     const y = placeY(value).toFixed(1)
     return (
       `<line class="grid" x1="${panel.left}" x2="${panel.width - panel.right}" y1="${y}" y2="${y}"/>` +
@@ -66,7 +66,7 @@ export function svgOf(series: readonly Series[]): string {
     `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${width} ${panel.height}" width="${width}" height="${panel.height}" role="img">`,
     `<title>Measured (solid) and upper limit (dashed)</title>`,
     `<style>${style}</style><rect width="100%" height="100%" fill="#fff"/>`,
-    ...series.map((one, at) => panelOf(one, at * panel.width)),
+    ...series.map((item, at) => panelOf(item, at * panel.width)),
     '</svg>\n',
   ].join('\n')
 }

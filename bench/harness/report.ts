@@ -1,4 +1,4 @@
-/** The figures as text for people and as JSON for programs. */
+/** Formats the figures as text and as JSON. */
 import { readFileSync, writeFileSync } from 'node:fs'
 import type { Machine } from './host-info.ts'
 import { verdict, type Figure, type Goal, type Outcome, type Spread, type Unit } from './scenario.ts'
@@ -97,7 +97,7 @@ export function printed({ scenario, measures, figures, notes = [] }: Measured): 
   return [`\n${scenario}`, `  ${measures}`, '', ...lines, '', ...notes.map((note) => `  - ${note}`)].join('\n')
 }
 
-export function shortOf(report: Report): string[] {
+export function requestRights(report: Report): string[] {
   return report.results.flatMap(({ scenario, figures }) =>
     figures.filter((figure) => verdict(figure) === 'short').map((figure) => `${scenario}: ${figure.name}`),
   )

@@ -22,13 +22,13 @@ import { memory } from '../engine/large-space.ts'
 import { merge } from '../engine/conflict-detection.ts'
 import { pairs } from './compare-commits.ts'
 import { svgOf } from './plot.ts'
-import { machineLines, printed, shortOf, writeInto, type Measured, type Report } from './report.ts'
+import { machineLines, printed, requestRights, writeInto, type Measured, type Report } from './report.ts'
 import { recallSuite } from '../integrations/recall/suite.ts'
 import { scale } from '../replication/scale.ts'
 import type { Suite } from './scenario.ts'
 import { store } from '../engine/store.ts'
 import { sync } from '../replication/sync.ts'
-import { world } from '../tasks/task-throughput.ts'
+import { tasks } from '../tasks/task-throughput.ts'
 import { year } from '../replication/long-running.ts'
 
 const suites: readonly Suite[] = [
@@ -41,7 +41,7 @@ const suites: readonly Suite[] = [
   sync,
   scale,
   merge,
-  world,
+  tasks,
   agents,
   effects,
   checkpoints,
@@ -56,7 +56,7 @@ const suites: readonly Suite[] = [
 const help = `npm run bench -- [suite …] [options]
 
 Suites (the default is all of them):
-${suites.map(({ name, says }) => `  ${name.padEnd(8)} ${says}`).join('\n')}
+${suites.map(({ name, description }) => `  ${name.padEnd(8)} ${description}`).join('\n')}
 
 Other commands, each with its own --help:
   convergence  fleets of processes, compared with other systems
@@ -153,9 +153,9 @@ if (values.json !== undefined) writeFileSync(values.json, `${JSON.stringify(repo
 if (values.plot !== undefined) {
   writeFileSync(values.plot, svgOf(reports.flatMap(({ results }) => results.flatMap(({ series = [] }) => series))))
 }
-const short = reports.flatMap(shortOf)
+const short = reports.flatMap(requestRights)
 process.stdout.write(
   short.length === 0 ? '\nAll goals are met.\n' : `\nMissed goals:\n${short.map((line) => `  ${line}\n`).join('')}`,
 )
 const strict = reports.filter(({ suite }) => suites.some(({ name, isStrict }) => name === suite && isStrict === true))
-process.exitCode = (values.check ? short : strict.flatMap(shortOf)).length > 0 ? 1 : 0
+process.exitCode = (values.check ? short : strict.flatMap(requestRights)).length > 0 ? 1 : 0

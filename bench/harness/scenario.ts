@@ -3,7 +3,7 @@
  * the reason.
  *
  * Absolute speed has no goals, because the machines are shared and noisy. A figure with a goal is either a ratio of
- * two contenders that took turns within one run, or an exact size or count.
+ * two contenders that were interleaved within one run, or an exact size or count.
  */
 
 /** The median over rounds, with the lowest and the highest. For a single measurement all three are equal. */
@@ -83,7 +83,7 @@ export interface Scenario {
 
 export interface Suite {
   readonly name: string
-  readonly says: string
+  readonly description: string
   /** A missed goal fails the run, even without `--check`. */
   readonly isStrict?: true
   readonly scenarios: readonly Scenario[]
@@ -91,7 +91,7 @@ export interface Suite {
 
 export type Verdict = 'ok' | 'short' | undefined
 
-/** Judges the median. */
+/** Checks the median against the goal. */
 export function verdict({ value, goal }: Figure): Verdict {
   if (goal === undefined) return undefined
   const { atLeast = -Infinity, atMost = Infinity } = goal

@@ -1,8 +1,8 @@
 /** Skein as the benchmarks use it: through its public API, and as the bare engine below. */
 import { assert } from '../../src/base/assert.ts'
-import type { RowSink } from '../../src/base/rows.ts'
-import type { Dot } from '../../src/crdt/dot.ts'
-import type { CrdtType } from '../../src/crdt/type.ts'
+import type { RowSink } from '../../src/base/row-interfaces.ts'
+import type { Dot } from '../../src/crdt/version-vector.ts'
+import type { CrdtType } from '../../src/crdt/crdt-type-interface.ts'
 import { record } from '../../src/crdt/types/record.ts'
 import { openNode, type SpaceHandle } from '../../src/index.ts'
 import { Replica } from '../../src/replica/replica.ts'
@@ -10,7 +10,7 @@ import type { Space } from '../../src/replica/space.ts'
 import type { FieldWrite } from './data.ts'
 import type { Contender, Work } from './measure.ts'
 
-/** Writes between two commits, about as many as gather in one turn of the event loop under load. */
+/** Writes between two commits, about as many as accumulate in one event-loop tick under load. */
 export const writesInBatch = 1000
 
 const cacheBytes = 2 ** 30
@@ -71,13 +71,13 @@ export class Engine {
   readonly space: Space
   readonly #arena = new Arena()
 
-  constructor(incarnation: string) {
+  constructor(epoch: string) {
     this.replica = new Replica({
       node: '00000000000000aa',
-      incarnation,
+      epoch,
       rows: { get: () => undefined },
       cacheBytes,
-      retention: { keepMs: Infinity, keepBytes: Infinity },
+      retention: { retentionMs: Infinity, retentionBytes: Infinity },
     })
     this.space = this.replica.open('tasks')
   }

@@ -1,4 +1,7 @@
-/** A short-lived program with a bucket: it starts, reads everything, writes, is sure, and ends. Prints the entries that it found. */
+/**
+ * A short-lived bucket job: it starts, reads everything, writes, waits for the bucket's acknowledgement and exits.
+ * Prints the number of entries that it found.
+ */
 import { openNode } from '../../src/index.ts'
 
 const [bucket = '', fleetKey = ''] = process.argv.slice(2)

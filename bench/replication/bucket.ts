@@ -1,4 +1,7 @@
-/** Members that have only a bucket: how soon they hear of each other, what their requests amount to, and how long a short job takes. */
+/**
+ * Benchmarks members that replicate only through a bucket: propagation lag, request cost, and the duration of a short
+ * job.
+ */
 import { execFile } from 'node:child_process'
 import { mkdir, symlink, writeFile } from 'node:fs/promises'
 import { setPriority } from 'node:os'
@@ -15,7 +18,7 @@ import { inFolder } from '../harness/temp-dir.ts'
 import { exactly, spread } from '../harness/measure.ts'
 import type { Figure, Outcome, Plan, Scenario, Suite } from '../harness/scenario.ts'
 
-/** Members and server share the cores. Where this is allowed, other programs get less of them. */
+/** Members and server share the cores, so raise their scheduling priority where that is permitted. */
 function goFirst(): void {
   try {
     setPriority(-20)
@@ -24,7 +27,7 @@ function goFirst(): void {
   }
 }
 
-/** Runs the work with an S3 server, which nodes and programs find in the environment. */
+/** Runs the callback with an S3 server, whose address is passed to nodes and jobs in the environment. */
 async function withBucket(work: (fleetKey: string, dir: string) => Promise<Outcome>): Promise<Outcome> {
   goFirst()
   const missing = versity.missing()
@@ -40,7 +43,7 @@ async function withBucket(work: (fleetKey: string, dir: string) => Promise<Outco
   })
 }
 
-/** The program as users run it, in JavaScript. */
+/** The job as users run it, compiled to JavaScript. */
 async function compiled(dir: string): Promise<string> {
   const root = fileURLToPath(new URL('../..', import.meta.url))
   const settings = join(dir, 'tsconfig.json')
@@ -59,7 +62,7 @@ async function compiled(dir: string): Promise<string> {
   return join(dir, 'dist', 'bench', 'replication', 'bucket-job.js')
 }
 
-/** Each member writes so often, on average. */
+/** The mean interval between the writes of each member. */
 const everyMs = 10_000
 
 const lag: Scenario = {
@@ -120,7 +123,7 @@ const lag: Scenario = {
     }),
 }
 
-/** The cost of an hour by the design: requests that create an object, and that read one. */
+/** The design's budget for one hour: the numbers of object writes and reads. */
 const expected = [
   { members: 1, writes: 0, creates: 0, reads: 120 },
   { members: 10, writes: 60, creates: 660, reads: 23_400 },
@@ -147,14 +150,14 @@ const requests: Scenario = {
         if (answered.kind === 'found') counts.bytes += answered.bytes.length
         return answered
       }
-      // A fleet that has just begun asks more often.
-      fleet.bench.passMs(400_000)
+      // A fleet that has just started polls more often.
+      fleet.cluster.advanceMs(400_000)
       Object.assign(counts, { get: 0, create: 0, list: 0, delete: 0, bytes: 0 })
       const minutes = 10
       const steps = minutes * members
       for (let at = 0; at < steps; at++) {
-        if (writes > 0) set(fleet.bench, all[(at * 7) % members] as number, `k-${at % members}`, at)
-        fleet.bench.passMs(60_000 / members)
+        if (writes > 0) set(fleet.cluster, all[(at * 7) % members] as number, `k-${at % members}`, at)
+        fleet.cluster.advanceMs(60_000 / members)
       }
       const hourly = 60 / minutes
       const of = `${members} member${members === 1 ? '' : 's'}`
@@ -182,7 +185,7 @@ const requests: Scenario = {
 const job: Scenario = {
   name: 'a job',
   measures:
-    'A program starts, reads a space of 10,000 entries, writes, is sure that the bucket has it, and ends. From the start of its process.',
+    'A job starts, reads a space of 10,000 entries, writes, waits until the bucket has the write, and exits. Measured from the start of its process.',
   run: ({ quick }: Plan) =>
     withBucket(async (fleetKey, dir) => {
       const bucket = 's3://skein/job'
@@ -210,6 +213,6 @@ const job: Scenario = {
 
 export const bucket: Suite = {
   name: 'bucket',
-  says: 'members that have only an S3 bucket: lag, requests and bytes, and a short job',
+  description: 'members that have only an S3 bucket: lag, requests and bytes, and a short job',
   scenarios: [lag, requests, job],
 }

@@ -1,19 +1,19 @@
 /**
- * A fleet of whole nodes for measurements: the simulator's hosts and network with real machines, but without its
- * faults and checkers. It reads the packets to find out which node received which delta, over how many hops and how
- * often.
+ * A fleet of complete nodes for measurements: the simulator's hosts and network with real state machines, but without
+ * its faults and checkers. It inspects the packets to record which node received which delta, over how many hops and
+ * how often.
  */
 import { register } from '../../src/crdt/types/register.ts'
-import type { Dot, OriginId } from '../../src/crdt/dot.ts'
+import type { Dot, OriginId } from '../../src/crdt/version-vector.ts'
 import { Machine } from '../../src/node/machine/machine.ts'
 import type { Input, MachineConfig, Output } from '../../src/node/machine/input-output.ts'
-import { Agenda } from '../../src/base/agenda.ts'
-import { Host, type HostContext, type NodeRun } from '../../packages/testing/sim/host.ts'
+import { EventQueue } from '../../src/base/collections/scheduled-event-heap.ts'
+import { Host, type HostContext, type NodeRun } from '../../packages/testing/sim/node-driver.ts'
 import { SimNetwork, type NetworkHost } from '../../packages/testing/sim/network.ts'
-import type { SimOptions } from '../../packages/testing/sim/options.ts'
+import type { SimOptions } from '../../packages/testing/sim/random-options.ts'
 import { prng, type Prng } from '../../src/base/prng.ts'
 import { decodePacket } from '../../src/wire/codec.ts'
-import type { NodeId } from '../../src/wire/frame.ts'
+import type { NodeId } from '../../src/wire/frame-types.ts'
 import type { ContentChange } from '../../src/replica/replica.ts'
 
 const spaceName = 'facts'
@@ -28,26 +28,26 @@ function optionsOf(seed: number, nodes: number): SimOptions {
     types: ['register'],
     writes: 0,
     faultsMs: 0,
-    faults: { crash: 0, network: 0, weather: 0, clock: 0, freeze: 0, disk: 0, directory: 0, damage: 0, twin: 0 },
-    retention: { keepMs: 86_400_000, keepBytes: 64 << 20 },
+    faults: { crash: 0, network: 0, netem: 0, clock: 0, freeze: 0, disk: 0, directory: 0, corruption: 0, twin: 0 },
+    retention: { retentionMs: 86_400_000, retentionBytes: 64 << 20 },
     cacheBytes: 1_000_000,
-    bounds: {},
+    syncLimits: {},
     durability: all.map(() => 'disk'),
     skewMs: all.map(() => 0),
     driftPpm: all.map(() => 0),
     latencyMs: [1, 2],
     syncMs: [1, 2],
     pageRows: 256,
-    keysOfType: 1,
+    keysPerType: 1,
     restartAll: false,
-    opensLate: false,
+    opensLazily: false,
     upgrades: false,
     lost: [],
-    ambushes: 0,
+    snapshotCrashes: 0,
     rules: false,
-    moreRules: false,
-    tells: false,
-    readies: false,
+    extendedRules: false,
+    notifies: false,
+    pipelines: false,
     presence: false,
   }
 }
@@ -98,7 +98,7 @@ export class Fleet implements HostContext {
   now = 0
   /** Called after every step of a node. */
   stepped: (host: Host) => void = () => {}
-  readonly #agenda = new Agenda()
+  readonly #agenda = new EventQueue()
   readonly #tracks = new Map<OriginId, Map<number, Track>>()
   readonly #carried = new WeakMap<Uint8Array, Carried>()
   #writes = 0
@@ -130,15 +130,12 @@ export class Fleet implements HostContext {
     this.now = until
   }
 
-  /**
-   * Runs until `holds` is true, checking it every `lookMs`. Returns the time that it took, or undefined after
-   * `mostMs`.
-   */
-  runUntil(holds: () => boolean, lookMs: number, mostMs: number): number | undefined {
+  /** Runs until `holds` is true, checking it every `pollMs`. Returns the elapsed time, or undefined after `maxMs`. */
+  runUntil(holds: () => boolean, pollMs: number, maxMs: number): number | undefined {
     const since = this.now
     while (!holds()) {
-      if (this.now - since >= mostMs) return undefined
-      this.run(lookMs)
+      if (this.now - since >= maxMs) return undefined
+      this.run(pollMs)
     }
     return this.now - since
   }
@@ -231,7 +228,7 @@ export class Fleet implements HostContext {
 
   log(): void {}
 
-  accused(): void {}
+  peerFault(): void {}
 
   violate(rule: string, what: string): void {
     throw new Error(`${rule}: ${what}`)

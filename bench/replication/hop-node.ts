@@ -108,7 +108,7 @@ process.on('message', (order: Order) => {
     case 'state': {
       const links = node?.peers.list().filter(({ linked }) => linked).length ?? 0
       const open = raws.filter((socket) => socket.readyState === WebSocket.OPEN).length
-      return say({ kind: 'state', links, raws: open, sentBytes: node?.network.traffic.sentBytes ?? 0 })
+      return say({ kind: 'state', links, raws: open, sentBytes: node?.driver.traffic.sentBytes ?? 0 })
     }
     case 'close':
       return void close()

@@ -1,7 +1,7 @@
 /**
- * One hop between processes: the time from a write until another process can read it, compared with a raw WebSocket
- * mesh among the same processes. The two systems take turns, write by write, so that other load on the machine
- * affects both.
+ * Measures one hop between processes: the time from a write until another process can read it, compared with a raw
+ * WebSocket mesh among the same processes. The two systems alternate write by write, so that background load affects
+ * both.
  */
 import { fork, type ChildProcess } from 'node:child_process'
 import { mkdtemp, rm } from 'node:fs/promises'
@@ -19,7 +19,7 @@ const child = fileURLToPath(new URL('hop-node.ts', import.meta.url))
 /** Writes per second for each system. */
 const writesPerSecond = 50
 const textBytes = 64
-/** Writes by each system before measuring. A guess: by then V8 has compiled the hot code. */
+/** Warm-up writes per system, assumed to be enough for V8 to compile the hot code. */
 const warmingWrites = 3_000
 const openMs = 30_000
 
@@ -167,7 +167,7 @@ function sliced(values: readonly number[]): number[][] {
 function oneHop(nodes: number, durability: Durability, judged: boolean): Scenario {
   return {
     name: `${nodes} nodes, ${durability}`,
-    measures: `Milliseconds from a write in one process until another process can read it. ${nodes} nodes take turns, with ${writesPerSecond} writes a second in all. Compared with a message of the same size over a raw full mesh of WebSockets among the same processes.`,
+    measures: `Milliseconds from a write in one process until another process can read it. ${nodes} nodes write round-robin, ${writesPerSecond} times a second in total. Compared with a message of the same size over a raw full mesh of WebSockets among the same processes.`,
     async run({ quick, progress }) {
       const { latencies, size } = await run(nodes, durability, quick ? 700 : 5_600, progress)
       const [mine, theirs] = [sliced(latencies.skein), sliced(latencies.raw)]
@@ -197,6 +197,6 @@ function oneHop(nodes: number, durability: Durability, judged: boolean): Scenari
 
 export const hop: Suite = {
   name: 'hop',
-  says: 'from a write in one process to a read in another, compared with raw sockets',
+  description: 'from a write in one process to a read in another, compared with raw sockets',
   scenarios: [oneHop(3, 'os', true), oneHop(8, 'os', true), oneHop(3, 'disk', false)],
 }

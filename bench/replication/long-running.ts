@@ -1,19 +1,20 @@
-/** The costs of a fleet that has run for a year: restarts, finished tasks, many spaces, many programs. */
+/** The costs of a fleet that has run for a year: restarts, finished tasks, many spaces and many clients. */
 import { randomBytes } from 'node:crypto'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from '../../packages/client/index.ts'
-import { openNode, type SkeinNode } from '../../src/index.ts'
-import { createHttp } from '../../src/service/http/http.ts'
+import type { SkeinNode } from '../../src/index.ts'
+import { createHttp } from '../../src/service/http/create-http-api.ts'
 import { inFolder } from '../harness/temp-dir.ts'
 import { exactly, spread } from '../harness/measure.ts'
 import type { Scenario, Suite } from '../harness/scenario.ts'
+import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
 const used = (): number => {
   const { user, system } = process.cpuUsage()
   return (user + system) / 1000
 }
-const trafficOf = ({ network }: SkeinNode): number => network.traffic.sentBytes + network.traffic.receivedBytes
+const trafficOf = ({ driver }: SkeinNode): number => driver.traffic.sentBytes + driver.traffic.receivedBytes
 
 const restarts: Scenario = {
   name: 'restarts',
@@ -26,7 +27,7 @@ const restarts: Scenario = {
       const open = async (host: number): Promise<SkeinNode> => {
         const listen = 'ws://127.0.0.1:0'
         const options = { dir: join(dir, `${host}`), agent: `host-${host}`, fleet: 'year', durability: 'os' } as const
-        const node = await openNode({ ...options, listen, join: addresses.slice(0, 3) })
+        const node = await openNodeWithPlugins({ ...options, listen, join: addresses.slice(0, 3) })
         addresses.unshift(...node.status().addresses)
         node.space('facts').counter('starts').incr(1)
         await node.synced({ peers: 1, timeoutMs: 10_000 }).catch(() => undefined)
@@ -54,11 +55,11 @@ const history: Scenario = {
   run: ({ quick, progress }) =>
     inFolder(async (dir) => {
       const writers = quick ? 3_000 : 5_000
-      await using node = await openNode({ dir, agent: 'ann', durability: 'os' })
+      await using node = await openNodeWithPlugins({ dir, agent: 'ann', durability: 'os' })
       const space = node.space('facts')
       for (let made = 0; made < writers; made++) {
         if (made % 100 === 0) progress(`writer ${made} of ${writers}`)
-        node.network.feed({ kind: 'incarnation', incarnation: randomBytes(8).toString('hex') })
+        node.driver.feed({ kind: 'epoch', epoch: randomBytes(8).toString('hex') })
         await space.record(`k${made % 50}`).set({ made }).durable
       }
       let kept = 0
@@ -74,7 +75,7 @@ const finishedTasks: Scenario = {
   run: ({ quick, progress }) =>
     inFolder(async (dir) => {
       const tasks = quick ? 10_000 : 100_000
-      const open = (): Promise<SkeinNode> => openNode({ dir, agent: 'ann', durability: 'os' })
+      const open = (): Promise<SkeinNode> => openNodeWithPlugins({ dir, agent: 'ann', durability: 'os' })
       const node = await open()
       const space = node.space('shop')
       for (let made = 0; made < tasks; made += 500) {
@@ -112,9 +113,14 @@ const idleSpaces: Scenario = {
   async run({ quick, progress }) {
     const spaces = 999
     const options = { memory: true, fleet: 'year' } as const
-    await using one = await openNode({ ...options, agent: 'one', listen: 'ws://127.0.0.1:0' })
+    await using one = await openNodeWithPlugins({ ...options, agent: 'one', listen: 'ws://127.0.0.1:0' })
     for (let at = 0; at < spaces; at++) one.space(`space-${at}`).register('k').set(at)
-    await using other = await openNode({ ...options, agent: 'other', listen: [], join: one.status().addresses })
+    await using other = await openNodeWithPlugins({
+      ...options,
+      agent: 'other',
+      listen: [],
+      join: one.status().addresses,
+    })
     await other.synced({ peers: 1 })
     progress('waiting')
     await sleep(5_000)
@@ -127,10 +133,10 @@ const idleSpaces: Scenario = {
 
 const programs: Scenario = {
   name: 'programs',
-  measures: 'Programs that are connected to one node at once, and write.',
+  measures: 'Clients that are connected to one node at once, and write.',
   async run({ quick }) {
     const count = quick ? 600 : 4_000
-    await using node = await openNode({ memory: true, agent: 'node' })
+    await using node = await openNodeWithPlugins({ memory: true, agent: 'node' })
     await using server = await createHttp({ node, port: 0 })
     const clients = await Promise.all(
       Array.from({ length: count }, (_, at) => connect({ node: server.url, agent: `agent-${at}` })),
@@ -149,6 +155,6 @@ const programs: Scenario = {
 
 export const year: Suite = {
   name: 'year',
-  says: 'the costs of a fleet after a year',
+  description: 'the costs of a fleet after a year',
   scenarios: [restarts, history, finishedTasks, idleSpaces, programs],
 }

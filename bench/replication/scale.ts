@@ -5,12 +5,12 @@
  * These scenarios run gossip machines alone, in the simulated fleets of their tests. For whole nodes see
  * whole-nodes.ts.
  */
-import { Agenda } from '../../src/base/agenda.ts'
+import { EventQueue } from '../../src/base/collections/scheduled-event-heap.ts'
 import { limits } from '../../src/base/limits.ts'
 import { prng } from '../../src/base/prng.ts'
 import { Fleet, nodeId, originOf, Overlays, space } from '../../test/support/gossip/fleet.test-kit.ts'
-import { PeerQueue } from '../../src/gossip/queue.ts'
-import type { NodeId } from '../../src/wire/frame.ts'
+import { PeerQueue } from '../../src/gossip/delta-send-queue.ts'
+import type { NodeId } from '../../src/wire/frame-types.ts'
 import { exactly, percentile } from '../harness/measure.ts'
 import type { Figure, Scenario, Series, Spread, Suite } from '../harness/scenario.ts'
 import { idle, lossy, partition, slowNode, wholeFleet } from './whole-nodes.ts'
@@ -30,15 +30,15 @@ function spreadOf(values: readonly number[]): Spread {
 interface Size {
   readonly nodes: number
   readonly seeds: number
-  readonly mostHops: number
-  readonly mostCopies: number
+  readonly maxHops: number
+  readonly maxCopies: number
 }
 
 const sizes: readonly Size[] = [
-  { nodes: 10, seeds: 10, mostHops: 1, mostCopies: 1.0 },
-  { nodes: 100, seeds: 10, mostHops: 4, mostCopies: 1.1 },
-  { nodes: 1000, seeds: 3, mostHops: 6, mostCopies: 1.1 },
-  { nodes: 10_000, seeds: 1, mostHops: 8, mostCopies: 1.2 },
+  { nodes: 10, seeds: 10, maxHops: 1, maxCopies: 1.0 },
+  { nodes: 100, seeds: 10, maxHops: 4, maxCopies: 1.1 },
+  { nodes: 1000, seeds: 3, maxHops: 6, maxCopies: 1.1 },
+  { nodes: 10_000, seeds: 1, maxHops: 8, maxCopies: 1.2 },
 ]
 
 const writers = 8
@@ -47,15 +47,15 @@ const settling = 12
 const counted = 3
 
 function spreadIn({ nodes }: Size, seed: number): { hops: number[]; copies: number; first: number; notices: number } {
-  const world = new Overlays(seed, nodes)
-  const writing = world.all.slice(0, writers)
-  const first = world.measure(writing, 500).payloads
-  for (let round = 1; round < settling; round++) world.measure(writing, 500)
+  const overlays = new Overlays(seed, nodes)
+  const writing = overlays.all.slice(0, writers)
+  const first = overlays.measure(writing, 500).payloads
+  for (let round = 1; round < settling; round++) overlays.measure(writing, 500)
   const hops: number[] = []
   let payloads = 0
   let notices = 0
   for (let round = 0; round < counted; round++) {
-    const spread = world.measure(writing, 500)
+    const spread = overlays.measure(writing, 500)
     if (spread.missing > 0) throw new Error(`${spread.missing} deltas did not arrive`)
     hops.push(...spread.hops)
     payloads += spread.payloads
@@ -80,7 +80,7 @@ const broadcast: Scenario = {
     const floods: string[] = []
     const used = quick ? sizes.filter(({ nodes }) => nodes <= 1000).map((size) => ({ ...size, seeds: 1 })) : sizes
     for (const size of used) {
-      const { nodes, seeds, mostHops, mostCopies } = size
+      const { nodes, seeds, maxHops, maxCopies } = size
       const label = nodes.toLocaleString('en')
       const runs = Array.from({ length: seeds }, (_, seed) => {
         progress(`${label} nodes, seed ${seed}`)
@@ -94,10 +94,10 @@ const broadcast: Scenario = {
           name: `hops to all ${label}, worst`,
           unit: 'hops',
           value: exactly(Math.max(...hops)),
-          goal: { atMost: mostHops },
+          goal: { atMost: maxHops },
         },
         { name: `hops to all ${label}`, unit: 'hops', value: spreadOf(hops) },
-        { name: `copies a node, ${label}`, unit: 'copies', value: copies, goal: { atMost: mostCopies } },
+        { name: `copies a node, ${label}`, unit: 'copies', value: copies, goal: { atMost: maxCopies } },
         { name: `notices a node and round, ${label}`, unit: 'frames', value: spreadOf(runs.map((run) => run.notices)) },
       )
       hopPoints.push([nodes, Math.max(...hops)])
@@ -116,14 +116,14 @@ const broadcast: Scenario = {
         x: 'nodes',
         logarithmic: true,
         points: hopPoints,
-        goal: goals((one) => one.mostHops),
+        goal: goals((one) => one.maxHops),
       },
       {
         name: 'payload copies a node',
         x: 'nodes',
         logarithmic: true,
         points: copyPoints,
-        goal: goals((one) => one.mostCopies),
+        goal: goals((one) => one.maxCopies),
       },
     ]
     return {
@@ -280,7 +280,7 @@ const sendMs = 0.015
 
 interface Delivered {
   readonly lags: number[]
-  readonly mostHeld: number
+  readonly maxHeld: number
   readonly caughtUp: number
 }
 
@@ -288,13 +288,13 @@ interface Delivered {
  * One writer and its queues. With `slow`, the last peer accepts only 20 kB/s. The writer sends one message at a time.
  */
 function deliver(slow: boolean, forMs: number): Delivered {
-  const agenda = new Agenda()
+  const agenda = new EventQueue()
   const random = prng(7)
   const queues = Array.from({ length: peers }, () => new PeerQueue())
   const origin = originOf(nodeId(1))
   const writtenMs: number[] = [0]
   const lags: number[] = []
-  let mostHeld = 0
+  let maxHeld = 0
   let caughtUp = 0
   let nowMs = 0
   let senderMs = 0
@@ -325,7 +325,7 @@ function deliver(slow: boolean, forMs: number): Delivered {
     const dot = { origin, seq: writtenMs.length - 1 }
     for (const [peer, queue] of queues.entries()) {
       queue.push(space, dot, deltaBytes)
-      mostHeld = Math.max(mostHeld, queue.heldBytes)
+      maxHeld = Math.max(maxHeld, queue.heldBytes)
       flush(peer)
     }
     agenda.plan(nowMs + writeMs, write)
@@ -335,7 +335,7 @@ function deliver(slow: boolean, forMs: number): Delivered {
     nowMs = agenda.nextAt
     agenda.next()?.run()
   }
-  return { lags, mostHeld, caughtUp }
+  return { lags, maxHeld, caughtUp }
 }
 
 const slowPeer: Scenario = {
@@ -351,7 +351,7 @@ const slowPeer: Scenario = {
         {
           name: 'held for the slow one, at most',
           unit: 'bytes',
-          value: exactly(with_.mostHeld),
+          value: exactly(with_.maxHeld),
           goal: { atMost: limits.peerQueueBytes },
         },
         {
@@ -372,6 +372,6 @@ const slowPeer: Scenario = {
 
 export const scale: Suite = {
   name: 'scale',
-  says: 'many nodes in virtual time: hops, copies, deaths, stalls, loss, a partition, a slow peer',
+  description: 'many nodes in virtual time: hops, copies, deaths, stalls, loss, a partition, a slow peer',
   scenarios: [broadcast, death, stalls, slowPeer, lossy, partition, slowNode, idle, wholeFleet],
 }

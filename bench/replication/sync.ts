@@ -3,17 +3,17 @@
  * the figures are the same on every machine.
  */
 import { AntiEntropy } from '../../src/anti-entropy/anti-entropy.ts'
-import { binaryString, compareBytes } from '../../src/base/bytes.ts'
+import { binaryString, compareBytes } from '../../src/base/encoding/bytes.ts'
 import { prng } from '../../src/base/prng.ts'
-import type { Row, RowReader, RowSink } from '../../src/base/rows.ts'
-import type { Path, Siblings, TypeId } from '../../src/crdt/merge-cell.ts'
-import { encodeSnapshot } from '../../src/crdt/snapshot.ts'
+import type { Row, RowReader, RowSink } from '../../src/base/row-interfaces.ts'
+import type { Path, Siblings, TypeId } from '../../src/crdt/cell-model-and-merge.ts'
+import { encodeSnapshot } from '../../src/crdt/canonical-snapshot.ts'
 import { register } from '../../src/crdt/types/register.ts'
 import { Replica } from '../../src/replica/replica.ts'
 import { spaceRange, table, tableRange, tablesToOpen } from '../../src/replica/row-keys.ts'
 import type { Space } from '../../src/replica/space.ts'
 import { decodePacket, encodePackets } from '../../src/wire/codec.ts'
-import type { NodeId } from '../../src/wire/frame.ts'
+import type { NodeId } from '../../src/wire/frame-types.ts'
 import { keyOf, textOf } from '../harness/data.ts'
 import { exactly } from '../harness/measure.ts'
 import type { Figure, Goal, Outcome, Plan, Scenario, Suite, Unit } from '../harness/scenario.ts'
@@ -24,7 +24,7 @@ const pageRows = 512
 /** Rows in a map, sorted for each scan. */
 class Rows implements RowReader, RowSink {
   readonly rows: Map<string, Uint8Array>
-  /** Log rows are dropped, so that the other side must adopt cells instead of deltas. */
+  /** Log rows are dropped, so that the other side needs a snapshot transfer instead of deltas. */
   withoutLog = false
 
   constructor(rows: Map<string, Uint8Array> = new Map()) {
@@ -53,13 +53,13 @@ class Rows implements RowReader, RowSink {
   }
 }
 
-function open(rows: Rows, node: string, incarnation: number): Replica {
+function open(rows: Rows, node: string, epoch: number): Replica {
   const replica = new Replica({
     node,
-    incarnation: incarnation.toString(16).padStart(16, '0'),
+    epoch: epoch.toString(16).padStart(16, '0'),
     rows,
     cacheBytes: 64_000_000,
-    retention: { keepMs: 1e12, keepBytes: 1e12 },
+    retention: { retentionMs: 1e12, retentionBytes: 1e12 },
   })
   for (const each of tablesToOpen) for (const [key, value] of rows.list(tableRange(each))) replica.load(key, value)
   return replica
@@ -103,7 +103,7 @@ interface Exchanged {
   readonly first: number
 }
 
-/** Sends greetings and lets both sides talk until nothing is in flight. Each frame takes half a round trip. */
+/** Sends digests and runs both sides until nothing is in flight. Each frame takes half a round trip. */
 function exchange(a: Side, b: Side): Exchanged {
   for (const [one, other] of [
     [a, b],
@@ -134,12 +134,12 @@ function exchange(a: Side, b: Side): Exchanged {
           const rows = scan.list.slice(scan.at, (scan.at += pageRows))
           side.sync.page(output.scan, rows, scan.at >= scan.list.length, side.rows, nowMs)
         } else if (output.kind === 'end-scan') side.scans.delete(output.scan)
-        else if (output.kind === 'fault') throw new Error(output.what)
+        else if (output.kind === 'fault') throw new Error(output.message)
       }
       side.commit()
     }
   }
-  a.sync.greetAll(b.node)
+  a.sync.sendDigests(b.node)
   collect(a)
   while (flying.length > 0) {
     const arriving = flying
@@ -150,7 +150,7 @@ function exchange(a: Side, b: Side): Exchanged {
     if (b.sync.drained(a.node, nowMs)) collect(b)
     for (const { to, from, packet } of arriving) {
       for (const frame of decodePacket(packet).frames) {
-        if (first === 0 && (frame.kind === 'deltas' || frame.kind === 'tree-cells')) first = half
+        if (first === 0 && (frame.kind === 'deltas' || frame.kind === 'snapshot-chunk')) first = half
         to.sync.handle(from.node, frame, nowMs)
       }
       collect(to)
@@ -218,15 +218,17 @@ const sizeName = (entries: number): string => `10^${Math.log10(entries)}`
 
 const equal: Scenario = {
   name: 'equal replicas',
-  measures: 'One round: a greeting about one space to a peer with the same state.',
+  measures: 'One round: the digest of one space, sent to a peer with the same state.',
   async run(plan: Plan): Promise<Outcome> {
     const figures: Figure[] = []
     for (const entries of sizes(plan)) {
       plan.progress(`equal, ${entries}`)
       const [one, other] = filledPair(entries)
-      const told = exchange(new Side('aaaaaaaaaaaaaaaa', one), new Side('bbbbbbbbbbbbbbbb', other))
-      figures.push(figure(`${sizeName(entries)} entries: bytes`, 'bytes', told.total, { atMost: 32 }))
-      figures.push(figure(`${sizeName(entries)} entries: answers`, 'round trips', told.roundTrips - 0.5, { atMost: 0 }))
+      const traffic = exchange(new Side('aaaaaaaaaaaaaaaa', one), new Side('bbbbbbbbbbbbbbbb', other))
+      figures.push(figure(`${sizeName(entries)} entries: bytes`, 'bytes', traffic.total, { atMost: 32 }))
+      figures.push(
+        figure(`${sizeName(entries)} entries: answers`, 'round trips', traffic.roundTrips - 0.5, { atMost: 0 }),
+      )
     }
     return { figures: [...figures, ...costs('full version vectors', fullVectors(origins))] }
   },
@@ -235,7 +237,7 @@ const equal: Scenario = {
 const missedWrites: Scenario = {
   name: 'missed writes',
   measures:
-    'A peer lacks the last d deltas of one writer, in a space of 100 origins; one greeting from a node that has them.',
+    'A peer is missing the last d deltas of one writer, in a space of 100 origins; one digest from a node that has them.',
   async run(plan: Plan): Promise<Outcome> {
     const figures: Figure[] = []
     for (const entries of sizes(plan)) {
@@ -250,16 +252,15 @@ const missedWrites: Scenario = {
         let deltaBytes = 0
         const log = a.space.history.log(a.replica.origin)
         for (let seq = 1; seq <= log.seq; seq++) deltaBytes += log.entry(seq)?.body.length ?? 0
-        const told = exchange(a, b)
+        const traffic = exchange(a, b)
         if (compareBytes(a.space.history.contextDigest(), b.space.history.contextDigest()) !== 0)
           throw new Error('they differ')
-        const most = 1.15 * deltaBytes + 6 * (origins + 1) + 100
+        const max = 1.15 * deltaBytes + 6 * (origins + 1) + 100
         const name = `${sizeName(entries)} entries, ${count} missed`
-        figures.push(figure(`${name}: bytes`, 'bytes', told.total, { atMost: Math.floor(most) }))
+        figures.push(figure(`${name}: bytes`, 'bytes', traffic.total, { atMost: Math.floor(max) }))
         figures.push(figure(`${name}: of it deltas`, 'bytes', deltaBytes))
-        // Counted from the moment when the peer learns of the deltas. Before that, the greeting takes half a round
-        // trip.
-        figures.push(figure(`${name}: to the first`, 'round trips', told.first - 0.5, { atMost: 1 }))
+        // Counted from when the peer learns of the deltas. Before that, the digest takes half a round trip.
+        figures.push(figure(`${name}: to the first`, 'round trips', traffic.first - 0.5, { atMost: 1 }))
       }
     }
     return {
@@ -282,7 +283,7 @@ function cellsOf(space: Space, rows: Rows): (readonly [string, TypeId, Path, Sib
 
 const join: Scenario = {
   name: 'cold join',
-  measures: 'An empty node adopts a space: all bytes, compared with those of the canonical snapshot of its state.',
+  measures: 'An empty node bootstraps a space: all bytes, compared with those of the canonical snapshot of its state.',
   async run(plan: Plan): Promise<Outcome> {
     const figures: Figure[] = []
     for (const entries of sizes(plan)) {
@@ -297,11 +298,11 @@ const join: Scenario = {
       }
       cells.length = 0
       const b = new Side('bbbbbbbbbbbbbbbb', new Rows())
-      const told = exchange(a, b)
+      const traffic = exchange(a, b)
       if (a.space.tree.root.some((lane, at) => lane !== b.space.tree.root[at])) throw new Error('they differ')
-      figures.push(figure(`${sizeName(entries)} entries: bytes / state`, 'x', told.total / state, { atMost: 1.1 }))
-      figures.push(figure(`${sizeName(entries)} entries: bytes`, 'bytes', told.total))
-      figures.push(figure(`${sizeName(entries)} entries: to the first cell`, 'round trips', told.first - 0.5))
+      figures.push(figure(`${sizeName(entries)} entries: bytes / state`, 'x', traffic.total / state, { atMost: 1.1 }))
+      figures.push(figure(`${sizeName(entries)} entries: bytes`, 'bytes', traffic.total))
+      figures.push(figure(`${sizeName(entries)} entries: to the first cell`, 'round trips', traffic.first - 0.5))
     }
     return { figures }
   },
@@ -309,6 +310,6 @@ const join: Scenario = {
 
 export const sync: Suite = {
   name: 'sync',
-  says: 'anti-entropy between two nodes: bytes and round trips',
+  description: 'anti-entropy between two nodes: bytes and round trips',
   scenarios: [equal, missedWrites, join],
 }

@@ -6,7 +6,7 @@
 import { getHeapStatistics, setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { limits } from '../../src/base/limits.ts'
-import type { Host } from '../../packages/testing/sim/host.ts'
+import type { Host } from '../../packages/testing/sim/node-driver.ts'
 import { Fleet, machineOf, type Track } from './fleet.ts'
 import { exactly, percentile, spread } from '../harness/measure.ts'
 import type { Figure, Scenario, Series } from '../harness/scenario.ts'
@@ -22,7 +22,7 @@ function processorMs(): number {
   return (user + system) / 1000
 }
 
-/** A fleet in which all nodes know each other, all links are up, and there is no news. */
+/** A fleet in which all nodes know each other, all links are up, and membership gossip has died down. */
 function settledFleet(seed: number, nodes: number): Fleet {
   const fleet = new Fleet(seed, nodes)
   fleet.start(Math.max(1000, 10 * nodes))
@@ -68,16 +68,16 @@ function lossIn(nodes: number, seed: number): { lags: number[]; missing: number 
     for (const host of writing) fleet.write(host, write)
     fleet.run(200)
   }
-  const weather = { loss, duplicate: 0, reorder: 0, garble: 0, delayMs: 0 }
+  const netem = { loss, duplicate: 0, reorder: 0, garble: 0, delayMs: 0 }
   const forMs = lossyWrites * writeEveryMs + 60_000
-  fleet.network.weather({
-    kind: 'weather',
+  fleet.network.netem({
+    kind: 'netem',
     at: fleet.now,
     chance: 0,
     forMs,
     from: undefined,
     to: undefined,
-    ...weather,
+    ...netem,
   })
   const tracks: Track[] = []
   for (let write = 0; write < lossyWrites; write++) {
@@ -201,12 +201,12 @@ export const partition: Scenario = {
 
 // --- at rest ----------------------------------------------------------------------------------------------------
 
-/** As many nodes as write to all others directly: every one of them keeps a link to each. */
+/** The largest fleet that forms a full mesh, in which every node keeps a link to every other. */
 const resting = { nodes: 32, settlingMs: 60_000, seconds: 60 }
 
 export const idle: Scenario = {
   name: 'idle',
-  measures: `${resting.nodes} whole nodes without news for a minute. Each step wakes a process, which costs a host more than what the step does.`,
+  measures: `${resting.nodes} whole nodes that are idle for a minute. Each step wakes a process, which costs a host more than the step itself.`,
   async run() {
     const { nodes, settlingMs, seconds } = resting
     const fleet = settledFleet(1, nodes)
@@ -237,21 +237,21 @@ export const idle: Scenario = {
 interface Size {
   readonly nodes: number
   readonly seeds: number
-  readonly mostHops: number
-  readonly mostCopies: number
+  readonly maxHops: number
+  readonly maxCopies: number
 }
 
 const sizes: readonly Size[] = [
-  { nodes: 10, seeds: 5, mostHops: 1, mostCopies: 1.0 },
-  { nodes: 100, seeds: 3, mostHops: 4, mostCopies: 1.1 },
-  { nodes: 1000, seeds: 1, mostHops: 6, mostCopies: 1.1 },
+  { nodes: 10, seeds: 5, maxHops: 1, maxCopies: 1.0 },
+  { nodes: 100, seeds: 3, maxHops: 4, maxCopies: 1.1 },
+  { nodes: 1000, seeds: 1, maxHops: 6, maxCopies: 1.1 },
 ]
 const writers = 8
 /** Rounds of writes until the broadcast trees are stable, and the rounds that are counted afterwards. */
 const settling = 12
 const counted = 3
 const idleMs = 5000
-/** The bytes per second that a node sends at rest, mostly occasional lists of members. A guess. */
+/** The bytes per second that an idle node sends, mostly periodic member lists. Untuned. */
 const restingBytes = 2000
 
 interface Spreading {
@@ -268,7 +268,8 @@ function fleetIn(nodes: number, seed: number): Spreading {
   collect()
   const before = getHeapStatistics()
   const fleet = settledFleet(seed, nodes)
-  // Wait until news about members has been repeated often enough. After that, only occasional lists are exchanged.
+  // Wait until the membership updates have been retransmitted often enough. After that, only periodic member lists are
+  // exchanged.
   const quiet = (): boolean => {
     const before = fleet.network.sentBytes
     fleet.run(5000)
@@ -312,7 +313,7 @@ export const wholeFleet: Scenario = {
     const hopPoints: [number, number][] = []
     const copyPoints: [number, number][] = []
     const used = quick ? sizes.filter(({ nodes }) => nodes <= 100).map((size) => ({ ...size, seeds: 1 })) : sizes
-    for (const { nodes, seeds, mostHops, mostCopies } of used) {
+    for (const { nodes, seeds, maxHops, maxCopies } of used) {
       const label = nodes.toLocaleString('en')
       const runs = Array.from({ length: seeds }, (_, seed) => {
         progress(`${label} nodes, seed ${seed}`)
@@ -325,10 +326,10 @@ export const wholeFleet: Scenario = {
           name: `hops to all ${label}, worst`,
           unit: 'hops',
           value: exactly(Math.max(...hops)),
-          goal: { atMost: mostHops },
+          goal: { atMost: maxHops },
         },
         { name: `hops to all ${label}`, unit: 'hops', value: spread(hops) },
-        { name: `copies a node, ${label}`, unit: 'copies', value: copies, goal: { atMost: mostCopies } },
+        { name: `copies a node, ${label}`, unit: 'copies', value: copies, goal: { atMost: maxCopies } },
         { name: `last of ${label} has it`, unit: 'ms', value: spread(runs.flatMap((run) => run.lagsMs)) },
         {
           name: `idle, sent a second by each of ${label}`,
@@ -352,14 +353,14 @@ export const wholeFleet: Scenario = {
         x: 'nodes',
         logarithmic: true,
         points: hopPoints,
-        goal: goals((one) => one.mostHops),
+        goal: goals((one) => one.maxHops),
       },
       {
         name: 'payload copies a whole node',
         x: 'nodes',
         logarithmic: true,
         points: copyPoints,
-        goal: goals((one) => one.mostCopies),
+        goal: goals((one) => one.maxCopies),
       },
     ]
     return {
@@ -381,7 +382,7 @@ const slowBytesPerSecond = 20_000
 
 interface Delivered {
   readonly lags: number[]
-  readonly mostHeld: number
+  readonly maxHeld: number
   readonly processorMs: number
 }
 
@@ -395,13 +396,13 @@ function deliver(slow: boolean, forMs: number): Delivered {
     const slowness = { bytesPerSecond: slowBytesPerSecond, forMs: Infinity, at: fleet.now, chance: 0 }
     fleet.network.slow({ kind: 'slow-link', from: writer.index, to: last.index, ...slowness })
   }
-  let mostHeld = 0
+  let maxHeld = 0
   fleet.stepped = (host) => {
     if (!slow || host !== writer) return
     const node = last.node as string
     const peer = [...machine.links.peers].find((one) => one.node === node)
     const held = (peer?.queue.heldBytes ?? 0) + fleet.network.unsentBytes(writer, last)
-    mostHeld = Math.max(mostHeld, held)
+    maxHeld = Math.max(maxHeld, held)
   }
   const value = 'x'.repeat(deltaBytes)
   const tracks: Track[] = []
@@ -418,7 +419,7 @@ function deliver(slow: boolean, forMs: number): Delivered {
       return [(appliedMs.get(index) ?? Infinity) - writtenMs]
     }),
   )
-  return { lags, mostHeld, processorMs: spentMs }
+  return { lags, maxHeld, processorMs: spentMs }
 }
 
 export const slowNode: Scenario = {
@@ -434,7 +435,7 @@ export const slowNode: Scenario = {
         {
           name: 'held for the slow one, queue and socket, at most',
           unit: 'bytes',
-          value: exactly(Math.ceil(with_.mostHeld)),
+          value: exactly(Math.ceil(with_.maxHeld)),
           goal: { atMost: limits.peerQueueBytes },
         },
         {

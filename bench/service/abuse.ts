@@ -32,6 +32,6 @@ function scenarioFor(attack: string): Scenario {
 
 export const abuse: Suite = {
   name: 'abuse',
-  says: 'latency of bystanders while one agent attacks the node',
+  description: 'latency of bystanders while one agent attacks the node',
   scenarios: Object.keys(attacks).map(scenarioFor),
 }

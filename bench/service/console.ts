@@ -1,18 +1,18 @@
-/** The web console in Chromium: bytes, time to the first content, live updates, and what it costs the node. */
+/** Benchmarks the web console in Chromium: bytes, time to first content, live updates, and the load on the node. */
 import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Page } from 'playwright-core'
 import { daemon } from '../../test/support/cli/cli.test-kit.ts'
 import { connect, type SkeinClient } from '../../packages/client/index.ts'
-import { createHttp } from '../../src/service/http/http.ts'
-import { Journal, minuteMs } from '../../src/node/journal.ts'
-import { openNode } from '../../src/node/open/open.ts'
+import { createHttp } from '../../src/service/http/create-http-api.ts'
+import { Journal, minuteMs } from '../../src/node/history/journal.ts'
 import { openBrowser } from '../../test/e2e/console/browser.ts'
 import { inFolder } from '../harness/temp-dir.ts'
 import { exactly, spread } from '../harness/measure.ts'
 import type { Figure, Outcome, Plan, Scenario, Suite } from '../harness/scenario.ts'
+import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
-/** The budget of the design. Processor time and paint depend on the machine, the others do not. */
+/** The design's budget. Only CPU time and paint time depend on the machine. */
 const goals = {
   pageKb: 60,
   scriptKb: 35,
@@ -22,9 +22,9 @@ const goals = {
   load: 1,
 }
 
-/** Scripts for the page, as text: this project has no types of the browser outside of the console. */
+/** Page scripts are strings, because DOM types are available only inside the console package. */
 const scripts = {
-  /** When the largest text was painted. That is the heading. */
+  /** The time of the largest contentful paint, which is the heading. */
   painted: `new Promise((resolve) => {
     new PerformanceObserver((list) => resolve(list.getEntries().at(-1).startTime))
       .observe({ type: 'largest-contentful-paint', buffered: true })
@@ -111,7 +111,7 @@ const first: Scenario = {
 const live: Scenario = {
   name: 'live',
   measures:
-    'The time from a write of another program until the open page shows it, and the processor time of the node for a console that is open.',
+    "The time from another client's write until the open page shows it, and the node's processor time for an open console.",
   run: ({ quick }: Plan): Promise<Outcome> =>
     withConsole(1, async ({ page, url, pid, client }) => {
       await page.goto(`${url}#/data/shop/${encodeURIComponent('order/000000')}`)
@@ -119,7 +119,7 @@ const live: Scenario = {
       const times: number[] = []
       for (let round = 0; round < (quick ? 5 : 30); round++) {
         const shown = page.evaluate<number>(scripts.shows(`state-${round}-`))
-        // The page must be quiet: changes that follow each other closely are shown together.
+        // Let the page go idle first, because it batches changes that arrive in quick succession.
         await sleep(400)
         const startMs = Date.now()
         await client
@@ -162,7 +162,7 @@ async function shareOf(pid: number, seconds: number): Promise<number> {
 
 const dayMinutes = 1_440
 
-/** The bytes that the journal of a node grows by in a day in which everything is in use, and agents come and go. */
+/** The daily growth of a node's journal in bytes, when every feature is in use and agents come and go. */
 async function journalBytes(nodes: number, budgets: number, events: number): Promise<number> {
   let [nowMs, sizeBytes] = [1_800_000_000_000, 0]
   const journal = new Journal({
@@ -194,7 +194,7 @@ const past: Scenario = {
     'A page of tasks and one of entries, as they were before most of the changes that a space of 18,000 entries has had, and as they are. Also the bytes of the journal a day.',
   run: ({ quick }: Plan): Promise<Outcome> =>
     inFolder(async (dir) => {
-      await using node = await openNode({ dir })
+      await using node = await openNodeWithPlugins({ dir })
       await using server = await createHttp({ node, port: 0 })
       const space = node.space('shop')
       const [entries, changes] = quick ? [3_000, 10_000] : [18_000, 60_000]
@@ -246,6 +246,6 @@ const past: Scenario = {
 
 export const webConsole: Suite = {
   name: 'console',
-  says: 'the web console in Chromium: bytes, first content, live updates, earlier moments',
+  description: 'the web console in Chromium: bytes, first content, live updates, earlier moments',
   scenarios: [first, live, past],
 }

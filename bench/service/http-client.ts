@@ -27,7 +27,7 @@ function requestsOf({ kind, count }: Job): (at: number) => string {
   }
 }
 
-/** Each connection sends its next request when it has received the whole answer to the last one. */
+/** Each connection sends its next request once it has received the complete previous response. */
 async function overHttp(job: Job): Promise<number> {
   const requestOf = requestsOf(job)
   const sockets = await Promise.all(
@@ -77,9 +77,9 @@ async function overStream({ port, count, atOnce }: Job): Promise<number> {
   const writes = mixedWrites(count)
   let next = 0
   let answered = 0
-  const send = (most: number): void => {
+  const send = (max: number): void => {
     const messages = []
-    for (; messages.length < most && next < count; next++) {
+    for (; messages.length < max && next < count; next++) {
       const { key, fields } = writes[next] as (typeof writes)[number]
       messages.push({ id: next, do: 'op', space: 'tasks', key, operation: { type: 'record', op: 'set', fields } })
     }

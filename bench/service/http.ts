@@ -8,12 +8,12 @@ import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fastify } from 'fastify'
-import { openNode } from '../../src/index.ts'
-import { createHttp } from '../../src/service/http/http.ts'
+import { createHttp } from '../../src/service/http/create-http-api.ts'
 import { mixedWrites } from '../harness/data.ts'
 import type { Job } from './http-client.ts'
 import { spread } from '../harness/measure.ts'
 import type { Figure, Scenario, Suite } from '../harness/scenario.ts'
+import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
 /** Connections over HTTP, each with one request in flight. */
 const connections = 64
@@ -68,7 +68,7 @@ async function rate(kind: Kind, client: ChildProcess, count: number): Promise<nu
     return result
   }
   const dir = await mkdtemp(join(tmpdir(), 'skein-bench-'))
-  const node = await openNode({ dir: join(dir, 'data'), durability: 'os', agent: 'bench' })
+  const node = await openNodeWithPlugins({ dir: join(dir, 'data'), durability: 'os', agent: 'bench' })
   const http = await createHttp({ node, port: 0 })
   try {
     const space = node.space('tasks')
@@ -115,7 +115,7 @@ async function rate(kind: Kind, client: ChildProcess, count: number): Promise<nu
 const against: Scenario = {
   name: 'one node over HTTP',
   measures:
-    'Single operations a second, with client and server on the same machine. Each caller waits for its answer before the next request. Writes count once they are durable (os).',
+    'Single operations a second, with client and server on the same machine. Each caller waits for its response before the next request. Writes count once they are durable (os).',
   async run({ quick, progress }) {
     const rounds = quick ? 3 : 7
     // All contenders that write do as many writes, because a node that holds more data is slower.
@@ -175,6 +175,6 @@ const against: Scenario = {
 
 export const http: Suite = {
   name: 'http',
-  says: 'the HTTP API and the stream compared with the embedded API',
+  description: 'the HTTP API and the stream compared with the embedded API',
   scenarios: [against],
 }

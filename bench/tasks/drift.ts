@@ -1,20 +1,20 @@
-/** Reconcilers: what a sweep costs beside the time of the provider. */
+/** Measures the cost of a reconciler's sweep, excluding the provider's time. */
 import { openNode } from '../../src/index.ts'
-import { openWorld, type Found, type System } from '../../packages/world/index.ts'
+import { createWorker, type ObservedResource, type ResourceAdapter } from '../../packages/worker/index.ts'
 import { inFolder } from '../harness/temp-dir.ts'
 import { exactly, heldMb, spread } from '../harness/measure.ts'
 import type { Plan, Scenario, Suite } from '../harness/scenario.ts'
 
-/** Answers at once, so that the time of a sweep is that of Skein. */
-class Provider implements System {
-  readonly things = new Map<string, Found>()
+/** Responds immediately, so that only Skein's time is measured. */
+class Provider implements ResourceAdapter {
+  readonly resources = new Map<string, ObservedResource>()
 
-  async *list(): AsyncGenerator<Found> {
-    yield* this.things.values()
+  async *list(): AsyncGenerator<ObservedResource> {
+    yield* this.resources.values()
   }
 }
 
-async function withThings<T>(
+async function withResources<T>(
   count: number,
   work: (sweep: () => Promise<number>, provider: Provider, commits: () => number) => Promise<T>,
 ): Promise<T> {
@@ -23,13 +23,13 @@ async function withThings<T>(
     await using node = await openNode({ dir, agent: 'bench', observer: { committed: () => void (commits += 1) } })
     const space = node.space('cloud')
     const provider = new Provider()
-    const machines = openWorld(space).reconciler('machine', { systems: { provider }, graceMs: 0 })
+    const machines = createWorker(space).reconciler('machine', { adapters: { provider }, graceMs: 0 })
     for (let from = 0; from < count; from += 1_000) {
       await space.transact((tx) => {
         for (let at = from; at < Math.min(from + 1_000, count); at++) {
           const fields = { plan: 'team', size: at % 8, region: 'eu-1' }
           tx.record(`want/machine/t-${at}`).set(fields)
-          provider.things.set(`vm-${at}`, { id: `vm-${at}`, of: `t-${at}`, fields })
+          provider.resources.set(`vm-${at}`, { id: `vm-${at}`, desiredId: `t-${at}`, fields })
         }
       }).durable
     }
@@ -46,10 +46,10 @@ async function withThings<T>(
 
 const unchanged: Scenario = {
   name: 'nothing changed',
-  measures: 'A sweep over things that are all as they are wanted, with a provider that answers at once.',
+  measures: 'A sweep over resources that are all in their desired state, with a provider that responds immediately.',
   run: ({ quick }: Plan) => {
     const count = quick ? 1_000 : 10_000
-    return withThings(count, async (sweep, _provider, commits) => {
+    return withResources(count, async (sweep, _provider, commits) => {
       const before = commits()
       const seconds: number[] = []
       for (let round = 0; round < 5; round++) {
@@ -57,7 +57,7 @@ const unchanged: Scenario = {
         await sweep()
         seconds.push((performance.now() - startMs) / 1_000)
       }
-      const name = `a sweep over ${count.toLocaleString('en')} things`
+      const name = `a sweep over ${count.toLocaleString('en')} resources`
       return {
         figures: [
           { name, unit: 's', value: spread(seconds), goal: { atMost: 1 } },
@@ -70,21 +70,21 @@ const unchanged: Scenario = {
 
 const changed: Scenario = {
   name: 'a hundred differences',
-  measures: 'A sweep that finds a hundred things changed outside, and writes down what it saw.',
+  measures: 'A sweep that detects and records a hundred out-of-band changes.',
   run: ({ quick }: Plan) => {
     const count = quick ? 1_000 : 10_000
-    return withThings(count, async (sweep, { things }) => {
+    return withResources(count, async (sweep, { resources }) => {
       const seconds: number[] = []
       for (let round = 0; round < 5; round++) {
         for (let at = 0; at < 100; at++) {
-          const thing = things.get(`vm-${at}`) as Found
-          things.set(thing.id, { ...thing, fields: { ...thing.fields, plan: `free-${round}` } })
+          const resource = resources.get(`vm-${at}`) as ObservedResource
+          resources.set(resource.id, { ...resource, fields: { ...resource.fields, plan: `free-${round}` } })
         }
         const startMs = performance.now()
         await sweep()
         seconds.push((performance.now() - startMs) / 1_000)
       }
-      const name = `a sweep over ${count.toLocaleString('en')} things`
+      const name = `a sweep over ${count.toLocaleString('en')} resources`
       return { figures: [{ name, unit: 's', value: spread(seconds), goal: { atMost: 3 } }] }
     })
   },
@@ -94,7 +94,7 @@ const flat: Scenario = {
   name: 'a thousand sweeps',
   measures: 'The memory of the process after a thousand sweeps, compared with that after the first hundred.',
   run: ({ quick, progress }: Plan) =>
-    withThings(quick ? 100 : 1_000, async (sweep) => {
+    withResources(quick ? 100 : 1_000, async (sweep) => {
       for (let round = 0; round < 100; round++) await sweep()
       const before = heldMb()
       for (let round = 0; round < (quick ? 100 : 900); round++) {
@@ -111,6 +111,6 @@ const flat: Scenario = {
 
 export const drift: Suite = {
   name: 'drift',
-  says: 'reconcilers: sweeps over things that did not change, and over some that did',
+  description: 'reconcilers: sweeps with and without drift',
   scenarios: [unchanged, changed, flat],
 }

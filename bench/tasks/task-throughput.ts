@@ -1,8 +1,8 @@
-/** Tasks: what it costs to take and finish one, how many a node gives out in a second, and how soon it knows them. */
+/** Tasks: the latency of taking and finishing one, a node's throughput, and how quickly it loads them at startup. */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { openNode, type SkeinNode, type TaskDoor, type Transaction } from '../../src/index.ts'
+import { openNode, type SkeinNode, type TaskQueue, type Transaction } from '../../src/index.ts'
 import { missing } from './effects/engines.ts'
 import { postgres } from './effects/servers.ts'
 import { inFolder } from '../harness/temp-dir.ts'
@@ -11,11 +11,11 @@ import type { OpenQueue } from './queue.ts'
 import type { Outcome, Plan, Scenario, Suite } from '../harness/scenario.ts'
 
 const parallel = 64
-const addsAtOnce = 1_000
+const addBatchSize = 1_000
 
-async function add(tasks: TaskDoor<Transaction>, name: string, count: number): Promise<void> {
-  for (let from = 0; from < count; from += addsAtOnce) {
-    const size = Math.min(addsAtOnce, count - from)
+async function add(tasks: TaskQueue<Transaction>, name: string, count: number): Promise<void> {
+  for (let from = 0; from < count; from += addBatchSize) {
+    const size = Math.min(addBatchSize, count - from)
     const adding = Array.from({ length: size }, (_, at) =>
       tasks.add(`${name}/${from + at}`, { input: { pr: from + at } }),
     )
@@ -23,7 +23,7 @@ async function add(tasks: TaskDoor<Transaction>, name: string, count: number): P
   }
 }
 
-async function workOff(tasks: TaskDoor<Transaction>, name: string): Promise<void> {
+async function drain(tasks: TaskQueue<Transaction>, name: string): Promise<void> {
   for (;;) {
     const task = await tasks.next([name])
     if (task === undefined) return
@@ -31,13 +31,13 @@ async function workOff(tasks: TaskDoor<Transaction>, name: string): Promise<void
   }
 }
 
-/** Tasks before the measurement, until V8 has compiled the hot code. */
+/** The number of tasks that run before the measurement, so that V8 has compiled the hot code. */
 const warmUps = 200
 
 const single: Scenario = {
-  name: 'one task after another',
+  name: 'sequential tasks',
   measures:
-    'One worker takes a task and finishes it, each step on disk. Two plain writes that wait for the disk are beside it.',
+    'One worker takes a task and finishes it, with each step durable. The baseline is two plain durable writes.',
   run: ({ quick }: Plan): Promise<Outcome> =>
     inFolder(async (dir) => {
       let commits = 0
@@ -62,7 +62,7 @@ const single: Scenario = {
       const [task, writes] = [spread(taskMs).median, spread(writeMs).median]
       return {
         figures: [
-          { name: 'commits a task', unit: 'commits', value: exactly(taskCommits / count), goal: { atMost: 2 } },
+          { name: 'commits per task', unit: 'commits', value: exactly(taskCommits / count), goal: { atMost: 2 } },
           { name: 'take and finish / two plain writes', unit: 'x', value: exactly(task / writes) },
           { name: 'take and finish', unit: 'ms', value: exactly(task) },
         ],
@@ -79,7 +79,7 @@ const skein: Contender = {
     const { tasks } = node.space('fleet')
     await add(tasks, 'review', count)
     return {
-      run: async () => void (await Promise.all(Array.from({ length: parallel }, () => workOff(tasks, 'review')))),
+      run: async () => void (await Promise.all(Array.from({ length: parallel }, () => drain(tasks, 'review')))),
       async end() {
         await node.close()
         await rm(dir, { recursive: true, force: true })
@@ -91,7 +91,7 @@ const skein: Contender = {
 const throughput: Scenario = {
   name: '64 workers',
   measures:
-    'Tasks a second with 64 workers at once. In the same run, Graphile Worker on a Postgres of this host does the same work.',
+    'Tasks per second with 64 concurrent workers. In the same run, Graphile Worker does the same work on a local Postgres.',
   async run(plan) {
     const contest = (...others: readonly Contender[]): Promise<Outcome> =>
       race({
@@ -103,20 +103,20 @@ const throughput: Scenario = {
         contenders: [skein, ...others],
         goals: { 'Graphile Worker': { atLeast: 1 } },
       }).run(plan)
-    const why = await missing(postgres)
-    if (why !== undefined) {
+    const reason = await missing(postgres)
+    if (reason !== undefined) {
       const { figures, notes = [] } = await contest()
-      return { figures, notes: [...notes, `left out Graphile Worker: ${why}`] }
+      return { figures, notes: [...notes, `left out Graphile Worker: ${reason}`] }
     }
     return inFolder(async (dir) => {
-      // Named by a variable: its packages are not those of this project.
+      // The path is a variable, because its packages are not dependencies of this project.
       const path = './effects/competitors/graphile-queue.ts'
       const { openQueue } = (await import(path)) as { readonly openQueue: OpenQueue }
       await using server = await postgres.start(dir)
       await using queue = await openQueue(server.url)
       return await contest({
         name: 'Graphile Worker',
-        does: `${parallel} jobs at once, on a Postgres with its defaults`,
+        does: `${parallel} concurrent jobs, on a Postgres with default settings`,
         async prepare(count) {
           await queue.add(count)
           return { run: () => queue.work(count) }
@@ -127,8 +127,8 @@ const throughput: Scenario = {
 }
 
 const opening: Scenario = {
-  name: 'tasks after a start',
-  measures: 'How long a node that was started again needs to know all open tasks, from the first request for one.',
+  name: 'tasks after a restart',
+  measures: 'How long a restarted node takes to load all open tasks, measured from the first request for one.',
   run: ({ quick }) =>
     inFolder(async (dir) => {
       const count = quick ? 10_000 : 100_000
@@ -139,13 +139,13 @@ const opening: Scenario = {
       const startMs = performance.now()
       await node.space('fleet').tasks.next(['none'])
       const seconds = (performance.now() - startMs) / 1_000
-      const name = `${count.toLocaleString('en')} open tasks known`
+      const name = `${count.toLocaleString('en')} open tasks loaded`
       return { figures: [{ name, unit: 's', value: exactly(seconds), goal: { atMost: 1 } }] }
     }),
 }
 
-export const world: Suite = {
-  name: 'world',
-  says: 'tasks: taking, finishing, and starting again',
+export const tasks: Suite = {
+  name: 'tasks',
+  description: 'tasks: taking, finishing, and loading after a restart',
   scenarios: [single, throughput, opening],
 }

@@ -1,4 +1,4 @@
-"""Builds the package, as `pyproject.toml` says (PEP 517). A wheel is a zip file of the sources."""
+"""The PEP 517 build backend named in `pyproject.toml`. The wheel is a zip file of the sources."""
 
 import re
 import tarfile
@@ -15,7 +15,7 @@ project = dict(re.findall(r'^([\w-]+) = "(.*)"$', settings, re.MULTILINE))
 extras = re.findall(r'^([\w-]+) = \["(.+[<>].+)"\]$', settings, re.MULTILINE)
 name = f"{project['name'].replace('-', '_')}-{project['version']}"
 needs = "".join(f'Provides-Extra: {extra}\nRequires-Dist: {other}; extra == "{extra}"\n' for extra, other in extras)
-# A checkout has one licence for all packages.
+# In a checkout, all packages share the licence at the root.
 licence = next(path for path in [folder / "LICENSE", folder.parents[1] / "LICENSE"] if path.exists())
 sources = sorted([*(folder / "skein_client").glob("*.py"), folder / "skein_client" / "py.typed"])
 metadata = f"""Metadata-Version: 2.1

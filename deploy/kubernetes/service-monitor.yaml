@@ -1,7 +1,7 @@
-# Tells the Prometheus operator to scrape the nodes of skein.yaml. Their job is called `skein`, as their Service is.
-# docs/reference/metrics.md says how to make the secret with the token.
+# Makes the Prometheus operator scrape the nodes of skein.yaml. The job is named `skein`, after their Service.
+# docs/reference/metrics.md explains how to create the secret that holds the token.
 #
-# Many operators look only for monitors with a label of their release: add it below `metadata` then.
+# If your operator selects monitors by a release label, as many do, add that label under `metadata`.
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:

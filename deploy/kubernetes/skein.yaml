@@ -1,21 +1,21 @@
-# A fleet of three nodes. The image is made first, and pushed to where the cluster fetches from: put its name in below. So is
-# the fleet key, a secret:
+# A fleet of three nodes. First build the image, push it to your registry and set its name below. Then create the
+# secret that holds the fleet key:
 #
 #   npm run release -- --dry-run
-#   docker build -f deploy/Dockerfile -t registry.example/skein:0.3.0 release && docker push registry.example/skein:0.3.0
+#   docker build -f deploy/Dockerfile -t registry.example/skein:0.4.0 release && docker push registry.example/skein:0.4.0
 #   skein key new fleet.key && kubectl create secret generic skein-fleet-key --from-file=fleet.key
 #   kubectl apply -f deploy/kubernetes/skein.yaml
 #
-# Agents run beside a node, in its pod, and reach it over loopback; docs/reference/security.md says how to open HTTP further.
+# Agents run in a node's pod and reach it over loopback; docs/reference/security.md explains how to expose HTTP.
 #
-# docs/reference/metrics.md says how Prometheus reads the nodes: it needs HTTP beyond the pod, and a token.
+# Prometheus needs HTTP exposed beyond the pod, and a token: see docs/reference/metrics.md.
 apiVersion: v1
 kind: Service
 metadata:
   name: skein
   labels: { app.kubernetes.io/name: skein }
 spec:
-  # Headless: the name has the address of every pod, and nodes find each other by it, before they are ready too.
+  # Headless: the name resolves to every pod, ready or not, and nodes use it for discovery.
   clusterIP: None
   publishNotReadyAddresses: true
   selector: { app.kubernetes.io/name: skein }
@@ -28,7 +28,7 @@ kind: PodDisruptionBudget
 metadata:
   name: skein
 spec:
-  # A write that is durable is on one disk until a peer has it: two nodes are not taken away at one time.
+  # A durable write is on only one disk until it has replicated, so evict at most one node at a time.
   maxUnavailable: 1
   selector:
     matchLabels: { app.kubernetes.io/name: skein }
@@ -64,7 +64,7 @@ spec:
                   matchLabels: { app.kubernetes.io/name: skein }
       containers:
         - name: skein
-          image: registry.example/skein:0.3.0
+          image: registry.example/skein:0.4.0
           env:
             - name: POD_NAME
               valueFrom: { fieldRef: { fieldPath: metadata.name } }
@@ -77,7 +77,7 @@ spec:
           ports:
             - { name: peers, containerPort: 7400 }
             - { name: http, containerPort: 7401 }
-          # The probes ask from inside, at a socket: HTTP is on loopback, or takes tokens.
+          # The probes run inside the pod and use the Unix socket, because HTTP is loopback-only or requires tokens.
           startupProbe:
             exec: { command: [node, /app/bin/probe.js, /healthz] }
             periodSeconds: 2
@@ -88,7 +88,7 @@ spec:
             periodSeconds: 20
             timeoutSeconds: 10
           readinessProbe:
-            # Ready: it takes writes, and knows of no more than so many changes that it has not applied yet.
+            # Ready: the node accepts writes, and is missing at most this many known changes.
             exec: { command: [node, /app/bin/probe.js, '/readyz?gaps=100000'] }
             periodSeconds: 10
             timeoutSeconds: 10

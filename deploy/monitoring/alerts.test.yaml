@@ -1,6 +1,6 @@
 # promtool test rules deploy/monitoring/alerts.test.yaml
 #
-# Each test says which alerts fire. No others may.
+# Each test lists the alerts that must fire. No others may.
 rule_files: [alerts.yaml]
 evaluation_interval: 1m
 
@@ -14,21 +14,24 @@ tests:
       - { series: 'skein_build_info{job="skein", instance="b", version="1"}', values: '1x60 stale _x4 1x534' }
       - { series: 'skein_members{job="skein", instance="a", state="alive"}', values: '1x60 0x5 1x534' }
       - { series: 'skein_members{job="skein", instance="a", state="dead"}', values: '0x60 1x5 0x534' }
-      # It has just started, and knows nobody yet.
+      # It has just started, and knows no peers yet.
       - { series: 'skein_members{job="skein", instance="b", state="alive"}', values: '1x60 stale _x4 0 1x533' }
-      - { series: 'skein_store_refusing{job="skein", instance="b"}', values: '0x59 1 stale _x4 0x534' }
+      - { series: 'skein_store_rejecting_writes{job="skein", instance="b"}', values: '0x59 1 stale _x4 0x534' }
       - { series: 'skein_missing_age_seconds{job="skein", instance="b"}', values: '0x60 stale _x4 90+60x5 0x529' }
       - {
-          series: 'skein_integrity_events_total{job="skein", instance="b", what="fork"}',
+          series: 'skein_integrity_events_total{job="skein", instance="b", kind="fork"}',
           values: '0x60 stale _x4 0x534',
         }
-      - { series: 'skein_questions_open{job="skein", instance="a", why="twice"}', values: '0x600' }
-      # Somebody answers within seven hours.
+      - { series: 'skein_escalations_open{job="skein", instance="a", reason="duplicate_effect"}', values: '0x600' }
+      # An operator decides within seven hours.
       - { series: 'skein_conflict_age_seconds{job="skein", instance="a", severity="medium"}', values: '0+60x420 0x179' }
       - { series: 'skein_conflict_age_seconds{job="skein", instance="a", severity="high"}', values: '0x600' }
       - { series: 'skein_stuck_tasks{job="skein", instance="a", name="refund"}', values: '0x600' }
-      # A provider is away for half an hour, and a difference is repaired after that.
-      - { series: 'skein_drift_blind{job="skein", instance="a", kind="machine"}', values: '0x100 1x30 0x469' }
+      # A provider is unreachable for half an hour, and drift is repaired afterwards.
+      - {
+          series: 'skein_drift_unobservable_providers{job="skein", instance="a", kind="machine"}',
+          values: '0x100 1x30 0x469',
+        }
       - { series: 'skein_drift_age_seconds{job="skein", instance="a", kind="machine"}', values: '0x100 0+60x30 0x469' }
       - { series: 'skein_drift_ready_ratio{job="skein", instance="a", kind="machine"}', values: '1x100 0.9x30 1x469' }
       - { series: 'skein_drift_target_ratio{job="skein", instance="a", kind="machine"}', values: '0.99x600' }
@@ -41,7 +44,7 @@ tests:
     promql_expr_test:
       - { expr: 'count_over_time(ALERTS{alertstate="firing"}[10h])', eval_time: 10h, exp_samples: [] }
 
-  - name: a node is down. Its neighbour that runs on alone is no second problem
+  - name: a node is down. Its surviving peer raises no second alert
     interval: 1m
     input_series:
       - { series: 'up{job="skein", instance="a"}', values: '1x60' }
@@ -55,65 +58,65 @@ tests:
         exp_alerts:
           - exp_labels: { job: skein, instance: b, severity: warning }
             exp_annotations:
-              summary: 'The node b has not answered for 15 minutes.'
-              runbook_url: docs/guide/trouble.md#skeinnodedown
+              summary: 'Node b has been unreachable for 15 minutes.'
+              runbook_url: docs/guide/troubleshooting.md#skeinnodedown
               console_url: '#/fleet'
     promql_expr_test: &one
       - expr: 'count(ALERTS{alertstate="firing"})'
         eval_time: 30m
         exp_samples: [{ labels: '{}', value: 1 }]
 
-  - name: a disk is full. Both nodes know, and one alert says so. A restart and a decision that waits are no trouble
+  - name: a disk is full. Both nodes report it, and one alert fires. A restart and a pending decision raise none
     interval: 1m
     input_series:
-      - { series: 'skein_troubles{job="skein", instance="a", kind="disk"}', values: '0x20 1x20' }
-      - { series: 'skein_troubles{job="skein", instance="b", kind="disk"}', values: '0x20 1x20' }
-      - { series: 'skein_troubles{job="skein", instance="a", kind="node"}', values: '0x20 1x5 0x15' }
-      - { series: 'skein_troubles{job="skein", instance="a", kind="decision"}', values: '3x40' }
+      - { series: 'skein_health_problems{job="skein", instance="a", kind="disk"}', values: '0x20 1x20' }
+      - { series: 'skein_health_problems{job="skein", instance="b", kind="disk"}', values: '0x20 1x20' }
+      - { series: 'skein_health_problems{job="skein", instance="a", kind="node"}', values: '0x20 1x5 0x15' }
+      - { series: 'skein_health_problems{job="skein", instance="a", kind="decision"}', values: '3x40' }
     alert_rule_test:
       - eval_time: 30m
-        alertname: SkeinTrouble
+        alertname: SkeinHealthCritical
         exp_alerts:
           - exp_labels: { job: skein, kind: disk, severity: critical }
             exp_annotations:
-              summary: 'Customers, money or data are in danger (disk): 1.'
-              runbook_url: docs/guide/trouble.md#skeintrouble
-              console_url: '#/now'
+              summary: 'Problems that put customers, money or data at risk (disk): 1.'
+              runbook_url: docs/guide/troubleshooting.md#skeinhealthcritical
+              console_url: '#/overview'
     promql_expr_test: *one
 
-  - name: a budget is empty
+  - name: a budget is exhausted
     interval: 1m
     input_series:
-      - { series: 'skein_troubles{job="skein", instance="a", kind="budget"}', values: '0x5 2x40' }
+      - { series: 'skein_health_problems{job="skein", instance="a", kind="budget"}', values: '0x5 2x40' }
     alert_rule_test:
       - eval_time: 30m
-        alertname: SkeinTroubleToday
+        alertname: SkeinHealthWarning
         exp_alerts:
           - exp_labels: { job: skein, kind: budget, severity: warning }
             exp_annotations:
-              summary: 'Something needs a person today (budget): 2.'
-              runbook_url: docs/guide/trouble.md#skeintroubletoday
-              console_url: '#/now'
+              summary: 'Problems that require action today (budget): 2.'
+              runbook_url: docs/guide/troubleshooting.md#skeinhealthwarning
+              console_url: '#/overview'
     promql_expr_test: *one
 
-  - name: a node finds damage, once
+  - name: a node detects corruption once
     interval: 1m
     input_series:
-      - { series: 'skein_integrity_events_total{job="skein", instance="a", what="store"}', values: '0x20 1x200' }
-      - { series: 'skein_integrity_events_total{job="skein", instance="a", what="fork"}', values: '0x200' }
+      - { series: 'skein_integrity_events_total{job="skein", instance="a", kind="store"}', values: '0x20 1x200' }
+      - { series: 'skein_integrity_events_total{job="skein", instance="a", kind="fork"}', values: '0x200' }
     alert_rule_test:
       - eval_time: 30m
-        alertname: SkeinDamage
+        alertname: SkeinIntegrityFailure
         exp_alerts:
           - exp_labels: { job: skein, instance: a, severity: critical }
             exp_annotations:
-              summary: 'The node a has found damage, or two histories under one name.'
-              runbook_url: docs/guide/trouble.md#skeindamage
+              summary: 'Node a detected corruption, a fork or a space name collision.'
+              runbook_url: docs/guide/troubleshooting.md#skeinintegrityfailure
               console_url: '#/fleet'
-      - { eval_time: 2h, alertname: SkeinDamage, exp_alerts: [] }
+      - { eval_time: 2h, alertname: SkeinIntegrityFailure, exp_alerts: [] }
     promql_expr_test: *one
 
-  - name: nobody decides
+  - name: decisions are overdue
     interval: 1m
     input_series:
       - { series: 'skein_conflict_age_seconds{job="skein", instance="a", severity="high"}', values: '3000+60x60' }
@@ -126,12 +129,12 @@ tests:
         exp_alerts:
           - exp_labels: { job: skein, severity: warning }
             exp_annotations:
-              summary: 'A conflict or question has waited for 8h 50m 0s.'
-              runbook_url: docs/guide/trouble.md#skeindecisionoverdue
+              summary: 'A conflict or escalation has been open for 8h 50m 0s.'
+              runbook_url: docs/guide/troubleshooting.md#skeindecisionoverdue
               console_url: '#/inbox'
     promql_expr_test: *one
 
-  - name: things differ again and again, although each difference is repaired soon
+  - name: drift keeps recurring, although it is repaired quickly each time
     interval: 1m
     input_series:
       - { series: 'skein_drift_ready_ratio{job="skein", instance="a", kind="machine"}', values: '0.95x600' }
@@ -143,25 +146,23 @@ tests:
         exp_alerts:
           - exp_labels: { job: skein, kind: machine, severity: warning }
             exp_annotations:
-              summary: 'Of the things of the kind machine, only 95% were as wanted during the last day.'
-              runbook_url: docs/guide/trouble.md#skeindrifttarget
-              console_url: '#/world'
+              summary: 'Only 95% of machine resources were in their desired state over the last day.'
+              runbook_url: docs/guide/troubleshooting.md#skeindrifttarget
+              console_url: '#/drift'
     promql_expr_test:
       - { expr: 'count(ALERTS{alertstate="firing"})', eval_time: 7h, exp_samples: [{ labels: '{}', value: 1 }] }
 
-  - name: the key of a provider has expired
+  - name: the credentials for a provider have expired
     interval: 1m
     input_series:
-      - { series: 'skein_drift_blind{job="skein", instance="a", kind="machine"}', values: '1x100' }
+      - { series: 'skein_drift_unobservable_providers{job="skein", instance="a", kind="machine"}', values: '1x100' }
     alert_rule_test:
-      - { eval_time: 30m, alertname: SkeinSystemSilent, exp_alerts: [] }
+      - { eval_time: 30m, alertname: SkeinProviderUnreachable, exp_alerts: [] }
       - eval_time: 90m
-        alertname: SkeinSystemSilent
+        alertname: SkeinProviderUnreachable
         exp_alerts:
           - exp_labels: { job: skein, kind: machine, severity: warning }
             exp_annotations:
-              summary: 'A system with things of the kind machine cannot be asked.'
-              runbook_url: docs/guide/trouble.md#skeinsystemsilent
-              console_url: '#/world'
-
-  # Time begins at 0 here, so earlier backups have negative times.
+              summary: 'A provider of machine resources cannot be queried.'
+              runbook_url: docs/guide/troubleshooting.md#skeinproviderunreachable
+              console_url: '#/drift'

@@ -1,6 +1,6 @@
-# Alerts for Prometheus. Each one needs a person; docs/guide/trouble.md says for each what it means and what to do.
+# Prometheus alerts. Each requires action by an operator; docs/guide/troubleshooting.md is the runbook.
 #
-# They expect that one job called `skein` scrapes the nodes of a fleet. `critical` cannot wait until the morning.
+# The rules assume that one job named `skein` scrapes all nodes of a fleet. `critical` alerts should page.
 groups:
   - name: skein
     rules:
@@ -9,35 +9,35 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: 'The node {{ $labels.instance }} has not answered for 15 minutes.'
-          runbook_url: docs/guide/trouble.md#skeinnodedown
+          summary: 'Node {{ $labels.instance }} has been unreachable for 15 minutes.'
+          runbook_url: docs/guide/troubleshooting.md#skeinnodedown
           console_url: '#/fleet'
 
-      # The kinds and their words are those of `skein tonight`. All nodes of a fleet know the same, so it is told once.
-      - alert: SkeinTrouble
-        expr: max by (namespace, job, kind) (skein_troubles{kind=~"alone|customer|twice|loss|disk"}) > 0
+      # The kinds are those of `skein health`. All nodes report the same problems, so `max` deduplicates them.
+      - alert: SkeinHealthCritical
+        expr: max by (namespace, job, kind) (skein_health_problems{kind=~"isolated|customer|duplicate|data_loss|disk"}) > 0
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: 'Customers, money or data are in danger ({{ $labels.kind }}): {{ $value }}.'
-          runbook_url: docs/guide/trouble.md#skeintrouble
-          console_url: '#/now'
+          summary: 'Problems that put customers, money or data at risk ({{ $labels.kind }}): {{ $value }}.'
+          runbook_url: docs/guide/troubleshooting.md#skeinhealthcritical
+          console_url: '#/overview'
 
-      - alert: SkeinTroubleToday
-        expr: max by (namespace, job, kind) (skein_troubles{kind=~"clock|node|plan|work|budget|drift|ending"}) > 0
+      - alert: SkeinHealthWarning
+        expr: max by (namespace, job, kind) (skein_health_problems{kind=~"clock|node|rollout|tasks|budget|drift|maintenance"}) > 0
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: 'Something needs a person today ({{ $labels.kind }}): {{ $value }}.'
-          runbook_url: docs/guide/trouble.md#skeintroubletoday
-          console_url: '#/now'
+          summary: 'Problems that require action today ({{ $labels.kind }}): {{ $value }}.'
+          runbook_url: docs/guide/troubleshooting.md#skeinhealthwarning
+          console_url: '#/overview'
 
-      - alert: SkeinDamage
-        expr: sum without (what) (increase(skein_integrity_events_total[1h])) > 0
+      - alert: SkeinIntegrityFailure
+        expr: sum without (kind) (increase(skein_integrity_events_total[1h])) > 0
         labels: { severity: critical }
         annotations:
-          summary: 'The node {{ $labels.instance }} has found damage, or two histories under one name.'
-          runbook_url: docs/guide/trouble.md#skeindamage
+          summary: 'Node {{ $labels.instance }} detected corruption, a fork or a space name collision.'
+          runbook_url: docs/guide/troubleshooting.md#skeinintegrityfailure
           console_url: '#/fleet'
 
       - alert: SkeinDecisionOverdue
@@ -49,27 +49,27 @@ groups:
           )
         labels: { severity: warning }
         annotations:
-          summary: 'A conflict or question has waited for {{ $value | humanizeDuration }}.'
-          runbook_url: docs/guide/trouble.md#skeindecisionoverdue
+          summary: 'A conflict or escalation has been open for {{ $value | humanizeDuration }}.'
+          runbook_url: docs/guide/troubleshooting.md#skeindecisionoverdue
           console_url: '#/inbox'
 
       - alert: SkeinDriftTarget
         expr: |
           min by (namespace, job, kind) (avg_over_time(skein_drift_ready_ratio[1d]))
             < min by (namespace, job, kind) (skein_drift_target_ratio)
-        # While there is no data of a whole day, a single difference counts for much.
+        # Until a full day of samples exists, a single drifted resource skews the average.
         for: 6h
         labels: { severity: warning }
         annotations:
-          summary: 'Of the things of the kind {{ $labels.kind }}, only {{ $value | humanizePercentage }} were as wanted during the last day.'
-          runbook_url: docs/guide/trouble.md#skeindrifttarget
-          console_url: '#/world'
+          summary: 'Only {{ $value | humanizePercentage }} of {{ $labels.kind }} resources were in their desired state over the last day.'
+          runbook_url: docs/guide/troubleshooting.md#skeindrifttarget
+          console_url: '#/drift'
 
-      - alert: SkeinSystemSilent
-        expr: max by (namespace, job, kind) (skein_drift_blind) > 0
+      - alert: SkeinProviderUnreachable
+        expr: max by (namespace, job, kind) (skein_drift_unobservable_providers) > 0
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: 'A system with things of the kind {{ $labels.kind }} cannot be asked.'
-          runbook_url: docs/guide/trouble.md#skeinsystemsilent
-          console_url: '#/world'
+          summary: 'A provider of {{ $labels.kind }} resources cannot be queried.'
+          runbook_url: docs/guide/troubleshooting.md#skeinproviderunreachable
+          console_url: '#/drift'

@@ -1,10 +1,10 @@
-/** An agent in one file, without any library: it answers the tasks that have its name. */
+/** A single-file agent without dependencies. It runs the tasks that bear its name. */
 import { once } from 'node:events'
 import { request } from 'node:http'
 import { json } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 
-// The keeper sets these.
+// The controller sets these.
 const { SKEIN_NODE, SKEIN_SPACE, SKEIN_AGENT } = process.env
 
 async function post(path, body) {
@@ -12,12 +12,12 @@ async function post(path, body) {
   const headers = { 'content-type': 'application/json', 'skein-agent': SKEIN_AGENT }
   const call = request({ socketPath, path: `/v1/tasks/${SKEIN_SPACE}/${path}`, method: 'POST', headers })
   call.end(JSON.stringify(body))
-  const [answer] = await once(call, 'response')
-  if (answer.statusCode >= 400) throw new Error(`the node answers ${answer.statusCode}`)
-  return json(answer)
+  const [response] = await once(call, 'response')
+  if (response.statusCode >= 400) throw new Error(`the node returned ${response.statusCode}`)
+  return json(response)
 }
 
-// The first process of a container ignores the signal without this.
+// As PID 1 of a container, the process would otherwise ignore this signal.
 process.once('SIGTERM', () => process.exit())
 
 console.log(`${SKEIN_AGENT} waits for questions`)
@@ -29,6 +29,6 @@ for (;;) {
     await post('finish', { task: task.id, attempt: task.attempt, result })
   } catch (error) {
     console.log(error.message)
-    await sleep(1_000) // The node may be starting again.
+    await sleep(1_000) // The node may be restarting.
   }
 }

@@ -1,3 +1,3 @@
 # The same with containers: skein up --config docker.yaml
 agents:
-  systems: { docker: {} }
+  adapters: { docker: {} }

@@ -1,2 +1,2 @@
-# The settings of the node, and of the keeper that runs the agents as plain processes.
+# The configuration of the node, and of the controller, which runs the agents as plain processes.
 agents: {}

@@ -1,4 +1,4 @@
-# Effects in Python: an order is refunded once, although the first worker dies. Start a node first: `npm start`, or `skein up`.
+# Effects in Python: an order is refunded once, even though the first worker dies. Start a node first: `npm start`, or `skein up`.
 import json
 import os
 from urllib.request import ProxyHandler, Request, build_opener
@@ -12,8 +12,8 @@ send = build_opener(ProxyHandler({})).open
 
 
 def post(path, body):
-    with send(Request(node + "/v1/tasks/fleet" + path, json.dumps(body).encode(), headers), timeout=30) as answer:
-        return json.load(answer)
+    with send(Request(node + "/v1/tasks/fleet" + path, json.dumps(body).encode(), headers), timeout=30) as response:
+        return json.load(response)
 
 
 def take(name, lease_ms=30_000):
@@ -24,7 +24,7 @@ def finish(task, end):
     post("/finish", {"task": task["id"], "attempt": task["attempt"], **end})
 
 
-# A bank that recognises a repeated request by its key.
+# A bank that deduplicates requests by idempotency key.
 book = {}
 
 
@@ -32,37 +32,37 @@ def pay(key, order):
     return book.setdefault(key, {"id": "re_" + str(len(book) + 1), "order": order})
 
 
-# Returns how the attempt ends.
+# Returns the outcome of the attempt.
 def refund(task):
     if task["isDoubtful"]:
-        # An earlier worker may have done it, and the key no longer protects. A person looks at the book of the bank.
+        # An earlier attempt may have paid, and the key no longer protects against a duplicate. Escalate to an operator.
         return {"isUnknown": True}
     try:
         paid = pay(task["idempotencyKey"], task["input"]["order"])
-    except ValueError as refusal:
-        return {"error": str(refusal), "isNotDone": True}  # certainly nothing happened
+    except ValueError as rejection:
+        return {"error": str(rejection), "isRejected": True}  # the bank certainly did nothing
     except OSError as failure:
         return {"error": str(failure)}  # it may have happened: the next attempt has the same key
     return {"result": paid, "receipt": paid["id"]}
 
 
 day_ms = 86_400_000
-if not post("", {"task": "py-pay/9", "input": {"order": 9}, "effect": {"keyForMs": day_ms}})["added"]:
+if not post("", {"task": "py-pay/9", "input": {"order": 9}, "effect": {"idempotencyWindowMs": day_ms}})["added"]:
     raise SystemExit("an earlier run did it")
 
-refund(take("py-pay", lease_ms=1_000))  # The bank has paid. The worker dies here, and says nothing.
+refund(take("py-pay", lease_ms=1_000))  # The bank has paid, but the worker dies before it reports that.
 task = take("py-pay")
 end = refund(task)
 finish(task, end)
 print("attempt", task["fence"], "has the receipt", end["receipt"])
 print("payments:", len(book))
 
-# Nothing can tell whether this message was sent: there are no keys, and nobody to ask.
+# This provider has neither idempotency keys nor a lookup, so the outcome is unknown and an operator decides.
 post("", {"task": "py-mail/9", "input": "ada@example.com", "effect": {}})
 finish(take("py-mail"), {"isUnknown": True, "error": "the connection was lost"})
-post("/answer", {"task": "py-mail/9", "answer": "done mail-7", "reason": "ada has it"})
-with send(Request(node + "/v1/tasks/fleet/py-mail%2F9", headers=headers), timeout=30) as answer:
-    mail = json.load(answer)
+post("/decide", {"task": "py-mail/9", "choice": "done mail-7", "reason": "ada has it"})
+with send(Request(node + "/v1/tasks/fleet/py-mail%2F9", headers=headers), timeout=30) as response:
+    mail = json.load(response)
 print(mail["state"], mail["receipt"])
 
 # prints:

@@ -1,4 +1,4 @@
-# A worker in Python, with the standard library alone. Start a node first: `npm start`, or `skein up`.
+# A worker in Python that uses only the standard library. Start a node first: `npm start`, or `skein up`.
 import json
 import os
 from urllib.parse import urlencode
@@ -11,18 +11,18 @@ headers = {"authorization": "Bearer " + token} if token else {"skein-agent": "ag
 send = build_opener(ProxyHandler({})).open
 
 
-def ask(method, path, body=None):
+def call(method, path, body=None):
     request = Request(node + path, method=method, headers=headers)
     if body is not None:
         request.data = json.dumps(body).encode()
         request.add_header("content-type", "application/json")
-    with send(request, timeout=30) as answer:
-        return json.load(answer)
+    with send(request, timeout=30) as response:
+        return json.load(response)
 
 
 tasks = "/v1/tasks/fleet"
-ask("POST", tasks, {"task": "py-refund/9", "input": {"order": 9}})
-state = ask("GET", tasks + "/py-refund%2F9")["state"]
+call("POST", tasks, {"task": "py-refund/9", "input": {"order": 9}})
+state = call("GET", tasks + "/py-refund%2F9")["state"]
 print("state:", state)
 if state == "done":
     raise SystemExit("an earlier run did it")
@@ -31,15 +31,15 @@ if state == "done":
 watch = Request(node + "/v1/watch?" + urlencode({"space": "fleet", "key": "py-order-9"}), headers=headers)
 with send(watch, timeout=30) as events:
     while True:
-        # Waits up to 20 s. The next worker gets the task after 10 minutes without a sign of life (`/keep`).
-        task = ask("POST", tasks + "/next", {"names": ["py-refund"], "waitMs": 20_000, "leaseMs": 600_000}).get("task")
+        # Waits up to 20 s. The task is reassigned after 10 minutes without a heartbeat (`/heartbeat`).
+        task = call("POST", tasks + "/next", {"names": ["py-refund"], "waitMs": 20_000, "leaseMs": 600_000}).get("task")
         if task is None:
             continue
         # Work here.
         key = "py-order-" + str(task["input"]["order"])
         operation = {"key": key, "type": "record", "op": "set", "fields": {"status": "refunded"}}
         end = {"task": task["id"], "attempt": task["attempt"], "result": "re_51", "operations": [operation]}
-        ask("POST", tasks + "/finish", end)
+        call("POST", tasks + "/finish", end)
         print("done:", task["id"], "in attempt", task["fence"])
         break
 

@@ -1,9 +1,9 @@
 /** The public view of agents. */
 import type { agent } from './operations.ts'
-import type { ValueOf } from '../../src/base/schema.ts'
+import type { ValueOf } from '@skein/core/schema'
 
-/** The states, in listing order. */
-export const agentStates = ['stuck', 'working', 'idle', 'unknown', 'away'] as const
+/** The states of an agent, in the order in which listings sort them. */
+export const agentStates = ['stuck', 'working', 'idle', 'unknown', 'offline'] as const
 export type AgentState = (typeof agentStates)[number]
 
 export type AgentView = ValueOf<typeof agent>

@@ -1,15 +1,15 @@
-import type { Fields } from '../../src/base/value.ts'
+import type { Fields } from '../../src/base/encoding/value.ts'
 import { describe, expect, test } from 'vitest'
-import { emptyRecordedState, type Difference, type RecordedState } from '../../src/tasks/drift/difference.ts'
+import { emptyRecordedState, type Difference, type RecordedState } from '../../src/tasks/drift/drift-types.ts'
 import { check } from '../../src/base/schema.ts'
-import { agentIn, agentSchema, checkWithPlan, holdsIn, planIn, planSchema, withPlan } from './agent.ts'
-import type { AgentRecord, AgentPlan } from './agent.ts'
+import { parseAgent, agentSchema, checkWithPlan, parseHolds, parsePlan, planSchema, withPlan } from './manifest.ts'
+import type { AgentRecord, AgentPlan } from './manifest.ts'
 import { conditionsOf, agentPhase } from './conditions.ts'
-import type { Condition, Conditions, AgentObservation, SeenPart } from './conditions.ts'
-import { beginObserveOnly, observeOnlyUntil } from './first-day.ts'
-import { chooseHost, childResourcesOf, type AgentContext } from './parts.ts'
-import { beginRollout, planFor, parseRollout, advanceRollout } from './rollout.ts'
-import { causeOf, formatDiagnosis, type AgentEvidence } from './why.ts'
+import type { Condition, Conditions, AgentObservation, ChildObservation } from './conditions.ts'
+import { beginObserveOnly, observeOnlyUntil } from './observe-only.ts'
+import { chooseHost, childResourcesOf, type AgentContext } from './child-resources.ts'
+import { beginRollout, planFor, parseRollout, advanceRollout } from './plan-rollout.ts'
+import { causeOf, formatDiagnosis, type AgentEvidence } from './diagnosis.ts'
 
 const bea: AgentRecord = {
   agent: 'bea',
@@ -31,25 +31,25 @@ const pro: AgentPlan = {
   tools: { allow: ['search', 'mail.read'], deny: ['shell'] },
 }
 
-describe('the files', () => {
+describe('manifests', () => {
   test.each<[object, string]>([
-    [{ chanels: {} }, 'chanels is not known here. Did you mean channels?'],
-    [{ runtime: { memroy: '1GiB' } }, 'runtime.memroy is not known here. Did you mean memory?'],
+    [{ chanels: {} }, 'chanels is not a known field. Did you mean channels?'],
+    [{ runtime: { memroy: '1GiB' } }, 'runtime.memroy is not a known field. Did you mean memory?'],
     [{ runtime: { memory: 'much' } }, 'runtime.memory must look like 512MiB or 2GiB'],
     [{ rights: ['all:docs'] }, 'rights[0] must look like read:docs or read,write:shop/{tenant}/'],
     [{ agent: 'Ada' }, 'agent must look like ada-7'],
     [{ agent: 'delete-agent' }, 'agent must look like ada-7'],
     [{ tenant: undefined }, 'tenant is missing'],
-    [{ version: 2 }, 'version must be a whole number from 1 to 1'],
+    [{ version: 2 }, 'version must be an integer from 1 to 1'],
     [{ runtime: { env: { A: ['x'] } } }, 'runtime.env.A must be an object'],
-    [{ runtime: { env: { A: { secrt: 'x' } } } }, 'runtime.env.A.secrt is not known here. Did you mean secret?'],
+    [{ runtime: { env: { A: { secrt: 'x' } } } }, 'runtime.env.A.secrt is not a known field. Did you mean secret?'],
     [{ runtime: { command: [] } }, 'runtime.command must have 1 to 100 items'],
-  ])('a file with %j is refused with the reason', (fields, why) => {
+  ])('a manifest with %j is rejected with the reason', (fields, message) => {
     const { host: _, ...file } = { ...bea, ...fields }
-    expect(() => check(agentSchema, file)).toThrow(why)
+    expect(() => check(agentSchema, file)).toThrow(message)
   })
 
-  test('the fields of the agent win, maps are merged, lists are replaced, and names are filled in', () => {
+  test("the agent's fields override the plan's, maps are merged, lists are replaced, and placeholders are substituted", () => {
     const own = { runtime: { memory: '1GiB', env: { PORT: 81 } }, tools: { allow: ['calendar', 'shell'] } }
     expect(withPlan({ ...bea, ...own }, pro)).toMatchObject({
       price: 'price_pro',
@@ -66,27 +66,36 @@ describe('the files', () => {
   })
 
   test.each<[object, string]>([
-    [{ tools: { allow: ['shell'] } }, 'tools.allow exceeds the plan: the plan pro denies shell'],
+    [{ tools: { allow: ['shell'] } }, 'tools.allow exceeds the plan: plan pro denies shell'],
     [{ models: { tokens: { amount: 200_000, every: 'day' } } }, 'models.tokens exceeds the plan'],
-    [{ channels: { telegram: {} } }, 'channels.telegram.secret is missing'],
-  ])('%j is more than the plan gives, or less than an agent needs', (fields, why) => {
-    expect(() => checkWithPlan({ ...bea, ...fields }, pro)).toThrow(why)
+    [{ channels: { telegram: {} } }, 'channels.telegram.secret is required'],
+  ])('%j exceeds the plan or lacks a required field', (fields, message) => {
+    expect(() => checkWithPlan({ ...bea, ...fields }, pro)).toThrow(message)
   })
 
-  test('a customer cannot get the rights of others by the choice of a name', () => {
+  test("a tenant cannot gain another tenant's permissions through its name", () => {
     const shared = { ...pro, rights: ['read,write:of-{tenant}', 'read:shop/{tenant}/'] }
     check(planSchema, shared)
     expect(withPlan(bea, shared).rights).toEqual(['read,write:of-zeta', 'read:shop/zeta/'])
     const guest = { ...bea, tenant: 'zeta/orders' }
-    expect(() => checkWithPlan(guest, shared)).toThrow('tenant is in the rights of the plan pro')
+    expect(() => checkWithPlan(guest, shared)).toThrow('tenant is used in the rights of plan pro')
     expect(withPlan(guest, shared).rights).toEqual([])
     for (const open of ['read:{tenant}', 'read:{agent}', 'read:shop/{tenant}', 'read:{tenant}-docs'])
       expect(() => check(planSchema, { ...pro, rights: [open] })).toThrow('rights[0] must look like')
   })
 
-  test('a record that anybody may have written is read without the parts that make no sense', () => {
-    expect(agentIn({ ...bea, runtime: { image: 7, cpus: 1 }, later: true })).toEqual({ ...bea, runtime: { cpus: 1 } })
-    expect([agentIn(7), agentIn({ agent: 'x' }), planIn([]), holdsIn({ stop: 'x' })]).toEqual([
+  test('a stored plan or a manifest that configures the customer chat of version 0.3 is still accepted', () => {
+    const plan = { ...pro, hire: { greet: 'Say hello.', chat: { address: 'https://chat.acme.example', name: 'Acme' } } }
+    expect(() => check(planSchema, plan)).not.toThrow()
+    expect(parsePlan(plan)).toMatchObject({ plan: 'pro', hire: { greet: 'Say hello.' } })
+  })
+
+  test('stored records are parsed leniently, dropping invalid fields', () => {
+    expect(parseAgent({ ...bea, runtime: { image: 7, cpus: 1 }, later: true })).toEqual({
+      ...bea,
+      runtime: { cpus: 1 },
+    })
+    expect([parseAgent(7), parseAgent({ agent: 'x' }), parsePlan([]), parseHolds({ stop: 'x' })]).toEqual([
       undefined,
       undefined,
       undefined,
@@ -95,123 +104,155 @@ describe('the files', () => {
   })
 })
 
-function known(
-  fields: RecordedState['looks'][string][number]['fields'],
+function recorded(
+  fields: RecordedState['observed'][string][number]['fields'],
   drift: RecordedState['drift'] = [],
-): { known: RecordedState } {
-  return { known: { ...emptyRecordedState, looks: { system: [{ id: 'x', fields }] }, drift } }
+): { recorded: RecordedState } {
+  return { recorded: { ...emptyRecordedState, observed: { system: [{ id: 'x', fields }] }, drift } }
 }
-const well: AgentObservation['seen'] = {
-  access: known({ status: 'active' }),
-  'runtime-node-1': known({ image: 'assistant:1.4' }),
-  key: known({ models: { small: 'eu-main' } }),
-  telegram: known({ error: null }),
+const healthy: AgentObservation['observations'] = {
+  access: recorded({ status: 'active' }),
+  'runtime-node-1': recorded({ image: 'assistant:1.4' }),
+  key: recorded({ models: { small: 'eu-main' } }),
+  telegram: recorded({ error: null }),
 }
 const dayMs = 86_400_000
 const minuteMs = 60_000
 
-function look(given: Partial<AgentObservation>): Conditions {
-  return conditionsOf({ agent: bea, plan: pro, holds: {}, before: {}, seen: well, nowMs: dayMs, ...given })
+function observe(overrides: Partial<AgentObservation>): Conditions {
+  return conditionsOf({
+    agent: bea,
+    plan: pro,
+    holds: {},
+    before: {},
+    observations: healthy,
+    nowMs: dayMs,
+    ...overrides,
+  })
 }
 
-function phase(given: Partial<AgentObservation>): string {
-  const all = { agent: bea, holds: {}, ...given }
-  return agentPhase({ ...all, conditions: look(given) })
+function phase(overrides: Partial<AgentObservation>): string {
+  const all = { agent: bea, holds: {}, ...overrides }
+  return agentPhase({ ...all, conditions: observe(overrides) })
 }
 
 describe('conditions', () => {
-  test('an agent is ready when all of them hold, and degraded when one fails later', () => {
-    const ready = look({})
+  test('an agent is ready when all conditions hold, and degraded when one fails later', () => {
+    const ready = observe({})
     expect(Object.values(ready).map(({ is }) => is)).toEqual(Array(6).fill('yes'))
-    const seen = { ...well, telegram: { ...well['telegram'], known: emptyRecordedState, error: 'webhook answers 502' } }
-    expect(look({ seen, before: ready, nowMs: 2 * dayMs })).toMatchObject({
+    const observations = {
+      ...healthy,
+      telegram: { ...healthy['telegram'], recorded: emptyRecordedState, error: 'webhook answers 502' },
+    }
+    expect(observe({ observations, before: ready, nowMs: 2 * dayMs })).toMatchObject({
       Paid: { is: 'yes', since: dayMs },
       Reachable: { is: 'no', since: 2 * dayMs, reason: 'channel_fails', says: 'telegram: webhook answers 502' },
       Ready: { is: 'no', reason: 'degraded' },
     })
-    const question = { class: 'unclear', why: 'two', question: 'q/1', triage: 'danger' } as unknown as Difference
-    const asking = { ...well, telegram: known({}, [question]) }
-    expect([phase({ seen: asking }), phase({ seen: asking, holds: { stop: { by: 'ann', at: 0 } } })]).toEqual(
-      Array(2).fill('needs_decision'),
-    )
-    expect([phase({}), phase({ seen }), phase({ seen, before: ready })]).toEqual(['ready', 'starting', 'degraded'])
+    const escalation = { class: 'unclear', reason: 'two', escalation: 'q/1', triage: 'danger' } as unknown as Difference
+    const escalated = { ...healthy, telegram: recorded({}, [escalation]) }
+    expect([
+      phase({ observations: escalated }),
+      phase({ observations: escalated, holds: { stop: { by: 'ann', at: 0 } } }),
+    ]).toEqual(Array(2).fill('needs_decision'))
+    expect([phase({}), phase({ observations }), phase({ observations, before: ready })]).toEqual([
+      'ready',
+      'starting',
+      'degraded',
+    ])
   })
 
-  test('a payment that fails is waited for as long as the plan says, and one that never came is not', () => {
-    const seen = { ...well, access: known({ status: 'past_due' }) }
-    const late = look({ seen, before: look({}), nowMs: 2 * dayMs })
+  test("a failed payment gets the plan's grace period, and an agent that was never paid for gets none", () => {
+    const observations = { ...healthy, access: recorded({ status: 'past_due' }) }
+    const late = observe({ observations, before: observe({}), nowMs: 2 * dayMs })
     expect(late.Paid).toMatchObject({ is: 'yes', reason: 'late', since: 2 * dayMs })
-    expect(look({ seen, before: late, nowMs: 5 * dayMs - 1 }).Paid?.is).toBe('yes')
-    expect(look({ seen, before: late, nowMs: 5 * dayMs }).Paid).toMatchObject({ is: 'no', reason: 'unpaid' })
-    expect(look({ seen }).Paid?.is).toBe('no')
-    expect(phase({ seen })).toBe('unpaid')
+    expect(observe({ observations, before: late, nowMs: 5 * dayMs - 1 }).Paid?.is).toBe('yes')
+    expect(observe({ observations, before: late, nowMs: 5 * dayMs }).Paid).toMatchObject({ is: 'no', reason: 'unpaid' })
+    expect(observe({ observations }).Paid?.is).toBe('no')
+    expect(phase({ observations })).toBe('unpaid')
   })
 
   test.each<[string, Partial<AgentObservation>, Partial<Condition>]>([
-    ['Running', { goneHost: 'node-1' }, { is: 'unknown', reason: 'host_gone' }],
-    ['Running', { goneHost: 'node-2' }, { is: 'unknown', reason: 'moving' }],
+    ['Running', { unreachableHost: 'node-1' }, { is: 'unknown', reason: 'host_gone' }],
+    ['Running', { unreachableHost: 'node-2' }, { is: 'unknown', reason: 'moving' }],
     [
       'Running',
-      { seen: { ...well, 'runtime-node-1': { known: emptyRecordedState, error: 'no such image' } } },
+      { observations: { ...healthy, 'runtime-node-1': { recorded: emptyRecordedState, error: 'no such image' } } },
       { is: 'no', says: 'no such image' },
     ],
-    ['Running', { seen: { ...well, 'runtime-node-2': known({}) } }, { is: 'yes', reason: 'copy' }],
-    ['Running', { seen: {} }, { is: 'unknown', reason: 'not_looked' }],
-    ['ModelReady', { seen: { ...well, key: known({ models: { large: 'eu-main' } }) } }, { is: 'no', reason: 'no_key' }],
+    ['Running', { observations: { ...healthy, 'runtime-node-2': recorded({}) } }, { is: 'yes', reason: 'copy' }],
+    ['Running', { observations: {} }, { is: 'unknown', reason: 'not_looked' }],
+    [
+      'ModelReady',
+      { observations: { ...healthy, key: recorded({ models: { large: 'eu-main' } }) } },
+      { is: 'no', reason: 'no_key' },
+    ],
     ['Paid', { plan: undefined }, { is: 'unknown', reason: 'no_plan' }],
     ['Paid', { plan: { ...pro, price: undefined } as never }, { is: 'yes', reason: 'free' }],
-  ])('%s: case %#', (name, given, expected) => {
-    expect(look(given)[name as keyof Conditions]).toMatchObject(expected)
+  ])('%s: case %#', (name, overrides, expected) => {
+    expect(observe(overrides)[name as keyof Conditions]).toMatchObject(expected)
   })
 })
 
-const conditions = look({})
+const conditions = observe({})
 const no: Condition = { is: 'no', since: 0, reason: 'test', says: '' }
 const unknown: Condition = { ...no, is: 'unknown' }
 const all = ['access', 'key', 'runtime-node-1', 'telegram']
 
-function parts(given: Partial<AgentContext>): readonly string[] | undefined {
+function childKinds(overrides: Partial<AgentContext>): readonly string[] | undefined {
   return childResourcesOf({
     agent: bea,
     plan: pro,
     holds: {},
     conditions,
-    begun: all,
-    left: [],
+    desiredKinds: all,
+    remainingKinds: [],
     nowMs: 1,
-    ...given,
+    ...overrides,
   })?.map(({ kind }) => kind)
 }
 
-describe('parts', () => {
+describe('child resources', () => {
   const stopped = ['access', 'key', 'telegram']
   const deleting = { ...bea, deleting: { at: 0, by: 'ann' } }
   test.each<[string, Partial<AgentContext>, readonly string[] | undefined]>([
-    ['a new agent without payment', { begun: [], conditions: {} }, ['access']],
+    ['a new agent without payment', { desiredKinds: [], conditions: {} }, ['access']],
     [
-      'one that has paid, before its container runs',
-      { begun: [], conditions: { ...conditions, Running: no } },
+      'a paid agent whose container is not running yet',
+      { desiredKinds: [], conditions: { ...conditions, Running: no } },
       all.slice(0, 3),
     ],
-    ['needs that come and go', { conditions: { Paid: unknown, ModelReady: no, Running: no } }, all],
-    ['a payment that has ended', { conditions: { ...conditions, Paid: no } }, stopped],
+    ['preconditions that no longer hold', { conditions: { Paid: unknown, ModelReady: no, Running: no } }, all],
+    ['an ended subscription', { conditions: { ...conditions, Paid: no } }, stopped],
     ['a hold', { holds: { stop: { by: 'ann', at: 0 } } }, stopped],
-    ['a file that says stopped', { agent: { ...bea, state: 'stopped' } }, stopped],
+    ['a manifest with state stopped', { agent: { ...bea, state: 'stopped' } }, stopped],
     ['a pause', { holds: { pause: { by: 'ann', at: 0 } } }, undefined],
-    ['a plan that is not on record', { plan: undefined }, undefined],
-    ['a channel that left the file', { agent: { ...bea, channels: {} } }, all.slice(0, 3)],
-    ['a copy on another host', { begun: ['runtime-node-2'] }, stopped],
-    ['a deletion: first the channels', { agent: deleting, left: all }, ['runtime-node-1', 'key', 'access']],
-    ['then the runtime', { agent: deleting, left: all.slice(0, 3) }, ['access']],
-    ['then payment', { agent: deleting, left: ['access'] }, []],
-    ['a deletion with a channel that cannot be turned off', { agent: deleting, left: all, nowMs: 10 * minuteMs }, []],
-    ['then nothing', { agent: deleting, left: [] }, []],
-  ])('%s', (_, given, expected) => {
-    expect(parts(given)).toEqual(expected)
+    ['a missing plan', { plan: undefined }, undefined],
+    ['a channel removed from the manifest', { agent: { ...bea, channels: {} } }, all.slice(0, 3)],
+    ['an instance on another host', { desiredKinds: ['runtime-node-2'] }, stopped],
+    ['a deletion: first the channels', { agent: deleting, remainingKinds: all }, ['runtime-node-1', 'key', 'access']],
+    ['then the runtime', { agent: deleting, remainingKinds: all.slice(0, 3) }, ['access']],
+    ['then payment', { agent: deleting, remainingKinds: ['access'] }, []],
+    [
+      'a deletion with a channel that cannot be disabled',
+      { agent: deleting, remainingKinds: all, nowMs: 10 * minuteMs },
+      [],
+    ],
+    ['then nothing', { agent: deleting, remainingKinds: [] }, []],
+  ])('%s', (_, overrides, expected) => {
+    expect(childKinds(overrides)).toEqual(expected)
   })
 
-  test('a runtime has all of its fields, so that one which leaves the file is a difference', () => {
-    const all = childResourcesOf({ agent: bea, plan: pro, holds: {}, conditions, begun: [], left: [], nowMs: 1 })
+  test('the desired runtime lists every field, so that a field removed from the manifest is drift', () => {
+    const all = childResourcesOf({
+      agent: bea,
+      plan: pro,
+      holds: {},
+      conditions,
+      desiredKinds: [],
+      remainingKinds: [],
+      nowMs: 1,
+    })
     expect(all?.find(({ kind }) => kind === 'runtime-node-1')?.fields).toEqual({
       image: 'assistant:1.4',
       command: null,
@@ -222,20 +263,27 @@ describe('parts', () => {
     })
   })
 
-  test('things outside of an agent follow its payment, so that a CRM needs no program for that', () => {
+  test('infrastructure variables track the subscription, so that a CRM stays in sync without custom code', () => {
     const crm = { status: '{status}', plan: '{plan}', seats: '{seats}', name: '{name}' }
-    const given = { agent: { ...bea, seats: 3 }, holds: {}, conditions, begun: [], left: [], nowMs: 1 }
-    const fieldsOf = (seen: AgentObservation['seen'], more: object = {}): unknown =>
-      childResourcesOf({ ...given, plan: { ...pro, outside: { crm }, ...more }, seen })?.find(
+    const context = {
+      agent: { ...bea, seats: 3 },
+      holds: {},
+      conditions,
+      desiredKinds: [],
+      remainingKinds: [],
+      nowMs: 1,
+    }
+    const fieldsOf = (observations: AgentObservation['observations'], more: object = {}): unknown =>
+      childResourcesOf({ ...context, plan: { ...pro, outside: { crm }, ...more }, observations })?.find(
         ({ kind }) => kind === 'outside-crm',
       )?.fields
     const fields = { status: 'active', plan: 'pro', seats: '3', name: '{name}', due: null }
-    expect(fieldsOf(well)).toEqual(fields)
-    expect(fieldsOf({ access: known({ status: 'past_due' }) })).toEqual({ ...fields, status: 'past_due' })
+    expect(fieldsOf(healthy)).toEqual(fields)
+    expect(fieldsOf({ access: recorded({ status: 'past_due' }) })).toEqual({ ...fields, status: 'past_due' })
     expect(fieldsOf({}, { price: undefined })).toEqual({ ...fields, status: 'free' })
   })
 
-  test('a new agent goes to the host with the fewest agents that can run it', () => {
+  test('a new agent is placed on the capable host with the fewest agents', () => {
     const hosts = ['node-1', 'node-2', 'node-3'].map((host) => ({ host, kind: host === 'node-3' ? 'pm2' : 'docker' }))
     expect(chooseHost(withPlan(bea, pro), [bea], hosts)).toBe('node-2')
     expect(chooseHost({ ...bea, runtime: { host: 'node-9' } }, [], hosts)).toBe('node-9')
@@ -243,127 +291,146 @@ describe('parts', () => {
   })
 })
 
-test('a changed plan reaches one agent, a tenth and then the rest, and is taken back if an agent is degraded by it', () => {
+test('a changed plan rolls out to one agent, a tenth and then all, and rolls back if it degrades an agent', () => {
   const names = Array.from({ length: 100 }, (_, at) => `a-${at}`)
   const ready: Condition = { is: 'yes', since: 0, reason: 'ready', says: '' }
   const agents = names.map((agent) => ({ agent, conditions: { Ready: ready } }))
   const next = { ...pro, runtime: { image: 'assistant:1.5' } }
   let record = { ...next, ...beginRollout({ ...pro } as unknown as Fields, 'a-7', 0) } as unknown as Fields
   const count = (): number => names.filter((name) => planFor(name, record)?.runtime?.image === 'assistant:1.5').length
-  const go = (nowMs: number, all = agents): number => {
+  const advance = (nowMs: number, all = agents): number => {
     record = { ...record, ...advanceRollout(record, all, nowMs) }
     return count()
   }
   expect([count(), planFor('a-7', record)?.runtime?.image]).toEqual([1, 'assistant:1.5'])
-  expect(go(minuteMs)).toBe(1)
-  const tenth = go(6 * minuteMs)
+  expect(advance(minuteMs)).toBe(1)
+  const tenth = advance(6 * minuteMs)
   expect(tenth).toBeGreaterThan(3)
   expect(tenth).toBeLessThan(25)
 
-  const ill: Condition = { is: 'no', since: 7 * minuteMs, reason: 'degraded', says: 'Running: it keeps ending' }
-  const failing = [...agents, { agent: 'a-7', conditions: { Ready: ill } }]
-  expect(go(8 * minuteMs, failing)).toBe(tenth)
+  const degraded: Condition = { is: 'no', since: 7 * minuteMs, reason: 'degraded', says: 'Running: it keeps ending' }
+  const failing = [...agents, { agent: 'a-7', conditions: { Ready: degraded } }]
+  expect(advance(8 * minuteMs, failing)).toBe(tenth)
   const before = record
-  expect(go(13 * minuteMs, failing)).toBe(0)
-  expect(parseRollout(record)?.stopped).toBe('a-7 is degraded since it has the plan: Running: it keeps ending')
+  expect(advance(13 * minuteMs, failing)).toBe(0)
+  expect(parseRollout(record)?.stopped).toBe('a-7 became degraded on the new plan: Running: it keeps ending')
 
   record = before
-  const asking = { agent: 'a-7', conditions: { Ready: { ...ill, reason: 'asks' } } }
-  expect(go(13 * minuteMs, [...agents, asking])).toBe(0)
+  const escalated = { agent: 'a-7', conditions: { Ready: { ...degraded, reason: 'asks' } } }
+  expect(advance(13 * minuteMs, [...agents, escalated])).toBe(0)
 
   record = before
-  expect(go(13 * minuteMs)).toBe(100)
+  expect(advance(13 * minuteMs)).toBe(100)
   expect(advanceRollout(record, agents, 99 * minuteMs)).toBeUndefined()
 })
 
-describe('why', () => {
-  const runtime = (part: Partial<SeenPart>): AgentObservation['seen'] => ({
-    ...well,
-    'runtime-node-1': { known: emptyRecordedState, ...part },
+describe('diagnosis', () => {
+  const runtime = (child: Partial<ChildObservation>): AgentObservation['observations'] => ({
+    ...healthy,
+    'runtime-node-1': { recorded: emptyRecordedState, ...child },
   })
   const drift = (kind: Difference['class']): RecordedState['drift'] => [
-    { class: kind, why: kind, triage: 'drift', would: 'restart' } as Difference,
+    { class: kind, reason: kind, triage: 'drift', plannedAction: 'restart' } as Difference,
   ]
-  const hanging = known({ image: 'assistant:1.4' }, drift('stuck'))
-  const mute = known({ error: 'Wrong response from the webhook: 502' })
-  const earlier = look({})
+  const hanging = recorded({ image: 'assistant:1.4' }, drift('stuck'))
+  const failingChannel = recorded({ error: 'Wrong response from the webhook: 502' })
+  const earlier = observe({})
   const stop = { by: 'ann', at: 0, reason: 'incident 12' }
 
-  // The later ones of several causes are symptoms of the first.
+  // Where a case has several faults, the later ones are symptoms of the first.
   test.each<[string, string, Partial<AgentObservation & AgentEvidence>]>([
     ['a deletion', 'deleting', { agent: { ...bea, deleting: { at: 0, by: 'ann' } }, holds: { stop } }],
-    ['a person who stopped it', 'stopped', { holds: { stop }, seen: {} }],
-    ['a file that says stopped', 'stopped_by_file', { agent: { ...bea, state: 'stopped' } }],
-    ['a plan that is not on record', 'no_plan', { plan: undefined }],
-    ['a payment that never came', 'unpaid', { before: {}, seen: { ...well, access: known({ status: 'past_due' }) } }],
-    ['a customer who has left', 'ended', { seen: { ...well, access: known({ status: 'canceled' }) } }],
-    ['no keeper', 'no_keeper', { isKept: false, seen: {} }],
-    ['the first day', 'only_looks', { looksUntil: 2 * dayMs, seen: runtime({}) }],
+    ['a stop hold', 'stopped', { holds: { stop }, observations: {} }],
+    ['a manifest with state stopped', 'stopped_by_manifest', { agent: { ...bea, state: 'stopped' } }],
+    ['a missing plan', 'no_plan', { plan: undefined }],
     [
-      'an open question',
-      'asks',
+      'a subscription that was never paid',
+      'unpaid',
+      { before: {}, observations: { ...healthy, access: recorded({ status: 'past_due' }) } },
+    ],
+    ['a cancelled subscription', 'ended', { observations: { ...healthy, access: recorded({ status: 'canceled' }) } }],
+    ['no controller', 'no_controller', { hasController: false, observations: {} }],
+    ['the observe-only period', 'observe_only', { observeOnlyUntilMs: 2 * dayMs, observations: runtime({}) }],
+    [
+      'an open escalation',
+      'escalated',
       {
-        seen: runtime({
-          known: { ...emptyRecordedState, drift: [{ ...drift('missing')[0], question: 'q/1' } as Difference] },
+        observations: runtime({
+          recorded: { ...emptyRecordedState, drift: [{ ...drift('missing')[0], escalation: 'q/1' } as Difference] },
         }),
       },
     ],
     [
       'a missing secret',
       'no_secret',
-      { seen: runtime({ error: 'the secret openai is missing: there is no file /run/secrets/openai' }) },
+      { observations: runtime({ error: 'the secret openai is missing: file /run/secrets/openai does not exist' }) },
     ],
     [
       'a missing secret of the payment provider',
       'no_secret',
-      { seen: { ...well, access: { known: emptyRecordedState, failed: 'stripe: the secret stripe is missing' } } },
+      {
+        observations: {
+          ...healthy,
+          access: { recorded: emptyRecordedState, failed: 'stripe: the secret stripe is missing' },
+        },
+      },
     ],
     [
       'an image that does not exist',
       'no_image',
-      { seen: runtime({ error: 'docker: 404 No such image: assistant:9' }) },
+      { observations: runtime({ error: 'docker: 404 No such image: assistant:9' }) },
     ],
-    ['a host that is gone', 'host_gone', { goneHost: 'node-1', seen: { ...well, telegram: mute } }],
-    ['a host that is gone, and from which it moves', 'moving', { goneHost: 'node-2' }],
+    [
+      'an unreachable host',
+      'host_gone',
+      { unreachableHost: 'node-1', observations: { ...healthy, telegram: failingChannel } },
+    ],
+    ['a move off an unreachable host', 'moving', { unreachableHost: 'node-2' }],
     ['no host that can run it', 'no_host', { agent: { ...bea, host: undefined } as never }],
     [
-      'a model key that was banned, so that the agent hangs',
+      'a revoked model key that makes the agent hang',
       'no_key',
-      { seen: { ...well, key: known({ key: null }), 'runtime-node-1': hanging, telegram: mute } },
+      {
+        observations: { ...healthy, key: recorded({ key: null }), 'runtime-node-1': hanging, telegram: failingChannel },
+      },
     ],
-    ['tokens that are used up', 'no_tokens', { tokensLeft: 0 }],
+    ['an exhausted token budget', 'no_tokens', { tokensLeft: 0 }],
     [
-      'a program that ends at once and writes about a secret',
+      'a process that exits immediately and logs something about a secret',
       'start_fails',
-      { seen: runtime({ error: 'ada was started, and does not run. It wrote: no secret key' }) },
+      { observations: runtime({ error: 'ada exited right after it was started. Last output: no secret key' }) },
     ],
     [
-      'a container that keeps ending',
+      'a container in a crash loop',
       'start_fails',
-      { seen: { ...well, 'runtime-node-1': known({ problem: 'keeps ending' }) } },
+      { observations: { ...healthy, 'runtime-node-1': recorded({ problem: 'keeps ending' }) } },
     ],
     [
-      'an agent that hangs between two calls, and so does not answer',
+      'an agent that hangs between two calls and stops replying',
       'stuck',
-      { seen: { ...well, 'runtime-node-1': hanging, telegram: mute } },
+      { observations: { ...healthy, 'runtime-node-1': hanging, telegram: failingChannel } },
     ],
     [
       'a Docker daemon that is down',
-      'cannot_ask',
-      { seen: runtime({ failed: 'docker: connect ENOENT /var/run/docker.sock' }) },
+      'unobservable',
+      { observations: runtime({ failed: 'docker: connect ENOENT /var/run/docker.sock' }) },
     ],
-    ['a webhook that answers 502', 'channel', { seen: { ...well, telegram: mute } }],
-    ['a payment that is late', 'late', { before: earlier, seen: { ...well, access: known({ status: 'past_due' }) } }],
+    ['a webhook that returns 502', 'channel', { observations: { ...healthy, telegram: failingChannel } }],
+    [
+      'a late payment',
+      'late',
+      { before: earlier, observations: { ...healthy, access: recorded({ status: 'past_due' }) } },
+    ],
     ['nothing', 'ready', {}],
-  ])('%s is the cause %s', (_, reason, given) => {
+  ])('%s is diagnosed as %s', (_, reason, overrides) => {
     const evidence = {
       agent: bea,
       holds: {},
       space: 'cloud',
-      isKept: true,
+      hasController: true,
       nowMs: dayMs,
-      ...given,
-      conditions: look({ before: earlier, ...given }),
+      ...overrides,
+      conditions: observe({ before: earlier, ...overrides }),
     }
     const cause = causeOf(evidence)
     expect(cause?.reason ?? 'ready').toBe(reason)
@@ -371,11 +438,11 @@ describe('why', () => {
   })
 })
 
-test('the first keeper of a space says how long all of them only look, until a person decides', () => {
+test('the first controller of a space sets the observe-only period for all, unless an operator overrides it', () => {
   const old = beginObserveOnly(undefined, 'node-1', 'after 1d', 0)
   expect([observeOnlyUntil(undefined), observeOnlyUntil(old)]).toEqual([0, dayMs])
   expect(beginObserveOnly(old, 'node-2', 'never', 9)).toBeUndefined()
-  // The node of a new host did not know the entry yet, and got it later.
+  // The new host's node had not yet received the entry when its controller started.
   const both = { begun: { ...old?.begun, ...beginObserveOnly({}, 'node-2', 'never', 9)?.begun } }
   expect(observeOnlyUntil(both)).toBe(dayMs)
   expect(observeOnlyUntil(beginObserveOnly(both, 'node-1', 'now', 99))).toBe(0)

@@ -1,30 +1,45 @@
 /**
- * Derives the conditions of an agent from the latest observations of its systems, the errors of repairs, and its
- * previous conditions. The controller writes them to `seen/agent/<id>` when they change.
+ * Derives the conditions of an agent (`Paid`, `Running` and so on) from the latest observations of its child resources,
+ * the errors of repairs, and its previous conditions. The controller writes the conditions to `seen/agent/<id>` when
+ * they change.
  */
-import { valueText } from '../../src/base/readable.ts'
+import { asFields, valueText } from '@skein/core/common'
 import {
   emptyRecordedState,
+  isAwaitingDecision,
   type Difference,
   type DriftClass,
   type RecordedState,
-} from '../../src/tasks/drift/difference.ts'
-import { fieldsIn } from '../../src/tasks/drift/known.ts'
-import { isAwaitingDecision } from '../../src/tasks/drift/repair.ts'
-import { object, oneOf, parseLenient, string, integer, type Schema, type ValueOf } from '../../src/base/schema.ts'
-import { spanMs, withPlan, type AgentRecord, type FullAgent, type Holds, type AgentPlan } from './agent.ts'
-import { hasEnded } from './payment.ts'
-import { channelsOf, parseRuntimeHost, isStopped, infrastructureKind, runtimeKind } from './parts.ts'
+} from '@skein/core/tasks'
+import { integer, object, oneOf, parseLenient, string, type Schema, type ValueOf } from '@skein/core/schema'
+import {
+  builtInChannels,
+  spanMs,
+  withPlan,
+  type AgentRecord,
+  type ResolvedAgent,
+  type Holds,
+  type AgentPlan,
+} from './manifest.ts'
+import { hasEnded } from './customer-payments.ts'
+import { channelsOf, parseRuntimeHost, isStopped, infrastructureKind, runtimeKind } from './child-resources.ts'
 
 export const conditionNames = ['Paid', 'Running', 'ModelReady', 'Reachable', 'Working', 'Ready'] as const
 export type ConditionName = (typeof conditionNames)[number]
 
+/**
+ * One condition of an agent. Users read conditions from the entry `seen/agent/<id>`, so these field names and all
+ * values of `reason` are part of the stored format.
+ */
 const condition = object({
-  is: oneOf(['yes', 'no', 'unknown'], '`unknown`: nobody could tell. It begins nothing, and ends nothing.'),
-  since: { ...integer, description: 'Since when `is` and `reason` hold.' },
+  is: oneOf(
+    ['yes', 'no', 'unknown'],
+    '`unknown`: the state could not be observed. It neither starts nor stops anything.',
+  ),
+  since: { ...integer, description: 'When `is` or `reason` last changed.' },
   reason: string,
-  says: { ...string, description: 'The evidence in words.' },
-  'question?': { ...string, description: 'The task that asks somebody.' },
+  says: { ...string, description: 'A human-readable description of the evidence.' },
+  'question?': { ...string, description: 'The id of the escalated task that awaits a decision.' },
 })
 
 export type Condition = ValueOf<typeof condition>
@@ -35,14 +50,14 @@ export const conditionsSchema: Schema<Conditions> = object(
 )
 
 /** Parses `seen/agent/<id>`. */
-export function conditionsIn(value: unknown): Conditions {
+export function parseConditions(value: unknown): Conditions {
   return parseLenient(conditionsSchema, value) ?? {}
 }
 
 /** The latest observation of one child resource. */
-export interface SeenPart {
+export interface ChildObservation {
   /** The recorded state, from `seen/<kind>/<id>`. */
-  readonly known: RecordedState
+  readonly recorded: RecordedState
   /** Why the resource's system could not be queried in the last sweep. */
   readonly failed?: string
   /** The error of the last repair, while the repair is still needed. */
@@ -56,21 +71,24 @@ export interface AgentObservation {
   readonly holds: Holds
   /** The previously recorded conditions. */
   readonly before: Conditions
-  /** By kind of child resource. A missing kind has not been observed yet. */
-  readonly seen: Readonly<Record<string, SeenPart>>
+  /** The latest observation of each child resource, keyed by kind. A kind that is absent has not been observed yet. */
+  readonly observations: Readonly<Record<string, ChildObservation>>
   /** A host that may be running the agent and whose controller has stopped sending heartbeats. */
-  readonly goneHost?: string
-  /** The controller's open escalation about the agent itself, as opposed to those about its child resources. */
-  readonly asked?: Pick<Difference, 'question' | 'why'>
+  readonly unreachableHost?: string
+  /**
+   * The open escalation about the agent as a whole, such as a deletion that needs approval. Escalations about child
+   * resources are in `observations`.
+   */
+  readonly escalation?: Pick<Difference, 'escalation' | 'reason'>
   /** The remainder of the agent's token budget, if it has one. */
   readonly tokensLeft?: number
-  /** The agent has left a task untaken for longer than its plan allows. */
+  /** True if the agent has not picked up a waiting task within the time that its plan allows. */
   readonly isIdle?: boolean
   readonly nowMs: number
 }
 
 type Finding = Omit<Condition, 'since'>
-type FullObservation = AgentObservation & { readonly agent: FullAgent }
+type FullObservation = AgentObservation & { readonly agent: ResolvedAgent }
 
 export function conditionsOf(input: AgentObservation): Conditions {
   const { before, nowMs, plan } = input
@@ -100,74 +118,85 @@ const defaultStopAfter = '3d'
 export const paidStates: readonly unknown[] = ['active', 'trialing', true]
 const pausedStates: readonly unknown[] = ['unpaid', 'paused']
 
-/** A failed payment gets a grace period. An agent that was never paid for does not. */
+/**
+ * Derives the condition `Paid`. If a payment fails for an agent that was paid for until now, the agent gets a grace
+ * period. An agent that was never paid for gets none.
+ */
 function paid(observed: FullObservation): Finding {
   const { agent, plan, before, nowMs } = observed
-  if (plan === undefined) return unknown('no_plan', `the plan ${agent.plan} is not on record`)
-  if (agent.price === undefined) return yes('free', 'its plan costs nothing')
-  const { known, doubt } = childState(observed, 'access')
-  if (doubt !== undefined && Object.keys(known.looks).length === 0) return doubt
-  const subscriptions = Object.values(known.looks).flat()
-  // If the systems disagree, use the value to which the repair would change the others.
+  if (plan === undefined) return unknown('no_plan', `plan ${agent.plan} not found`)
+  if (agent.price === undefined) return yes('free', 'its plan is free')
+  const { recorded, uncertainty } = childState(observed, 'access')
+  if (uncertainty !== undefined && Object.keys(recorded.observed).length === 0) return uncertainty
+  const subscriptions = Object.values(recorded.observed).flat()
+  // If a repair is planned for the subscription's status, use the status that the repair would write, because it comes
+  // from the authoritative side. Otherwise use the observed status.
   const status =
-    known.drift.find(({ to = {} }) => 'status' in to)?.to?.['status'] ??
+    recorded.drift.find(({ to = {} }) => 'status' in to)?.to?.['status'] ??
     subscriptions.find(({ fields }) => 'status' in fields)?.fields['status']
   if (subscriptions.length > 0 && (status === undefined || paidStates.includes(status)))
     return yes('paid', 'the subscription is active')
-  const says = subscriptions.length === 0 ? 'there is no subscription' : `the subscription is ${valueText(status)}`
+  const message = subscriptions.length === 0 ? 'there is no subscription' : `the subscription is ${valueText(status)}`
   // There is no grace period if the paid term has ended or the payment was paused.
-  if (hasEnded({ status: valueText(status) })) return no('ended', 'its customer has left')
-  if (pausedStates.includes(status)) return no('unpaid', says)
+  if (hasEnded({ status: valueText(status) })) return no('ended', 'the subscription has ended')
+  if (pausedStates.includes(status)) return no('unpaid', message)
   const earlier = before.Paid
-  if (earlier?.is !== 'yes' || earlier.reason === 'free') return no('unpaid', says)
+  if (earlier?.is !== 'yes' || earlier.reason === 'free') return no('unpaid', message)
   const { stopAfter = defaultStopAfter } = agent.unpaid ?? {}
   const sinceMs = earlier.reason === 'late' ? earlier.since : nowMs
   return nowMs - sinceMs < spanMs(stopAfter)
-    ? yes('late', `${says}. It is stopped after ${stopAfter}`)
-    : no('unpaid', says)
+    ? yes('late', `${message}. The agent is stopped after a grace period of ${stopAfter}`)
+    : no('unpaid', message)
 }
 
 function running(observed: FullObservation): Finding {
-  const { agent, goneHost } = observed
+  const { agent, unreachableHost } = observed
   if (agent.host === undefined) {
-    const needs = agent.runtime?.image === undefined ? '' : ', and its image needs one with containers'
+    const needs = agent.runtime?.image === undefined ? '' : ': its image requires a host with a container runtime'
     return no('no_host', `no host can run it${needs}`)
   }
-  if (goneHost === agent.host) return unknown('host_gone', `${goneHost} gives no sign of life`)
-  if (goneHost !== undefined) return unknown('moving', `${goneHost} may still run it, and gives no sign of life`)
-  const { known, doubt, fault, drift } = childState(observed, runtimeKind(agent.host))
-  const exists = Object.values(known.looks).some((resources) => resources.length > 0)
+  if (unreachableHost === agent.host) return unknown('host_gone', `host ${unreachableHost} is unreachable`)
+  if (unreachableHost !== undefined)
+    return unknown('moving', `host ${unreachableHost} is unreachable and may still be running it`)
+  const { recorded, uncertainty, fault, drift } = childState(observed, runtimeKind(agent.host))
+  const exists = Object.values(recorded.observed).some((resources) => resources.length > 0)
   const awaited = exists ? undefined : pendingInfrastructure(observed)
   if (awaited !== undefined) return awaited
   if (fault !== undefined) return exists ? yes('repair_fails', fault) : no('start_fails', fault)
-  if (doubt !== undefined) return doubt
-  // A retry is in progress and has not succeeded yet.
+  if (uncertainty !== undefined) return uncertainty
+  // The runtime's last start failed, and the runtime is still missing. Keep reporting that failure until a retry
+  // succeeds.
   const earlier = observed.before.Running
   if (!exists && earlier?.reason === 'start_fails' && drift('missing').length > 0)
     return no('start_fails', earlier.says)
   const [bad] = drift('quarantined', 'stuck', 'duplicate', 'unclear')
-  if (bad !== undefined) return no(bad.class, bad.why)
-  const problem = observedText(known, 'problem')
+  if (bad !== undefined) return no(bad.class, bad.reason)
+  const problem = observedText(recorded, 'problem')
   if (problem !== undefined) return no('problem', problem.startsWith('keeps') ? `it ${problem}` : `it is ${problem}`)
-  if (!exists) return no('not_started', 'it does not run yet')
-  const [copy] = Object.entries(observed.seen).flatMap(([kind, child]) => {
+  if (!exists) return no('not_started', 'it is not running yet')
+  const [copy] = Object.entries(observed.observations).flatMap(([kind, child]) => {
     const hasIt =
       kind !== runtimeKind(agent.host ?? '') &&
-      Object.values(child.known.looks).some((resources) => resources.length > 0)
+      Object.values(child.recorded.observed).some((resources) => resources.length > 0)
     return hasIt ? (parseRuntimeHost(kind) ?? []) : []
   })
-  return copy === undefined ? yes('running', 'it runs') : yes('copy', `it runs, and another copy of it on ${copy}`)
+  return copy === undefined
+    ? yes('running', 'it is running')
+    : yes('copy', `it is running, with a duplicate on ${copy}`)
 }
 
-/** An agent starts only after its modules have created its infrastructure. */
+/**
+ * Returns why the agent is still waiting for its infrastructure, or undefined if all of it exists. An agent starts only
+ * after its infrastructure modules have created their resources.
+ */
 function pendingInfrastructure(observed: FullObservation): Finding | undefined {
   for (const module of Object.keys(observed.agent.outside ?? {})) {
-    const { known, doubt, fault } = childState(observed, infrastructureKind(module))
-    if (Object.values(known.looks).some((resources) => resources.length > 0)) continue
+    const { recorded, uncertainty, fault } = childState(observed, infrastructureKind(module))
+    if (Object.values(recorded.observed).some((resources) => resources.length > 0)) continue
     if (fault !== undefined) return no('outside_fails', `${module}: ${fault}`)
-    return doubt === undefined
-      ? no('outside', `${module} is being made`)
-      : { ...doubt, says: `${module}: ${doubt.says}` }
+    return uncertainty === undefined
+      ? no('outside', `${module} is being created`)
+      : { ...uncertainty, says: `${module}: ${uncertainty.says}` }
   }
   return undefined
 }
@@ -175,105 +204,118 @@ function pendingInfrastructure(observed: FullObservation): Finding | undefined {
 function modelReady(observed: FullObservation): Finding {
   const { agent, tokensLeft } = observed
   const { pool, use } = agent.models ?? {}
-  if (tokensLeft !== undefined && tokensLeft <= 0) return no('no_tokens', 'its tokens are used up')
-  if (pool === undefined) return yes('no_pool', 'it has no pool of model keys')
-  const { known, doubt } = childState(observed, 'key')
-  const keys = Object.values(known.looks).flat()
-  if (doubt !== undefined && keys.length === 0) return doubt
-  // A pool reports either one key for all models, or the models that have a usable key.
+  if (tokensLeft !== undefined && tokensLeft <= 0) return no('no_tokens', 'its token budget is exhausted')
+  if (pool === undefined) return yes('no_pool', 'it uses no key pool')
+  const { recorded, uncertainty } = childState(observed, 'key')
+  const keys = Object.values(recorded.observed).flat()
+  if (uncertainty !== undefined && keys.length === 0) return uncertainty
+  // A pool of model API keys reports either `key`, one key that serves all models, or `models`, the models that have a
+  // usable key.
   const isUsable = keys.some(({ fields: { key, models } }) => {
-    const usable = Object.keys(fieldsIn(models))
+    const usable = Object.keys(asFields(models))
     return typeof key === 'string' || (use ?? usable).some((model) => usable.includes(model))
   })
-  if (isUsable) return yes('usable', `a key of the pool ${pool} is usable`)
-  return no('no_key', `no key of the pool ${pool} is usable${use === undefined ? '' : ` for ${use.join(' or ')}`}`)
+  if (isUsable) return yes('usable', `pool ${pool} has a usable key`)
+  return no('no_key', `pool ${pool} has no usable key${use === undefined ? '' : ` for ${use.join(' or ')}`}`)
 }
+
+const customChannelHint = '. It is not built in, and requires an adapter in agents.customAdapters'
 
 function reachable(observed: FullObservation): Finding {
   const channels = channelsOf(observed.agent)
   if (channels.length === 0) return yes('no_channel', 'it has no channels')
   for (const [name] of channels) {
-    const { known, doubt, fault, drift } = childState(observed, name)
+    const { recorded, uncertainty, fault, drift } = childState(observed, name)
+    const hint = builtInChannels.includes(name) ? '' : customChannelHint
     if (fault !== undefined) return no('channel_fails', `${name}: ${fault}`)
-    if (doubt !== undefined) return { ...doubt, says: `${name}: ${doubt.says}` }
-    const error = observedText(known, 'error')
+    if (uncertainty !== undefined)
+      return {
+        ...uncertainty,
+        says: `${name}: ${uncertainty.says}${observed.observations[name] === undefined ? hint : ''}`,
+      }
+    const error = observedText(recorded, 'error')
     if (error !== undefined) return no('channel_fails', `${name}: ${error}`)
     const [bad] = drift()
-    if (bad !== undefined) return no('channel_differs', `${name}: ${bad.why}`)
-    if (Object.values(known.looks).every((resources) => resources.length === 0))
-      return no('not_connected', `${name} is not connected yet`)
+    if (bad !== undefined) return no('channel_differs', `${name}: ${bad.reason}`)
+    if (Object.values(recorded.observed).every((resources) => resources.length === 0))
+      return no('not_connected', `${name} is not connected yet${hint}`)
   }
-  return yes('connected', 'all channels work')
+  return yes('connected', 'all channels are connected')
 }
 
 function working({ agent: { checks }, isIdle = false }: FullObservation): Finding {
   if (checks === undefined) return yes('no_checks', 'its plan has no checks')
-  if (!isIdle) return yes('works', 'it takes its tasks')
-  return no('idle', `it has left a task alone for more than ${checks.takesTaskWithin}`)
+  if (!isIdle) return yes('works', 'it is picking up its tasks')
+  return no('idle', `it has not picked up a task within ${checks.takesTaskWithin}`)
 }
 
 /** Returns the string that a system reports in a field of the resource. */
-function observedText({ looks }: RecordedState, field: string): string | undefined {
-  const values = Object.values(looks).flatMap((resources) => resources.map(({ fields }) => fields[field]))
+function observedText({ observed }: RecordedState, field: string): string | undefined {
+  const values = Object.values(observed).flatMap((resources) => resources.map(({ fields }) => fields[field]))
   return values.find((value) => typeof value === 'string')
 }
 
 /**
- * Derives `Ready`. Its reason stays `starting` until the agent is ready for the first time since it was asked to run.
+ * Derives the condition `Ready`. An agent that should be running but is not ready gets one of two reasons: `starting`
+ * if it has yet to become ready, or `degraded` if it was ready before.
  */
 function ready(
-  { agent, holds, before, seen, asked: own }: FullObservation,
+  { agent, holds, before, observations, escalation: own }: FullObservation,
   findings: Readonly<Record<string, Finding>>,
 ): Finding {
-  const escalation = own ?? Object.values(seen).flatMap(({ known }) => known.drift.filter(isAwaitingDecision))[0]
-  if (escalation?.question !== undefined) return { ...no('asks', escalation.why), question: escalation.question }
+  const pending =
+    own ?? Object.values(observations).flatMap(({ recorded }) => recorded.drift.filter(isAwaitingDecision))[0]
+  if (pending?.escalation !== undefined) return { ...no('asks', pending.reason), question: pending.escalation }
   if (agent.deleting !== undefined) return no('deleting', 'it is being deleted')
-  if (isStopped(agent, holds)) return no('stopped', 'it is to be stopped')
+  if (isStopped(agent, holds)) return no('stopped', 'it is stopped')
   const [first] = Object.entries(findings).filter(([, { is }]) => is !== 'yes')
   const isOutdated =
-    seen[runtimeKind(agent.host ?? '')]?.known.drift.some((difference) => !isMerelyBusy(difference)) === true
+    observations[runtimeKind(agent.host ?? '')]?.recorded.drift.some((difference) => !isMerelyBusy(difference)) === true
   if (first === undefined && !isOutdated) return yes('ready', 'it is ready')
-  const says = first === undefined ? 'the newest revision is not in force yet' : `${first[0]}: ${first[1].says}`
+  const message = first === undefined ? 'the latest revision is not in effect yet' : `${first[0]}: ${first[1].says}`
   const wasReady = before.Ready?.is === 'yes' || ['degraded', 'asks'].includes(before.Ready?.reason ?? '')
-  return no(wasReady ? 'degraded' : 'starting', says)
+  return no(wasReady ? 'degraded' : 'starting', message)
 }
 
 interface ChildState {
-  readonly known: RecordedState
+  readonly recorded: RecordedState
   readonly fault: string | undefined
   /** Set if the resource's state is unknown, with the reason. */
-  readonly doubt: Finding | undefined
-  /** Returns the differences of these classes that will not resolve themselves, or all of them if no class is given. */
+  readonly uncertainty: Finding | undefined
+  /**
+   * Returns the differences of the given drift classes, or of all classes if none is given. Omits differences that will
+   * resolve themselves.
+   */
   readonly drift: (...classes: readonly DriftClass[]) => readonly Difference[]
 }
 
-function childState({ seen }: FullObservation, kind: string): ChildState {
-  const { known = emptyRecordedState, failed, error } = seen[kind] ?? {}
-  const doubt =
-    seen[kind] === undefined
-      ? unknown('not_looked', `nobody has looked at ${kind} yet`)
+function childState({ observations }: FullObservation, kind: string): ChildState {
+  const { recorded = emptyRecordedState, failed, error } = observations[kind] ?? {}
+  const uncertainty =
+    observations[kind] === undefined
+      ? unknown('not_looked', `${kind} has not been observed yet`)
       : failed === undefined
         ? undefined
         : unknown('cannot_ask', failed)
   const drift: ChildState['drift'] = (...classes) =>
-    known.drift.filter(
+    recorded.drift.filter(
       (difference) =>
         difference.triage !== 'lag' &&
         !isMerelyBusy(difference) &&
         (classes.length === 0 || classes.includes(difference.class)),
     )
-  return { known, fault: error, doubt, drift }
+  return { recorded, fault: error, uncertainty, drift }
 }
 
 /**
- * Reports whether a `stuck` difference has no planned repair. A long tool call looks like a hung agent, and needs no
- * action.
+ * Reports whether the agent may only be busy: the reconciler classed it as `stuck`, but planned no repair. This is not
+ * treated as a fault, because an agent in a long tool call looks the same as a hung agent.
  */
-function isMerelyBusy({ class: kind, would }: Difference): boolean {
-  return kind === 'stuck' && would === undefined
+function isMerelyBusy({ class: kind, plannedAction }: Difference): boolean {
+  return kind === 'stuck' && plannedAction === undefined
 }
 
-/** In order of precedence. */
+/** The phases of an agent. If several apply, the first in this list wins. */
 export const phases = ['needs_decision', 'deleting', 'stopped', 'unpaid', 'starting', 'degraded', 'ready'] as const
 export type AgentPhase = (typeof phases)[number]
 

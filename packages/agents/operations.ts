@@ -1,11 +1,11 @@
 /** The service operations on agents: listing their activity, and managing those that have manifests. */
-import { agentSchema, holdNames, holds } from './agent.ts'
-import { fieldChange, revision } from './changes.ts'
+import { agentSchema, holdNames, holds } from './manifest.ts'
+import { fieldChange, revision } from './three-way-merge.ts'
 import { conditionsSchema, phases } from './conditions.ts'
-import { rollout } from './rollout.ts'
-import { causeSchema } from './why.ts'
-import { jsonOf } from '../../src/base/json.ts'
-import { applyManifests } from './files.ts'
+import { rollout } from './plan-rollout.ts'
+import { causeSchema } from './diagnosis.ts'
+import { jsonOf } from '@skein/core/common'
+import { applyManifests } from './apply.ts'
 import {
   agentDetails,
   agentHistory,
@@ -14,45 +14,44 @@ import {
   releaseAgent,
   rollbackAgent,
   explainAgent,
-} from './agent-states.ts'
+} from './agent-lifecycle.ts'
 import { agentStates } from './agent-view.ts'
-import { listAgents } from './list.ts'
-import { listCustomers } from './customers.ts'
-import { taskPrefix } from '../../src/tasks/task.ts'
-import { operation } from '../../src/service/operation.ts'
-import { authorship, versionConditions as versions, paging } from '../../src/service/parameters.ts'
-import { anything, listOf, object, oneOf, string, boolean, integer, type Schema } from '../../src/base/schema.ts'
+import { listAgents } from './list-agents.ts'
+import { listCustomers } from './list-customers.ts'
+import { taskPrefix } from '@skein/core/tasks'
+import { authorship, operation, paging, versionConditions as versions } from '@skein/core/plugin'
+import { anything, boolean, integer, listOf, object, oneOf, string, type Schema } from '@skein/core/schema'
 
 export const agent = object({
   agent: string,
-  space: { ...string, description: 'An agent that is known in several spaces has a row for each.' },
+  space: { ...string, description: 'An agent that appears in several spaces has one row for each.' },
   state: oneOf(
     agentStates,
-    '`working`: on a task. `idle`: present, without a task. `unknown`: it was there at the last look, and tells nothing itself.',
+    '`working`: running a task. `idle`: present, without a task. `unknown`: observed by a reconciler, but publishes no presence.',
   ),
-  'phase?': oneOf(phases, 'Of an agent that is described by a file: [how it is](../guide/agents-as-files.md).'),
+  'phase?': oneOf(phases, 'The phase of an agent that has [a manifest](../guide/agent-manifests.md).'),
   'tenant?': string,
   'plan?': string,
-  'cause?': { ...string, description: 'Why it is not ready, stuck or away.' },
-  'since?': { ...integer, description: 'Since when, as far as known.' },
-  'task?': object(
-    { id: string, title: string, since: integer },
-    'The task that it has worked on for the longest time.',
-  ),
-  'doing?': { ...string, description: 'What it says of itself: the `doing` of its presence, or its branch and files.' },
-  'tasks?': { ...integer, description: 'The number of its tasks, if it works on several.' },
-  'node?': { ...string, description: 'Where it is present.' },
-  'seenAt?': { ...integer, description: 'Its last sign of life.' },
+  'cause?': { ...string, description: 'Why the agent is not ready, stuck or offline.' },
+  'since?': { ...integer, description: 'When this state began, if known.' },
+  'task?': object({ id: string, title: string, since: integer }, 'Its longest-running task.'),
+  'doing?': {
+    ...string,
+    description: 'Its self-reported activity: the `doing` of its presence, or its branch and files.',
+  },
+  'tasks?': { ...integer, description: 'The number of its running tasks, if there are several.' },
+  'node?': { ...string, description: 'The node at which it is present.' },
+  'seenAt?': { ...integer, description: 'The time of its last heartbeat.' },
 })
 
 const fields = { type: 'object', additionalProperties: true }
 const inSpace = { space: string, name: { ...string, description: 'The id of the agent.' } }
-const ofAgent = { right: 'checked-inside', names: { name: 'id' } } as const
+const ofAgent = { permission: 'checked-inside', names: { name: 'id' } } as const
 const missing = ['not_found', 'invalid_key'] as const
 
 const state = {
   phase: oneOf(phases),
-  says: { ...string, description: 'Why it is so, what happens next, and what somebody has to do.' },
+  summary: { ...string, description: 'The cause, what happens next, and any action required.' },
   'cause?': causeSchema,
   conditions: conditionsSchema,
 }
@@ -60,20 +59,26 @@ export const details = object({
   ...state,
   record: fields,
   holds,
-  'rollout?': { ...rollout, description: 'Of its plan, while the new one has not reached all agents.' },
-  'revertsAt?': { ...integer, description: 'When it gets the plan before back, unless it works until then.' },
-  owns: {
-    ...listOf(object({ kind: string, system: string, thing: string })),
-    description: 'The things outside that belong to it, as they were seen last.',
+  'rollout?': { ...rollout, description: 'The rollout of its plan, while one is in progress or stopped.' },
+  'revertsAt?': { ...integer, description: 'When the agent reverts to the previous plan, unless it recovers first.' },
+  resources: {
+    ...listOf(object({ kind: string, adapter: string, id: string })),
+    description: 'The external resources that the agent owns, as last observed.',
   },
 })
 const revisions = object({ revisions: listOf(revision) })
 
 const applying = {
-  'take?': { ...listOf(string), description: 'Fields that the file may take back from others, such as `runtime`.' },
-  'plan?': { ...string, description: 'Only if it changes exactly what the answer with this `plan` listed.' },
-  'now?': { ...boolean, description: 'A new agent starts at once, also on the first day of a keeper.' },
-  'dryRun?': { ...boolean, description: 'Nothing is written.' },
+  'overwrite?': {
+    ...listOf(string),
+    description: "Fields in which the manifest overrides other writers' changes, such as `runtime`.",
+  },
+  'fingerprint?': {
+    ...string,
+    description: 'Apply only if the changes are those of the dry run that returned this fingerprint.',
+  },
+  'now?': { ...boolean, description: 'Start new agents immediately, even during the observe-only period.' },
+  'dryRun?': { ...boolean, description: 'Report the changes without writing them.' },
   ...authorship,
 }
 export const applied = object({
@@ -81,16 +86,16 @@ export const applied = object({
     object({
       kind: oneOf(['agent', 'plan']),
       id: string,
-      does: oneOf(['add', 'change', 'delete', 'nothing']),
+      action: oneOf(['add', 'change', 'delete', 'nothing']),
       fields: listOf(fieldChange),
-      'effect?': { ...string, description: 'The consequence for things outside.' },
-      left: {
+      'effect?': { ...string, description: 'The effect on external resources.' },
+      skipped: {
         ...listOf(string),
-        description: 'Fields of the file that are not applied, because somebody has changed them.',
+        description: 'Why fields of the manifest were not applied: another writer has changed them.',
       },
     }),
   ),
-  plan: { ...string, description: 'Names these changes: see the argument `plan`.' },
+  fingerprint: { ...string, description: 'Identifies these changes: see the parameter `fingerprint`.' },
 })
 const applyCodes = [
   'not_found',
@@ -102,67 +107,70 @@ const applyCodes = [
   'store_failed',
 ] as const
 
-/** The agent's name comes from the path. */
-const ownFile: Schema = { ...agentSchema, required: ['tenant', 'plan'] }
+/** The schema of a manifest that is sent for one agent. `agent` is optional, because the URL path supplies the name. */
+const ownManifest: Schema = { ...agentSchema, required: ['tenant', 'plan'] }
 
 export const applyArguments = object({
   space: string,
-  files: { ...listOf(anything), maxItems: 10_000, description: 'As JSON.' },
-  'from?': { ...string, description: 'Names the place of the files, for `prune`.' },
-  'prune?': { ...boolean, description: 'Begins to delete agents from there that no file names any more.' },
+  manifests: { ...listOf(anything), maxItems: 10_000, description: 'Agent and plan manifests, as JSON.' },
+  'from?': { ...string, description: 'Identifies the source of the manifests, for `prune`.' },
+  'prune?': { ...boolean, description: 'Delete the agents from this source that no longer have a manifest.' },
   ...applying,
 })
 
 export const customer = object({
   customer: {
     ...string,
-    description: 'The id at the payment provider, or the tenant of an agent for which nobody pays.',
+    description: 'The id at the payment provider, or the tenant of an agent that has no subscription.',
   },
   'subscription?': string,
-  cents: { ...integer, description: 'What the customer pays for each period.' },
+  cents: { ...integer, description: 'The amount per billing period.' },
   currency: string,
-  'status?': { ...string, description: 'Of the subscription.' },
+  'status?': { ...string, description: 'The status of the subscription.' },
   'agent?': string,
   'phase?': oneOf(phases),
-  'runs?': { ...boolean, description: 'Its program runs, as far as its host has seen.' },
-  'hired?': { ...boolean, description: 'Skein has hired the agent for this subscription, and greets the customer.' },
-  'wrote?': { ...integer, description: 'When the customer last wrote in the chat.' },
-  says: { ...string, description: 'The verdict in words.' },
+  'running?': { ...boolean, description: 'Whether the agent is running, as last observed by its host.' },
+  'provisioned?': { ...boolean, description: 'Whether Skein provisioned the agent for this subscription.' },
+  summary: { ...string, description: 'A human-readable assessment.' },
 })
 
 export const agentOperations = [
   operation({
     name: 'agents',
     http: 'GET /v1/agents',
-    says: 'Lists the agents of all spaces with what they are doing, stuck ones first. Sources are presence, tasks, reconcilers of kinds that begin with `agent`, and applied files.',
-    right: 'checked-inside',
+    summary:
+      'Lists the agents of all spaces and their activity, stuck agents first. The sources are presence, tasks, manifests, and reconcilers whose kind starts with `agent`.',
+    permission: 'checked-inside',
     parameters: object({
-      'space?': { ...string, description: 'Only in this space. By default, in all spaces that the caller may read.' },
+      'space?': {
+        ...string,
+        description: 'Only agents in this space. The default is all spaces that the caller may read.',
+      },
       'state?': oneOf(agentStates),
       'name?': { ...string, description: 'Only the agent with this name.' },
       ...paging,
     }),
-    answer: object({
+    response: object({
       agents: listOf(agent),
       counts: object(
         Object.fromEntries(agentStates.map((state) => [state, integer])),
-        'All agents by state, whatever `state` was asked for.',
+        'The number of agents in each state, regardless of the `state` filter.',
       ),
       'cursor?': string,
     }),
-    past: taskPrefix,
+    asOfPrefix: taskPrefix,
     codes: ['not_found', 'invalid_key', 'invalid_token'],
-    isLong: true,
+    isLarge: true,
     run: (service, caller, query) => listAgents(service, caller, query),
   }),
   operation({
     name: 'applyAgents',
     http: 'POST /v1/agents/{space}',
-    body: ['files', 'from', 'prune', 'take', 'plan', 'now', 'dryRun'],
-    says: 'Applies files of agents and plans. All are checked before anything is written.',
-    right: 'checked-inside',
+    body: ['manifests', 'from', 'prune', 'overwrite', 'fingerprint', 'now', 'dryRun'],
+    summary: 'Applies agent and plan manifests. All are validated before anything is written.',
+    permission: 'checked-inside',
     parameters: applyArguments,
-    answer: applied,
+    response: applied,
     codes: applyCodes,
     run: (service, caller, query) => applyManifests(service, caller, query),
   }),
@@ -170,44 +178,44 @@ export const agentOperations = [
     name: 'applyAgent',
     http: 'PUT /v1/agents/{space}/{id}',
     ...ofAgent,
-    body: 'file',
-    says: 'Applies the file of one agent.',
-    parameters: object({ ...inSpace, file: ownFile, 'ifMatch?': versions['ifMatch?'], ...applying }),
-    answer: applied,
+    body: 'manifest',
+    summary: 'Applies the manifest of one agent.',
+    parameters: object({ ...inSpace, manifest: ownManifest, 'ifMatch?': versions['ifMatch?'], ...applying }),
+    response: applied,
     codes: applyCodes,
-    run(service, caller, { file, name, ...query }) {
-      return applyManifests(service, caller, { ...query, files: [{ ...Object(file), agent: name }] })
+    run(service, caller, { manifest, name, ...query }) {
+      return applyManifests(service, caller, { ...query, manifests: [{ ...Object(manifest), agent: name }] })
     },
   }),
   operation({
     name: 'agent',
     http: 'GET /v1/agents/{space}/{id}',
     ...ofAgent,
-    says: 'Returns an agent that is on record, with its conditions and the things that it owns.',
+    summary: 'Returns a managed agent with its conditions and the resources that it owns.',
     parameters: object(inSpace),
-    answer: details,
+    response: details,
     codes: missing,
-    isLong: true,
+    isLarge: true,
     run: async (service, caller, query) => jsonOf(await agentDetails(service, caller, query)),
   }),
   operation({
-    name: 'whyAgent',
+    name: 'explainAgent',
     http: 'GET /v1/agents/{space}/{id}/why',
     ...ofAgent,
-    says: 'Says why an agent is as it is: the first cause, what happens next, and what somebody has to do.',
+    summary: "Explains an agent's phase: the root cause, what happens next, and any action required.",
     parameters: object(inSpace),
-    answer: object(state),
+    response: object(state),
     codes: missing,
-    isLong: true,
+    isLarge: true,
     run: (service, caller, query) => explainAgent(service, caller, query),
   }),
   operation({
     name: 'agentHistory',
     http: 'GET /v1/agents/{space}/{id}/history',
     ...ofAgent,
-    says: 'Returns the newest 50 revisions of an agent, the oldest first.',
+    summary: 'Returns the latest 50 revisions of an agent, oldest first.',
     parameters: object(inSpace),
-    answer: revisions,
+    response: revisions,
     codes: missing,
     run: (service, caller, query) => jsonOf({ revisions: agentHistory(service, caller, query) }),
   }),
@@ -216,13 +224,13 @@ export const agentOperations = [
     http: 'POST /v1/agents/{space}/{id}/rollback',
     ...ofAgent,
     body: ['to', 'reason'],
-    says: 'Writes an old revision as a new one. It touches neither payment nor holds.',
+    summary: 'Restores an earlier revision as a new one. Billing and holds are not affected.',
     parameters: object({
       ...inSpace,
-      'to?': { ...integer, description: 'Its number. By default the one before.' },
+      'to?': { ...integer, description: 'The revision number. The default is the previous revision.' },
       ...authorship,
     }),
-    answer: revisions,
+    response: revisions,
     codes: missing,
     run: async (service, caller, query) => jsonOf({ revisions: await rollbackAgent(service, caller, query) }),
   }),
@@ -231,9 +239,9 @@ export const agentOperations = [
     http: 'PUT /v1/agents/{space}/{id}/holds/{hold}',
     ...ofAgent,
     body: ['reason'],
-    says: 'Stops an agent, or pauses what Skein does for it. This outranks its file.',
+    summary: 'Places a hold that stops an agent or pauses its reconciliation. A hold overrides the manifest.',
     parameters: object({ ...inSpace, hold: oneOf(holdNames), ...authorship }),
-    answer: holds,
+    response: holds,
     codes: missing,
     run: (service, caller, query) => holdAgent(service, caller, query),
   }),
@@ -241,9 +249,9 @@ export const agentOperations = [
     name: 'releaseAgent',
     http: 'DELETE /v1/agents/{space}/{id}/holds/{hold}',
     ...ofAgent,
-    says: 'Ends a hold. To end `stop` also ends a deletion that is not over.',
+    summary: 'Releases a hold. Releasing `stop` also cancels a deletion in progress.',
     parameters: object({ ...inSpace, hold: oneOf(holdNames), ...authorship }),
-    answer: holds,
+    response: holds,
     codes: missing,
     run: (service, caller, query) => releaseAgent(service, caller, query),
   }),
@@ -251,25 +259,25 @@ export const agentOperations = [
     name: 'deleteAgent',
     http: 'DELETE /v1/agents/{space}/{id}',
     ...ofAgent,
-    says: 'Begins to delete an agent and the things that it owns. Its record stays until they are gone.',
+    summary: 'Starts deleting an agent and its resources. The record remains until they are gone.',
     parameters: object({ ...inSpace, ...authorship }),
-    answer: details,
+    response: details,
     codes: missing,
-    isLong: true,
+    isLarge: true,
     run: async (service, caller, query) => jsonOf(await deleteAgent(service, caller, query)),
   }),
   operation({
     name: 'customers',
     http: 'GET /v1/customers/{space}',
-    says: 'Lists who pays, and which agent they have for it. First come those who pay and have nothing.',
-    right: 'checked-inside',
+    summary: 'Lists subscriptions with their agents. Paying customers without an agent come first.',
+    permission: 'checked-inside',
     parameters: object({ space: string }),
-    answer: object({
+    response: object({
       customers: listOf(customer),
-      without: { ...integer, description: 'The number of those who pay and have nothing.' },
+      unprovisioned: { ...integer, description: 'The number of paying customers without an agent.' },
     }),
     codes: ['not_found', 'invalid_key'],
-    isLong: true,
+    isLarge: true,
     run: (service, caller, query) => listCustomers(service, caller, query),
   }),
 ]

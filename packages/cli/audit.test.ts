@@ -1,7 +1,7 @@
 /** Copies of the audit in files: what is noticed about them, and that no other file is harmed. */
 import { readFile, writeFile } from 'node:fs/promises'
 import { expect, test } from 'vitest'
-import { temporary } from '../../test/support/service/http/server.test-kit.ts'
+import { temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
 import { openNode } from '../../src/node/open/open.ts'
 import { verifyAuditFile, exportToFile } from './commands/audit.ts'
 import type { Call } from './command.ts'
@@ -11,16 +11,16 @@ const exporting = (path: string): Call => ({ args: [], text: () => path }) as un
 test.each(['one line, such as a key', 'two\nlines', '{"name":"shop"}\n{"number":'])(
   'an export leaves another file as it is: %j',
   async (text) => {
-    await using folder = await temporary()
+    await using folder = await temporaryDir()
     const path = folder.path('other')
     await writeFile(path, text)
-    await expect(exportToFile(exporting(path))).rejects.toThrow('this is no line of an audit')
+    await expect(exportToFile(exporting(path))).rejects.toThrow('invalid audit line')
     expect(await readFile(path, 'utf8')).toBe(text)
   },
 )
 
 test('[AU2] a copy that was cut at its beginning is noticed, also if its lines were numbered anew', async () => {
-  await using folder = await temporary()
+  await using folder = await temporaryDir()
   await using node = await openNode({ memory: true })
   for (let size = 0; size < 5; size++) await node.space('cloud').record('want/machine/acme').set({ size }).durable
   const lines = await Array.fromAsync(node.conflicts.audit({}))

@@ -2,9 +2,12 @@
 import { X509Certificate, createPrivateKey } from 'node:crypto'
 import { createSecureContext } from 'node:tls'
 import { isDeepStrictEqual } from 'node:util'
-import { readTextFile } from './files.ts'
+import { readTextFile } from './read-files.ts'
 
-/** Paths of the files, or their contents (PEM). */
+/**
+ * A TLS certificate, its private key and the trusted authorities. The fields hold either file paths or the files'
+ * contents (PEM).
+ */
 export interface Certificates {
   readonly cert: string | undefined
   readonly key: string | undefined
@@ -12,11 +15,14 @@ export interface Certificates {
   readonly ca?: string | undefined
 }
 
-/** Interval for polling the files. Untuned; certificates are not renewed in their last seconds. */
+/**
+ * Interval for polling the files. Untuned: a short delay is harmless, because certificates are renewed well before they
+ * expire.
+ */
 const pollIntervalMs = 2_000
 
 /** Reads and validates the files. Throws if their contents are unusable. */
-export function certificatesIn(files: Certificates): Certificates {
+export function readCertificates(files: Certificates): Certificates {
   const [cert, key, ca] = [files.cert, files.key, files.ca].map((path) =>
     path === undefined ? path : readTextFile(path),
   )
@@ -24,7 +30,7 @@ export function certificatesIn(files: Certificates): Certificates {
   if (cert !== undefined && key !== undefined) {
     const privateKey = parseOrThrow(files.key, () => createPrivateKey(key))
     if (!parseOrThrow(files.cert, () => new X509Certificate(cert)).checkPrivateKey(privateKey)) {
-      throw new Error(`${files.key} is not the key of ${files.cert}`)
+      throw new Error(`${files.key} is not the private key of ${files.cert}`)
     }
     parseOrThrow(files.cert, () => createSecureContext({ cert, key }))
   }
@@ -37,38 +43,39 @@ export function expiryMs(cert: string): number {
 }
 
 /** Returns a warning if the certificate is expired or not yet valid, and undefined otherwise. */
-export function outOfDate(path: string | undefined, { cert }: Certificates): string | undefined {
+export function validityWarning(path: string | undefined, { cert }: Certificates): string | undefined {
   if (cert === undefined) return undefined
   const { validFromDate: from, validToDate: to } = new X509Certificate(cert)
   const now = new Date()
   if (from <= now && now <= to) return undefined
-  return `${path} is valid from ${from.toISOString()} to ${to.toISOString()}, so others refuse it now`
+  return `${path} is valid only from ${from.toISOString()} to ${to.toISOString()}, so peers and clients currently reject it`
 }
 
 /**
- * Reads the files and watches them for renewal. The returned object is updated in place, so new connections use the new
- * certificates. While only half of a key pair has been replaced, the previous pair stays in use.
+ * Reads the certificate files and watches them for renewal. The returned object is updated in place, so new connections
+ * use the new certificates. If only the certificate or only its private key has been replaced so far, the previous pair
+ * stays in use.
  */
 export function watchCertificates(
   files: Certificates,
   report: (message: string, isProblem: boolean) => void,
 ): Certificates {
-  const current = certificatesIn(files)
+  const current = readCertificates(files)
   let last = { ...current }
-  let lastWarning: string | undefined = outOfDate(files.cert, current)
+  let lastWarning: string | undefined = validityWarning(files.cert, current)
   const warnOnce = (warning: string | undefined): void => {
     if (warning !== undefined && warning !== lastWarning) report(warning, true)
     lastWarning = warning
   }
   const poll = (): void => {
     try {
-      const loaded = certificatesIn(files)
+      const loaded = readCertificates(files)
       if (!isDeepStrictEqual(loaded, last)) {
         last = loaded
         Object.assign(current, loaded)
-        report(`${files.cert ?? files.ca} was renewed, and is in use`, false)
+        report(`${files.cert ?? files.ca} was renewed and reloaded`, false)
       }
-      warnOnce(outOfDate(files.cert, loaded))
+      warnOnce(validityWarning(files.cert, loaded))
     } catch (error) {
       warnOnce(`${(error as Error).message}; the previous certificate stays in use`)
     }
@@ -81,6 +88,6 @@ function parseOrThrow<Parsed>(path: string | undefined, parse: () => Parsed): Pa
   try {
     return parse()
   } catch (error) {
-    throw new Error(`${path} cannot be used: ${(error as Error).message}`, { cause: error })
+    throw new Error(`cannot load ${path}: ${(error as Error).message}`, { cause: error })
   }
 }

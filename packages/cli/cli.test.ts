@@ -1,29 +1,32 @@
-/** Every command, run for real: a process of its own, against a node in another, judged by what it prints and exits with. */
+/**
+ * End-to-end tests of every command: each runs as a process against a node in another, and its output and exit code are
+ * checked.
+ */
 import { spawn } from 'node:child_process'
 import { appendFile, mkdir, mkdtemp, readFile, readdir, rm, stat, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { chatServer, eventually } from '../../test/support/node/conflicts/meaning.test-kit.ts'
-import { daemon, skein, type Daemon, type RunOptions, type Said } from '../../test/support/cli/cli.test-kit.ts'
-import { paidAgentCommands } from '../agents/commands.ts'
-import { customerCommands } from '../agents/customer-commands.ts'
-import { budgetCommands } from '../budgets/commands.ts'
+import { daemon, skein, type Daemon, type RunOptions, type CliResult } from '../../test/support/cli/cli.test-kit.ts'
+import { managedAgentCommands } from './commands/agents/commands.ts'
+import { customerCommands } from './commands/agents/customer-commands.ts'
+import { budgetCommands } from './commands/budgets.ts'
 import { commands } from './commands/all-commands.ts'
-import { driftCommands } from '../world/commands.ts'
-import { keeperCommands } from '../agents/keeper-commands.ts'
-import { mcpCommand } from './serve/mcp-command.ts'
-import { memoryCommands } from '../memory/commands.ts'
-import { repositoryCommands } from '../repository/commands.ts'
-import { runCommand } from './serve/commands.ts'
+import { driftCommands } from './commands/drift.ts'
+import { controllerCommands } from './commands/agents/controller-commands.ts'
+import { mcpCommand } from './daemon/mcp-command.ts'
+import { memoryCommands } from './commands/memory.ts'
+import { repositoryCommands } from './commands/coding-agents/commands.ts'
+import { runCommand } from './daemon/commands.ts'
 import { taskCommands } from './commands/tasks.ts'
-import { uiCommand } from './commands/ui.ts'
-import { matchCommand } from './parse.ts'
+import { uiCommand } from './commands/open-console.ts'
+import { matchCommand } from './parse-arguments.ts'
 import { isFullSize } from '../../test/support/random-runs.ts'
 
 let dir: string
 let node: Daemon
-/** Commands that were run here. */
+/** The commands that these tests have run. */
 const ran = new Set<string>()
 
 beforeAll(async () => {
@@ -37,38 +40,38 @@ afterAll(async () => {
   await rm(dir, { recursive: true, force: true })
 })
 
-function run(words: readonly string[], options: RunOptions = {}): Promise<Said> {
+function run(words: readonly string[], options: RunOptions = {}): Promise<CliResult> {
   const found = matchCommand(words, commands)
   if (found !== undefined) ran.add(found.command.name)
   return skein(words, { cwd: dir, ...options, environment: { SKEIN_NODE: node.ready.http, ...options.environment } })
 }
 
-/** The answer for machines, of a command that says yes. */
+/** Runs a command that must succeed, and returns its JSON output. */
 async function json(words: readonly string[], options: RunOptions = {}): Promise<unknown> {
   const { code, out, err } = await run([...words, '--json'], options)
   expect({ code, err }).toEqual({ code: 0, err: '' })
   return JSON.parse(out)
 }
 
-async function said(words: readonly string[], options: RunOptions = {}): Promise<string> {
+async function succeed(words: readonly string[], options: RunOptions = {}): Promise<string> {
   const { code, out, err } = await run(words, options)
   expect({ code, err }).toEqual({ code: 0, err: '' })
   return out
 }
 
 describe('entries', () => {
-  test('a record is set, read, listed, followed and deleted', async () => {
-    expect(await said(['set', 'tasks', 't-1', 'status=doing', 'priority=2', 'tag="5"'])).toBe('written\n')
-    expect(await said(['set', 'tasks', 't-1', 'status=doing'])).toBe('nothing to change\n')
+  test('a record can be set, read, listed, shown with its history, and deleted', async () => {
+    expect(await succeed(['set', 'tasks', 't-1', 'status=doing', 'priority=2', 'tag="5"'])).toBe('written\n')
+    expect(await succeed(['set', 'tasks', 't-1', 'status=doing'])).toBe('nothing to change\n')
     expect(await json(['get', 'tasks', 't-1'])).toMatchObject({
       key: 't-1',
       type: 'record',
       value: { status: 'doing', priority: 2, tag: '5' },
       by: { agent: 'operator' },
     })
-    await said(['set', 'tasks', 't-1', 'status=done', '--agent', 'agent-7', '--reason', 'über alles'])
-    await said(['set', 'tasks', 't-2', 'status=todo'])
-    expect(await said(['ls', 'tasks', 't-'])).toBe(
+    await succeed(['set', 'tasks', 't-1', 'status=done', '--agent', 'agent-7', '--reason', 'über alles'])
+    await succeed(['set', 'tasks', 't-2', 'status=todo'])
+    expect(await succeed(['ls', 'tasks', 't-'])).toBe(
       't-1\trecord\t{"tag":"5","status":"done","priority":2}\nt-2\trecord\t{"status":"todo"}\n',
     )
     expect(await json(['ls', 'tasks', '--where', 'status:todo'])).toMatchObject([{ key: 't-2' }])
@@ -78,45 +81,45 @@ describe('entries', () => {
       ['operator', undefined],
       ['agent-7', 'über alles'],
     ])
-    expect(await said(['log', 'tasks', 't-1', '--limit', '1'])).toContain('\tstatus = done\tüber alles\n')
-    expect(await said(['del', 'tasks', 't-2'])).toBe('deleted\n')
+    expect(await succeed(['log', 'tasks', 't-1', '--limit', '1'])).toContain('\tstatus = done\tüber alles\n')
+    expect(await succeed(['del', 'tasks', 't-2'])).toBe('deleted\n')
     expect(await run(['get', 'tasks', 't-2'])).toEqual({ code: 1, out: 'tasks has no entry t-2\n', err: '' })
     expect(await run(['del', 'tasks', 't-2'])).toMatchObject({ code: 1, out: 'tasks has no entry t-2\n' })
   })
 
   test('a register is written only if its version is as expected', async () => {
-    await said(['set', 'config', 'region', '--value', 'eu-1'])
+    await succeed(['set', 'config', 'region', '--value', 'eu-1'])
     const { value, version } = (await json(['get', 'config', 'region'])) as { value: unknown; version: string }
     expect(value).toBe('eu-1')
-    await said(['set', 'config', 'region', '--value', 'eu-2', '--if-version', version])
+    await succeed(['set', 'config', 'region', '--value', 'eu-2', '--if-version', version])
     const late = await run(['set', 'config', 'region', '--value', 'eu-3', '--if-version', version])
     expect(late.code).toBe(1)
-    expect(late.err).toMatch(/^version_mismatch: region is at another version\n/)
+    expect(late.err).toMatch(/^version_mismatch: region is at a different version\n/)
   })
 
-  test('[M35] a write that is based on a read leaves later changes of others in place', async () => {
-    await said(['set', 'config', 'zone', '--value', 'a', '--based-on', ''])
+  test('[M35] a write based on a read preserves later changes by others', async () => {
+    await succeed(['set', 'config', 'zone', '--value', 'a', '--based-on', ''])
     const { version } = (await json(['get', 'config', 'zone'])) as { version: string }
-    await said(['set', 'config', 'zone', '--value', 'b', '--agent', 'bob'])
-    await said(['set', 'config', 'zone', '--value', 'c', '--based-on', version])
+    await succeed(['set', 'config', 'zone', '--value', 'b', '--agent', 'bob'])
+    await succeed(['set', 'config', 'zone', '--value', 'c', '--based-on', version])
     expect(await json(['get', 'config', 'zone'])).toMatchObject({ value: 'c', concurrent: [{ value: 'b' }] })
-    await said(['del', 'config', 'zone', '--based-on', version])
-    await said(['set', 'config', 'zone', '--value', 'd', '--based-on', ''])
+    await succeed(['del', 'config', 'zone', '--based-on', version])
+    await succeed(['set', 'config', 'zone', '--value', 'd', '--based-on', ''])
     expect(await json(['get', 'config', 'zone'])).toMatchObject({ value: 'd', concurrent: [{ value: 'b' }] })
-    await said(['del', 'config', 'zone'])
+    await succeed(['del', 'config', 'zone'])
   })
 
   test('a counter counts up and down', async () => {
-    expect(await said(['incr', 'stats', 'runs', '5'])).toBe('5\n')
-    expect(await said(['incr', 'stats', 'runs'])).toBe('6\n')
+    expect(await succeed(['incr', 'stats', 'runs', '5'])).toBe('5\n')
+    expect(await succeed(['incr', 'stats', 'runs'])).toBe('6\n')
     expect(await json(['incr', 'stats', 'runs', '-8'])).toMatchObject({ value: -2, durable: true })
   })
 
   test('elements are added to a set and removed, and items are appended to a log', async () => {
-    await said(['add', 'tasks', 'tags', 'urgent', 'billing'])
-    await said(['remove', 'tasks', 'tags', 'urgent'])
+    await succeed(['add', 'tasks', 'tags', 'urgent', 'billing'])
+    await succeed(['remove', 'tasks', 'tags', 'urgent'])
     expect(await json(['get', 'tasks', 'tags'])).toMatchObject({ value: ['billing'] })
-    await said(['append', 'audit', 'today', '{"did":"refund"}', 'plain'])
+    await succeed(['append', 'audit', 'today', '{"did":"refund"}', 'plain'])
     expect(await json(['get', 'audit', 'today'])).toMatchObject({ value: [{ did: 'refund' }, 'plain'] })
   })
 
@@ -125,35 +128,35 @@ describe('entries', () => {
     const other = await run(['claim', 'tasks', 'c', '60', '--agent', 'agent-8'])
     expect(other.code).toBe(1)
     expect(other.err).toMatch(/^claim_held: claim "c" in space "\w+": held by agent-7 for .+\n/)
-    expect(await said(['claim', 'tasks', 'c', '2m', '--fence', '1', '--agent', 'agent-7'])).toMatch(/fence 1\n$/)
-    expect(await said(['release', 'tasks', 'c', '1', '--agent', 'agent-7'])).toBe('released\n')
+    expect(await succeed(['claim', 'tasks', 'c', '2m', '--fence', '1', '--agent', 'agent-7'])).toMatch(/fence 1\n$/)
+    expect(await succeed(['release', 'tasks', 'c', '1', '--agent', 'agent-7'])).toBe('released\n')
     expect(await json(['claim', 'tasks', 'c', '1s', '--agent', 'agent-8'])).toMatchObject({ fence: 2 })
   })
 
-  test('a write that does not reach its durability in time exits with 1, and says so', async () => {
+  test('a write that misses its write concern exits with 1 and explains why', async () => {
     const { code, out, err } = await run(['incr', 'stats', 'lonely', '--wait', 'peers:1', '--timeout', '50ms'])
     expect({ code, out }).toEqual({ code: 1, out: '1\n' })
-    expect(err).toContain('the write is applied here, and the node continues to save and send it')
-    expect(await said(['set', 'stats', 'x', 'a=1', '--wait', 'none'])).toContain('without waiting for the disk')
+    expect(err).toContain('the write is applied locally, and the node continues to persist and replicate it')
+    expect(await succeed(['set', 'stats', 'x', 'a=1', '--wait', 'none'])).toContain('without waiting for the disk')
   })
 
   test('a key may contain any characters', async () => {
     for (const key of ['..', '.', 'a/b?c#d', 'ключ', '--', '-x']) {
-      await said(['set', '--value', 'x', '--', 'odd', key])
-      expect(JSON.parse(await said(['get', '--json', '--', 'odd', key]))).toMatchObject({ key, value: 'x' })
+      await succeed(['set', '--value', 'x', '--', 'odd', key])
+      expect(JSON.parse(await succeed(['get', '--json', '--', 'odd', key]))).toMatchObject({ key, value: 'x' })
     }
   })
 
   test('control characters in a value do not reach the terminal', async () => {
-    await said(['set', 'tasks', 'evil', 'a=\u001B[2J\u009B'])
-    const listed = await said(['ls', 'tasks', 'evil'])
+    await succeed(['set', 'tasks', 'evil', 'a=\u001B[2J\u009B'])
+    const listed = await succeed(['ls', 'tasks', 'evil'])
     for (const unit of ['\u001B', '\u009B']) expect(listed).not.toContain(unit)
   })
 })
 
-test('watch prints changes as they happen, and continues from a token', async () => {
+test('watch prints changes as they happen, and resumes from a token', async () => {
   ran.add('watch')
-  await said(['set', 'watched', 'first', 'a=1'])
+  await succeed(['set', 'watched', 'first', 'a=1'])
   const child = spawn(
     process.execPath,
     [join(import.meta.dirname, '../../bin/skein.js'), 'watch', 'watched', '--json', '--count', '2'],
@@ -165,34 +168,34 @@ test('watch prints changes as they happen, and continues from a token', async ()
   let out = ''
   child.stdout.setEncoding('utf8').on('data', (text: string) => (out += text))
   const ended = new Promise<number | null>((resolve) => child.on('close', resolve))
-  // It says nothing when it begins: changes are made until it has seen two.
-  for (let n = 0; child.exitCode === null; n++) await said(['set', 'watched', 'k', `n=${n}`])
+  // The watch prints nothing when it starts, so keep writing until it has seen two changes.
+  for (let n = 0; child.exitCode === null; n++) await succeed(['set', 'watched', 'k', `n=${n}`])
   expect(await ended).toBe(0)
-  const [one, two] = out
+  const [first, second] = out
     .trim()
     .split('\n')
     .map((line) => JSON.parse(line) as { key: string; token: string; kind: string })
-  expect([one, two]).toMatchObject([
+  expect([first, second]).toMatchObject([
     { kind: 'change', key: 'k', agent: 'operator' },
     { kind: 'change', key: 'k' },
   ])
-  const again = await said(['watch', 'watched', '--since', one?.token ?? '', '--count', '1', '--json'])
-  expect(JSON.parse(again)).toMatchObject({ token: two?.token })
-  expect(await said(['watch', 'watched', '--since', one?.token ?? '', '--count', '1'])).toMatch(
+  const again = await succeed(['watch', 'watched', '--since', first?.token ?? '', '--count', '1', '--json'])
+  expect(JSON.parse(again)).toMatchObject({ token: second?.token })
+  expect(await succeed(['watch', 'watched', '--since', first?.token ?? '', '--count', '1'])).toMatch(
     / {2}k {2}record, by operator\n$/,
   )
 })
 
 describe('the node and its fleet', () => {
-  test('status says whether the node works and is synced', async () => {
+  test('status reports whether the node is open and synced', async () => {
     expect(await json(['status'])).toMatchObject({ node: node.ready.node, state: 'open', peers: [] })
-    const text = await said(['status'])
+    const text = await succeed(['status'])
     expect(text).toContain(`node    ${node.ready.node}\n`)
     expect(text).toMatch(/^synced {2}\S/m)
   })
 
-  test('spaces, peers, sync and verify answer on a node without peers', async () => {
-    await said(['incr', 'alone', 'n'])
+  test('spaces, peers, sync and verify work on a node without peers', async () => {
+    await succeed(['incr', 'alone', 'n'])
     const spaces = (await json(['spaces'])) as { name: string; entries: number }[]
     expect(spaces.find(({ name }) => name === 'alone')).toMatchObject({ entries: 1 })
     expect(await json(['peers'])).toEqual([])
@@ -202,29 +205,29 @@ describe('the node and its fleet', () => {
     expect(await json(['verify', 'alone'])).toMatchObject({ equal: true, spaces: [{ space: 'alone', peers: [] }] })
     expect((await run(['verify', 'nowhere'])).err).toMatch(/^not_found: /)
     expect(await run(['spaces', 'delete', 'alone', '--json'])).toMatchObject({ code: 1 })
-    expect(await said(['spaces', 'delete', 'alone', '--yes'])).toBe('deleted alone with 1 entry\n')
+    expect(await succeed(['spaces', 'delete', 'alone', '--yes'])).toBe('deleted alone with 1 entry\n')
   })
 })
 
 // In CI, test/cluster covers replication and key rotation, and the README test runs the demo.
 test.runIf(isFullSize)(
-  'three nodes with one fleet key all get a write, and each can say which nodes have it',
+  'a write replicates to three nodes that share a fleet key, and each reports which nodes have it',
   async () => {
-    expect(await said(['key', 'new', 'fleet.key'])).toMatch(/^key [0-9a-f]{8} is in fleet\.key/)
+    expect(await succeed(['key', 'new', 'fleet.key'])).toMatch(/^key [0-9a-f]{8} is in fleet\.key/)
     const key = ['--fleet-key-file', join(dir, 'fleet.key')]
     await using a = await daemon(['--dir', join(dir, 'a'), ...key])
     const join_ = ['--join', a.ready.listen[0] ?? '']
     await using b = await daemon(['--dir', join(dir, 'b'), ...key, ...join_])
-    // Partial replication: it takes only this space from the others.
+    // Partial replication: it replicates only these spaces from its peers.
     await using c = await daemon(['--dir', join(dir, 'c'), ...key, ...join_, '--spaces', 'tasks,memory-*'])
     const [atA, atB, atC] = [a, b, c].map(({ ready }) => ({ environment: { SKEIN_NODE: ready.http } }))
     const peersOf = async (at: RunOptions = {}): Promise<{ node: string; state: string; linked: boolean }[]> =>
       (await json(['peers'], at)) as { node: string; state: string; linked: boolean }[]
     for (const at of [atA, atB]) while ((await peersOf(at)).filter(({ linked }) => linked).length < 2);
 
-    await said(['set', 'tasks', 't-1', 'status=doing', '--wait', 'peers:2'], atA)
+    await succeed(['set', 'tasks', 't-1', 'status=doing', '--wait', 'peers:2'], atA)
     expect(await json(['get', 'tasks', 't-1'], atC)).toMatchObject({ value: { status: 'doing' } })
-    await said(['set', 'private', 'k', 'a=1', '--wait', 'peers:1'], atA)
+    await succeed(['set', 'private', 'k', 'a=1', '--wait', 'peers:1'], atA)
     expect((await run(['get', 'private', 'k'], atC)).code).toBe(1)
 
     expect(await json(['sync', 'tasks'], atB)).toMatchObject([
@@ -242,28 +245,26 @@ test.runIf(isFullSize)(
     )
 
     await c.stop('SIGKILL')
-    expect(await said(['peers', 'forget', c.ready.node], atB)).toContain(
-      'is forgotten. If it still runs, it comes back',
-    )
+    expect(await succeed(['peers', 'forget', c.ready.node], atB)).toContain('If it is still running, it will rejoin')
     expect(await json(['peers', 'roster'], atB)).toEqual([a.ready.node])
     expect(await json(['peers', 'roster', c.ready.node], atB)).toEqual([a.ready.node, c.ready.node])
 
-    const stranger = await daemon(['--dir', join(dir, 'stranger'), ...join_])
-    const words = await run(['status'], { environment: { SKEIN_NODE: stranger.ready.http } })
-    expect(words.out).toContain('no: no other node was reached yet through ws:')
-    await stranger.stop()
+    const keyless = await daemon(['--dir', join(dir, 'stranger'), ...join_])
+    const status = await run(['status'], { environment: { SKEIN_NODE: keyless.ready.http } })
+    expect(status.out).toContain('no: no peer reached yet via ws:')
+    await keyless.stop()
   },
 )
 
-test('[PU1] a purged value is in no file of three nodes, nor of one that was away and comes back', async () => {
-  await said(['key', 'new', 'purge.key'])
+test('[PU1] a purged value is in no file of three nodes, nor of a fourth that was offline and returns', async () => {
+  await succeed(['key', 'new', 'purge.key'])
   const own = ['--fleet-key-file', join(dir, 'purge.key'), '--durability', 'os']
   const start = (name: string, ...more: string[]) => daemon(['--dir', join(dir, name), ...own, ...more])
   await using a = await start('p1')
   const join_ = ['--join', a.ready.listen[0] ?? '']
   await using b = await start('p2', ...join_)
   await using c = await start('p3', ...join_)
-  const away = await start('p4', ...join_)
+  const offline = await start('p4', ...join_)
   const [atA, atB] = [a, b].map(({ ready }) => ({ environment: { SKEIN_NODE: ready.http } }))
   const [kept, ...secrets] = ['harmless-and-to-be-kept', 'hunter-2-horse-battery', 'staple-9-gauge-wire'] as const
   const bytesOf = async (name: string): Promise<string> => {
@@ -279,15 +280,15 @@ test('[PU1] a purged value is in no file of three nodes, nor of one that was awa
   }
   const inFiles = async (name: string): Promise<string[]> => {
     const bytes = await bytesOf(name)
-    // Where a table is compressed, the ends of a word may stand for what is alike before it.
+    // In a compressed table, the ends of a word may be replaced by back-references.
     return [...secrets, kept].filter((text) => bytes.includes(text.slice(4, -4)))
   }
   while (((await json(['peers'], atA)) as { linked: boolean }[]).filter(({ linked }) => linked).length < 3);
-  await said(['set', 'tasks', 't-1', `note=${secrets[0]}`, '--wait', 'peers:3'], atA)
-  await said(['set', 'tasks', 't-1', `note=${secrets[1]}`, '--wait', 'peers:3'], atB)
-  await said(['set', 'tasks', 't-2', `note=${kept}`, '--wait', 'peers:3'], atB)
+  await succeed(['set', 'tasks', 't-1', `note=${secrets[0]}`, '--wait', 'peers:3'], atA)
+  await succeed(['set', 'tasks', 't-1', `note=${secrets[1]}`, '--wait', 'peers:3'], atB)
+  await succeed(['set', 'tasks', 't-2', `note=${kept}`, '--wait', 'peers:3'], atB)
   for (const name of ['p1', 'p2', 'p3', 'p4']) expect(await inFiles(name), name).toEqual([...secrets, kept])
-  await away.stop()
+  await offline.stop()
 
   const report = (await json(['purge', 'tasks', 't-1', '--reason', 'leaked'], atB)) as Record<string, string[]>
   expect(report['waiting']).toEqual([])
@@ -303,9 +304,10 @@ test('[PU1] a purged value is in no file of three nodes, nor of one that was awa
     [true, [], undefined],
     [undefined, [], 'leaked'],
   ])
-  expect(await said(['log', 'tasks', 't-1'], atA)).toContain('(purged)')
+  expect(await succeed(['log', 'tasks', 't-1'], atA)).toContain('(purged)')
 
-  // A node that was away learns of it and purges too. A new node gets nothing of it, and all are proven equal.
+  // The node that was offline learns of the purge and applies it. A new node never receives the value, and all verify
+  // as equal.
   await using back = await start('p4', ...join_)
   await using fresh = await start('p5', ...join_)
   while (((await json(['peers'], atA)) as { linked: boolean }[]).filter(({ linked }) => linked).length < 4);
@@ -320,11 +322,11 @@ test('[PU1] a purged value is in no file of three nodes, nor of one that was awa
   expect(await json(['verify', 'tasks'], atB)).toMatchObject({ equal: true })
   expect((await run(['purge', 'nobody', 't-1'], atA)).err).toMatch(/^not_found: /)
   expect((await run(['purge', 'tasks', 't-1'], atA)).err).toBe('')
-  expect((await run(['purge', 'tasks', 't-l'], atA)).err).toContain('is the key right?')
+  expect((await run(['purge', 'tasks', 't-l'], atA)).err).toContain('is the key correct?')
 })
 
-test.runIf(isFullSize)('the fleet key is replaced in three steps, and a step out of order is refused', async () => {
-  await said(['key', 'new', 'old.key'])
+test.runIf(isFullSize)('the fleet key is rotated in three steps, and a step out of order is rejected', async () => {
+  await succeed(['key', 'new', 'old.key'])
   const before = await readFile(join(dir, 'old.key'), 'utf8')
   expect((await run(['key', 'new', 'old.key'])).err).toMatch(/^target_exists: /)
   const rotate = async (step: string) => (await run(['key', 'rotate', 'old.key', '--step', step])).code
@@ -333,7 +335,7 @@ test.runIf(isFullSize)('the fleet key is replaced in three steps, and a step out
   expect(`${inUse}\n`).toBe(before)
   expect([await rotate('use'), await rotate('use')]).toEqual([0, 2])
   expect((await readFile(join(dir, 'old.key'), 'utf8')).replace(/#.*\n/, '')).toBe(`${staged}\n${inUse}\n`)
-  // Between the steps nodes with either file take each other.
+  // Between the steps, nodes with either file accept each other.
   await writeFile(join(dir, 'staged.key'), `${inUse}\n${staged}\n`, { mode: 0o600 })
   await using a = await daemon(['--dir', join(dir, 'r1'), '--fleet-key-file', join(dir, 'staged.key')])
   await using b = await daemon([
@@ -344,59 +346,64 @@ test.runIf(isFullSize)('the fleet key is replaced in three steps, and a step out
     '--join',
     a.ready.listen[0] ?? '',
   ])
-  await said(['incr', 's', 'n'], { environment: { SKEIN_NODE: b.ready.http } })
+  await succeed(['incr', 's', 'n'], { environment: { SKEIN_NODE: b.ready.http } })
   while ((await run(['get', 's', 'n'], { environment: { SKEIN_NODE: a.ready.http } })).code !== 0);
   expect(await rotate('finish')).toBe(0)
   expect(await readFile(join(dir, 'old.key'), 'utf8')).toBe(`${staged}\n`)
   expect((await stat(join(dir, 'old.key'))).mode & 0o077).toBe(0)
 })
 
-test('[M40] a conflict is raised by hand or by the configured model, and shown with its verdict', async () => {
+test('[M40] a conflict is raised manually or by the configured model, and shown with its verdict', async () => {
   const { url, requests } = await chatServer(() => '{"contradiction": true, "confidence": 0.8}')
   const model = ['--conflict-model', 'tiny-1', '--conflict-model-url', url, '--conflict-model-tokens', '100000']
   await using node = await daemon(['--dir', join(dir, 'meaning'), ...model], {
     environment: { SKEIN_CONFLICT_MODEL_KEY: 'sk-secret' },
   })
   const at: RunOptions = { environment: { SKEIN_NODE: node.ready.http } }
-  await said(['spaces', 'rules', 'plans', '-'], { ...at, input: '[{ "rule": "meaning", "detector": "chat" }]' })
-  await said(['set', 'plans', 'week', 'deploy=Friday', '--agent', 'ada'], at)
-  await said(['set', 'plans', 'week', 'freeze=always', '--agent', 'bob'], at)
+  await succeed(['spaces', 'rules', 'plans', '-'], { ...at, input: '[{ "rule": "meaning", "detector": "chat" }]' })
+  await succeed(['set', 'plans', 'week', 'deploy=Friday', '--agent', 'ada'], at)
+  await succeed(['set', 'plans', 'week', 'freeze=always', '--agent', 'bob'], at)
   await expect.poll(() => json(['conflicts'], at), eventually).toHaveLength(1)
   const [{ id }] = (await json(['conflicts'], at)) as [{ id: string }]
-  expect(await said(['conflicts', 'show', id], at)).toContain('\nraised by detector:chat, model tiny-1, score 0.9\n')
+  expect(await succeed(['conflicts', 'show', id], at)).toContain('\nraised by detector:chat, model tiny-1, score 0.9\n')
   expect(requests).toMatchObject([{ authorization: 'Bearer sk-secret' }])
-  const raised = await said(['conflicts', 'raise', 'plans', 'week', '--reason', 'not both', '--agent', 'eve'], at)
-  expect(await said(['conflicts', 'show', raised.slice(0, 8)], at)).toContain('\nraised by eve (not both)\n')
+  const raised = await succeed(['conflicts', 'raise', 'plans', 'week', '--reason', 'not both', '--agent', 'eve'], at)
+  expect(await succeed(['conflicts', 'show', raised.slice(0, 8)], at)).toContain('\nraised by eve (not both)\n')
   expect((await run(['conflicts', 'raise', 'plans', 'week'], at)).code).toBe(2)
 })
 
-test('[M9] rules are declared, and their conflicts are listed, shown, handled and decided', async () => {
+test('[M9] rules are declared, and their conflicts are listed, shown, triaged and resolved', async () => {
   await writeFile(
     join(dir, 'rules.json'),
     '[{ "rule": "field", "prefix": "t-" }, { "rule": "effect", "prefix": "refund-", "receipt": "receipt" }]',
   )
   await using a = await daemon(['--dir', join(dir, 'left')])
   const at: RunOptions = { environment: { SKEIN_NODE: a.ready.http } }
-  expect(await said(['spaces', 'rules', 'orders', 'rules.json'], at)).toBe('2 rules of version 1 in orders\n')
-  expect(await said(['spaces', 'rules', 'orders'], at)).toMatch(/^field\tfield\tt-\tmedium\tkeep-last\tagent\t\{\}\n/)
+  expect(await succeed(['spaces', 'rules', 'orders', 'rules.json'], at)).toBe('2 rules of version 1 in orders\n')
+  expect(await succeed(['spaces', 'rules', 'orders'], at)).toMatch(
+    /^field\tfield\tt-\tmedium\tkeep-last\tagent\t\{\}\n/,
+  )
   const again = await run(['spaces', 'rules', 'orders', '-', '--version', '1'], { ...at, input: '[]' })
   expect(again).toMatchObject({ code: 1 })
   expect(again.err).toMatch(/^rules_superseded: /)
   expect((await run(['spaces', 'rules', 'orders', '-'], { ...at, input: '{' })).code).toBe(2)
   expect(await json(['conflicts'], at)).toEqual([])
-  await said(['set', 'orders', 'refund-9', 'amount=30', 'receipt=re_1', '--agent', 'ada', '--reason', 'box broken'], at)
-  await said(['set', 'orders', 't-1', 'status=todo'], at)
+  await succeed(
+    ['set', 'orders', 'refund-9', 'amount=30', 'receipt=re_1', '--agent', 'ada', '--reason', 'box broken'],
+    at,
+  )
+  await succeed(['set', 'orders', 't-1', 'status=todo'], at)
   const other = await daemon(['--dir', join(dir, 'right')])
-  const apart = { environment: { SKEIN_NODE: other.ready.http } }
-  await said(['set', 'orders', 'refund-9', 'amount=40', 'receipt=re_2', '--agent', 'bob'], apart)
-  await said(['set', 'orders', 't-1', 'status=done'], apart)
+  const partitioned = { environment: { SKEIN_NODE: other.ready.http } }
+  await succeed(['set', 'orders', 'refund-9', 'amount=40', 'receipt=re_2', '--agent', 'bob'], partitioned)
+  await succeed(['set', 'orders', 't-1', 'status=done'], partitioned)
   await other.stop()
   await using b = await daemon(['--dir', join(dir, 'right'), '--join', a.ready.listen[0] ?? ''])
   expect(b.ready.node).toBe(other.ready.node)
   let listed: { id: string; rule: string; revision: string }[] = []
   while (listed.length < 2) listed = (await json(['conflicts', 'ls', 'orders'], at)) as typeof listed
-  const rows = (await said(['conflicts', 'ls'], at)).split('\n').map((line) => line.split('\t'))
-  // The worst first.
+  const rows = (await succeed(['conflicts', 'ls'], at)).split('\n').map((line) => line.split('\t'))
+  // Most severe first.
   expect(rows.slice(0, 2).map(([, severity, space, keys, rule, who]) => [severity, space, keys, rule, who])).toEqual([
     ['critical', 'orders', 'refund-9', 'effect', 'ada, bob'],
     ['medium', 'orders', 't-1', 'field', 'operator'],
@@ -404,67 +411,69 @@ test('[M9] rules are declared, and their conflicts are listed, shown, handled an
   expect(await json(['conflicts', 'ls', '--rule', 'none'], at)).toEqual([])
   expect(await json(['conflicts', 'ls', '--prefix', 't-', '--limit', '1'], at)).toHaveLength(1)
   expect(await json(['conflicts', 'ls', '--overdue'], at)).toEqual([])
-  expect(await said(['conflicts', 'stats'], at)).toBe('orders\t2\t0\t0\t0\t2\t\n')
+  expect(await succeed(['conflicts', 'stats'], at)).toBe('orders\t2\t0\t0\t0\t2\t\n')
 
   const { id, revision } = listed.find(({ rule }) => rule === 'effect') as (typeof listed)[number]
-  expect(await said(['get', 'orders', 'refund-9'], at)).toMatch(
+  expect(await succeed(['get', 'orders', 'refund-9'], at)).toMatch(
     new RegExp(`^in conflict: \\S+ conflicts show ${id.slice(0, 8)}$`, 'm'),
   )
   const time = String.raw`[\d:.TZ-]{24}`
-  const lines = (await said(['conflicts', 'show', id.slice(0, 8)], at)).trim().split('\n')
+  const lines = (await succeed(['conflicts', 'show', id.slice(0, 8)], at)).trim().split('\n')
   expect(lines).toEqual([
-    expect.stringMatching(`^conflict ${id.slice(0, 8)} in orders, critical, open, due in .*, found by rule effect$`),
-    'ada and bob acted on refund-9 without knowing of one another: two receipts stand under one idempotency key.',
+    expect.stringMatching(`^conflict ${id.slice(0, 8)} in orders, critical, open, due in .*, detected by rule effect$`),
+    'ada and bob changed refund-9 concurrently: one idempotency key has two different receipts.',
     expect.stringMatching(`^side 1, ada at ${time}: receipt = re_1, amount = 30 \\(box broken\\)$`),
     expect.stringMatching(`^side 2, bob at ${time}: receipt = re_2, amount = 40$`),
     'now: receipt re_2 by bob, amount 40 by bob',
-    expect.stringMatching(/^Ask the provider what really happened/),
+    expect.stringMatching(/^Check with the provider what happened/),
     expect.stringMatching(
       ` conflicts resolve ${id.slice(0, 8)} --revision ${revision.slice(0, 8)} --pick 1 --reason '…'$`,
     ),
   ])
   const shown = (await json(['conflicts', 'show', id], at)) as { history: unknown[] }
-  expect(shown).toMatchObject({ id, duplicateRisk: 'high', takesValue: false, branches: [{}, {}] })
+  expect(shown).toMatchObject({ id, duplicateRisk: 'high', canWriteValue: false, branches: [{}, {}] })
   expect(shown.history).toHaveLength(2)
 
-  expect(await said(['conflicts', 'ack', id, '--agent', 'eve'], at)).toMatch(/ is acknowledged, due in/)
-  expect(await said(['conflicts', 'ack', id, '--agent', 'eve'], at)).toBe('nothing to change\n')
-  expect(await said(['conflicts', 'assign', id, 'eve'], at)).toMatch(/ is assigned, with eve, due in/)
-  expect(await said(['conflicts', 'snooze', id, '4h'], at)).toMatch(/ is put off for 4 h, due in 4 h\n$/)
-  expect(await said(['conflicts', 'snooze', id, '0'], at)).toMatch(/ is assigned, /)
+  expect(await succeed(['conflicts', 'ack', id, '--agent', 'eve'], at)).toMatch(/ is acknowledged, due in/)
+  expect(await succeed(['conflicts', 'ack', id, '--agent', 'eve'], at)).toBe('nothing to change\n')
+  expect(await succeed(['conflicts', 'assign', id, 'eve'], at)).toMatch(/ is assigned, owned by eve, due in/)
+  expect(await succeed(['conflicts', 'snooze', id, '4h'], at)).toMatch(/ is snoozed for 4 h, due in 4 h\n$/)
+  expect(await succeed(['conflicts', 'snooze', id, '0'], at)).toMatch(/ is assigned, /)
   const choice = ['--revision', revision.slice(0, 6), '--compensate', 'take re_2 back']
-  await said(['conflicts', 'propose', id, ...choice, '--confidence', '0.75', '--agent', 'model'], at)
-  const proposed = /^proposed by model: something is undone outside: take re_2 back$/m
-  expect(await said(['conflicts', 'show', id], at)).toMatch(proposed)
+  await succeed(['conflicts', 'propose', id, ...choice, '--confidence', '0.75', '--agent', 'model'], at)
+  const proposed = /^proposed by model: compensate the effect with take re_2 back$/m
+  expect(await succeed(['conflicts', 'show', id], at)).toMatch(proposed)
 
-  const resolve = (...words: readonly string[]): Promise<Said> => run(['conflicts', 'resolve', id, ...words], at)
+  const resolve = (...words: readonly string[]): Promise<CliResult> => run(['conflicts', 'resolve', id, ...words], at)
   expect(await resolve()).toMatchObject({ code: 2 })
-  expect((await resolve('--pick', '1')).err).toMatch(/^--revision is missing/)
-  expect((await resolve('--pick', '3', '--revision', revision)).err).toMatch(/^--pick is a side from 1 to 2/)
+  expect((await resolve('--pick', '1')).err).toMatch(/^--revision is required/)
+  expect((await resolve('--pick', '3', '--revision', revision)).err).toMatch(/^--pick must be a side from 1 to 2/)
   expect((await resolve('--pick', '1', '--dismiss', '--revision', revision)).code).toBe(2)
   expect((await resolve('--pick', '1', '--revision', 'ffff')).err).toMatch(/^conflict_changed: /)
   expect((await resolve('--value', '5', '--revision', revision)).err).toMatch(/^invalid_argument: /)
-  for (const says of ['decided: something is undone outside: take re_2 back\n', 'nothing to change\n']) {
-    expect(await said(['conflicts', 'resolve', id, ...choice, '--reason', 'asked', '--wait', 'peers:1'], at)).toBe(says)
+  for (const output of ['decided: compensate the effect with take re_2 back\n', 'nothing to change\n']) {
+    expect(await succeed(['conflicts', 'resolve', id, ...choice, '--reason', 'asked', '--wait', 'peers:1'], at)).toBe(
+      output,
+    )
   }
-  expect((await resolve('--keep-both', '--revision', revision)).err).toMatch(/^conflict_settled: /)
-  expect(await said(['conflicts', 'show', id], at)).toMatch(/^decided by operator: something is undone outside: /m)
+  expect((await resolve('--keep-both', '--revision', revision)).err).toMatch(/^conflict_closed: /)
+  expect(await succeed(['conflicts', 'show', id], at)).toMatch(/^decided by operator: compensate the effect with /m)
   const field = listed.find(({ rule }) => rule === 'field') as (typeof listed)[number]
   const write = ['--revision', field.revision, '--value', 'doing']
-  expect(await json(['conflicts', 'resolve', field.id, ...write], at)).toMatchObject({ conflict: { state: 'settled' } })
+  expect(await json(['conflicts', 'resolve', field.id, ...write], at)).toMatchObject({ conflict: { state: 'closed' } })
   expect(await json(['get', 'orders', 't-1'], at)).toMatchObject({ value: { status: 'doing' } })
   expect((await json(['conflicts', 'ls', '--state', 'all'], at)) as unknown[]).toHaveLength(2)
-  const audit = (await said(['log', '--audit', 'orders'], at)).trim().split('\n')
+  const audit = (await succeed(['log', '--audit', 'orders'], at)).trim().split('\n')
   const facts = audit.map((line) => line.split('\t')).filter(([, , , , conflict]) => conflict === id.slice(0, 8))
   expect(facts.map(([, , what, , , , agent]) => [what, agent]).slice(-2)).toEqual([
     ['proposed', 'model'],
     ['settled', 'operator'],
   ])
-  expect(await said(['verify', '--audit'], at)).toMatch(/^\d+ lines since line 1; none was changed, removed or added; /)
+  expect(await succeed(['verify', '--audit'], at)).toMatch(/^\d+ lines since line 1; the hash chain is intact; /)
   expect(await json(['verify', '--audit'], at)).toMatchObject({ isIntact: true, lines: audit.length })
   const exported = async (): Promise<unknown> => json(['log', '--audit', '--export', 'audit.jsonl'], at)
   expect(await exported()).toMatchObject({ written: audit.length, last: audit.length, isComplete: true })
-  await said(['set', 'orders', 'want/machine/acme', 'size=large'], at)
+  await succeed(['set', 'orders', 'want/machine/acme', 'size=large'], at)
   // The host stopped while a line was being written.
   await appendFile(join(dir, 'audit.jsonl'), '{"number": 99')
   expect(await exported()).toMatchObject({ written: 1, last: audit.length + 1 })
@@ -472,44 +481,44 @@ test('[M9] rules are declared, and their conflicts are listed, shown, handled an
   expect(await json(copy, at)).toMatchObject({ isIntact: true, lines: audit.length + 1 })
   const text = await readFile(join(dir, 'audit.jsonl'), 'utf8')
   await writeFile(join(dir, 'audit.jsonl'), text.replace('"agent":"model"', '"agent":"ada"'))
-  expect((await run(copy, at)).out).toMatch(/^line \d+ is not as it was written: it was changed/)
+  expect((await run(copy, at)).out).toMatch(/^line \d+ fails verification: its hash does not match its content/)
   await writeFile(join(dir, 'audit.jsonl'), text.replace(/"hash":"\w+"\}\n$/, '"hash":"00"}\n'))
   expect(await run(['log', '--audit', '--export', 'audit.jsonl'], at)).toMatchObject({ code: 1 })
-  expect((await run(['log', 'orders'], at)).err).toMatch(/^say whose history: `skein ls orders` lists/)
+  expect((await run(['log', 'orders'], at)).err).toMatch(/^SPACE and KEY are required: `skein ls orders` lists/)
   expect((await run(['log', '--audit', 'orders', 'k'], at)).code).toBe(2)
   expect((await run(['verify', '--audit', 'orders'], at)).code).toBe(2)
   expect((await run(['conflicts', 'show', 'ffff'], at)).err).toMatch(
-    /^unknown_conflict: no conflict begins with ffff\n/,
+    /^unknown_conflict: no conflict id starts with ffff\n/,
   )
   expect((await run(['conflicts', 'show', 'xyz'], at)).code).toBe(2)
 })
 
 describe('files', () => {
   test('a backup is complete, is not overwritten, and can be restored', async () => {
-    await said(['set', 'kept', 'k', 'a=1'])
+    await succeed(['set', 'kept', 'k', 'a=1'])
     expect(await json(['backup', 'one.skein'])).toMatchObject({ file: 'one.skein' })
     expect((await stat(join(dir, 'one.skein'))).mode & 0o077).toBe(0)
     expect((await run(['backup', 'one.skein'])).err).toMatch(/^target_exists: /)
     expect(await json(['restore', 'one.skein', '--dir', 'restored'])).toMatchObject({ dir: join(dir, 'restored') })
-    const examined = (await json(['doctor', '--dir', 'restored'])) as { well: boolean; findings: { what: string }[] }
-    expect(examined.well).toBe(true)
-    expect(examined.findings.map(({ what }) => what)).toContain('space kept')
+    const examined = (await json(['doctor', '--dir', 'restored'])) as { ok: boolean; findings: { check: string }[] }
+    expect(examined.ok).toBe(true)
+    expect(examined.findings.map(({ check }) => check)).toContain('space kept')
     await writeFile(join(dir, 'bad.skein'), (await readFile(join(dir, 'one.skein'))).subarray(0, -1))
     expect(await run(['restore', 'bad.skein', '--dir', 'never'])).toMatchObject({ code: 1 })
     await expect(stat(join(dir, 'never'))).rejects.toThrow()
   })
 
-  test('exported lines can be imported, and entries that cannot are named', async () => {
+  test('exported lines can be imported, and entries that cannot be are reported', async () => {
     const space = 'carried'
-    await said(['set', space, 'r', 'a=1', 'b={"c":[1]}'])
-    await said(['set', space, 'x', '--value', '[1,null]'])
-    await said(['incr', space, 'n', '7'])
-    await said(['add', space, 's', 'one', 'two'])
-    await said(['append', space, 'l', 'first', 'second'])
-    await said(['claim', space, 'c', '60s'])
-    const lines = await said(['export', '--space', space])
+    await succeed(['set', space, 'r', 'a=1', 'b={"c":[1]}'])
+    await succeed(['set', space, 'x', '--value', '[1,null]'])
+    await succeed(['incr', space, 'n', '7'])
+    await succeed(['add', space, 's', 'one', 'two'])
+    await succeed(['append', space, 'l', 'first', 'second'])
+    await succeed(['claim', space, 'c', '60s'])
+    const lines = await succeed(['export', '--space', space])
     expect(lines.trim().split('\n').length).toBe(6)
-    await said(['export', 'lines.jsonl', '--space', space])
+    await succeed(['export', 'lines.jsonl', '--space', space])
     expect(await readFile(join(dir, 'lines.jsonl'), 'utf8')).toBe(lines)
     expect((await run(['export', 'lines.jsonl'])).code).toBe(2)
     const imported = await run(['import', 'lines.jsonl', '--space', 'copied'])
@@ -518,7 +527,7 @@ describe('files', () => {
       out: '5 entries written\n',
       err: 'not imported: 1 entry of type claim\n',
     })
-    const copied = await said(['export', '-', '--space', 'copied'])
+    const copied = await succeed(['export', '-', '--space', 'copied'])
     expect(copied.replaceAll('"copied"', '"carried"')).toBe(lines.replace(/^.*"type":"claim".*\n/m, ''))
     const broken = await run(['import', '-'], {
       input: '{"space":"copied","key":"k","type":"counter","value":1}\nnot json\n',
@@ -527,7 +536,7 @@ describe('files', () => {
     expect(broken.err).toMatch(/^malformed: line 2 is not JSON\n/)
   })
 
-  test('the doctor names the process that has the directory open, finds damage, and moves data aside only when told', async () => {
+  test('doctor names the process that has the directory open, detects corruption, and quarantines only on request', async () => {
     const open = await run(['doctor', '--dir', 'data'])
     expect(open).toMatchObject({ code: 3 })
     expect(open.err).toContain(`process ${node.child.pid} has this directory open`)
@@ -538,17 +547,17 @@ describe('files', () => {
       await run(['set', 's', 'k', `a=${'x'.repeat(5000)}`], at)
       await other.stop('SIGKILL')
     }
-    // A killed process leaves its note, and nothing that is not repaired by opening.
-    const killed = (await json(['doctor', '--dir', 'victim'])) as { findings: { what: string; verdict: string }[] }
-    expect(killed.findings).toContainEqual(expect.objectContaining({ what: 'note', verdict: 'repaired' }))
+    // A killed process leaves its owner file, but nothing that opening the directory does not repair.
+    const killed = (await json(['doctor', '--dir', 'victim'])) as { findings: { check: string; status: string }[] }
+    expect(killed.findings).toContainEqual(expect.objectContaining({ check: 'owner file', status: 'repaired' }))
     await writeFile(join(victim, 'format'), 'skein?')
-    const damaged = await run(['doctor', '--dir', 'victim', '--json'])
-    expect(damaged.code).toBe(1)
-    expect(JSON.parse(damaged.out)).toMatchObject({
-      well: false,
-      findings: [{ what: 'directory', verdict: 'damaged' }],
+    const corrupt = await run(['doctor', '--dir', 'victim', '--json'])
+    expect(corrupt.code).toBe(1)
+    expect(JSON.parse(corrupt.out)).toMatchObject({
+      ok: false,
+      findings: [{ check: 'directory', status: 'failed' }],
     })
-    expect(await said(['doctor', '--dir', 'victim', '--set-aside'])).toMatch(/^opening\trepaired\t.*victim\.damaged-/)
+    expect(await succeed(['doctor', '--dir', 'victim', '--quarantine'])).toMatch(/^open\trepaired\t.*victim\.damaged-/)
     expect((await run(['doctor', '--dir', 'nowhere'])).code).toBe(3)
   })
 })
@@ -559,8 +568,8 @@ describe('keys and settings', () => {
     const at = (more: Readonly<Record<string, string>> = {}): RunOptions => ({
       environment: { SKEIN_NODE: other.ready.http, ...more },
     })
-    await said(['set', 'tasks', 't', 'a=1'], at())
-    const made = (await json([
+    await succeed(['set', 'tasks', 't', 'a=1'], at())
+    const created = (await json([
       'key',
       'agent',
       'new',
@@ -577,29 +586,29 @@ describe('keys and settings', () => {
     }
     const joined = ['key', 'agent', 'new', 'agent-8', '--dir', 'guarded', '--grant', 'read,write:tasks,work']
     expect((await run(joined)).err).toContain('--grant read,write:tasks --grant work')
-    const listed = await said(['key', 'agent', 'list', '--dir', 'guarded'])
-    expect(listed).toContain(`${made.id}\tagent-7\tread,write:tasks\t`)
-    expect(listed).not.toContain(made.token)
-    // The node looks at the file about every second.
-    let refused: Said
-    do refused = await run(['get', 'tasks', 't'], at())
-    while (refused.code === 0)
-    expect(refused.err).toMatch(/^unauthenticated: /)
-    const withToken = at({ SKEIN_TOKEN: made.token })
-    await said(['set', 'tasks', 't', 'a=2'], withToken)
+    const listed = await succeed(['key', 'agent', 'list', '--dir', 'guarded'])
+    expect(listed).toContain(`${created.id}\tagent-7\tread,write:tasks\t`)
+    expect(listed).not.toContain(created.token)
+    // The node reloads the file about once a second.
+    let rejected: CliResult
+    do rejected = await run(['get', 'tasks', 't'], at())
+    while (rejected.code === 0)
+    expect(rejected.err).toMatch(/^unauthenticated: /)
+    const withToken = at({ SKEIN_TOKEN: created.token })
+    await succeed(['set', 'tasks', 't', 'a=2'], withToken)
     expect(await json(['get', 'tasks', 't'], withToken)).toMatchObject({ by: { agent: 'agent-7' } })
     expect((await run(['set', 'other', 't', 'a=2'], withToken)).err).toMatch(/^forbidden: /)
-    await said(['status'], at({ SKEIN_NODE: `unix:${other.ready.socket}` }))
-    expect(await said(['key', 'agent', 'revoke', made.id, '--dir', 'guarded'])).toBe(`${made.id} is revoked\n`)
-    expect((await run(['key', 'agent', 'revoke', made.id, '--dir', 'guarded'])).code).toBe(1)
+    await succeed(['status'], at({ SKEIN_NODE: `unix:${other.ready.socket}` }))
+    expect(await succeed(['key', 'agent', 'revoke', created.id, '--dir', 'guarded'])).toBe(`${created.id} is revoked\n`)
+    expect((await run(['key', 'agent', 'revoke', created.id, '--dir', 'guarded'])).code).toBe(1)
   })
 
   test('a node that serves other hosts requires tokens from its first start, and writes one for the operator', async () => {
-    const place = join(dir, 'served')
-    await using other = await daemon(['--dir', place, '--http', '0.0.0.0:0'])
+    const dataDir = join(dir, 'served')
+    await using other = await daemon(['--dir', dataDir, '--http', '0.0.0.0:0'])
     const at = { SKEIN_NODE: `http://127.0.0.1:${new URL(other.ready.http).port}` }
     expect((await run(['status'], { environment: at })).err).toMatch(/^unauthenticated: /)
-    const file = join(place, 'operator.token')
+    const file = join(dataDir, 'operator.token')
     expect((await stat(file)).mode & 0o077).toBe(0)
     const token = (await readFile(file, 'utf8')).trim()
     expect(await json(['status'], { environment: { ...at, SKEIN_TOKEN: token } })).toMatchObject({ state: 'open' })
@@ -608,39 +617,39 @@ describe('keys and settings', () => {
     expect((await stat(join(dir, 'served.skein'))).size).toBeGreaterThan(0)
   })
 
-  test('config check lists every setting with its source, and all mistakes', async () => {
-    await writeFile(join(dir, 'skein.json'), '{ "zone": "a", "keepMs": "2d", "tsl": 1 }')
+  test('config check lists every setting with its source, and all errors', async () => {
+    await writeFile(join(dir, 'skein.json'), '{ "zone": "a", "retentionMs": "2d", "tsl": 1 }')
     const { code, out } = await run(['config', 'check', '--config', 'skein.json', '--listen', '0.0.0.0:1', '--json'], {
       environment: { SKEIN_ZONE: 'b' },
     })
     expect(code).toBe(1)
-    const { settings, mistakes } = JSON.parse(out) as { settings: unknown[]; mistakes: { what: string }[] }
+    const { settings, errors } = JSON.parse(out) as { settings: unknown[]; errors: { message: string }[] }
     expect(settings).toContainEqual({ name: 'zone', value: 'b', source: 'SKEIN_ZONE' })
-    expect(settings).toContainEqual({ name: 'keepMs', value: '2d', source: 'skein.json: keepMs' })
-    expect(mistakes.map(({ what }) => what)).toEqual([
-      expect.stringMatching(/^no setting is called tsl/),
+    expect(settings).toContainEqual({ name: 'retentionMs', value: '2d', source: 'skein.json: retentionMs' })
+    expect(errors.map(({ message }) => message)).toEqual([
+      expect.stringMatching(/^unknown setting tsl/),
       expect.stringMatching(/without a fleet key/),
     ])
-    expect(await said(['config', 'check'])).toContain('durability\tdisk\tdefault\n')
+    expect(await succeed(['config', 'check'])).toContain('durability\tdisk\tdefault\n')
   })
 })
 
 describe('errors', () => {
-  const wrong: readonly [words: string, finding: RegExp][] = [
-    ['stauts', /there is no command stauts\. Did you mean status\?/],
-    ['key agent nwe x', /there is no `key agent nwe`\. Did you mean new\?/],
-    ['key agent', /key agent needs one more word/],
-    ['ls tasks --wehre a:b', /this command has no option --wehre\. Did you mean --where\?/],
+  const wrong: readonly [words: string, message: RegExp][] = [
+    ['stauts', /unknown command stauts\. Did you mean status\?/],
+    ['key agent nwe x', /unknown command `key agent nwe`\. Did you mean new\?/],
+    ['key agent', /key agent requires a subcommand/],
+    ['ls tasks --wehre a:b', /unknown option --wehre\. Did you mean --where\?/],
     ['get tasks', /KEY is missing\nusage: skein get SPACE KEY/],
-    ['get tasks a b', /b is one argument too many/],
-    ['incr stats runs many', /BY is a whole number, not many/],
-    ['set tasks t', /give fields as FIELD=VALUE, or one --value/],
-    ['set tasks t plain', /plain is not FIELD=VALUE/],
-    ['ls tasks --limit', /--limit needs a value/],
+    ['get tasks a b', /unexpected argument b/],
+    ['incr stats runs many', /BY must be an integer, not many/],
+    ['set tasks t', /pass either FIELD=VALUE pairs or --value/],
+    ['set tasks t plain', /invalid field plain: must be FIELD=VALUE/],
+    ['ls tasks --limit', /--limit requires a value/],
     ['ls tasks -x', /options begin with --/],
     ['claim tasks c soon', /soon is not a number/],
     ['up --durability fast', /fast is not one of memory, os, disk/],
-    ['status --node ftp://x', /ftp:\/\/x is not the address of a node/],
+    ['status --node ftp://x', /invalid node address ftp:\/\/x/],
   ]
 
   test.concurrent.each(wrong)('`%s` is a usage error', async (words, finding) => {
@@ -652,7 +661,7 @@ describe('errors', () => {
   test('the error for a missing node says how to start one', async () => {
     const { code, err } = await run(['status', '--node', 'http://127.0.0.1:1'])
     expect(code).toBe(3)
-    expect(err).toMatch(/no program listens there\nStart a node with `.*skein\.js up`/)
+    expect(err).toMatch(/connection refused\nStart a node with `.*skein\.js up`/)
     const machine = await run(['status', '--node', 'http://127.0.0.1:1', '--json'])
     expect(JSON.parse(machine.out)).toMatchObject({ code: 'unreachable' })
   })
@@ -664,141 +673,141 @@ describe('errors', () => {
     const port = new URL(node.ready.http).port
     const taken = await run(['up', '--dir', 'second', '--http', `127.0.0.1:${port}`, '--listen', '127.0.0.1:0'])
     expect(taken.code).toBe(3)
-    expect(taken.err).toMatch(/is in use by another program\n/)
+    expect(taken.err).toMatch(/is in use by another process\n/)
   })
 })
 
 describe.runIf(isFullSize)('demo', () => {
-  /** Node keeps compiled code there too. */
-  async function left(place: string): Promise<string[]> {
-    return (await readdir(place)).filter((name) => name.startsWith('skein-'))
+  /** Lists what the demo left behind. Node.js also keeps its compile cache there. */
+  async function left(tempDir: string): Promise<string[]> {
+    return (await readdir(tempDir)).filter((name) => name.startsWith('skein-'))
   }
 
-  test('runs to its end without a terminal, and leaves nothing behind', async () => {
-    const place = join(dir, 'stage')
-    await mkdir(place)
-    const { code, out, err } = await run(['demo', '--fast'], { environment: { TMPDIR: place } })
+  test('runs to completion without a terminal, and cleans up', async () => {
+    const tempDir = join(dir, 'stage')
+    await mkdir(tempDir)
+    const { code, out, err } = await run(['demo', '--fast'], { environment: { TMPDIR: tempDir } })
     expect({ code, err }).toEqual({ code: 0, err: '' })
-    expect(out).toMatch(/^ *cyd at cairo {2}budget tokens: spend 70 {2}refused: .+: 70 requested, 0 available/m)
+    expect(out).toMatch(/^ *cyd at cairo {2}budget tokens: spend 70 {2}rejected: .+: 70 requested, 0 available/m)
     expect(out).toMatch(/^ {3}t-1 .*"status":"doing","priority":"high"/m)
     expect(out).toMatch(/^ {3}tokens {2}30 of 100 left/m)
-    expect(out).toMatch(/^ {3}All three nodes have the same content/m)
+    expect(out).toMatch(/^ {3}All three nodes converged/m)
     expect(out).toMatch(/^ {3}Order 9 was refunded once/m)
     expect(out).not.toContain('UNEXPECTED')
-    expect(await left(place)).toEqual([])
+    expect(await left(tempDir)).toEqual([])
   })
 
-  test('two agents refund one order: one conflict is raised, and only the agent with the right to decide can decide it', async () => {
-    const place = join(dir, 'conflict-stage')
-    await mkdir(place)
-    const { code, out, err } = await run(['demo', 'conflicts', '--fast'], { environment: { TMPDIR: place } })
+  test('two agents refund one order: one conflict is raised, and only the agent with permission can resolve it', async () => {
+    const tempDir = join(dir, 'conflict-stage')
+    await mkdir(tempDir)
+    const { code, out, err } = await run(['demo', 'conflicts', '--fast'], { environment: { TMPDIR: tempDir } })
     expect({ code, err }).toEqual({ code: 0, err: '' })
     expect(out).not.toContain('UNEXPECTED')
     for (const line of [
       /^ {3}one conflict, raised once, under one id on all three nodes: [0-9a-f]{8}$/m,
-      /^ {3}ada and cyd acted on refund-9 without knowing of one another: two receipts stand/m,
+      /^ {3}ada and cyd changed refund-9 concurrently: one idempotency key has two different receipts/m,
       /^ {3}side 1, ada at .*receipt = re_51, status = paid \(customer called\)$/m,
-      /^ {3}cyd at cairo +refund-9: status = closed +refused: /m,
-      /^ {3}cyd at cairo +keep both +refused: /m,
-      /^ {3}eve at lima +take re_77 back, since the bank shows both payments$/m,
+      /^ {3}cyd at cairo +refund-9: status = closed +rejected: /m,
+      /^ {3}cyd at cairo +keep both +rejected: /m,
+      /^ {3}eve at lima +reverse re_77, since the bank shows both payments$/m,
       /^ {3} +\d+ +settled +eve: the bank shows both payments +[0-9a-f]{12}$/m,
-      /^ {3}\d+ lines; none was changed, removed or added$/m,
-      /^ {3}all three nodes have the same root hash, and so the same content$/m,
+      /^ {3}\d+ lines; none was changed, removed or inserted$/m,
+      /^ {3}all three nodes have the same Merkle root, and therefore the same content$/m,
     ]) {
       expect(out).toMatch(line)
     }
-    expect(await left(place)).toEqual([])
-    const told = (await json(['demo', 'conflicts', '--fast'])) as { id: string }
-    expect(told).toMatchObject({ well: true, conflict: { state: 'settled', id: told.id } })
+    expect(await left(tempDir)).toEqual([])
+    const output = (await json(['demo', 'conflicts', '--fast'])) as { id: string }
+    expect(output).toMatchObject({ ok: true, conflict: { state: 'closed', id: output.id } })
   })
 
-  test('a worker is killed after the bank has paid: each order is refunded once, or a person is asked', async () => {
-    const place = join(dir, 'task-stage')
-    await mkdir(place)
-    const { code, out, err } = await run(['demo', 'tasks', '--fast'], { environment: { TMPDIR: place } })
+  test('a worker is killed after the bank has paid: each order is refunded once, or escalated', async () => {
+    const tempDir = join(dir, 'task-stage')
+    await mkdir(tempDir)
+    const { code, out, err } = await run(['demo', 'tasks', '--fast'], { environment: { TMPDIR: tempDir } })
     expect({ code, err }).toEqual({ code: 0, err: '' })
     expect(out).not.toContain('UNEXPECTED')
     for (const line of [
-      /^ {3}cyd +is killed at this moment \(process \d+\), before it hears the answer$/m,
-      /^ {3}the bank +knows this key, pays nothing, and answers re_51$/m,
-      /^ {3}It is one question, and every node has it\.$/m,
-      /^ {3}order 9 +40 refunded as re_51 +on record: re_51$/m,
-      /^ {3}order 10 +25 refunded as re_52 +on record: re_52$/m,
+      /^ {3}cyd +is killed \(process \d+\) before it receives the response$/m,
+      /^ {3}the bank +recognizes the key, pays nothing, and returns re_51$/m,
+      /^ {3}There is one escalation, and every node has it\.$/m,
+      /^ {3}order 9 +40 refunded as re_51 +recorded: re_51$/m,
+      /^ {3}order 10 +25 refunded as re_52 +recorded: re_52$/m,
     ]) {
       expect(out).toMatch(line)
     }
-    expect(await left(place)).toEqual([])
+    expect(await left(tempDir)).toEqual([])
   })
 
-  test('a signal ends it cleanly, and with --json it prints one answer', async () => {
-    const place = join(dir, 'stopped-stage')
-    await mkdir(place)
+  test('a signal stops it cleanly, and with --json it prints one result', async () => {
+    const tempDir = join(dir, 'stopped-stage')
+    await mkdir(tempDir)
     const child = spawn(process.execPath, [join(import.meta.dirname, '../../bin/skein.js'), 'demo', '--json'], {
-      env: { ...process.env, TMPDIR: place },
+      env: { ...process.env, TMPDIR: tempDir },
       stdio: ['ignore', 'pipe', 'inherit'],
     })
     let out = ''
     child.stdout.setEncoding('utf8').on('data', (text: string) => (out += text))
     const ended = new Promise<number | null>((resolve) => child.on('close', resolve))
-    // Its directory is there, so what follows is in order or nothing was begun.
-    while ((await left(place)).length === 0) expect(child.exitCode).toBe(null)
+    // Once its directory exists, the signal handlers are installed.
+    while ((await left(tempDir)).length === 0) expect(child.exitCode).toBe(null)
     child.kill('SIGINT')
     expect(await ended).toBe(1)
     expect(JSON.parse(out)).toEqual({ stopped: true })
-    expect(await left(place)).toEqual([])
+    expect(await left(tempDir)).toEqual([])
   })
 })
 
 test('the help of every command has an example, and names all of its options', async () => {
-  const all = await said(['help', 'all'])
+  const all = await succeed(['help', 'all'])
   for (const { name } of commands) expect(all).toContain(`\n  ${name}`)
   for (const words of [
     ['claim', '--help'],
     ['help', 'claim'],
     ['claim', '-h'],
   ]) {
-    const help = await said(words)
+    const help = await succeed(words)
     expect(help).toMatch(/Examples:\n {2}\S*bin\/skein\.js claim tasks t-42\/claim/)
     expect(help).toContain('--fence FENCE')
   }
 })
 
-test('a text is found in any space, and the last hours are told', async () => {
-  await said(['set', 'orders', 'order-00311', 'customer=acme'])
-  expect(await said(['find', '0311'])).toContain('order-00311')
-  expect((await run(['tonight', '--hours', '1'])).out).toMatch(/^[A-Z0-9].*\.\n/)
+test('find searches all spaces, and health summarizes the last hours', async () => {
+  await succeed(['set', 'orders', 'order-00311', 'customer=acme'])
+  expect(await succeed(['find', '0311'])).toContain('order-00311')
+  expect((await run(['health', '--hours', '1'])).out).toMatch(/^[A-Z0-9].*\.\n/)
 })
 
-test('a command that examines storage starts no node', async () => {
+test('a command that checks storage starts no node', async () => {
   const nowhere = await mkdtemp(join(dir, 'nowhere-'))
   const checked = await skein(['arbiter', 'check', 'postgres://127.0.0.1:1/skein'], {
     environment: { SKEIN_DIR: nowhere },
   })
-  expect(checked).toMatchObject({ code: 1, err: expect.stringContaining('arbiter_away') as string })
+  expect(checked).toMatchObject({ code: 1, err: expect.stringContaining('arbiter_unreachable') as string })
   expect(await readdir(nowhere)).toEqual([])
 })
 
-test('a node can be the arbiter of its fleet, and is examined', async () => {
+test('a node can be the arbiter of its fleet, and passes the check', async () => {
   expect((await run(['arbiter', 'check'])).err).toContain('this node has no arbiter')
-  const place = ['--dir', join(dir, 'arbiter')]
-  const first = await daemon(place)
+  const dirFlag = ['--dir', join(dir, 'arbiter')]
+  const first = await daemon(dirFlag)
   await first.stop()
-  await using arbiter = await daemon([...place, '--arbiter', `node:${first.ready.node}`])
+  await using arbiter = await daemon([...dirFlag, '--arbiter', `node:${first.ready.node}`])
   const environment = { SKEIN_NODE: arbiter.ready.http }
-  expect(await said(['arbiter', 'check'], { environment })).toContain('it refused every second write')
-  expect(await said(['arbiter', 'accept'], { environment })).toContain('exclusive work goes on')
+  expect(await succeed(['arbiter', 'check'], { environment })).toContain('it rejected every conflicting write')
+  expect(await succeed(['arbiter', 'accept'], { environment })).toContain('exclusive tasks resume')
 })
 
 test.runIf(isFullSize)('the tests have run every command', () => {
-  // These are run in tests of their own, beside this one.
+  // These are covered by other test files.
   const elsewhere = [
     taskCommands,
     memoryCommands,
     budgetCommands,
     driftCommands,
-    paidAgentCommands,
+    managedAgentCommands,
     customerCommands,
-    keeperCommands,
+    controllerCommands,
     repositoryCommands,
     runCommand,
     mcpCommand,

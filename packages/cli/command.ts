@@ -2,12 +2,10 @@
  * The definition of a command: one function, plus the data that drives the parser, the help and docs/reference/cli.md.
  * To add a command, add an entry to a file in commands/ and a line to the command table.
  */
-import { SkeinError } from '../../src/base/errors.ts'
-import type { EntryOperation } from '../../src/conflicts/record/choice.ts'
-import { parseUntrustedJson } from '../../src/base/json.ts'
-import type { Value } from '../../src/base/value.ts'
-import type { Client } from './client.ts'
-import type { Screen } from './screen.ts'
+import { parseUntrustedJson, SkeinError, type Value } from '@skein/core/common'
+import type { EntryOperation } from '@skein/core'
+import type { Client } from './http-client.ts'
+import type { Screen } from './terminal.ts'
 
 /** Invalid usage: exit code 2. The command's usage line is printed as well. */
 export class UsageError extends Error {}
@@ -38,23 +36,26 @@ export class CommandRejectedError extends Failure {
 }
 
 interface Argument {
-  /** In upper case: `SPACE`. */
+  /** The argument's name in the usage line, in upper case: `SPACE`. */
   readonly name: string
   readonly optional?: true
-  /** The last argument may be repeated. */
-  readonly many?: true
+  /** The argument may be given several times. Applies only to a command's last argument. */
+  readonly repeatable?: true
 }
 
 export interface Option {
-  /** Placeholder for the option's value: `SPACE`, `TIME`. An option without one is a boolean flag. */
-  readonly takes?: string
-  readonly many?: true
+  /**
+   * The word that stands for the option's value in help texts: `SPACE`, `TIME`. An option without a placeholder takes
+   * no value: it is a boolean flag.
+   */
+  readonly placeholder?: string
+  readonly repeatable?: true
   readonly help: string
 }
 
 export type Options = Readonly<Record<string, Option>>
 
-export type Tone = 'good' | 'bad' | 'doubtful' | 'dim'
+export type Tone = 'good' | 'bad' | 'warning' | 'dim'
 export type Cell = string | { readonly text: string; readonly tone: Tone }
 
 export interface Table {
@@ -73,8 +74,8 @@ export interface CommandResult {
   readonly text: string | Table
   /** A line printed below the human-readable output. */
   readonly note?: string
-  /** False for a negative result: exit code 1. */
-  readonly yes?: boolean
+  /** False if the command ran but its answer is negative, such as a failed check. The exit code is then 1. */
+  readonly ok?: boolean
 }
 
 export interface Call {
@@ -87,7 +88,10 @@ export interface Call {
   has(option: string): boolean
   text(option: string): string | undefined
   texts(option: string): readonly string[]
-  /** Returns a client for the selected node. */
+  /**
+   * Returns an HTTP client for the node that the command calls: the node named by `--node` or SKEIN_NODE, or else the
+   * local node.
+   */
   client(): Client
 }
 
@@ -95,13 +99,16 @@ export interface Command {
   /** The name as typed. A subcommand is preceded by its group and a space: `peers forget`. */
   readonly name: string
   /** One-line summary, in the imperative. */
-  readonly says: string
+  readonly summary: string
   /** Additional paragraphs for the help page. */
-  readonly more?: string
+  readonly description?: string
   readonly args?: readonly Argument[]
   readonly options?: Options
   readonly examples: readonly string[]
-  /** `true` if the command works on files and directories and needs no node. A function decides this per invocation. */
+  /**
+   * `true` if the command works on files and directories and needs no node. If that depends on the arguments, give a
+   * function, which is called for each invocation.
+   */
   readonly local?: true | ((call: Call) => boolean)
   /** Runs the command. Returns undefined if it has already printed its output. */
   run(call: Call): Promise<CommandResult | undefined>
@@ -109,31 +116,31 @@ export interface Command {
 
 export const commonOptions: Options = {
   json: { help: 'Print JSON.' },
-  help: { help: 'Explain the command.' },
+  help: { help: 'Show help for the command.' },
 }
 
 /** Options of every command that calls a node. */
 export const nodeOptions: Options = {
-  node: { takes: 'URL', help: 'The node to ask (SKEIN_NODE; the one of this host).' },
+  node: { placeholder: 'URL', help: 'The node to call (SKEIN_NODE; by default the local node).' },
   agent: {
-    takes: 'NAME',
-    help: "The name of the writer (SKEIN_AGENT; operator). With a token it is the token's agent.",
+    placeholder: 'NAME',
+    help: "The agent to attribute writes to (SKEIN_AGENT; operator). With a token, it is the token's agent.",
   },
 }
 
 /** The option of every command that works on a data directory. */
-export const dirOption: Options = { dir: { takes: 'DIR', help: 'The data directory (SKEIN_DIR; ~/.skein).' } }
+export const dirOption: Options = { dir: { placeholder: 'DIR', help: 'The data directory (SKEIN_DIR; ~/.skein).' } }
 
 /** The option of every command that records a reason. */
-export const reasonOption: Options = { reason: { takes: 'TEXT', help: 'The reason, for the record.' } }
+export const reasonOption: Options = { reason: { placeholder: 'TEXT', help: 'The reason, which is recorded.' } }
 
 export function optionsOf(command: Command): Options {
   return { ...(command.local === true ? {} : nodeOptions), ...command.options, ...commonOptions }
 }
 
 export function usageOf(command: Command): string {
-  const args = (command.args ?? []).map(({ name, optional, many }) => {
-    const label = many === true ? `${name}...` : name
+  const args = (command.args ?? []).map(({ name, optional, repeatable }) => {
+    const label = repeatable === true ? `${name}...` : name
     return optional === true ? `[${label}]` : label
   })
   return ['skein', command.name, ...args].join(' ')
@@ -141,7 +148,7 @@ export function usageOf(command: Command): string {
 
 export function parseIntegerArgument(text: string, name: string): number {
   if (!/^-?\d+$/.test(text) || !Number.isSafeInteger(Number(text))) {
-    throw new UsageError(`${name} is a whole number, not ${text}`)
+    throw new UsageError(`${name} must be an integer, not ${text}`)
   }
   return Number(text)
 }
@@ -152,18 +159,18 @@ export function integerOption(call: Call, option: string): number | undefined {
   return text === undefined ? undefined : parseIntegerArgument(text, `--${option}`)
 }
 
-/** Returns the value of an option that must be a positive integer. Unlimited by default. */
+/** Returns the value of an option that must be a positive integer, or `defaultCount` if the option is not set. */
 export function countOption(call: Call, option: string, defaultCount: number = Infinity): number {
   const text = call.text(option)
   if (text === undefined) return defaultCount
   const count = parseIntegerArgument(text, `--${option}`)
-  if (count < 1) throw new UsageError(`--${option} is 1 or more, not ${text}`)
+  if (count < 1) throw new UsageError(`--${option} must be at least 1, not ${text}`)
   return count
 }
 
 /**
- * Parses JSON, and treats anything else as a string: `5` is a number, while `five` and `"5"` are strings. Digits that a
- * number cannot represent exactly are also a string.
+ * Parses a command-line value as JSON. Text that is not valid JSON is taken as a string: `5` is a number, while `five`
+ * and `"5"` are strings. Digits that a JavaScript number cannot represent exactly are also taken as a string.
  */
 export function parseValue(text: string): Value {
   try {
@@ -174,20 +181,23 @@ export function parseValue(text: string): Value {
   }
 }
 
-/** Parses one operation or a list of them. The node validates them. */
+/**
+ * Parses the JSON of one entry operation, or of a list of operations. They are not validated here, because the node
+ * validates them.
+ */
 export function parseOperations(text: string): readonly EntryOperation[] {
   return [parseValue(text)].flat() as EntryOperation[]
 }
 
 /**
- * Converts `FIELD=VALUE` pairs to the fields of a record. `__proto__` is kept as an ordinary name, which the node
- * rejects.
+ * Converts `FIELD=VALUE` pairs to the fields of a record. A field named `__proto__` becomes an ordinary property
+ * instead of setting the prototype, so that the node sees the field and rejects it.
  */
 export function fieldsOf(pairs: readonly string[]): Record<string, unknown> {
   const fields: Record<string, unknown> = {}
   for (const pair of pairs) {
     const at = pair.indexOf('=')
-    if (at < 1) throw new UsageError(`${pair} is not FIELD=VALUE`)
+    if (at < 1) throw new UsageError(`invalid field ${pair}: must be FIELD=VALUE`)
     const value = parseValue(pair.slice(at + 1))
     Object.defineProperty(fields, pair.slice(0, at), { value, enumerable: true, configurable: true, writable: true })
   }
@@ -195,8 +205,8 @@ export function fieldsOf(pairs: readonly string[]): Record<string, unknown> {
 }
 
 /**
- * Returns the operating system's reason for a file error: `no space left on device` from `ENOSPC: no space left on
- * device, write`.
+ * Extracts the operating system's reason from a file error, as a suffix for the error message. For example, the cause
+ * `ENOSPC: no space left on device, write` gives `: no space left on device`. Returns an empty string for other errors.
  */
 function osReasonOf({ code, cause }: SkeinError): string {
   const isFileError = code === 'file_failed' || code === 'backup_invalid'
@@ -212,8 +222,8 @@ export function toErrorReport(
   error: unknown,
 ): { code: string; message: string; hint: string; exit: 1 | 3 } | undefined {
   if (error instanceof SkeinError) {
-    // An error that affects the whole data directory counts as an unreachable node.
-    const exit = error.code.startsWith('store_') || error.code === 'identity_damaged' ? 3 : 1
+    // An error that affects the whole data directory gets exit code 3, like an unreachable node.
+    const exit = error.code.startsWith('store_') || error.code === 'identity_corrupt' ? 3 : 1
     return { code: error.code, message: error.message + osReasonOf(error), hint: error.hint, exit }
   }
   if (!(error instanceof Failure)) return undefined

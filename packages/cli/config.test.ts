@@ -1,13 +1,13 @@
 import { expect, test } from 'vitest'
-import { variableOf, flagOf, keysIn, resolveConfig, settingNames, settings, showSetting } from './config.ts'
-import { matchesSpacePattern } from '../../src/node/node-config.ts'
+import { variableOf, flagOf, parseKeyFile, resolveConfig, settingNames, settings, showSetting } from './config.ts'
+import { matchesSpacePattern } from '../../src/node/config.ts'
 import { newFleetKey } from '../../src/node/security/fleet-key.ts'
 
 const key = newFleetKey()
 
 test('the defaults are valid, and give no warning', () => {
-  const { mistakes, warnings, sources } = resolveConfig({})
-  expect([...mistakes, ...warnings]).toEqual([])
+  const { errors, warnings, sources } = resolveConfig({})
+  expect([...errors, ...warnings]).toEqual([])
   expect(new Set(Object.values(sources))).toEqual(new Set(['default']))
 })
 
@@ -28,8 +28,8 @@ test('every setting is shown in a form that can be used as input', () => {
     zone: 'z',
     spaces: ['tasks', 'memory-*'],
     durability: 'os',
-    keepMs: '36h',
-    keepBytes: '10MiB',
+    retentionMs: '36h',
+    retentionBytes: '10MiB',
     cacheBytes: '1500kB',
     log: 'warn,gossip=debug',
     transport: 'libp2p',
@@ -39,38 +39,38 @@ test('every setting is shown in a form that can be used as input', () => {
     conflictPrivate: 'on',
   }
   const once = resolveConfig({ file: { path: 'f', text: JSON.stringify(file) } })
-  expect(once.mistakes).toEqual([])
+  expect(once.errors).toEqual([])
   const shown = Object.fromEntries(Object.keys(file).map((name) => [name, showSetting(name as never, once.config)]))
   const again = resolveConfig({ file: { path: 'f', text: JSON.stringify(shown) } })
   expect(again.config).toEqual(once.config)
-  expect(shown).toMatchObject({ keepMs: '36h', keepBytes: '10MiB', cacheBytes: '1500kB', http: 'none' })
+  expect(shown).toMatchObject({ retentionMs: '36h', retentionBytes: '10MiB', cacheBytes: '1500kB', http: 'none' })
   expect(once.config.conflictResolvers).toEqual([{ name: 'model', at: { url: 'https://model.example:8443' } }])
   expect(once.config.conflictTargets[1]).toEqual({ command: ['/usr/bin/page', '--now'] })
   expect(shown['join']).toBe('ws://h:1,dns:skein.default.svc:7400,/ip4/10.0.0.1/tcp/4001')
 })
 
 test('a flag overrides the environment, which overrides the file, which overrides the default', () => {
-  const file = { path: 'skein.json', text: '{ "zone": "file", "keepMs": "1h", "durability": "os" }' }
-  const environment = { SKEIN_ZONE: 'environment', SKEIN_KEEP_MS: '2h', SKEIN_CACHE_BYTES: '' }
+  const file = { path: 'skein.json', text: '{ "zone": "file", "retentionMs": "1h", "durability": "os" }' }
+  const environment = { SKEIN_ZONE: 'environment', SKEIN_RETENTION_MS: '2h', SKEIN_CACHE_BYTES: '' }
   const { config, sources } = resolveConfig({ flags: { zone: ['flag'] }, environment, file })
-  expect(config).toMatchObject({ zone: 'flag', keepMs: 7_200_000, durability: 'os', cacheBytes: 32 * 2 ** 20 })
+  expect(config).toMatchObject({ zone: 'flag', retentionMs: 7_200_000, durability: 'os', cacheBytes: 32 * 2 ** 20 })
   expect(sources).toMatchObject({
     zone: '--zone',
-    keepMs: 'SKEIN_KEEP_MS',
+    retentionMs: 'SKEIN_RETENTION_MS',
     durability: 'skein.json: durability',
     cacheBytes: 'default',
   })
 })
 
-test('a conflict target is an address, a program or the log; unsigned webhooks cause a warning', () => {
+test('a conflict target is a URL, a command or the log; unsigned webhooks cause a warning', () => {
   for (const wrong of ['ftp://x', 'command:page', 'hooks.example', 'command:', 'https://']) {
-    expect(resolveConfig({ flags: { conflictTargets: [wrong] } }).mistakes, wrong).toHaveLength(1)
+    expect(resolveConfig({ flags: { conflictTargets: [wrong] } }).errors, wrong).toHaveLength(1)
   }
   for (const wrong of ['https://model.example', '=https://x', 'model=log']) {
-    expect(resolveConfig({ flags: { conflictResolvers: [wrong] } }).mistakes, wrong).toHaveLength(1)
+    expect(resolveConfig({ flags: { conflictResolvers: [wrong] } }).errors, wrong).toHaveLength(1)
   }
   const short = resolveConfig({ environment: { SKEIN_CONFLICT_SECRET: 'short' } })
-  expect(short.mistakes).toMatchObject([{ setting: 'conflictSecret', what: 'it is shorter than 16 characters' }])
+  expect(short.errors).toMatchObject([{ setting: 'conflictSecret', message: 'must be at least 16 characters long' }])
   const flags = { conflictActions: ['undo=https://x.example'] }
   expect(resolveConfig({ flags }).warnings).toMatchObject([{ setting: 'conflictTargets' }])
   const environment = { SKEIN_CONFLICT_SECRET: 'sixteen characters' }
@@ -85,23 +85,25 @@ test.each([
   ['conflictResolvers', 'model=http://localhost:9'],
   ['conflictDetectors', 'nli=http://localhost:9'],
   ['conflictActions', 'undo=https://hooks.localhost.'],
-] as const)('%s %s is a mistake without conflictPrivate', (setting, written) => {
-  expect(resolveConfig({ flags: { [setting]: [written] } }).mistakes).toEqual([
-    { setting, source: expect.any(String) as string, what: expect.stringContaining('--conflict-private on') as string },
+] as const)('%s %s is an error without conflictPrivate', (setting, written) => {
+  expect(resolveConfig({ flags: { [setting]: [written] } }).errors).toEqual([
+    {
+      setting,
+      source: expect.any(String) as string,
+      message: expect.stringContaining('--conflict-private on') as string,
+    },
   ])
-  expect(resolveConfig({ flags: { [setting]: [written], conflictPrivate: ['on'] } }).mistakes).toEqual([])
-  expect(resolveConfig({ flags: { [setting]: [written.replace(/\/\/[^/]+/, '//hooks.example')] } }).mistakes).toEqual(
-    [],
-  )
+  expect(resolveConfig({ flags: { [setting]: [written], conflictPrivate: ['on'] } }).errors).toEqual([])
+  expect(resolveConfig({ flags: { [setting]: [written.replace(/\/\/[^/]+/, '//hooks.example')] } }).errors).toEqual([])
 })
 
-test('a model needs its URL and a spending limit, and takes the name chat', () => {
+test('a model requires its URL and a spending limit, and reserves the name chat', () => {
   const flags = { conflictModel: ['m'], conflictModelUrl: ['https://api.example/v1'] }
-  expect(resolveConfig({ flags }).mistakes).toMatchObject([{ what: 'conflictModelTokens must be set as well' }])
+  expect(resolveConfig({ flags }).errors).toMatchObject([{ message: 'conflictModelTokens must be set as well' }])
   const complete = { ...flags, conflictModelTokens: ['1000'] }
-  expect(resolveConfig({ flags: complete }).mistakes).toEqual([])
-  const { mistakes } = resolveConfig({ flags: { ...complete, conflictDetectors: ['chat=https://nli.example'] } })
-  expect(mistakes).toMatchObject([{ setting: 'conflictDetectors' }])
+  expect(resolveConfig({ flags: complete }).errors).toEqual([])
+  const { errors } = resolveConfig({ flags: { ...complete, conflictDetectors: ['chat=https://nli.example'] } })
+  expect(errors).toMatchObject([{ setting: 'conflictDetectors' }])
 })
 
 test('only the host of a webhook is shown, and nothing of an invalid one', () => {
@@ -114,35 +116,35 @@ test('only the host of a webhook is shown, and nothing of an invalid one', () =>
   expect(showSetting('conflictTargets', config)).toBe('https://hooks.example/…')
   expect(showSetting('conflictActions', config)).toBe('undo=https://pay.example/…')
   const wrong = resolveConfig({ flags: { conflictTargets: ['hooks.example/secret'], conflictActions: ['secret'] } })
-  expect(wrong.mistakes).toHaveLength(2)
-  expect(JSON.stringify(wrong.mistakes)).not.toContain('secret')
+  expect(wrong.errors).toHaveLength(2)
+  expect(JSON.stringify(wrong.errors)).not.toContain('secret')
 })
 
-test('[AR8] an arbiter is shown without its password, which no flag may hold', () => {
+test('[AR8] an arbiter is shown without its password, which must not be passed in a flag', () => {
   const arbiter = 'postgres://skein:secret@db/skein'
-  const { config, mistakes } = resolveConfig({ environment: { SKEIN_ARBITER: arbiter } })
-  expect(mistakes).toEqual([])
+  const { config, errors } = resolveConfig({ environment: { SKEIN_ARBITER: arbiter } })
+  expect(errors).toEqual([])
   expect(showSetting('arbiter', config)).toBe('postgres://skein@db/skein')
   for (const flags of [{ arbiter: [arbiter] }, { arbiter: ['postgres//skein:secret@db'] }]) {
-    const [mistake] = resolveConfig({ flags }).mistakes
-    expect(mistake).toMatchObject({ setting: 'arbiter', source: '--arbiter' })
-    expect(mistake?.what).not.toContain('secret')
+    const [error] = resolveConfig({ flags }).errors
+    expect(error).toMatchObject({ setting: 'arbiter', source: '--arbiter' })
+    expect(error?.message).not.toContain('secret')
   }
 })
 
-test('a repeated flag and a list with commas are the same', () => {
+test('a repeated flag is equivalent to a comma-separated list', () => {
   const repeated = resolveConfig({ flags: { join: ['a:1', 'b:2,c:3'] } }).config.join
   expect(repeated).toEqual(resolveConfig({ environment: { SKEIN_JOIN: 'a:1, b:2,c:3' } }).config.join)
   expect(repeated.length).toBe(3)
-  // A value that is a list already is taken as it is.
+  // A value that is already a list is not split.
   const text = '{ "spaces": ["orders, eu", "tasks"] }'
   expect(resolveConfig({ file: { path: 'f', text } }).config.spaces).toEqual(['orders, eu', 'tasks'])
 })
 
 test('the file may contain comments, and strings that look like comments', () => {
   const text = '// where it stands\n{\n  "zone": "a//b", /* not\n over */ "dir": "x\\"//y"\n}\n'
-  const { config, mistakes } = resolveConfig({ file: { path: 'f', text } })
-  expect(mistakes).toEqual([])
+  const { config, errors } = resolveConfig({ file: { path: 'f', text } })
+  expect(errors).toEqual([])
   expect(config).toMatchObject({ zone: 'a//b', dir: 'x"//y' })
 })
 
@@ -150,93 +152,103 @@ const wrongFiles: readonly [title: string, text: string, finding: RegExp][] = [
   [
     'a file that is not JSON, with the line of the error',
     '{\n  "zone": "a",\n  "dir" "b"\n}',
-    /not JSON.*line 3, column 9/,
+    /invalid JSON.*line 3, column 9/,
   ],
-  ['a list', '[]', /must hold one object/],
+  ['a list', '[]', /must contain one object/],
   [
-    'a port for metrics, which is gone',
+    'the removed metrics port',
     '{ "metrics": "0.0.0.0:7403" }',
-    /Prometheus reads \/metrics at --http, with the token/,
+    /Prometheus scrapes \/metrics at --http, with the token/,
   ],
-  ['an unknown key', '{ "keepMS": 1 }', /no setting is called keepMS\. Did you mean keepMs\?/],
-  ['a wrong type', '{ "keepMs": true }', /must be a number, or a text such as 24h, not true/],
-  ['a unit that is none', '{ "keepMs": "3 fortnights" }', /fortnights is no unit; there are ms, s, m, h, d/],
-  ['a number below zero', '{ "cacheBytes": -1 }', /-1 is not a whole number from 0/],
-  ['a choice that is none', '{ "durability": "dsik" }', /dsik is not one of memory, os, disk\. Did you mean disk\?/],
-  ['no address', '{ "listen": "7400" }', /7400 is not HOST:PORT/],
-  ['no port', '{ "listen": "127.0.0.1:70000" }', /they end at 65535/],
-  ['a scheme that is not spoken', '{ "join": ["http://a:1"] }', /http:\/\/ is not spoken here/],
-  ['nothing to dial', '{ "join": "a:0" }', /names no host and port/],
-  ['a part of the log that is none', '{ "log": "info,gosip=debug" }', /gosip is not one of.*Did you mean gossip\?/],
-  ['a short key', '{ "fleetKey": "secret" }', /this is no fleet key: it does not start with skf1_/],
-  ['a name with its port', '{ "httpNames": "host-a:7401" }', /host-a:7401 is not a name alone/],
-  ['an origin without its scheme', '{ "httpOrigins": "ops.example:443" }', /is not like https:\/\/ops\.example/],
-  ['a rate of nothing', '{ "httpRate": 0 }', /0 is not a whole number from 1/],
-  ['an origin with a path', '{ "httpOrigins": "https://ops.example/board" }', /is not like https:\/\/ops\.example/],
-  ['a star in the middle', '{ "spaces": "a*b" }', /a star stands at the end only/],
+  ['an unknown key', '{ "retentionMS": 1 }', /unknown setting retentionMS\. Did you mean retentionMs\?/],
+  ['a wrong type', '{ "retentionMs": true }', /must be a number, or a string such as 24h, not true/],
+  ['an unknown unit', '{ "retentionMs": "3 fortnights" }', /unknown unit fortnights: must be one of ms, s, m, h, d/],
+  ['a negative number', '{ "cacheBytes": -1 }', /must be a non-negative integer, not -1/],
+  ['an unknown choice', '{ "durability": "dsik" }', /dsik is not one of memory, os, disk\. Did you mean disk\?/],
+  ['an invalid address', '{ "listen": "7400" }', /7400 is not HOST:PORT/],
+  ['an invalid port', '{ "listen": "127.0.0.1:70000" }', /must be at most 65535/],
+  ['an unsupported scheme', '{ "join": ["http://a:1"] }', /unsupported scheme http:\/\//],
+  ['a seed with port 0', '{ "join": "a:0" }', /must have a host and a port/],
+  ['an unknown log component', '{ "log": "info,gosip=debug" }', /gosip is not one of.*Did you mean gossip\?/],
+  ['a short key', '{ "fleetKey": "secret" }', /invalid fleet key: it must start with skf1_/],
+  ['a host name with a port', '{ "httpNames": "host-a:7401" }', /host-a:7401 is not a bare host name/],
+  [
+    'an origin without a scheme',
+    '{ "httpOrigins": "ops.example:443" }',
+    /is not an origin, such as https:\/\/ops\.example/,
+  ],
+  ['a rate of zero', '{ "httpRate": 0 }', /must be a positive integer, not 0/],
+  [
+    'an origin with a path',
+    '{ "httpOrigins": "https://ops.example/board" }',
+    /is not an origin, such as https:\/\/ops\.example/,
+  ],
+  ['a wildcard in the middle', '{ "spaces": "a*b" }', /\* is allowed only at the end/],
 ]
 
-test.each(wrongFiles)('%s is found', (_, text, finding) => {
-  const { mistakes } = resolveConfig({ file: { path: 'skein.json', text } })
-  expect(mistakes.map(({ source, what }) => `${source}: ${what}`).join('\n')).toMatch(finding)
-  expect(mistakes[0]?.source).toMatch(/^skein\.json/)
+test.each(wrongFiles)('%s is reported', (_, text, finding) => {
+  const { errors } = resolveConfig({ file: { path: 'skein.json', text } })
+  expect(errors.map(({ source, message }) => `${source}: ${message}`).join('\n')).toMatch(finding)
+  expect(errors[0]?.source).toMatch(/^skein\.json/)
 })
 
 test('names and origins are normalised to the form that requests use', () => {
   const httpOrigins = ['https://Ops.example:443/', 'http://[::1]:80', 'chrome-extension://abc']
-  const { config, mistakes } = resolveConfig({ flags: { httpNames: ['host-a,[fd00::1]'], httpOrigins } })
-  expect(mistakes).toEqual([])
+  const { config, errors } = resolveConfig({ flags: { httpNames: ['host-a,[fd00::1]'], httpOrigins } })
+  expect(errors).toEqual([])
   expect(config.httpNames).toEqual(['host-a', 'fd00::1'])
   expect(config.httpOrigins).toEqual(['https://ops.example', 'http://[::1]', 'chrome-extension://abc'])
 })
 
-test('all mistakes are found at once', () => {
-  const environment = { SKEIN_KEEP_MS: 'soon', SKEIN_DURABILITY: 'never' }
-  const { mistakes } = resolveConfig({ flags: { listen: ['here'] }, environment })
-  expect(mistakes.map(({ setting, source }) => [setting, source])).toEqual([
+test('all errors are reported at once', () => {
+  const environment = { SKEIN_RETENTION_MS: 'soon', SKEIN_DURABILITY: 'never' }
+  const { errors } = resolveConfig({ flags: { listen: ['here'] }, environment })
+  expect(errors.map(({ setting, source }) => [setting, source])).toEqual([
     ['listen', '--listen'],
     ['durability', 'SKEIN_DURABILITY'],
-    ['keepMs', 'SKEIN_KEEP_MS'],
+    ['retentionMs', 'SKEIN_RETENTION_MS'],
   ])
 })
 
 const unsafe: readonly [title: string, settings: Record<string, string>, finding: RegExp][] = [
-  ['peers from everywhere without a key', { listen: '0.0.0.0:7400' }, /without a fleet key everybody there could join/],
-  ['libp2p from everywhere without a key', { libp2pListen: '/ip4/0.0.0.0/tcp/1' }, /that needs a fleet key/],
-  ['being found without a key', { libp2pDiscover: 'on' }, /that needs a fleet key/],
-  ['a libp2p address that is none', { libp2pListen: 'ws://127.0.0.1:1' }, /is not like/],
-  ['a certificate without its key', { tlsCert: 'c' }, /needs --tls-key beside it/],
-  ['a key without its certificate', { tlsKey: 'k' }, /needs --tls-cert beside it/],
-  ['asking for certificates without TLS', { tlsMutual: 'on' }, /needs --tls-cert and --tls-key/],
-  ['old keys alone', { oldFleetKeys: key }, /none in use/],
-  ['one port for both', { listen: '127.0.0.1:7401' }, /take another port/],
+  ['a public peer port without a key', { listen: '0.0.0.0:7400' }, /without a fleet key any of them could join/],
+  ['a public libp2p port without a key', { libp2pListen: '/ip4/0.0.0.0/tcp/1' }, /which requires a fleet key/],
+  ['discovery without a key', { libp2pDiscover: 'on' }, /which requires a fleet key/],
+  ['an invalid libp2p address', { libp2pListen: 'ws://127.0.0.1:1' }, /is not a multiaddress/],
+  ['a certificate without its key', { tlsCert: 'c' }, /also requires --tls-key/],
+  ['a key without its certificate', { tlsKey: 'k' }, /also requires --tls-cert/],
+  ['mutual TLS without a certificate', { tlsMutual: 'on' }, /requires --tls-cert and --tls-key/],
+  ['old keys alone', { oldFleetKeys: key }, /no active key/],
+  ['one port for peers and HTTP', { listen: '127.0.0.1:7401' }, /choose another port/],
 ]
 
-test.each(unsafe)('%s is refused', (_, wrong, finding) => {
-  const { mistakes } = resolveConfig({ file: { path: 'f', text: JSON.stringify(wrong) } })
-  expect(mistakes.map(({ what }) => what).join('\n')).toMatch(finding)
+test.each(unsafe)('%s is rejected', (_, wrong, finding) => {
+  const { errors } = resolveConfig({ file: { path: 'f', text: JSON.stringify(wrong) } })
+  expect(errors.map(({ message }) => message).join('\n')).toMatch(finding)
 })
 
 test('a node may listen on all interfaces if it has a fleet key and an address to advertise', () => {
   const text = JSON.stringify({ listen: '0.0.0.0:7400', fleetKey: key, advertise: 'host-a:7400' })
-  const { config, mistakes, warnings } = resolveConfig({ file: { path: 'f', text } })
-  expect([...mistakes, ...warnings]).toEqual([])
+  const { config, errors, warnings } = resolveConfig({ file: { path: 'f', text } })
+  expect([...errors, ...warnings]).toEqual([])
   expect(config.advertise).toBe('host-a:7400')
 })
 
 test('an advertised address gives a warning if the node does not listen there', () => {
-  const told = (file: object): number =>
+  const warningCount = (file: object): number =>
     resolveConfig({ file: { path: 'f', text: JSON.stringify(file) } }).warnings.length
   const [ws, libp2p] = ['ws://localhost:7', '/ip4/127.0.0.1/tcp/7']
   expect(
-    [{ advertise: libp2p }, { advertise: ws, transport: 'libp2p' }, { advertise: ws, listen: 'none' }].map(told),
+    [{ advertise: libp2p }, { advertise: ws, transport: 'libp2p' }, { advertise: ws, listen: 'none' }].map(
+      warningCount,
+    ),
   ).toEqual([1, 1, 1])
   expect(
     [
       { advertise: ws },
       { advertise: libp2p, libp2pListen: libp2p },
       { advertise: 'localhost:7', transport: 'libp2p' },
-    ].map(told),
+    ].map(warningCount),
   ).toEqual([0, 0, 0])
 })
 
@@ -245,28 +257,28 @@ test('libp2p needs no fleet key if all addresses are on this host', () => {
     libp2pListen: ['/ip4/127.0.0.1/tcp/1', '/ip6/::1/tcp/1'],
     join: '/dns/localhost/tcp/2',
   })
-  const { mistakes, warnings } = resolveConfig({ file: { path: 'f', text } })
-  expect([...mistakes, ...warnings]).toEqual([])
+  const { errors, warnings } = resolveConfig({ file: { path: 'f', text } })
+  expect([...errors, ...warnings]).toEqual([])
 })
 
-const doubtful: readonly [title: string, settings: Record<string, string>, finding: RegExp][] = [
-  ['an address that nobody can dial', { listen: '0.0.0.0:7400', fleetKey: key }, /nobody dials it/],
-  ['HTTP from everywhere in the clear', { http: ':7401' }, /tokens travel in the clear/],
-  ['joining oneself', { join: '127.0.0.1:7400' }, /is this node itself/],
-  ['joining far hosts without a key', { join: '10.0.0.7:7400' }, /dials nobody beyond this host/],
-  ['certificates of anybody', { tlsMutual: 'on', tlsCert: 'c', tlsKey: 'k' }, /set --tls-ca/],
-  ['writes that no disk has', { durability: 'memory' }, /a crash may lose it/],
+const risky: readonly [title: string, settings: Record<string, string>, finding: RegExp][] = [
+  ['an address that no peer can dial', { listen: '0.0.0.0:7400', fleetKey: key }, /no peer will dial it/],
+  ['public HTTP without TLS', { http: ':7401' }, /tokens travel in the clear/],
+  ['a node that joins itself', { join: '127.0.0.1:7400' }, /is this node's own address/],
+  ['a remote seed without a key', { join: '10.0.0.7:7400' }, /dials only loopback addresses/],
+  ['mutual TLS without a CA', { tlsMutual: 'on', tlsCert: 'c', tlsKey: 'k' }, /set --tls-ca/],
+  ['memory durability', { durability: 'memory' }, /a crash may lose them/],
 ]
 
-test.each(doubtful)('%s causes a warning', (_, settingsOfFile, finding) => {
-  const { mistakes, warnings } = resolveConfig({ file: { path: 'f', text: JSON.stringify(settingsOfFile) } })
-  expect(mistakes).toEqual([])
-  expect(warnings.map(({ what }) => what).join('\n')).toMatch(finding)
+test.each(risky)('%s causes a warning', (_, settingsOfFile, finding) => {
+  const { errors, warnings } = resolveConfig({ file: { path: 'f', text: JSON.stringify(settingsOfFile) } })
+  expect(errors).toEqual([])
+  expect(warnings.map(({ message }) => message).join('\n')).toMatch(finding)
 })
 
 test('unknown SKEIN_ variables cause a warning, except those of Kubernetes and of the command line', () => {
   const environment = {
-    SKEIN_KEPE_MS: '1',
+    SKEIN_RETENTOIN_MS: '1',
     SKEIN_PORT: 'tcp://10.0.0.1:7400',
     SKEIN_PORT_7400_TCP_ADDR: '10.0.0.1',
     SKEIN_SERVICE_HOST: '10.0.0.1',
@@ -274,32 +286,32 @@ test('unknown SKEIN_ variables cause a warning, except those of Kubernetes and o
     SKEIN_NODE: 'http://x',
     SKEINS: '1',
   }
-  const { mistakes, warnings } = resolveConfig({ environment })
-  expect(mistakes).toEqual([])
-  expect(warnings.map(({ source, what }) => `${source}: ${what}`)).toEqual([
-    'SKEIN_KEPE_MS: no setting is called SKEIN_KEPE_MS. Did you mean SKEIN_KEEP_MS?',
+  const { errors, warnings } = resolveConfig({ environment })
+  expect(errors).toEqual([])
+  expect(warnings.map(({ source, message }) => `${source}: ${message}`)).toEqual([
+    'SKEIN_RETENTOIN_MS: unknown setting SKEIN_RETENTOIN_MS. Did you mean SKEIN_RETENTION_MS?',
   ])
 })
 
-test('a key file contains the key in use and the other keys that are accepted', () => {
+test('a key file contains the active key and the other accepted keys', () => {
   const flags = { fleetKeyFile: ['fleet.key'] }
   const other = newFleetKey()
   const text = `# fleet\n${key}\n\n${other}\n`
   const found = resolveConfig({ flags, readKeyFile: () => ({ text, isPrivate: true }) })
   expect(found.config).toMatchObject({ fleetKey: key, oldFleetKeys: [other] })
   expect(found.sources.fleetKey).toBe('fleet.key')
-  expect([...found.mistakes, ...found.warnings]).toEqual([])
-  expect(keysIn(text)).toEqual([key, other])
+  expect([...found.errors, ...found.warnings]).toEqual([])
+  expect(parseKeyFile(text)).toEqual([key, other])
   const open = resolveConfig({ flags, readKeyFile: () => ({ text, isPrivate: false }) })
-  expect(open.warnings.map(({ what }) => what)).toEqual(['others on this host can read fleet.key: chmod 600 it'])
+  expect(open.warnings.map(({ message }) => message)).toEqual(['other users can read fleet.key: chmod 600 it'])
   const empty = resolveConfig({ flags, readKeyFile: () => ({ text: '\n', isPrivate: true }) })
-  expect(empty.mistakes[0]?.what).toMatch(/holds no key/)
+  expect(empty.errors[0]?.message).toMatch(/contains no key/)
   const twice = resolveConfig({
     flags,
     environment: { SKEIN_FLEET_KEY: key },
     readKeyFile: () => ({ text, isPrivate: true }),
   })
-  expect(twice.mistakes[0]?.what).toMatch(/already, from SKEIN_FLEET_KEY/)
+  expect(twice.errors[0]?.message).toMatch(/already set by SKEIN_FLEET_KEY/)
 })
 
 test('secrets have no flag and are never shown', () => {
@@ -313,11 +325,11 @@ test('secrets have no flag and are never shown', () => {
 })
 
 test('the flag and the variable of a setting are derived from its name', () => {
-  expect(flagOf('keepMs')).toBe('keep-ms')
+  expect(flagOf('retentionMs')).toBe('retention-ms')
   expect(variableOf('fleetKeyFile')).toBe('SKEIN_FLEET_KEY_FILE')
 })
 
-test('the spaces that a node holds are chosen by name and by prefix', () => {
+test('the spaces that a node replicates are selected by name and by prefix', () => {
   expect(matchesSpacePattern(['*'], 'anything')).toBe(true)
   expect(matchesSpacePattern(['tasks', 'memory-*'], 'memory-7')).toBe(true)
   expect(matchesSpacePattern(['tasks', 'memory-*'], 'tasks-2')).toBe(false)

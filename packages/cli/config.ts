@@ -3,18 +3,16 @@
  * default. No other source is read. All errors are detected before anything is opened, and are reported together, each
  * with its source and a likely correction.
  *
- * The other spellings are derived from the name in the table: `keepMs` is `--keep-ms`, `SKEIN_KEEP_MS`, and `"keepMs"`
+ * The other spellings are derived from the name in the table: `retentionMs` is `--retention-ms`, `SKEIN_RETENTION_MS`, and `"retentionMs"`
  * in the file. docs/reference/config.md is generated from this table.
  */
-import { isLoopback } from '../../src/base/loopback.ts'
-import { limits } from '../../src/base/limits.ts'
-import { didYouMean } from '../../src/base/nearest.ts'
+import type { MemoryOptions } from '@skein/memory/plugin'
+import { isLoopback } from '@skein/core/util'
+import { didYouMean, limits } from '@skein/core/common'
 import {
   advertiseText,
-  bytes,
   choice,
   countValue,
-  duration,
   endpointText,
   hostOf,
   hostText,
@@ -33,32 +31,31 @@ import {
   targetText,
   stringReader,
   urlText,
-} from './config-values.ts'
-import type { ListenAddress, ValueReader } from './config-values.ts'
-import { hasPassword, placeOfArbiter } from '../../src/node/arbiter/place.ts'
-import type { OpenOptions } from '../../src/node/open/open.ts'
-import { isPrivateUrl } from '../../src/node/outgoing/address.ts'
-import { parseFleetKey } from '../../src/node/security/fleet-key.ts'
-import { placeOfBucket } from '../../src/transport/storage/place.ts'
+} from './config-value-parsers.ts'
+import type { ListenAddress } from './config-value-parsers.ts'
+import { bytes, duration, type ValueReader } from './parse-sizes-and-durations.ts'
+import { hasPassword, parseArbiterUrl } from '@skein/core/storage-checks'
+import { isPrivateUrl, parseFleetKey } from '@skein/core/keys'
+import { parseBucketUrl } from '@skein/core/object-store'
 
 const bucketText: ValueReader<string | undefined> = stringReader(
   'ADDRESS',
-  'a text',
-  (address) => placeOfBucket(address).name,
+  'a string',
+  (address) => parseBucketUrl(address).name,
 )
 
 /** The address of an arbiter. Logs and status show it without the password. */
 const arbiterText: ValueReader<string> = stringReader(
   'ADDRESS',
-  'a text',
-  (address) => placeOfArbiter(address) && address,
-  (value) => (value === undefined ? '' : placeOfArbiter(value).name),
+  'a string',
+  (address) => parseArbiterUrl(address) && address,
+  (value) => (value === undefined ? '' : parseArbiterUrl(value).name),
 )
 
-/** `parseFleetKey` reports errors without echoing the key. */
+/** A fleet key. It is validated with `parseFleetKey`, whose errors do not echo the key. */
 const keyText: ValueReader<string> = stringReader(
   'KEY',
-  'a text',
+  'a string',
   (key) => parseFleetKey(key) && key,
   () => '(set)',
 )
@@ -81,56 +78,56 @@ export const settings = {
   listen: {
     reader: listenText,
     fallback: '127.0.0.1:7400',
-    help: 'Where other nodes reach this one. Port 0 takes a free port, `none` does not listen.',
+    help: 'The listen address for peers. Port 0 picks a free port, and `none` disables listening.',
   },
   http: {
     reader: listenText,
     fallback: '127.0.0.1:7401',
-    help: 'Where programs and the command line reach the node. With `none`, only the socket in the data directory is left.',
+    help: 'The listen address for clients and the command line. With `none`, only the socket in the data directory is served.',
   },
   ui: {
     reader: choice(['console', 'none']),
     fallback: 'console',
-    help: 'What browsers get at the HTTP address: the web console, or nothing.',
+    help: 'Whether the HTTP address serves the web console.',
   },
   httpCert: {
     reader: plainText('FILE'),
-    help: 'Certificate chain (PEM). With it the port speaks HTTPS.',
+    help: 'Certificate chain (PEM). Enables HTTPS on the HTTP port.',
   },
   httpKey: { reader: plainText('FILE'), help: 'Private key of the certificate (PEM).' },
   httpNames: {
     reader: listReader(hostText),
     fallback: [],
-    help: 'Host names that HTTP requests may use, in addition to loopback names and the address it listens on.',
+    help: 'Host names that HTTP requests may use, in addition to loopback names and the listen address.',
   },
   httpOrigins: {
     reader: listReader(originText),
     fallback: [],
-    help: 'Web pages that may send requests, such as `https://ops.example`. All others are refused.',
+    help: 'Origins of web pages that may send requests, such as `https://ops.example`. All others are rejected.',
   },
   httpRate: {
     reader: countValue,
     fallback: String(limits.httpRequestsPerSecond),
-    help: 'Requests that one token may send in a second, over HTTP and the stream. Beyond that it gets `rate_limited`.',
+    help: 'The rate limit of each token, in requests per second over HTTP and the stream. Excess requests get `rate_limited`.',
   },
   metrics: {
     reader: removedSetting(
-      'there is no port for metrics any more: Prometheus reads /metrics at --http, with the token that `skein key metrics FILE` prints',
+      'the metrics port was removed: Prometheus scrapes /metrics at --http, with the token that `skein key metrics FILE` prints',
     ),
-    help: 'Gone since version 0.3: [Prometheus reads `/metrics` at the HTTP address](metrics.md#let-prometheus-read-them).',
+    help: 'Removed in version 0.3: [Prometheus scrapes `/metrics` at the HTTP address](metrics.md#scraping).',
   },
   join: {
     reader: listReader(joinText),
     fallback: [],
-    help: 'Nodes to contact first: `ws://host:7400`, `host:7400`, or `dns:name:7400` for all addresses of a name. Repeat the flag, or separate them with commas.',
+    help: 'Seed nodes: `ws://host:7400`, `host:7400`, or `dns:name:7400` for all addresses of a name. Repeat the flag, or separate them with commas.',
   },
   bucket: {
     reader: bucketText,
-    help: 'A bucket through which members converge that cannot connect to each other: `s3://BUCKET/PREFIX`. Its keys come from `AWS_ACCESS_KEY_ID` and the other variables that S3 tools read.',
+    help: 'A bucket through which members that cannot connect to each other replicate: `s3://BUCKET/PREFIX`. Credentials come from `AWS_ACCESS_KEY_ID` and the other standard S3 variables.',
   },
   advertise: {
     reader: advertiseText,
-    help: 'The address that other nodes use for this one, if it differs from `listen`: `host:7400`, or `wss://host:7400` with TLS.',
+    help: 'The address that peers dial, if it differs from `listen`: `host:7400`, or `wss://host:7400` with TLS.',
   },
   fleetKey: {
     reader: keyText,
@@ -139,68 +136,68 @@ export const settings = {
   },
   fleetKeyFile: {
     reader: plainText('FILE'),
-    help: 'A file with the fleet key in its first line. Keys in further lines are accepted too. `skein key new` makes the file.',
+    help: 'A file with the fleet key on its first line. Keys on further lines are also accepted. `skein key new` creates the file.',
   },
   oldFleetKeys: {
     reader: listReader(keyText),
     fallback: [],
     secret: true,
-    help: 'Further keys that are accepted while the fleet changes its key. It has no flag.',
+    help: 'Additional keys that are accepted during a key rotation. It has no flag.',
   },
   tlsCert: { reader: plainText('FILE'), help: 'Certificate chain (PEM) for links between nodes.' },
   tlsKey: { reader: plainText('FILE'), help: 'Private key of the certificate (PEM).' },
   tlsCa: {
     reader: plainText('FILE'),
-    help: 'Certificates (PEM) of the authorities that signed those of other nodes, if the system does not know them.',
+    help: 'CA certificates (PEM) for verifying peers, if the system does not trust their issuer.',
   },
   tlsMutual: {
     reader: choice(['off', 'on']),
     fallback: 'off',
-    help: 'Nodes that connect to this one must show a certificate too, signed by an authority in `tlsCa`. Give every node a certificate before you turn this on.',
+    help: 'Mutual TLS: connecting peers must present a certificate signed by a CA in `tlsCa`. Give every node a certificate before you turn this on.',
   },
   name: {
     reader: plainText('NAME'),
-    help: 'The name of the node. By default that of its host.',
+    help: 'The name of the node. The default is the host name.',
   },
   zone: {
     reader: plainText('NAME', 'may be empty'),
     fallback: '',
-    help: 'The location of the node, such as a rack or a data centre. There are fewer links between zones, and their traffic is compressed.',
+    help: 'The location of the node, such as a rack or a data centre. Nodes open fewer links across zones, and compress the traffic on them.',
   },
   spaces: {
     reader: listReader(pattern),
     fallback: ['*'],
-    help: 'The spaces of other nodes that this one holds: names, or prefixes that end in `*`. It always holds its own.',
+    help: 'The spaces that this node replicates from its peers: names, or prefixes that end in `*`. It always replicates its own.',
   },
   durability: {
     reader: choice(['memory', 'os', 'disk']),
     fallback: 'disk',
-    help: 'What `durable` means by default: `disk` survives a power cut, `os` the end of the process, `memory` neither.',
+    help: 'The default durability level: `disk` survives a power failure, `os` a process crash, `memory` neither.',
   },
-  keepMs: {
+  retentionMs: {
     reader: duration,
     fallback: '1d',
-    help: 'How long history is kept. A node that is away for longer catches up by a comparison.',
+    help: 'How long the log is retained. A node that is unreachable for longer catches up by Merkle-tree comparison.',
   },
-  keepBytes: {
+  retentionBytes: {
     reader: bytes,
     fallback: '64MiB',
-    help: 'How much history each space keeps. It can be four times as much while a node is away, and more if no other disk has the changes.',
+    help: 'The size of the log that each space retains. It can grow to four times as much while a node is unreachable, and further if no other disk has the changes.',
   },
   auditMs: {
     reader: duration,
-    help: 'How long the audit is kept, such as `365d`. Without it, its newest 500,000 lines are.',
+    help: 'How long the audit log is retained, such as `365d`. By default, its newest 500,000 lines are retained.',
   },
   tasksMs: {
     reader: duration,
     fallback: '30d',
-    help: 'How long finished tasks are kept. Those with a receipt are kept for ten years.',
+    help: 'How long finished tasks are retained. Those with a receipt are retained for ten years.',
   },
-  cacheBytes: { reader: bytes, fallback: '32MiB', help: 'Memory for the cache of entries.' },
+  cacheBytes: { reader: bytes, fallback: '32MiB', help: 'The size of the entry cache.' },
   log: {
     reader: levelsText,
     fallback: 'info',
-    help: 'The level of the log, for all parts or for single ones: `info,gossip=debug`.',
+    help: 'The log level, overall or per component: `info,gossip=debug`.',
   },
   transport: {
     reader: choice(['ws', 'libp2p']),
@@ -215,17 +212,17 @@ export const settings = {
   libp2pRelay: {
     reader: choice(['off', 'on']),
     fallback: 'off',
-    help: 'Relays connections of other nodes over libp2p. They listen at the address that this node prints at its start, followed by `/p2p-circuit`.',
+    help: 'Relay libp2p connections for other nodes. They listen on the address that this node prints at startup, followed by `/p2p-circuit`.',
   },
   libp2pDiscover: {
     reader: choice(['off', 'on']),
     fallback: 'off',
-    help: 'Finds nodes of the fleet on the local network by mDNS.',
+    help: 'Discover nodes of the fleet on the local network by mDNS.',
   },
   conflictTargets: {
     reader: listReader(targetText),
     fallback: [],
-    help: 'Where conflicts are reported: `https://…`, `command:/path/of/a/program` or `log`. The first target is told when a conflict is raised, each further one when it is overdue. Set the same on all nodes.',
+    help: 'Where conflict notifications are sent: `https://…`, `command:/path/to/program` or `log`. The first target is notified when a conflict is raised, and each further one when it is overdue. Use the same value on all nodes.',
   },
   conflictResolvers: {
     reader: listReader(namedEndpoint),
@@ -235,15 +232,15 @@ export const settings = {
   conflictDetectors: {
     reader: listReader(namedEndpoint),
     fallback: [],
-    help: 'Services that judge whether two writes contradict each other, by the names that `meaning` rules use: `nli=https://…`.',
+    help: 'Services that check whether two writes contradict each other, by the names that `meaning` rules use: `nli=https://…`.',
   },
   conflictModel: {
     reader: plainText('NAME'),
-    help: 'A chat model that serves as the detector and the resolver named `chat`. It needs `conflictModelUrl` and `conflictModelTokens`.',
+    help: 'A chat model that serves as the detector and the resolver named `chat`. It requires `conflictModelUrl` and `conflictModelTokens`.',
   },
   conflictModelUrl: {
     reader: urlText,
-    help: 'The OpenAI-compatible API that has the model: `http://127.0.0.1:11434/v1` for Ollama. It receives the values that rules and policies send to `chat`.',
+    help: 'The OpenAI-compatible API that serves the model: `http://127.0.0.1:11434/v1` for Ollama. It receives the values that rules and policies send to `chat`.',
   },
   conflictModelKey: {
     reader: serviceKeyText,
@@ -252,7 +249,7 @@ export const settings = {
   },
   conflictModelTokens: {
     reader: countValue,
-    help: 'The most tokens that this node spends on `conflictModel` in one UTC day.',
+    help: 'The maximum number of tokens that this node spends on `conflictModel` per UTC day.',
   },
   conflictActions: {
     reader: listReader(namedEndpoint),
@@ -262,29 +259,29 @@ export const settings = {
   conflictSecret: {
     reader: signingSecret,
     secret: true,
-    help: 'Signs requests to webhooks (HMAC-SHA256). It has no flag: use the environment or the file.',
+    help: 'The secret that signs webhook requests (HMAC-SHA256). It has no flag: use the environment or the file.',
   },
   conflictPrivate: {
     reader: choice(['off', 'on']),
     fallback: 'off',
-    help: 'Allows webhooks on this host and in its own network.',
+    help: 'Allow webhooks to loopback and private network addresses.',
   },
   consoleUrl: {
     reader: urlText,
-    help: 'Where people open the console, such as `https://skein.example/`. Notices of conflicts then link to it.',
+    help: 'The public URL of the console, such as `https://skein.example/`. Conflict notifications then link to it.',
   },
   customRules: {
     reader: listReader(plainText('FILE')),
     fallback: [],
-    help: 'Modules that export `customRules`, the functions of custom rules. Set the same on all nodes.',
+    help: 'Modules that export `customRules`, the functions of custom rules. Use the same value on all nodes.',
   },
   embeddingsModel: {
     reader: plainText('NAME'),
-    help: 'The model that compares the meaning of memories, such as `Xenova/all-MiniLM-L6-v2`. Without `embeddingsUrl` it runs on this host, which needs the package `@huggingface/transformers`.',
+    help: 'The embedding model for semantic search of memories, such as `Xenova/all-MiniLM-L6-v2`. Without `embeddingsUrl` it runs locally, which requires the package `@huggingface/transformers`.',
   },
   embeddingsUrl: {
     reader: urlText,
-    help: 'An endpoint that has the model, in the form of OpenAI: `http://127.0.0.1:11434/v1` for Ollama. It gets the text of every memory.',
+    help: 'An OpenAI-compatible endpoint that serves the model: `http://127.0.0.1:11434/v1` for Ollama. It receives the text of every memory.',
   },
   embeddingsKey: {
     reader: serviceKeyText,
@@ -293,11 +290,11 @@ export const settings = {
   },
   arbiter: {
     reader: arbiterText,
-    help: 'Storage that decides which node may do an exclusive task: `s3://BUCKET/PREFIX`, `postgres://USER@HOST/DATABASE`, or `node:` and the id of a node. Set the same on all nodes.',
+    help: 'The storage that holds the locks of exclusive tasks: `s3://BUCKET/PREFIX`, `postgres://USER@HOST/DATABASE`, or `node:` and the id of a node. Use the same value on all nodes.',
   },
   arbiterKeyFile: {
     reader: plainText('FILE'),
-    help: 'A file with the keys of the arbiter, in lines such as `AWS_ACCESS_KEY_ID=…` or `PGPASSWORD=…`. By default they are taken from the environment.',
+    help: "A file with the arbiter's credentials, in lines such as `AWS_ACCESS_KEY_ID=…` or `PGPASSWORD=…`. By default they come from the environment.",
   },
 } satisfies Readonly<Record<string, Setting<unknown>>>
 
@@ -312,7 +309,7 @@ export type ConfigValues = {
 
 export const settingNames: readonly SettingName[] = Object.keys(settings) as SettingName[]
 
-/** Returns the flag name without its leading dashes, such as `keep-ms`, or undefined for a secret. */
+/** Returns the flag name without its leading dashes, such as `retention-ms`, or undefined for a secret. */
 export function flagOf(name: SettingName): string | undefined {
   return 'secret' in settings[name] ? undefined : name.replaceAll(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)
 }
@@ -323,7 +320,10 @@ export function variableOf(name: SettingName): string {
 
 /** Environment variables of the CLI that are not node settings. */
 const otherVariables: readonly string[] = ['SKEIN_CONFIG', 'SKEIN_NODE', 'SKEIN_TOKEN', 'SKEIN_AGENT']
-/** Variables that Kubernetes injects into containers if a service is named `skein` or `skein-…`. */
+/**
+ * Matches the environment variables that Kubernetes injects into containers if a service is named `skein` or `skein-…`.
+ * They start with `SKEIN_`, but must not be reported as unknown settings.
+ */
 const kubernetesVariables = /_(SERVICE_HOST|SERVICE_PORT\w*|PORT(_\d+_\w+)?)$|^SKEIN_PORT$/
 
 /** A human-readable description of where a value came from. */
@@ -332,7 +332,7 @@ type Source = string
 export interface ConfigProblem {
   readonly setting: SettingName | undefined
   readonly source: Source
-  readonly what: string
+  readonly message: string
 }
 
 interface KeyFile {
@@ -341,11 +341,11 @@ interface KeyFile {
 }
 
 interface ConfigSources {
-  /** Keyed by setting name. A repeated flag has several values. */
+  /** The values of command-line flags, keyed by setting name. A repeated flag has several values. */
   readonly flags?: Readonly<Partial<Record<SettingName, readonly string[]>>>
   readonly environment?: Readonly<Record<string, string | undefined>>
   readonly file?: { readonly path: string; readonly text: string }
-  /** Reads `fleetKeyFile`. Throws if it is unreadable. */
+  /** Reads the file that the `fleetKeyFile` setting names. Throws if the file is unreadable. */
   readonly readKeyFile?: (path: string) => KeyFile
 }
 
@@ -353,15 +353,15 @@ export interface ResolvedConfig {
   readonly config: ConfigValues
   readonly sources: Readonly<Record<SettingName, Source>>
   /** Errors that prevent the node from starting. */
-  readonly mistakes: readonly ConfigProblem[]
+  readonly errors: readonly ConfigProblem[]
   /** Problems that the operator should know of, but that do not prevent startup. */
   readonly warnings: readonly ConfigProblem[]
 }
 
 export function resolveConfig({ flags = {}, environment = {}, file, readKeyFile }: ConfigSources): ResolvedConfig {
-  const mistakes: ConfigProblem[] = []
+  const errors: ConfigProblem[] = []
   const warnings: ConfigProblem[] = []
-  const fileValues = file === undefined ? {} : parseConfigFile(file, mistakes)
+  const fileValues = file === undefined ? {} : parseConfigFile(file, errors)
   const values: Record<string, unknown> = {}
   const sources: Record<string, Source> = {}
   for (const name of settingNames) {
@@ -371,13 +371,13 @@ export function resolveConfig({ flags = {}, environment = {}, file, readKeyFile 
       try {
         values[name] = reader.read(value)
       } catch (error) {
-        mistakes.push({ setting: name, source, what: (error as Error).message })
+        errors.push({ setting: name, source, message: (error as Error).message })
         values[name] = fallback === undefined ? undefined : reader.read(fallback)
       }
     }
     const [flag, variable] = [flags[name], variableOf(name)]
     if (flag !== undefined) read(`--${flagOf(name) ?? name}`, flag.join(','))
-    // Many tools set a variable to the empty string to mean that it is unset.
+    // Ignore an empty environment variable, because many tools use the empty string to mean "unset".
     else if (environment[variable] !== undefined && environment[variable] !== '') read(variable, environment[variable])
     else if (Object.hasOwn(fileValues, name)) read(`${file?.path ?? ''}: ${name}`, fileValues[name])
     else {
@@ -390,38 +390,38 @@ export function resolveConfig({ flags = {}, environment = {}, file, readKeyFile 
     if (!name.startsWith('SKEIN_') || otherVariables.includes(name) || kubernetesVariables.test(name)) continue
     const settingVariables = settingNames.map(variableOf)
     if (settingVariables.includes(name)) continue
-    const what = `no setting is called ${name}.${didYouMean(name, settingVariables)}`
-    warnings.push({ setting: undefined, source: name, what })
+    const message = `unknown setting ${name}.${didYouMean(name, settingVariables)}`
+    warnings.push({ setting: undefined, source: name, message })
   }
   const config = values as unknown as ConfigValues
-  const withKeys = readKeyFile === undefined ? config : keysFromFile(config, sources, readKeyFile, mistakes, warnings)
-  checkCombinations(withKeys, sources, mistakes, warnings)
-  return { config: withKeys, sources: sources as Record<SettingName, Source>, mistakes, warnings }
+  const withKeys = readKeyFile === undefined ? config : keysFromFile(config, sources, readKeyFile, errors, warnings)
+  checkCombinations(withKeys, sources, errors, warnings)
+  return { config: withKeys, sources: sources as Record<SettingName, Source>, errors, warnings }
 }
 
 function keysFromFile(
   config: ConfigValues,
   sources: Record<string, Source>,
   readKeyFile: (path: string) => KeyFile,
-  mistakes: ConfigProblem[],
+  errors: ConfigProblem[],
   warnings: ConfigProblem[],
 ): ConfigValues {
   const { fleetKeyFile } = config
   if (fleetKeyFile === undefined) return config
   const source = sources['fleetKeyFile'] ?? ''
-  const fail = (what: string): ConfigValues => {
-    mistakes.push({ setting: 'fleetKeyFile', source, what })
+  const fail = (message: string): ConfigValues => {
+    errors.push({ setting: 'fleetKeyFile', source, message })
     return config
   }
   if (config.fleetKey !== undefined)
-    return fail(`there is a fleet key already, from ${sources['fleetKey'] ?? ''}: keep one`)
+    return fail(`a fleet key is already set by ${sources['fleetKey'] ?? ''}: use only one`)
   try {
     const { text, isPrivate } = readKeyFile(fleetKeyFile)
-    const [fleetKey, ...more] = keysIn(text)
-    if (fleetKey === undefined) return fail(`${fleetKeyFile} holds no key; \`skein key new\` makes one`)
+    const [fleetKey, ...more] = parseKeyFile(text)
+    if (fleetKey === undefined) return fail(`${fleetKeyFile} contains no key; \`skein key new\` creates one`)
     if (!isPrivate) {
-      const what = `others on this host can read ${fleetKeyFile}: chmod 600 it`
-      warnings.push({ setting: 'fleetKeyFile', source, what })
+      const message = `other users can read ${fleetKeyFile}: chmod 600 it`
+      warnings.push({ setting: 'fleetKeyFile', source, message })
     }
     sources['fleetKey'] = fleetKeyFile
     return { ...config, fleetKey, oldFleetKeys: [...config.oldFleetKeys, ...more] }
@@ -431,7 +431,7 @@ function keysFromFile(
 }
 
 /** Parses a key file: one key per line, of which the first is active. Lines that begin with # are comments. */
-export function keysIn(text: string): string[] {
+export function parseKeyFile(text: string): string[] {
   const lines = text.split('\n').map((line) => line.trim())
   return lines.filter((line) => line !== '' && !line.startsWith('#')).map((line) => keyText.read(line))
 }
@@ -440,48 +440,48 @@ export function keysIn(text: string): string[] {
 function checkCombinations(
   config: ConfigValues,
   sources: Readonly<Record<string, Source>>,
-  mistakes: ConfigProblem[],
+  errors: ConfigProblem[],
   warnings: ConfigProblem[],
 ): void {
-  const problemAt = (setting: SettingName, what: string): ConfigProblem => ({
+  const problemAt = (setting: SettingName, message: string): ConfigProblem => ({
     setting,
     source: sources[setting] ?? '',
-    what,
+    message,
   })
   const { listen, http, advertise, fleetKey, oldFleetKeys, join } = config
   const hasKey = fleetKey !== undefined || config.fleetKeyFile !== undefined
   if (listen !== undefined && !isLoopback(listen.host) && !hasKey) {
-    const what = `${listen.host} can be reached from other hosts, and without a fleet key everybody there could join and write. Make one with \`skein key new\` and give it as --fleet-key-file, or listen on 127.0.0.1`
-    mistakes.push(problemAt('listen', what))
+    const message = `${listen.host} is reachable from other hosts, and without a fleet key any of them could join and write. Create one with \`skein key new\` and pass it as --fleet-key-file, or listen on 127.0.0.1`
+    errors.push(problemAt('listen', message))
   }
   const exposed = config.libp2pListen.find((address) => !isLoopback(hostOf(address)))
   if (exposed !== undefined && !hasKey) {
-    mistakes.push(problemAt('libp2pListen', `${exposed} can be reached from other hosts: that needs a fleet key`))
+    errors.push(problemAt('libp2pListen', `${exposed} is reachable from other hosts, which requires a fleet key`))
   }
   if (config.libp2pDiscover === 'on' && !hasKey) {
-    mistakes.push(
-      problemAt('libp2pDiscover', 'others on the local network would find this node: that needs a fleet key'),
+    errors.push(
+      problemAt('libp2pDiscover', 'discovery exposes this node to the local network, which requires a fleet key'),
     )
   }
   if (http !== undefined && !isLoopback(http.host) && config.httpCert === undefined) {
-    const what = `${http.host} can be reached from other hosts, and tokens travel in the clear: give it a certificate with --http-cert and --http-key, or put a proxy before it that speaks TLS`
-    warnings.push(problemAt('http', what))
+    const message = `${http.host} is reachable from other hosts, and tokens travel in the clear: set a certificate with --http-cert and --http-key, or use a TLS-terminating proxy`
+    warnings.push(problemAt('http', message))
   }
   if (oldFleetKeys.length > 0 && !hasKey)
-    mistakes.push(problemAt('oldFleetKeys', 'there are old keys, but none in use: set the fleet key'))
+    errors.push(problemAt('oldFleetKeys', 'old keys are set, but no active key: set the fleet key'))
   for (const [cert, key] of [
     ['tlsCert', 'tlsKey'],
     ['httpCert', 'httpKey'],
   ] as const) {
     if ((config[cert] === undefined) === (config[key] === undefined)) continue
     const [present, missing] = config[cert] === undefined ? [key, cert] : [cert, key]
-    mistakes.push(problemAt(present, `it needs --${flagOf(missing) ?? ''} beside it`))
+    errors.push(problemAt(present, `also requires --${flagOf(missing) ?? ''}`))
   }
   if (config.tlsMutual === 'on' && config.tlsCert === undefined) {
-    mistakes.push(problemAt('tlsMutual', 'certificates are shown over TLS: that needs --tls-cert and --tls-key'))
+    errors.push(problemAt('tlsMutual', 'mutual TLS requires --tls-cert and --tls-key'))
   } else if (config.tlsMutual === 'on' && config.tlsCa === undefined) {
-    const what = 'a certificate of any authority that the system trusts is enough to reach the check of the fleet key'
-    warnings.push(problemAt('tlsMutual', `${what}: set --tls-ca`))
+    const message = 'a certificate from any CA that the system trusts is enough to reach the fleet key check'
+    warnings.push(problemAt('tlsMutual', `${message}: set --tls-ca`))
   }
   const boundEndpoints = new Map<string, SettingName>()
   for (const [name, endpoint] of Object.entries({ listen, http }) as [SettingName, ListenAddress | undefined][]) {
@@ -489,11 +489,12 @@ function checkCombinations(
     const text = endpointText(endpoint)
     const other = boundEndpoints.get(text)
     if (other === undefined) boundEndpoints.set(text, name)
-    else mistakes.push(problemAt(name, `--${other} is ${text} already: take another port`))
+    else errors.push(problemAt(name, `--${other} already uses ${text}: choose another port`))
   }
   if (advertise === undefined && listen !== undefined && isWildcardHost(listen.host)) {
-    const what = `it listens on all addresses and cannot tell which of them others reach: set --advertise, or nobody dials it`
-    warnings.push(problemAt('listen', what))
+    const message =
+      'the node listens on all interfaces and cannot tell which address peers can reach: set --advertise, or no peer will dial it'
+    warnings.push(problemAt('listen', message))
   }
   const defaultTransport = config.transport
   const kind =
@@ -501,14 +502,14 @@ function checkCombinations(
   const isListening =
     (kind === defaultTransport && listen !== undefined) || (kind === 'libp2p' && config.libp2pListen.length > 0)
   if (advertise !== undefined && !isListening) {
-    warnings.push(problemAt('advertise', `this node does not listen over ${kind}: nobody reaches it there`))
+    warnings.push(problemAt('advertise', `this node does not listen over ${kind}, so peers cannot reach it there`))
   }
   const ownAddress = listen === undefined ? undefined : `ws://${endpointText(listen)}`
   if (ownAddress !== undefined && join.includes(ownAddress)) {
-    warnings.push(problemAt('join', `${ownAddress} is this node itself`))
+    warnings.push(problemAt('join', `${ownAddress} is this node's own address`))
   }
   if (!hasKey && join.some((seed) => !isLoopback(hostOf(seed)))) {
-    warnings.push(problemAt('join', 'there is no fleet key: without one this node dials nobody beyond this host'))
+    warnings.push(problemAt('join', 'without a fleet key, this node dials only loopback addresses'))
   }
   const webhooks = [
     ...config.conflictTargets.map((endpoint) => ['conflictTargets', endpoint] as const),
@@ -518,44 +519,49 @@ function checkCombinations(
   ].flatMap(([name, endpoint]) => (endpoint !== 'log' && 'url' in endpoint ? [{ name, url: endpoint.url }] : []))
   for (const { name, url } of webhooks) {
     if (config.conflictPrivate === 'on' || !isPrivateUrl(url)) continue
-    const what = `${new URL(url).host} is on this host or in its own network, where no webhook is called: set --conflict-private on to allow it`
-    mistakes.push(problemAt(name, what))
+    const message = `${new URL(url).host} is a loopback or private address, to which webhooks are blocked: set --conflict-private on to allow it`
+    errors.push(problemAt(name, message))
   }
   if (webhooks.length > 0 && config.conflictSecret === undefined) {
     warnings.push(
-      problemAt('conflictTargets', 'webhooks are not signed: set conflictSecret, or they cannot tell who asks'),
+      problemAt(
+        'conflictTargets',
+        'webhooks are not signed: set conflictSecret, so that receivers can authenticate them',
+      ),
     )
   }
   const modelSettings = ['conflictModel', 'conflictModelUrl', 'conflictModelTokens'] as const
   const modelSetting = [...modelSettings, 'conflictModelKey' as const].find((name) => config[name] !== undefined)
   const unset = modelSettings.filter((name) => config[name] === undefined)
   if (modelSetting !== undefined && unset.length > 0) {
-    mistakes.push(problemAt(modelSetting, `${unset.join(' and ')} must be set as well`))
+    errors.push(problemAt(modelSetting, `${unset.join(' and ')} must be set as well`))
   }
   for (const setting of ['conflictResolvers', 'conflictDetectors'] as const) {
     if (config.conflictModel === undefined || !config[setting].some(({ name }) => name === 'chat')) continue
-    mistakes.push(problemAt(setting, 'the name must not be chat, which conflictModel takes'))
+    errors.push(problemAt(setting, 'the name chat is reserved for conflictModel'))
   }
   if (config.conflictModelUrl?.startsWith('http:') === true && !isPrivateUrl(config.conflictModelUrl)) {
     warnings.push(problemAt('conflictModelUrl', 'values and the key travel in the clear: use https://'))
   }
   const { embeddingsModel, embeddingsUrl, embeddingsKey } = config
   if (embeddingsUrl !== undefined && embeddingsModel === undefined) {
-    mistakes.push(problemAt('embeddingsUrl', 'it needs --embeddings-model beside it'))
+    errors.push(problemAt('embeddingsUrl', 'also requires --embeddings-model'))
   }
   if (embeddingsKey !== undefined && embeddingsUrl === undefined) {
-    mistakes.push(problemAt('embeddingsKey', 'it needs --embeddings-url beside it'))
+    errors.push(problemAt('embeddingsKey', 'also requires --embeddings-url'))
   }
   if (embeddingsUrl?.startsWith('http:') === true && !isPrivateUrl(embeddingsUrl)) {
     warnings.push(problemAt('embeddingsUrl', 'memories travel in the clear: use https://'))
   }
   if (config.arbiter !== undefined && hasPassword(config.arbiter) && sources['arbiter']?.startsWith('--') === true) {
-    const what =
-      'everybody on this host can read command lines: leave the password out, and use PGPASSWORD or arbiterKeyFile'
-    mistakes.push(problemAt('arbiter', what))
+    const message =
+      'every user on this host can read command lines: omit the password, and use PGPASSWORD or arbiterKeyFile'
+    errors.push(problemAt('arbiter', message))
   }
   if (config.durability === 'memory') {
-    warnings.push(problemAt('durability', 'a write counts as durable before any disk has it: a crash may lose it'))
+    warnings.push(
+      problemAt('durability', 'writes count as durable before they reach any disk, so a crash may lose them'),
+    )
   }
 }
 
@@ -566,29 +572,30 @@ function isWildcardHost(host: string): boolean {
 /** Parses the configuration file, which is JSON with `//` and block comments. */
 function parseConfigFile(
   { path, text }: { path: string; text: string },
-  mistakes: ConfigProblem[],
+  errors: ConfigProblem[],
 ): Record<string, unknown> {
-  const fail = (what: string): Record<string, unknown> => {
-    mistakes.push({ setting: undefined, source: path, what })
+  const fail = (message: string): Record<string, unknown> => {
+    errors.push({ setting: undefined, source: path, message })
     return {}
   }
   let parsed: unknown
   try {
     parsed = JSON.parse(stripComments(text))
   } catch (error) {
-    return fail(`it is not JSON: ${withLineAndColumn((error as Error).message, text)}`)
+    return fail(`invalid JSON: ${withLineAndColumn((error as Error).message, text)}`)
   }
-  if (typeof parsed !== 'object' || parsed === null || Array.isArray(parsed)) return fail('it must hold one object')
+  if (typeof parsed !== 'object' || parsed === null || Array.isArray(parsed))
+    return fail('the file must contain one object')
   const values: Record<string, unknown> = {}
   for (const [key, value] of Object.entries(parsed)) {
-    // Editors use this key to find the schema of the file.
+    // `$schema` is not a setting. Editors use this key to find the JSON Schema of the file.
     if (key === '$schema') continue
     if (Object.hasOwn(settings, key)) values[key] = value
     else
-      mistakes.push({
+      errors.push({
         setting: undefined,
         source: `${path}: ${key}`,
-        what: `no setting is called ${key}.${didYouMean(key, settingNames)}`,
+        message: `unknown setting ${key}.${didYouMean(key, settingNames)}`,
       })
   }
   return values
@@ -601,7 +608,9 @@ function stripComments(text: string): string {
   )
 }
 
-/** Replaces V8's `at position 17` by line and column. */
+/**
+ * Rewrites a `JSON.parse` error message, replacing V8's character offset (`at position 17`) with a line and a column.
+ */
 function withLineAndColumn(message: string, text: string): string {
   const [, position] = /at position (\d+)/.exec(message) ?? []
   const bareMessage = message.replace(/ in JSON at position \d+.*$| \(line \d+ column \d+\)$/s, '')
@@ -620,13 +629,13 @@ export function showSetting(name: SettingName, config: ConfigValues): string {
   return (settings[name] as Setting<unknown>).reader.show(value)
 }
 
-/** Returns the node's embedding options; empty if no model is configured. */
+/** Returns the node's embedding options, or undefined if no model is configured. */
 export function embeddingsOf({
   embeddingsModel,
   embeddingsUrl,
   embeddingsKey,
-}: ConfigValues): Pick<OpenOptions, 'embeddings'> {
-  if (embeddingsModel === undefined) return {}
+}: ConfigValues): MemoryOptions['embeddings'] {
+  if (embeddingsModel === undefined) return undefined
   const url = embeddingsUrl === undefined ? {} : { url: embeddingsUrl }
-  return { embeddings: { model: embeddingsModel, ...url, ...(embeddingsKey !== undefined && { key: embeddingsKey }) } }
+  return { model: embeddingsModel, ...url, ...(embeddingsKey !== undefined && { key: embeddingsKey }) }
 }

@@ -1,11 +1,11 @@
 import { chmod, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { temporary } from '../../test/support/service/http/server.test-kit.ts'
+import { temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
 import { daemon, skein } from '../../test/support/cli/cli.test-kit.ts'
 
-test('[M14] a daemon has the functions of the modules that its settings name, and config check finds what is wrong', async () => {
-  await using folder = await temporary()
+test('[M14] a daemon loads custom rules from the configured modules, and config check reports invalid ones', async () => {
+  await using folder = await temporaryDir()
   const { dir } = folder
   const module = (versions: string): string =>
     `export const customRules = [${versions}].map((version) => ({ name: 'never', version, run: () => false }))`
@@ -26,11 +26,13 @@ test('[M14] a daemon has the functions of the modules that its settings name, an
   const files = ['custom.mjs', 'twice.mjs', 'none.mjs', 'nowhere.mjs'].flatMap((file) => ['--custom-rules', file])
   const { code, out } = await skein(['config', 'check', '--json', ...files], { cwd: dir })
   expect(code).toBe(1)
-  const { mistakes, warnings } = JSON.parse(out) as Record<'mistakes' | 'warnings', { what: string }[]>
-  expect(mistakes.map(({ what }) => what)).toEqual([
-    'twice.mjs: customRules: never has version 1 twice',
-    'none.mjs: it exports no array named customRules',
+  const { errors, warnings } = JSON.parse(out) as Record<'errors' | 'warnings', { message: string }[]>
+  expect(errors.map(({ message }) => message)).toEqual([
+    'twice.mjs: customRules: version 1 of never is registered twice',
+    'none.mjs: the module must export an array named customRules',
     expect.stringMatching(/^nowhere\.mjs: Cannot find module/),
   ])
-  expect(warnings).toMatchObject([{ what: 'others on this host can write none.mjs, which runs as this node' }])
+  expect(warnings).toMatchObject([
+    { message: "other users can write none.mjs, which runs with this node's privileges" },
+  ])
 })

@@ -1,5 +1,5 @@
-/** Help pages, generated from the command table so that the two cannot diverge. */
-import { sentence } from '../../src/base/readable.ts'
+/** Help pages. They are generated from the command definitions, so the help cannot diverge from the commands. */
+import { sentence } from '@skein/core/common'
 import { commonOptions, nodeOptions, optionsOf, usageOf, type Command, type Options } from './command.ts'
 
 /** Width of the name column. A longer name gets a line of its own. */
@@ -21,8 +21,8 @@ export function helpFor(
   return [
     usageOf(command),
     '',
-    ...wrapText(sentence(command.says), width),
-    ...(command.more === undefined ? [] : ['', ...wrapText(command.more, width)]),
+    ...wrapText(sentence(command.summary), width),
+    ...(command.description === undefined ? [] : ['', ...wrapText(command.description, width)]),
     ...(options.length === 0 ? [] : ['', 'Options:', ...options]),
     ...(subcommands.length === 0
       ? []
@@ -37,7 +37,7 @@ export function helpFor(
 const starterCommands = [
   'init',
   'issue',
-  'now',
+  'assignments',
   'apply',
   'agents',
   'tasks',
@@ -45,7 +45,7 @@ const starterCommands = [
   'set',
   'get',
   'ui',
-  'tonight',
+  'health',
   'demo',
 ]
 
@@ -71,24 +71,24 @@ export function helpForAll(table: readonly Command[], columns: number, program: 
     '',
     ...table.flatMap((command) => commandLines(command, width)),
     '',
-    'Options of every command that asks a node:',
+    'Options of every command that calls a node:',
     ...optionLines({ ...nodeOptions, ...commonOptions }, width),
     '',
     ...wrapText(
       `A token comes from SKEIN_TOKEN. \`${program} COMMAND --help\` explains a command, with an example.`,
       width,
     ),
-    'Exit codes: 0 success; 1 the answer is no; 2 wrong usage; 3 no node answers.',
+    'Exit codes: 0 success; 1 negative result; 2 invalid usage; 3 node unreachable.',
   ].join('\n')
 }
 
 function commandLines(command: Command, width: number): string[] {
-  return entry(usageOf(command).replace('skein ', ''), command.says, width)
+  return entry(usageOf(command).replace('skein ', ''), command.summary, width)
 }
 
 function optionLines(options: Options, width: number): string[] {
-  return Object.entries(options).flatMap(([name, { takes, help }]) =>
-    entry(`--${name}${takes === undefined ? '' : ` ${takes}`}`, help, width),
+  return Object.entries(options).flatMap(([name, { placeholder, help }]) =>
+    entry(`--${name}${placeholder === undefined ? '' : ` ${placeholder}`}`, help, width),
   )
 }
 

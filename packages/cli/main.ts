@@ -3,24 +3,23 @@
  * success; 1 for a negative result; 2 for invalid usage; 3 if the node is unreachable or the data directory cannot be
  * opened.
  */
-import { didYouMean } from '../../src/base/nearest.ts'
-import { ownVersion } from '../../src/node/version.ts'
-import { Client } from './client.ts'
+import { didYouMean } from '@skein/core/common'
+import { ownVersion } from '@skein/core/data-dir'
+import { Client } from './http-client.ts'
 import { UsageError, toErrorReport, usageOf, type CommandResult, type Call, type Command } from './command.ts'
-import { helpFor, helpForAll, introductoryHelp } from './help.ts'
-import { matchCommand, parse, type ParsedArguments } from './parse.ts'
-import { programName } from './program.ts'
-import { findNode } from './reach-node.ts'
-import { Screen } from './screen.ts'
+import { matchCommand, parse, type ParsedArguments } from './parse-arguments.ts'
+import { programName } from './program-name.ts'
+import { findNode } from '@skein/client/discovery'
+import { Screen } from './terminal.ts'
 
 const defaultAgent = 'operator'
 
 /**
- * Commands that scripts and agents run frequently are loaded on their own. Loading all commands would add 50 ms, and 27
- * MB to a `skein mcp` that runs for hours.
+ * Commands that scripts and agents run frequently are loaded without the other commands. Loading all commands would add
+ * 50 ms to startup, and 27 MB of memory to a `skein mcp` process that runs for hours.
  */
 const frequentCommands: Readonly<Record<string, () => Promise<readonly Command[]>>> = {
-  mcp: async () => [(await import('./serve/mcp-command.ts')).mcpCommand],
+  mcp: async () => [(await import('./daemon/mcp-command.ts')).mcpCommand],
   watch: async () => [(await import('./commands/watch.ts')).watchCommand],
   tasks: async () => (await import('./commands/tasks.ts')).taskCommands,
   ...Object.fromEntries(
@@ -47,7 +46,7 @@ async function main(words: readonly string[]): Promise<number> {
   try {
     const parsed = parse(command, rest)
     if (parsed.options.has('help')) {
-      printHelp(command, screen)
+      await printHelp(command, screen)
       return 0
     }
     let node = ''
@@ -57,7 +56,7 @@ async function main(words: readonly string[]): Promise<number> {
     screen.clearProgress()
     if (result === undefined) return 0
     printResult(result, parsed.options.has('json'), screen)
-    return result.yes === false ? 1 : 0
+    return result.ok === false ? 1 : 0
   } catch (error) {
     if (error instanceof UsageError) {
       printError(screen, isJson, {
@@ -71,7 +70,7 @@ async function main(words: readonly string[]): Promise<number> {
     if (report === undefined) throw error
     const hint =
       report.code === 'unauthenticated'
-        ? `Set SKEIN_TOKEN; \`${programName} key agent new\` creates a token. On the node's host, --node unix:DIR/node.sock needs none.`
+        ? `Set SKEIN_TOKEN; \`${programName} key agent new\` creates a token. On the node's host, --node unix:DIR/node.sock needs no token.`
         : report.hint
     printError(screen, isJson, { ...report, hint })
     return report.exit
@@ -79,7 +78,8 @@ async function main(words: readonly string[]): Promise<number> {
 }
 
 /** Handles input that matches no command: prints the general or group help, or suggests a similar command. */
-function handleUnmatched(words: readonly string[], screen: Screen): number {
+async function handleUnmatched(words: readonly string[], screen: Screen): Promise<number> {
+  const { helpForAll, introductoryHelp } = await import('./help.ts')
   const positionals = words.filter((word) => !word.startsWith('-'))
   const [first] = positionals
   if (first === undefined || (first === 'help' && positionals.length === 1)) {
@@ -94,7 +94,7 @@ function handleUnmatched(words: readonly string[], screen: Screen): number {
     }
     const match = matchCommand(positionals.slice(1), commands)
     if (match !== undefined) {
-      printHelp(match.command, screen)
+      await printHelp(match.command, screen)
       return 0
     }
   }
@@ -108,17 +108,18 @@ function handleUnmatched(words: readonly string[], screen: Screen): number {
     const subcommands = group.members.map(({ name }) => name.slice(group.name.length + 1))
     const message =
       next === undefined
-        ? `${group.name} needs one more word`
-        : `there is no \`${group.name} ${next}\`.${didYouMean(next, subcommands)}`
-    screen.complain(`${message}\nthere are ${group.members.map(({ name }) => `\`${name}\``).join(', ')}`)
+        ? `${group.name} requires a subcommand`
+        : `unknown command \`${group.name} ${next}\`.${didYouMean(next, subcommands)}`
+    screen.warn(`${message}\navailable: ${group.members.map(({ name }) => `\`${name}\``).join(', ')}`)
     return 2
   }
   const commandNames = new Set(commands.map(({ name }) => name.split(' ')[0] ?? name))
-  screen.complain(`there is no command ${first}.${didYouMean(first, commandNames)}\n${programName} help all lists them`)
+  screen.warn(`unknown command ${first}.${didYouMean(first, commandNames)}\n${programName} help all lists the commands`)
   return 2
 }
 
-function printHelp(command: Command, screen: Screen): void {
+async function printHelp(command: Command, screen: Screen): Promise<void> {
+  const { helpFor } = await import('./help.ts')
   const subcommands = commands.filter(({ name }) => name.startsWith(`${command.name} `))
   screen.line(helpFor(command, screen.columns, programName, subcommands))
 }
@@ -150,8 +151,8 @@ function callOf({ args, options }: ParsedArguments, screen: Screen, node: () => 
     json: options.has('json'),
     screen,
     environment: env,
-    // Created on demand, so that only commands that can shut down gracefully install signal handlers. A signal
-    // terminates any other command.
+    // The signal is created on first use, so that only commands that can shut down gracefully install signal handlers.
+    // Any other command is simply terminated by Ctrl-C or SIGTERM.
     get stop() {
       return (stop ??= stopSignal())
     },
@@ -169,19 +170,23 @@ function callOf({ args, options }: ParsedArguments, screen: Screen, node: () => 
 }
 
 /**
- * Signals within this interval of the first count as the same request: a supervisor signals every process in a group,
- * and npm forwards signals as well. Untuned; a deliberate second Ctrl-C takes longer.
+ * Signals that arrive within this interval of the first signal count as the same stop request. Duplicates occur because
+ * a supervisor signals every process in a group, and npm forwards signals as well. A deliberate second Ctrl-C comes
+ * later than this. Untuned.
  */
 const signalDebounceMs = 1000
 
-/** The first signal requests a graceful shutdown. A second one exits immediately, which loses nothing durable. */
+/**
+ * Installs handlers for termination signals. The first signal aborts the returned `AbortSignal`, which requests a
+ * graceful shutdown. A second signal exits the process immediately, which loses no durable write.
+ */
 function stopSignal(): AbortSignal {
   const stop = new AbortController()
   let firstMs: number | undefined
   const onSignal = (): void => {
     if (firstMs !== undefined && performance.now() - firstMs < signalDebounceMs) return
     if (stop.signal.aborted) {
-      process.stderr.write('ended at once\n')
+      process.stderr.write('exiting immediately\n')
       process.exit(130)
     }
     firstMs = performance.now()
@@ -198,19 +203,19 @@ function printResult({ data, text, note }: CommandResult, isJson: boolean, scree
   if (typeof text === 'string') screen.line(text)
   else screen.table(text)
   // Notes are for human readers. Print them to stderr, so that they stay out of pipes.
-  if (note !== undefined && note !== '') screen.complain(note)
+  if (note !== undefined && note !== '') screen.warn(note)
 }
 
 function printError(screen: Screen, isJson: boolean, report: { code: string; message: string; hint: string }): void {
   const { code, message, hint } = report
   if (isJson) screen.line(JSON.stringify({ code, message, hint }))
-  else screen.complain(`${code === 'usage' ? '' : `${code}: `}${message}${hint === '' ? '' : `\n${hint}`}`)
+  else screen.warn(`${code === 'usage' ? '' : `${code}: `}${message}${hint === '' ? '' : `\n${hint}`}`)
 }
 
-// The reader may close the pipe early: `skein ls | head`.
+// Exit quietly if the reading process closes the pipe early, as in `skein ls | head`.
 process.stdout.on('error', (error: NodeJS.ErrnoException) => {
   if (error.code === 'EPIPE') process.exit(0)
-  process.stderr.write(`the answer cannot be written: ${error.message}\n`)
+  process.stderr.write(`cannot write the output: ${error.message}\n`)
   process.exit(1)
 })
 

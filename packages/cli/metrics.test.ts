@@ -3,21 +3,21 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { metricPrefix, metricTable } from './observe/metrics.ts'
+import { metricPrefix, metricTable } from './telemetry/metrics.ts'
 import type { Daemon } from '../../test/support/cli/cli.test-kit.ts'
-import { asked, workingFleet } from '../../test/support/cli/fleet.test-kit.ts'
+import { requestText, workingFleet } from '../../test/support/cli/fleet.test-kit.ts'
 
 /** What a scrape of it answers, by the name of the series without its labels. */
 async function scraped(node: Daemon): Promise<ReadonlyMap<string, number>> {
   const values = new Map<string, number>()
-  for (const [, name = '', value] of (await asked(node, '/metrics')).matchAll(/^(\w+)(?:\{.*\})? (\S+)$/gm)) {
+  for (const [, name = '', value] of (await requestText(node, '/metrics')).matchAll(/^(\w+)(?:\{.*\})? (\S+)$/gm)) {
     values.set(name, Math.max(Number(value), values.get(name) ?? 0))
   }
   return values
 }
 
 /** Their series exist only while an agent fails, and with an arbiter. */
-const ofOthers: readonly string[] = ['task_breakers', 'arbiter_up', 'exclusive_waiting']
+const ofOthers: readonly string[] = ['task_breakers', 'arbiter_up', 'exclusive_tasks_waiting']
 
 function unfilled(values: ReadonlyMap<string, number>): string[] {
   return Object.entries(metricTable)

@@ -1,25 +1,25 @@
-/** The differences of macOS and Windows, as far as another system can show them. */
+/** macOS and Windows behaviour, as far as it can be simulated on another platform. */
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { temporary } from '../../test/support/service/http/server.test-kit.ts'
+import { temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
 import { daemon, skein } from '../../test/support/cli/cli.test-kit.ts'
-import { socketPath } from '../../src/node/storage/data-dir.ts'
-import { commandOnWindows } from './serve/run.ts'
+import { socketPath } from '../../src/node/storage/data-dir-files.ts'
+import { commandOnWindows } from './daemon/run-with-node.ts'
 
 const pretend = `Object.defineProperty(process, 'platform', { value: 'win32' })`
 
 test('commands reach a node by its named pipe', async () => {
-  await using folder = await temporary()
+  await using folder = await temporaryDir()
   const cwd = join(folder.dir, 'home')
   await mkdir(cwd)
   const environment = {
     NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(pretend)}`,
-    // The store of this system.
+    // Load the native store binding of the real platform.
     npm_config_platform: process.platform,
   }
   await using node = await daemon(['--dir', './node', '--http', 'none'], { cwd, environment })
-  // Elsewhere this is the name of a file in the present directory.
+  // On other platforms, this names a file in the working directory.
   expect(node.ready.socket).toMatch(/^\\\\\.\\pipe\\skein-[0-9a-f]{32}$/)
   const { out, err } = await skein(['set', 'tasks', 't-1', 'a=1', '--node', './node'], { cwd, environment })
   expect({ out, err }).toEqual({ out: 'written\n', err: '' })
@@ -32,7 +32,7 @@ test('a node has no socket if macOS could not open it', () => {
   expect(socketPath(longer)).toBeUndefined()
 })
 
-test('the words of a command keep their spaces, quotes and backslashes in its shell, and start no other', () => {
+test('arguments keep their spaces, quotes and backslashes in the Windows shell, and cannot inject a command', () => {
   const command = ['C:\\Program Files\\node', 'a b', 'say "hi" & exit', 'C:\\x y\\', '\\"', '%PATH%', '']
   expect(commandOnWindows(command).split(/ (?=\^")/)).toEqual([
     '"C:\\Program Files\\node"',

@@ -4,7 +4,10 @@
  */
 export async function* readLines(stream: AsyncIterable<Buffer | string>): AsyncGenerator<string, void, void> {
   const decoder = new TextDecoder()
-  /** Fragments of the current line. A large entry is one line in thousands of chunks, so they are joined only once. */
+  /**
+   * The fragments of the current line. A large entry is one line that arrives in thousands of chunks, so the fragments
+   * are joined only once, when the line is complete.
+   */
   let parts: string[] = []
   for await (const chunk of stream) {
     const text = typeof chunk === 'string' ? chunk : decoder.decode(chunk, { stream: true })

@@ -1,43 +1,43 @@
 /** What `skein status` exits with: rolling upgrades wait for its 0. */
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { temporary } from '../../test/support/service/http/server.test-kit.ts'
-import { daemon, skein, type Daemon, type Said } from '../../test/support/cli/cli.test-kit.ts'
-import { describeSyncStatus, sampleSyncStatus } from './commands/fleet.ts'
+import { temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
+import { daemon, skein, type Daemon, type CliResult } from '../../test/support/cli/cli.test-kit.ts'
+import { describeSyncStatus, sampleSyncStatus } from './commands/fleet-status.ts'
 import type { PeerView } from '../../src/service/fleet-view.ts'
 import type { NodeView } from '../../src/service/service.ts'
 
-const ask = ({ ready }: Daemon, ...words: readonly string[]): Promise<Said> =>
+const ask = ({ ready }: Daemon, ...words: readonly string[]): Promise<CliResult> =>
   skein(words, { environment: { SKEIN_NODE: ready.http } })
 
 test('a node that reaches none of the nodes to join is not synced; a node without peers is', async () => {
-  await using folder = await temporary()
+  await using folder = await temporaryDir()
   await using alone = await daemon(['--dir', join(folder.dir, 'alone')])
   expect((await ask(alone, 'status')).code).toBe(0)
   await using lost = await daemon(['--dir', join(folder.dir, 'lost'), '--join', 'ws://127.0.0.1:9'])
-  const why = 'ws://127.0.0.1:9 could not be dialled: connect ECONNREFUSED'
+  const why = 'cannot dial ws://127.0.0.1:9: connect ECONNREFUSED'
   let said = await ask(lost, 'status')
   while (!said.out.includes(why)) said = await ask(lost, 'status')
   const { code, out } = said
   expect(code).toBe(1)
-  expect(out).toMatch(/^synced {2}no: no other node was reached yet through ws:\/\/127\.0\.0\.1:9$/m)
+  expect(out).toMatch(/^synced {2}no: no peer reached yet via ws:\/\/127\.0\.0\.1:9$/m)
   expect(out).toContain(`\njoin    ${why}`)
   expect((await ask(lost, 'peers')).err).toContain(why)
 })
 
 test('a node that reaches none of its former peers is not synced, until they are forgotten', async () => {
-  await using folder = await temporary()
+  await using folder = await temporaryDir()
   const dir = join(folder.dir, 'one')
   await using one = await daemon(['--dir', dir])
   await using other = await daemon(['--dir', join(folder.dir, 'other'), '--join', one.ready.listen[0] ?? ''])
-  while (!(await ask(one, 'status')).out.includes('yes, with 1 other node'));
+  while (!(await ask(one, 'status')).out.includes('yes, with 1 peer'));
   expect((await ask(one, 'status')).code).toBe(0)
   await other.stop()
   await one.stop()
   await using again = await daemon(['--dir', dir])
   const { code, out, err } = await ask(again, 'status')
   expect(code).toBe(1)
-  expect(out).toMatch(/^synced {2}no: none of 1 other node can be reached$/m)
+  expect(out).toMatch(/^synced {2}no: 0 of 1 peer reachable$/m)
   expect(err).toContain(`peers forget ${other.ready.node}`)
   expect((await ask(again, 'peers', 'forget', other.ready.node)).code).toBe(0)
   expect((await ask(again, 'status')).code).toBe(0)
@@ -62,31 +62,33 @@ test('missing changes are reported only if they stay missing, not while they arr
     expect(left).toEqual([])
     return describeSyncStatus(status, isFlowing).line
   }
-  const [few, others] = [{ gaps: 3, lagMs: 2 }, 'no other node is known']
+  const [few, others] = [{ gaps: 3, lagMs: 2 }, 'no peers known']
   expect(await said({ gaps: 0 })).toBe(others)
   expect(await said(few, few)).toBe(others)
-  expect(await said(few, { gaps: 3, lagMs: 305 })).toContain('no: 3 changes of other nodes missing here')
+  expect(await said(few, { gaps: 3, lagMs: 305 })).toContain('no: missing 3 changes from peers')
 })
 
 test('[FL16] members that are away and lack changes are named, beside those that can be reached', () => {
   const peer = {
     node: 'b',
     state: 'alive',
-    lacks: { here: 0, there: 0 },
+    missing: { locally: 0, onPeer: 0 },
     onRoster: true,
     queueBytes: 0,
-    apart: [],
-    unheld: 0,
+    nameCollisions: [],
+    unreplicatedSpaces: 0,
   } as Partial<PeerView> as PeerView
   const lines = (peers: readonly PeerView[]): unknown => describeSyncStatus({ ...quiet, peers }).line
-  const dead: PeerView = { ...peer, node: 'c', state: 'dead', lacks: { here: 0, there: 5 } }
-  expect(lines([peer, dead])).toBe('this node has everything; not confirmed yet by c (away, 5 changes)')
-  expect(lines([{ ...peer, apart: ['s'] }])).toBe('no: these nodes have another space of the same name: s at b')
-  expect(lines([peer, { ...peer, node: 'd', unheld: 2 }])).toBe('no: 2 spaces of d did not fit here; see the log')
+  const dead: PeerView = { ...peer, node: 'c', state: 'dead', missing: { locally: 0, onPeer: 5 } }
+  expect(lines([peer, dead])).toBe('this node is up to date; not yet acknowledged by c (unreachable, 5 changes)')
+  expect(lines([{ ...peer, nameCollisions: ['s'] }])).toBe('no: peers have a different space of the same name: s at b')
+  expect(lines([peer, { ...peer, node: 'd', unreplicatedSpaces: 2 }])).toBe(
+    "no: 2 spaces of d exceeded this node's limits; see the log",
+  )
   const many = Array.from({ length: 9 }, (_, at) => ({ ...dead, node: `d${at}` }))
   expect(lines([peer, ...many])).toBe(
-    'this node has everything; not confirmed yet by d0 (away, 5 changes), d1 (away, 5 changes), d2 (away, 5 changes) and 6 more',
+    'this node is up to date; not yet acknowledged by d0 (unreachable, 5 changes), d1 (unreachable, 5 changes), d2 (unreachable, 5 changes) and 6 more',
   )
   // Nobody waits for him any more.
-  expect(lines([peer, { ...dead, onRoster: false }])).toBe('yes, with 1 other node')
+  expect(lines([peer, { ...dead, onRoster: false }])).toBe('yes, with 1 peer')
 })

@@ -1,19 +1,19 @@
-/** The commands of tasks, run as an operator or an agent would run them. */
+/** The task commands, run as an operator or an agent would run them. */
 import { afterAll, beforeAll, expect, test } from 'vitest'
-import { temporary } from '../../test/support/service/http/server.test-kit.ts'
-import { daemon, skein, type Daemon, type Said } from '../../test/support/cli/cli.test-kit.ts'
-import { Client } from './client.ts'
+import { temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
+import { daemon, skein, type Daemon, type CliResult } from '../../test/support/cli/cli.test-kit.ts'
+import { Client } from './http-client.ts'
 import type { Call } from './command.ts'
 import { taskCommands } from './commands/tasks.ts'
-import { matchCommand, parse } from './parse.ts'
+import { matchCommand, parse } from './parse-arguments.ts'
 
-let folder: Awaited<ReturnType<typeof temporary>>
+let folder: Awaited<ReturnType<typeof temporaryDir>>
 let node: Daemon
-/** Commands that were run here. */
+/** The commands that these tests have run. */
 const ran = new Set<string>()
 
 beforeAll(async () => {
-  folder = await temporary()
+  folder = await temporaryDir()
   node = await daemon(['--dir', folder.path('data')])
 })
 
@@ -22,12 +22,12 @@ afterAll(async () => {
   await folder[Symbol.asyncDispose]()
 })
 
-function run(words: readonly string[]): Promise<Said> {
+function run(words: readonly string[]): Promise<CliResult> {
   ran.add(matchCommand(words, taskCommands)?.command.name ?? '')
   return skein(words, { environment: { SKEIN_NODE: node.ready.http } })
 }
 
-async function said(words: readonly string[]): Promise<string> {
+async function output(words: readonly string[]): Promise<string> {
   const { code, out, err } = await run(words)
   expect({ code, err }).toEqual({ code: 0, err: '' })
   return out
@@ -39,7 +39,7 @@ async function post(path: string, body: object): Promise<unknown> {
 }
 
 async function json(words: readonly string[]): Promise<unknown> {
-  return JSON.parse(await said([...words, '--json']))
+  return JSON.parse(await output([...words, '--json']))
 }
 
 const worker = ['--agent', 'agent-7'] as const
@@ -48,78 +48,80 @@ const next = async (): Promise<string> => {
   return taken.attempt
 }
 
-test('a task is added, taken, renewed and finished, and another one waits for it', async () => {
+test('a task is added, taken, renewed and finished, and blocks a dependent task until then', async () => {
   const add = ['tasks', 'add', 'fleet', 'review/40', '{"pr":40}', '--priority', '1']
-  expect(await said(add)).toBe('added\n')
-  expect(await said(add)).toBe('it existed already, with the same input\n')
-  await said(['tasks', 'add', 'fleet', 'report/7', '--after', 'review/40'])
-  expect(await said(['tasks', 'fleet'])).toBe(
-    'report/7\tblocked\tIt waits for review/40.\t\nreview/40\tready\tIt can be taken now.\t\n',
+  expect(await output(add)).toBe('added\n')
+  expect(await output(add)).toBe('already exists with the same input\n')
+  await output(['tasks', 'add', 'fleet', 'report/7', '--after', 'review/40'])
+  expect(await output(['tasks', 'fleet'])).toBe(
+    'report/7\tblocked\tBlocked by review/40.\t\nreview/40\tready\tReady for a worker.\t\n',
   )
   const attempt = await next()
   expect(await run(['tasks', 'next', 'fleet', 'review', 'report'])).toEqual({
     code: 1,
-    out: 'no task can be taken now\n',
+    out: 'no task is ready\n',
     err: '',
   })
-  expect(await said(['tasks', 'keep', 'fleet', 'review/40', attempt, '--note', 'read 3 files'])).toBe('kept\n')
-  expect(await said(['tasks', 'show', 'fleet', 'review/40'])).toMatch(
-    /^review\/40: runs\.\nagent-7 works on it, in attempt 1\.\n[^]*\n {2}\S+ {2}agent-7 {2}works on it {2}read 3 files {2}\S+\n$/,
+  expect(await output(['tasks', 'heartbeat', 'fleet', 'review/40', attempt, '--note', 'read 3 files'])).toBe(
+    'lease renewed\n',
+  )
+  expect(await output(['tasks', 'show', 'fleet', 'review/40'])).toMatch(
+    /^review\/40: running\.\nagent-7 is running attempt 1\.\n[^]*\n {2}\S+ {2}agent-7 {2}running {2}read 3 files {2}\S+\n$/,
   )
   const finish = ['tasks', 'finish', 'fleet', 'review/40', attempt]
   expect((await run([...finish, 'merge', '--error', 'no access'])).code).toBe(2)
-  expect(await said([...finish, 'merge'])).toBe('finished\n')
+  expect(await output([...finish, 'merge'])).toBe('finished\n')
   expect((await run([...finish, '--error', 'no access'])).err).toMatch(/^stale_fence: /)
   expect(await json(['tasks', 'show', 'fleet', 'review/40'])).toMatchObject({ state: 'done', result: 'merge' })
   expect(await json(['tasks', 'fleet', '--state', 'ready'])).toMatchObject({ tasks: [{ id: 'report/7' }] })
   expect(await json(['tasks', 'fleet', '--by', 'agent-7'])).toMatchObject({ tasks: [{ id: 'review/40' }] })
-  expect(await said(['tasks', 'fleet', '--kind', 'effect'])).toBe('')
+  expect(await output(['tasks', 'fleet', '--kind', 'effect'])).toBe('')
 })
 
-test('a task that failed asks a person, and is tried again or dropped', async () => {
-  await said(['tasks', 'add', 'fleet', 'review/43', '43', '--attempts', '1'])
+test('a failed task is escalated, and can be retried or cancelled', async () => {
+  await output(['tasks', 'add', 'fleet', 'review/43', '43', '--attempts', '1'])
   const fail = async (): Promise<string> => {
-    await said(['tasks', 'finish', 'fleet', 'review/43', await next(), '--error', 'no access'])
-    const task = await said(['tasks', 'show', 'fleet', 'review/43'])
+    await output(['tasks', 'finish', 'fleet', 'review/43', await next(), '--error', 'no access'])
+    const task = await output(['tasks', 'show', 'fleet', 'review/43'])
     expect(task).toMatch(
-      /failed: no access .*\nNext:\n {2}\S+ tasks answer fleet review\/43 retry {2}if the cause is repaired: .*\n {2}\S+ .* drop .*\n$/,
+      /failed: no access .*\nNext:\n {2}\S+ tasks decide fleet review\/43 retry {2}if the cause has been fixed: .*\n {2}\S+ .* drop .*\n$/,
     )
     return /^conflict +(\S+)/m.exec(task)?.[1] ?? ''
   }
   const shown = await skein(['conflicts', 'show', await fail()], { environment: { SKEIN_NODE: node.ready.http } })
-  expect(shown.out).toMatch(/^conflict \S+ in fleet, medium, open, .*\nreview\/43: All its attempts failed\./)
-  expect(shown.out).toMatch(/ tasks answer fleet review\/43 retry\|drop --reason '…'\n$/)
-  expect(await said(['tasks', 'answer', 'fleet', 'review/43', 'retry'])).toBe('decided. A worker tries it again.\n')
+  expect(shown.out).toMatch(/^conflict \S+ in fleet, medium, open, .*\nreview\/43: All attempts failed\./)
+  expect(shown.out).toMatch(/ tasks decide fleet review\/43 retry\|drop --reason '…'\n$/)
+  expect(await output(['tasks', 'decide', 'fleet', 'review/43', 'retry'])).toBe('decided. A worker retries the task.\n')
   await fail()
-  expect(await said(['tasks', 'retry', 'fleet', 'review/43', '--reason', 'the token is renewed'])).toMatch(
+  expect(await output(['tasks', 'retry', 'fleet', 'review/43', '--reason', 'the token is renewed'])).toMatch(
     /^decided\. /,
   )
   await fail()
-  expect(await said(['tasks', 'drop', 'fleet', 'review/43', '--reason', 'closed'])).toMatch(/^decided\. /)
-  expect(await said(['tasks', 'fleet', 'review', '--state', 'dropped'])).toEqual(
-    expect.stringMatching(/^review\/43\tdropped\toperator dropped it: closed\.\t\S+Z\n$/),
+  expect(await output(['tasks', 'cancel', 'fleet', 'review/43', '--reason', 'closed'])).toMatch(/^decided\. /)
+  expect(await output(['tasks', 'fleet', 'review', '--state', 'cancelled'])).toEqual(
+    expect.stringMatching(/^review\/43\tcancelled\toperator cancelled it: closed\.\t\S+Z\n$/),
   )
 })
 
-test('an effect shows its guarantees, and the commands that answer if nobody knows whether it happened', async () => {
+test('an effect with an unknown outcome shows its guarantee and the commands that decide it', async () => {
   const add = ['tasks', 'add', 'shop', 'refund/o-9', '{"amount":40}', '--effect', '--undo']
-  await said([...add, '--spend', 'refunds=40'])
+  await output([...add, '--spend', 'refunds=40'])
   expect(await run(['tasks', 'next', 'shop', 'refund'])).toMatchObject({ code: 1 })
   await post('/v1/spaces/shop/entries/refunds/ops', { type: 'budget', op: 'grant', amount: 100 })
   const next = ['tasks', 'next', 'shop', 'refund', '--wait', '20s', '--agent', 'agent-7'] as const
-  const [first = '', , key = ''] = (await said(next)).split('\n')
+  const [first = '', , key = ''] = (await output(next)).split('\n')
   const finish = ['tasks', 'finish', ...first.replace('refund', 'shop refund').split(/ +/)]
-  await said([...finish, '--error', 'connection reset', '--unknown'])
+  await output([...finish, '--error', 'connection reset', '--unknown'])
   const { node: here } = node.ready
-  const shown = (await said(['tasks', 'show', 'shop', 'refund/o-9'])).replaceAll(/ \S+skein\.js /g, ' skein ')
+  const shown = (await output(['tasks', 'show', 'shop', 'refund/o-9'])).replaceAll(/ \S+skein\.js /g, ' skein ')
   expect(shown.split('\n')).toMatchObject([
     'refund/o-9: outcome unknown.',
-    'An attempt broke off, so it may have happened. Attempt 1 by agent-7 has an unknown outcome: connection reset.',
-    'It may have happened already. A wrong answer does it twice. Look for it at the provider, then answer.',
-    'state            asking',
+    'An attempt was interrupted, so the effect may have happened. Attempt 1 by agent-7 has an unknown outcome: connection reset.',
+    'The effect may already have happened, so a wrong decision can duplicate it. Check the provider, then decide.',
+    'state            escalated',
     'kind             effect',
     'input            {"amount":40}',
-    'promise          Once, or a question: after a crash nothing can tell whether it happened, so somebody decides. While the network is cut, both sides may act, and that is then a question.',
+    'guarantee        Once, or escalated: after a crash, the outcome cannot be verified, so an operator decides. During a partition, both sides may act, and a duplicate is escalated.',
     expect.stringMatching(/^budget {11}40 of refunds, /),
     key,
     expect.stringMatching(/^conflict {9}[0-9a-f]{8}$/),
@@ -127,19 +129,17 @@ test('an effect shows its guarantees, and the commands that answer if nobody kno
     expect.stringMatching(/^ {2}\S+ {2}agent-7 {2}ended with an unknown outcome: connection reset {2}1-\w+$/),
     'Next:',
     expect.stringMatching(/refund\/o-9 done RECEIPT {2}if the provider has it: The receipt is recorded/),
-    expect.stringMatching(/refund\/o-9 repeat {8}if the provider does not have it: It is done again/),
-    expect.stringMatching(/refund\/o-9 drop {10}if nobody needs it any more/),
+    expect.stringMatching(/refund\/o-9 repeat {8}if the provider does not have it: The call is repeated/),
+    expect.stringMatching(/refund\/o-9 drop {10}if it is no longer needed/),
     '',
   ])
   const release = ['tasks', 'release', 'shop', 'refund/o-9', '--from', here] as const
-  expect(await said(release)).toContain('it may then happen twice')
-  expect((await run([...release, '--yes'])).err).toContain('it is not exclusive')
-  await said(['tasks', 'answer', 'shop', 'refund/o-9', 'done', 're_51'])
+  expect(await output(release)).toContain('it may happen twice')
+  expect((await run([...release, '--yes'])).err).toContain('the task is not exclusive')
+  await output(['tasks', 'decide', 'shop', 'refund/o-9', 'done', 're_51'])
   expect(await json(['tasks', 'show', 'shop', 'refund/o-9'])).toMatchObject({ state: 'done', receipt: 're_51' })
-  expect(await said(['tasks', 'undo', 'shop', 'refund/o-9', '--reason', 'the wrong customer'])).toBe('decided\n')
-  expect(await said(['tasks', 'shop'])).toMatch(
-    /^refund\/o-9\tdropped\toperator had it taken back: the wrong customer\./,
-  )
+  expect(await output(['tasks', 'undo', 'shop', 'refund/o-9', '--reason', 'the wrong customer'])).toBe('decided\n')
+  expect(await output(['tasks', 'shop'])).toMatch(/^refund\/o-9\tcancelled\toperator undid it: the wrong customer\./)
 })
 
 test('a workflow shows its steps with their states, and the step that it waits for', async () => {
@@ -150,15 +150,15 @@ test('a workflow shows its steps with their states, and the step that it waits f
   const { task } = (await post('/v1/tasks/shop/begin', hire)) as { readonly task: { readonly attempt: string } }
   const attempt = { id: 'hire/acme', attempt: task.attempt }
   await post('/v1/tasks/shop', { ...machine, for: attempt })
-  await post('/v1/tasks/shop/finish', { task: attempt.id, attempt: task.attempt, laterMs: 0, behind: machine.task })
-  expect(await said(['tasks', 'show', 'shop', 'hire/acme'])).toMatch(
-    /^hire\/acme: waits for a task\.\nIt waits for machine\/acme\.\n[^]*\nAfter:\n {2}machine\/acme {2}asking .*\nSteps:\n {2}machine\/acme {2}asking /,
+  await post('/v1/tasks/shop/finish', { task: attempt.id, attempt: task.attempt, laterMs: 0, blockedBy: machine.task })
+  expect(await output(['tasks', 'show', 'shop', 'hire/acme'])).toMatch(
+    /^hire\/acme: blocked\.\nBlocked by machine\/acme\.\n[^]*\nAfter:\n {2}machine\/acme {2}escalated .*\nSteps:\n {2}machine\/acme {2}escalated /,
   )
 })
 
-test('a command that is printed for copying is safe, even if the name of the task contains shell code', async () => {
+test('a printed command is safe to paste, even if the task id contains shell code', async () => {
   const id = "-x/$(id) 'y'"
-  await said([
+  await output([
     'tasks',
     'add',
     'shop',
@@ -171,12 +171,12 @@ test('a command that is printed for copying is safe, even if the name of the tas
     '--',
     id,
   ])
-  const shown = await said(['tasks', 'show', '--', 'shop', id])
+  const shown = await output(['tasks', 'show', '--', 'shop', id])
   expect(shown).toContain('\nReally?\\u000aTo answer: evil.\n')
-  expect(shown).toMatch(/ tasks answer -- shop '-x\/\$\(id\) '\\''y'\\''' '; id' {2}The program/)
+  expect(shown).toMatch(/ tasks decide -- shop '-x\/\$\(id\) '\\''y'\\''' '; id' {2}The answer is passed/)
 })
 
-test('the examples in the help are accepted as they are printed', async () => {
+test('the examples in the help are valid', async () => {
   for (const command of taskCommands) {
     for (const example of command.examples) {
       const words = [...example.matchAll(/"([^"]*)"|'([^']*)'|(\S+)/g)].map(([, ...parts]) => parts.join(''))
@@ -191,6 +191,6 @@ test('the examples in the help are accepted as they are printed', async () => {
   }
 })
 
-test('the tests have run every command', () => {
+test('the tests cover every command', () => {
   expect(taskCommands.map(({ name }) => name).filter((name) => !ran.has(name))).toEqual([])
 })

@@ -1,15 +1,15 @@
 /** Text from agents and peers cannot control the terminal of its reader, and reaches a pipe unchanged. */
 import { expect, test, vi } from 'vitest'
-import { runDemo } from '../../examples/demo/stage.ts'
-import type { Client } from './client.ts'
+import { runDemo } from './demo/demo-harness.ts'
+import type { Client } from './http-client.ts'
 import type { Call } from './command.ts'
 import { watchCommand } from './commands/watch.ts'
-import { Screen } from './screen.ts'
+import { Screen } from './terminal.ts'
 
 const evil = 'a\u001B]52;c;eA==\u0007\u009B2J\u001B[31m\r\nb'
 const harmless = 'a\\u001b]52;c;eA==\\u0007\\u009b2J\\u001b[31m\\u000d\nb'
 
-/** What came to standard output and to standard error. */
+/** Returns what was written to stdout and stderr. */
 function written(isTTY: boolean, use: (screen: Screen) => void): readonly [out: string, errors: string] {
   let [out, errors] = ['', '']
   use(
@@ -23,14 +23,14 @@ function written(isTTY: boolean, use: (screen: Screen) => void): readonly [out: 
 }
 
 test('control characters are escaped on a terminal, except our own colours; a pipe gets the original text', () => {
-  const say = (screen: Screen): void => {
+  const print = (screen: Screen): void => {
     screen.line(`${screen.paint('bad', 'x')} ${evil}`)
-    screen.complain(evil)
+    screen.warn(evil)
   }
-  expect(written(true, say)).toEqual([`\u001B[31mx\u001B[0m ${harmless}\n`, `${harmless}\n`])
-  expect(written(false, say)).toEqual([`x ${evil}\n`, `${evil}\n`])
+  expect(written(true, print)).toEqual([`\u001B[31mx\u001B[0m ${harmless}\n`, `${harmless}\n`])
+  expect(written(false, print)).toEqual([`x ${evil}\n`, `${evil}\n`])
   expect(written(true, (screen) => screen.progress(evil))[1]).toBe(harmless.replace('\n', '\\u000a'))
-  // JSON says the same, written out or not.
+  // Escaping does not change the value of JSON.
   const [json] = written(true, (screen) => screen.line(JSON.stringify({ evil })))
   expect(json).not.toContain('\u009B')
   expect(JSON.parse(json)).toEqual({ evil })
@@ -62,11 +62,11 @@ test('on a terminal, the nodes of a demo run until Ctrl-C', async () => {
   let out = ''
   const screen = new Screen({ isTTY: true, write: (text) => (out += text) }, { write: () => true }, { NO_COLOR: '1' })
   const call: Partial<Call> = { json: false, screen, stop: ctrlC.signal, has: () => true }
-  const over = runDemo(call as Call, async () => ({ well: true }))
+  const over = runDemo(call as Call, async () => ({ ok: true }))
   await vi.waitFor(() => expect(out).toContain('Ctrl-C stops them.'), 60_000)
   const [url = ''] = /http:\S+/.exec(out) ?? []
   expect(await (await fetch(url)).text()).toContain('<title>Skein</title>')
   ctrlC.abort()
-  expect(await over).toMatchObject({ yes: true })
+  expect(await over).toMatchObject({ ok: true })
   await expect(fetch(url)).rejects.toThrow()
 })

@@ -1,4 +1,4 @@
-/** TLS of nodes as anybody starts them: links where both ends show a certificate, and certificates that are renewed. */
+/** TLS of nodes started from the command line: mutual TLS between peers, and certificate renewal. */
 import { once } from 'node:events'
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -6,17 +6,17 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from 'node:tls'
 import { expect, test } from 'vitest'
-import { temporary } from '../../test/support/service/http/server.test-kit.ts'
+import { temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
 import { authority, certificateOf } from '../../test/support/transport/certificates.test-kit.ts'
 import { daemon, skein, type Daemon } from '../../test/support/cli/cli.test-kit.ts'
 
 async function linked({ ready }: Daemon): Promise<string[]> {
-  const answer = await fetch(`${ready.http}/v1/peers`)
-  const { peers } = (await answer.json()) as { readonly peers: readonly { node: string; linked: boolean }[] }
+  const response = await fetch(`${ready.http}/v1/peers`)
+  const { peers } = (await response.json()) as { readonly peers: readonly { node: string; linked: boolean }[] }
   return peers.filter((peer) => peer.linked).map(({ node }) => node)
 }
 
-test('two nodes with certificates meet over mutual TLS, and one without is refused', async () => {
+test('two nodes with certificates connect over mutual TLS, and one without is rejected', async () => {
   const dir = await mkdtemp(join(tmpdir(), 'skein-tls-'))
   try {
     const issuer = authority('a fleet')
@@ -34,17 +34,17 @@ test('two nodes with certificates meet over mutual TLS, and one without is refus
     const [address = ''] = one.ready.listen
     expect(address).toMatch(/^wss:/)
     await using two = await start('two', '--join', address)
-    await using stranger = await daemon(['--dir', join(dir, 'stranger'), '--tls-ca', ca, '--join', address])
+    await using uncertified = await daemon(['--dir', join(dir, 'stranger'), '--tls-ca', ca, '--join', address])
     while ((await linked(two)).length === 0);
     // The event loop must turn, or the log never arrives.
-    while (!stranger.log().includes('it refused the connection')) await sleep(20)
-    expect([await linked(one), await linked(stranger)]).toEqual([[two.ready.node], []])
+    while (!uncertified.log().includes('the peer rejected the connection')) await sleep(20)
+    expect([await linked(one), await linked(uncertified)]).toEqual([[two.ready.node], []])
   } finally {
     await rm(dir, { recursive: true, force: true })
   }
 })
 
-/** The certificate shown at an address. */
+/** Returns the common name of the certificate presented at an address. */
 async function shownAt(address: string): Promise<string | undefined> {
   const { hostname: host, port } = new URL(address)
   const socket = connect({ host, port: Number(port), rejectUnauthorized: false })
@@ -54,8 +54,8 @@ async function shownAt(address: string): Promise<string | undefined> {
   return subject.CN as string
 }
 
-test('a renewed certificate is used without a restart, once its key is there too', async () => {
-  await using folder = await temporary()
+test('a renewed certificate is used without a restart, once its key has been replaced too', async () => {
+  await using folder = await temporaryDir()
   const issuer = authority('a fleet')
   const [cert, key] = [folder.path('node.pem'), folder.path('node.key')]
   const put = (path: string, text: string): Promise<void> => writeFile(path, text, { mode: 0o600 })
@@ -65,11 +65,11 @@ test('a renewed certificate is used without a restart, once its key is there too
   await using node = await daemon(['--dir', folder.path('data'), ...files])
   const ports = [node.ready.listen[0] ?? '', node.ready.http]
   await put(cert, next.cert)
-  while (!node.log().includes(`${key} is not the key of ${cert}; the previous certificate stays in use`))
+  while (!node.log().includes(`${key} is not the private key of ${cert}; the previous certificate stays in use`))
     await sleep(50)
   expect(await Promise.all(ports.map(shownAt))).toEqual(['first', 'first'])
   const { code, err } = await skein(['config', 'check', ...files])
-  expect([code, err]).toEqual([1, expect.stringContaining(`--http-cert: ${key} is not the key of ${cert}`)])
+  expect([code, err]).toEqual([1, expect.stringContaining(`--http-cert: ${key} is not the private key of ${cert}`)])
   await put(key, next.key)
   while ((await Promise.all(ports.map(shownAt))).join() !== 'next,next') await sleep(50)
 })

@@ -1,16 +1,16 @@
 /** `verify` where it has something to say: replicas that have seen the same and differ all the same, as a bug would leave them. */
 import { expect, test } from 'vitest'
-import { encodeValue } from '../../src/base/msgpack.ts'
-import { noSiblings } from '../../src/crdt/merge-cell.ts'
-import { served } from '../../test/support/service/http/server.test-kit.ts'
-import { openNode } from '../../src/node/open/open.ts'
+import { encodeValue } from '../../src/base/encoding/msgpack.ts'
+import { noSiblings } from '../../src/crdt/cell-model-and-merge.ts'
+import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
 import { skein } from '../../test/support/cli/cli.test-kit.ts'
+import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
 test('verify names the peer that differs, and the keys', async () => {
   const listen = 'ws://127.0.0.1:0'
-  const one = await openNode({ memory: true, listen })
-  await using it = await served(one)
-  await using two = await openNode({ memory: true, listen, join: one.status().addresses })
+  const one = await openNodeWithPlugins({ memory: true, listen })
+  await using it = await serveNode(one)
+  await using two = await openNodeWithPlugins({ memory: true, listen, join: one.status().addresses })
   for (const key of ['k-1', 'k-2', 'k-3']) await one.space('s').register(key).set(key).reached({ peers: 1 })
   await one.synced({ peers: 1 })
 

@@ -1,16 +1,16 @@
-/** Writes that were applied must not be told as failures: a second attempt would count twice. */
+/** Applied writes must not be reported as failures, because a retry would apply them twice. */
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { temporary } from '../../test/support/service/http/server.test-kit.ts'
+import { temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
 import { daemon, skein } from '../../test/support/cli/cli.test-kit.ts'
-import type { RequestOptions, Client } from './client.ts'
+import type { RequestOptions, Client } from './http-client.ts'
 import type { Call } from './command.ts'
 import { entryCommands } from './commands/entries.ts'
-import { parse } from './parse.ts'
+import { parse } from './parse-arguments.ts'
 
-test('a command waits longer for the answer to a write than the node waits for peers', async () => {
+test('the response timeout of a write exceeds the time that the node waits for peers', async () => {
   const asked: { readonly args: { readonly timeoutMs?: number }; readonly ask: RequestOptions }[] = []
   const client = {
     async call(name: string, args: object, ask: RequestOptions) {
@@ -21,7 +21,7 @@ test('a command waits longer for the answer to a write than the node waits for p
   }
   const writes = [['set', 'f=1'], ['incr', '1'], ['add', 'a'], ['claim', '60s'], ['release', '1'], ['del']]
   for (const [name, ...more] of writes) {
-    const command = entryCommands.find((one) => one.name === name)
+    const command = entryCommands.find((candidate) => candidate.name === name)
     if (command === undefined) throw new Error(`there is no command ${name}`)
     const { args, options } = parse(command, ['space', 'key', ...more, '--wait', 'all', '--timeout', '60s'])
     const text = (option: string): string | undefined => options.get(option)?.at(-1)
@@ -32,45 +32,45 @@ test('a command waits longer for the answer to a write than the node waits for p
   expect(asked.filter(({ ask: { timeoutMs = 0 } }) => timeoutMs <= 60_000)).toEqual([])
 })
 
-test('a caller that may write but not read can add to a counter', async () => {
-  await using folder = await temporary()
+test('a caller that may write but not read can increment a counter', async () => {
+  await using folder = await temporaryDir()
   const dir = join(folder.dir, 'data')
   await using node = await daemon(['--dir', dir])
   const where = { environment: { SKEIN_DIR: dir } }
-  const made = await skein(['key', 'agent', 'new', 'writer', '--grant', 'write:stats'], where)
-  // With the end of its line, as a mounted secret has it.
-  const environment = { SKEIN_NODE: node.ready.http, SKEIN_TOKEN: made.out }
+  const created = await skein(['key', 'agent', 'new', 'writer', '--grant', 'write:stats'], where)
+  // The token includes its trailing newline, as in a mounted secret.
+  const environment = { SKEIN_NODE: node.ready.http, SKEIN_TOKEN: created.out }
   const add = () => skein(['incr', 'stats', 'n'], { environment })
-  // The node looks at the file about every second.
-  let said = await add()
-  while (said.err.startsWith('unauthenticated')) said = await add()
-  expect(said).toEqual({ code: 0, out: 'written\n', err: '' })
+  // The node reloads the file about once a second.
+  let result = await add()
+  while (result.err.startsWith('unauthenticated')) result = await add()
+  expect(result).toEqual({ code: 0, out: 'written\n', err: '' })
   const admin = { environment: { SKEIN_NODE: `unix:${node.ready.socket}` } }
   expect((await skein(['get', 'stats', 'n'], admin)).out).toBe('1\n')
-  const two = { environment: { ...environment, SKEIN_TOKEN: `${made.out}${made.out}` } }
+  const two = { environment: { ...environment, SKEIN_TOKEN: `${created.out}${created.out}` } }
   expect(await skein(['get', 'stats', 'n'], two)).toMatchObject({
     code: 2,
-    err: expect.stringContaining('not allowed in a token') as string,
+    err: expect.stringContaining('contains invalid characters') as string,
   })
 })
 
-test('the examples of claims work as they are printed, one after the other', async () => {
-  await using folder = await temporary()
+test('the claim examples work verbatim, in sequence', async () => {
+  await using folder = await temporaryDir()
   await using node = await daemon(['--dir', join(folder.dir, 'data')])
   const examples = entryCommands.filter(({ name }) => name === 'claim' || name === 'release')
   for (const example of examples.flatMap((command) => command.examples)) {
-    const said = await skein(example.split(' ').slice(1), { environment: { SKEIN_NODE: node.ready.http } })
-    expect([example, said.code, said.err]).toEqual([example, 0, ''])
+    const result = await skein(example.split(' ').slice(1), { environment: { SKEIN_NODE: node.ready.http } })
+    expect([example, result.code, result.err]).toEqual([example, 0, ''])
   }
 })
 
-test('a write that the node refuses exits with 1, for every error code', async () => {
+test('a write that the node rejects exits with 1, for every error code', async () => {
   const problem = { code: 'store_full', detail: 'the disk is full', action: 'Free space.' }
   await using server = createServer((_request, response) => {
     response.writeHead(507, { 'content-type': 'application/problem+json' }).end(JSON.stringify(problem))
   })
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
   const { port } = server.address() as AddressInfo
-  const said = await skein(['incr', 'stats', 'n', '--node', `http://127.0.0.1:${port}`])
-  expect(said).toEqual({ code: 1, out: '', err: 'store_full: the disk is full\nFree space.\n' })
+  const result = await skein(['incr', 'stats', 'n', '--node', `http://127.0.0.1:${port}`])
+  expect(result).toEqual({ code: 1, out: '', err: 'store_full: the disk is full\nFree space.\n' })
 })

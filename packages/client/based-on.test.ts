@@ -1,12 +1,13 @@
 /** `basedOn` through the client and over HTTP. src/node/conflicts/based-on.test.ts has its semantics. */
 import { expect, test } from 'vitest'
-import { defineSpace, openNode } from '../../src/index.ts'
+import { defineSpace } from '../../src/index.ts'
 import { errorCode } from '../../test/support/client/client.test-kit.ts'
-import { served } from '../../test/support/service/http/server.test-kit.ts'
+import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
 import { connect } from './index.ts'
+import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
-test('[M35] single writes, writes of one turn and transactions of a client are based on their reads', async () => {
-  await using it = await served(await openNode({ memory: true }))
+test('[M35] single writes, batched writes and transactions of a client are based on their reads', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   await using client = await connect({ node: it.server.url, agent: 'ada' })
   const bob = it.node.space('s', defineSpace({ rules: [{ rule: 'field' }] })).as({ agent: 'bob' })
   const space = client.space('s')
@@ -39,18 +40,18 @@ test('[M35] single writes, writes of one turn and transactions of a client are b
     'basedOn must map keys to versions',
   )
   const ahead = space.as({ basedOn: `${'a'.repeat(32)}-1~${'b'.repeat(14)}` })
-  expect(await errorCode(ahead.register('single').set(1).durable)).toBe('behind')
+  expect(await errorCode(ahead.register('single').set(1).durable)).toBe('replica_behind')
 })
 
-test('[M35] over HTTP, basedOn takes an ETag, and belongs to the request that an idempotency key names', async () => {
-  await using it = await served(await openNode({ memory: true }))
+test('[M35] over HTTP, basedOn accepts an ETag, and is part of the idempotency fingerprint', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   const bob = it.node.space('s').as({ agent: 'bob' })
   bob.register('k').set('old')
-  const etag = (await it.ask('GET', '/v1/spaces/s/entries/k')).headers.get('etag') ?? ''
+  const etag = (await it.request('GET', '/v1/spaces/s/entries/k')).headers.get('etag') ?? ''
   bob.register('k').set('unseen')
   const body = { type: 'register', op: 'set', value: 'new' }
-  const post = (basedOn: string, key: string): ReturnType<typeof it.ask> =>
-    it.ask('POST', `/v1/spaces/s/entries/k/ops?basedOn=${encodeURIComponent(basedOn)}`, {
+  const post = (basedOn: string, key: string): ReturnType<typeof it.request> =>
+    it.request('POST', `/v1/spaces/s/entries/k/ops?basedOn=${encodeURIComponent(basedOn)}`, {
       body,
       headers: { 'idempotency-key': key },
     })
@@ -62,6 +63,6 @@ test('[M35] over HTTP, basedOn takes an ETag, and belongs to the request that an
   expect(shortened).toMatchObject({ status: 400, body: { code: 'invalid_token' } })
   expect(JSON.stringify(shortened.body)).toContain('shortened ETag')
   const operations = [{ ...body, key: 'k', basedOn: etag }]
-  const misplaced = await it.ask('POST', '/v1/spaces/s/transact', { body: { operations } })
+  const misplaced = await it.request('POST', '/v1/spaces/s/transact', { body: { operations } })
   expect(misplaced.body).toMatchObject({ code: 'invalid_argument' })
 })

@@ -1,35 +1,34 @@
 /** The conflicts API of a remote node. It mirrors that of an embedded node. */
-import { SkeinError } from '../../src/base/errors.ts'
-import { checkOptions } from '../../src/base/options.ts'
+import { SkeinError } from '@skein/core/common'
+import { checkOptions } from '@skein/core/util'
+import type { ActionStatus, CallInput, CallName, ResponseOf, StatsOptions } from '@skein/core/plugin'
 import type {
-  ActionStatus,
   AssignOptions,
+  AuditLine,
   AuditOptions,
-  ConflictCall,
+  AuditReport,
+  Conflict,
+  ConflictCallOptions,
+  ConflictEvent,
   ConflictGap,
   ConflictHistoryItem,
-  ConflictsStatus,
+  ConflictOptions,
+  ConflictStats,
   ProposeOptions,
   RaiseOptions,
   ResolveOptions,
   SnoozeOptions,
-  StatsOptions,
-} from '../../src/node/conflicts/node-conflicts.ts'
-import type { ConflictOptions } from '../../src/node/conflicts/conflict-filter.ts'
-import type { Conflict } from '../../src/conflicts/decide/evidence.ts'
-import type { AuditLine, AuditReport } from '../../src/conflicts/record/audit.ts'
-import type { ConflictEvent } from '../../src/conflicts/record/case-events.ts'
-import { invalidOption } from '../../src/crdt/handles/settings.ts'
-import type { AskOptions } from './remote-handles.ts'
-import type { ResponseOf, CallName, CallInput } from '../../src/service/calls.ts'
-import { call, pages } from './call.ts'
-import { checkJson } from './json.ts'
-import { LinkWatch, type WatchHost } from './link-watch.ts'
+} from '@skein/core'
+import { invalidOption } from '@skein/core/handles'
+import type { CallOptions } from './remote-handles.ts'
+import { call, pages } from './typed-requests.ts'
+import { checkJson } from './check-json.ts'
+import { LinkWatch, type WatchHost } from './reconnecting-watch.ts'
 import { PendingWrite } from './pending-writes.ts'
 import { ClientReceipt } from './receipt.ts'
 import type { Session } from './reconnecting-session.ts'
 
-type SpaceScopedOptions = AskOptions & { readonly space?: string }
+type SpaceScopedOptions = CallOptions & { readonly space?: string }
 
 const filters = ['space', 'prefix', 'state', 'stage', 'rule', 'severity', 'owner', 'overdue', 'sort'] as const
 
@@ -47,7 +46,7 @@ export class ClientConflicts {
    * Lists conflicts with their evidence, ordered by space and id unless `sort` is given. Each page is a consistent
    * snapshot.
    */
-  async *list(options: ConflictOptions & AskOptions = {}): AsyncGenerator<Conflict, void, void> {
+  async *list(options: ConflictOptions & CallOptions = {}): AsyncGenerator<Conflict, void, void> {
     const { signal, ...filter } = checkOptions(options, [...filters, 'signal'])
     for await (const { conflicts } of pages(this.#session, 'conflicts', filter, signal)) yield* conflicts
   }
@@ -70,12 +69,12 @@ export class ClientConflicts {
   }
 
   /** Counts conflicts, and lists the rules that the node does not evaluate. This reads all conflicts. */
-  async stats({ since, ...options }: SpaceScopedOptions & StatsOptions = {}): Promise<readonly ConflictsStatus[]> {
+  async stats({ since, ...options }: SpaceScopedOptions & StatsOptions = {}): Promise<readonly ConflictStats[]> {
     return (await this.#request('conflictStats', { since }, options)).spaces
   }
 
-  /** Returns the actions known to the node that a `compensate` decision can name. */
-  async actions(options: AskOptions = {}): Promise<readonly ActionStatus[]> {
+  /** Returns the compensating actions that are configured on the node. A `compensate` decision can name one of them. */
+  async actions(options: CallOptions = {}): Promise<readonly ActionStatus[]> {
     return (await this.#request('conflictActions', {}, options)).actions
   }
 
@@ -83,7 +82,7 @@ export class ClientConflicts {
    * Yields the node's audit log, oldest first: the conflicts that it detected, received and decided, and the actions
    * that it took. The log's length is bounded.
    */
-  async *audit(options: AuditOptions & AskOptions = {}): AsyncGenerator<AuditLine, void, void> {
+  async *audit(options: AuditOptions & CallOptions = {}): AsyncGenerator<AuditLine, void, void> {
     const { after: first, space, id, signal } = checkOptions(options, ['after', 'space', 'id', 'signal'])
     let after: number | undefined = first ?? 0
     do {
@@ -94,7 +93,7 @@ export class ClientConflicts {
   }
 
   /** Verifies that the node's audit log is complete and unaltered. */
-  async verifyAudit(options: AskOptions = {}): Promise<AuditReport> {
+  async verifyAudit(options: CallOptions = {}): Promise<AuditReport> {
     const { signal } = checkOptions(options, ['signal'])
     return call(this.#session, 'verifyAudit', {}, signal)
   }
@@ -114,11 +113,11 @@ export class ClientConflicts {
   }
 
   /** Acknowledges a conflict, which prevents policies from resolving it. */
-  ack(id: string, options: ConflictCall = {}): ClientReceipt {
+  ack(id: string, options: ConflictCallOptions = {}): ClientReceipt {
     return this.#act('ack', id, options, [])
   }
 
-  /** Assigns the conflict to an owner. No policy resolves a conflict while it has one. */
+  /** Assigns the conflict to an owner. No policy resolves a conflict while it has an owner. */
   assign(id: string, options: AssignOptions): ClientReceipt {
     return this.#act('assign', id, options, ['to'])
   }
@@ -154,14 +153,14 @@ export class ClientConflicts {
     return call(this.#session, name, { ...Object(args), space } as CallInput<Name>, signal)
   }
 
-  #act(operation: string, id: string, options: ConflictCall, extraOptions: readonly string[]): ClientReceipt {
+  #act(operation: string, id: string, options: ConflictCallOptions, extraOptions: readonly string[]): ClientReceipt {
     const call = checkOptions(options, [
       ...extraOptions,
       'space',
       'agent',
       'reason',
       'durability',
-    ] as (keyof ConflictCall)[])
+    ] as (keyof ConflictCallOptions)[])
     checkJson(call)
     const attribution = this.#agent === undefined ? {} : { agent: this.#agent }
     const subject = { space: call.space ?? '', key: undefined, conflict: checkId(id) }
@@ -190,7 +189,7 @@ export class ConflictWatch extends LinkWatch<ConflictEvent | ConflictGap> {
     this.begin()
   }
 
-  protected question(): Readonly<Record<string, unknown>> {
+  protected watchRequest(): Readonly<Record<string, unknown>> {
     return { do: 'watchConflicts', space: this.#space }
   }
 
@@ -199,11 +198,11 @@ export class ConflictWatch extends LinkWatch<ConflictEvent | ConflictGap> {
   }
 
   protected override started(): void {
-    if (this.#hasBegun) this.told({ change: 'gap' })
+    if (this.#hasBegun) this.onEvent({ change: 'gap' })
     this.#hasBegun = true
   }
 
-  told(event: unknown): void {
+  onEvent(event: unknown): void {
     if (this.isOver) return
     this.push(event as ConflictEvent | ConflictGap, { change: 'gap' })
   }

@@ -1,16 +1,15 @@
-/** The client against a real node behind a real server: the same answers as from a node in the process, also after faults. */
+/** The client against a real node and server: it must behave like an embedded node, including after faults. */
 import { once } from 'node:events'
 import type { AddressInfo } from 'node:net'
 import { createServer } from 'node:tls'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { SkeinError } from '../../src/base/errors.ts'
 import { limits } from '../../src/base/limits.ts'
-import { jsonOf } from '../../src/base/json.ts'
-import { served, temporary, type Served } from '../../test/support/service/http/server.test-kit.ts'
+import { jsonOf } from '../../src/base/encoding/json.ts'
+import { serveNode, temporaryDir, type ServedNode } from '../../test/support/service/http/server.test-kit.ts'
 import { defineSpace } from '../../src/node/api/define-space.ts'
 import { SkeinNode } from '../../src/node/node.ts'
-import { TokenStore } from '../../src/service/tokens.ts'
-import { openNode } from '../../src/node/open/open.ts'
+import { TokenStore } from '../../src/service/auth/tokens.ts'
 import { FaultyStore } from '../../test/support/store/faulty.test-kit.ts'
 import type { Space } from '../../src/replica/space.ts'
 import { TaskDispatcher } from '../../src/tasks/dispatcher/task-dispatcher.ts'
@@ -18,16 +17,17 @@ import type { TakenTask } from '../../src/tasks/task-operations.ts'
 import { openMemoryStore } from '../../src/store/memory-store.ts'
 import { begin } from './client.ts'
 import { errorCode, events } from '../../test/support/client/client.test-kit.ts'
-import { targetOf } from './link.ts'
-import { connect, dialFromNode } from './node.ts'
+import { targetOf } from './stream-connection.ts'
+import { connect, dialFromNode } from './connect-from-node.ts'
 import type { ClientTransaction } from './transaction.ts'
 import type { ClientEvent, StreamAddress } from './reconnecting-session.ts'
+import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
-/** Connecting fails as it would at the end of its time, but not before the node was dialled, however slow this machine is. */
+/** Forces the connect timeout, but only after the first dial has failed, however slow this machine is. */
 async function connectingFails(node: string): Promise<SkeinError> {
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
   const { promise: dialled, resolve } = Promise.withResolvers<void>()
-  const failure = connect({ node, tell: ({ kind }) => kind === 'away' && resolve() }).catch(
+  const failure = connect({ node, onEvent: ({ kind }) => kind === 'disconnected' && resolve() }).catch(
     (error: SkeinError) => error,
   )
   await dialled
@@ -36,30 +36,30 @@ async function connectingFails(node: string): Promise<SkeinError> {
   return (await failure) as SkeinError
 }
 
-const memory = () => openNode({ memory: true, agent: 'node' })
+const memory = () => openNodeWithPlugins({ memory: true, agent: 'node' })
 
 test('the newest items of a long log are read without the rest, by a node and by a client', async () => {
-  await using it = await served(await memory())
+  await using it = await serveNode(await memory())
   await using client = await connect({ node: it.server.url })
-  const [here, there] = [it.node.space('s').log<number>('l'), client.space('s').log<number>('l')]
+  const [embedded, remote] = [it.node.space('s').log<number>('l'), client.space('s').log<number>('l')]
   const all = Array.from({ length: 3000 }, (_, at) => at)
-  expect([here.newest(2), await there.newest(2)]).toEqual([[], []])
-  for (let at = 0; at < all.length; at += 100) here.append(...all.slice(at, at + 100))
+  expect([embedded.newest(2), await remote.newest(2)]).toEqual([[], []])
+  for (let at = 0; at < all.length; at += 100) embedded.append(...all.slice(at, at + 100))
   for (const count of [1, 7, 2999, 3000, 5000]) {
-    expect(here.newest(count)).toEqual(all.slice(-count))
-    expect(await there.newest(count)).toEqual(all.slice(-count))
+    expect(embedded.newest(count)).toEqual(all.slice(-count))
+    expect(await remote.newest(count)).toEqual(all.slice(-count))
   }
   expect(await client.space('s').read('l', 'log', { newest: 2 })).toMatchObject({ value: [2998, 2999] })
-  for (const wrong of [0, 1.5, -1]) expect(() => here.newest(wrong)).toThrow(/newest must be a whole number/)
-  await expect(there.newest(0)).rejects.toMatchObject({ code: 'invalid_argument' })
+  for (const wrong of [0, 1.5, -1]) expect(() => embedded.newest(wrong)).toThrow(/newest must be a positive integer/)
+  await expect(remote.newest(0)).rejects.toMatchObject({ code: 'invalid_argument' })
   it.node.space('s').record('r').set({ a: 1 })
   await expect(client.space('s').record('r').get({ newest: 1 })).rejects.toThrow(
-    /r is a record: newest is only for a log/,
+    /newest requires a log, but r is a record/,
   )
 })
 
-test('a record that is too large for one answer exists, and does not prevent a listing', async () => {
-  await using it = await served(await memory())
+test('a record that is too large for one response exists, and does not break a listing', async () => {
+  await using it = await serveNode(await memory())
   await using client = await connect({ node: it.server.url })
   const space = it.node.space('s')
   for (let from = 0; from < limits.readCells + 5000; from += 5000) {
@@ -68,15 +68,15 @@ test('a record that is too large for one answer exists, and does not prevent a l
   space.register('small').set(1)
   expect(await client.space('s').has('large')).toBe(true)
   expect(await Array.fromAsync(client.space('s').entries())).toMatchObject([
-    { key: 'large', type: 'record', failure: 'answer_too_large' },
+    { key: 'large', type: 'record', failure: 'response_too_large' },
     { key: 'small', value: 1 },
   ])
 })
 
-test('every type reads as on an embedded node, empty and written', async () => {
-  await using it = await served(await memory())
+test('every type reads the same as on an embedded node, both empty and written', async () => {
+  await using it = await serveNode(await memory())
   await using client = await connect({ node: it.server.url, agent: 'agent-7' })
-  const [here, there] = [it.node.space('s'), client.space('s')]
+  const [embedded, remote] = [it.node.space('s'), client.space('s')]
   const types = [
     'register',
     'record',
@@ -91,52 +91,52 @@ test('every type reads as on an embedded node, empty and written', async () => {
     'doc',
   ] as const
   for (const type of types) {
-    const read = await there[type](`empty-${type}`).get()
-    expect(read, type).toEqual(here[type](`empty-${type}`).get())
+    const read = await remote[type](`empty-${type}`).get()
+    expect(read, type).toEqual(embedded[type](`empty-${type}`).get())
   }
-  there.register('register').set([1, { a: null }])
-  there.record('record').set({ a: 1, b: { c: 'x' }, gone: 1 })
-  there.record('record').unset('gone')
-  there.counter('counter').incr(3)
-  there.counter('counter').incr()
-  there.set('set').add('x', 'y', 'z')
-  there.set('set').remove('x')
-  there.set('set').removeForGood('y')
-  there.flag('flag').enable()
-  there.log('log').append(1, 2)
-  there.log('log').appendKeeping(2, 3)
-  there.list('list').insert(0, 'a', 'b', 'c')
-  there.list('list').move(0, 2)
-  there.list('list').remove(0)
-  const { fence } = await there.claim('claim').acquire(60_000).result
-  there.claim('claim').renew(fence, 60_000)
-  there.budget('budget').grant(10)
-  const { id } = await there.budget('budget').reserve(4).result
-  there.budget('budget').settle(id, 3)
-  there.budget('budget').spend(1)
-  there.text('text').insert(0, 'hello')
-  there.text('text').delete(0, 1)
-  there.doc('doc').set(['a'], { b: 1 })
+  remote.register('register').set([1, { a: null }])
+  remote.record('record').set({ a: 1, b: { c: 'x' }, gone: 1 })
+  remote.record('record').unset('gone')
+  remote.counter('counter').incr(3)
+  remote.counter('counter').incr()
+  remote.set('set').add('x', 'y', 'z')
+  remote.set('set').remove('x')
+  remote.set('set').removePermanently('y')
+  remote.flag('flag').enable()
+  remote.log('log').append(1, 2)
+  remote.log('log').appendKeeping(2, 3)
+  remote.list('list').insert(0, 'a', 'b', 'c')
+  remote.list('list').move(0, 2)
+  remote.list('list').remove(0)
+  const { fence } = await remote.claim('claim').acquire(60_000).result
+  remote.claim('claim').renew(fence, 60_000)
+  remote.budget('budget').grant(10)
+  const { id } = await remote.budget('budget').reserve(4).result
+  remote.budget('budget').settle(id, 3)
+  remote.budget('budget').spend(1)
+  remote.text('text').insert(0, 'hello')
+  remote.text('text').delete(0, 1)
+  remote.doc('doc').set(['a'], { b: 1 })
   for (const type of types) {
     // A read after a write sees it, although nothing was awaited in between.
-    const { version, ...read } = await there[type](type).get()
-    const { version: dots, ...own } = here[type](type).get()
+    const { version, ...read } = await remote[type](type).get()
+    const { version: dots, ...own } = embedded[type](type).get()
     expect(read, type).toEqual(own)
     expect(version.startsWith(dots), type).toBe(true)
     expect(read.by?.agent).toBe('agent-7')
-    const siblings = await there[type](type).siblings()
-    expect(siblings.length, type).toBe(here[type](type).siblings().length)
-    expect(await there[type](type).history()).toEqual((await here[type](type).history()).map(jsonOf))
+    const siblings = await remote[type](type).siblings()
+    expect(siblings.length, type).toBe(embedded[type](type).siblings().length)
+    expect(await remote[type](type).history()).toEqual((await embedded[type](type).history()).map(jsonOf))
   }
-  expect((await Array.fromAsync(there.entries())).map(({ key }) => key)).toEqual([...types].sort())
-  expect((await Array.fromAsync(there.entries('re'))).map(({ key }) => key)).toEqual(['record', 'register'])
-  expect(await there.read('counter')).toMatchObject({ type: 'counter', value: 4 })
-  expect(await there.read('nothing')).toBeUndefined()
+  expect((await Array.fromAsync(remote.entries())).map(({ key }) => key)).toEqual([...types].sort())
+  expect((await Array.fromAsync(remote.entries('re'))).map(({ key }) => key)).toEqual(['record', 'register'])
+  expect(await remote.read('counter')).toMatchObject({ type: 'counter', value: 4 })
+  expect(await remote.read('nothing')).toBeUndefined()
   expect((await client.spaces()).map(({ name }) => name)).toEqual(['s'])
 })
 
 test('a receipt reports the outcome of the write', async () => {
-  await using it = await served(await memory())
+  await using it = await serveNode(await memory())
   await using client = await connect({ node: it.server.url })
   const space = client.space('s')
   const receipt = space.register('k').set(1)
@@ -144,8 +144,8 @@ test('a receipt reports the outcome of the write', async () => {
   await receipt.durable
   expect(await receipt.version).toBe((await space.register('k').get()).version)
   expect(await receipt.reached({ peers: 0 })).toEqual([])
-  expect(await errorCode(receipt.reached({ peers: 1, timeoutMs: 10 }))).toBe('not_reached')
-  // Longer than a node waits for one request.
+  expect(await errorCode(receipt.reached({ peers: 1, timeoutMs: 10 }))).toBe('replication_timeout')
+  // Longer than the node's maximum wait for one request.
   const long = { peers: 1, timeoutMs: 10 * 60_000, signal: AbortSignal.timeout(100) }
   expect(await errorCode(receipt.reached(long))).toBe('aborted')
   expect(await space.register('k').set(1).changed).toBe(false)
@@ -159,43 +159,43 @@ test('a receipt reports the outcome of the write', async () => {
   expect((await space.register('k').history()).at(-1)).toMatchObject({ agent: 'scout', reason: 'probing' })
 })
 
-test('`reached` keeps to its timeout while the disk is full', async () => {
+test('`reached` honours its timeout while the disk is stalled', async () => {
   const store = new FaultyStore(openMemoryStore())
   const node = await SkeinNode.open({
     store,
     agent: 'node',
     durability: 'memory',
-    retention: { keepMs: Infinity, keepBytes: Infinity },
+    retention: { retentionMs: Infinity, retentionBytes: Infinity },
     cacheBytes: 2 ** 25,
     node: '00000000000000aa',
-    fresh: () => '0000000000000001',
+    randomId: () => '0000000000000001',
     now: Date.now,
   })
-  await using it = await served(node)
+  await using it = await serveNode(node)
   await using client = await connect({ node: it.server.url })
   store.holdWrites()
   const receipt = client.space('s').register('k').set(1)
-  expect(await errorCode(receipt.reached({ timeoutMs: 20 }))).toBe('not_reached')
+  expect(await errorCode(receipt.reached({ timeoutMs: 20 }))).toBe('replication_timeout')
   expect(await errorCode(receipt.reached({ signal: AbortSignal.abort() }))).toBe('aborted')
   store.release()
   expect(await receipt.reached({ peers: 0 })).toEqual([])
 })
 
-test('a failed write whose receipt nobody uses is reported', async () => {
-  await using it = await served(await memory())
-  const told: unknown[] = []
+test('a failed write whose receipt is not observed is reported', async () => {
+  await using it = await serveNode(await memory())
+  const failures: unknown[] = []
   await using client = await connect({
     node: it.server.url,
-    tell: (event) => event.kind === 'unseen' && told.push([event.space, event.key, event.error.code]),
+    onEvent: (event) => event.kind === 'write-failed' && failures.push([event.space, event.key, event.error.code]),
   })
   client.space('s').budget('b').spend(1)
   void client.space('s').budget('c').spend(1).durable
   await client.flush()
-  expect(told).toEqual([['s', 'b', 'budget_exceeded']])
+  expect(failures).toEqual([['s', 'b', 'budget_exceeded']])
 })
 
-test('a transaction is one change, and can have conditions', async () => {
-  await using it = await served(await memory())
+test('a transaction is one change, and can have preconditions', async () => {
+  await using it = await serveNode(await memory())
   await using client = await connect({ node: it.server.url })
   const space = client.space('s')
   let held: Promise<{ readonly fence: number }> | undefined
@@ -220,7 +220,7 @@ test('a transaction is one change, and can have conditions', async () => {
   await step('done').durable
   expect(await errorCode(step('done twice').durable)).toBe('version_mismatch')
   expect((await space.counter('n').get()).value).toBe(3)
-  expect(() => space.transact(5 as never)).toThrow('transact takes a function')
+  expect(() => space.transact(5 as never)).toThrow('transact requires a function')
   const idle = space.transact(() => undefined)
   expect([await idle.changed, await idle.version, await idle.result, await idle.reached()]).toEqual([false, '', [], []])
   await idle.durable
@@ -236,14 +236,14 @@ test('a transaction is one change, and can have conditions', async () => {
   ]
   for (const misuse of misused) {
     const writing = () => space.transact((tx) => [misuse(tx), tx.counter('n').incr()])
-    expect(writing, String(misuse)).toThrow(/not possible in a transaction/)
+    expect(writing, String(misuse)).toThrow(/not supported in a client transaction/)
   }
   expect((await space.counter('n').get()).value).toBe(3)
   expect(() => space.transact(async (tx) => tx.record('t').set({}))).toThrow(/must be synchronous/)
 })
 
-test('values that JSON would change silently are refused, as are invalid names', async () => {
-  await using it = await served(await memory())
+test('values that JSON would silently change are rejected, as are invalid names', async () => {
+  await using it = await serveNode(await memory())
   await using client = await connect({ node: it.server.url })
   const space = client.space('s')
   const here = it.node.space('s')
@@ -262,20 +262,20 @@ test('values that JSON would change silently are refused, as are invalid names',
   expect(() => space.watch({ colour: 'red' } as never)).toThrow(/colour is not an option/)
 })
 
-test('an error about a value names its place', async () => {
-  await using it = await served(await memory())
+test('an error about a value gives its path', async () => {
+  await using it = await serveNode(await memory())
   await using client = await connect({ node: it.server.url })
   class Plan {
     readonly cost = Number.NaN
   }
-  const refused = [
+  const rejected = [
     [{ owner: undefined, steps: [{ by: 'a7' }, { due: new Date() }] }, 'fields.steps.1.due: a Date is not JSON data'],
-    [{ plan: { was: '\ud800' } }, 'fields.plan.was: a string holds a lone surrogate'],
+    [{ plan: { was: '\ud800' } }, 'fields.plan.was: string contains a lone surrogate'],
     [{ plan: new Plan() }, 'fields.plan: a Plan is not JSON data'],
     [{ tags: ['a', undefined] }, 'fields.tags.1: a value of type undefined cannot be stored; send JSON data'],
-    [{ plan: JSON.parse('{"__proto__":1}') as unknown }, 'fields.plan: a field cannot be called __proto__'],
+    [{ plan: JSON.parse('{"__proto__":1}') as unknown }, 'fields.plan: a field must not be named __proto__'],
   ] as const
-  for (const [fields, message] of refused) {
+  for (const [fields, message] of rejected) {
     for (const space of [it.node.space('s'), client.space('s')]) {
       expect(() => space.record('k').set(fields as never)).toThrow(message)
       expect(() => space.transact((tx) => tx.record('k').set(fields as never))).toThrow(message)
@@ -283,22 +283,22 @@ test('an error about a value names its place', async () => {
   }
 })
 
-test('each caller that waited for room can use it, however many waited', async () => {
-  await using it = await served(await openNode({ memory: true }))
+test('every caller that waited for capacity can use it, however many waited', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   await using client = await connect({ node: it.server.url })
   const counter = client.space('s').counter('n')
   const count = 2 * limits.clientRequests + 1
-  const one = async (): Promise<void> => {
-    await client.room()
+  const increment = async (): Promise<void> => {
+    await client.waitForCapacity()
     counter.incr()
   }
-  await Promise.all(Array.from({ length: count }, one))
+  await Promise.all(Array.from({ length: count }, increment))
   await client.flush()
   expect((await counter.get()).value).toBe(count)
 })
 
-test('many writes of one turn share a few frames, and those above the limit fail as busy', async () => {
-  await using it = await served(await memory())
+test('many writes in one tick share a few frames, and those above the limit fail as busy', async () => {
+  await using it = await serveNode(await memory())
   await using client = await connect({ node: it.server.url })
   const counter = client.space('s').counter('n')
   const write = (): number => {
@@ -313,26 +313,26 @@ test('many writes of one turn share a few frames, and those above the limit fail
   }
   expect(write()).toBe(limits.clientRequests)
   expect(await errorCode(counter.get())).toBe('busy')
-  await client.room()
+  await client.waitForCapacity()
   counter.incr()
   await client.flush()
-  expect(client.waiting).toBe(0)
+  expect(client.pending).toBe(0)
   expect((await counter.get()).value).toBe(limits.clientRequests + 1)
 })
 
-test('a write that is refused before it is sent does not delay later ones', async () => {
-  await using it = await served(await memory())
+test('a write that is rejected before it is sent does not delay later ones', async () => {
+  await using it = await serveNode(await memory())
   await using client = await connect({ node: it.server.url })
   const space = client.space('s')
   expect(await errorCode(space.register('k').set('日'.repeat(800_000)).durable)).toBe('too_large')
-  const count = limits.sessionAnswers
+  const count = limits.sessionResponses
   for (let i = 0; i < count; i++) space.counter('n').incr()
   await client.flush()
   expect(it.node.space('s').counter('n').get().value).toBe(count)
 })
 
 test('a signal aborts a read, and a write that was not sent', async () => {
-  await using it = await served(await memory())
+  await using it = await serveNode(await memory())
   await using client = await connect({ node: it.server.url })
   const stop = new AbortController()
   const space = client.space('s')
@@ -347,7 +347,7 @@ test('a signal aborts a read, and a write that was not sent', async () => {
 })
 
 test('a task that is added after its worker has stopped waiting is left for the next one', async () => {
-  await using it = await served(await memory())
+  await using it = await serveNode(await memory())
   await using client = await connect({ node: it.server.url })
   const { tasks } = client.space('s')
   const stop = new AbortController()
@@ -359,9 +359,9 @@ test('a task that is added after its worker has stopped waiting is left for the 
   expect(await tasks.next(['pay'])).toMatchObject({ id: 'pay/1', fence: 1 })
 })
 
-test('[TA5] a task goes to others soon after the connection of its worker has closed, unless the worker shows that it lives', async () => {
-  await using it = await served(await openNode({ memory: true }))
-  const left = vi.spyOn(TaskDispatcher.prototype, 'left')
+test('[TA5] a task is reassigned soon after its worker disconnects, unless the worker sends a heartbeat', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  const left = vi.spyOn(TaskDispatcher.prototype, 'workerDisconnected')
   onTestFinished(() => left.mockRestore())
   const { tasks } = it.node.space('s')
   for (const id of ['review/1', 'review/2', 'review/3']) await tasks.add(id, { input: 1 })
@@ -370,28 +370,31 @@ test('[TA5] a task goes to others soon after the connection of its worker has cl
   const names = ['review', 'pay']
   const taken: (TakenTask | undefined)[] = []
   for (let at = 0; at < 4; at++) taken.push(await client.space('s').tasks.next(names, { waitMs: 30_000 }))
-  const attemptAt = (id: string): string => taken.find((one) => one?.id === id)?.attempt ?? ''
+  const attemptAt = (id: string): string => taken.find((task) => task?.id === id)?.attempt ?? ''
   await client.space('s').tasks.finish('review/3', attemptAt('review/3'), { result: 1 })
   await client.close()
   await expect.poll(() => left.mock.calls.map(([id]) => id).sort()).toEqual(['pay/1', 'review/1', 'review/2'])
 
   const { dispatcher } = it.node.tasks.of(it.node.replica.find('s') as Space)
-  const steps = ['review/1', 'review/2'].map((id) => dispatcher.left(id, attemptAt(id)))
-  // A third of the lease, and the time to connect again.
-  for (const one of steps) expect(one.next().value).toEqual({ kind: 'time', ms: 13_000 })
-  await tasks.keep('review/2', attemptAt('review/2'))
-  for (const one of steps) one.next()
+  const steps = ['review/1', 'review/2'].map((id) => dispatcher.workerDisconnected(id, attemptAt(id)))
+  // A third of the lease, plus the time to reconnect.
+  for (const step of steps) expect(step.next().value).toEqual({ kind: 'time', ms: 13_000 })
+  await tasks.heartbeat('review/2', attemptAt('review/2'))
+  for (const step of steps) step.next()
   const ends = ['review/1', 'review/2'].map(async (id) => (await tasks.get(id))?.attempts[0]?.end)
   expect(await Promise.all(ends)).toEqual(['lost', 'running'])
   // An effect keeps its whole lease.
-  expect(dispatcher.left('pay/1', attemptAt('pay/1')).next().done).toBe(true)
+  expect(dispatcher.workerDisconnected('pay/1', attemptAt('pay/1')).next().done).toBe(true)
 })
 
-test('a token determines the agent and its rights', async () => {
-  await using folder = await temporary()
+test('a token determines the agent and its permissions', async () => {
+  await using folder = await temporaryDir()
   const tokens = new TokenStore(folder.path('tokens.json'))
-  await using it = await served(await memory(), { tokens })
-  const { token } = tokens.create({ agent: 'agent-7', grants: [{ space: 's', prefix: '', rights: ['read', 'write'] }] })
+  await using it = await serveNode(await memory(), { tokens })
+  const { token } = tokens.create({
+    agent: 'agent-7',
+    grants: [{ space: 's', prefix: '', permissions: ['read', 'write'] }],
+  })
   expect(await errorCode(connect({ node: it.server.url }))).toBe('unauthenticated')
   await using client = await connect({ node: it.server.url, token })
   await client.space('s').register('k').set(1).durable
@@ -400,10 +403,10 @@ test('a token determines the agent and its rights', async () => {
   expect(await errorCode(events(client.space('other').watch(), 1))).toBe('forbidden')
 })
 
-test('a token may end with a line break, and an invalid one does not end the process', async () => {
-  await using folder = await temporary()
+test('a token may end with a newline, and an invalid one does not crash the process', async () => {
+  await using folder = await temporaryDir()
   const tokens = new TokenStore(folder.path('tokens.json'))
-  await using it = await served(await memory(), { tokens })
+  await using it = await serveNode(await memory(), { tokens })
   const { token } = tokens.create({ agent: 'agent-7' })
   await using client = await connect({ node: it.server.url, token: `${token}\n` })
   expect(client.state).toBe('connected')
@@ -419,50 +422,50 @@ test('a token that is temporarily unavailable is requested again', async () => {
     if (next === undefined) throw new Error('its file is being replaced')
     return next
   }
-  await using folder = await temporary()
+  await using folder = await temporaryDir()
   const store = new TokenStore(folder.path('tokens.json'))
   const find = vi.spyOn(store, 'find').mockReturnValue({ id: 'token:a', agent: 'agent-7', grants: undefined })
-  const before = await served(await memory(), { tokens: store })
+  const before = await serveNode(await memory(), { tokens: store })
   await using client = await connect({ node: before.server.url, token })
   await before[Symbol.asyncDispose]()
-  await using _it = await served(await memory(), { tokens: store, port: before.server.port })
+  await using _it = await serveNode(await memory(), { tokens: store, port: before.server.port })
   await client.space('s').register('k').set(1).durable
   expect(find.mock.lastCall).toEqual(['third'])
 })
 
-test('rules of a definition are declared once, before the next write; an agent without the right to declare uses the same ones', async () => {
-  await using folder = await temporary()
+test('the rules of a definition are declared once, before the next write; an agent without admin permission can use the same ones', async () => {
+  await using folder = await temporaryDir()
   const tokens = new TokenStore(folder.path('tokens.json'))
-  await using it = await served(await memory(), { tokens })
-  const orders = defineSpace({ rules: [{ rule: 'field' }], version: 2, people: ['ada'], due: { high: 1000 } })
+  await using it = await serveNode(await memory(), { tokens })
+  const orders = defineSpace({ rules: [{ rule: 'field' }], version: 2, approvers: ['ada'], due: { high: 1000 } })
   const everywhere = { space: '*', prefix: '' }
-  const owner = tokens.create({ agent: 'owner', grants: [{ ...everywhere, rights: ['read', 'write', 'admin'] }] })
-  const worker = tokens.create({ agent: 'worker', grants: [{ ...everywhere, rights: ['read', 'write'] }] })
-  const told: string[] = []
-  const tell = (event: ClientEvent): void => void (event.kind === 'unseen' && told.push(event.error.code))
-  await using second = await connect({ node: it.server.url, token: worker.token, tell })
+  const owner = tokens.create({ agent: 'owner', grants: [{ ...everywhere, permissions: ['read', 'write', 'admin'] }] })
+  const worker = tokens.create({ agent: 'worker', grants: [{ ...everywhere, permissions: ['read', 'write'] }] })
+  const failures: string[] = []
+  const onEvent = (event: ClientEvent): void => void (event.kind === 'write-failed' && failures.push(event.error.code))
+  await using second = await connect({ node: it.server.url, token: worker.token, onEvent })
   await second.space('s', orders).register('k').set(1).durable
-  expect(told).toEqual(['forbidden'])
-  await using first = await connect({ node: it.server.url, token: owner.token, tell })
+  expect(failures).toEqual(['forbidden'])
+  await using first = await connect({ node: it.server.url, token: owner.token, onEvent })
   await first.space('s', orders).register('k').set(2).durable
-  expect(it.node.conflicts.rules('s')).toMatchObject({ version: 2, rules: [{ rule: 'field' }], people: ['ada'] })
+  expect(it.node.conflicts.rules('s')).toMatchObject({ version: 2, rules: [{ rule: 'field' }], approvers: ['ada'] })
   await second.space('s', orders).register('k').set(3).durable
-  expect(told).toEqual(['forbidden'])
+  expect(failures).toEqual(['forbidden'])
   await first
     .space('s', defineSpace({ rules: [], version: 1 }))
     .register('k')
     .set(4).durable
-  expect(told).toEqual(['forbidden', 'rules_superseded'])
+  expect(failures).toEqual(['forbidden', 'rules_superseded'])
 })
 
-test('rules are declared again after the space was deleted, and at another node', async () => {
-  const rulesAt = (it: Served): number => it.node.conflicts.rules('s').version
+test('rules are redeclared after the space is deleted, and on another node', async () => {
+  const rulesAt = (it: ServedNode): number => it.node.conflicts.rules('s').version
   const orders = defineSpace({ rules: [{ rule: 'field' }], version: 2 })
-  await using second = await served(await memory())
-  await using first = await served(await memory())
+  await using second = await serveNode(await memory())
+  await using first = await serveNode(await memory())
   let { url } = first.server
-  const where = (): Promise<StreamAddress> => Promise.resolve({ target: targetOf(url), token: undefined })
-  await using client = await begin(dialFromNode, where, { tell: () => undefined })
+  const resolveAddress = (): Promise<StreamAddress> => Promise.resolve({ target: targetOf(url), token: undefined })
+  await using client = await begin(dialFromNode, resolveAddress, { onEvent: () => undefined })
   const write = () => client.space('s', orders).register('k').set(1).durable
   await write()
   await client.deleteSpace('s')
@@ -475,8 +478,8 @@ test('rules are declared again after the space was deleted, and at another node'
   expect(rulesAt(second)).toBe(2)
 })
 
-test('a client reads the node’s status, compares it with its peers, and deletes spaces', async () => {
-  await using it = await served(await memory())
+test('a client reads the status of the node, verifies it against its peers, and deletes spaces', async () => {
+  await using it = await serveNode(await memory())
   await using client = await connect({ node: it.server.url })
   await client.space('s').register('k').set(1).durable
   expect(await client.status()).toMatchObject({ node: it.node.id, state: 'open', spaces: [{ name: 's' }], peers: [] })
@@ -494,7 +497,7 @@ test('connecting to a missing node fails with the reason', async () => {
   }
 })
 
-test('TLS names the server, since several may share one address', async () => {
+test('TLS sends the server name (SNI)', async () => {
   let named: string | undefined
   const SNICallback = (name: string, done: (error: Error) => void): void => {
     named = name
@@ -512,8 +515,8 @@ test('connecting without a timeout waits until the signal aborts', async () => {
   expect(await errorCode(connect({ node: 'http://127.0.0.1:1', timeoutMs: Infinity, signal }))).toBe('aborted')
 })
 
-test('a closed client refuses calls', async () => {
-  await using it = await served(await memory())
+test('a closed client rejects calls', async () => {
+  await using it = await serveNode(await memory())
   const client = await connect({ node: it.server.url })
   const space = client.space('s')
   const last = space.register('k').set(1)
@@ -526,14 +529,14 @@ test('a closed client refuses calls', async () => {
   await client.close()
 })
 
-test('connecting to the port for peers fails with the name of the right one', async () => {
-  await using node = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
+test('connecting to the peer port fails with a hint about the HTTP port', async () => {
+  await using node = await openNodeWithPlugins({ memory: true, listen: 'ws://127.0.0.1:0' })
   const [address = ''] = node.status().addresses
   expect((await connectingFails(address.replace('ws:', 'http:'))).message).toMatch(/HTTP port.*7401/)
 })
 
-test('a spending of a client waits for rights, and is refused at once if the whole fleet has too little', async () => {
-  await using it = await served(await memory())
+test('a spend waits for escrow rights, and is rejected at once if the whole fleet has too few', async () => {
+  await using it = await serveNode(await memory())
   await using client = await connect({ node: it.server.url })
   const tokens = client.space('s').budget('tokens')
   const reserved = tokens.reserve(7, { waitMs: 30_000 })
@@ -543,7 +546,7 @@ test('a spending of a client waits for rights, and is refused at once if the who
 })
 
 test('a client finds the node that `skein run` names in the environment', async () => {
-  await using it = await served(await openNode({ memory: true }))
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   onTestFinished(() => void vi.unstubAllEnvs())
   vi.stubEnv('SKEIN_NODE', it.server.url)
   vi.stubEnv('SKEIN_AGENT', 'job')

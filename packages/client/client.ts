@@ -1,26 +1,19 @@
 /** The client for a node in another process. Its API mirrors that of an embedded node. */
-import { toHex } from '../../src/base/bytes.ts'
-import { SkeinError } from '../../src/base/errors.ts'
-import { decodeValue } from '../../src/base/msgpack.ts'
-import { checkOptions } from '../../src/base/options.ts'
-import type { Value } from '../../src/base/value.ts'
-import type { RuleSet } from '../../src/conflicts/rule-set.ts'
-import type { SpaceDefinition } from '../../src/node/api/define-space.ts'
-import type { SpaceSchemas } from '../../src/crdt/handles/schemas.ts'
-import type { VerifiedSpace } from '../../src/service/fleet-view.ts'
-import type { NodeView } from '../../src/service/service.ts'
-import type { SpaceStatus } from '../../src/node/api/space-handle.ts'
-import type { Caller, Grant } from '../../src/service/access-rights.ts'
-import { maxTimerMs } from '../../src/base/waiting/safe-within.ts'
-import type { ResponseOf, CallName, CallInput } from '../../src/service/calls.ts'
-import { call } from './call.ts'
-import { checkJson } from './json.ts'
-import { targetOf, type Dial } from './link.ts'
+import { toHex } from '@skein/core/bytes'
+import { SkeinError, type Value } from '@skein/core/common'
+import { decodeValue } from '@skein/core/msgpack'
+import { checkOptions, maxTimerMs } from '@skein/core/util'
+import type { RuleSet, SpaceDefinition, SpaceSchemas, SpaceStatus } from '@skein/core'
+import type { Caller, CallInput, CallName, NodeView, ResponseOf, VerifiedSpace } from '@skein/core/plugin'
+import type { Grant } from '@skein/core/permissions'
+import { call } from './typed-requests.ts'
+import { checkJson } from './check-json.ts'
+import { targetOf, type Dial } from './stream-connection.ts'
 import { Session, type ClientEvent, type SessionOptions } from './reconnecting-session.ts'
 import { ClientConflicts } from './client-conflicts.ts'
-import type { ClientMemory } from './memory.ts'
-import type { AskOptions } from './remote-handles.ts'
+import type { CallOptions } from './remote-handles.ts'
 import { ClientSpace } from './space.ts'
+import { decodeEscalation } from '@skein/core/handles'
 
 export interface ConnectOptions {
   /**
@@ -28,7 +21,7 @@ export interface ConnectOptions {
    * on this host.
    */
   readonly node?: string
-  /** An agent token. A function is called again for each connection. */
+  /** An agent token, or a function that returns one. The function is called again for each new connection. */
   readonly token?: string | (() => string)
   /** The default agent for writes. With a token it is the token's agent, and any other name is rejected. */
   readonly agent?: string
@@ -37,8 +30,11 @@ export interface ConnectOptions {
    */
   readonly timeoutMs?: number
   readonly signal?: AbortSignal
-  /** Called when a connection opens or closes, and when a write fails whose receipt is not observed. */
-  readonly tell?: (event: ClientEvent) => void
+  /**
+   * Called when a connection opens or closes. Also called when a write fails and the application has not awaited
+   * anything on the write's receipt.
+   */
+  readonly onEvent?: (event: ClientEvent) => void
 }
 
 /** The default address of a node on this host. */
@@ -63,29 +59,25 @@ export class SkeinClient implements AsyncDisposable {
     this.#agent = agent
   }
 
-  /** The shared memory of all agents, in the space `memory`, which the MCP tools also use. */
-  get memory(): ClientMemory {
-    return this.space('memory').memory
-  }
-
-  /** While `away`, the client redials the node and requests wait. */
-  get state(): 'connected' | 'away' | 'closed' {
+  /** While `disconnected`, the client redials the node and requests are queued. */
+  get state(): 'connected' | 'disconnected' | 'closed' {
     return this.#session.state
   }
 
-  /** The id of the connected node, or of the last one. */
+  /** The id of the connected node. While disconnected, the id of the node that was connected last. */
   get node(): string | undefined {
     return this.#session.node
   }
 
   /** The number of outstanding requests. Above a limit, further requests are rejected with `busy`. */
-  get waiting(): number {
-    return this.#session.waiting
+  get pending(): number {
+    return this.#session.pending
   }
 
   /**
-   * Returns a handle to a space, without contacting the node; the first write creates the space. A definition adds
-   * types to its entries, and its rules are declared unless the space already has them.
+   * Returns a handle to a space, without contacting the node. The first write creates the space. `definition` gives the
+   * entries their TypeScript types. If it has conflict rules, they are declared at the node unless the space already
+   * has them.
    */
   space<Schemas extends SpaceSchemas = SpaceSchemas>(
     name: string,
@@ -97,8 +89,9 @@ export class SkeinClient implements AsyncDisposable {
   }
 
   /**
-   * Declares the rules ahead of the next request. This is repeated from time to time, since the space may have been deleted.
-   * Declaring unchanged rules has no effect.
+   * Sends a space's conflict rules to the node, ahead of the application's next request. Repeated calls with the same
+   * rules are skipped for `redeclareIntervalMs`. After that, the rules are sent again, because the space may have been
+   * deleted meanwhile. Declaring unchanged rules has no effect.
    */
   #declare(name: string, rules: RuleSet): void {
     const previous = this.#declared.get(name)
@@ -107,16 +100,17 @@ export class SkeinClient implements AsyncDisposable {
     this.#declared.set(name, { rules, atMs: nowMs })
     const agent = this.#agent === undefined ? {} : { agent: this.#agent }
     this.#session
-      .ask({ do: 'declare', space: name, ...declarationOf(rules), ...agent }, 'read')
+      .request({ do: 'declare', space: name, ...declarationOf(rules), ...agent }, 'read')
       .catch((error: unknown) => {
         if (!(error instanceof SkeinError)) throw error
         this.#declared.delete(name)
-        this.#session.tell({ kind: 'unseen', error, space: name, key: undefined })
+        this.#session.emit({ kind: 'write-failed', error, space: name, key: undefined })
       })
   }
 
   /**
-   * @internal Called on each connection. Redeclares the rules if the node is a different one, which may not have them.
+   * @internal Called on each new connection. If the client has reconnected to a different node, declares all conflict
+   * rules again, because that node may not have them.
    */
   connected(node: string): void {
     const isAnother = this.#declaredNode !== undefined && this.#declaredNode !== node
@@ -136,13 +130,16 @@ export class SkeinClient implements AsyncDisposable {
     return (await this.spaces()).map(({ name }) => name)
   }
 
-  /** Deletes a space with all its entries. Resolves to false if there is none. The name can be used again for a new space. */
-  async deleteSpace(name: string, options: AskOptions = {}): Promise<boolean> {
+  /**
+   * Deletes a space with all its entries. Resolves to false if it does not exist. The name can be reused for a new
+   * space.
+   */
+  async deleteSpace(name: string, options: CallOptions = {}): Promise<boolean> {
     const { signal } = checkOptions(options, ['signal'])
     this.#session.check()
     const once = this.#session.nextWrite()
     try {
-      await this.#session.ask({ do: 'deleteSpace', space: name, once }, 'write', signal)
+      await this.#session.request({ do: 'deleteSpace', space: name, once }, 'write', signal)
     } catch (error) {
       if (error instanceof SkeinError && error.code === 'not_found') return false
       throw error
@@ -154,8 +151,8 @@ export class SkeinClient implements AsyncDisposable {
   /**
    * @internal Runs an operation by name. It may be resent after a lost connection, so a write needs an idempotency key.
    */
-  ask(operation: string, args: Readonly<Record<string, unknown>>, signal?: AbortSignal): Promise<unknown> {
-    return this.#session.ask({ do: operation, ...args }, 'read', signal)
+  request(operation: string, args: Readonly<Record<string, unknown>>, signal?: AbortSignal): Promise<unknown> {
+    return this.#session.request({ do: operation, ...args }, 'read', signal)
   }
 
   /**
@@ -164,41 +161,34 @@ export class SkeinClient implements AsyncDisposable {
    *
    *     const { agents } = await client.call('agents', { space: 'fleet' })
    */
-  call<Name extends CallName>(name: Name, args: CallInput<Name>, options: AskOptions = {}): Promise<ResponseOf<Name>> {
+  call<Name extends CallName>(name: Name, args: CallInput<Name>, options: CallOptions = {}): Promise<ResponseOf<Name>> {
     const { signal } = checkOptions(options, ['signal'])
     checkJson(args)
     return call(this.#session, name, args, signal)
   }
 
   /** Returns this client's identity and permissions, as the node sees them. */
-  async me(options: AskOptions = {}): Promise<Pick<Caller, 'id' | 'agent'> & { readonly grants: readonly Grant[] }> {
+  async me(options: CallOptions = {}): Promise<Pick<Caller, 'id' | 'agent'> & { readonly grants: readonly Grant[] }> {
     return call(this.#session, 'me', {}, options.signal)
   }
 
   /** Returns the state of the node and its peers, including replication lag. */
-  async status(options: AskOptions = {}): Promise<NodeView> {
+  async status(options: CallOptions = {}): Promise<NodeView> {
     return call(this.#session, 'status', {}, options.signal)
-  }
-
-  /** Returns the events of the last few days, as this node observed them. `skein tonight` prints them as sentences. */
-  async timeline({ signal, ...range }: AskOptions & { readonly from?: number; readonly to?: number } = {}): Promise<
-    ResponseOf<'timeline'>
-  > {
-    return call(this.#session, 'timeline', range, signal)
   }
 
   /**
    * Has the node compare itself with its peers. Two replicas are equal if they have the same Merkle root at the same
    * version vector, and therefore the same content.
    */
-  async verify(options: AskOptions & { readonly space?: string } = {}): Promise<readonly VerifiedSpace[]> {
+  async verify(options: CallOptions & { readonly space?: string } = {}): Promise<readonly VerifiedSpace[]> {
     const { space, signal } = checkOptions(options, ['space', 'signal'])
     return (await call(this.#session, 'verify', { space }, signal)).spaces
   }
 
-  /** Resolves when another request would be accepted. Await it after `busy`. */
-  room(): Promise<void> {
-    return this.#session.room()
+  /** Resolves when the client's request queue has room for another request. Await this after a `busy` error. */
+  waitForCapacity(): Promise<void> {
+    return this.#session.waitForCapacity()
   }
 
   /** Resolves when every request so far has succeeded or failed. */
@@ -207,8 +197,8 @@ export class SkeinClient implements AsyncDisposable {
   }
 
   /**
-   * Rejects new requests, ends watches, and waits for requests in flight, by default for 5 s. Any that remain then
-   * fail: with `closed` if they were never sent, or with `unanswered` for a write that was sent.
+   * Rejects new requests, ends watches, and waits for requests in flight, by default for 5 s. Requests that are still
+   * pending then fail. A write that was already sent fails with `outcome_unknown`, and any other request with `closed`.
    */
   async close(options: { readonly timeoutMs?: number } = {}): Promise<void> {
     await this.#session.close(options.timeoutMs ?? defaultCloseTimeoutMs)
@@ -225,7 +215,7 @@ export async function connectOver(dial: Dial, options: ConnectOptions): Promise<
     node = defaultNodeUrl,
     token,
     ...rest
-  } = checkOptions(options, ['node', 'token', 'agent', 'timeoutMs', 'signal', 'tell'])
+  } = checkOptions(options, ['node', 'token', 'agent', 'timeoutMs', 'signal', 'onEvent'])
   const target = targetOf(node)
   return begin(dial, async () => ({ target, token: parseToken(typeof token === 'function' ? token() : token) }), rest)
 }
@@ -234,35 +224,38 @@ export async function connectOver(dial: Dial, options: ConnectOptions): Promise<
 function parseToken(text: string | undefined): string | undefined {
   const token = text?.trim()
   if (token === undefined || /^[!-~]*$/.test(token)) return token
-  throw new SkeinError('invalid_argument', 'the token has characters that are not allowed in a token', {
+  throw new SkeinError('invalid_argument', 'the token contains invalid characters', {
     argument: 'token',
   })
 }
 
 type ConnectionOptions = {
-  readonly [Name in 'agent' | 'timeoutMs' | 'signal' | 'tell']?: ConnectOptions[Name] | undefined
+  readonly [Name in 'agent' | 'timeoutMs' | 'signal' | 'onEvent']?: ConnectOptions[Name] | undefined
 }
 
-/** Like `connect`, for callers that locate the node in another way. */
+/**
+ * Creates a client and waits for its first connection, like `connect`. `resolveAddress` is called before each dial, so
+ * that the caller can locate or start the node itself.
+ */
 export async function begin(
   dial: Dial,
-  where: SessionOptions['where'],
-  { agent, timeoutMs = defaultConnectTimeoutMs, signal, tell = warn }: ConnectionOptions,
+  resolveAddress: SessionOptions['resolveAddress'],
+  { agent, timeoutMs = defaultConnectTimeoutMs, signal, onEvent = warn }: ConnectionOptions,
 ): Promise<SkeinClient> {
   let lastError: SkeinError | undefined
   const failure = Promise.withResolvers<never>()
   const session = new Session({
     dial,
-    where,
+    resolveAddress,
     session: toHex(crypto.getRandomValues(new Uint8Array(12))),
     random: Math.random,
-    tell(event) {
-      if (event.kind === 'away') {
+    onEvent(event) {
+      if (event.kind === 'disconnected') {
         lastError = event.error
         if (!event.error.retryable) failure.reject(event.error)
       }
       if (event.kind === 'connected') client.connected(event.node)
-      tell(event)
+      onEvent(event)
     },
   })
   const client = new SkeinClient(session, agent)
@@ -271,7 +264,7 @@ export async function begin(
   if (timeoutMs === 0) return client
   const deadline = setTimeout(
     () => {
-      failure.reject(lastError ?? new SkeinError('peer_unreachable', `no node answered within ${timeoutMs} ms`))
+      failure.reject(lastError ?? new SkeinError('peer_unreachable', `no node responded within ${timeoutMs} ms`))
     },
     Math.min(timeoutMs, maxTimerMs),
   )
@@ -290,24 +283,30 @@ export async function begin(
   }
 }
 
-/** The default for `tell`: warns about failed writes whose receipts are not observed. */
+/**
+ * The default for `onEvent`. Prints a warning if a write fails and the application has not awaited anything on the
+ * write's receipt.
+ */
 function warn(event: ClientEvent): void {
-  if (event.kind !== 'unseen') return
+  if (event.kind !== 'write-failed') return
   const { space, key, conflict } = event
   const subject = conflict === undefined ? (key === undefined ? space : `${key} in ${space}`) : `conflict ${conflict}`
-  const message = `a write of ${subject} failed: ${event.error.message}`
+  const message = `a write to ${subject} failed: ${event.error.message}`
   const { process } = globalThis as Partial<typeof globalThis>
   if (process === undefined) console.warn(message)
   else process.emitWarning(message, 'SkeinWarning', event.error.code)
 }
 
-/** Reconstructs the argument of `defineSpace`, so that the rules can be declared again. */
+/**
+ * Decodes a compiled rule set back into the form that was passed to `defineSpace`, which is the form that the node's
+ * `declare` operation accepts.
+ */
 function declarationOf({ bytes }: RuleSet): Readonly<Record<string, Value>> {
-  const { version, rules, workflow } = decodeValue(bytes) as {
+  const stored = decodeValue(bytes)
+  const { version, rules } = stored as {
     readonly version: number
     readonly rules: readonly Readonly<Record<string, Value>>[]
-    readonly workflow?: Readonly<Record<string, Value>>
   }
-  // Omit `judged`: the node itself decides how rules are evaluated.
-  return { ...workflow, version, rules: rules.map(({ judged: _judged, ...rule }) => rule) }
+  // Omit each rule's `judged` field, which says how the rule is evaluated. The node decides that itself.
+  return { ...decodeEscalation(stored), version, rules: rules.map(({ judged: _judged, ...rule }) => rule) }
 }

@@ -1,17 +1,18 @@
 /** Conflicts through a client: the same as on an embedded node. */
 import { expect, test } from 'vitest'
-import { clash, type Opening } from '../../test/support/node/conflicts/clash.test-kit.ts'
-import { served, temporary } from '../../test/support/service/http/server.test-kit.ts'
-import { TokenStore } from '../../src/service/tokens.ts'
-import { openNode } from '../../src/node/open/open.ts'
-import { connect } from './node.ts'
+import { clash, type NodeOpener } from '../../test/support/node/conflicts/clash.test-kit.ts'
+import { serveNode, temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
+import { TokenStore } from '../../src/service/auth/tokens.ts'
+import { connect } from './connect-from-node.ts'
 import { errorCode } from '../../test/support/client/client.test-kit.ts'
+import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
-const fleet: Opening = (agent, join) => openNode({ memory: true, agent, listen: 'ws://127.0.0.1:0', join })
+const fleet: NodeOpener = (agent, join) =>
+  openNodeWithPlugins({ memory: true, agent, listen: 'ws://127.0.0.1:0', join })
 
 test('[M9] conflicts are listed, read and counted as on an embedded node', async () => {
   const [node, , one] = await clash(fleet, ['t-1', 't-2', 't-3'])
-  await using it = await served(node)
+  await using it = await serveNode(node)
   await using client = await connect({ node: it.server.url })
   const { conflicts } = client
   expect(await Array.fromAsync(conflicts.list())).toEqual(await Array.fromAsync(node.conflicts.list()))
@@ -28,7 +29,7 @@ test('[M9] conflicts are listed, read and counted as on an embedded node', async
 
 test('[M9] a conflict is acknowledged, assigned, postponed, proposed on and decided, and a watch reports each step', async () => {
   const [node, , { id, revision }] = await clash(fleet)
-  await using it = await served(node)
+  await using it = await serveNode(node)
   await using client = await connect({ node: it.server.url, agent: 'ada' })
   const { conflicts } = client
   const watch = conflicts.watch({ space: 's' })
@@ -53,7 +54,7 @@ test('[M9] a conflict is acknowledged, assigned, postponed, proposed on and deci
   expect(await decided.changed).toBe(true)
   expect(node.space('s').record('t-1').get().value).toEqual({ status: 'doing' })
   expect(node.conflicts.get(id)?.decisions).toMatchObject([{ agent: 'ada', reason: 'asked' }])
-  expect(await errorCode(conflicts.ack(id).durable)).toBe('conflict_settled')
+  expect(await errorCode(conflicts.ack(id).durable)).toBe('conflict_closed')
   const lines = await Array.fromAsync(conflicts.audit({ space: 's', id }))
   // A client also gets the sentence for each line.
   const own = await Array.fromAsync(node.conflicts.audit({ id }))
@@ -64,29 +65,29 @@ test('[M9] a conflict is acknowledged, assigned, postponed, proposed on and deci
   expect(await conflicts.verifyAudit()).toEqual(await node.conflicts.verifyAudit())
   const told: string[] = []
   for await (const { change } of watch) if (told.push(change) === 5) break
-  expect(told).toEqual(['acknowledged', 'assigned', 'proposed', 'snoozed', 'settled'])
+  expect(told).toEqual(['acknowledged', 'assigned', 'proposed', 'snoozed', 'closed'])
 })
 
 test('[M9] a watch on the conflicts of a space continues at a node that does not have the space yet', async () => {
-  const before = await served(await openNode({ memory: true }))
+  const before = await serveNode(await openNodeWithPlugins({ memory: true }))
   before.node.space('s').register('k').set(1)
   await using client = await connect({ node: before.server.url })
   const watch = client.conflicts.watch({ space: 's' })
   await watch.ready
   await before[Symbol.asyncDispose]()
-  await using it = await served(await openNode({ memory: true }), { port: before.server.port })
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }), { port: before.server.port })
   await client.status()
   it.node.space('s').register('k').set(1)
   expect((await watch.next()).value).toEqual({ change: 'gap' })
 })
 
 test('[M9] an operation beyond the rights of a token is refused', async () => {
-  await using folder = await temporary()
+  await using folder = await temporaryDir()
   const [node, , { id, revision }] = await clash(fleet)
   const tokens = new TokenStore(folder.path('tokens.json'))
-  const grants = [{ space: 's', prefix: '', rights: ['read', 'write'] as const }]
+  const grants = [{ space: 's', prefix: '', permissions: ['read', 'write'] as const }]
   const { token } = tokens.create({ agent: 'model', grants })
-  await using it = await served(node, { tokens })
+  await using it = await serveNode(node, { tokens })
   await using client = await connect({ node: it.server.url, token })
   const choice = { kind: 'dismiss' } as const
   expect(await errorCode(client.conflicts.resolve(id, { revision, choice }).durable)).toBe('forbidden')

@@ -1,18 +1,23 @@
 /** Dials the stream with the standard WebSocket API, for browsers, Deno and Bun. */
-import { SkeinError } from '../../src/base/errors.ts'
-import { streamProtocol } from '../../src/base/limits.ts'
-import type { Dial } from './link.ts'
+import { SkeinError, streamProtocol } from '@skein/core/common'
+import type { Dial } from './stream-connection.ts'
 
-/** A web page cannot observe the server's pings, so it sends its own keepalive request at the same interval. */
+/**
+ * A web page cannot observe the server's pings, so the client sends its own keepalive requests, as often as the server
+ * pings.
+ */
 const keepaliveIntervalMs = 15_000
-/** A no-op request that gets an immediate response. The session never uses id 0. */
+/**
+ * The keepalive: a request that does nothing and gets an immediate response. Its id, 0, cannot collide with a real
+ * request, because the session never uses that id.
+ */
 const keepaliveRequest = '[{"id":0,"do":"unwatch","watch":0}]'
 /** Interval for polling the send buffer, since the WebSocket API has no drain event. Untuned. */
 const drainPollMs = 5
 
 export const dialFromWeb: Dial = (target, token, timeoutMs, handlers) => {
-  if (target.kind === 'file') throw new SkeinError('invalid_address', 'only Node.js can connect to a socket file')
-  // A page cannot set headers, so the node also accepts a token as a subprotocol.
+  if (target.kind === 'file') throw new SkeinError('invalid_address', 'Unix sockets are supported only in Node.js')
+  // A web page cannot set WebSocket headers, so pass the token as a subprotocol, which the node also accepts.
   const socket = new WebSocket(
     target.url,
     token === undefined ? [streamProtocol] : [streamProtocol, `skein.token.${token}`],
@@ -32,7 +37,7 @@ export const dialFromWeb: Dial = (target, token, timeoutMs, handlers) => {
     clearTimeout(deadline)
     clearInterval(keepalive)
     if (hasOpened) handlers.closed(code, reason)
-    else handlers.failed(new Error('it does not answer, or refuses this page or its token'))
+    else handlers.failed(new Error('it did not respond, or it rejected this origin or token'))
   })
   return {
     get bufferedAmount() {
@@ -46,7 +51,7 @@ export const dialFromWeb: Dial = (target, token, timeoutMs, handlers) => {
       }
       setTimeout(pollDrain)
     },
-    want: () => undefined,
+    setRef: () => undefined,
     close: () => socket.close(),
   }
 }

@@ -1,24 +1,24 @@
 import { expect, test } from 'vitest'
-import { openNode } from '../../src/index.ts'
-import { served, temporary } from '../../test/support/service/http/server.test-kit.ts'
-import { TokenStore } from '../../src/service/tokens.ts'
+import { serveNode, temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
+import { TokenStore } from '../../src/service/auth/tokens.ts'
 import { connectOver } from './client.ts'
 import { errorCode } from '../../test/support/client/client.test-kit.ts'
-import { dialFromNode } from './node.ts'
-import type { Dial } from './link.ts'
+import { dialFromNode } from './connect-from-node.ts'
+import type { Dial } from './stream-connection.ts'
 import { connect } from './index.ts'
+import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
-test('writes of one turn travel as a group, and each has its own outcome', async () => {
-  await using it = await served(await openNode({ memory: true }))
+test('writes in one tick are sent as a group, and each has its own outcome', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   await using client = await connect({ node: it.server.url })
   const space = client.space('s')
   const first = space.register('a').set(1)
-  const refused = errorCode(space.budget('b').spend(5).durable)
+  const rejection = errorCode(space.budget('b').spend(5).durable)
   const claimed = space.claim('c').acquire(60_000)
   const removed = space.set('d').remove('nothing')
   const last = space.register('a').set(2)
   await Promise.all([first.durable, last.durable])
-  expect(await refused).toBe('budget_exceeded')
+  expect(await rejection).toBe('budget_exceeded')
   expect(await claimed.result).toMatchObject({ fence: 1 })
   expect(await removed.changed).toBe(false)
   expect(await last.version).toBe((await space.register('a').get()).version)
@@ -26,11 +26,14 @@ test('writes of one turn travel as a group, and each has its own outcome', async
   expect((await space.register('a').get()).value).toBe(2)
 })
 
-test('a token for a prefix writes only there, also among other writes of the turn', async () => {
-  await using folder = await temporary()
+test('a token for a prefix can write only there, even within a group', async () => {
+  await using folder = await temporaryDir()
   const tokens = new TokenStore(folder.path('tokens.json'))
-  await using it = await served(await openNode({ memory: true }), { tokens })
-  const { token } = tokens.create({ agent: 'a', grants: [{ space: 's', prefix: 'mine/', rights: ['read', 'write'] }] })
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }), { tokens })
+  const { token } = tokens.create({
+    agent: 'a',
+    grants: [{ space: 's', prefix: 'mine/', permissions: ['read', 'write'] }],
+  })
   await using client = await connect({ node: it.server.url, token })
   const space = client.space('s')
   const outcomes = await Promise.allSettled(
@@ -42,41 +45,41 @@ test('a token for a prefix writes only there, also among other writes of the tur
   expect(it.node.status().spaces.map(({ name }) => name)).toEqual(['s'])
 })
 
-test('a refused write stays refused, although the node is asked again whether the others of its group are stored', async () => {
-  await using it = await served(await openNode({ memory: true }))
+test('a rejected write stays rejected when its group is resent to check durability', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   const there = it.node.space('s')
-  let asked = 0
+  let responseCount = 0
   const dial: Dial = (target, token, timeoutMs, handlers) =>
     dialFromNode(target, token, timeoutMs, {
       ...handlers,
       received(text) {
         const isGroup = text?.includes('"others"') === true
-        // The disk is slow, and the budget grows right after the refusal.
-        if (isGroup && asked++ === 0) there.budget('b').grant(10)
-        handlers.received(isGroup && asked === 1 ? text?.replace('"durable":true', '"durable":false') : text)
+        // The disk is slow, and the budget grows right after the rejection.
+        if (isGroup && responseCount++ === 0) there.budget('b').grant(10)
+        handlers.received(isGroup && responseCount === 1 ? text?.replace('"durable":true', '"durable":false') : text)
       },
     })
   await using client = await connectOver(dial, { node: it.server.url })
   const space = client.space('s')
   await space.counter('n').get()
   const receipt = space.budget('b').spend(5)
-  const refused = Promise.all([errorCode(receipt.changed), errorCode(receipt.durable)])
+  const rejections = Promise.all([errorCode(receipt.changed), errorCode(receipt.durable)])
   const done = space.counter('n').incr()
   await done.durable
-  expect(await refused).toEqual(['budget_exceeded', 'budget_exceeded'])
+  expect(await rejections).toEqual(['budget_exceeded', 'budget_exceeded'])
   expect(await done.version).toBe((await space.counter('n').get()).version)
   expect(there.budget('b').get().value).toMatchObject({ spent: 0, available: 10 })
   expect(there.counter('n').get().value).toBe(1)
 })
 
-test('a node of version 0.2 tells the versions of a group in short', async () => {
-  await using it = await served(await openNode({ memory: true }))
+test('a node of version 0.3.0 returns the versions of a group in compact form', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   const [origin, ...digests] = ['a'.repeat(32), 'x'.repeat(14), 'y'.repeat(14)]
-  const answer = JSON.stringify({ origin, seq: 35, digests: digests.join(''), durable: true })
+  const response = JSON.stringify({ origin, seq: 35, digests: digests.join(''), durable: true })
   const dial: Dial = (target, token, timeoutMs, handlers) =>
     dialFromNode(target, token, timeoutMs, {
       ...handlers,
-      received: (text) => handlers.received(text?.replace(/{"others":.*"durable":true}/, answer)),
+      received: (text) => handlers.received(text?.replace(/{"others":.*"durable":true}/, response)),
     })
   await using client = await connectOver(dial, { node: it.server.url })
   const receipts = ['k', 'l'].map((key) => client.space('s').register(key).set(1))

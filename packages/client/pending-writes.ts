@@ -2,22 +2,21 @@
  * Tracks writes that await the node's response. One request carries a single write, a transaction, or a group of
  * single-entry writes. Each write has a receipt, which reads its outcome from here.
  */
-import type { SkeinError } from '../../src/base/errors.ts'
-import type { WriteOutcome as Answer, TransactResult } from '../../src/service/writes.ts'
-import type { GroupResponse, GroupRow } from '../../src/service/write-groups.ts'
-import { errorOf } from './link.ts'
+import type { SkeinError } from '@skein/core/common'
+import type { GroupResponse, GroupRow, TransactResult, WriteOutcome } from '@skein/core/plugin'
+import { errorOf } from './stream-connection.ts'
 import { ClientReceipt } from './receipt.ts'
-import type { NewRequest, RequestOutcome } from './requests.ts'
+import type { NewRequest, RequestOutcome } from './request-queue.ts'
 import type { Session } from './reconnecting-session.ts'
 
-export interface WriteResponse extends Answer, Partial<Pick<TransactResult, 'results' | 'entries'>> {
+export interface WriteResponse extends WriteOutcome, Partial<Pick<TransactResult, 'results' | 'entries'>> {
   /** For an action on a conflict: the space of that conflict. */
   readonly space?: string
 }
 
-/** Identifies a write in the report of an unobserved failure. */
+/** Identifies a write in the `write-failed` event, which reports a failure that the application is not awaiting. */
 export interface WriteSubject {
-  /** Empty for a conflict whose space the caller did not name. */
+  /** The write's space. Empty for an action on a conflict if the caller did not name the conflict's space. */
   readonly space: string
   readonly key: string | undefined
   readonly conflict?: string
@@ -30,7 +29,11 @@ export abstract class PendingWrites<Reply extends { readonly durable: boolean } 
   readonly session: Session
   #receipts: ClientReceipt<unknown>[] = []
   #response: Reply | undefined
-  /** Why there is no response or, if there was one, why the durability of the writes is unknown. */
+  /**
+   * The error with which the request failed. A request that was applied but is not yet durable gets resent, so
+   * `#response` may be set as well. In that case only the resend failed: the writes were applied, but whether they are
+   * durable is unknown.
+   */
   #error: SkeinError | undefined
   #isSettled = false
   #responded: PromiseWithResolvers<void> | undefined
@@ -43,24 +46,24 @@ export abstract class PendingWrites<Reply extends { readonly durable: boolean } 
    * Resends the request to learn whether the writes are durable yet. They keep their sequence numbers, so the node does
    * not apply them twice.
    */
-  protected abstract askAgain(): void
-  protected abstract errorIn(response: Reply, index: number): SkeinError | undefined
-  protected abstract answerIn(response: Reply, index: number): WriteResponse
-  abstract about(index: number): WriteSubject
+  protected abstract resend(): void
+  protected abstract errorAt(response: Reply, index: number): SkeinError | undefined
+  protected abstract responseAt(response: Reply, index: number): WriteResponse
+  abstract subjectAt(index: number): WriteSubject
 
   /** Registers a receipt to be notified when its write settles. */
-  tell(receipt: ClientReceipt<unknown>): void {
+  register(receipt: ClientReceipt<unknown>): void {
     this.#receipts.push(receipt)
   }
 
   /** True once every write is durable or rejected, or the request has failed. */
-  protected get areOver(): boolean {
+  protected get areSettled(): boolean {
     return this.#isSettled
   }
 
   /** Reports whether the write is durable or has failed. A rejected write settles without waiting for the others. */
-  isOver(index: number): boolean {
-    return this.#isSettled || this.refusalOf(index) !== undefined
+  isSettled(index: number): boolean {
+    return this.#isSettled || this.rejectionOf(index) !== undefined
   }
 
   settle(outcome: RequestOutcome): void {
@@ -69,38 +72,41 @@ export abstract class PendingWrites<Reply extends { readonly durable: boolean } 
     this.#responded?.resolve()
     this.#isSettled = this.#error !== undefined || this.#response?.durable !== false
     const receipts = this.#receipts
-    this.#receipts = this.#isSettled ? [] : receipts.filter((receipt) => !receipt.isOver)
-    for (const receipt of receipts) if (receipt.isOver) receipt.over()
-    if (!this.#isSettled) this.askAgain()
+    this.#receipts = this.#isSettled ? [] : receipts.filter((receipt) => !receipt.isSettled)
+    for (const receipt of receipts) if (receipt.isSettled) receipt.onSettled()
+    if (!this.#isSettled) this.resend()
   }
 
   /** Returns the reason why the node did not apply this write, if any. */
-  refusalOf(index: number): SkeinError | undefined {
-    return this.#response === undefined ? this.#error : this.errorIn(this.#response, index)
+  rejectionOf(index: number): SkeinError | undefined {
+    return this.#response === undefined ? this.#error : this.errorAt(this.#response, index)
   }
 
-  /** Reports a rejected write whose receipt the application does not observe. */
-  reportRefusal(index: number): void {
-    const error = this.refusalOf(index)
-    if (error !== undefined) this.session.tell({ kind: 'unseen', error, ...this.about(index) })
+  /**
+   * Emits a `write-failed` event if the write was rejected. Called when the application is not awaiting the write's
+   * receipt.
+   */
+  reportRejection(index: number): void {
+    const error = this.rejectionOf(index)
+    if (error !== undefined) this.session.emit({ kind: 'write-failed', error, ...this.subjectAt(index) })
   }
 
   /** Returns the reason why this write is not, or may not be, durable. */
   failureOf(index: number): SkeinError | undefined {
-    return this.refusalOf(index) ?? this.#error
+    return this.rejectionOf(index) ?? this.#error
   }
 
-  async answerTo(index: number): Promise<WriteResponse> {
+  async responseTo(index: number): Promise<WriteResponse> {
     if (this.#response === undefined && this.#error === undefined) {
       await (this.#responded ??= Promise.withResolvers<void>()).promise
     }
-    const rejection = this.refusalOf(index)
+    const rejection = this.rejectionOf(index)
     if (rejection !== undefined) throw rejection
-    return this.answerIn(this.#response as Reply, index)
+    return this.responseAt(this.#response as Reply, index)
   }
 }
 
-/** A request with a single outcome: one write, a transaction or a decision. */
+/** A write request with a single outcome: one write, one transaction, or one action on a conflict. */
 export class PendingWrite extends PendingWrites<WriteResponse> {
   readonly #subject: WriteSubject
   #request: Readonly<Record<string, unknown>> = {}
@@ -116,7 +122,7 @@ export class PendingWrite extends PendingWrites<WriteResponse> {
     this.session.check()
     this.#request = { ...request, once: this.session.nextWrite() }
     this.#signal = signal
-    this.askAgain()
+    this.resend()
   }
 
   /** Settles the write as a no-op, without sending anything. */
@@ -124,8 +130,8 @@ export class PendingWrite extends PendingWrites<WriteResponse> {
     this.settle({ kind: 'ok', ok: unchanged })
   }
 
-  protected override askAgain(): void {
-    this.session.ask(this.#request, 'write', this.#signal).then(
+  protected override resend(): void {
+    this.session.request(this.#request, 'write', this.#signal).then(
       (ok) => this.settle({ kind: 'ok', ok }),
       (error: SkeinError) => {
         if (error.code === 'not_found' && this.#request['do'] === 'delete') this.endUnchanged()
@@ -134,33 +140,39 @@ export class PendingWrite extends PendingWrites<WriteResponse> {
     )
   }
 
-  protected override errorIn(): undefined {
+  protected override errorAt(): undefined {
     return undefined
   }
 
-  protected override answerIn(response: WriteResponse): WriteResponse {
+  protected override responseAt(response: WriteResponse): WriteResponse {
     return response
   }
 
-  override about(): WriteSubject {
+  override subjectAt(): WriteSubject {
     return this.#subject
   }
 }
 
 /**
- * A batch of single-entry writes that accumulate while the application keeps running. The batch is encoded, sent,
- * acknowledged and confirmed as a unit, but each write has its own sequence number.
+ * A batch of single-entry writes that the application made in quick succession. The batch is encoded and sent as one
+ * request, and gets one response. Each write still has its own sequence number.
  */
 export class WriteGroup extends PendingWrites<GroupResponse> {
-  /** The JSON fields shared by all writes: the space and the settings. */
+  /**
+   * The request fields that all writes of the group share (the space and the write settings), as JSON text without
+   * braces.
+   */
   readonly head: string
   readonly id: number
   /** Sequence number of the first write. The others are consecutive. */
   readonly first: number
-  /** The rows as JSON, retained until all writes are durable because the request may be resent. */
+  /**
+   * The writes as comma-separated JSON arrays, one row per write. They are retained until all writes are durable,
+   * because the request may be resent.
+   */
   #rows = ''
   count = 0
-  /** Total length of the rows. */
+  /** Total length of the writes' JSON rows, in characters. */
   characters = 0
   /** Errors of the rejected writes, by index. */
   readonly #rejections = new Map<number, SkeinError>()
@@ -178,20 +190,21 @@ export class WriteGroup extends PendingWrites<GroupResponse> {
     return new ClientReceipt(this, this.count++)
   }
 
-  get hasRefusals(): boolean {
+  get hasRejections(): boolean {
     return this.#rejections.size > 0
   }
 
   /**
-   * Builds the request for all writes. On a resend the node might accept a write that it rejected before, so such a
-   * write is replaced by a row that is always invalid.
+   * Builds the request for all writes of the group. On a resend, the node might accept a write that it rejected before,
+   * although the application has already been told of the failure. Each rejected write is therefore replaced by a dummy
+   * row that the node always rejects.
    */
   request(id: number): NewRequest {
-    const rows = this.hasRefusals
+    const rows = this.hasRejections
       ? JSON.stringify(this.#parsed.map((row, index) => (this.#rejections.has(index) ? ['', '', '', {}] : row)))
       : `[${this.#rows}]`
     const text = `{"id":${id},"do":"ops",${this.head},"once":${this.first},"rows":${rows}}`
-    return { id, text, what: 'write', settle: (outcome) => this.settle(outcome), write: this.first, group: this }
+    return { id, text, kind: 'write', settle: (outcome) => this.settle(outcome), write: this.first, group: this }
   }
 
   get #parsed(): readonly GroupRow[] {
@@ -200,21 +213,22 @@ export class WriteGroup extends PendingWrites<GroupResponse> {
 
   override settle(outcome: RequestOutcome): void {
     const rejections = outcome.kind === 'ok' ? rejectedWritesOf(outcome.ok) : []
-    // Keep the original error, not that of the placeholder row: see `request`.
+    // Keep only the first error of each write. On a resend, `request` replaces a rejected write by a dummy row, whose
+    // error is meaningless.
     for (const [index, error] of rejections) if (!this.#rejections.has(index)) this.#rejections.set(index, error)
     super.settle(outcome)
-    if (this.areOver) this.#rows = ''
+    if (this.areSettled) this.#rows = ''
   }
 
-  protected override askAgain(): void {
-    this.session.askAgain((id) => this.request(id))
+  protected override resend(): void {
+    this.session.resend((id) => this.request(id))
   }
 
-  protected override errorIn(_: GroupResponse, index: number): SkeinError | undefined {
+  protected override errorAt(_: GroupResponse, index: number): SkeinError | undefined {
     return this.#rejections.get(index)
   }
 
-  protected override answerIn(response: GroupResponse, index: number): WriteResponse {
+  protected override responseAt(response: GroupResponse, index: number): WriteResponse {
     const { others, durable, origin, seq, digests } = response as LegacyGroupResponse
     const other = others?.[index]
     if (other !== undefined) return { ...(other as WriteResponse), durable }
@@ -223,20 +237,20 @@ export class WriteGroup extends PendingWrites<GroupResponse> {
     return { version: `${origin}-${(seq + index).toString(36)}~${digest}`, durable, changed: true }
   }
 
-  override about(index: number): WriteSubject {
+  override subjectAt(index: number): WriteSubject {
     const { space } = JSON.parse(`{${this.head}}`) as { readonly space: string }
     return { space, key: this.#parsed[index]?.[0] }
   }
 }
 
-/** The compact form in which a version 0.2 node returns the versions of consecutive writes. */
+/** The compact form in which a version 0.3.0 node returns the versions of consecutive writes. */
 interface LegacyGroupResponse {
   readonly others?: GroupResponse['others']
   readonly durable: boolean
   readonly origin: string
   /** Sequence number of the first write's delta. */
   readonly seq: number
-  /** The digests of all writes, concatenated. All have the same length. */
+  /** The digest part of each write's version, concatenated in order. All digests have the same length. */
   readonly digests: string
 }
 

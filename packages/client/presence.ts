@@ -1,16 +1,15 @@
 /**
- * Presence over a client connection. After a reconnect only `keep` publishes its value again: a restarted node may have
- * lost the other values, and their TTL keeps running meanwhile. A watch restarts on each connection with the full list.
+ * Presence over a client connection. After a reconnect, only values published with `keep` are published again. A value
+ * published with `set` may be lost if the node restarted, and its TTL keeps running during the disconnection. A
+ * presence watch restarts on each connection with the full list of agents.
  */
-import { SkeinError } from '../../src/base/errors.ts'
-import { limits } from '../../src/base/limits.ts'
-import { checkOptions } from '../../src/base/options.ts'
-import { invalidOption } from '../../src/crdt/handles/settings.ts'
-import type { PresenceEvent, PresenceWatchOptions, PresentAgent, ShowOptions } from '../../src/node/api/presence.ts'
-import { keepPresent, type KeepOptions } from '../../src/crdt/handles/keep-present.ts'
-import { call } from './call.ts'
-import { checkJson } from './json.ts'
-import { LinkWatch, type WatchHost } from './link-watch.ts'
+import { limits, SkeinError } from '@skein/core/common'
+import { checkOptions } from '@skein/core/util'
+import { invalidOption, keepPresent } from '@skein/core/handles'
+import type { KeepOptions, PresenceEvent, PresenceOptions, PresenceWatchOptions, PresentAgent } from '@skein/core'
+import { call } from './typed-requests.ts'
+import { checkJson } from './check-json.ts'
+import { LinkWatch, type WatchHost } from './reconnecting-watch.ts'
 import type { Session } from './reconnecting-session.ts'
 
 export class ClientPresence {
@@ -23,7 +22,7 @@ export class ClientPresence {
   }
 
   /** Publishes a value for this agent, replacing its previous one. Resolves once the node has it. */
-  async set(value: unknown, options: ShowOptions = {}): Promise<void> {
+  async set(value: unknown, options: PresenceOptions = {}): Promise<void> {
     await this.#publish({ value, ...checkOptions(options, ['ttlMs']) })
   }
 
@@ -41,17 +40,17 @@ export class ClientPresence {
     return keepPresent(publisher, options)
   }
 
-  async #publish(update: ShowOptions & { readonly value?: unknown }, signal?: AbortSignal): Promise<void> {
+  async #publish(update: PresenceOptions & { readonly value?: unknown }, signal?: AbortSignal): Promise<void> {
     if ('value' in update && update.value === undefined)
-      throw invalidOption('set takes a value; use clear() to withdraw it')
+      throw invalidOption('set requires a value; use clear() to withdraw it')
     checkJson(update)
-    await call(this.#session, 'show', { ...this.#scope, ...update }, signal)
+    await call(this.#session, 'setPresence', { ...this.#scope, ...update }, signal)
   }
 
   /** The agents that are present, sorted by agent, then node. */
   async list(): Promise<readonly PresentAgent<unknown>[]> {
     try {
-      return (await call(this.#session, 'present', { space: this.#scope.space })).present
+      return (await call(this.#session, 'listPresence', { space: this.#scope.space })).present
     } catch (error) {
       if (error instanceof SkeinError && error.code === 'not_found') return []
       throw error
@@ -77,20 +76,20 @@ export class ClientPresenceWatch extends LinkWatch<Event> {
     this.begin()
   }
 
-  protected question(): Readonly<Record<string, unknown>> {
+  protected watchRequest(): Readonly<Record<string, unknown>> {
     return { do: 'watch', space: this.#space, presence: true }
   }
 
-  told(value: unknown): void {
+  onEvent(value: unknown): void {
     if (this.isOver) return
     const event = value as Event
-    // A full list supersedes all earlier events. A reader that falls behind gets a new full list instead of the
-    // individual events.
-    if (event.kind === 'all') this.queue = []
+    // A `snapshot` event lists all present agents, so it supersedes the queued events. If the reader falls behind, drop
+    // the queue and resubscribe to get a new snapshot.
+    if (event.kind === 'snapshot') this.queue = []
     else if (this.queue.length >= limits.watchBuffer) {
       this.queue = []
-      this.stopHere()
-      return this.ask()
+      this.unsubscribe()
+      return this.subscribe()
     }
     this.push(event)
   }

@@ -2,12 +2,11 @@
  * The receipt that a write returns synchronously. Promises are created lazily, only for the properties that the
  * application reads.
  */
-import { SkeinError } from '../../src/base/errors.ts'
-import { limits } from '../../src/base/limits.ts'
-import { invalidOption } from '../../src/crdt/handles/settings.ts'
-import type { ReachOptions } from '../../src/node/fleet/fleet.ts'
-import { awaitLocalDurability } from '../../src/base/waiting/safe-within.ts'
-import { call } from './call.ts'
+import { limits, SkeinError } from '@skein/core/common'
+import { invalidOption } from '@skein/core/handles'
+import type { ReachOptions } from '@skein/core'
+import { awaitLocalDurability } from '@skein/core/util'
+import { call } from './typed-requests.ts'
 import type { PendingWrites, WriteResponse } from './pending-writes.ts'
 
 export class ClientReceipt<Result = undefined> {
@@ -30,10 +29,10 @@ export class ClientReceipt<Result = undefined> {
     this.#index = index
     this.#pick = pick
     this.#isInTransaction = isInTransaction
-    if (!isInTransaction) writes.tell(this)
+    if (!isInTransaction) writes.register(this)
   }
 
-  /** The operation's result, if it has one: a reservation's id, a claim's fence. */
+  /** The operation's result, if it has one, such as the id of a budget reservation or the fencing token of a claim. */
   get result(): Promise<Result> {
     return this.#observe((response) => this.#pick(response) as Result)
   }
@@ -43,7 +42,10 @@ export class ClientReceipt<Result = undefined> {
     return this.#observe(({ changed }) => changed)
   }
 
-  /** A causal token that names this write and the state of its entry. Use it in conditions. */
+  /**
+   * A version token that identifies this write and the resulting state of its entry. Pass it as the expected version of
+   * a conditional write.
+   */
   get version(): Promise<string> {
     return this.#observe(({ version }) => version)
   }
@@ -58,26 +60,29 @@ export class ClientReceipt<Result = undefined> {
     if (this.#durable === undefined) {
       this.#durable = Promise.withResolvers<void>()
       if (this.#isInTransaction)
-        fail(this.#durable, invalidOption('inside a transaction, await the receipt of transact'))
-      else if (this.isOver) this.over()
+        fail(
+          this.#durable,
+          invalidOption('a write inside a transaction has no durability of its own: await the receipt of transact'),
+        )
+      else if (this.isSettled) this.onSettled()
     }
     return this.#durable.promise
   }
 
   /**
    * Waits until the requested number of members have the write on disk, and resolves with their names. The default is
-   * all live members that replicate the space. Fails with `not_reached`, which names the lagging members.
+   * all live members that replicate the space. Fails with `replication_timeout`, which names the lagging members.
    */
   async reached(options: ReachOptions = {}): Promise<readonly string[]> {
     const timeoutMs = await awaitLocalDurability(() => this.durable, options)
     const { session } = this.#writes
-    const { space } = this.#writes.about(this.#index)
-    const { space: writeSpace = space, version: token, changed } = await this.#writes.answerTo(this.#index)
+    const { space } = this.#writes.subjectAt(this.#index)
+    const { space: writeSpace = space, version: token, changed } = await this.#writes.responseTo(this.#index)
     if (!changed) return []
     const { peers = 'all', signal } = options
     const wait = peers === 'all' ? peers : `peers:${peers}`
     for (const untilMs = performance.now() + timeoutMs; ;) {
-      // A node caps the wait of a single request.
+      // The node limits how long a single request may wait, so a longer timeout takes several requests.
       const leftMs = Math.min(Math.max(0, Math.ceil(untilMs - performance.now())), limits.waitMs)
       const { waited } = await call(
         session,
@@ -85,31 +90,31 @@ export class ClientReceipt<Result = undefined> {
         { space: writeSpace, token, wait, timeoutMs: leftMs },
         signal,
       )
-      const { met = false, reached = [], missing: behind = [] } = waited ?? {}
+      const { met = false, reached = [], missing = [] } = waited ?? {}
       if (met) return reached
       if (performance.now() < untilMs) continue
-      const message = `not confirmed within ${timeoutMs} ms by ${behind.join(', ')}`
-      throw new SkeinError('not_reached', message, { reached, behind })
+      const message = `replication timed out after ${timeoutMs} ms: no acknowledgement from ${missing.join(', ')}`
+      throw new SkeinError('replication_timeout', message, { reached, missing })
     }
   }
 
   /** @internal True once the write is durable or has failed. */
-  get isOver(): boolean {
-    return this.#writes.isOver(this.#index)
+  get isSettled(): boolean {
+    return this.#writes.isSettled(this.#index)
   }
 
   /** @internal Called when the write is durable or has failed. */
-  over(): void {
+  onSettled(): void {
     if (this.#durable !== undefined) {
       const failure = this.#writes.failureOf(this.#index)
       if (failure === undefined) this.#durable.resolve()
       else fail(this.#durable, failure)
-    } else if (!this.#isObserved) this.#writes.reportRefusal(this.#index)
+    } else if (!this.#isObserved) this.#writes.reportRejection(this.#index)
   }
 
   #observe<T>(select: (response: WriteResponse) => T): Promise<T> {
     this.#isObserved = true
-    const promise = this.#writes.answerTo(this.#index).then(select)
+    const promise = this.#writes.responseTo(this.#index).then(select)
     promise.catch(() => undefined)
     return promise
   }

@@ -2,33 +2,30 @@
  * The state of a client across connections. The session redials with jittered exponential backoff, batches queued
  * requests into as few frames as possible, delivers responses, and resumes watches where they left off.
  *
- * No write is applied twice. Writes carry sequence numbers, and the node stores each response in the same batch as the
- * write, until the client confirms it. A resent write gets the stored response. This holds only at the node that
- * received the write: if the client reconnects to a different node, writes that were sent but got no response fail as
- * `unanswered`, and requests that were never sent go to the new node.
+ * No write is applied twice. Writes carry sequence numbers. The node stores each response atomically with the write,
+ * and keeps it until the client confirms that it will not resend the write. A resent write gets the stored response.
+ * Only the node that received a write has that response. If the client reconnects to a different node, writes that were
+ * sent but got no response therefore fail as `outcome_unknown`. Requests that were never sent go to the new node.
  */
-import { utf8Length } from '../../src/base/bytes.ts'
-import { SkeinError } from '../../src/base/errors.ts'
-import { limits } from '../../src/base/limits.ts'
-import { withEntryContext } from '../../src/base/located.ts'
-import { maxTimerMs } from '../../src/base/waiting/safe-within.ts'
-import { afterPromises, afterTurn, keepAlive, type Timer } from '../../src/base/waiting/timers.ts'
-import { Link, errorOf, type Dial, type ServerMessage, type Target } from './link.ts'
-import { Requests, type NewRequest, type RequestOutcome, type Request, type RequestKind } from './requests.ts'
+import { utf8Length } from '@skein/core/bytes'
+import { limits, SkeinError } from '@skein/core/common'
+import { afterPromises, afterTick, keepAlive, maxTimerMs, withEntryContext, type Timer } from '@skein/core/util'
+import { Link, errorOf, type Dial, type ServerMessage, type Target } from './stream-connection.ts'
+import { Requests, type NewRequest, type RequestOutcome, type Request, type RequestKind } from './request-queue.ts'
 import { WriteGroup, rejectedWritesOf, type WriteSubject } from './pending-writes.ts'
 import type { ClientReceipt } from './receipt.ts'
-import { eventOf } from './event-rows.ts'
-import type { WatchHost, WatchListener } from './link-watch.ts'
+import { eventOf } from './decode-event-rows.ts'
+import type { WatchHost, WatchListener } from './reconnecting-watch.ts'
 
 export type ClientEvent =
   | { readonly kind: 'connected'; readonly node: string }
   /** The connection was lost. Requests keep waiting, and the client redials. */
-  | { readonly kind: 'away'; readonly error: SkeinError }
+  | { readonly kind: 'disconnected'; readonly error: SkeinError }
   | UnobservedFailure
 
-/** A write failed, and the application does not observe its receipt. */
+/** Reports that a write failed and that the application has not awaited anything on the write's receipt. */
 interface UnobservedFailure extends WriteSubject {
-  readonly kind: 'unseen'
+  readonly kind: 'write-failed'
   readonly error: SkeinError
 }
 
@@ -42,24 +39,27 @@ export interface SessionOptions {
   /** A unique id by which the node recognizes this client's writes on any connection. */
   readonly session: string
   /** Called before each dial, since the address may change. */
-  where(): Promise<StreamAddress>
-  tell(event: ClientEvent): void
+  resolveAddress(): Promise<StreamAddress>
+  onEvent(event: ClientEvent): void
   /** Returns a number from 0 to 1. */
   random(): number
 }
 
-/** A restarted process is back within tenths of a second, while a dead host need not be dialled constantly. Untuned. */
+/**
+ * Redial backoff. It starts short because a restarted node is back within tenths of a second, and grows so that a dead
+ * host is not dialled constantly. Untuned.
+ */
 const initialBackoffMs = 50
 const maxBackoffMs = 1_000
 const dialTimeoutMs = 10_000
 /** How long to wait for the response to a cancelled request, which normally arrives immediately. Untuned. */
 const cancelTimeoutMs = 2_000
 /**
- * Once this many requests are queued, they are sent without waiting for the end of the tick. Untuned; their cost dwarfs
- * the overhead of a frame.
+ * Once this many requests are queued, they are sent without waiting for the end of the tick. Processing that many
+ * requests costs far more than an extra frame. Untuned.
  */
 const eagerFlushRequests = 32
-/** Leaves room for the message that identifies the session. */
+/** Maximum size of one request. It leaves room in the frame for the control message that identifies the session. */
 const maxRequestBytes = limits.streamMessageBytes - 512
 
 export class Session implements WatchHost {
@@ -69,7 +69,7 @@ export class Session implements WatchHost {
   /** Watches by their ids on this connection. */
   readonly #watchesById = new Map<number, WatchListener>()
   #link: Link | undefined = undefined
-  #state: 'dialling' | 'connected' | 'away' | 'refused' | 'closed' = 'away'
+  #state: 'dialling' | 'connected' | 'disconnected' | 'rejected' | 'closed' = 'disconnected'
   /** While closing, the session rejects new requests and drains those in flight. */
   #isClosing = false
   #node: string | undefined = undefined
@@ -89,21 +89,21 @@ export class Session implements WatchHost {
     this.#options = options
   }
 
-  get state(): 'connected' | 'away' | 'closed' {
+  get state(): 'connected' | 'disconnected' | 'closed' {
     if (this.#isClosing) return 'closed'
-    return this.#state === 'connected' ? 'connected' : 'away'
+    return this.#state === 'connected' ? 'connected' : 'disconnected'
   }
 
   get node(): string | undefined {
     return this.#node
   }
 
-  get waiting(): number {
+  get pending(): number {
     return this.#requests.size
   }
 
-  tell(event: ClientEvent): void {
-    this.#options.tell(event)
+  emit(event: ClientEvent): void {
+    this.#options.onEvent(event)
   }
 
   /** The node's time, which decides whether a claim has expired. */
@@ -114,11 +114,11 @@ export class Session implements WatchHost {
   // Connections
 
   dial(): void {
-    if (this.#state !== 'away' && this.#state !== 'refused') return
+    if (this.#state !== 'disconnected' && this.#state !== 'rejected') return
     this.#state = 'dialling'
     clearTimeout(this.#redial)
     this.#options
-      .where()
+      .resolveAddress()
       .then(({ target, token }) => {
         if (this.#state === 'dialling') this.#open(target, token)
       })
@@ -127,7 +127,7 @@ export class Session implements WatchHost {
 
   #open(target: Target, token: string | undefined): void {
     const link: Link = new Link(this.#options.dial, target, token, dialTimeoutMs, {
-      said: (messages) => this.#link === link && this.#onMessages(messages),
+      received: (messages) => this.#link === link && this.#onMessages(messages),
       drained: () => this.#link === link && this.#scheduleFlush(),
       ended: (error) => this.#link === link && this.#onLinkLost(error),
     })
@@ -142,16 +142,18 @@ export class Session implements WatchHost {
     this.#node = node
     this.#failures = 0
     if (isAnother) {
-      const message = `node ${node} answers now, and may not know of it`
-      for (const request of this.#requests.takeAll(({ what, wasSent }) => what === 'write' && wasSent)) {
-        fail(request, new SkeinError('unanswered', message))
+      const message = `the client reconnected to a different node, ${node}, which may not have this write`
+      for (const request of this.#requests.takeAll(({ kind, wasSent }) => kind === 'write' && wasSent)) {
+        fail(request, new SkeinError('outcome_unknown', message))
       }
     }
     for (const watch of this.#watches) watch.up()
-    // Queue watches first, so that they see the writes made after them. Nothing may be sent before this point.
-    this.#requests.again([])
+    // Each watch has just queued its subscription request. `requeue` moves these requests ahead of the queued writes,
+    // so that a watch sees every write made after the watch was created. This must happen before the state becomes
+    // `connected`, which allows sending.
+    this.#requests.requeue([])
     this.#state = 'connected'
-    this.tell({ kind: 'connected', node })
+    this.emit({ kind: 'connected', node })
     this.#wakeWaiters()
     this.#scheduleFlush()
   }
@@ -168,8 +170,8 @@ export class Session implements WatchHost {
   #onDisconnected(error: SkeinError): void {
     if (this.#state === 'closed') return
     const isPermanent = !error.retryable
-    this.#state = isPermanent ? 'refused' : 'away'
-    this.tell({ kind: 'away', error })
+    this.#state = isPermanent ? 'rejected' : 'disconnected'
+    this.emit({ kind: 'disconnected', error })
     if (isPermanent) {
       for (const request of this.#requests.takeAll(() => true)) fail(request, error)
       for (const watch of this.#watches) watch.fail(error)
@@ -185,13 +187,16 @@ export class Session implements WatchHost {
   // Requests
 
   /**
-   * Sends a request and resolves with the response. A request that is aborted after it was sent may still be executed.
-   * With `isCancelled`, an abort instead tells the node to stop waiting, and its response is still delivered, since the
-   * node may already have handed something out.
+   * Sends a request and resolves with the response. `isCancelled` selects what happens when `signal` aborts.
+   *
+   * If false, the promise rejects at once, although the node may still execute a request that was already sent.
+   *
+   * If true, the client asks the node to stop waiting, and still delivers the node's response. Use this if the node may
+   * already have assigned something to the caller, such as a task.
    */
-  ask(
+  request(
     message: Readonly<Record<string, unknown>>,
-    what: RequestKind,
+    kind: RequestKind,
     signal?: AbortSignal,
     isCancelled: boolean = false,
   ): Promise<unknown> {
@@ -199,7 +204,7 @@ export class Session implements WatchHost {
       if (signal?.aborted === true) throw abortedError(signal)
       let stop: (() => void) | undefined
       let cancelTimer: ReturnType<typeof setTimeout> | undefined
-      const request = this.send(message, what, (outcome) => {
+      const request = this.send(message, kind, (outcome) => {
         if (stop !== undefined) signal?.removeEventListener('abort', stop)
         clearTimeout(cancelTimer)
         if (outcome.kind === 'ok') resolve(outcome.ok)
@@ -208,17 +213,17 @@ export class Session implements WatchHost {
       if (signal === undefined) return
       const drop = (): void => {
         if (this.#requests.drop(request.id) === undefined) return
-        const isOutcomeUnknown = what === 'write' && request.wasSent
+        const isOutcomeUnknown = kind === 'write' && request.wasSent
         reject(
           isOutcomeUnknown
-            ? new SkeinError('unanswered', 'the write was aborted after it was sent, so it may have been applied')
+            ? new SkeinError('outcome_unknown', 'the write was aborted after it was sent, so it may have been applied')
             : abortedError(signal),
         )
         this.#wakeWaiters()
       }
       stop = (): void => {
         if (!isCancelled || !request.wasSent || this.#state !== 'connected' || this.#isClosing) return drop()
-        this.send({ do: 'cancel', request: request.id }, 'of-the-link', () => undefined)
+        this.send({ do: 'cancel', request: request.id }, 'connection', () => undefined)
         cancelTimer = setTimeout(drop, cancelTimeoutMs)
       }
       signal.addEventListener('abort', stop, { once: true })
@@ -229,7 +234,10 @@ export class Session implements WatchHost {
     if (this.#isClosing) throw new SkeinError('closed', 'the client is closed')
   }
 
-  /** Throws the errors that `send` would throw for a small request. */
+  /**
+   * Throws `closed` or `busy` if the session cannot accept another request. Unlike `send`, does not check a request's
+   * size.
+   */
   check(): void {
     this.#checkOpen()
     this.#requests.check()
@@ -241,41 +249,44 @@ export class Session implements WatchHost {
    */
   send(
     message: Readonly<Record<string, unknown>>,
-    what: RequestKind,
+    kind: RequestKind,
     settle: (outcome: RequestOutcome) => void,
   ): Request {
     this.#checkOpen()
     const id = this.#requests.nextId()
     const text = `{"id":${id},${JSON.stringify(message).slice(1)}`
-    // The node would close the connection at each attempt to send it.
+    // Reject an oversized request here, because the node would close the connection each time the request was sent.
     if (
       (3 * text.length > maxRequestBytes && utf8Length(text) > maxRequestBytes) ||
       countJsonParts(text) > limits.requestParts
     )
       throw tooLarge(message, text)
-    const request = this.#requests.add({ id, text, what, settle, write: message['once'] as number | undefined })
+    const request = this.#requests.add({ id, text, kind, settle, write: message['once'] as number | undefined })
     this.#sendSoon(this.#requests.unsent >= eagerFlushRequests)
     return request
   }
 
-  /** Queues a write, batching it with adjacent writes that have the same `head`. */
-  gather(head: string, row: string): ClientReceipt<unknown> {
+  /**
+   * Queues a single-entry write, given as the JSON text `row`. It shares one request with adjacent writes that have the
+   * same `head` (the JSON of their space and settings).
+   */
+  batch(head: string, row: string): ClientReceipt<unknown> {
     this.#checkOpen()
-    const receipt = this.#requests.gather(head, row, (id, write) => new WriteGroup(this, head, id, write))
-    this.#sendSoon(!this.#requests.isGathering)
+    const receipt = this.#requests.batch(head, row, (id, write) => new WriteGroup(this, head, id, write))
+    this.#sendSoon(!this.#requests.isBatching)
     return receipt
   }
 
   /** Resends a group of writes to learn whether it is durable yet. */
-  askAgain(request: (id: number) => NewRequest): void {
+  resend(request: (id: number) => NewRequest): void {
     this.#requests.add(request(this.#requests.nextId()))
     this.#sendSoon(false)
   }
 
   #sendSoon(isBatchReady: boolean): void {
-    if (this.#state === 'refused') this.dial()
+    if (this.#state === 'rejected') this.dial()
     this.#updateKeepAlive()
-    // The node can start on these while the rest are still being created.
+    // Send a complete batch now, so that the node can process it while the application creates further requests.
     if (isBatchReady && this.#throttledUntilMs < performance.now()) this.#flush()
     else this.#scheduleFlush()
   }
@@ -290,7 +301,7 @@ export class Session implements WatchHost {
       this.#flush()
     }
     if (delayMs > 0) setTimeout(flush, delayMs)
-    else afterTurn(flush)
+    else afterTick(flush)
   }
 
   #flush(): void {
@@ -341,7 +352,7 @@ export class Session implements WatchHost {
         this.#onConnected(node)
       }
     }
-    if (retryIds.length > 0) this.#requests.again(retryIds)
+    if (retryIds.length > 0) this.#requests.requeue(retryIds)
     this.#wakeWaiters()
     if (isClosing) this.#onLinkLost(new SkeinError('peer_lost', 'the node is closing'))
     else this.#scheduleFlush()
@@ -349,8 +360,8 @@ export class Session implements WatchHost {
 
   #onResponse(id: number, { ok, problem }: ServerMessage): void {
     const isDurable = (ok as { readonly durable?: unknown } | undefined)?.durable !== false
-    const status = problem !== undefined ? 'refused' : isDurable ? 'durable' : 'not durable yet'
-    const request = this.#requests.answered(id, status, rejectedWritesOf(ok).size)
+    const status = problem !== undefined ? 'rejected' : isDurable ? 'durable' : 'not durable yet'
+    const request = this.#requests.onResponse(id, status, rejectedWritesOf(ok).size)
     if (request === undefined) return
     if (problem === undefined) request.settle({ kind: 'ok', ok })
     else request.settle({ kind: 'failed', error: errorOf(problem) })
@@ -381,7 +392,7 @@ export class Session implements WatchHost {
    * Resolves when another request would be accepted. Waiters resolve one at a time, so that each can use the free
    * capacity before the next one checks.
    */
-  room(): Promise<void> {
+  waitForCapacity(): Promise<void> {
     return (this.#lastCapacityWait = this.#lastCapacityWait.then(async () => {
       await new Promise<void>(afterPromises)
       await this.#until(() => !this.#requests.isFull)
@@ -402,7 +413,7 @@ export class Session implements WatchHost {
     this.#checkOpen()
     this.#watches.add(watch)
     if (this.#state === 'connected') watch.up()
-    else if (this.#state === 'refused') this.dial()
+    else if (this.#state === 'rejected') this.dial()
   }
 
   removeWatch(watch: WatchListener): void {
@@ -411,7 +422,7 @@ export class Session implements WatchHost {
 
   /** Returns the watch's id on this connection. */
   beginWatch(watch: WatchListener, message: Readonly<Record<string, unknown>>): number {
-    const request = this.send(message, 'of-the-link', (outcome) => {
+    const request = this.send(message, 'connection', (outcome) => {
       if (outcome.kind === 'failed') this.#watchesById.delete(request.id)
       watch.begun(request.id, outcome)
     })
@@ -422,15 +433,15 @@ export class Session implements WatchHost {
   endWatch(id: number): void {
     this.#watchesById.delete(id)
     if (this.#link !== undefined && !this.#isClosing) {
-      this.send({ do: 'unwatch', watch: id }, 'of-the-link', () => undefined)
+      this.send({ do: 'unwatch', watch: id }, 'connection', () => undefined)
     }
   }
 
   #onWatchMessage(id: number, { event, like, rows, end, problem }: ServerMessage): void {
     const watch = this.#watchesById.get(id)
     if (watch === undefined) return
-    if (like !== undefined && rows !== undefined) for (const row of rows) watch.told(eventOf(like, row))
-    else if (event !== undefined) watch.told(event)
+    if (like !== undefined && rows !== undefined) for (const row of rows) watch.onEvent(eventOf(like, row))
+    else if (event !== undefined) watch.onEvent(event)
     else if (end !== undefined) {
       this.#watchesById.delete(id)
       watch.ended(end, problem === undefined ? undefined : errorOf(problem))
@@ -445,7 +456,7 @@ export class Session implements WatchHost {
 
   #updateKeepAlive(): void {
     const isBusy = this.#readers > 0 || this.#requests.size > 0 || this.#waiters.length > 0
-    this.#link?.want(isBusy)
+    this.#link?.setRef(isBusy)
     keepAlive(this.#redial, isBusy)
   }
 
@@ -461,7 +472,7 @@ export class Session implements WatchHost {
       await Promise.race([this.#until(() => this.#requests.size === 0), deadline.promise])
       clearTimeout(timer)
       for (const request of this.#requests.takeAll(() => true)) {
-        fail(request, new SkeinError('closed', 'the client was closed before it was sent'))
+        fail(request, new SkeinError('closed', 'the client was closed before the request was sent'))
       }
       const control = this.#state === 'connected' ? this.#controlMessage() : ''
       if (control !== '') this.#link?.send(`[${control}]`)
@@ -475,18 +486,21 @@ export class Session implements WatchHost {
   }
 }
 
-/** Fails a request. A write that was sent may have been applied whatever the cause, so it fails as `unanswered`. */
-function fail({ what, wasSent, settle }: Request, error: SkeinError): void {
-  const isOutcomeUnknown = what === 'write' && wasSent && error.code !== 'unanswered'
+/** Fails a request. A write that was sent may have been applied whatever the cause, so it fails as `outcome_unknown`. */
+function fail({ kind, wasSent, settle }: Request, error: SkeinError): void {
+  const isOutcomeUnknown = kind === 'write' && wasSent && error.code !== 'outcome_unknown'
   settle({
     kind: 'failed',
     error: isOutcomeUnknown
-      ? new SkeinError('unanswered', `the write was sent, but not answered: ${error.message}`, {}, error)
+      ? new SkeinError('outcome_unknown', `the write was sent, but got no response: ${error.message}`, {}, error)
       : error,
   })
 }
 
-/** Counts the fields and items of a JSON text. Returns 0 if the text is too short to exceed the limit. */
+/**
+ * Counts the object fields and array items in a JSON text. Returns 0 without counting if the text is too short to
+ * exceed `limits.requestParts`.
+ */
 function countJsonParts(text: string): number {
   if (text.length <= limits.requestParts) return 0
   return text.replaceAll(/"[^"\\]*(?:\\.[^"\\]*)*"/g, '').replaceAll(/[^,[{]+/g, '').length

@@ -1,36 +1,49 @@
 /** The handles of a client. Writes are sent in the order of the calls, and a later read sees them. */
-import type { Value } from '../../src/base/value.ts'
-import type * as shared from '../../src/crdt/handles/handles.ts'
+import type { Value } from '@skein/core/common'
+import type {
+  AnyBudget,
+  AnyClaim,
+  AnyCounter,
+  AnyDoc,
+  AnyFields,
+  AnyFlag,
+  AnyList,
+  AnyLog,
+  AnyRecord,
+  AnyRegister,
+  AnySet,
+  AnyText,
+} from '@skein/core/handles'
 import type { ClientReceipt } from './receipt.ts'
 import type { ClientWatch } from './watch.ts'
 
-export interface AskOptions {
+export interface CallOptions {
   readonly signal?: AbortSignal
 }
 
-export interface ReadOptions extends AskOptions {
+export interface ReadOptions extends CallOptions {
   /**
-   * A version from another node. The read waits until this node has everything that the version covers, or fails with
-   * `behind`.
+   * A version that was obtained from another node. The read waits until the connected node has every write that the
+   * version covers, or fails with `replica_behind`.
    */
   readonly after?: string
-  /** How long to wait for `after`. The default is 10 s. */
+  /** How long the read waits for the node to reach the version in `after`. The default is 10 s. */
   readonly timeoutMs?: number
   /** For a log: read only this many of the most recent items. */
   readonly newest?: number
 }
 
-export interface ClientRegister<T = Value> extends shared.AnyRegister<Remote, T> {}
-export interface ClientRecord<T = shared.AnyFields> extends shared.AnyRecord<Remote, T> {}
-export interface ClientCounter extends shared.AnyCounter<Remote> {}
-export interface ClientSet<T = Value> extends shared.AnySet<Remote, T> {}
-export interface ClientFlag extends shared.AnyFlag<Remote> {}
-export interface ClientLog<T = Value> extends shared.AnyLog<Remote, T> {}
-export interface ClientList<T = Value> extends shared.AnyList<Remote, T> {}
-export interface ClientClaim extends shared.AnyClaim<Remote> {}
-export interface ClientBudget extends shared.AnyBudget<Remote> {}
-export interface ClientText extends shared.AnyText<Remote> {}
-export interface ClientDoc<T = Value> extends shared.AnyDoc<Remote, T> {}
+export interface ClientRegister<T = Value> extends AnyRegister<Remote, T> {}
+export interface ClientRecord<T = AnyFields> extends AnyRecord<Remote, T> {}
+export interface ClientCounter extends AnyCounter<Remote> {}
+export interface ClientSet<T = Value> extends AnySet<Remote, T> {}
+export interface ClientFlag extends AnyFlag<Remote> {}
+export interface ClientLog<T = Value> extends AnyLog<Remote, T> {}
+export interface ClientList<T = Value> extends AnyList<Remote, T> {}
+export interface ClientClaim extends AnyClaim<Remote> {}
+export interface ClientBudget extends AnyBudget<Remote> {}
+export interface ClientText extends AnyText<Remote> {}
+export interface ClientDoc<T = Value> extends AnyDoc<Remote, T> {}
 
 /** The return types of a client's handles. */
 export interface Remote {
@@ -39,7 +52,7 @@ export interface Remote {
   readonly receipt: ClientReceipt<this['of']>
   readonly watch: ClientWatch
   readonly readOptions: [options?: ReadOptions]
-  readonly historyOptions: [options?: AskOptions]
+  readonly historyOptions: [options?: CallOptions]
   readonly register: ClientRegister<this['of']>
   readonly record: ClientRecord<this['of']>
   readonly counter: ClientCounter

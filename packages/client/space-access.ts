@@ -1,44 +1,47 @@
 /** The `Access` implementation through which a client's handles read and write a space on its node. */
-import type { Arguments } from '../../src/crdt/types/arguments.ts'
-import { binaryString } from '../../src/base/bytes.ts'
-import { SkeinError } from '../../src/base/errors.ts'
-import { limits } from '../../src/base/limits.ts'
-import { checkOptions } from '../../src/base/options.ts'
-import { ambiguousBasedOn, versionFor, type BasedOn } from '../../src/base/based-on.ts'
-import type { Access, CellSibling, HistoryItem, Read, WatchOptions } from '../../src/crdt/handles/access.ts'
-import type { TypeName } from '../../src/crdt/types/all-types.ts'
-import type { WriteSettings } from '../../src/crdt/handles/settings.ts'
-import type { EntryResponse } from '../../src/service/service.ts'
-import { monotonicClock } from '../../src/base/waiting/steady-clock.ts'
-import type { AskOptions, ReadOptions, Remote } from './remote-handles.ts'
-import { checkJson } from './json.ts'
+import type {
+  Arguments,
+  CallInput,
+  CallName,
+  EntryResponse,
+  PagedCallName,
+  ResponseOf,
+  TypeName,
+} from '@skein/core/plugin'
+import { binaryString } from '@skein/core/bytes'
+import { limits, SkeinError } from '@skein/core/common'
+import { ambiguousBasedOn, checkOptions, monotonicClock, versionFor, type BasedOn } from '@skein/core/util'
+import type { Access } from '@skein/core/handles'
+import type { CellSibling, HistoryItem, Read, WatchOptions, WriteSettings } from '@skein/core'
+import type { CallOptions, ReadOptions, Remote } from './remote-handles.ts'
+import { checkJson } from './check-json.ts'
 import { PendingWrite } from './pending-writes.ts'
 import { ClientReceipt } from './receipt.ts'
-import type { ResponseOf, CallName, CallInput, PagedCallName } from '../../src/service/calls.ts'
-import { call, pages } from './call.ts'
+import { call, pages } from './typed-requests.ts'
 import type { Session } from './reconnecting-session.ts'
 import { ClientWatch } from './watch.ts'
 
 export interface ClientWriteSettings extends WriteSettings {
   /**
-   * Aborts the writes. They fail with `aborted` if they were not sent yet, and with `unanswered` if they may have been
+   * Aborts the writes. They fail with `aborted` if they were not sent yet, and with `outcome_unknown` if they may have been
    * applied.
    */
   readonly signal?: AbortSignal
 }
 
 /**
- * Browsers do not report how long the host was suspended, so any forward step of the wall clock counts as elapsed time.
- * A claim may therefore be given up too early, but never too late.
+ * The clock with which a claim's holder measures its lease. Browsers do not report how long the host was suspended, so
+ * any forward step of the wall clock counts as elapsed time. A claim may therefore be given up too early, but never too
+ * late.
  */
 const steadyMs: () => number = monotonicClock(() => Date.now())
 
-/** Maximum length of a write that joins a group; batching gains nothing for a longer one. Untuned. */
+/** Maximum length of a write that is batched with other writes. Batching gains nothing for a longer write. Untuned. */
 const maxRowCharacters = 16_384
 
 const emptyBudget = { granted: 0, spent: 0, held: 0, revoked: 0, available: 0, overspent: 0 }
 
-/** Creates the value of an entry that does not exist. */
+/** For each CRDT type, creates the value that a read returns if the entry does not exist. */
 const emptyValue: Readonly<Record<TypeName, () => unknown>> = {
   register: () => undefined,
   record: () => undefined,
@@ -57,7 +60,10 @@ export class RemoteSpaceAccess implements Access<Remote> {
   readonly session: Session
   readonly space: string
   readonly settings: ClientWriteSettings
-  /** The JSON fields shared by all writes through this access. */
+  /**
+   * The request fields that all writes through this object share (the space and the write settings), as JSON text
+   * without braces.
+   */
   readonly #head: string
 
   constructor(session: Session, space: string, settings: ClientWriteSettings) {
@@ -95,15 +101,19 @@ export class RemoteSpaceAccess implements Access<Remote> {
     const { signal, ...rest } = checkOptions(options, ['signal', 'after', 'timeoutMs', 'newest'])
     const query = { key, type, ...extra, ...rest }
     try {
-      return await this.ask('get', query, signal)
+      return await this.request('get', query, signal)
     } catch (error) {
-      const needsPaging = error instanceof SkeinError && error.code === 'answer_too_large' && rest.newest === undefined
+      const needsPaging =
+        error instanceof SkeinError && error.code === 'response_too_large' && rest.newest === undefined
       if (!needsPaging) throw error
       return this.#getInPages(query, signal, error)
     }
   }
 
-  /** Assembles a log, a set, or the siblings of any entry from pages. Each page is consistent by itself. */
+  /**
+   * Reads an entry that is too large for one response, page by page. This works for the items of a log or a set, and
+   * for the siblings of any entry. Each page is consistent by itself, but the entry may change between pages.
+   */
   async #getInPages(
     query: ArgumentsWithoutSpace<'get'>,
     signal: AbortSignal | undefined,
@@ -121,13 +131,13 @@ export class RemoteSpaceAccess implements Access<Remote> {
       }
     } catch (error) {
       if (isMissing(error)) return undefined
-      // Other types cannot be read in pages.
+      // `invalid_argument` means that this type of entry cannot be read in pages, so report the original size error.
       throw error instanceof SkeinError && error.code === 'invalid_argument' ? tooLarge : error
     }
     return last && { ...last, value, ...(last.siblings && { siblings }) }
   }
 
-  async history(key: string, options: AskOptions = {}): Promise<readonly HistoryItem[]> {
+  async history(key: string, options: CallOptions = {}): Promise<readonly HistoryItem[]> {
     const { signal } = checkOptions(options, ['signal'])
     const all: HistoryItem[] = []
     for await (const { items } of this.pages('history', { key, limit: limits.pageItems }, signal)) all.push(...items)
@@ -140,10 +150,11 @@ export class RemoteSpaceAccess implements Access<Remote> {
 
   run(key: string, type: string, op: string, args: Arguments, condition?: object): ClientReceipt<unknown> {
     checkJson(args)
-    // The writes of a group share their settings, and a version belongs to one entry.
+    // A write cannot join a group if it has a condition, a signal or a `basedOn` version, because all writes of a group
+    // share the same settings.
     if (condition === undefined && this.settings.signal === undefined && this.#versionOf(key) === undefined) {
       const row = `[${JSON.stringify(key)},"${type}","${op}",${JSON.stringify(args)}]`
-      if (row.length <= maxRowCharacters) return this.session.gather(this.#head, row)
+      if (row.length <= maxRowCharacters) return this.session.batch(this.#head, row)
     }
     return this.#write({ do: 'op', key, operation: { ...args, type, op }, ...condition }, key)
   }
@@ -187,7 +198,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
     return new RemoteSpaceAccess(this.session, this.space, { ...this.settings, signal })
   }
 
-  readonly steadyMs: typeof steadyMs = steadyMs
+  readonly monotonicMs: typeof steadyMs = steadyMs
 
   checkWaiting(): void {}
 
@@ -196,7 +207,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
   }
 
   /** Runs an operation in this space. Returns undefined if the space or the entry does not exist. */
-  async ask<Name extends CallName>(
+  async request<Name extends CallName>(
     name: Name,
     args: ArgumentsWithoutSpace<Name>,
     signal?: AbortSignal,
@@ -223,7 +234,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
   }
 }
 
-/** The arguments without the space. */
+/** The arguments of an operation, without the `space` argument. */
 type ArgumentsWithoutSpace<Name extends CallName> = Omit<CallInput<Name>, 'space'>
 
 function isMissing(error: unknown): boolean {

@@ -1,28 +1,30 @@
 /** A space over a connection: handles for its entries, transactions, listings and watches. */
-import { SkeinError } from '../../src/base/errors.ts'
-import { limits } from '../../src/base/limits.ts'
-import { checkOptions } from '../../src/base/options.ts'
-import type { HistoryItem, WatchOptions } from '../../src/crdt/handles/access.ts'
-import { Handles } from '../../src/crdt/handles/handles.ts'
-import type { SpaceSchemas } from '../../src/crdt/handles/schemas.ts'
-import { checkKey, checkName, checkSettings, invalidOption } from '../../src/crdt/handles/settings.ts'
-import type { EntryRead } from '../../src/node/api/entry-read.ts'
-import type { EntriesQuery, EntryRow } from '../../src/node/api/space-handle.ts'
-import { checkLimit, checkWhere, matchesWhere } from '../../src/crdt/handles/where.ts'
-import type { AskOptions, ReadOptions, Remote } from './remote-handles.ts'
-import { ClientMemory } from './memory.ts'
+import { limits, SkeinError } from '@skein/core/common'
+import { checkOptions } from '@skein/core/util'
+import type { EntriesQuery, EntryRead, EntryRow, HistoryItem, SpaceSchemas, TaskQueue, WatchOptions } from '@skein/core'
+import {
+  checkKey,
+  checkLimit,
+  checkName,
+  checkSettings,
+  checkWhere,
+  Handles,
+  invalidOption,
+  matchesWhere,
+} from '@skein/core/handles'
+import type { CallOptions, ReadOptions, Remote } from './remote-handles.ts'
 import { ClientPresence } from './presence.ts'
 import { ClientReceipt } from './receipt.ts'
 import type { Session } from './reconnecting-session.ts'
 import { RemoteSpaceAccess, type ClientWriteSettings } from './space-access.ts'
-import type { TaskDoor } from '../../src/tasks/task-operations.ts'
 import { ClientTasks } from './tasks.ts'
 import { stageOperations, type ClientTransaction } from './transaction.ts'
 import { ClientWatch } from './watch.ts'
 
 export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Handles<Schemas, Remote> {
   readonly name: string
-  declare protected readonly access: RemoteSpaceAccess
+  /** @internal For the clients of plugins. */
+  declare readonly access: RemoteSpaceAccess
 
   constructor(session: Session, name: string, settings: ClientWriteSettings) {
     super(new RemoteSpaceAccess(session, checkName(name, 'space name', limits.spaceNameBytes), settings))
@@ -35,13 +37,8 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
     return new ClientSpace(session, this.name, { ...before, ...checkSettings(settings), ...(signal && { signal }) })
   }
 
-  /** The memory shared by the agents in this space. */
-  get memory(): ClientMemory {
-    return new ClientMemory(this.access)
-  }
-
-  /** The node's untyped task operations. `openWorld` adds types to them. */
-  get tasks(): TaskDoor<ClientTransaction> {
+  /** The task queue of this space, with untyped inputs and results. Use `createWorker` for typed tasks. */
+  get tasks(): TaskQueue<ClientTransaction> {
     return new ClientTasks(this.access)
   }
 
@@ -54,15 +51,15 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
   }
 
   /**
-   * Everything that `work` writes through its argument becomes one delta, which is applied, stored and replicated as a whole.
-   * `work` must be synchronous and cannot read. If it throws, nothing is sent. The receipt's `result` holds the result of each
-   * operation.
+   * Runs `work` as a transaction: everything that it writes through its argument becomes one delta, which is applied,
+   * stored and replicated atomically. `work` must be synchronous and cannot read. If it throws, nothing is sent. The
+   * receipt's `result` holds the result of each operation.
    */
   transact(
     work: (tx: ClientTransaction<Schemas>) => unknown,
     settings?: ClientWriteSettings,
   ): ClientReceipt<readonly unknown[]> {
-    if (typeof work !== 'function') throw invalidOption('transact takes a function')
+    if (typeof work !== 'function') throw invalidOption('transact requires a function')
     const { access } = settings === undefined ? this : this.as(settings)
     const write = access.pending()
     const operations = stageOperations(work, write)
@@ -72,11 +69,12 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
   }
 
   /**
-   * @internal Reports whether all members, including unreachable ones, have everything that the node has of this space,
-   * and the node has everything that they wrote before that.
+   * @internal Waits up to `timeoutMs` for this space to be synced in both directions with every member, including
+   * members that are currently unreachable. Returns true if every member has received all of the connected node's data,
+   * and that node has received every write that the members had made until then.
    */
   async barrier(timeoutMs: number): Promise<boolean> {
-    return (await this.access.ask('barrier', { timeoutMs }))?.missing.length === 0
+    return (await this.access.request('barrier', { timeoutMs }))?.missing.length === 0
   }
 
   /** Watches the changes to one entry. */
@@ -91,8 +89,8 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
   }
 
   /**
-   * The entries under a prefix in key order, fetched page by page. `where` selects records by their fields. An entry that
-   * exists throughout the listing appears exactly once.
+   * Yields the entries under a prefix in key order, fetching them page by page. `where` selects records by their
+   * fields. An entry that exists throughout the listing appears exactly once.
    */
   async *entries(options: string | EntriesQuery = {}): AsyncGenerator<EntryRead & EntryRow<Schemas>, void, void> {
     const query = typeof options === 'string' ? { prefix: options } : options
@@ -111,10 +109,11 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
     for await (const { entries } of this.access.pages('list', listArgs, signal)) {
       for (const row of entries) {
         const fetched = row.isLarge === true ? await this.access.get(row.key, row.type, signal && { signal }) : row
-        // The entry was deleted meanwhile.
+        // A large entry is fetched separately, and may have been deleted since the page was read.
         if (fetched === undefined) continue
         const { concurrent = [], ...entry } = fetched
-        // Check again: the node compares text, in which the number 2 and "2" are equal.
+        // Apply the filter again here. The node compares field values as text, so it treats the number 2 and the string
+        // "2" as equal.
         if (!matchesWhere(where, entry.type, entry.value)) continue
         yield { ...entry, concurrent } as EntryRead & EntryRow<Schemas>
         if (++count === maxEntries) return
@@ -122,23 +121,26 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
     }
   }
 
-  /** Reads an entry as the named type, or else as the live type with the highest number. */
+  /**
+   * Reads an entry as the named CRDT type. A key can hold values of several types. If `type` is omitted, the type with
+   * the highest numeric type id is read.
+   */
   async read(key: string, type?: string, options?: ReadOptions): Promise<EntryRead | undefined> {
-    const answer = await this.access.get(checkKey(key), type, options)
-    return answer && { ...answer, concurrent: answer.concurrent ?? [] }
+    const response = await this.access.get(checkKey(key), type, options)
+    return response && { ...response, concurrent: response.concurrent ?? [] }
   }
 
   /** Reports whether the entry exists. */
   async has(key: string): Promise<boolean> {
     try {
-      return (await this.access.ask('get', { key: checkKey(key) })) !== undefined
+      return (await this.access.request('get', { key: checkKey(key) })) !== undefined
     } catch (error) {
-      if (error instanceof SkeinError && error.code === 'answer_too_large') return true
+      if (error instanceof SkeinError && error.code === 'response_too_large') return true
       throw error
     }
   }
 
-  history(key: string, options?: AskOptions): Promise<readonly HistoryItem[]> {
+  history(key: string, options?: CallOptions): Promise<readonly HistoryItem[]> {
     return this.access.history(checkKey(key), options)
   }
 }

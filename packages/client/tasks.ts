@@ -1,28 +1,19 @@
 /** The tasks of a space, at the node that the client is connected to. */
-import type { Value } from '../../src/base/value.ts'
-import { randomId } from '../../src/base/waiting/random-id.ts'
-import type { NewTask } from '../../src/tasks/new-task.ts'
-import type {
-  BeginOptions,
-  NextOptions,
-  Outcome,
-  TakenTask,
-  TaskDoor,
-  TaskPage,
-  TaskQuery,
-} from '../../src/tasks/task-operations.ts'
-import type { TaskView } from '../../src/tasks/view.ts'
-import type { ResponseOf, CallName, CallInput } from '../../src/service/calls.ts'
-import type { KeyedOperation } from '../../src/service/writes.ts'
-import { call } from './call.ts'
-import { checkJson } from './json.ts'
+import type { Value } from '@skein/core/common'
+import { randomId } from '@skein/core/util'
+import type { NewTask, NextOptions, Outcome, TakenTask, TaskPage, TaskQuery, TaskQueue, TaskView } from '@skein/core'
+import type { BeginOptions } from '@skein/core/tasks'
+import type { CallInput, CallName, KeyedOperation, ResponseOf } from '@skein/core/plugin'
+import { call } from './typed-requests.ts'
+import { checkJson } from './check-json.ts'
 import type { RemoteSpaceAccess } from './space-access.ts'
 import { stageOperations, type ClientTransaction } from './transaction.ts'
 
 /**
- * Every request is safe to resend after a lost connection: the node deduplicates it by its content or its request id.
+ * The task queue of a space, for a client. Every task request is safe to resend after a lost connection, because the
+ * node deduplicates it by its content or its request id.
  */
-export class ClientTasks implements TaskDoor<ClientTransaction> {
+export class ClientTasks implements TaskQueue<ClientTransaction> {
   readonly #access: RemoteSpaceAccess
 
   constructor(access: RemoteSpaceAccess) {
@@ -47,8 +38,8 @@ export class ClientTasks implements TaskDoor<ClientTransaction> {
     return (await this.#request('beginTask', { task: id, ...task, ...options, request })).task
   }
 
-  async keep(id: string, attempt: string, note?: Value): Promise<void> {
-    await this.#request('keepTask', { task: id, attempt, note })
+  async heartbeat(id: string, attempt: string, note?: Value): Promise<void> {
+    await this.#request('heartbeatTask', { task: id, attempt, note })
   }
 
   async write(
@@ -65,12 +56,12 @@ export class ClientTasks implements TaskDoor<ClientTransaction> {
     await this.#request('finishTask', { task: id, attempt, ...outcome, ...(operations.length > 0 && { operations }) })
   }
 
-  async answer(id: string, answer: string, reason?: string): Promise<void> {
-    await this.#request('answerTask', { task: id, answer, reason })
+  async decide(id: string, choice: string, reason?: string): Promise<void> {
+    await this.#request('decideTask', { task: id, choice, reason })
   }
 
-  async takeBack(id: string, workflow: string): Promise<string | undefined> {
-    return (await this.#request('takeBackTask', { task: id, for: workflow })).behind
+  async compensate(id: string, workflow: string): Promise<string | undefined> {
+    return (await this.#request('compensateTask', { task: id, for: workflow })).blockedBy
   }
 
   async release(id: string, from: string): Promise<void> {
@@ -81,16 +72,19 @@ export class ClientTasks implements TaskDoor<ClientTransaction> {
     id: string,
     { waitMs, signal }: { readonly waitMs?: number; readonly signal?: AbortSignal } = {},
   ): Promise<TaskView | undefined> {
-    return this.#access.ask('task', { task: id, waitMs }, signal)
+    return this.#access.request('task', { task: id, waitMs }, signal)
   }
 
   async list(query: TaskQuery = {}): Promise<TaskPage> {
     const { after: cursor, ...rest } = query
-    const { cursor: next, ...page } = (await this.#access.ask('listTasks', { ...rest, cursor })) ?? { tasks: [] }
+    const { cursor: next, ...page } = (await this.#access.request('listTasks', { ...rest, cursor })) ?? { tasks: [] }
     return { ...page, ...(next !== undefined && { next }) }
   }
 
-  /** Collects the operations of a transaction that is embedded in another request. */
+  /**
+   * Runs a transaction function and returns its operations without sending them, so that they can be included in a task
+   * request.
+   */
   #staged(write: (tx: ClientTransaction) => void): readonly KeyedOperation[] {
     return stageOperations(write, this.#access.pending())
   }

@@ -1,17 +1,14 @@
 /** Client transactions: operations are staged here and executed atomically by the node. */
-import type { Arguments } from '../../src/crdt/types/arguments.ts'
-import type { Access } from '../../src/crdt/handles/access.ts'
-import { Handles } from '../../src/crdt/handles/handles.ts'
-import type { SpaceSchemas } from '../../src/crdt/handles/schemas.ts'
-import { invalidOption } from '../../src/crdt/handles/settings.ts'
-import type { KeyedOperation } from '../../src/service/writes.ts'
+import type { Arguments, KeyedOperation } from '@skein/core/plugin'
+import { Handles, invalidOption, type Access } from '@skein/core/handles'
+import type { SpaceSchemas } from '@skein/core'
 import type { Remote } from './remote-handles.ts'
-import { checkJson } from './json.ts'
+import { checkJson } from './check-json.ts'
 import type { PendingWrite } from './pending-writes.ts'
 import { ClientReceipt } from './receipt.ts'
 import { base64Of } from './space-access.ts'
 
-/** The argument of the function that `transact` runs: its handles write but cannot read. */
+/** The `tx` argument that `transact` passes to its function. Its handles can write but cannot read. */
 export class ClientTransaction<Schemas extends SpaceSchemas = SpaceSchemas> extends Handles<Schemas, Remote> {
   declare protected readonly access: StagedAccess
 
@@ -21,8 +18,9 @@ export class ClientTransaction<Schemas extends SpaceSchemas = SpaceSchemas> exte
   }
 
   /**
-   * Makes the whole transaction conditional: it fails with `version_mismatch` unless the entry is still at this version. The
-   * version comes from a read or write of the entry; `*` stands for any, if the entry exists. The transaction must also write the entry.
+   * Makes the whole transaction conditional: it fails with `version_mismatch` unless the entry is still at this
+   * version. The version comes from a read or write of the entry; `*` matches any version of an existing entry. The
+   * transaction must also write the entry.
    */
   expect(key: string, version: string): void {
     this.access.expected.set(key, version)
@@ -30,8 +28,8 @@ export class ClientTransaction<Schemas extends SpaceSchemas = SpaceSchemas> exte
 }
 
 /**
- * Runs a transaction's function and returns its operations. Each precondition is attached to the first write of its
- * entry.
+ * Runs a transaction's function and returns the operations that it staged. Each version passed to `tx.expect` becomes
+ * the `ifMatch` condition of the first operation on that entry.
  */
 export function stageOperations<Schemas extends SpaceSchemas>(
   work: (tx: ClientTransaction<Schemas>) => unknown,
@@ -46,7 +44,7 @@ export function stageOperations<Schemas extends SpaceSchemas>(
   }
   if (result instanceof Promise) {
     result.catch(() => undefined)
-    throw invalidOption('the function of transact must be synchronous, but it returned a promise')
+    throw invalidOption('the function passed to transact must be synchronous, but it returned a promise')
   }
   const { operations, expected } = access
   for (const [key, ifMatch] of expected) {
@@ -58,7 +56,7 @@ export function stageOperations<Schemas extends SpaceSchemas>(
 }
 
 function unsupported(feature: string): never {
-  throw invalidOption(`${feature} is not possible in a transaction of a client: the node runs it later`)
+  throw invalidOption(`${feature} is not supported in a client transaction, because the node executes it later`)
 }
 
 class StagedAccess implements Access<Remote> {
@@ -94,6 +92,6 @@ class StagedAccess implements Access<Remote> {
   readonly history = (): never => unsupported('history')
   readonly watchKey = (): never => unsupported('watch')
   readonly until = (): never => unsupported('hold')
-  readonly steadyMs = (): never => unsupported('hold')
+  readonly monotonicMs = (): never => unsupported('hold')
   readonly checkWaiting: typeof unsupported = unsupported
 }

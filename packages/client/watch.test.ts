@@ -1,12 +1,12 @@
 import { expect, test } from 'vitest'
 import { limits } from '../../src/base/limits.ts'
-import { openNode } from '../../src/index.ts'
 import type { EntryChanged } from '../../src/node/watch/watch.ts'
-import { served } from '../../test/support/service/http/server.test-kit.ts'
+import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
 import { connect } from './index.ts'
+import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
-test('a watch with values gives each change once and in order, and one of remote changes leaves out local ones', async () => {
-  await using it = await served(await openNode({ memory: true }))
+test('a watch with values delivers each change once and in order, and a remote watch omits local changes', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   await using client = await connect({ node: it.server.url })
   const space = client.space('s')
   await space.register('k').set('before').durable
@@ -21,14 +21,14 @@ test('a watch with values gives each change once and in order, and one of remote
     if (seen.length === 4) break
   }
   expect(seen).toEqual([1, 'two', { three: [3] }, 'deleted'])
-  let isTold = false
-  void others.next().then(({ done }) => (isTold = done !== true))
+  let isNotified = false
+  void others.next().then(({ done }) => (isNotified = done !== true))
   await client.flush()
-  expect(isTold).toBe(false)
+  expect(isNotified).toBe(false)
 })
 
-test('writes of one turn to different entries are one delta, and a watch from the token of any of them misses none', async () => {
-  await using it = await served(await openNode({ memory: true }))
+test('writes to different entries in one tick are one delta, and a watch from the token of any of them misses none', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   await using client = await connect({ node: it.server.url })
   const space = client.space('s')
   await space.register('first').set(0).durable
@@ -55,8 +55,8 @@ test('writes of one turn to different entries are one delta, and a watch from th
   }
 })
 
-test('the text of a document comes with the change, although the node leaves it out', async () => {
-  await using it = await served(await openNode({ memory: true }))
+test('a change event includes the text of a document, although the node omits it', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   await using client = await connect({ node: it.server.url })
   const space = client.space('s')
   await space.text('t').insert(0, 'a').durable
@@ -66,8 +66,8 @@ test('the text of a document comes with the change, although the node leaves it 
   expect((await watch.next()).value).toMatchObject({ kind: 'change', key: 't', value: 'ab' })
 })
 
-test('a large value comes with its change, although the client is at its limit of requests', async () => {
-  await using it = await served(await openNode({ memory: true }))
+test('a change event includes a large value, even if the client is at its request limit', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   await using client = await connect({ node: it.server.url })
   const space = client.space('s')
   const large = 'x'.repeat(limits.watchValueBytes + 1)
@@ -80,6 +80,6 @@ test('a large value comes with its change, although the client is at its limit o
   const fill = (): never => {
     for (;;) space.counter('n').incr()
   }
-  expect(fill).toThrow('are waiting for the node')
+  expect(fill).toThrow('requests are pending')
   expect((await watch.next()).value).toMatchObject({ key: 'k', value: large })
 })

@@ -2,17 +2,15 @@
  * A watch that survives reconnection. It keeps the token of the last event and resumes from it on each new connection,
  * so delivery is at-least-once.
  *
- * Its queue is bounded. While the reader is slow, the watch is stopped at the node and later resumed from the last
- * token. Events that the node's own queue dropped are fetched again in the same way. A reader therefore sees a `gap`
- * only if the node's log has been pruned past the token, or if the client reconnects to a node with a different
+ * Its queue is bounded. When the queue is full, the client unsubscribes at the node, and later resumes from the last
+ * token. If the node's own queue drops events, the client also resumes from the last token. A reader therefore sees a
+ * `gap` only if the node's log has been pruned past the token, or if the client reconnects to a node with a different
  * history.
  */
-import { SkeinError } from '../../src/base/errors.ts'
-import { checkOptions } from '../../src/base/options.ts'
-import { roughSize } from '../../src/base/value.ts'
-import type { WatchOptions } from '../../src/crdt/handles/access.ts'
-import type { EntryChanged, WatchEvent } from '../../src/node/watch/watch.ts'
-import { LinkWatch, type WatchHost } from './link-watch.ts'
+import { roughSize, SkeinError } from '@skein/core/common'
+import { checkOptions } from '@skein/core/util'
+import type { EntryChanged, WatchEvent, WatchOptions } from '@skein/core'
+import { LinkWatch, type WatchHost } from './reconnecting-watch.ts'
 
 interface WatchedRange {
   readonly space: string
@@ -32,11 +30,14 @@ export class ClientWatch extends LinkWatch<WatchEvent> {
   readonly #options: Pick<WatchOptions, 'values' | 'remote'>
   /** The token to resume from; undefined until the node has reported where the watch began. */
   #token: string | undefined
-  /** True while the watch is stopped at the node because the reader is slow. */
+  /** True while the watch is unsubscribed at the node because the reader is slow and the queue is full. */
   #isPaused = false
-  /** True if the position was lost. The watch reports a gap when it restarts. */
+  /**
+   * True if the watch no longer knows where to resume, so that events may have been missed. It reports a gap when it
+   * restarts.
+   */
   #isPositionLost = false
-  /** Characters of the values in the queue. */
+  /** The approximate total length of the values of the queued events, in characters. */
   #characters = 0
 
   constructor(host: WatchHost, range: WatchedRange, options: WatchOptions) {
@@ -54,12 +55,12 @@ export class ClientWatch extends LinkWatch<WatchEvent> {
     if (event !== undefined) this.#characters -= lengthOf(event)
     if (this.#isPaused && this.queue.length <= maxQueuedEvents / 2 && this.#characters <= maxQueuedCharacters / 2) {
       this.#isPaused = false
-      this.ask()
+      this.subscribe()
     }
     return event
   }
 
-  protected question(): Readonly<Record<string, unknown>> | undefined {
+  protected watchRequest(): Readonly<Record<string, unknown>> | undefined {
     if (this.#isPaused) return undefined
     return { do: 'watch', ...this.#range, ...this.#options, groups: true, since: this.#token }
   }
@@ -78,12 +79,12 @@ export class ClientWatch extends LinkWatch<WatchEvent> {
   async #valueOf(event: EntryChanged): Promise<unknown> {
     const { space, key, type } = event
     try {
-      const entry = await this.#host.ask({ do: 'get', space, key, type }, 'read')
+      const entry = await this.#host.request({ do: 'get', space, key, type }, 'read')
       return (entry as { readonly value?: unknown }).value
     } catch (error) {
       if (!(error instanceof SkeinError && error.code === 'busy')) return undefined
     }
-    await this.#host.room()
+    await this.#host.waitForCapacity()
     return this.#valueOf(event)
   }
 
@@ -97,23 +98,24 @@ export class ClientWatch extends LinkWatch<WatchEvent> {
   }
 
   protected override interrupted(): void {
-    // The node may have started the watch, but its response with the starting token was lost.
+    // The connection was lost before the node reported the token at which the watch began. The watch therefore cannot
+    // resume from that point, and may miss events.
     if (this.#token === undefined) this.#isPositionLost = true
   }
 
   protected override missing(): void {
     if (this.#token !== undefined && this.#token !== initialToken) this.#isPositionLost = true
     this.#token = initialToken
-    this.isReady()
+    this.markReady()
   }
 
-  told(value: unknown): void {
+  onEvent(value: unknown): void {
     if (this.isOver) return
     const event = value as WatchEvent
     this.#token = event.token
     if (event.kind === 'gap' && event.cause === 'slow') {
-      this.stopHere()
-      this.ask()
+      this.unsubscribe()
+      this.subscribe()
       return
     }
     if (this.#options.remote === true && event.kind === 'change' && event.local) return
@@ -121,7 +123,7 @@ export class ClientWatch extends LinkWatch<WatchEvent> {
     this.push(event)
     if (this.queue.length < maxQueuedEvents && this.#characters < maxQueuedCharacters) return
     this.#isPaused = true
-    this.stopHere()
+    this.unsubscribe()
   }
 }
 

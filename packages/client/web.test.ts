@@ -2,11 +2,14 @@
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { expect, test } from 'vitest'
-import { openNode } from '../../src/node/open/open.ts'
-import { served, temporary } from '../../test/support/service/http/server.test-kit.ts'
-import { TokenStore } from '../../src/service/tokens.ts'
+import { serveNode, temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
+import { TokenStore } from '../../src/service/auth/tokens.ts'
+import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
-/** The output of a script that may use `connect`. An import that is no file of ours fails. Timers are numbers. */
+/**
+ * Runs a script that may use `connect`, and returns its output. Importing anything but our own files fails, and timers
+ * are numbers.
+ */
 async function inBrowser(script: string): Promise<string> {
   const program = `
     import { readFileSync } from 'node:fs'
@@ -22,8 +25,9 @@ async function inBrowser(script: string): Promise<string> {
     })
     const modules = new Map()
     const load = (name, { identifier: parent }) => {
-      if (!name.startsWith('.')) throw new Error(parent + ' imports ' + name)
-      const url = new URL(name, parent)
+      const isWorkspace = name.startsWith('@skein/')
+      if (!name.startsWith('.') && !isWorkspace) throw new Error(parent + ' imports ' + name)
+      const url = isWorkspace ? new URL(import.meta.resolve(name)) : new URL(name, parent)
       const source = stripTypeScriptTypes(readFileSync(url, 'utf8'))
       if (!modules.has(url.href)) modules.set(url.href, new SourceTextModule(source, { context, identifier: url.href }))
       return modules.get(url.href)
@@ -40,12 +44,12 @@ ${script}`)}, {
   return (await promisify(execFile)(process.execPath, options)).stdout
 }
 
-test('it writes, reads, watches and holds a claim, with a token', async () => {
-  await using folder = await temporary()
+test('the web client writes, reads, watches and holds a claim, with a token', async () => {
+  await using folder = await temporaryDir()
   const tokens = new TokenStore(folder.path('tokens.json'))
-  await using it = await served(await openNode({ memory: true }), { tokens })
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }), { tokens })
   const { token } = tokens.create({ agent: 'agent-7' })
-  const said = await inBrowser(`
+  const output = await inBrowser(`
     const client = await connect({ node: '${it.server.url}', token: '${token}' })
     const tasks = client.space('tasks')
     const events = tasks.watch()
@@ -53,17 +57,17 @@ test('it writes, reads, watches and holds a claim, with a token', async () => {
     for await (const { key, agent } of events) { console.log(key, agent); break }
     await tasks.claim('deploy').hold(() => tasks.record('t-1').set({ status: 'done' }).durable)
     console.log((await tasks.record('t-1').get()).value.status)
-    await client.room()
+    await client.waitForCapacity()
     await client.close()`)
-  expect(said).toBe('t-1 agent-7\ndone\n')
+  expect(output).toBe('t-1 agent-7\ndone\n')
 })
 
-test('it reports a node that refuses it or is away, and rejects a socket file', async () => {
-  await using folder = await temporary()
+test('the web client reports a node that rejects it, and does not support Unix sockets', async () => {
+  await using folder = await temporaryDir()
   const tokens = new TokenStore(folder.path('tokens.json'))
-  await using it = await served(await openNode({ memory: true }), { tokens })
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }), { tokens })
   tokens.create({ agent: 'agent-7' })
-  const refused = await inBrowser(`await connect({ node: '${it.server.url}', token: 'wrong', timeoutMs: 500 })`)
-  expect(refused).toContain('refuses this page or its token')
-  expect(await inBrowser(`await connect({ node: 'unix:/tmp/node.sock' })`)).toContain('only Node.js')
+  const rejection = await inBrowser(`await connect({ node: '${it.server.url}', token: 'wrong', timeoutMs: 500 })`)
+  expect(rejection).toContain('rejected this origin or token')
+  expect(await inBrowser(`await connect({ node: 'unix:/tmp/node.sock' })`)).toContain('only in Node.js')
 })

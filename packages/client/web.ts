@@ -4,7 +4,7 @@
  */
 import { connectOver, type ConnectOptions, type SkeinClient } from './client.ts'
 import { dialFromWeb } from './dial-from-web.ts'
-export * from './exports.ts'
+export * from './common-exports.ts'
 
 /** Connects to a node, and resolves once it has responded. */
 export function connect(options: ConnectOptions = {}): Promise<SkeinClient> {

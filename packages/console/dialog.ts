@@ -1,7 +1,7 @@
 /** A modal dialog. The browser traps the focus in it and closes it on Escape. */
 import type { VNode } from 'preact'
 import { html } from './html.ts'
-import { useCover, useKeys } from './keys.ts'
+import { useModalKeys, useKeys } from './shortcuts.ts'
 
 export function Dialog({
   title,
@@ -11,11 +11,13 @@ export function Dialog({
 }: {
   readonly title: string
   readonly close: () => void
-  /** Shortcuts that stay active in the dialog, which masks those of its parent. */
+  /**
+   * The keyboard shortcuts of the dialog. While the dialog is open, the shortcuts of the screen behind it are disabled.
+   */
   readonly keys?: Parameters<typeof useKeys>[0]
   readonly children: unknown
 }): VNode {
-  useCover()
+  useModalKeys()
   useKeys(keys)
   const open = (element: HTMLDialogElement | null): void => {
     if (element === null || element.open) return

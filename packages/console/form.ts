@@ -1,51 +1,51 @@
 /** Form components: a radio group with keyboard shortcuts, the consequences of the selection, and a text field. */
 import type { ComponentChildren, VNode } from 'preact'
 import { html } from './html.ts'
-import { Mark, type Shape } from './parts.ts'
+import { StatusIcon, type Shape } from './components.ts'
 
 export interface RadioOption {
   /** The keyboard shortcut. */
   readonly key: string
-  readonly says: string
-  readonly more?: string | undefined
+  readonly label: string
+  readonly description?: string | undefined
 }
 
 export function RadioOptions({
   legend,
-  of,
+  data,
   chosen,
   choose,
 }: {
-  /** For screen readers. */
+  /** The name of the radio group, which only screen readers announce. */
   readonly legend: string
-  readonly of: readonly RadioOption[]
+  readonly data: readonly RadioOption[]
   readonly chosen: string | undefined
   readonly choose: (key: string) => void
 }): VNode {
-  return html`<fieldset class="ways2">
+  return html`<fieldset class="options">
     <legend class="sr">${legend}</legend>
-    ${of.map(
-      ({ key, says, more }) =>
-        html`<label class="way"
-          ><input class="sr" type="radio" name="way" checked=${key === chosen} onChange=${() => choose(key)} /><kbd
+    ${data.map(
+      ({ key, label, description }) =>
+        html`<label class="option"
+          ><input class="sr" type="radio" name="option" checked=${key === chosen} onChange=${() => choose(key)} /><kbd
             >${key}</kbd
-          ><b class="num">${says}</b>${more && html`<span class="soft">${more}</span>`}</label
+          ><b class="num">${label}</b>${description && html`<span class="soft">${description}</span>`}</label
         >`,
     )}
   </fieldset>`
 }
 
 export function Consequences({
-  title = 'What happens then',
-  of,
+  title = 'Consequences',
+  data,
 }: {
   readonly title?: string
-  readonly of: readonly (readonly [Shape, ComponentChildren])[]
+  readonly data: readonly (readonly [Shape, ComponentChildren])[]
 }): VNode {
-  return html`<div class="then">
+  return html`<div class="consequences">
     <h2>${title}</h2>
     <ol>
-      ${of.map(([is, says]) => html`<li><${Mark} is=${is} /><span>${says}</span></li>`)}
+      ${data.map(([is, label]) => html`<li><${StatusIcon} is=${is} /><span>${label}</span></li>`)}
     </ol>
   </div>`
 }
@@ -61,7 +61,7 @@ export function TextField({
   readonly label: ComponentChildren
   readonly set: (text: string) => void
 }): VNode {
-  return html`<label class="over" for=${id}>${label}</label
+  return html`<label class="field-label" for=${id}>${label}</label
     ><input
       id=${id}
       class="field"

@@ -5,11 +5,17 @@
 import htm from 'htm'
 import { h, type ComponentChildren, type VNode } from 'preact'
 
-/** Length limits: a long sentence by default, and more in `<pre>`, which shows values. Untuned. */
+/**
+ * Maximum lengths of displayed strings. The default allows a long sentence. Text in a `<pre>` element may be longer,
+ * because it shows the values of entries. Untuned.
+ */
 const defaultMaxLength = 1_000
 const maxValueLength = 65_536
 
-/** Control characters (newline and tab are exempted below), bidirectional marks and zero-width characters. */
+/**
+ * Matches invisible characters: control characters, bidirectional marks and zero-width characters. `sanitizeText`
+ * exempts newline and tab.
+ */
 const invisible =
   /[\p{Cc}\p{Zl}\p{Zp}\u00ad\u061c\u115f\u180e\u200b\u200e\u200f\u202a-\u202e\u2060-\u206f\ufeff\ufff9-\ufffb\u{e0000}-\u{e007f}]/gu
 

@@ -5,7 +5,7 @@
 import { signal, type Signal } from '@preact/signals'
 
 export interface ScreenRoute {
-  readonly place: string
+  readonly screen: string
   readonly path: readonly string[]
   readonly query: Readonly<Record<string, string>>
 }
@@ -15,8 +15,8 @@ addEventListener('hashchange', () => (route.value = read()))
 
 function read(): ScreenRoute {
   const [path = '', query = ''] = location.hash.replace(/^#\/?/, '').split('?')
-  const [place = '', ...rest] = path.split('/').map(decoded)
-  return { place: place || 'now', path: rest, query: Object.fromEntries(new URLSearchParams(query)) }
+  const [screen = '', ...rest] = path.split('/').map(decoded)
+  return { screen: screen || 'overview', path: rest, query: Object.fromEntries(new URLSearchParams(query)) }
 }
 
 function decoded(part: string): string {
@@ -28,7 +28,7 @@ function decoded(part: string): string {
 }
 
 /** Returns the past point in time that all screens show, or undefined for the present. */
-export function moment(): number | undefined {
+export function pointInTime(): number | undefined {
   const at = Number(route.value.query['at'])
   return at > 0 && !Number.isNaN(new Date(at).getTime()) ? at : undefined
 }
@@ -48,7 +48,7 @@ export function go(href: string): void {
 
 /** Updates the query of the current page, such as its filter, without adding to the browser's history. */
 export function replaceQuery(query: Readonly<Record<string, string | undefined>>): void {
-  const { place, path, query: old } = route.value
-  history.replaceState(null, '', to([place, ...path], { ...old, ...query }))
+  const { screen, path, query: old } = route.value
+  history.replaceState(null, '', to([screen, ...path], { ...old, ...query }))
   route.value = read()
 }

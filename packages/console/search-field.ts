@@ -5,7 +5,7 @@ import { html } from './html.ts'
 
 interface SearchFieldProps {
   readonly value: string
-  /** For screen readers. */
+  /** The field's label, which only screen readers announce. */
   readonly label: string
   readonly placeholder: string
   readonly search: (text: string) => void
@@ -13,7 +13,8 @@ interface SearchFieldProps {
 
 export function SearchField({ value, label, placeholder, search }: SearchFieldProps): VNode {
   const field = useRef<HTMLInputElement>(null)
-  // Not a controlled input: the page re-renders while the user types, which would discard the typed text.
+  // Set the field's text only when `value` changes, instead of using a controlled input. The page re-renders while the
+  // user types, and a controlled input would lose the typed text.
   useLayoutEffect(() => {
     if (field.current !== null) field.current.value = value
   }, [value])

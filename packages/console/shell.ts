@@ -3,14 +3,14 @@ import { useSignal } from '@preact/signals'
 import type { ComponentType, VNode } from 'preact'
 import { useEffect } from 'preact/hooks'
 import { html } from './html.ts'
-import { AskName } from './ask-name.ts'
+import { NamePrompt } from './name-prompt.ts'
 import { Dialog } from './dialog.ts'
-import { Find, navItems } from './find.ts'
-import { allKeys, areKeysOff, setKeysOff, useKeys } from './keys.ts'
-import { connection } from './live.ts'
-import { useHealth } from './loaded.ts'
-import { myName, setMyName } from './name.ts'
-import { TerminalCommand, Empty, Heading, Icon, Mark, StateLabel, Time } from './parts.ts'
+import { SearchDialog, navItems } from './search.ts'
+import { allKeys, areKeysOff, setKeysOff, useKeys } from './shortcuts.ts'
+import { connection } from './connection.ts'
+import { useHealth } from './use-query.ts'
+import { myName, setMyName } from './user-name.ts'
+import { TerminalCommand, Empty, Heading, Icon, StatusIcon, StateLabel, Time } from './components.ts'
 import { go, route, to, type ScreenRoute } from './route.ts'
 import { screens } from './screens/all-screens.ts'
 import { setTheme, themeOf, type Theme } from './theme.ts'
@@ -18,9 +18,9 @@ import { PointInTimeBanner } from './timeline.ts'
 
 /** Maps each detail screen to its navigation item. */
 const parents: Readonly<Record<string, string>> = {
-  night: 'now',
+  timeline: 'overview',
   conflict: 'inbox',
-  alike: 'inbox',
+  similar: 'inbox',
   agent: 'fleet',
   node: 'fleet',
 }
@@ -43,99 +43,99 @@ export function Shell(): VNode {
   const close = (): void => void (dialog.value = undefined)
   useKeys({
     ...Object.fromEntries(
-      navItems.map(({ name, says, key }) => [`g ${key}`, { says, press: () => go(to([name])) }] as const),
+      navItems.map(({ name, label, key }) => [`g ${key}`, { label, press: () => go(to([name])) }] as const),
     ),
-    '/': { says: 'find or go to', press: () => (dialog.value = 'find') },
-    '?': { says: 'keys', press: () => (dialog.value = 'keys') },
+    '/': { label: 'search', press: () => (dialog.value = 'find') },
+    '?': { label: 'show shortcuts', press: () => (dialog.value = 'keys') },
   })
-  const current = route.value.place
+  const current = route.value.screen
   const activeItem = parents[current] ?? current
   const { kind } = connection.value
   const { screens: populated = [] } = useHealth().value ?? {}
   const links = navItems
-    .map(({ name, says, isOptional }) => ({ name, says, isOptional, isHere: name === activeItem }))
-    .filter(({ name, isOptional, isHere }) => isOptional === undefined || isHere || populated.includes(name))
+    .map(({ name, label, isOptional }) => ({ name, label, isOptional, isCurrent: name === activeItem }))
+    .filter(({ name, isOptional, isCurrent }) => isOptional === undefined || isCurrent || populated.includes(name))
   return html`
-    <a class="skip" href="#main" onClick=${skip}>To the content</a>
+    <a class="skip" href="#main" onClick=${skip}>Skip to content</a>
     <header class="top">
       ${logo}Skein <${ConnectionStatus} />
-      <button type="button" class="plain" aria-label="Find" onClick=${() => (dialog.value = 'find')}>
+      <button type="button" class="plain" aria-label="Search" onClick=${() => (dialog.value = 'find')}>
         <${Icon} name="find" />
       </button>
     </header>
     <header class="side">
-      <a class="brand" href=${to(['now'])}>${logo}Skein</a>
+      <a class="brand" href=${to(['overview'])}>${logo}Skein</a>
       <button class="find" type="button" onClick=${() => (dialog.value = 'find')}>
-        <${Icon} name="find" /><span>Find or go to</span><kbd>/</kbd>
+        <${Icon} name="find" /><span>Search</span><kbd>/</kbd>
       </button>
-      <nav aria-label="Places">
-        <ul class="places">
+      <nav aria-label="Screens">
+        <ul class="nav-items">
           ${links.map(
-            ({ name, says, isHere }) =>
+            ({ name, label, isCurrent }) =>
               html`<li>
-                <a href=${to([name])} aria-current=${isHere ? 'page' : undefined}
-                  ><${Icon} name=${name} />${says}<${Badge} of=${name}
+                <a href=${to([name])} aria-current=${isCurrent ? 'page' : undefined}
+                  ><${Icon} name=${name} />${label}<${Badge} data=${name}
                 /></a>
               </li>`,
           )}
         </ul>
       </nav>
-      <div class="here">
+      <div class="sidebar-footer">
         <${ConnectionStatus} />
         <button type="button" class="plain faint" onClick=${() => (dialog.value = 'keys')}>
-          ${myName() === undefined ? 'Keys and settings' : `You are ${myName()}.`} <kbd>?</kbd>
+          ${myName() === undefined ? 'Shortcuts and settings' : `You are ${myName()}.`} <kbd>?</kbd>
         </button>
       </div>
     </header>
     <main id="main">
       <${DisconnectedBanner} />
-      <${PointInTimeBanner} hasTimeline=${current === 'night'} />
-      ${kind === 'refused' ? html`<${NoToken} />` : html`<${Screen} key=${pageOf(route.value)} />`}
+      <${PointInTimeBanner} hasTimeline=${current === 'timeline'} />
+      ${kind === 'unauthenticated' ? html`<${NoToken} />` : html`<${Screen} key=${pageOf(route.value)} />`}
     </main>
-    <nav class="tabbar" aria-label="Places">
+    <nav class="tabbar" aria-label="Screens">
       ${links
         .slice(0, tabBarItems)
         .map(
-          ({ name, says, isHere }) =>
-            html`<a href=${to([name])} aria-current=${isHere ? 'page' : undefined}
-              ><${Icon} name=${name} />${says}<${Badge} of=${name}
+          ({ name, label, isCurrent }) =>
+            html`<a href=${to([name])} aria-current=${isCurrent ? 'page' : undefined}
+              ><${Icon} name=${name} />${label}<${Badge} data=${name}
             /></a>`,
         )}
       <button
         type="button"
         class="plain"
-        aria-current=${links.findIndex(({ isHere }) => isHere) >= tabBarItems ? 'page' : undefined}
+        aria-current=${links.findIndex(({ isCurrent }) => isCurrent) >= tabBarItems ? 'page' : undefined}
         onClick=${() => (dialog.value = 'more')}
       >
         <${Icon} name="more" />More
       </button>
     </nav>
-    <${AskName} />
+    <${NamePrompt} />
     ${
       dialog.value === 'more' &&
       html`<${Dialog} title="More" close=${close}>
-        <ul class="places" onClick=${close}>
+        <ul class="nav-items" onClick=${close}>
           ${links.slice(tabBarItems).map(
-            ({ name, says }) =>
+            ({ name, label }) =>
               html`<li>
-                <a href=${to([name])}><${Icon} name=${name} />${says}</a>
+                <a href=${to([name])}><${Icon} name=${name} />${label}</a>
               </li>`,
           )}
         </ul>
-        <button type="button" class="btn" onClick=${() => (dialog.value = 'keys')}>Keys and settings</button>
+        <button type="button" class="btn" onClick=${() => (dialog.value = 'keys')}>Shortcuts and settings</button>
       <//>`
     }
-    ${dialog.value === 'find' && html`<${Find} close=${close} />`}
+    ${dialog.value === 'find' && html`<${SearchDialog} close=${close} />`}
     ${dialog.value === 'keys' && html`<${Settings} close=${close} />`}
   `
 }
 
 /**
- * Returns the key that remounts the screen on navigation. The entry list keeps its state when an entry is opened next
- * to it.
+ * Returns the Preact `key` of the current screen, so that navigating to another page remounts the screen. On the data
+ * screen, the key omits the selected entry, so the entry list keeps its state when an entry is opened next to it.
  */
-function pageOf({ place, path }: ScreenRoute): string {
-  return [place, ...(place === 'data' ? path.slice(0, 1) : path)].join('/')
+function pageOf({ screen, path }: ScreenRoute): string {
+  return [screen, ...(screen === 'data' ? path.slice(0, 1) : path)].join('/')
 }
 
 function skip(event: Event): void {
@@ -145,29 +145,32 @@ function skip(event: Event): void {
 
 /** Renders the current screen, loading it on first use. */
 function Screen(): VNode {
-  const { place } = route.value
+  const { screen } = route.value
   const loaded = useSignal<ComponentType | undefined>(undefined)
   useEffect(() => {
-    const load = screens[Object.hasOwn(screens, place) ? place : 'now']
+    const load = screens[Object.hasOwn(screens, screen) ? screen : 'overview']
     load?.().then(
       (screen) => (loaded.value = screen),
       () => (loaded.value = NotLoaded),
     )
-  }, [place])
-  return loaded.value === undefined ? html`<div class="answered" />` : html`<${loaded.value} />`
+  }, [screen])
+  return loaded.value === undefined ? html`<div class="query-result" />` : html`<${loaded.value} />`
 }
 
-/** Shown if a screen fails to load, for instance after an upgrade of the node, which changes the file names. */
+/**
+ * Shown if a screen's code fails to load. This happens, for instance, after an upgrade of the node has changed the
+ * names of the console's files.
+ */
 function NotLoaded(): VNode {
-  return html`<${Heading} title="This screen was not loaded" />
-    <${Empty} title="The node is away, or has a new version">
-      <button type="button" class="btn" onClick=${() => location.reload()}>Load the page again</button>
+  return html`<${Heading} title="This screen failed to load" />
+    <${Empty} title="The node is unreachable, or has been upgraded">
+      <button type="button" class="btn" onClick=${() => location.reload()}>Reload the page</button>
     <//>`
 }
 
 /** The number of open decisions, shown in the navigation because they require action. */
-function Badge({ of }: { readonly of: string }): VNode | null {
-  const open = useHealth(of === 'inbox').value?.decisions ?? 0
+function Badge({ data }: { readonly data: string }): VNode | null {
+  const open = useHealth(data === 'inbox').value?.decisions ?? 0
   return open === 0 ? null : html`<b aria-label=${`${open} open`}>${open}</b>`
 }
 
@@ -184,52 +187,49 @@ function DisconnectedBanner(): VNode | null {
   const status = connection.value
   if (status.kind !== 'lost') return null
   return html`<div class="banner" role="status">
-    <${Mark} is="away" />
+    <${StatusIcon} is="away" />
     <div>
-      <b>The node has not answered since <${Time} at=${status.sinceMs} />.</b> What you see is as old as that. Decisions
-      wait until it is back.
+      <b>The node has been unreachable since <${Time} at=${status.sinceMs} />.</b> The data shown is stale, and
+      decisions are unavailable until it reconnects.
     </div>
   </div>`
 }
 
 function NoToken(): VNode {
-  return html`<div class="void">
-    <h1>This node asks for a token</h1>
-    <p>Run this on the host of the node. It prints a link that opens the console with a token.</p>
-    <${TerminalCommand} words=${['skein', 'ui']} />
+  return html`<div class="empty-state">
+    <h1>This node requires a token</h1>
+    <p>Run this on the node's host. It prints a link that opens the console with a token.</p>
+    <${TerminalCommand} argv=${['skein', 'ui']} />
   </div>`
 }
 
 function Settings({ close }: { readonly close: () => void }): VNode {
   const keys = allKeys()
-  return html`<${Dialog} title="Keys and settings" close=${close}>
+  return html`<${Dialog} title="Shortcuts and settings" close=${close}>
     <dl class="keys">
       ${keys.map(
-        ([key, says]) =>
+        ([key, label]) =>
           html`<div>
             <dt><kbd>${key.replace('+', ' ')}</kbd></dt>
-            <dd>${says}</dd>
+            <dd>${label}</dd>
           </div>`,
       )}
     </dl>
     <label class="check">
-      <input type="checkbox" checked=${!areKeysOff.value} onChange=${() => setKeysOff(!areKeysOff.value)} /> Use these
-      keys
+      <input type="checkbox" checked=${!areKeysOff.value} onChange=${() => setKeysOff(!areKeysOff.value)} /> Enable
+      shortcuts
     </label>
-    <label class="over" for="theme">Colours</label>
+    <label class="field-label" for="theme">Theme</label>
     <select
       id="theme"
       class="field"
       onChange=${(event: Event) => setTheme((event.target as HTMLSelectElement).value as Theme)}
     >
       ${(['system', 'light', 'dark'] as const).map(
-        (theme) =>
-          html`<option value=${theme} selected=${themeOf() === theme}>
-            ${theme === 'system' ? 'as the system' : theme}
-          </option>`,
+        (theme) => html`<option value=${theme} selected=${themeOf() === theme}>${theme}</option>`,
       )}
     </select>
-    <label class="over" for="name">Your name, which is recorded with your decisions</label>
+    <label class="field-label" for="name">Your name, which is recorded with your decisions</label>
     <input
       id="name"
       class="field"

@@ -1,7 +1,7 @@
 /** The exports of `skein/ai`, which stores AI SDK (`ai`) conversations in a space. See docs/guide/frameworks.md. */
 import type { ModelMessage } from 'ai'
-import type { ClientSpace } from '../client/index.ts'
-import { Log } from './log.ts'
+import type { ClientSpace } from '@skein/client'
+import { Log } from './conversation-log.ts'
 import type { IfBusy, Turn } from './turn.ts'
 
 const framework = 'ai'
@@ -15,7 +15,10 @@ export class SkeinChat extends Log<ModelMessage> {
     this.#location = [space, id]
   }
 
-  /** Returns the log that holds a turn's messages until the turn completes. */
+  /**
+   * Returns the log that holds the messages of one turn (a prompt and the model's steps in reply) until the turn
+   * completes.
+   */
   stepsOf(turn: string): Log<ModelMessage> {
     return new Log(this.#location[0], [this.#location[1], turn], framework)
   }

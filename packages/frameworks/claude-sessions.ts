@@ -1,11 +1,11 @@
 /** Stores Claude Agent SDK transcripts in a space, so that any host can resume a session. */
-import type { ClientSpace } from '../client/index.ts'
-import { Log, listLogs } from './log.ts'
+import type { ClientSpace } from '@skein/client'
+import { Log, listLogs } from './conversation-log.ts'
 
 interface SessionKey {
   readonly projectKey: string
   readonly sessionId: string
-  /** The transcript of a subagent. */
+  /** Names the transcript of a subagent within the session. Absent for the main transcript. */
   readonly subpath?: string
 }
 
@@ -15,7 +15,7 @@ interface Entry {
   [field: string]: unknown
 }
 
-/** Pass it as `sessionStore` in the options of `query`. */
+/** A session store for the Claude Agent SDK. Pass it as `sessionStore` in the options of `query`. */
 export class SkeinSessionStore {
   readonly #space: ClientSpace
 

@@ -1,11 +1,12 @@
 /** The files of Claude's memory tool: what its commands answer, and what several agents leave behind. */
 import { afterAll, expect, test } from 'vitest'
 import { connect } from '../client/index.ts'
-import { served } from '../../test/support/service/http/server.test-kit.ts'
-import { openNode } from '../../src/node/open/open.ts'
+import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
 import { memoryFiles } from './claude.ts'
+import { memoryOf } from '../memory/client.ts'
+import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
-const it = await served(await openNode({ memory: true }))
+const it = await serveNode(await openNodeWithPlugins({ memory: true }))
 const client = await connect({ node: it.server.url, agent: 'claude' })
 afterAll(async () => {
   await client.close()
@@ -45,15 +46,15 @@ test('eight agents insert a line each into one file at once, and all lines are t
   )
   const { value } = await client.space('memory').text('file/progress.md').get()
   expect(value.split('\n').sort()).toEqual(['', '# Progress', ...lines])
-  const [found] = await client.memory.search('agent 5')
+  const [found] = await memoryOf(client).search('agent 5')
   expect(found).toMatchObject({ about: 'progress.md', value: { text: '- agent 5' }, by: 'claude' })
   await memoryFiles(client.space('memory')).delete({ path })
-  expect(await client.memory.search('agent 5')).toEqual([])
+  expect(await memoryOf(client).search('agent 5')).toEqual([])
 })
 
 test('what others remember is a file for each subject, which cannot be written', async () => {
   const files = memoryFiles(client.space('shared'))
-  await client.space('shared').memory.add('prefers letters', { about: 'customers/bob' })
+  await memoryOf(client.space('shared')).add('prefers letters', { about: 'customers/bob' })
   expect(await files.view({ path: '/memories' })).toContain('/memories/known')
   expect(await files.view({ path: '/memories/known' })).toContain('/memories/known/customers/bob')
   expect(await files.view({ path: '/memories/known/customers/bob' })).toContain('     1\tprefers letters')

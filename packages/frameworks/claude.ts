@@ -2,9 +2,10 @@
  * A backend for Claude's memory tool that stores files in a space. Each file is the text entry `file/PATH`, so
  * concurrent edits by several agents merge. Responses use the wording that Claude knows from the tool's documentation.
  */
-import { SkeinError } from '../../src/base/errors.ts'
-import type { ClientSpace } from '../client/index.ts'
-import { memoryText } from '../memory/names.ts'
+import { SkeinError } from '@skein/core/common'
+import type { ClientSpace } from '@skein/client'
+import { memoryText } from '@skein/memory/names'
+import { memoryOf } from '@skein/memory/client'
 
 export { SkeinSessionStore } from './claude-sessions.ts'
 
@@ -30,7 +31,7 @@ const maxSubjects = 200
 const prefix = 'file'
 /** Maximum length of a file view, which is the limit that the tool describes to Claude. */
 const maxViewCharacters = 16_000
-/** Concurrent line insertions into one file retry on a version conflict. Untuned; allows for a few dozen agents. */
+/** Maximum attempts to insert a line while other agents edit the same file. Untuned; allows for a few dozen agents. */
 const maxAttempts = 50
 
 /** Maps a path to an entry key: `/memories/a/b.md` is `file/a/b.md`, and the root is `file`. */
@@ -69,7 +70,7 @@ export function memoryFiles(space: ClientSpace): MemoryFiles {
   const missing = (path: string): Error => new Error(`The path ${path} does not exist. Please provide a valid path.`)
   const subjects = async (limit: number): Promise<readonly string[]> => {
     const names = new Set<string>()
-    for await (const { about } of space.memory.list()) {
+    for await (const { about } of memoryOf(space).list()) {
       names.add(`${sharedMemoryDir}/${about}`)
       if (names.size === limit) break
     }
@@ -77,7 +78,7 @@ export function memoryFiles(space: ClientSpace): MemoryFiles {
   }
   const facts = async (about: string): Promise<string> => {
     const lines: string[] = []
-    for await (const memory of space.memory.list({ about, isExact: true })) lines.push(memoryText(memory))
+    for await (const memory of memoryOf(space).list({ about, isExact: true })) lines.push(memoryText(memory))
     return lines.join('\n')
   }
   return {

@@ -1,6 +1,6 @@
 /** Runs a turn of a LangGraph graph so that it survives the loss of the host on which it began. */
 import { Command } from '@langchain/langgraph'
-import { SkeinSaver } from './saver.ts'
+import { SkeinSaver } from './langgraph-checkpointer.ts'
 import type { Turn, TurnOptions } from './turn.ts'
 
 interface Graph {

@@ -1,4 +1,4 @@
 /** The exports of `skein/langgraph`. See docs/guide/frameworks.md. */
 export { takeTurn } from './langgraph-turns.ts'
-export { SkeinSaver, type Config } from './saver.ts'
-export { SkeinStore } from './store.ts'
+export { SkeinSaver, type Config } from './langgraph-checkpointer.ts'
+export { SkeinStore } from './langgraph-store.ts'

@@ -4,15 +4,17 @@ import type {
   SessionHistoryTransactionArgs,
   SessionHistoryTransactionAwareSession,
 } from '@openai/agents-core'
-import { binaryString, fromBinaryString } from '../../src/base/bytes.ts'
-import { digestOf } from '../../src/base/digest.ts'
-import { SkeinError } from '../../src/base/errors.ts'
-import type { Value } from '../../src/base/value.ts'
-import type { ClientSpace } from '../client/index.ts'
-import { deleteAll, keyPath } from './large-values.ts'
-import { Log } from './log.ts'
+import { binaryString, fromBinaryString } from '@skein/core/bytes'
+import { digestOf } from '@skein/core/encoding'
+import { SkeinError, type Value } from '@skein/core/common'
+import type { ClientSpace } from '@skein/client'
+import { deleteAll, keyPath } from './chunked-strings.ts'
+import { Log } from './conversation-log.ts'
 
-/** Distinct from the Python SDK, whose items have a different format. */
+/**
+ * The framework name recorded in the log entries of this SDK. It differs from the name for the Python SDK, because the
+ * two SDKs use different item formats.
+ */
 export const framework = '@openai/agents'
 
 export class SkeinSession implements SessionHistoryTransactionAwareSession {

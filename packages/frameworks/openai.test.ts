@@ -4,13 +4,13 @@ import type { AgentInputItem, Model, SessionHistoryTransactionAwareSession } fro
 import { afterAll, expect, test } from 'vitest'
 import { prng, type Prng } from '../../src/base/prng.ts'
 import { connect } from '../client/index.ts'
-import { served } from '../../test/support/service/http/server.test-kit.ts'
-import { openNode } from '../../src/node/open/open.ts'
-import { maxInlineCharacters } from './large-values.ts'
+import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
+import { maxInlineCharacters } from './chunked-strings.ts'
 import { SkeinSession } from './openai.ts'
 import { firstSeed, sized } from '../../test/support/random-runs.ts'
+import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
-const it = await served(await openNode({ memory: true }))
+const it = await serveNode(await openNodeWithPlugins({ memory: true }))
 const client = await connect({ node: it.server.url, agent: 'ada' })
 afterAll(async () => {
   await client.close()

@@ -6,13 +6,13 @@ import { MockLanguageModelV4 } from 'ai/test'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { z } from 'zod'
 import { connect, type ClientSpace } from '../client/index.ts'
-import { openNode } from '../../src/node/open/open.ts'
-import { openWorld } from '../world/world.ts'
-import { served } from '../../test/support/service/http/server.test-kit.ts'
+import { createWorker } from '../worker/worker.ts'
+import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
 import { SkeinChat, takeTurn as takeChatTurn } from './ai.ts'
 import { SkeinSaver, takeTurn as takeGraphTurn } from './langgraph.ts'
 import { takeTurn as takeAgentTurn } from './openai.ts'
 import type { Turn } from './turn.ts'
+import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
 const orders = ['20 for o-1', '20 for o-1', '90000 for o-2']
 const parameters = z.object({ order: z.string() })
@@ -109,7 +109,7 @@ const frameworks: readonly (readonly [name: string, take: TakeTurn])[] = [
 ]
 
 test.each(frameworks)('%s: each call is asked about by itself', async (_, take) => {
-  await using it = await served(await openNode({ memory: true }))
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   const client = await connect({ node: it.server.url })
   onTestFinished(() => client.close())
   const asked = new Map<string, string>()
@@ -125,7 +125,7 @@ test.each(frameworks)('%s: each call is asked about by itself', async (_, take) 
 })
 
 test('while a person is asked, another turn of the conversation waits, is refused, or interrupts the first', async () => {
-  await using it = await served(await openNode({ memory: true }))
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   const client = await connect({ node: it.server.url, agent: 'ada' })
   onTestFinished(() => client.close())
   const space = client.space('shop')
@@ -134,7 +134,7 @@ test('while a person is asked, another turn of the conversation waits, is refuse
     .addEdge(START, 'ask')
     .addEdge('ask', END)
     .compile({ checkpointer: new SkeinSaver(space) })
-  const world = openWorld(space)
+  const world = createWorker(space)
   const events: unknown[] = []
   const onEvent = (event: unknown): number => events.push(event)
   const turn = world.task('turn', {
@@ -145,16 +145,19 @@ test('while a person is asked, another turn of the conversation waits, is refuse
   const stop = new AbortController()
   const working = world.work({ signal: stop.signal })
   const asked = async (): Promise<string[]> =>
-    (await space.tasks.list({ state: 'asking' })).tasks.map(({ says }) => says)
+    (await space.tasks.list({ state: 'escalated' })).tasks.map(({ summary: says }) => says)
   await turn.add('first')
   await vi.waitFor(async () => expect(await asked()).toEqual(['first.']), 30_000)
   await turn.add('wait')
   await turn.add('refuse')
-  await vi.waitFor(async () => expect(await space.tasks.get('turn/refuse')).toMatchObject({ state: 'dropped' }), 30_000)
+  await vi.waitFor(
+    async () => expect(await space.tasks.get('turn/refuse')).toMatchObject({ state: 'cancelled' }),
+    30_000,
+  )
   expect(await space.tasks.get('turn/wait')).toMatchObject({ state: 'blocked', after: ['turn/first'] })
   await turn.add('interrupt')
   await vi.waitFor(async () => expect(await asked()).toEqual(['interrupt.']), 30_000)
-  expect(await space.tasks.get('turn/first')).toMatchObject({ state: 'dropped' })
+  expect(await space.tasks.get('turn/first')).toMatchObject({ state: 'cancelled' })
   expect(events).toHaveLength(2)
   stop.abort()
   await working

@@ -1,9 +1,12 @@
 /** The handling of turns that is common to all agent frameworks. */
-import type { ClientSpace } from '../client/index.ts'
-import { NotDone } from '../world/effect.ts'
-import { missingVersion } from './large-values.ts'
+import type { ClientSpace } from '@skein/client'
+import { RejectedError } from '@skein/worker/effect'
+import { missingVersion } from './chunked-strings.ts'
 
-/** A turn of an agent runs as a task, so another host resumes it if its worker dies. */
+/**
+ * A turn is an agent's handling of one prompt, up to its final reply. It runs as a task, so another host resumes it if
+ * its worker dies.
+ */
 export interface Turn {
   /** Identifies the turn. */
   readonly id: string
@@ -13,12 +16,15 @@ export interface Turn {
    * start.
    */
   ask(name: string, question: string, options?: readonly string[]): Promise<string>
-  /** Requeues the task for a delay, or until another task has finished. */
+  /** Requeues the turn's task for `ms` milliseconds, or until the task with the id `behind` has finished. */
   later(ms: number, behind?: string): Promise<void>
 }
 
 /**
- * What a turn does while another turn of the same conversation is unfinished: wait for it, be cancelled, or cancel it.
+ * What happens when a new turn begins while another turn of the same conversation is unfinished:
+ * - `wait`: the new turn waits.
+ * - `refuse`: the new turn is cancelled.
+ * - `interrupt`: the unfinished turn is cancelled.
  */
 export type IfBusy = 'wait' | 'refuse' | 'interrupt' | undefined
 
@@ -36,12 +42,13 @@ export async function beginTurn(space: ClientSpace, turn: Turn, key: string, ifB
   const { value: holder, exists, version } = await space.register<string>(key).get()
   if (holder === turn.id) return
   const state = holder === undefined ? undefined : (await space.tasks.get(holder))?.state
-  if (holder !== undefined && state !== undefined && state !== 'done' && state !== 'dropped') {
-    if (ifBusy === 'refuse') throw new NotDone(`${holder} of this conversation is not over`, { forGood: true })
-    if (ifBusy === 'interrupt') await space.tasks.answer(holder, 'drop', `${turn.id} interrupts it`)
+  if (holder !== undefined && state !== undefined && state !== 'done' && state !== 'cancelled') {
+    if (ifBusy === 'refuse')
+      throw new RejectedError(`${holder} of this conversation is not over`, { nonRetryable: true })
+    if (ifBusy === 'interrupt') await space.tasks.decide(holder, 'drop', `${turn.id} interrupts it`)
     if (ifBusy === 'wait' || state === 'running') {
-      // The worker of a cancelled turn finds out at its next heartbeat, which with the default lease is every ten
-      // seconds.
+      // After an interrupt, wait ten seconds for the cancelled turn to stop. Its worker learns of the cancellation at
+      // its next heartbeat, and with the default lease, heartbeats are ten seconds apart.
       await (ifBusy === 'wait' ? turn.later(0, holder) : turn.later(10_000))
       return new Promise(() => undefined)
     }

@@ -1,31 +1,31 @@
 /** The health report: current problems of the fleet and its agents. */
-import { healthOf, problemKinds } from './health.ts'
-import { operation } from '../../src/service/operation.ts'
-import { listOf, object, oneOf, string, boolean, integer } from '../../src/base/schema.ts'
+import { getHealthReport, problemKinds } from './health-report.ts'
+import { operation } from '@skein/core/plugin'
+import { boolean, integer, listOf, object, oneOf, string } from '@skein/core/schema'
 
 export const health = object({
-  node: { ...string, description: 'The name of the node that answers.' },
+  node: { ...string, description: 'The name of the responding node.' },
   now: integer,
-  says: { ...string, description: 'The whole in one sentence.' },
-  more: { ...string, description: 'What else matters. Empty if that is all.' },
-  customers: { ...integer, description: 'Those with an agent that should work.' },
-  hurt: { ...integer, description: 'Those of them that have no agent now.' },
-  decisions: { ...integer, description: 'Those that wait for people.' },
-  screens: { ...listOf(string), description: 'Of the console: those for which there is something here.' },
-  troubles: listOf(
+  summary: { ...string, description: 'A one-sentence headline.' },
+  detail: { ...string, description: 'A supplement to the headline. May be empty.' },
+  customers: { ...integer, description: 'The number of customers whose agent should be running.' },
+  affected: { ...integer, description: 'How many of those customers have no working agent.' },
+  decisions: { ...integer, description: 'The number of decisions that await an operator.' },
+  screens: { ...listOf(string), description: 'The optional console screens that have content.' },
+  problems: listOf(
     object({
       kind: oneOf(
         problemKinds,
-        'The most harmful first. `alone`: this node reaches no other. `customer`: an agent does not answer. `twice`: an effect, such as a payment. `loss`: data of which one copy is left. `disk`: it refuses writes. `clock`: it is wrong. `node`: silent, or not complete yet. `plan`: it was taken back. `work`: tasks that do not go on. `decision`: those that wait for people. `budget`: empty, or soon. `drift`: things outside. `ending`: a certificate, a backup, or room for memories.',
+        'In order of severity. `isolated`: this node reaches no peer. `customer`: an agent is down. `duplicate`: an agent or an effect, such as a payment, may have run twice. `data_loss`: corruption, or changes with only one replica. `disk`: a disk rejects writes. `clock`: excessive clock skew. `node`: a node is unreachable or catching up. `rollout`: a plan was rolled back. `tasks`: tasks make no progress. `decision`: decisions await an operator. `budget`: a budget is exhausted, or soon will be. `drift`: external resources differ from their desired state. `maintenance`: a certificate, a backup, log retention or the memory index needs attention.',
       ),
-      says: string,
-      more: { ...string, description: 'The cause, and who is hurt.' },
-      does: { ...string, description: 'What to do.' },
+      summary: string,
+      detail: { ...string, description: 'The cause and the impact.' },
+      remedy: { ...string, description: 'The suggested action.' },
       'since?': integer,
-      'endsAt?': { ...integer, description: 'When it mends itself, or has to be decided.' },
-      mends: { ...boolean, description: 'It mends itself. Nobody has to do anything.' },
-      count: { ...integer, description: 'Of customers, or of the things that it names.' },
-      page: { ...listOf(string), description: 'Its page in the console: the parts of the path.' },
+      'endsAt?': { ...integer, description: 'When the problem resolves itself, or when action is due.' },
+      selfHealing: { ...boolean, description: 'True if no action is required.' },
+      count: { ...integer, description: 'The number of affected customers, or of the items that the summary names.' },
+      page: { ...listOf(string), description: 'The path segments of the console page with details.' },
       'space?': string,
     }),
   ),
@@ -35,13 +35,14 @@ export const healthOperations = [
   operation({
     name: 'health',
     http: 'GET /v1/health',
-    says: 'Lists what is wrong, who is hurt and what to do, the most harmful first. Every node knows the same, as far as it reaches the others.',
-    right: 'any',
+    summary:
+      'Lists current problems with their impact and remedies, most severe first. All nodes that can reach each other report the same problems.',
+    permission: 'any',
     parameters: object({}),
-    answer: health,
-    past: '',
+    response: health,
+    asOfPrefix: '',
     codes: [],
-    isLong: true,
-    run: (service, caller) => healthOf(service, caller),
+    isLarge: true,
+    run: (service, caller) => getHealthReport(service, caller),
   }),
 ]

@@ -1,42 +1,45 @@
 /** The `timeline` operation, which returns the fleet's recent history. */
-import { factKinds, type Course } from './tonight.ts'
-import { operation } from '../../src/service/operation.ts'
-import { count, listOf, number, object, oneOf, string, integer, type Schema } from '../../src/base/schema.ts'
-import { timelineOf } from './timeline.ts'
+import { incidentKinds, type TimeSeries } from './event-text-and-forecasts.ts'
+import { operation } from '@skein/core/plugin'
+import { count, integer, listOf, number, object, oneOf, string, type Schema } from '@skein/core/schema'
+import { buildTimeline } from './timeline.ts'
 
 const span = {
   type: 'array',
   items: integer,
-  description: 'From one time to another.',
+  description: 'A time range: start and end.',
 } as Schema<readonly [from: number, to: number]>
 const timeSeries = {
   type: 'array',
   items: listOf(number),
-  description: 'Pairs of a time and what held from then on.',
-} as Schema<Course>
+  description: 'Pairs of a time and the value from then on.',
+} as Schema<TimeSeries>
 
 export const timeline = object({
   from: integer,
   to: integer,
   now: integer,
-  gaps: { ...listOf(span), description: 'This node did not run then, and knows nothing of nodes and agents.' },
-  'logSince?': { ...integer, description: 'From then on, lists can be read as they were, with `at`.' },
-  nodes: listOf(object({ node: string, name: string, away: listOf(span), behind: listOf(span) })),
-  budgets: listOf(object({ space: string, key: string, left: timeSeries })),
-  facts: listOf(
+  gaps: {
+    ...listOf(span),
+    description: 'Periods in which this node was not running, and so recorded nothing about nodes and agents.',
+  },
+  'logSince?': { ...integer, description: 'The earliest time for which point-in-time reads (`at`) are complete.' },
+  nodes: listOf(object({ node: string, name: string, unreachable: listOf(span), lagging: listOf(span) })),
+  budgets: listOf(object({ space: string, key: string, remaining: timeSeries })),
+  incidents: listOf(
     object({
       kind: oneOf(
-        factKinds,
-        '`disk`: it refuses writes. `empty`: a budget ran out. `away`: a node. `agent`: one with a file does not work. `drift`: things outside are not as wanted.',
+        incidentKinds,
+        '`disk`: a disk rejects writes. `budget`: a budget is exhausted. `node`: a node is unreachable. `agent`: a managed agent is down. `drift`: external resources differ from their desired state.',
       ),
-      name: { ...string, description: 'Of the node, the budget, the agent or the kind of thing.' },
+      name: { ...string, description: 'The name of the node, budget, agent or resource kind.' },
       since: integer,
-      'until?': { ...integer, description: 'Absent while it lasts.' },
+      'until?': { ...integer, description: 'Absent while the incident is ongoing.' },
       'node?': string,
       'space?': string,
       'key?': string,
-      'count?': { ...integer, description: 'Of agents that were there, or things that differ.' },
-      'how?': { ...string, description: 'How most of the things differ.' },
+      'count?': { ...integer, description: 'The number of agents on the node, or of drifted resources.' },
+      'class?': { ...string, description: 'The most common drift class.' },
     }),
   ),
 })
@@ -45,14 +48,16 @@ export const timelineOperations = [
   operation({
     name: 'timeline',
     http: 'GET /v1/timeline',
-    says: 'Returns what this node saw of its fleet in the last days: nodes that were away, drift and budgets.',
-    right: 'any',
+    summary: 'Returns the recent history of the fleet as this node observed it: unreachable nodes, drift and budgets.',
+    permission: 'any',
     parameters: object({
-      'from?': count('In milliseconds. Six hours before `to` by default. The journal has 7 days.'),
-      'to?': count('Now by default.'),
+      'from?': count(
+        'In milliseconds since the epoch. The default is six hours before `to`. The journal retains 7 days.',
+      ),
+      'to?': count('The default is now.'),
     }),
-    answer: timeline,
+    response: timeline,
     codes: [],
-    run: (service, caller, args) => timelineOf(service, caller, args),
+    run: (service, caller, args) => buildTimeline(service, caller, args),
   }),
 ]

@@ -1,17 +1,23 @@
 /**
  * Builds the timeline between two times from this node's journal: the state of its peers, budget levels, and the events
- * that `packages/health/tonight.ts` renders as sentences.
+ * that `packages/health/event-text-and-forecasts.ts` renders as sentences.
  */
-import type { Course, Fact } from './tonight.ts'
-import { asList, type Value } from '../../src/base/value.ts'
-import { completeSince } from '../../src/node/api/space-then.ts'
-import { parseAgentLocation, type JournalName, type PastValues } from '../../src/node/journal.ts'
-import type { TaskView } from '../../src/tasks/view.ts'
-import { hasPermission, isSpaceVisible, type Caller } from '../../src/service/access-rights.ts'
-import { desiredKey } from '../agents/agent-records.ts'
-import type { Service } from '../../src/service/service.ts'
+import type { TimeSeries, Incident } from './event-text-and-forecasts.ts'
+import { asList, type Value } from '@skein/core/common'
+import {
+  completeSince,
+  hasPermission,
+  isSpaceVisible,
+  parseAgentLocation,
+  type Caller,
+  type JournalName,
+  type PastValues,
+  type Service,
+} from '@skein/core/plugin'
+import type { TaskView } from '@skein/core'
+import { desiredKey } from '@skein/agents/status'
 import type { timeline } from './timeline-operations.ts'
-import type { ValueOf } from '../../src/base/schema.ts'
+import type { ValueOf } from '@skein/core/schema'
 
 type Span = readonly [from: number, to: number]
 
@@ -20,13 +26,16 @@ export type Timeline = ValueOf<typeof timeline>
 const defaultRangeMs = 6 * 3_600_000
 /** Maximum data points per budget. Untuned: more than a screen can resolve. */
 const maxPoints = 240
-/** The budgets closest to exhaustion are shown. */
+/** Maximum number of budgets in a timeline. Those closest to exhaustion are shown. */
 const maxBudgets = 50
 const maxTasksRead = 1_000
-/** When a node is stopped, its agents leave up to this long before it does. */
+/**
+ * When a node is stopped, its agents may leave up to this long before the node does. Agents that left within this time
+ * still count as affected by the node's outage.
+ */
 const leavingMs = 10_000
 
-export async function timelineOf(
+export async function buildTimeline(
   service: Service,
   caller: Caller,
   { from, to }: { readonly from?: number; readonly to?: number },
@@ -40,35 +49,35 @@ export async function timelineOf(
   const seriesOfKind = (kind: JournalName[0]): typeof past => past.filter(([[seriesKind]]) => seriesKind === kind)
   const names = node.peers.names()
   const nameOf = (id: string): string => service.nameOf(id, names)
-  const own = { node: node.id, name: nameOf(node.id), away: [], behind: [] }
-  // A node that has left, or has not been heard from since this node started, is shown only if it was unreachable or
-  // lagging.
+  const own = { node: node.id, name: nameOf(node.id), unreachable: [], lagging: [] }
+  // A peer's state is unknown if the peer has left, or has not been heard from since this node started. Show such a
+  // peer only if it was unreachable or lagging during the time range.
   const nodes = seriesOfKind('node')
     .map(([[, id = ''], values]) => ({ id, isKnown: values.at(-1)?.[1] !== null, ...spansOf(values, toMs) }))
-    .filter(({ isKnown, away, behind }) => isKnown || away.length + behind.length > 0)
-    .map(({ id, away, behind }) => ({ node: id, name: nameOf(id), away, behind }))
+    .filter(({ isKnown, unreachable, lagging }) => isKnown || unreachable.length + lagging.length > 0)
+    .map(({ id, unreachable, lagging }) => ({ node: id, name: nameOf(id), unreachable, lagging }))
   const budgets = seriesOfKind('budget').map(([[, space = '', key = ''], values]) => ({
     space,
     key,
-    left: toTimeSeries(values),
+    remaining: toTimeSeries(values),
   }))
-  const facts = [
+  const incidents = [
     ...seriesOfKind('disk').flatMap(([, values]) =>
-      outageFacts(values, { kind: 'disk', name: own.name, node: node.id }),
+      outageIncidents(values, { kind: 'disk', name: own.name, node: node.id }),
     ),
     ...seriesOfKind('budget').flatMap(([[, space = '', key = ''], values]) =>
-      outageFacts(values, { kind: 'empty', name: key, space, key }),
+      outageIncidents(values, { kind: 'budget', name: key, space, key }),
     ),
     ...seriesOfKind('down').flatMap(([[, space = '', name = ''], values]) =>
-      outageFacts(values, { kind: 'agent', name, space }),
+      outageIncidents(values, { kind: 'agent', name, space }),
     ),
     ...seriesOfKind('node').flatMap(([[, id = ''], values]) =>
-      outageFacts(values, { kind: 'away', name: nameOf(id), node: id }).map((fact) => ({
-        ...fact,
-        count: seriesOfKind('agent').filter(([, agent]) => wasThere(agent, id, fact)).length,
+      outageIncidents(values, { kind: 'node', name: nameOf(id), node: id }).map((incident) => ({
+        ...incident,
+        count: seriesOfKind('agent').filter(([, agent]) => wasOnNode(agent, id, incident)).length,
       })),
     ),
-    ...seriesOfKind('drift').flatMap(([[, space = '', name = ''], values]) => driftFacts(values, space, name)),
+    ...seriesOfKind('drift').flatMap(([[, space = '', name = ''], values]) => driftIncidents(values, space, name)),
   ]
   const completeMs = logSince(service, caller)
   return {
@@ -79,18 +88,18 @@ export async function timelineOf(
     ...(completeMs !== undefined && { logSince: completeMs }),
     nodes: [own, ...nodes],
     budgets: budgets.toSorted((a, b) => remainingFraction(a) - remainingFraction(b)).slice(0, maxBudgets),
-    facts,
+    incidents,
   }
 }
 
 /** Returns a budget's remaining amount as a fraction of its peak. */
-function remainingFraction({ left }: Timeline['budgets'][number]): number {
-  return (left.at(-1)?.[1] ?? 0) / Math.max(1, ...left.map(([, amount]) => amount))
+function remainingFraction({ remaining }: Timeline['budgets'][number]): number {
+  return (remaining.at(-1)?.[1] ?? 0) / Math.max(1, ...remaining.map(([, amount]) => amount))
 }
 
 /**
- * Returns the time since which the logs of all spaces visible to the caller are complete. Undefined if none was ever
- * pruned.
+ * Returns the time since which the logs of all spaces visible to the caller are complete. Returns undefined if no log
+ * has ever been pruned.
  */
 function logSince({ node }: Service, caller: Caller): number | undefined {
   const spaces = node.replica.spaces.filter(({ name }) => isSpaceVisible(caller, name))
@@ -99,7 +108,8 @@ function logSince({ node }: Service, caller: Caller): number | undefined {
 }
 
 /**
- * Reports whether the caller may read a journal series. Space-wide figures require read permission on the whole space.
+ * Reports whether the caller may read a time series of the journal. A series about one budget or agent requires read
+ * permission on that entry. A series about a whole space requires read permission on the whole space.
  */
 function mayRead(caller: Caller, [kind, space = '', key = '']: JournalName): boolean {
   if (kind === 'node' || kind === 'name' || kind === 'disk') return true
@@ -110,32 +120,32 @@ function mayRead(caller: Caller, [kind, space = '', key = '']: JournalName): boo
 const isOutage = (value: Value): value is number => typeof value === 'number' && value < 0
 
 /**
- * Returns one fact per outage. A negative value marks an outage and is its negated start time. A restart of this node
- * does not end an outage.
+ * Returns one incident per outage in a time series of the journal. A negative value in the series denotes an outage,
+ * and its absolute value is the time at which the outage began. A restart of this node does not end an outage.
  */
-function outageFacts(values: PastValues, subject: Omit<Fact, 'since'>): Fact[] {
-  const facts: Fact[] = []
+function outageIncidents(values: PastValues, subject: Omit<Incident, 'since'>): Incident[] {
+  const incidents: Incident[] = []
   for (const [at, value] of values) {
-    const last = facts.at(-1)
+    const last = incidents.at(-1)
     if (isOutage(value)) {
-      if (last?.since === -value) facts.pop()
-      facts.push({ ...subject, since: -value })
-    } else if (last !== undefined && last.until === undefined) facts.splice(-1, 1, { ...last, until: at })
+      if (last?.since === -value) incidents.pop()
+      incidents.push({ ...subject, since: -value })
+    } else if (last !== undefined && last.until === undefined) incidents.splice(-1, 1, { ...last, until: at })
   }
-  return facts
+  return incidents
 }
 
-function spansOf(values: PastValues, toMs: number): Pick<Timeline['nodes'][number], 'away' | 'behind'> {
-  const [away, behind]: [Span[], Span[]] = [[], []]
+function spansOf(values: PastValues, toMs: number): Pick<Timeline['nodes'][number], 'unreachable' | 'lagging'> {
+  const [unreachable, lagging]: [Span[], Span[]] = [[], []]
   for (const [index, [at, value]] of values.entries()) {
     const end = values[index + 1]?.[0] ?? toMs
-    if (isOutage(value)) away.push([Math.min(-value, at), end])
-    else if (typeof value === 'number' && value > 0) behind.push([at, end])
+    if (isOutage(value)) unreachable.push([Math.min(-value, at), end])
+    else if (typeof value === 'number' && value > 0) lagging.push([at, end])
   }
-  return { away, behind }
+  return { unreachable, lagging }
 }
 
-function wasThere(agent: PastValues, node: string, { since: from, until = Infinity }: Fact): boolean {
+function wasOnNode(agent: PastValues, node: string, { since: from, until = Infinity }: Incident): boolean {
   return agent.some(([, value]) => {
     const { peer, goneMs = 0 } = parseAgentLocation(value)
     return peer === node && goneMs >= from - leavingMs && goneMs < until
@@ -149,31 +159,33 @@ export async function tasksByBudget(
   space: string,
 ): Promise<ReadonlyMap<string | undefined, readonly TaskView[]>> {
   if (!hasPermission(caller, 'read', space)) return new Map()
-  const { tasks } = await service.known(space).tasks.list({ state: 'waiting', limit: maxTasksRead })
+  const { tasks } = await service.requireSpace(space).tasks.list({ state: 'waiting', limit: maxTasksRead })
   return Map.groupBy(tasks, ({ spend }) => spend?.budget)
 }
 
 /**
- * Converts a drift series to facts. Continuous drift of one type is one fact, even if the number of resources changes.
+ * Converts a drift series to incidents. Continuous drift of one class is one incident, even if the number of resources
+ * changes.
  */
-function driftFacts(values: PastValues, space: string, name: string): readonly Fact[] {
-  const facts: Fact[] = []
+function driftIncidents(values: PastValues, space: string, name: string): readonly Incident[] {
+  const incidents: Incident[] = []
   for (const [at, value] of values) {
-    const last = facts.at(-1)
-    const [count, how, from] = asList(value)
+    const last = incidents.at(-1)
+    const [count, driftClass, from] = asList(value)
     const isOpen = last !== undefined && last.until === undefined
-    if (typeof count !== 'number' || typeof how !== 'string' || typeof from !== 'number') {
-      if (isOpen) facts.splice(-1, 1, { ...last, until: at })
-    } else if (isOpen && last.how === how) facts.splice(-1, 1, { ...last, count: Math.max(count, last.count ?? 0) })
+    if (typeof count !== 'number' || typeof driftClass !== 'string' || typeof from !== 'number') {
+      if (isOpen) incidents.splice(-1, 1, { ...last, until: at })
+    } else if (isOpen && last.class === driftClass)
+      incidents.splice(-1, 1, { ...last, count: Math.max(count, last.count ?? 0) })
     else {
-      if (isOpen) facts.splice(-1, 1, { ...last, until: at })
-      facts.push({ kind: 'drift', name, space, since: from, count, how })
+      if (isOpen) incidents.splice(-1, 1, { ...last, until: at })
+      incidents.push({ kind: 'drift', name, space, since: from, count, class: driftClass })
     }
   }
-  return facts
+  return incidents
 }
 
-export function toTimeSeries(values: PastValues): Course {
+export function toTimeSeries(values: PastValues): TimeSeries {
   const points = values.flatMap(([at, left]) => (left === null ? [] : [[at, Math.max(0, Number(left))] as const]))
   const step = Math.ceil(points.length / maxPoints)
   return points.filter((_, at) => at % step === 0 || at === points.length - 1)

@@ -4,22 +4,21 @@
  * event-loop tick are sent together.
  */
 import type { Connection as Libp2pLink, Stream } from '@libp2p/interface'
-import type { LinkTotals } from '../../src/transport/pulse.ts'
-import { SocketConnection, type SocketParts } from '../../src/transport/socket-connection.ts'
+import { SocketConnection, type LinkTotals, type SocketParts } from '@skein/core/transport'
 import {
   MessageReader,
   encodeMessageHeader,
   streamMarkers,
   type StreamMarker,
   type StreamRead,
-} from './stream-messages.ts'
-import type { ConnectionHandlers } from '../../src/transport/transport.ts'
+} from './message-framing.ts'
+import type { ConnectionHandlers } from '@skein/core'
 
 interface Libp2pParts extends SocketParts {
   readonly link: Libp2pLink
   readonly stream: Stream
   /** Closes the connection immediately. */
-  readonly abort: (why: string) => void
+  readonly abort: (reason: string) => void
 }
 
 /**
@@ -30,7 +29,7 @@ const chunkBytes = 65_000
 const highWaterBytes = 65_536
 
 export class Libp2pConnection extends SocketConnection<Libp2pParts> {
-  readonly #reader = new MessageReader(this.parts.bounds.messageBytes)
+  readonly #reader = new MessageReader(this.parts.limits.messageBytes)
   /** Buffers to send. The first `#queueOffset` bytes of the first buffer have already been sent. */
   #queue: Uint8Array[] = []
   #queueOffset = 0
@@ -45,7 +44,8 @@ export class Libp2pConnection extends SocketConnection<Libp2pParts> {
     const { link, stream } = this.parts
     this.handlers = handlers
     stream.addEventListener('drain', () => this.#flush())
-    // After `drain`, the library may still send buffered data. `idle` follows when that is done.
+    // After `drain`, libp2p may still be sending data from its own buffer. It emits `idle` once that buffer is empty,
+    // so flush again then.
     stream.addEventListener('idle', () => this.#scheduleFlush())
     stream.addEventListener('close', ({ error }) => this.#handleClose(error))
     link.addEventListener('close', ({ error }) => {
@@ -53,7 +53,7 @@ export class Libp2pConnection extends SocketConnection<Libp2pParts> {
       this.#handleClose(error)
       this.parts.ended()
     })
-    // Add this listener last, because data that has already arrived is delivered from here on.
+    // Add the `message` listener last, because adding it starts the delivery of data that has already arrived.
     stream.addEventListener('message', ({ data }) => {
       for (const bytes of data instanceof Uint8Array ? [data] : data) {
         this.#readBytes += bytes.length
@@ -76,13 +76,14 @@ export class Libp2pConnection extends SocketConnection<Libp2pParts> {
   }
 
   protected finish(): void {
-    // The peer closes the connection once it has read everything up to this marker.
+    // The peer closes the connection when it reads the `bye` marker, so it first receives everything that was queued
+    // earlier.
     this.#sendMarker('bye')
-    this.#closeTimer = setTimeout(() => this.destroy(), this.parts.bounds.closeMs)
+    this.#closeTimer = setTimeout(() => this.destroy(), this.parts.limits.closeMs)
   }
 
-  protected abort(why: string): void {
-    this.parts.abort(why)
+  protected abort(reason: string): void {
+    this.parts.abort(reason)
   }
 
   protected ping(): void {
@@ -123,7 +124,7 @@ export class Libp2pConnection extends SocketConnection<Libp2pParts> {
       try {
         stream.send(chunk)
       } catch (error) {
-        return this.fail('peer_lost', `the connection broke: ${(error as Error).message}`, error)
+        return this.fail('peer_lost', `connection failed: ${(error as Error).message}`, error)
       }
     }
     if (this.state !== 'open' || !this.#owesDrained || this.waitingBytes > 0 || stream.writableNeedsDrain) return
@@ -157,16 +158,16 @@ export class Libp2pConnection extends SocketConnection<Libp2pParts> {
     return chunk
   }
 
-  /** Handles one message or marker. Returns false to stop reading. */
+  /** Handles one message or control marker (ping, pong, bye) from the peer. Returns false to stop reading. */
   #handleRead(read: StreamRead): boolean {
-    this.pulse.heard()
+    this.keepalive.received()
     switch (read.kind) {
       case 'bye':
         if (this.state === 'open') this.end(undefined)
         this.#closeLink()
         return false
       case 'broken':
-        this.fail('peer_protocol', read.what)
+        this.fail('peer_protocol', read.message)
         return false
       case 'ping':
         if (this.state === 'open') this.#sendMarker('pong')
@@ -181,16 +182,16 @@ export class Libp2pConnection extends SocketConnection<Libp2pParts> {
 
   /** The peer has closed normally, so close this side too. */
   #closeLink(): void {
-    const { link, abort, bounds } = this.parts
+    const { link, abort, limits } = this.parts
     this.#queue = []
     this.#queuedBytes = 0
-    link.close({ signal: AbortSignal.timeout(bounds.closeMs) }).catch((error: Error) => abort(error.message))
+    link.close({ signal: AbortSignal.timeout(limits.closeMs) }).catch((error: Error) => abort(error.message))
   }
 
   #handleClose(error: Error | undefined): void {
     this.fail(
       'peer_lost',
-      error === undefined ? 'it disconnected without a goodbye' : `it broke: ${error.message}`,
+      error === undefined ? 'the peer disconnected without a close message' : `connection failed: ${error.message}`,
       error,
     )
     this.state = 'closed'

@@ -1,10 +1,13 @@
 /**
- * Configures libp2p for a fleet: tcp, noise, yamux and relayed circuits, with the fleet proof before noise. The library's default
- * limits are meant for browsers and open networks: five connections per second from one host, ten pending, three hundred in total. They
- * are turned off. incoming.ts enforces the fleet's limits instead, before libp2p sets up a connection.
+ * Creates the libp2p instance for a node. It uses TCP or relayed circuits, then the fleet key handshake, Noise and
+ * yamux.
  *
- * Connections are dialled through the transport manager. libp2p's dial queue would merge similar dials and return the same connection
- * twice.
+ * libp2p's default connection limits are turned off, because they are meant for browsers and open networks: five
+ * connections per second from one host, ten pending, three hundred in total. incoming-limits.ts enforces the fleet's
+ * limits instead, before libp2p sets up a connection.
+ *
+ * The caller dials through libp2p's transport manager, which is returned too. libp2p's usual dial queue would merge
+ * similar dials and return the same connection twice.
  */
 import { noise } from '@chainsafe/libp2p-noise'
 import { yamux } from '@chainsafe/libp2p-yamux'
@@ -22,8 +25,8 @@ import type { TransportManager } from '@libp2p/interface-internal'
 import { mdns } from '@libp2p/mdns'
 import { tcp } from '@libp2p/tcp'
 import { createLibp2p } from 'libp2p'
-import { limits } from '../../src/base/limits.ts'
-import type { Identity } from '../../src/transport/transport.ts'
+import { limits } from '@skein/core/common'
+import type { Identity } from '@skein/core/transport'
 import { guardMuxer } from './yamux-guard.ts'
 
 interface HostConfig {
@@ -72,9 +75,10 @@ export async function openHost(config: HostConfig): Promise<Libp2pHost> {
     streamMuxers: [
       guardMuxer(
         yamux({
-          // One for Skein, and some for relaying and identify.
-          maxInboundStreams: relays ? limits.linksIn : 8,
-          maxOutboundStreams: relays ? limits.linksIn : 8,
+          // Skein's protocol needs one stream per connection. The other streams are for the relay and identify
+          // protocols.
+          maxInboundStreams: relays ? limits.inboundLinks : 8,
+          maxOutboundStreams: relays ? limits.inboundLinks : 8,
           streamOptions: { maxStreamWindowSize: windowBytes, inactivityTimeout: unlimited },
         }),
         windowBytes,
@@ -89,24 +93,28 @@ export async function openHost(config: HostConfig): Promise<Libp2pHost> {
       inboundStreamProtocolNegotiationTimeout: handshakeMs,
       outboundStreamProtocolNegotiationTimeout: handshakeMs,
       connectionCloseTimeout: closeMs,
-      // machine/links.ts decides when to reconnect.
+      // Disable libp2p's reconnection, because the node itself decides when to reconnect (machine/links.ts).
       reconnectRetries: 0,
     },
-    // Monitors the connection to a relay, which does not carry Skein's pings.
+    // Skein's own pings do not cover the connection to a relay, so a node behind a relay enables libp2p's connection
+    // monitor.
     connectionMonitor: { enabled: isRelayed },
     peerDiscovery: discovery === undefined ? [] : [mdns({ serviceTag: discovery })],
     services: {
-      // The relay service needs it. This node answers identify requests but sends none by itself.
+      // The relay service depends on the identify service. This node answers identify requests but sends none by
+      // itself.
       identify: identify({ runOnConnectionOpen: false }),
       ...(relays && {
         relay: circuitRelayServer({
-          maxInboundHopStreams: limits.linksIn,
-          maxOutboundStopStreams: limits.linksIn,
-          // Only members can reserve. The default limits would end a relayed link after two minutes or 128 KiB.
-          reservations: { maxReservations: limits.linksIn, applyDefaultLimit: false },
+          maxInboundHopStreams: limits.inboundLinks,
+          maxOutboundStopStreams: limits.inboundLinks,
+          // Only fleet members can obtain a relay reservation. Disable libp2p's default limit, which would end a
+          // relayed link after two minutes or 128 KiB.
+          reservations: { maxReservations: limits.inboundLinks, applyDefaultLimit: false },
         }),
       }),
-      // Not a real service: this is how the library gives access to its components.
+      // A dummy service that captures the transport manager, because libp2p passes its internal components to service
+      // factories.
       parts: ({ transportManager }: { readonly transportManager: TransportManager }) => {
         transports = transportManager
         return {}
@@ -116,7 +124,10 @@ export async function openHost(config: HostConfig): Promise<Libp2pHost> {
   return { libp2p, transports: transports as unknown as TransportManager }
 }
 
-/** The node's key in the form that the library needs. It can sign, but does not reveal the private key. */
+/**
+ * Converts the node's identity to libp2p's private key interface. The result can sign, but does not reveal the private
+ * key.
+ */
 function privateKeyOf(identity: Identity): Ed25519PrivateKey {
   const publicKey = publicKeyFromRaw(identity.publicKey) as Ed25519PublicKey
   return {

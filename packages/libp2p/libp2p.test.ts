@@ -3,7 +3,7 @@ import { multiaddr } from '@multiformats/multiaddr'
 import { afterEach, describe, expect, test } from 'vitest'
 import { ephemeralIdentity, identityOf } from '../../src/node/security/identity.ts'
 import { openHost } from './host.ts'
-import { FleetProof } from './proof.ts'
+import { FleetProof } from './fleet-key-proof.ts'
 import { openLibp2pTransport, type Libp2pTransportOptions } from './libp2p.ts'
 import {
   garbage,
@@ -17,7 +17,7 @@ import {
 import { parseMultiaddress } from '../../src/transport/multiaddress.ts'
 import { End, codeOf, dial, transportSuite, until } from '../../test/support/transport/transport.suite.ts'
 import type { TransportUnderTestOptions, TransportsUnderTest } from '../../test/support/transport/transport.suite.ts'
-import type { Identity, Transport, TransportEvent } from '../../src/transport/transport.ts'
+import type { Identity, Transport, TransportEvent } from '../../src/transport/transport-interface.ts'
 
 const key = (fill: number): Uint8Array => new Uint8Array(32).fill(fill)
 
@@ -30,19 +30,19 @@ function prepare(more: Partial<Libp2pTransportOptions> = {}): () => Promise<Tran
       waitingBytes,
       handshakeMs = 30_000,
       checksOften = false,
-      tell,
+      onEvent,
     }: TransportUnderTestOptions): Promise<Transport> =>
       openLibp2pTransport({
         identity: ephemeralIdentity(),
         listen: at === 'none' ? [] : [at ?? '/ip4/127.0.0.1/tcp/0'],
-        bounds: {
+        limits: {
           ...(checksOften && { checkEveryMs: 30, silentMs: 250 }),
           closeMs: 10_000,
           handshakeMs,
           ...(messageBytes === undefined ? {} : { messageBytes }),
           ...(waitingBytes === undefined ? {} : { waitingBytes }),
         },
-        ...(tell === undefined ? {} : { tell }),
+        ...(onEvent === undefined ? {} : { onEvent }),
         ...more,
       })
     return {
@@ -81,14 +81,14 @@ describe('libp2p', () => {
   const listening = async (options: Partial<Libp2pTransportOptions> = {}) => {
     const events: TransportEvent[] = []
     const ends: End[] = []
-    const tell = (event: TransportEvent): unknown => events.push(event)
-    const transport = open({ listen: ['/ip4/127.0.0.1/tcp/0'], tell, ...options })
+    const onEvent = (event: TransportEvent): unknown => events.push(event)
+    const transport = open({ listen: ['/ip4/127.0.0.1/tcp/0'], onEvent, ...options })
     await transport.listen((connection) => {
       const end = new End(connection)
       ends.push(end)
       return end
     })
-    const reasons = (): unknown[] => events.map((event) => (event.kind === 'refused' ? event.reason : event.code))
+    const reasons = (): unknown[] => events.map((event) => (event.kind === 'rejected' ? event.reason : event.code))
     return { transport, events, ends, reasons, address: transport.addresses[0] as string }
   }
   const secured = (...fills: readonly number[]): Partial<Libp2pTransportOptions> => ({ fleetKeys: fills.map(key) })
@@ -108,7 +108,7 @@ describe('libp2p', () => {
   const gone = (socket: Socket): Promise<unknown> =>
     new Promise((resolve) => (socket.destroyed ? resolve(undefined) : socket.once('close', resolve)))
 
-  test('invalid addresses are refused with a reason', async () => {
+  test('invalid addresses are rejected with a reason', async () => {
     const client = open(secured(1))
     for (const address of [
       '/',
@@ -130,7 +130,9 @@ describe('libp2p', () => {
     const { port } = parseMultiaddress(server.address)
     await dial(open(), `/dns/localhost/tcp/${port}`)
     await dial(open(), `${server.address}/p2p/${peerIdOf(identity)}`)
-    expect(await dialCode(open(), `${server.address}/p2p/${peerIdOf(ephemeralIdentity())}`)).toBe('peer_unproven')
+    expect(await dialCode(open(), `${server.address}/p2p/${peerIdOf(ephemeralIdentity())}`)).toBe(
+      'peer_unauthenticated',
+    )
   })
 
   test('[K6] without a fleet key, only loopback addresses can be bound or dialled, and discovery is off', async () => {
@@ -142,11 +144,11 @@ describe('libp2p', () => {
       `/ip4/192.0.2.1/tcp/1/p2p/${peerIdOf(ephemeralIdentity())}/p2p-circuit`,
     ]) {
       const transport = open({ listen: [address] })
-      expect(await codeOf(transport.listen((connection) => new End(connection)))).toBe('fleet_key_needed')
-      expect(await dialCode(transport, address)).toBe('fleet_key_needed')
+      expect(await codeOf(transport.listen((connection) => new End(connection)))).toBe('fleet_key_required')
+      expect(await dialCode(transport, address)).toBe('fleet_key_required')
     }
-    const looking = open({ discover: { name: '_x._udp.local', found: () => undefined } })
-    expect(await codeOf(looking.listen((connection) => new End(connection)))).toBe('fleet_key_needed')
+    const discovering = open({ discover: { name: '_x._udp.local', found: () => undefined } })
+    expect(await codeOf(discovering.listen((connection) => new End(connection)))).toBe('fleet_key_required')
   })
 
   test('[K7] both ends know the node id of the other, with and without a fleet key', async () => {
@@ -160,12 +162,12 @@ describe('libp2p', () => {
     }
   })
 
-  test('[K7] a peer whose fleet proof and noise show different keys is refused', async () => {
+  test('[K7] a peer whose fleet proof and noise show different keys is rejected', async () => {
     const victim = await listening(secured(1))
     const [member, other] = [ephemeralIdentity(), ephemeralIdentity()]
     const meets = async (identity: Identity): Promise<boolean> => {
       const none = (): void => undefined
-      const proof = new FleetProof({ fleetKeys: [key(1)], identity: member, began: none, refused: none })
+      const proof = new FleetProof({ fleetKeys: [key(1)], identity: member, began: none, onRejected: none })
       const { libp2p, transports } = await openHost({
         identity,
         proof,
@@ -199,27 +201,27 @@ describe('libp2p', () => {
       const { address } = await listening(secured(...theirs))
       for (const [other, mine] of steps.entries()) {
         const code = await codeOf(open(secured(...mine)).dial(address, (connection) => new End(connection), never))
-        expect([at, other, code === 'none']).toEqual([at, other, mine.some((one) => theirs.includes(one))])
+        expect([at, other, code === 'none']).toEqual([at, other, mine.some((end) => theirs.includes(end))])
       }
     }
   })
 
-  test('[K8] a node with another fleet key, or with none, learns only that it was refused', async () => {
+  test('[K8] a node with another fleet key, or with none, learns only that it was rejected', async () => {
     const server = await listening(secured(1))
-    expect(await dialCode(open(secured(2)), server.address)).toBe('peer_refused')
-    expect(await dialCode(open(), server.address)).toBe('peer_refused')
+    expect(await dialCode(open(secured(2)), server.address)).toBe('peer_rejected')
+    expect(await dialCode(open(), server.address)).toBe('peer_rejected')
     expect(server.reasons()).toEqual(['proof', 'proof'])
     const dialled = open(secured(2)).dial(server.address, (connection) => new End(connection), never)
-    await expect(dialled).rejects.toThrow('(does it have another fleet key?)')
+    await expect(dialled).rejects.toThrow('(does it use a different fleet key?)')
     const careless = await listening()
-    expect(await dialCode(open({ ...secured(1), bounds: { handshakeMs: 500 } }), careless.address)).not.toBe('none')
+    expect(await dialCode(open({ ...secured(1), limits: { handshakeMs: 500 } }), careless.address)).not.toBe('none')
     expect([...server.ends, ...careless.ends]).toEqual([])
   })
 
-  test('[K8] a stranger receives no data, whatever it sends', async () => {
-    const server = await listening({ ...secured(1), bounds: { handshakeMs: 500 } })
+  test('[K8] an unauthenticated client receives no data, whatever it sends', async () => {
+    const server = await listening({ ...secured(1), limits: { handshakeMs: 500 } })
     const first = Uint8Array.of(1, 1, ...new Uint8Array(48).fill(7))
-    for (const wish of [
+    for (const payload of [
       Buffer.from('\x13/multistream/1.0.0\n'),
       Buffer.from('GET / HTTP/1.1\r\n\r\n'),
       Buffer.from([first.length, ...first]),
@@ -228,7 +230,7 @@ describe('libp2p', () => {
     ]) {
       const before = server.events.length
       const socket = await rawSocket(server.address)
-      socket.write(wish)
+      socket.write(payload)
       await gone(socket)
       await until(() => server.events.length === before + 1)
       expect(socket.answer().length).toBe(0)
@@ -250,17 +252,17 @@ describe('libp2p', () => {
     await until(() => server.ends[0]?.received.length === 1)
   })
 
-  test('[K11] a peer that is too slow is disconnected, before its proof and after it without a stream', async () => {
-    const server = await listening({ ...secured(1), bounds: { handshakeMs: 100 } })
+  test('[K11] a slow peer is disconnected, both before authenticating and afterwards if it opens no stream', async () => {
+    const server = await listening({ ...secured(1), limits: { handshakeMs: 100 } })
     await gone(await rawSocket(server.address))
     expect(server.reasons()).toEqual(['slow'])
     const silent = await openFreezableMultiway(server.address)
     cleanUps.push(() => silent.close())
     silent.freeze()
-    expect(await dialCode(open({ ...secured(1), bounds: { handshakeMs: 50 } }), silent.address)).toBe(
+    expect(await dialCode(open({ ...secured(1), limits: { handshakeMs: 50 } }), silent.address)).toBe(
       'peer_unreachable',
     )
-    const plain = await listening({ bounds: { handshakeMs: 2_000 } })
+    const plain = await listening({ limits: { handshakeMs: 2_000 } })
     const idle = await openStranger(plain.address)
     cleanUps.push(() => idle.done())
     await until(() => plain.reasons().length === 1)
@@ -268,20 +270,20 @@ describe('libp2p', () => {
     await idle.closed
   })
 
-  test('[K11] strangers are limited, and do not take up the places of known peers', async () => {
-    const bounds = { strangers: 10, strangersPerAddress: 3, linksIn: 2, linksInPerAddress: 2 }
-    const server = await listening({ ...secured(1), bounds })
+  test('[K11] unauthenticated connections are limited, and do not count against authenticated peers', async () => {
+    const limits = { unauthenticated: 10, unauthenticatedPerAddress: 3, inboundLinks: 2, inboundLinksPerAddress: 2 }
+    const server = await listening({ ...secured(1), limits })
     await rawSocket(server.address)
     await rawSocket(server.address)
     const client = open(secured(1))
-    const one = await dial(client, server.address)
+    const first = await dial(client, server.address)
     await dial(client, server.address)
     await codeOf(client.dial(server.address, (connection) => new End(connection), never))
     await until(() => server.events.length === 1)
     await rawSocket(server.address)
     await gone(await rawSocket(server.address))
     expect(server.reasons()).toEqual(['full', 'full'])
-    one.connection.send(Uint8Array.of(1))
+    first.connection.send(Uint8Array.of(1))
     await until(() => server.ends[0]?.received.length === 1)
   })
 
@@ -334,16 +336,18 @@ describe('libp2p', () => {
     const at = { ...secured(1), identity: identityOf(key(43)), relay: true }
     const relay = await listening(at)
     await relay.transport.close()
-    const told: string[] = []
+    const messages: string[] = []
     const behind = await listening({
       ...secured(1),
       listen: [`${relay.address}/p2p-circuit`],
-      bounds: { checkEveryMs: 50 },
-      tell: (event) => void (event.kind === 'refused' && event.direction === 'in' && told.push(event.what)),
+      limits: { checkEveryMs: 50 },
+      onEvent: (event) => void (event.kind === 'rejected' && event.direction === 'in' && messages.push(event.message)),
     })
-    await until(() => told.length > 0)
+    await until(() => messages.length > 0)
     await new Promise((resolve) => setTimeout(resolve, 200))
-    expect(told).toEqual([expect.stringMatching(/^the relay gave no reservation to this node: .*ECONNREFUSED/s)])
+    expect(messages).toEqual([
+      expect.stringMatching(/^the relay did not grant this node a reservation: .*ECONNREFUSED/s),
+    ])
     await listening({ ...at, listen: [relay.address] })
     const client = open(secured(1))
     while ((await codeOf(client.dial(behind.address, (connection) => new End(connection), never))) !== 'none') {
@@ -357,7 +361,7 @@ describe('libp2p', () => {
     const at = { ...secured(1), identity: relaying, relay: true }
     const relay = await listening(at)
     const through = `${relay.address}/p2p-circuit`
-    const behind = await listening({ ...secured(1), listen: [through], bounds: { checkEveryMs: 50 } })
+    const behind = await listening({ ...secured(1), listen: [through], limits: { checkEveryMs: 50 } })
     await dial(open(secured(1)), behind.address)
     await relay.transport.close()
     await (behind.ends[0] as End).ended()

@@ -15,32 +15,26 @@ import type {
   Stream,
 } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
-import { SkeinError, type ErrorCode } from '../../src/base/errors.ts'
-import { isLoopback } from '../../src/base/loopback.ts'
+import { SkeinError, type ErrorCode } from '@skein/core/common'
+import { isLoopback } from '@skein/core/util'
 import { Libp2pConnection } from './connection.ts'
 import { openHost, type Libp2pHost } from './host.ts'
-import { FleetProof } from './proof.ts'
-import { isMultiaddress, multiaddressText, parseMultiaddress } from '../../src/transport/multiaddress.ts'
-import type { Multiaddress } from '../../src/transport/multiaddress.ts'
-import { nodeIdOf } from '../../src/transport/transport.ts'
-import type { Identity, Opened, ConnectionRejectionReason, Transport } from '../../src/transport/transport.ts'
-import { SocketTransport, type SocketOptions } from '../../src/transport/socket-transport.ts'
-import type { IncomingSocket } from '../../src/transport/incoming.ts'
+import { FleetProof } from './fleet-key-proof.ts'
+import { isMultiaddress, multiaddressText, parseMultiaddress, type Multiaddress } from '@skein/core/multiaddress'
+import {
+  nodeIdOf,
+  SocketTransport,
+  type ConnectionRejectionReason,
+  type IncomingSocket,
+  type Libp2pTransportOptions,
+  type Opened,
+} from '@skein/core/transport'
+import type { NodePlugin, Transport } from '@skein/core'
 
-export interface Libp2pTransportOptions extends SocketOptions {
-  /** `/ip4/127.0.0.1/tcp/7400`, or through a relay `/ip4/…/tcp/…/p2p/…/p2p-circuit`. Without any, the transport only dials. */
-  readonly listen?: readonly string[]
-  /** The addresses that peers should dial, if they differ from `listen`. */
-  readonly advertise?: readonly string[]
-  /** The node's identity. Its peer id is derived from it. */
-  readonly identity: Identity
-  /** As with ws: without a key, only loopback is allowed. Any of several keys is accepted. */
-  readonly fleetKeys?: readonly Uint8Array[]
-  /** Relays connections to other members through this node. */
-  readonly relay?: boolean
-  /** Discovers other nodes with the same service name on the local network, by mDNS. */
-  readonly discover?: { readonly name: string; found(node: string, address: string): void }
-}
+export type { Libp2pTransportOptions }
+
+/** Enables multiaddresses on an embedded node: `openNode({ plugins: [libp2pPlugin], listen: '/ip4/…' })`. */
+export const libp2pPlugin = { name: 'libp2p', openLibp2p: openLibp2pTransport } satisfies NodePlugin
 
 const protocol = '/skein/1'
 
@@ -48,10 +42,10 @@ const protocol = '/skein/1'
 interface DialAttempt {
   /** Whether the connection was established. */
   isConnected: boolean
-  /** Whether the peer closed it. */
+  /** Whether the peer closed or reset the connection. */
   isClosedThere: boolean
-  /** Why the peer's proof failed. */
-  refusal: string | undefined
+  /** Why the peer failed the fleet key handshake, if it did. */
+  rejection: string | undefined
 }
 
 export function openLibp2pTransport(options: Libp2pTransportOptions): Transport {
@@ -62,9 +56,15 @@ class Libp2pTransport extends SocketTransport implements Transport {
   readonly name = 'libp2p'
   readonly #options: Libp2pTransportOptions
   readonly #proof: FleetProof
-  /** Keyed by the dial's abort signal, which the library passes on to the proof. */
+  /**
+   * Dials in progress. They are keyed by the dial's abort signal, because libp2p passes that signal on to the
+   * `FleetProof` callbacks.
+   */
   readonly #attempts = new WeakMap<AbortSignal, DialAttempt>()
-  /** Keyed by the `timeline` object, which a connection shares with all objects that the library creates for it. */
+  /**
+   * Incoming connections. They are keyed by the `timeline` property, because libp2p shares that object among all the
+   * wrappers that it creates for one connection.
+   */
   readonly #sockets = new WeakMap<object, IncomingLibp2pSocket>()
   /** The raw connection underlying each libp2p connection, also keyed by `timeline`. */
   readonly #rawConnections = new WeakMap<object, MessageStream>()
@@ -88,11 +88,11 @@ class Libp2pTransport extends SocketTransport implements Transport {
           attempt.isClosedThere = local !== true || isReset(error)
         })
       },
-      refused: (stream, signal, what) => {
+      onRejected: (stream, signal, message) => {
         const attempt = signal && this.#attempts.get(signal)
-        if (attempt !== undefined) attempt.refusal = what
+        if (attempt !== undefined) attempt.rejection = message
         const socket = this.#sockets.get(stream.timeline)
-        if (socket !== undefined) this.incoming.refuse(socket, 'proof', what)
+        if (socket !== undefined) this.incoming.reject(socket, 'proof', message)
       },
     })
   }
@@ -105,7 +105,7 @@ class Libp2pTransport extends SocketTransport implements Transport {
     const { listen = [], advertise, discover, relay = false } = this.#options
     const addresses = listen.map((text) => this.#parse(text))
     if (discover !== undefined && !this.hasFleetKey) {
-      throw new SkeinError('fleet_key_needed', 'discovering nodes on the local network requires a fleet key')
+      throw new SkeinError('fleet_key_required', 'discovering nodes on the local network requires a fleet key')
     }
     if (addresses.length === 0 && discover === undefined) return
     this.#accept = accept
@@ -117,7 +117,8 @@ class Libp2pTransport extends SocketTransport implements Transport {
       try {
         await transports.listen([multiaddr(address.text)])
       } catch (error) {
-        // A relay may be offline. The node still works without it.
+        // Failing to listen through a relay is not fatal: the relay may be offline, and the node still works without
+        // it.
         if (!address.isRelayed) throw listenError(address, error as Error)
       }
       for (const listener of transports.getListeners()) {
@@ -129,13 +130,17 @@ class Libp2pTransport extends SocketTransport implements Transport {
       }
     }
     const self = (await this.#open()).libp2p.peerId.toString()
-    // Peers that dial through a relay must name it by peer id, so include it in the address.
+    // A relayed dial names both the relay and the target by peer id. So if this node is a relay, or is behind one,
+    // append its peer id to the address.
     const named = bound.map((text) => (relay || text.endsWith('/p2p-circuit') ? `${text}/p2p/${self}` : text))
     if (advertise !== undefined) this.bound = named
     this.addresses = advertise ?? named
   }
 
-  /** Periodically requests a new reservation while there is none, because the relay was offline at startup or later. */
+  /**
+   * Periodically requests a relay reservation while the listener has none, as happens if the relay was offline at
+   * startup or went offline later.
+   */
   #renewReservation(listener: Listener, { text }: Multiaddress): void {
     let isRequesting = false
     let isReported = false
@@ -146,11 +151,12 @@ class Libp2pTransport extends SocketTransport implements Transport {
       listener
         .listen(multiaddr(text))
         .catch(({ message }: Error) => {
-          if (!isReported) this.refused('in', text, 'gone', `the relay gave no reservation to this node: ${message}`)
+          if (!isReported)
+            this.reportRejection('in', text, 'gone', `the relay did not grant this node a reservation: ${message}`)
           isReported = true
         })
         .finally(() => (isRequesting = false))
-    }, this.bounds.checkEveryMs).unref()
+    }, this.limits.checkEveryMs).unref()
     this.#closing.signal.addEventListener('abort', () => clearInterval(timer))
   }
 
@@ -162,7 +168,7 @@ class Libp2pTransport extends SocketTransport implements Transport {
 
   async #start(): Promise<Libp2pHost> {
     const { identity, relay = false, listen = [], discover } = this.#options
-    const { handshakeMs, closeMs, linksIn, strangers } = this.bounds
+    const { handshakeMs, closeMs, inboundLinks, unauthenticated } = this.limits
     const host = await openHost({
       identity,
       proof: this.#proof,
@@ -171,10 +177,10 @@ class Libp2pTransport extends SocketTransport implements Transport {
         denyInboundEncryptedConnection: (peer, connection) => !this.#hasProvenKey(peer, connection),
         denyOutboundEncryptedConnection: (peer, connection) => !this.#hasProvenKey(peer, connection),
       },
-      // incoming.ts enforces the actual timeout, which must fire first.
+      // Add a margin, so that the handshake timeout in incoming-limits.ts fires before libp2p's own timeout.
       handshakeMs: handshakeMs + 1000,
       closeMs,
-      sockets: linksIn + strangers,
+      sockets: inboundLinks + unauthenticated,
       relays: relay,
       isRelayed: listen.some((text) => parseMultiaddress(text).isRelayed),
       discovery: discover?.name,
@@ -201,18 +207,18 @@ class Libp2pTransport extends SocketTransport implements Transport {
     if (this.isClosed || this.#accept === undefined) return false
     const socket = new IncomingLibp2pSocket(connection)
     this.#sockets.set(connection.timeline, socket)
-    // Report the library's error before the connection is discarded.
+    // If libp2p closes the connection because of an error, report that error as the reason for the rejection.
     connection.addEventListener('close', ({ error, local }) => {
       if (local === true && error !== undefined && !isReset(error))
-        this.incoming.refuse(socket, 'request', error.message)
+        this.incoming.reject(socket, 'request', error.message)
     })
     this.incoming.add(socket)
     return !socket.destroyed
   }
 
   /**
-   * Checks that the fleet proof and noise authenticated the same key. If they differ, the peer relayed another node's
-   * proof.
+   * Checks that the peer presented the same public key in the fleet key handshake and in the Noise handshake. If the
+   * keys differ, the peer relayed another node's proof of the fleet key.
    */
   #hasProvenKey({ publicKey }: PeerId, connection: MultiaddrConnection): boolean {
     if (publicKey?.type !== 'Ed25519') return false
@@ -228,20 +234,20 @@ class Libp2pTransport extends SocketTransport implements Transport {
 
   #handleStream(stream: Stream, link: Libp2pLink): void {
     if (this.isClosed || this.#accept === undefined || !this.#admit(link)) {
-      return this.#abort(link, 'refused')
+      return this.#abort(link, 'rejected')
     }
-    if (!isOpen(link, stream)) return this.#abort(link, 'it disconnected')
+    if (!isOpen(link, stream)) return this.#abort(link, 'the peer disconnected')
     this.#begin(link, stream, link.remoteAddr.toString(), this.#accept)
   }
 
   async dial(text: string, opened: Opened, signal: AbortSignal): Promise<void> {
     const address = this.#parse(text)
     this.assertOpen()
-    const attempt: DialAttempt = { isConnected: false, isClosedThere: false, refusal: undefined }
-    const timeout = AbortSignal.timeout(this.bounds.handshakeMs)
+    const attempt: DialAttempt = { isConnected: false, isClosedThere: false, rejection: undefined }
+    const timeout = AbortSignal.timeout(this.limits.handshakeMs)
     const cancellation = AbortSignal.any([signal, timeout, this.#closing.signal])
-    // The library ties the socket to the dial's signal for its whole lifetime, so use a separate signal that cannot
-    // fire after the dial.
+    // libp2p destroys the socket whenever the dial's signal aborts, even long after the dial. Give libp2p a separate
+    // signal, which can abort only while the dial is in progress.
     const dialling = new AbortController()
     const abortDial = (): void => dialling.abort(cancellation.reason)
     cancellation.addEventListener('abort', abortDial)
@@ -253,37 +259,42 @@ class Libp2pTransport extends SocketTransport implements Transport {
       link = await transports.dial(multiaddr(address.text), { signal: dialling.signal })
       const stream = await link.newStream(protocol, { signal: dialling.signal, runOnLimitedConnection: true })
       cancellation.throwIfAborted()
-      // A stream that has already closed would never emit its close event.
-      if (!isOpen(link, stream)) throw new Error('it closed the connection during setup')
+      // If the stream has already closed, its close event has been missed and will not fire again. So check its status
+      // here.
+      if (!isOpen(link, stream)) throw new Error('the peer closed the connection during setup')
       this.#begin(link, stream, text, opened)
     } catch (error) {
-      if (link !== undefined) this.#abort(link, 'the setup failed')
-      const [code, reason, what] = this.#dialFailure(attempt, signal, timeout, error as Error)
-      this.refused('out', text, reason, what)
-      throw new SkeinError(code, `${text} could not be dialled: ${what}`, { address: text }, error)
+      if (link !== undefined) this.#abort(link, 'connection setup failed')
+      const [code, reason, message] = this.#dialFailure(attempt, signal, timeout, error as Error)
+      this.reportRejection('out', text, reason, message)
+      throw new SkeinError(code, `cannot dial ${text}: ${message}`, { address: text }, error)
     } finally {
       cancellation.removeEventListener('abort', abortDial)
     }
   }
 
   #dialFailure(
-    { isConnected, isClosedThere, refusal }: DialAttempt,
+    { isConnected, isClosedThere, rejection }: DialAttempt,
     signal: AbortSignal,
     timeout: AbortSignal,
     error: Error,
-  ): [code: ErrorCode, reason: ConnectionRejectionReason, what: string] {
+  ): [code: ErrorCode, reason: ConnectionRejectionReason, message: string] {
     if (this.isClosed) return ['closed', 'gone', 'the transport was closed']
-    if (signal.aborted) return ['aborted', 'gone', 'it was cancelled']
-    if (timeout.aborted) return ['peer_unreachable', 'slow', `no answer within ${this.bounds.handshakeMs} ms`]
-    if (refusal !== undefined) return ['peer_unproven', 'proof', refusal]
+    if (signal.aborted) return ['aborted', 'gone', 'the dial was cancelled']
+    if (timeout.aborted) return ['peer_unreachable', 'slow', `no response within ${this.limits.handshakeMs} ms`]
+    if (rejection !== undefined) return ['peer_unauthenticated', 'proof', rejection]
     if (!isConnected) return ['peer_unreachable', 'gone', error.message]
     if (isClosedThere)
-      return ['peer_refused', 'gone', 'it closed the connection during setup (does it have another fleet key?)']
-    return ['peer_unproven', 'proof', error.message]
+      return [
+        'peer_rejected',
+        'gone',
+        'the peer closed the connection during setup (does it use a different fleet key?)',
+      ]
+    return ['peer_unauthenticated', 'proof', error.message]
   }
 
   #begin(link: Libp2pLink, stream: Stream, remote: string, opened: Opened): void {
-    // The gater has rejected all peers without an Ed25519 key.
+    // The public key is present, because the connection gater (`#hasProvenKey`) rejects peers without an Ed25519 key.
     const node = nodeIdOf(link.remotePeer.publicKey?.raw as Uint8Array)
     const abort = (reason: string): void => this.#abort(link, reason)
     this.begin((common) => new Libp2pConnection({ ...common, link, stream, abort, remote, node }), opened)
@@ -294,7 +305,7 @@ class Libp2pTransport extends SocketTransport implements Transport {
     const error = new Error(reason)
     process.nextTick(() => {
       link.abort(error)
-      // If the upper layers are half closed, the library leaves the raw connection open.
+      // Abort the raw connection too, because libp2p leaves it open if the layers above it are half closed.
       this.#rawConnections.get(link.timeline)?.abort(error)
     })
   }
@@ -307,14 +318,17 @@ class Libp2pTransport extends SocketTransport implements Transport {
 
   protected async end(): Promise<void> {
     this.#closing.abort(new Error('the transport was closed'))
-    this.incoming.closeStrangers()
+    this.incoming.closeUnauthenticated()
     await this.connections.close()
     const host = await this.#host?.catch(() => undefined)
     await host?.libp2p.stop()
   }
 }
 
-/** An incoming libp2p connection, as incoming.ts tracks it. */
+/**
+ * Adapts an incoming libp2p connection to `IncomingSocket`, so that incoming-limits.ts can apply the connection limits
+ * to it.
+ */
 class IncomingLibp2pSocket implements IncomingSocket {
   static #relayed = 0
   readonly remoteAddress: string
@@ -328,7 +342,7 @@ class IncomingLibp2pSocket implements IncomingSocket {
     const host = valueOf('ip4', 'ip6') ?? 'unknown'
     const isRelayed = parts.some(({ name }) => name === 'p2p-circuit')
     this.#connection = connection
-    // All relayed connections have the relay's address, so number them to tell them apart.
+    // All relayed connections have the relay's address, so a counter stands in for the port to tell them apart.
     this.remoteAddress = isRelayed ? `${host} (relayed)` : host
     this.remotePort = isRelayed ? ++IncomingLibp2pSocket.#relayed : Number(valueOf('tcp'))
   }
@@ -342,7 +356,7 @@ class IncomingLibp2pSocket implements IncomingSocket {
   }
 
   destroy(): void {
-    this.#connection.abort(new Error('refused'))
+    this.#connection.abort(new Error('rejected'))
   }
 }
 
@@ -361,7 +375,10 @@ function isOpen(link: Libp2pLink, stream: Stream): boolean {
   return link.status === 'open' && stream.status === 'open'
 }
 
-/** The library joins the errors of all listeners into one text, so find the error code in it. */
+/**
+ * Converts libp2p's listen failure to a `SkeinError`. libp2p joins the errors of all listeners into one message, so the
+ * system error code must be parsed from that message.
+ */
 function listenError({ text }: Multiaddress, error: Error): SkeinError {
   const [name = ''] = /\b(EADDRINUSE|EADDRNOTAVAIL|EACCES|ENOTFOUND)\b/.exec(error.message) ?? []
   const code: ErrorCode = name === 'EADDRINUSE' ? 'address_in_use' : 'address_unavailable'

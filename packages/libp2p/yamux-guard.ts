@@ -1,14 +1,15 @@
 /**
- * Guards against two weaknesses of @chainsafe's yamux that a malicious peer could exploit:
- * - It buffers a frame until it is complete, and only then checks the window. One header could claim 4 GiB.
- * - After invalid data it sends a goodbye. If the connection is already closed, this throws inside an event handler,
- *   which would crash the process.
+ * Guards against two weaknesses of @chainsafe/libp2p-yamux that a malicious peer could exploit:
+ * - The muxer buffers a whole frame before it checks the frame against the receive window. One header could claim 4
+ *   GiB.
+ * - After invalid data, the muxer sends a GoAway frame. If the connection is already closed, that send throws inside an
+ *   event handler, which would crash the process.
  */
 import type { StreamMuxer, StreamMuxerFactory } from '@libp2p/interface'
 
 const headerBytes = 12
 
-/** Tracks the sizes of incoming frames without storing them. */
+/** Parses the yamux frame headers in incoming data to detect oversized frames. It does not buffer frame bodies. */
 export class FrameWatch {
   readonly #frameBytes: number
   readonly #header = new Uint8Array(headerBytes)
@@ -41,7 +42,10 @@ export class FrameWatch {
   }
 }
 
-/** An internal method of the library's muxer, called with all incoming data. */
+/**
+ * Exposes the internal method of the yamux muxer that receives all incoming data, so that `guardMuxer` can intercept
+ * it.
+ */
 interface MuxerInternals {
   onData(data: Uint8Array | Iterable<Uint8Array>): void
 }
@@ -66,7 +70,8 @@ export function guardMuxer(createFactory: () => StreamMuxerFactory, frameBytes: 
           try {
             abort(error)
           } catch {
-            // The caller closes the connection anyway, and the goodbye has no receiver.
+            // Sending yamux's GoAway frame failed. Ignore the error: no peer is left to receive the frame, and the
+            // caller closes the connection anyway.
           }
         }
         return muxer

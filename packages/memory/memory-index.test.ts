@@ -1,9 +1,9 @@
-/** The index of memories, compared with a scan over all of them. */
+/** The memory index, checked against a linear scan. */
 import { expect, test } from 'vitest'
 import { prng } from '../../src/base/prng.ts'
 import { MemoryIndex, IndexQuota, type MemoryChange } from './memory-index.ts'
-import { quantize } from './vectors.ts'
-import { stemOf, tokenize } from './words.ts'
+import { quantize } from './embedding-search.ts'
+import { stemOf, tokenize } from './bm25.ts'
 
 function indexOf(texts: Readonly<Record<string, string>>): MemoryIndex {
   const index = new MemoryIndex()
@@ -54,7 +54,7 @@ test('hostile queries and texts are harmless', () => {
   expect(keys(index, 'constructor')).toEqual(['a'])
 })
 
-test('an entry that may not be read takes no place of another', () => {
+test('an unreadable entry does not count toward the limit', () => {
   const index = new MemoryIndex()
   const vector = quantize([1, 0, 0, 1])
   for (let at = 0; at < 3_000; at++) {
@@ -69,7 +69,7 @@ test('an entry that may not be read takes no place of another', () => {
   expect(index.search('tea', { limit: 2, mayRead, vector }).map(({ key }) => key)).toEqual(['open/a', 'open/b'])
 })
 
-test('what may not be read changes no score', () => {
+test('unreadable entries affect no score', () => {
   const open = { 'open/a': 'tea with lemon', 'open/b': 'tea', 'open/c': 'acct7 and teapots' }
   const hidden = Object.fromEntries(Array.from({ length: 2_000 }, (_, at) => [`hidden/${at}`, `lemon acct${at} tea`]))
   const mayRead = (key: string): boolean => key.startsWith('open/')
@@ -79,9 +79,9 @@ test('what may not be read changes no score', () => {
     )
 })
 
-test('writers of endless words share one room, in which there is always some for another', () => {
-  const room = new IndexQuota(2_000_000)
-  const indexes = [new MemoryIndex(room), new MemoryIndex(room)] as const
+test('writers of unbounded vocabulary share one quota, which always leaves capacity for another writer', () => {
+  const quota = new IndexQuota(2_000_000)
+  const indexes = [new MemoryIndex(quota), new MemoryIndex(quota)] as const
   const words = (at: number): string => Array.from({ length: 1_000 }, (_, next) => `x${at}y${next}`).join(' ')
   for (let at = 0; at < 200; at++) indexes[at % 2]!.change({ key: `evil/${at}`, text: words(at), by: `evil ${at % 5}` })
   const [index, other] = indexes
@@ -94,26 +94,26 @@ test('writers of endless words share one room, in which there is always some for
   expect(index.isWasteful).toBe(true)
   index.end()
   other.end()
-  expect(room.isFor('evil 0')).toBe(true)
+  expect(quota.hasCapacity('evil 0')).toBe(true)
 })
 
-test('facts about a subject that the question names come first, unless its name is a word of every question', () => {
+test('facts about a subject that the query names rank first, unless its name is a stop word', () => {
   const index = new MemoryIndex()
   const facts = { 'ada-moser': 'pays late', ada: 'late late late', what: 'is late', lena: 'ada moser pays her late' }
   for (const [name, text] of Object.entries(facts)) index.change({ key: name, text: `${name} ${text}`, name })
   expect(keys(index, 'What does Ada Moser pay late?').slice(0, 2).toSorted()).toEqual(['ada', 'ada-moser'])
   expect(keys(index, 'What is late?')[0]).toBe('ada')
   expect(index.withoutNames('What does Ada Moser pay late?')).toBe('What does   pay late?')
-  // A name that the caller may not read tells it nothing.
+  // A subject that the caller may not read is not revealed.
   expect(index.withoutNames('What does Lena pay?', (key) => key !== 'lena')).toBe('What does Lena pay?')
   expect(index.withoutNames('Lena')).toBe('Lena')
-  let asked = 0
-  index.withoutNames('lena '.repeat(100), () => ++asked < 0)
-  expect(asked).toBe(1)
+  let checks = 0
+  index.withoutNames('lena '.repeat(100), () => ++checks < 0)
+  expect(checks).toBe(1)
   expect(index.withoutNames(`ada ${'x '.repeat(1_000_000)}`).length).toBeLessThan(50_000)
 })
 
-test('the nearest vectors are found, and not those of texts that changed or left', () => {
+test('the nearest embeddings are found, excluding those of changed or removed texts', () => {
   const index = indexOf({ a: 'one', b: 'two', c: 'three', d: 'four' })
   const search = (): string[] => index.search('five', { limit: 3, vector: quantize([1, 0.1]) }).map(({ key }) => key)
   index.setVector('a', quantize([1, 0]))
@@ -126,15 +126,16 @@ test('the nearest vectors are found, and not those of texts that changed or left
   expect(search()).toEqual(['c'])
 })
 
-/** The keys of the texts that have one of the words, or a longer one. */
+/** The oracle: returns the keys of the texts that contain a query word, by stem or as a substring. */
 function scan(texts: ReadonlyMap<string, string>, query: string): string[] {
-  const asked = tokenize(query)
-  const fits = (word: string): boolean => asked.some((one) => stemOf(word) === stemOf(one) || word.includes(one))
-  return [...texts].filter(([, text]) => tokenize(text).some(fits)).map(([key]) => key)
+  const queryWords = tokenize(query)
+  const matches = (word: string): boolean =>
+    queryWords.some((queryWord) => stemOf(word) === stemOf(queryWord) || word.includes(queryWord))
+  return [...texts].filter(([, text]) => tokenize(text).some(matches)).map(([key]) => key)
 }
 
 test.each([1, 2, 3])(
-  'after random changes it finds what a scan finds, and equal indexes answer alike (seed %i)',
+  'after random changes it matches a linear scan, and equal indexes return identical results (seed %i)',
   (seed) => {
     const chance = prng(seed)
     const words = 'note notes noted noting tea team steam teapot paint painted painting bob order-42 order 42'.split(
@@ -159,7 +160,7 @@ test.each([1, 2, 3])(
   },
 )
 
-test('one letter does not read all words, and one file does not fill the index', () => {
+test('a one-letter query and a long file are both bounded', () => {
   const index = indexOf(Object.fromEntries(Array.from({ length: 3_000 }, (_, at) => [`k${at}`, `a${at}`])))
   expect(index.search('a', { limit: 3_000 })).toHaveLength(1_000)
   const lines = Array.from({ length: 6_000 }, (_, at) => `note ${at}`)

@@ -2,11 +2,11 @@
  * Hybrid search index for the memories of a space, combining BM25 word scores with embedding similarity. It works on
  * keys and texts, and does not know the record format.
  */
-import { compareUtf8 } from '../../src/base/bytes.ts'
-import { splitPlainWords, type Authors } from './authors.ts'
-import { topScores, type TieBreaker, type RankedText, type TextFilter } from './rank.ts'
-import { VectorIndex } from './vectors.ts'
-import { stopWords, maxQueryWords, maxTextCharacters, WordIndex, tokenize } from './words.ts'
+import { compareUtf8 } from '@skein/core/bytes'
+import { splitPlainWords, type Authors } from './trusted-authors.ts'
+import { topScores, type TieBreaker, type RankedText, type TextFilter } from './top-k.ts'
+import { VectorIndex } from './embedding-search.ts'
+import { stopWords, maxQueryWords, maxTextCharacters, WordIndex, tokenize } from './bm25.ts'
 
 export type MemoryChange =
   /** `to` is the target subject of a relation. */
@@ -16,7 +16,7 @@ export type MemoryChange =
       readonly to?: string | undefined
       /** The name of the subject. */
       readonly name?: string | undefined
-      /** The writer. Each writer has a share of the index capacity. */
+      /** The agent that wrote the text. The text counts against that agent's share of the index quota. */
       readonly by?: string | undefined
     }
   | { readonly key: string; readonly removed: true }
@@ -29,21 +29,29 @@ export interface FoundMemory {
 
 interface SearchOptions {
   readonly limit: number
-  /** Entries for which this returns false are excluded, and do not count toward the limit. */
+  /**
+   * Reports whether the caller may read a key. Other keys are excluded from the search, and do not count toward
+   * `limit`.
+   */
   readonly mayRead?: (key: string) => boolean
   /** The embedding of the query. Without it, only words are compared. */
   readonly vector?: Int8Array
-  /** Facts about these subjects by unauthorized authors are ranked last. */
+  /**
+   * The agents that are authorized to state facts about each restricted subject. Facts about such a subject by any
+   * other agent are ranked last.
+   */
   readonly authors?: Authors
 }
 
 /**
- * This many of the best word matches are also scored by embedding, even if they are not among the nearest neighbours.
+ * How many of the best keyword matches are also scored by embedding, even if they are not among the query's nearest
+ * neighbours.
  */
 const wordCandidates = 50
 /**
- * Minimum score of a text promoted for writer diversity, as a fraction of the best score. Untuned: a text below it is
- * about something else.
+ * When one writer dominates the results, `#diversify` promotes texts by other writers. This is the minimum score of
+ * such a text, as a fraction of the best score. A text that scores lower is considered irrelevant to the query.
+ * Untuned.
  */
 const minDiversityScore = 0.01
 /**
@@ -51,17 +59,23 @@ const minDiversityScore = 0.01
  * docs/internals/decisions/recall.md for the measurements.
  */
 const subjectBonus = 8
-/** Further words of a subject's name are ignored. Untuned. */
+/** Maximum number of words of a subject's name that are matched against a query. Further words are ignored. Untuned. */
 const maxNameWords = 4
-/** Fewer removed texts than this do not justify a rebuild. Untuned. */
+/**
+ * The index is rebuilt to reclaim the memory of removed texts only if there are more than this many of them. Untuned.
+ */
 const minRemovedForRebuild = 1_000
 
-/** Further lines of a file are not indexed, because every edit near its beginning renumbers all of them. Untuned. */
+/**
+ * Maximum number of a file's lines that are indexed. Lines are indexed by number, so an edit near the beginning of a
+ * file reindexes all later lines. Untuned.
+ */
 const maxFileLines = 5_000
 
 /**
- * A memory quota shared by the word indexes of several spaces. A writer may allocate only while it holds less than what
- * is free. One writer thus takes at most half, two take a third each, and capacity always remains for another.
+ * Limits the memory that the word indexes of all spaces use together, and keeps one writer from using all of it. A
+ * writer may add texts only while it uses fewer bytes than are still free. A single writer therefore stops at half of
+ * the quota, two writers stop at about a third each, and some room always remains for a new writer.
  */
 export class IndexQuota {
   #freeBytes: number
@@ -71,12 +85,12 @@ export class IndexQuota {
     this.#freeBytes = bytes
   }
 
-  isFor(writer: string): boolean {
+  hasCapacity(writer: string): boolean {
     return (this.#bytesByWriter.get(writer) ?? 0) < this.#freeBytes
   }
 
   /** Charges `bytes` to the writer. A negative amount releases them. */
-  take(writer: string, bytes: number): void {
+  charge(writer: string, bytes: number): void {
     this.#freeBytes -= bytes
     const total = (this.#bytesByWriter.get(writer) ?? 0) + bytes
     if (total === 0) this.#bytesByWriter.delete(writer)
@@ -87,20 +101,30 @@ export class IndexQuota {
 export class MemoryIndex {
   readonly #words = new WordIndex()
   readonly #quota: IndexQuota
-  /** Set when a text was rejected for lack of quota although most of its writer's usage is for removed texts. */
+  /**
+   * Set when a rebuild would give a writer its quota back. Removed texts count against their writer's quota until the
+   * index is rebuilt. The flag is set if a writer's text is refused while removed texts make up most of that writer's
+   * usage.
+   */
   #needsRebuild = false
   #vectors: VectorIndex | undefined
-  /** Keys by text number. The key of a removed text is empty. */
+  /** The key of each text, indexed by the text's numeric id. The key of a removed text is the empty string. */
   readonly #keys: string[] = []
   readonly #numbers = new Map<string, number>()
-  /** Text numbers of relations, by target subject. */
+  /** For each subject, the numeric ids of the relations that point to it. */
   readonly #relations = new Map<string, number[]>()
-  /** Text numbers by subject, keyed by the words of the subject's name. */
+  /**
+   * For each subject, the numeric ids of the texts about it. The map key is the subject's name as space-separated
+   * words.
+   */
   readonly #subjects = new Map<string, number[]>()
   readonly #files = new Map<string, readonly string[]>()
   /** The writer and size of each text, by text number. */
   readonly #shares: { readonly by: string; readonly bytes: number }[] = []
-  /** Bytes per writer: in total, and for removed texts, which occupy memory until the index is rebuilt. */
+  /**
+   * The index's memory use in bytes, per writer. `all` is the total. `removed` is the part used by removed texts, which
+   * occupy memory until the index is rebuilt.
+   */
   readonly #used = new Map<string, { all: number; removed: number }>()
   readonly #isBetter: TieBreaker = (at, other) => compareUtf8(this.#keys[at]!, this.#keys[other]!) < 0
 
@@ -108,9 +132,9 @@ export class MemoryIndex {
     this.#quota = quota
   }
 
-  /** Releases the quota. The index must not be used afterwards. */
+  /** Returns this index's bytes to the shared quota. The index must not be used afterwards. */
   end(): void {
-    for (const [by, { all }] of this.#used) this.#quota.take(by, -all)
+    for (const [by, { all }] of this.#used) this.#quota.charge(by, -all)
     this.#used.clear()
   }
 
@@ -120,8 +144,8 @@ export class MemoryIndex {
   }
 
   /** The writers that have exhausted their quota. */
-  get full(): string[] {
-    return [...this.#used.keys()].filter((by) => !this.#quota.isFor(by))
+  get exhaustedWriters(): string[] {
+    return [...this.#used.keys()].filter((by) => !this.#quota.hasCapacity(by))
   }
 
   has(key: string): boolean {
@@ -129,8 +153,8 @@ export class MemoryIndex {
   }
 
   /**
-   * Whether a rebuild is worthwhile: more than a third of the texts are removed ones, which cost time and memory, or
-   * they block a writer's quota.
+   * Whether a rebuild is worthwhile. Removed texts cost time and memory until the index is rebuilt, so this is true if
+   * they make up more than a third of all texts, or if they are using up a writer's quota.
    */
   get isWasteful(): boolean {
     const removed = this.#keys.length - this.count
@@ -160,11 +184,11 @@ export class MemoryIndex {
     const used = this.#used.get(by)
     if (used === undefined) this.#used.set(by, { all: bytes, removed: 0 })
     else used.all += bytes
-    this.#quota.take(by, bytes)
+    this.#quota.charge(by, bytes)
   }
 
   #hasQuota(by: string = ''): boolean {
-    if (this.#quota.isFor(by)) return true
+    if (this.#quota.hasCapacity(by)) return true
     const used = this.#used.get(by)
     this.#needsRebuild ||= used !== undefined && used.removed > used.all / 2
     return false
@@ -208,7 +232,10 @@ export class MemoryIndex {
     return [...new Set(distinctive)].filter((name) => this.#subjects.get(name)?.some(isVisible))
   }
 
-  /** Removes the subjects' names from a query, leaving what is being asked about them. */
+  /**
+   * Removes the names of known subjects from a query, leaving what is being asked about them. Returns the query
+   * unchanged if nothing else would remain.
+   */
   withoutNames(query: string, mayRead?: (key: string) => boolean): string {
     const named = new Set(this.#namedSubjects(query, mayRead).flatMap((name) => name.split(' ')))
     if (named.size === 0) return query
@@ -222,7 +249,8 @@ export class MemoryIndex {
     const keys = this.#keys
     const readable = mayRead && Uint8Array.from(keys, (key) => (key !== '' && mayRead(key) ? 1 : 0))
     const filter: TextFilter | undefined = readable && ((at) => readable[at] === 1)
-    // Word rarity is computed over the filtered texts only, so a flood of other texts cannot make a word common.
+    // Computes the keyword score of each text that `include` accepts. Word rarity is computed over those texts only, so
+    // a flood of excluded texts cannot make a word look common.
     const scoreWords = (include: TextFilter | undefined): Float64Array => {
       const words = this.#words.scores(query, include)
       for (const name of this.#namedSubjects(query, mayRead))
@@ -250,18 +278,21 @@ export class MemoryIndex {
     return results.map(([at, score]) => ({ key: keys[at]!, score: Math.min(1, Math.max(0, score / bestScore)) }))
   }
 
-  /** Returns the texts that mention a subject for which their writer is not authorized. */
+  /**
+   * Returns the numeric ids of the texts that mention a restricted subject, but whose writer is not one of that
+   * subject's authorized authors.
+   */
   #unconfirmed(authors: Authors = new Map()): ReadonlySet<number> {
     const unconfirmed = new Set<number>()
     for (const [name, agents] of authors)
-      for (const at of this.#words.having(splitPlainWords(name)))
+      for (const at of this.#words.containingAll(splitPlainWords(name)))
         if (!agents.has(this.#shares[at]!.by)) unconfirmed.add(at)
     return unconfirmed
   }
 
   /**
-   * Diversifies the results by writer, because any writer can repeat a query in many texts. A writer with more than
-   * half of the results cedes some to other writers whose texts also match.
+   * Keeps one writer from filling the results, which any writer could do by repeating a query's words in many texts. If
+   * a writer has more than half of the results, some of them are replaced by matching texts from other writers.
    */
   #diversify(
     ranked: readonly RankedText[],
@@ -286,8 +317,8 @@ export class MemoryIndex {
   }
 
   /**
-   * Combines word and embedding scores, best first. Both measure how unlikely so good a match is by chance, so they are
-   * added.
+   * Combines word and embedding scores, and returns the texts best first. Each score is the logarithm of how unlikely
+   * such a good match is by chance, so the two scores can be added.
    */
   #combineScores(
     words: Float64Array,

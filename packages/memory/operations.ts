@@ -1,28 +1,18 @@
 /** Operations on the memory of a space, which agents share regardless of their framework. */
-import type { ErrorCode } from '../../src/base/errors.ts'
-import { limits } from '../../src/base/limits.ts'
-import { changeMemories, embedMemories, listMemories, searchMemories } from './memories.ts'
-import { memoryPrefix } from './layout.ts'
-import { operation } from '../../src/service/operation.ts'
-import { writeResponseFields } from '../../src/service/operations/answers.ts'
-import { paging, writeStatuses, writeParameters } from '../../src/service/parameters.ts'
-import {
-  anyFields,
-  listOf,
-  number,
-  object,
-  oneOf,
-  string,
-  boolean,
-  integer,
-  type Schema,
-} from '../../src/base/schema.ts'
+import { limits, type ErrorCode } from '@skein/core/common'
+import { changeMemories, embedMemories, listMemories, searchMemories } from './read-write-memories.ts'
+import { memoryPrefix } from './storage-layout.ts'
+import { operation, paging, writeParameters, writeResponseFields, writeStatuses } from '@skein/core/plugin'
+import { anyFields, boolean, integer, listOf, number, object, oneOf, string, type Schema } from '@skein/core/schema'
 
-/** Untuned: longer than any real name, and three of them fit in one tool response. */
+/**
+ * Maximum length of a subject's name or a key. It is longer than any real name, and three such names still fit in one
+ * MCP tool response. Untuned.
+ */
 const maxNameCharacters = 800
 const name = { ...string, maxLength: maxNameCharacters }
 const about = { ...name, description: 'The subject, such as `customers/bob`.' }
-const id = { ...string, description: 'Its entry in the space, with which it is corrected and removed.' }
+const id = { ...string, description: 'The entry key of the memory, used to correct or remove it.' }
 const fields: Schema<Readonly<Record<string, unknown>>> = { type: 'object', additionalProperties: true }
 
 export const memoryView = object({
@@ -30,38 +20,42 @@ export const memoryView = object({
   about,
   key: string,
   value: { ...anyFields, description: '`{text}` for a fact, `{text, to}` for a relation, or the value that was set.' },
-  by: { ...string, description: 'The agent that wrote the newest part.' },
-  at: { ...integer, description: 'When that was, in milliseconds.' },
+  by: { ...string, description: 'The agent that last modified it.' },
+  at: { ...integer, description: 'When it was last modified, in milliseconds since the epoch.' },
   createdAt: { ...integer, description: 'When it was added.' },
-  'expires?': { ...integer, description: 'When it is forgotten.' },
+  'expires?': { ...integer, description: 'When it expires.' },
   'reason?': string,
   'replaces?': { ...string, description: 'The memory that this one corrected.' },
   'isUnconfirmed?': {
     ...boolean,
-    description: 'It names a subject about which [only others](../guide/memory.md#authors-of-facts) state the facts.',
+    description:
+      'It mentions a subject for which its writer is not an [authorized author](../guide/memory.md#authors-of-facts).',
   },
-  'score?': { ...number, description: 'How well it fits the query. Only for comparison within one answer.' },
+  'score?': { ...number, description: 'Relevance to the query. Comparable only within one response.' },
 })
 
 const codes: readonly ErrorCode[] = ['invalid_key', 'invalid_token']
 
 const isFound = {
   ...boolean,
-  description: 'False if searches on this node do not find it, because its index has no room for more of the writer.',
+  description: 'False if the memory is not searchable on this node, because its writer has exhausted its index quota.',
 }
 
 const changedId = { ...string, pattern: `^${memoryPrefix}`, examples: [`${memoryPrefix}customers/bob//profile`] }
 
-/** Either a text, optionally relating the subject to another, or a value under a key. */
+/**
+ * The schema of a memory to add. It has either `text`, with `to` if it is a relation to another subject, or a `value`
+ * under a `key`.
+ */
 export const newMemory = {
   ...object({
     about: { ...about, minLength: 1 },
     'text?': { ...string, minLength: 1, description: 'A fact.' },
-    'to?': { ...name, description: 'With `text`: another subject, to which this relation leads.' },
-    'value?': { ...fields, description: 'Instead of `text`: any object, written over the one under `key`.' },
+    'to?': { ...name, description: 'With `text`: the target subject of a relation.' },
+    'value?': { ...fields, description: 'Instead of `text`: any object, which replaces the value under `key`.' },
     'key?': name,
-    'replaces?': { ...changedId, description: 'The id of a memory that was wrong. It is removed.' },
-    'expires?': { ...integer, description: 'When it is forgotten, in milliseconds since 1970, instead of `ttlMs`.' },
+    'replaces?': { ...changedId, description: 'The id of the memory that this one corrects. That memory is removed.' },
+    'expires?': { ...integer, description: 'The expiry time in milliseconds since the epoch. Overrides `ttlMs`.' },
     'isDefault?': { ...boolean, description: 'Write the value only if there is none under its key.' },
   }),
   dependentRequired: { value: ['key'], to: ['text'] },
@@ -73,7 +67,11 @@ export const newMemory = {
 export const memoryChanges = object({
   space: string,
   'memories?': { ...listOf(newMemory), maxItems: limits.transactOperations },
-  'remove?': { ...listOf(changedId), maxItems: limits.transactOperations, description: 'Ids. Edit a file as a text.' },
+  'remove?': {
+    ...listOf(changedId),
+    maxItems: limits.transactOperations,
+    description: 'The ids of the memories to remove. To remove a line of a file, edit the file.',
+  },
   ...writeParameters,
 })
 export const changedMemories = object({
@@ -82,8 +80,8 @@ export const changedMemories = object({
 })
 export const memoryQuery = object({
   space: string,
-  'about?': { ...string, maxLength: 4096, description: 'Only this subject, and those below it.' },
-  'isExact?': { ...boolean, description: 'Without those below it.' },
+  'about?': { ...string, maxLength: 4096, description: 'Only this subject and its descendants.' },
+  'isExact?': { ...boolean, description: 'Exclude descendants.' },
   'key?': { ...string, minLength: 0, maxLength: 4096 },
   'to?': { ...string, description: 'Only relations to this subject.' },
   ...paging,
@@ -92,8 +90,8 @@ export const memoryQuery = object({
 export const memorySearchQuery = object({
   space: string,
   query: string,
-  'about?': { ...string, maxLength: 4096, description: 'Only this subject, and those below it.' },
-  'limit?': { ...paging['limit?'], description: 'How many: 10 by default.' },
+  'about?': { ...string, maxLength: 4096, description: 'Only this subject and its descendants.' },
+  'limit?': { ...paging['limit?'], description: 'The maximum number of results. The default is 10.' },
 })
 
 export const memoryOperations = [
@@ -101,10 +99,10 @@ export const memoryOperations = [
     name: 'changeMemories',
     http: 'POST /v1/memory/{space}',
     body: ['memories', 'remove', 'agent', 'reason'],
-    says: 'Adds, sets and removes memories in one transaction. A fact that is there already is not added twice.',
-    right: 'checked-inside',
+    summary: 'Adds, sets and removes memories in one transaction. Identical facts are deduplicated.',
+    permission: 'checked-inside',
     parameters: memoryChanges,
-    answer: object({ ...writeResponseFields, result: changedMemories }),
+    response: object({ ...writeResponseFields, result: changedMemories }),
     statuses: writeStatuses,
     codes: [
       ...codes,
@@ -124,15 +122,15 @@ export const memoryOperations = [
   operation({
     name: 'memories',
     http: 'GET /v1/memory/{space}',
-    says: 'Lists memories in the order of their ids: those of one subject together.',
-    right: 'checked-inside',
+    summary: 'Lists memories in id order, which groups them by subject.',
+    permission: 'checked-inside',
     parameters: memoryQuery,
-    answer: object(
+    response: object(
       { memories: listOf(memoryView), 'cursor?': string },
       'A page. It may be empty and still have a cursor.',
     ),
     codes,
-    isLong: true,
+    isLarge: true,
     async run(service, caller, args) {
       const { items, cursor } = await listMemories(service, caller, args)
       return { memories: items, ...(cursor !== undefined && { cursor }) }
@@ -142,33 +140,37 @@ export const memoryOperations = [
     name: 'searchMemories',
     http: 'POST /v1/memory/{space}/search',
     body: ['query', 'about', 'limit'],
-    says: 'Finds the memories that fit a question best, by their words, and by their meaning if the node has a model.',
-    right: 'checked-inside',
+    summary:
+      'Returns the memories that best match a query, by keyword search and, if the node has an embedding model, by semantic search.',
+    permission: 'checked-inside',
     parameters: memorySearchQuery,
-    answer: object(
+    response: object(
       {
         memories: listOf(memoryView),
-        by: { ...listOf(oneOf(['words', 'meaning'])), description: 'What was compared.' },
-        'why?': { ...string, description: 'Why the meaning was not compared, although the node has a model.' },
-        'waiting?': {
+        by: { ...listOf(oneOf(['keyword', 'semantic'])), description: 'The search methods that were used.' },
+        'fallbackReason?': {
+          ...string,
+          description: 'Why semantic search was not used, although the node has a model.',
+        },
+        'pendingEmbeddings?': {
           ...integer,
-          description: 'Memories that still wait for their vector. Only their words are compared.',
+          description: 'The number of memories that have no embedding yet, and so match only by keyword.',
         },
       },
-      'The best first.',
+      'Best match first.',
     ),
     codes,
-    isLong: true,
+    isLarge: true,
     run: (service, caller, args) => searchMemories(service, caller, args),
   }),
   operation({
     name: 'embedMemories',
     http: 'POST /v1/memory/{space}/embed',
     body: [],
-    says: 'Makes the embedding model of this node that of the space. All vectors are computed again, in the background.',
-    right: 'checked-inside',
+    summary: 'Switches the space to the embedding model of this node. All embeddings are recomputed in the background.',
+    permission: 'checked-inside',
     parameters: object({ space: string }),
-    answer: object({ model: string }),
+    response: object({ model: string }),
     codes: [...codes, 'embeddings_failed', 'busy', 'store_full', 'store_failed'],
     run: (service, caller, { space }) => embedMemories(service, caller, space),
   }),

@@ -1,6 +1,6 @@
 /**
- * Bundles the web console: the files that a node serves to browsers. A package contains them in `dist/packages/console`. In a
- * checkout, the node bundles the sources itself when a browser asks first.
+ * Bundles the web console, which a node serves to browsers. A package contains the files in `dist/packages/console`. In
+ * a checkout, the node bundles the sources on the first request.
  */
 import { createHash } from 'node:crypto'
 import { readdirSync, readFileSync } from 'node:fs'
@@ -10,19 +10,21 @@ import { limits } from '../../src/base/limits.ts'
 
 const source = join(import.meta.dirname, '../../packages/console')
 
-/** One style sheet: what all screens share, then that of each part and screen. */
+/** The parts of the single style sheet: shared rules first, then those of each component and screen. */
 export function consoleStyle() {
   const others = readdirSync(source, { recursive: true, encoding: 'utf8' }).filter((name) => name.endsWith('.css'))
   const names = new Set(['style.css', ...others.sort()])
   return Array.from(names, (name) => readFileSync(join(source, name), 'utf8')).join('\n')
 }
 
-/** A page uses few of the limits, and does not say what an error means in general. So it gets the numbers alone, and no meanings. */
+/**
+ * Inlines the few limits that the console uses, and strips the meanings of errors, which it does not show.
+ */
 const withoutTables = {
   name: 'without-tables',
   transform(/** @type {string} */ code, /** @type {string} */ id) {
     if (/base.errors\.ts$/.test(id)) return code.replaceAll(/^ +meaning:\s+(['"]).*\1,$/gm, '')
-    if (!code.includes('base/limits.ts')) return undefined
+    if (!/^import \{[^}]*\blimits\b/m.test(code)) return undefined
     return code.replaceAll(/\blimits\.(\w+)/g, (all, name) => String(Reflect.get(limits, name) ?? all))
   },
 }
@@ -40,7 +42,7 @@ export async function bundle(/** @type {Set<string>} */ included = new Set()) {
   try {
     const { output } = await bundler.generate({
       minify: true,
-      // The first page is one file: it comes sooner, and is smaller than its parts.
+      // The first page is a single file, which loads sooner and is smaller than its parts together.
       codeSplitting: { groups: [{ name: 'main', test: /console.main\.ts$/ }] },
       entryFileNames: '[name]-[hash].js',
       chunkFileNames: '[name]-[hash].js',

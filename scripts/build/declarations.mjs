@@ -1,17 +1,17 @@
 /**
- * Reduces the type declarations of a package to those that its users can reach. Otherwise the types of the client would bring
- * those of the whole node, and of packages that a client does not install.
+ * Tree-shakes the type declarations of a package. Otherwise the client's types would pull in those of the whole node,
+ * and of packages that a client does not install.
  */
 import { readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { parseSync } from 'oxc-parser'
 
-/** The remaining text of each file, and the packages that these files import. */
+/** Returns the remaining text of each file, and the packages that these files import. */
 export function declarationsFrom(/** @type {string[]} */ entries) {
   /** @type {Map<string, { statements: any[], names: Set<string>, kept: Set<any> }>} */
   const files = new Map()
   const packages = new Set()
-  /** Names to look for, each in its file. `*` stands for all that the file exports. It grows while it is read. */
+  /** The work list of names to resolve, each with its file. `*` stands for all exports of the file. */
   const wanted = entries.map((file) => ({ file, name: '*' }))
   const want = (/** @type {string} */ from, /** @type {any} */ source, /** @type {string} */ name) => {
     if (source === null) wanted.push({ file: from, name })
@@ -32,7 +32,10 @@ export function declarationsFrom(/** @type {string[]} */ entries) {
       }
       if (node.type === 'ExportAllDeclaration') want(file, node.source, name)
       const declared = node.declaration ?? node
-      const names = [declared.id, ...(declared.declarations ?? []).map((/** @type {any} */ one) => one.id)]
+      const names = [
+        declared.id,
+        ...(declared.declarations ?? []).map((/** @type {any} */ declarator) => declarator.id),
+      ]
       const isNamed = names.some((id) => id?.name === name) || (name === '*' && node.declaration)
       if (!isNamed || kept.has(node)) continue
       kept.add(node)
@@ -43,21 +46,21 @@ export function declarationsFrom(/** @type {string[]} */ entries) {
   return { packages, texts: new Map([...files].map(([file, parts]) => [file, textOf(parts)])) }
 }
 
-/** Each with its comment. */
+/** Returns the top-level statements, each with its comment. */
 function statementsOf(/** @type {string} */ file) {
   const text = readFileSync(file, 'utf8')
   let end = 0
   return parseSync(file, text).program.body.map((node) => ({ node, text: text.slice(end, (end = node.end)) }))
 }
 
-/** Every name in a declaration, except those of its members. */
+/** Returns every identifier in a declaration, except the names of its members. */
 function namesIn(/** @type {any} */ node) {
   if (typeof node !== 'object' || node === null) return []
   if (node.type === 'Identifier') return [node.name, ...namesIn(node.typeAnnotation)]
   return Object.entries(node).flatMap(([key, child]) => (key === 'key' && !node.computed ? [] : namesIn(child)))
 }
 
-/** The compiler writes a type that it has inferred as `import("../schema.ts").Schema`. */
+/** Finds import types: the compiler emits an inferred type as `import("../schema.ts").Schema`. */
 function importTypesIn(/** @type {any} */ node) {
   if (typeof node !== 'object' || node === null) return []
   return [...(node.type === 'TSImportType' ? [node] : []), ...Object.values(node).flatMap(importTypesIn)]
@@ -66,7 +69,7 @@ function importTypesIn(/** @type {any} */ node) {
 function textOf(/** @type {any} */ { statements, kept }) {
   const texts = statements.flatMap(({ node, text }) => {
     if (node.type === 'ExportAllDeclaration' || kept.has(node)) return [text]
-    const specifiers = (node.specifiers ?? []).filter((/** @type {any} */ one) => kept.has(one))
+    const specifiers = (node.specifiers ?? []).filter((/** @type {any} */ specifier) => kept.has(specifier))
     if (specifiers.length === 0) return []
     const from = node.source === null ? '' : ` from ${node.source.raw}`
     if (specifiers[0].type === 'ImportNamespaceSpecifier')

@@ -1,8 +1,8 @@
-/** Names the packages whose code is in a bundle. Their licences demand it, and so does the list of what a release contains. */
+/** Lists the packages whose code is in a bundle, as their licences and the SBOM require. */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 
-/** The version and the licence of each package that one of these files belongs to. */
+/** Returns the version and licence of each package to which one of these files belongs. */
 export function licencesOf(/** @type {Iterable<string>} */ files) {
   const folders = Array.from(files, (file) => /^.*[/\\]node_modules[/\\](@[^/\\]+[/\\])?[^/\\]+/.exec(file)?.[0])
   return [...new Set(folders)]

@@ -1,54 +1,68 @@
 /**
- * Divides the compiled sources in `dist` among the packages, and adds the console. Each package gets the files that its entry points
- * reach, and no others. It fails if a package imports a package that its package.json does not name, or names one that it does not import.
+ * Divides the compiled sources in `dist` among the published packages, and packs each as a tarball in `dist`. A package
+ * gets the files that its entry points reach, and no others. The build fails if a package imports a dependency that its
+ * manifest does not list, or lists one that it does not import.
  */
-import { copyFileSync, existsSync, mkdirSync, readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { execSync } from 'node:child_process'
+import { cpSync, globSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { isBuiltin } from 'node:module'
-import { dirname, join, relative } from 'node:path'
+import { dirname, join, relative, sep } from 'node:path'
+import { fileURLToPath } from 'node:url'
 import { parseSync } from 'oxc-parser'
 import { rolldown } from 'rolldown'
 import { bundle } from './console.mjs'
 import { declarationsFrom } from './declarations.mjs'
 import { licencesOf } from './licences.mjs'
+import { publishedPackages, root } from './manifests.mjs'
 
-const root = join(import.meta.dirname, '../..')
 const dist = join(root, 'dist')
-
-const published = readdirSync(join(root, 'packages')).filter((name) =>
-  existsSync(join(root, 'packages', name, 'package.json')),
-)
-const parts = published.map((name) => {
-  const folder = join(root, 'packages', name)
-  return { folder, texts: textsOf(folder) }
-})
-// `skein` finds the transport for libp2p in a package of its own, if that is installed.
-writeFileSync(join(dist, 'packages', 'libp2p', 'libp2p.js'), "export * from 'skein-libp2p'\n")
 const automerge = join(root, 'node_modules', '@automerge', 'automerge')
-/** The files whose code the package includes. */
+/** The third-party files whose code the package `skein` includes. */
 const included = new Set([join(automerge, 'package.json')])
-for (const file of ['src/service/mcp/library.js', 'packages/cli/observe/metrics.js']) await include(join(dist, file))
-parts.push({ folder: root, texts: textsOf(root, ['dist/packages/cli/main.js']) })
 
-for (const { folder, texts } of parts) {
-  rmSync(join(folder, 'dist'), { recursive: true, force: true })
-  for (const [file, text] of texts) {
-    const path = join(folder, relative(root, file))
-    mkdirSync(dirname(path), { recursive: true })
-    writeFileSync(path, text)
+for (const file of globSync('**/*.{js,d.ts}', { cwd: dist })) resolveWorkspaceImports(join(dist, file))
+for (const file of ['src/service/mcp/sdk.js', 'packages/cli/telemetry/metrics.js']) await include(join(dist, file))
+
+for (const { readme, files = [], unexported = [], manifest } of publishedPackages) {
+  const folder = join(dist, 'npm', manifest.name)
+  write(join(folder, 'package.json'), `${JSON.stringify(manifest, undefined, 2)}\n`)
+  for (const [file, text] of textsOf(manifest, unexported)) write(join(folder, relative(root, file)), text)
+  cpSync(join(root, readme, 'README.md'), join(folder, 'README.md'))
+  for (const path of ['LICENSE', ...files]) {
+    cpSync(join(root, path), join(folder, path), { recursive: true, filter: (source) => !source.endsWith('.png') })
   }
-  if (folder !== root) copyFileSync(join(root, 'LICENSE'), join(folder, 'LICENSE'))
 }
-mkdirSync(join(dist, 'included', 'automerge'), { recursive: true })
-for (const name of ['fullfat_node.cjs', 'automerge_wasm_bg.wasm']) {
-  copyFileSync(join(automerge, 'dist', 'cjs', name), join(dist, 'included', 'automerge', name))
-}
-const chat = join('packages', 'agents', 'hire', 'chat.html')
-copyFileSync(join(root, chat), join(dist, chat))
-mkdirSync(join(dist, 'packages', 'console'), { recursive: true })
-for (const [name, text] of await bundle(included)) writeFileSync(join(dist, 'packages', 'console', name), text)
-writeFileSync(join(dist, 'included', 'LICENSES'), licencesOf(included))
+await addAssets(join(dist, 'npm', 'skein', 'dist'))
 
-/** Puts the packages that this file imports into the file, without their unused parts. Users do not install them. */
+const folders = publishedPackages.map(({ manifest }) => `./npm/${manifest.name}`)
+const tarballs = execSync(`npm pack --silent ${folders.join(' ')}`, { cwd: dist, encoding: 'utf8' })
+for (const name of tarballs.trim().split('\n')) console.log(join('dist', name))
+
+function write(/** @type {string} */ path, /** @type {string} */ text) {
+  mkdirSync(dirname(path), { recursive: true })
+  writeFileSync(path, text)
+}
+
+/** The `@skein` workspaces are not published, so their names become relative paths to the compiled files. */
+function resolveWorkspaceImports(/** @type {string} */ file) {
+  const resolved = readFileSync(file, 'utf8').replaceAll(/(['"])(@skein\/[\w/-]+)\1/g, (_match, _quote, name) => {
+    const compiled = join(dist, relative(root, fileURLToPath(import.meta.resolve(name)))).replace(/\.ts$/, '.js')
+    const path = relative(dirname(file), compiled).replaceAll(sep, '/')
+    return `'${path.startsWith('.') ? path : `./${path}`}'`
+  })
+  writeFileSync(file, resolved)
+}
+
+/** Adds Automerge, the console, and the licences of all included code. */
+async function addAssets(/** @type {string} */ target) {
+  for (const name of ['fullfat_node.cjs', 'automerge_wasm_bg.wasm']) {
+    cpSync(join(automerge, 'dist', 'cjs', name), join(target, 'included', 'automerge', name))
+  }
+  for (const [name, text] of await bundle(included)) write(join(target, 'packages', 'console', name), text)
+  write(join(target, 'included', 'LICENSES'), licencesOf(included))
+}
+
+/** Inlines the packages that this file imports, tree-shaken, so that users need not install them. */
 async function include(/** @type {string} */ file) {
   const bundler = await rolldown({
     input: file,
@@ -60,9 +74,9 @@ async function include(/** @type {string} */ file) {
   for (const id of output[0].moduleIds) included.add(id)
 }
 
-/** The files that the package in this folder needs. */
-function textsOf(/** @type {string} */ folder, /** @type {string[]} */ unexported = []) {
-  const { exports, dependencies, peerDependencies } = JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8'))
+/** Returns the text of each compiled file that a package needs. */
+function textsOf(/** @type {any} */ manifest, /** @type {string[]} */ unexported) {
+  const { exports, dependencies, peerDependencies } = manifest
   const paths = [...JSON.stringify(exports).matchAll(/"\.\/(dist\/[^"]+)"/g)].map(([, path = '']) => path)
   const entries = [...paths, ...unexported].map((path) => join(root, path))
   const { texts, packages } = declarationsFrom(entries.filter((entry) => entry.endsWith('.d.ts')))
@@ -79,15 +93,15 @@ function textsOf(/** @type {string} */ folder, /** @type {string[]} */ unexporte
   const foreign = [...packages].filter((name) => !isBuiltin(name))
   const imported = new Set(foreign.map((name) => /^(@[^/]+\/)?[^/]+/.exec(name)?.[0]))
   const wrong = [...imported.symmetricDifference(new Set(Object.keys({ ...dependencies, ...peerDependencies })))]
-  if (wrong.length > 0) throw new Error(`${folder}: package.json and the imports differ in ${wrong.join(', ')}`)
+  if (wrong.length > 0) throw new Error(`${manifest.name}: the manifest and the imports differ in ${wrong.join(', ')}`)
   return texts
 }
 
-/** Comments are a sixth of the scripts. The declarations keep theirs, for editors. */
+/** Strips comments, which make up a sixth of the scripts. Declarations keep theirs, for editors. */
 function withoutComments(/** @type {string} */ file, /** @type {string} */ text) {
   let [result, at] = ['', 0]
   for (const { value, start, end } of parseSync(file, text).comments) {
-    // A comment of several lines ends a statement as a line break does.
+    // A multi-line comment terminates a statement, as a line break does.
     result += text.slice(at, start) + (value.includes('\n') ? '\n' : '')
     at = end
   }

@@ -1,14 +1,15 @@
 /** Generates the layer diagram in docs/internals/architecture.md from the imports in the source tree. */
 import { readFile } from 'node:fs/promises'
-import { join, posix } from 'node:path'
+import { join } from 'node:path'
 import { findLayer, isTestCode, parseSourceTree } from '../../test/repo/architecture/rules.ts'
+import { resolveImport } from '../../test/repo/architecture/workspaces.ts'
 
-const width = 44
+const width = 52
 
-/** Returns the directory that represents the file in the diagram. Registries and single-file layers are not shown. */
+/** Returns the directory that represents the file in the diagram. Single-file layers are not shown. */
 function diagramDirectory(path: string): string | undefined {
   const layer = findLayer(path)
-  if (layer === undefined || layer.registry === true || !layer.path.endsWith('/')) return undefined
+  if (layer === undefined || !layer.path.endsWith('/')) return undefined
   return path.startsWith('src/') ? path.split('/').slice(0, 2).join('/') : layer.path.slice(0, -1)
 }
 
@@ -25,9 +26,7 @@ export async function renderLayerDiagram(root: string, paths: readonly string[])
     const imported = dependencies.get(directory) ?? new Set()
     dependencies.set(directory, imported)
     for (const { specifier } of imports) {
-      const target = specifier.startsWith('.')
-        ? diagramDirectory(posix.join(posix.dirname(path), specifier))
-        : undefined
+      const target = diagramDirectory(resolveImport(path, specifier) ?? '')
       if (target !== undefined && target !== directory) imported.add(target)
     }
   }

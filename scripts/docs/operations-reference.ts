@@ -1,12 +1,11 @@
-/** Writes the tables of docs/reference/http.md and stream.md from the rows of the operations and routes. */
-import { methodOf, routePath, argumentLocations } from '../../src/service/http/request.ts'
+/** Generates the tables in docs/reference/http.md and stream.md from the operation and route registries. */
+import { methodOf, routePath, argumentLocations } from '../../src/service/http/request-mapping.ts'
 import type { Route } from '../../src/service/http/route.ts'
-import { routes } from '../../src/service/http/routes/all-routes.ts'
-import { operations } from '../../src/service/operations/all-operations.ts'
 import type { Schema } from '../../src/base/schema.ts'
+import { routes, operations } from '../../test/support/daemon-routes.ts'
 
-/** What every write takes. The pages explain it once. */
-const usual: readonly string[] = [
+/** The parameters common to all writes, which the pages explain once. */
+const commonWriteParameters: readonly string[] = [
   'agent',
   'reason',
   'durability',
@@ -17,7 +16,7 @@ const usual: readonly string[] = [
   'idempotencyKey',
 ]
 
-/** `space, name?, ...`: the last one stands for what every write takes. */
+/** Formats the parameters as `space, name?, ...`, where the ellipsis stands for the common write parameters. */
 function namesIn(schema: Schema): readonly string[] {
   const { properties = {}, required = [] } = schema as {
     readonly properties?: object
@@ -25,13 +24,13 @@ function namesIn(schema: Schema): readonly string[] {
   }
   const names = Object.keys(properties)
   const isWrite = names.includes('reason')
-  const own = names.filter((name) => !isWrite || !usual.includes(name))
+  const own = names.filter((name) => !isWrite || !commonWriteParameters.includes(name))
   return [...own.map((name) => (required.includes(name) ? name : `${name}?`)), ...(isWrite ? ['...'] : [])]
 }
 
-/** The fields of an answer. Without any, its description says what it is. */
-function answerText({ answer }: Route): string {
-  const names = namesIn(answer)
+/** Formats the fields of a response, or its description if it has none. */
+function answerText({ response }: Route): string {
+  const names = namesIn(response)
   return names.length === 0 ? '' : `\`{${names.join(', ')}}\``
 }
 
@@ -49,7 +48,7 @@ export function routeRows(): string {
     const path = `${methodOf(route)} ${routePath(route)}${query.length > 0 ? `?${query.join('&')}` : ''}`
     const sent =
       typeof route.body === 'string' ? `\`${route.body}\`` : body.length > 0 ? `\`{${body.join(', ')}}\`` : ''
-    return cellsOf([`\`${path}\``, sent, answerText(route), route.says])
+    return cellsOf([`\`${path}\``, sent, answerText(route), route.summary])
   })
   return `| Route | Body | Answer | Does |\n| --- | --- | --- | --- |\n${rows.join('')}`
 }
@@ -58,7 +57,7 @@ export function streamRows(): string {
   const rows = operations.flatMap((operation) => {
     if (operation.name === undefined) return []
     const request = [`id, do: "${operation.name}"`, ...namesIn(operation.parameters)].join(', ')
-    return [cellsOf([`\`{${request}}\``, answerText(operation as unknown as Route), operation.says])]
+    return [cellsOf([`\`{${request}}\``, answerText(operation as unknown as Route), operation.summary])]
   })
   return `| Request | Answer | Does |\n| --- | --- | --- |\n${rows.join('')}`
 }

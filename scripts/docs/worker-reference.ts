@@ -1,27 +1,27 @@
-/** The page `docs/reference/world.md`, made from the types that `skein/world` exports and from their comments. */
+/** Generates `docs/reference/worker.md` from the types that `skein/worker` exports, and from their comments. */
 import { parseSync } from 'oxc-parser'
 
-/** In the order in which a reader needs them. */
+/** In reading order. */
 const parts: readonly (readonly [path: string, names: readonly string[]])[] = [
-  ['packages/world/world.ts', ['World', 'WorkOptions']],
+  ['packages/worker/worker.ts', ['TaskWorker', 'WorkOptions']],
   [
-    'packages/world/task.ts',
+    'packages/worker/task-definition.ts',
     [
       'TaskOptions',
       'EffectOptions',
-      'Once',
+      'EffectPolicy',
       'UndoOptions',
       'AddOptions',
       'Callable',
       'Task',
       'QuestionOptions',
-      'Made',
+      'EffectResult',
     ],
   ],
-  ['packages/world/attempt.ts', ['Attempt']],
-  ['packages/world/effect.ts', ['NotDone']],
-  ['packages/world/reconciler.ts', ['ReconcilerOptions', 'Reconciler', 'Plan']],
-  ['packages/world/system.ts', ['System', 'ListOptions']],
+  ['packages/worker/attempt.ts', ['Attempt']],
+  ['packages/worker/effect.ts', ['RejectedError']],
+  ['packages/worker/reconciler/reconciler.ts', ['ReconcilerOptions', 'Reconciler', 'Plan']],
+  ['packages/worker/reconciler/adapter-interface.ts', ['ResourceAdapter', 'ListOptions']],
 ]
 
 interface Node {
@@ -42,13 +42,13 @@ interface Member extends Node {
   readonly value?: Node & { readonly body?: Node | null }
 }
 
-export async function worldSections(read: (path: string) => Promise<string>): Promise<string> {
+export async function workerSections(read: (path: string) => Promise<string>): Promise<string> {
   const sections: string[] = []
   for (const [path, names] of parts) {
     const source = await read(path)
     const { program, comments } = parseSync(path, source)
-    /** The comment that ends before this place, in one line. */
-    const before = (start: number): string => {
+    /** Returns the comment that immediately precedes this offset, as one line. */
+    const commentBefore = (start: number): string => {
       const comment = comments.findLast(({ end }) => end <= start)
       if (comment === undefined || source.slice(comment.end, start).trim() !== '') return ''
       return comment.value
@@ -56,30 +56,32 @@ export async function worldSections(read: (path: string) => Promise<string>): Pr
         .replaceAll(/\s+/g, ' ')
         .trim()
     }
-    const found = (program.body as unknown as readonly Node[]).flatMap((statement) => {
+    const declarations = (program.body as unknown as readonly Node[]).flatMap((statement) => {
       const { declaration } = statement as unknown as { readonly declaration?: Declaration | null }
-      return declaration?.id === undefined ? [] : [{ declaration, says: before(statement.start) }]
+      return declaration?.id === undefined ? [] : [{ declaration, description: commentBefore(statement.start) }]
     })
     for (const name of names) {
-      const one = found.find(({ declaration }) => declaration.id.name === name)
-      if (one === undefined) throw new Error(`${path} exports no ${name}`)
-      const members = one.declaration.body.body
-        // The last one of several signatures is for the compiler.
+      const exported = declarations.find(({ declaration }) => declaration.id.name === name)
+      if (exported === undefined) throw new Error(`${path} exports no ${name}`)
+      const members = exported.declaration.body.body
+        // The implementation signature of an overloaded method is omitted.
         .filter((member, at, all) => !isBodyOf(member, all[at - 1]))
-        .map((member) => ({ says: before(member.start), shown: shownOf(source, member) }))
-        .filter(({ says, shown }) => shown !== undefined && !says.startsWith('@internal'))
+        .map((member) => ({ description: commentBefore(member.start), signature: signatureOf(source, member) }))
+        .filter(({ description, signature }) => signature !== undefined && !description.startsWith('@internal'))
       // An overload without a comment belongs to the one before it.
-      const rows = members.map(({ says, shown }) => `| \`${escaped(shown ?? '')}\` | ${escaped(says)} |\n`)
+      const rows = members.map(
+        ({ description, signature }) => `| \`${escaped(signature ?? '')}\` | ${escaped(description)} |\n`,
+      )
       sections.push(
-        `## ${name}\n\n${one.says === '' ? '' : `${one.says}\n\n`}| member | |\n| --- | --- |\n${rows.join('')}`,
+        `## ${name}\n\n${exported.description === '' ? '' : `${exported.description}\n\n`}| member | |\n| --- | --- |\n${rows.join('')}`,
       )
     }
   }
   return sections.join('\n')
 }
 
-/** A member as its author wrote it, without its body. Undefined for one that is private. */
-function shownOf(source: string, member: Member): string | undefined {
+/** Returns a member's source without its body, or undefined if it is private. */
+function signatureOf(source: string, member: Member): string | undefined {
   const { key, value } = member
   if (key?.type === 'PrivateIdentifier' || key?.name === 'constructor') return undefined
   const end = value?.body?.start ?? member.end

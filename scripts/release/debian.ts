@@ -1,17 +1,17 @@
-/** Builds the Debian packages and the image, and tries both in a bare Debian. */
+/** Builds the Debian packages and the container image, and smoke-tests both on a minimal Debian system. */
 import { execFile } from 'node:child_process'
 import { cp, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
-import { dockerEngine } from '../../test/support/systems/real.test-kit.ts'
+import { dockerEngine } from '../../test/support/adapters/real-services.test-kit.ts'
 import { manifest, root } from './npm.ts'
 
 const execute = promisify(execFile)
-/** Debian's names of architectures, and Node's. */
+/** Maps Debian architecture names to those of Node. */
 const architectures = { amd64: 'x64', arm64: 'arm64' } as const
 export const ownArchitecture: string = process.arch === 'x64' ? 'amd64' : process.arch
-/** As long as a container may take until it counts as unhealthy. */
+/** How long a container may take before it counts as unhealthy. */
 const startMs = 120_000
 
 /** Each package contains the Node.js that the project has pinned, because Debian's is too old. */
@@ -32,7 +32,7 @@ export async function buildPackages(installed: string, work: string, release: st
     await execute('npm', ['pack', `${node}@${version}`, '--prefer-offline'], { cwd: work })
     const flat = ['--transform=s,.*/,,', `--directory=${library}`]
     await execute('tar', ['-xzf', join(work, `${node}-${version}.tgz`), ...flat, 'package/bin/node', 'package/LICENSE'])
-    // The usual xz makes 34 instead of 43 MB, in twenty times the time.
+    // The default, xz, yields 34 MB instead of 43 MB but takes twenty times as long.
     await execute('dpkg-deb', ['-Zzstd', '-z9', '--root-owner-group', '--build', tree, release])
   }
 }
@@ -50,7 +50,7 @@ export async function tryImage(work: string, release: string): Promise<number> {
   const docker = async (...args: readonly string[]): Promise<string> =>
     (await execute('docker', args, { env: { ...process.env, ...own } })).stdout.trim()
   if (engine) {
-    // An engine of our own reaches no registry. The base image consists of these packages.
+    // The private engine cannot reach a registry, so the base image is built from these packages.
     const archive = join(work, 'debian.tar')
     const without = ['doc', 'locale', 'man'].map((name) => `--dpkgopt=path-exclude=/usr/share/${name}/*`)
     await execute('mmdebstrap', ['--variant=minbase', ...without, 'bookworm', archive])
@@ -66,7 +66,7 @@ export async function tryImage(work: string, release: string): Promise<number> {
   return Number(await docker('image', 'inspect', '--format={{.Size}}', image))
 }
 
-/** Does as systemd would. */
+/** Returns a shell command that starts the node as systemd would from the unit. */
 async function commandOfUnit(): Promise<string> {
   const unit = await readFile(join(root, 'deploy/skein.service'), 'utf8')
   const setting = (name: string): string => new RegExp(`^${name}=(.*)$`, 'm').exec(unit)?.[1] ?? ''

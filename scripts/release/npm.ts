@@ -1,7 +1,7 @@
 /** Packs the npm packages and installs them in empty folders. */
 import { execFile } from 'node:child_process'
-import { mkdir, readFile, readdir, writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
+import { cp, mkdir, readFile, readdir, writeFile } from 'node:fs/promises'
+import { basename, join } from 'node:path'
 
 export const root: string = join(import.meta.dirname, '../..')
 export const manifest = JSON.parse(await readFile(join(root, 'package.json'), 'utf8')) as {
@@ -10,7 +10,7 @@ export const manifest = JSON.parse(await readFile(join(root, 'package.json'), 'u
   readonly devDependencies: { readonly node: string }
 }
 
-/** Runs a program to its end and returns all that it printed. */
+/** Runs a command to completion and returns its output. */
 export function printed(cwd: string, program: string, ...args: string[]): Promise<string> {
   return new Promise((resolve) => {
     const options = { cwd, shell: process.platform === 'win32' && program === 'npm' }
@@ -20,14 +20,12 @@ export function printed(cwd: string, program: string, ...args: string[]): Promis
 
 /** Builds the packages and writes them to the folder. */
 export async function pack(folder: string): Promise<void> {
-  const problems = await printed(root, process.execPath, 'scripts/run.mjs', 'build')
-  if (problems !== '') throw new Error(problems)
-  const published = ['--workspace', 'skein-client', '--workspace', 'skein-libp2p', '--include-workspace-root']
-  const args = ['pack', '--ignore-scripts', ...published, '--pack-destination', folder]
-  await printed(root, 'npm', ...args)
+  const output = await printed(root, process.execPath, 'scripts/run.mjs', 'build')
+  if (!/^(?:dist.\S+\.tgz\n){3}$/.test(output)) throw new Error(output)
+  for (const path of output.trim().split('\n')) await cp(join(root, path), join(folder, basename(path)))
 }
 
-/** The versions are those of our lockfile, so that npm finds them in its cache. */
+/** Uses the versions from the lockfile, so that npm finds them in its cache. */
 export async function emptyProject(folder: string): Promise<void> {
   await mkdir(folder)
   await writeFile(join(folder, 'package.json'), '{ "type": "module" }')
@@ -43,7 +41,7 @@ export async function emptyProject(folder: string): Promise<void> {
   )
 }
 
-/** Installs a packed package from the other folder. */
+/** Installs a tarball from the directory of packed files. */
 export async function install(folder: string, name: string, packed: string): Promise<void> {
   const file = join(packed, `${name}-${manifest.version}.tgz`)
   const said = await printed(folder, 'npm', 'install', '--prefer-offline', '--no-audit', file)

@@ -1,6 +1,6 @@
 /**
- * Builds what a release consists of in the folder `release`, installs each part on a bare system, and prints the results.
- * The workflow .github/workflows/release.yml does the same, and publishes these files.
+ * Builds the release artifacts in the directory `release`, installs each on a minimal system, and prints the results.
+ * The workflow .github/workflows/release.yml does the same, and publishes the files.
  */
 import { execFile } from 'node:child_process'
 import { createHash } from 'node:crypto'
@@ -8,7 +8,7 @@ import { mkdir, mkdtemp, readFile, readdir, rm, stat, writeFile } from 'node:fs/
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { served } from '../../test/support/service/http/server.test-kit.ts'
+import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
 import { openNode } from '../../src/node/open/open.ts'
 import { buildPackages, ownArchitecture, tryImage } from './debian.ts'
 import { emptyProject, install, manifest, pack, root } from './npm.ts'
@@ -31,14 +31,14 @@ if (!process.argv.includes('--dry-run')) {
 const work = await mkdtemp(join(tmpdir(), 'skein-release-'))
 const installed = join(work, 'project', 'node_modules')
 
-/** Each test is for the files with such names. */
+/** The smoke tests, each with a pattern for the artifacts that it covers. */
 const tests: readonly (readonly [names: RegExp, shows: string, test: () => Promise<void>])[] = [
-  [/\.cdx\.json$/, 'names every package that is installed', writeSbom],
-  [/^skein-.*\.tgz$/, 'installed in an empty folder: nodes write, restart and connect', tryNpm],
-  [/^skein_client/, 'installed in a new venv: writes to a node', tryPython],
+  [/\.cdx\.json$/, 'lists every installed package', writeSbom],
+  [/^skein-.*\.tgz$/, 'installed in an empty folder: nodes write, restart and connect', smokeTestNpm],
+  [/^skein_client/, 'installed in a new venv: writes to a node', smokeTestPython],
   [
     new RegExp(`^image|_${ownArchitecture}\\.deb$`),
-    'installed in a bare Debian: a node starts, takes a write and ends',
+    'installed on a minimal Debian system: a node starts, accepts a write and stops',
     async () => {
       await buildPackages(installed, work, release)
       imageBytes = await tryImage(work, release)
@@ -80,7 +80,7 @@ try {
   await rm(work, { recursive: true, force: true })
 }
 
-async function tryNpm(): Promise<void> {
+async function smokeTestNpm(): Promise<void> {
   const env = { ...process.env, SKEIN_PACKED: release }
   await execute(process.execPath, ['scripts/run.mjs', 'test', 'test/repo/package.scheduled.test.ts'], {
     cwd: root,
@@ -88,11 +88,11 @@ async function tryNpm(): Promise<void> {
   })
 }
 
-async function tryPython(): Promise<void> {
+async function smokeTestPython(): Promise<void> {
   const build = 'import packing, sys; print(packing.build_wheel(sys.argv[1])); print(packing.build_sdist(sys.argv[1]))'
   const env = { ...process.env, PYTHONDONTWRITEBYTECODE: '1' }
   const { stdout } = await execute('python3', ['-c', build, release], { cwd: join(root, 'clients/python'), env })
-  await using it = await served(await openNode({ memory: true }))
+  await using it = await serveNode(await openNode({ memory: true }))
   for (const file of stdout.trim().split('\n')) {
     const venv = join(work, file)
     await execute('python3', ['-m', 'venv', venv])
@@ -110,18 +110,18 @@ async function writeSbom(): Promise<void> {
     readonly packages: Readonly<Record<string, { readonly version: string }>>
   }
   const names = Object.entries(lock.packages).map(
-    ([path, one]) => `${path.split('node_modules/').at(-1)}@${one.version}`,
+    ([path, entry]) => `${path.split('node_modules/').at(-1)}@${entry.version}`,
   )
   const licences = await readFile(join(installed, 'skein/dist/included/LICENSES'), 'utf8')
-  const included = [...licences.matchAll(/^(\S+) (\d+\.\d+\.\S+)\n\n/gm)].map(([, name, one]) => `${name}@${one}`)
+  const included = [...licences.matchAll(/^(\S+) (\d+\.\d+\.\S+)\n\n/gm)].map(([, name, entry]) => `${name}@${entry}`)
   const shipped = new Set([...names, ...included, `node@${manifest.devDependencies.node}`])
   shipped.delete(`skein@${version}`)
   const args = ['sbom', '--package-lock-only', '--sbom-format=cyclonedx']
   const { stdout } = await execute('npm', args, { cwd: root, maxBuffer: 2 ** 26 })
   const sbom = shippedOf(JSON.parse(stdout) as Sbom, shipped)
-  const known = sbom.components.map((one) => one['bom-ref'])
-  const missing = [...shipped].filter((name) => !known.includes(name))
-  if (missing.length > 0) throw new Error(`npm sbom does not know ${missing.join(', ')}`)
+  const listed = sbom.components.map((entry) => entry['bom-ref'])
+  const missing = [...shipped].filter((name) => !listed.includes(name))
+  if (missing.length > 0) throw new Error(`the output of npm sbom is missing ${missing.join(', ')}`)
   await writeFile(join(release, `skein-${version}.cdx.json`), JSON.stringify(sbom, undefined, 2))
 }
 

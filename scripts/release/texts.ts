@@ -1,6 +1,6 @@
-/** The texts of a release: its notes, and the list of the packages that it contains. */
+/** Generates the release notes and the SBOM. */
 
-/** The part of the changelog that tells about one version. Each paragraph is one line, because GitHub shows line breaks. */
+/** Returns one version's section of the changelog. Paragraphs are unwrapped, because GitHub renders line breaks. */
 export function notesOf(changelog: string, version: string): string {
   const sections = changelog.split(/^## /m)
   const section = sections.find((text) => text.startsWith(`${version}\n`))
@@ -8,7 +8,7 @@ export function notesOf(changelog: string, version: string): string {
   return `${section
     .slice(version.length)
     .trim()
-    .replaceAll(/(?<!\n)\n(?![-#\n]) */g, ' ')}\n`
+    .replaceAll(/(?<!\n)\n(?![-#|\n]) */g, ' ')}\n`
 }
 
 /** The output of `npm sbom`. Each reference is `name@version`. */
@@ -18,15 +18,17 @@ export interface Sbom {
   readonly dependencies: readonly { readonly ref: string; readonly dependsOn: readonly string[] }[]
 }
 
-/** Leaves only the packages that users get. */
+/** Retains only the packages that are shipped. */
 export function shippedOf(all: Sbom, shipped: ReadonlySet<string>): Sbom {
   const refs = new Set([...shipped, String(all.metadata.component['bom-ref'])])
   return {
     ...all,
-    // npm takes this name from the folder.
+    // npm derives this name from the directory.
     metadata: { ...all.metadata, component: { ...all.metadata.component, name: 'skein' } },
-    // npm marks the included packages as those of developers, which scanners may leave out.
-    components: all.components.filter((one) => refs.has(one['bom-ref'])).map((one) => ({ ...one, properties: [] })),
+    // npm marks bundled packages as development dependencies, which scanners may skip.
+    components: all.components
+      .filter((component) => refs.has(component['bom-ref']))
+      .map((component) => ({ ...component, properties: [] })),
     dependencies: all.dependencies
       .filter(({ ref }) => refs.has(ref))
       .map(({ ref, dependsOn }) => ({ ref, dependsOn: dependsOn.filter((other) => refs.has(other)) })),

@@ -1,12 +1,12 @@
 /**
- * The report of the tests: each failure at once, now and then a line about the progress, and at the end which tests were left out, and what
- * they need. A run of a few files shows each of them, as vitest does.
+ * The test reporter. It prints each failure immediately, a periodic progress line, and finally the skipped tests with
+ * their requirements. A run of a few files lists each file, as vitest does.
  */
 import { DefaultReporter, type TestModule } from 'vitest/node'
 
-/** As often as somebody looks. A guess. */
+/** The interval between progress lines. Untuned. */
 const tellMs = 15_000
-/** From here on, a line for each file is more than anybody reads. A guess. */
+/** With more files than this, they are not listed individually. Untuned. */
 const fewFiles = 20
 
 type Ended = Parameters<DefaultReporter['onTestRunEnd']>
@@ -60,7 +60,7 @@ export default class TestReport extends DefaultReporter {
       }
     }
     if (reasons.size === 0 || this.#files <= fewFiles) return
-    this.log('Left out, with the reason:')
+    this.log('Skipped tests, by reason:')
     for (const [why, count] of reasons) this.log(`${String(count).padStart(6)}  ${why}`)
     this.log('')
   }

@@ -13,29 +13,35 @@
  * to `outputs` in the order in which they must be executed, and the caller drains that list. See
  * docs/internals/decisions/anti-entropy.md for the rationale.
  */
-import { spaceFingerprint, SyncPeer } from './peer.ts'
+import { spaceFingerprint, SyncPeer } from './peer-state.ts'
 import { DurabilityReports } from './durability-reports.ts'
-import { equalBytes } from '../base/bytes.ts'
+import { equalBytes } from '../base/encoding/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
-import type { OriginId } from '../crdt/dot.ts'
-import type { Row, RowReader } from '../base/rows.ts'
-import { compareHeads } from '../replica/forks.ts'
+import type { OriginId } from '../crdt/version-vector.ts'
+import type { Row, RowReader } from '../base/row-interfaces.ts'
+import { compareHeads } from '../replica/fork-detection.ts'
 import type { Space } from '../replica/space.ts'
-import type { Chains, Frame, SyncDigest, NodeId, SpaceId, SnapshotRequest } from '../wire/frame.ts'
-import { SnapshotReceiver, type SnapshotCause } from './adopt.ts'
-import { rootBytes } from './digests.ts'
-import { Exchange } from './exchange.ts'
-import { SnapshotApplier } from './fold.ts'
-import { Forks } from './forks.ts'
-import { StoredStates } from './stored-states.ts'
-import { SnapshotSender } from './offer.ts'
-import { defaultSyncLimits, type SyncLimits, type Comparison, type SyncContext, type SyncOutput } from './output.ts'
+import type { Chains, Frame, SyncDigest, NodeId, SpaceId, SnapshotRequest } from '../wire/frame-types.ts'
+import { SnapshotReceiver, type SnapshotCause } from './snapshot-receiver.ts'
+import { rootBytes } from './merkle-digest-arithmetic.ts'
+import { DeltaExchange } from './delta-exchange.ts'
+import { SnapshotApplier } from './snapshot-apply.ts'
+import { Forks } from './fork-resolution.ts'
+import { StoredStates } from './await-stored-state.ts'
+import { SnapshotSender } from './snapshot-sender.ts'
+import {
+  defaultSyncLimits,
+  type SyncLimits,
+  type Comparison,
+  type SyncContext,
+  type SyncOutput,
+} from './outputs-and-limits.ts'
 import { PeerBackoff } from './peer-backoff.ts'
-import { Scans } from './scan.ts'
+import { Scans } from './row-scan.ts'
 
 interface AntiEntropyConfig extends Pick<SyncContext, 'node' | 'replica' | 'random'> {
-  readonly bounds?: Partial<SyncLimits>
+  readonly limits?: Partial<SyncLimits>
   /** The wall clock, if it differs from the clock that drives the timers. */
   wall?(nowMs: number): number
 }
@@ -43,7 +49,7 @@ interface AntiEntropyConfig extends Pick<SyncContext, 'node' | 'replica' | 'rand
 export class AntiEntropy {
   /** Pending outputs, in order. The caller drains the list. */
   readonly outputs: SyncOutput[] = []
-  readonly #shared: SyncContext
+  readonly #context: SyncContext
   readonly #peers = new Map<NodeId, SyncPeer>()
   readonly durability: DurabilityReports
   readonly #byId = new Map<SpaceId, Space>()
@@ -53,15 +59,18 @@ export class AntiEntropy {
   /** Snapshots that are being received, at most one per space. */
   readonly #receivers = new Map<Space, SnapshotReceiver>()
   readonly #appliers = new Map<Space, SnapshotApplier>()
-  /** When each space's cells were last compared with those of a peer with an equal vector. */
-  readonly #disputedMs = new WeakMap<Space, number>()
+  /**
+   * When each space was last scanned for a repair, because a peer had the same version vector but a different Merkle
+   * root.
+   */
+  readonly #repairedMs = new WeakMap<Space, number>()
   /** Snapshots that are being sent to peers. */
   readonly #senders: SnapshotSender[] = []
   #roundAt = -Infinity
   /** When the last round started. */
   #roundMs = -Infinity
   #burstAt = Infinity
-  /** When the current burst ends, unless more changes follow. */
+  /** When the current burst of changes counts as ended. Each further change postpones this time. */
   #burstEndsAt = -Infinity
   #sendsDigestAfterBurst = false
   /** The replica's `spacesVersion` at the last check for deleted spaces. */
@@ -69,23 +78,23 @@ export class AntiEntropy {
 
   constructor(config: AntiEntropyConfig) {
     const { node, replica, random } = config
-    const bounds = { ...defaultSyncLimits, ...config.bounds }
+    const limits = { ...defaultSyncLimits, ...config.limits }
     const wall = (nowMs: number): number => config.wall?.(nowMs) ?? nowMs
-    this.#shared = {
+    this.#context = {
       node,
       replica,
       random,
-      bounds,
-      backoff: new PeerBackoff(bounds.maxBackoffMs),
+      limits,
+      backoff: new PeerBackoff(limits.maxBackoffMs),
       outputs: this.outputs,
-      underWay: new Set(),
+      activeExchanges: new Set(),
       undrained: new Map(),
       wall,
     }
     this.#scans = new Scans(this.outputs)
     this.#storedStates = new StoredStates(replica)
-    this.#forks = new Forks(this.#shared)
-    this.durability = new DurabilityReports(this.#shared, (id) => this.#find(id))
+    this.#forks = new Forks(this.#context)
+    this.durability = new DurabilityReports(this.#context, (id) => this.#find(id))
   }
 
   linkUp(node: NodeId, nowMs: number): void {
@@ -108,13 +117,13 @@ export class AntiEntropy {
 
   /** Sends more missing deltas to a node whose send queue has drained. Returns whether there are outputs. */
   drained(node: NodeId, nowMs: number): boolean {
-    if (!this.#shared.undrained.delete(node)) return false
+    if (!this.#context.undrained.delete(node)) return false
     for (const exchange of this.#peers.get(node)?.exchanges.values() ?? []) exchange.drained(nowMs)
     return this.outputs.length > 0
   }
 
   linkDown(node: NodeId, nowMs: number): void {
-    this.#shared.undrained.delete(node)
+    this.#context.undrained.delete(node)
     const peer = this.#peers.get(node)
     if (peer === undefined) return
     for (const exchange of peer.exchanges.values()) exchange.end('lost', nowMs)
@@ -131,21 +140,23 @@ export class AntiEntropy {
   }
 
   /**
-   * Notes a local or remote change. When the burst of changes ends, this node may send a digest to a peer. About
-   * `burstGreeters` randomly chosen nodes do so per burst; if all did, every write would cost one digest from every
-   * node.
+   * Notes a local or remote change to the replica. When a burst of changes ends, about `burstSenders` randomly chosen
+   * nodes of the fleet each send a digest to a peer. If every node sent a digest, each write would cost as many digests
+   * as there are nodes.
    */
   changed(nowMs: number): void {
-    const { bounds, random } = this.#shared
+    const { limits, random } = this.#context
     if (nowMs >= this.#burstEndsAt)
-      this.#sendsDigestAfterBurst = random.below(Math.max(1, this.#peers.size)) < bounds.burstGreeters
-    this.#burstEndsAt = nowMs + bounds.burstMs
+      this.#sendsDigestAfterBurst = random.below(Math.max(1, this.#peers.size)) < limits.burstSenders
+    this.#burstEndsAt = nowMs + limits.burstMs
     if (this.#sendsDigestAfterBurst) this.#burstAt = this.#burstEndsAt
   }
 
   /**
-   * Starts a chain comparison with a peer that pushed a delta which does not extend the local hash chain, or which lies
-   * beyond the end of a closed origin.
+   * Starts comparing hash chains with a peer, to check whether `origin` has forked. Called when the peer pushed a delta
+   * that shows one of two signs of a fork:
+   * - The delta does not extend the local hash chain of its origin.
+   * - The origin was closed after an earlier fork, and the delta comes after the origin's last valid delta.
    */
   suspect(node: NodeId, space: Space, origin: OriginId, nowMs: number): void {
     const peer = this.#peers.get(node)
@@ -160,14 +171,17 @@ export class AntiEntropy {
     this.#reapSessions(nowMs)
   }
 
-  /** Advances all sessions after a batch of the replica was stored. Call this before the next batch is written. */
+  /**
+   * Advances the delta exchanges and snapshot transfers that were waiting for the store. Call this after each batch of
+   * rows is stored, and before the next batch is written.
+   */
   stored(nowMs: number): void {
     this.#endDeleted(nowMs)
     this.#storedStates.stored()
     for (const receiver of this.#receivers.values()) receiver.stored(nowMs)
     for (const applier of this.#appliers.values()) applier.step()
     this.durability.stored()
-    for (const exchange of this.#shared.underWay) exchange.stored(nowMs)
+    for (const exchange of this.#context.activeExchanges) exchange.stored(nowMs)
     this.#reapSessions(nowMs)
   }
 
@@ -191,32 +205,36 @@ export class AntiEntropy {
   #endDeleted(nowMs: number): void {
     for (const [space, receiver] of this.#receivers) if (space.deleted) receiver.end('stopped', nowMs)
     for (const sender of this.#senders) if (sender.space.deleted) sender.end('stopped', nowMs)
-    const { spacesVersion } = this.#shared.replica
+    const { spacesVersion } = this.#context.replica
     if (this.#spacesVersion === spacesVersion) return
     this.#spacesVersion = spacesVersion
     for (const { exchanges } of this.#peers.values()) {
       for (const [id, exchange] of exchanges) {
         if (!exchange.space.deleted) continue
         exchanges.delete(id)
-        this.#shared.underWay.delete(exchange)
+        this.#context.activeExchanges.delete(exchange)
       }
     }
   }
 
-  /** Removes finished sessions and starts the steps that follow from them. */
+  /**
+   * Removes finished snapshot transfers and starts their follow-up work, such as applying a received snapshot or
+   * requesting another one.
+   */
   #reapSessions(nowMs: number): void {
     for (const sender of this.#senders.filter(({ ended }) => ended)) {
       this.#senders.splice(this.#senders.indexOf(sender), 1)
       const peer = this.#peers.get(sender.peer)
-      if (sender.isDamaged && peer !== undefined) this.#requestSnapshot(peer, sender.space, nowMs)
+      if (sender.isCorrupt && peer !== undefined) this.#requestSnapshot(peer, sender.space, nowMs)
     }
     for (const [space, receiver] of this.#receivers) {
-      if (receiver.outcome === 'sealed') this.#startApplier(space)
-      if (receiver.outcome === undefined || (receiver.outcome === 'sealed' && space.adoption !== undefined)) continue
-      if (receiver.outcome === 'sealed') receiver.end('done', nowMs)
+      if (receiver.outcome === 'committed') this.#startApplier(space)
+      if (receiver.outcome === undefined || (receiver.outcome === 'committed' && space.snapshotMerge !== undefined))
+        continue
+      if (receiver.outcome === 'committed') receiver.end('done', nowMs)
       this.#receivers.delete(space)
       if (receiver.outcome === 'done') {
-        this.#shared.backoff.answered(receiver.peer, space.id)
+        this.#context.backoff.responded(receiver.peer, space.id)
         if (this.#peers.has(receiver.peer)) this.#sendDigest(receiver.peer, space, space.id)
       }
       const peer = this.#peers.get(receiver.peer)
@@ -231,9 +249,9 @@ export class AntiEntropy {
 
   /** Starts applying a committed snapshot to the space, including one left unfinished before a restart. */
   #startApplier(space: Space): void {
-    const { adoption } = space
-    if (adoption === undefined || this.#appliers.has(space)) return
-    const applier = new SnapshotApplier(this.#shared, this.#scans, space, adoption)
+    const { snapshotMerge } = space
+    if (snapshotMerge === undefined || this.#appliers.has(space)) return
+    const applier = new SnapshotApplier(this.#context, this.#scans, space, snapshotMerge)
     this.#appliers.set(space, applier)
     applier.start(this.#storedStates)
   }
@@ -245,60 +263,66 @@ export class AntiEntropy {
   }
 
   timer(nowMs: number): void {
-    const { bounds, backoff } = this.#shared
+    const { limits, backoff } = this.#context
     if (nowMs >= this.#roundAt || nowMs >= this.#burstAt) {
       this.#burstAt = Infinity
       this.#roundMs = nowMs
       // A jitter of 10% keeps nodes that started together from sending digests in lockstep.
-      this.#roundAt = nowMs + Math.round(bounds.roundMs * (0.95 + this.#shared.random.below(1000) / 10_000))
+      this.#roundAt = nowMs + Math.round(limits.roundMs * (0.95 + this.#context.random.below(1000) / 10_000))
       this.#round(nowMs)
     }
     for (const peer of this.#peers.values()) {
       for (const exchange of peer.exchanges.values()) {
-        if (exchange.isLate(nowMs)) exchange.end('late', nowMs)
+        if (exchange.hasTimedOut(nowMs)) exchange.end('timeout', nowMs)
       }
     }
-    for (const space of this.#shared.replica.spaces) this.#startApplier(space)
+    for (const space of this.#context.replica.spaces) this.#startApplier(space)
     // Also advance sessions that are waiting for the store, in case a batch was stored without a notification.
     this.stored(nowMs)
     for (const sender of this.#senders) {
-      if (nowMs - sender.movedMs > bounds.lateMs) sender.end('late', nowMs)
+      if (nowMs - sender.progressMs > limits.sessionTimeoutMs) sender.end('timeout', nowMs)
       else if (nowMs >= sender.keepaliveAt) sender.keepalive(nowMs)
     }
     for (const receiver of this.#receivers.values()) {
-      if (!receiver.isLate(nowMs)) continue
-      const waitedMs = nowMs - receiver.movedMs
-      const isLost = receiver.paused && waitedMs <= bounds.readMs
+      if (!receiver.hasTimedOut(nowMs)) continue
+      const waitedMs = nowMs - receiver.progressMs
+      const isLost = receiver.paused && waitedMs <= limits.scanTimeoutMs
       if (!isLost) backoff.failed(receiver.peer, receiver.space.id, waitedMs, nowMs)
-      receiver.end(isLost ? 'lost' : 'late', nowMs)
+      receiver.end(isLost ? 'lost' : 'timeout', nowMs)
     }
     this.#reapSessions(nowMs)
   }
 
-  /** Runs one round: sends digests of all spaces to the same peers, skipping spaces that are quiescent. */
+  /**
+   * Runs one anti-entropy round: sends the digest of each space to randomly chosen peers, using the same random order
+   * for all spaces. A peer is skipped for a space if both replicas are known to be equal and a digest confirmed that
+   * recently.
+   */
   #round(nowMs: number): void {
-    const { roundPeers, settledMs } = this.#shared.bounds
+    const { roundPeers, quiescentMs } = this.#context.limits
     const peers = this.#randomPeers(this.#peers.size)
-    for (const space of peers.length > 0 ? this.#shared.replica.spaces : []) {
+    for (const space of peers.length > 0 ? this.#context.replica.spaces : []) {
       const { id } = space
       const state = spaceFingerprint(space)
-      const isDue = (peer: SyncPeer): boolean => peer.spaces.has(id) && !peer.isSettled(id, state, nowMs - settledMs)
+      const isDue = (peer: SyncPeer): boolean =>
+        peer.spaces.has(id) && !peer.isQuiescent(id, state, nowMs - quiescentMs)
       for (const { node } of peers.filter(isDue).slice(0, roundPeers)) this.#sendDigest(node, space, id)
     }
     for (const peer of peers.slice(0, roundPeers)) this.durability.report(peer, nowMs)
   }
 
-  /** Whether any session is blocked until a batch is stored. */
+  /** Whether a delta exchange or snapshot transfer may be waiting for the next batch of rows to be stored. */
   get awaitsStore(): boolean {
-    for (const { awaitsStore } of this.#shared.underWay) if (awaitsStore) return true
+    for (const { awaitsStore } of this.#context.activeExchanges) if (awaitsStore) return true
     return this.#receivers.size + this.#appliers.size + this.#senders.length > 0
   }
 
   /**
-   * Whether a peer is missing deltas that have not been sent yet. A delta written now could overtake its dependencies.
+   * Whether a delta exchange still has deltas to send to some peer. While that is so, a newly written delta could
+   * overtake the older deltas that it depends on.
    */
   get isSending(): boolean {
-    for (const { isSending } of this.#shared.underWay) if (isSending) return true
+    for (const { isSending } of this.#context.activeExchanges) if (isSending) return true
     return false
   }
 
@@ -308,10 +332,10 @@ export class AntiEntropy {
   }
 
   /** Sends a peer the digest of every space that both replicate. */
-  greetAll(node: NodeId): void {
+  sendDigests(node: NodeId): void {
     const peer = this.#peers.get(node)
     if (peer === undefined) return
-    for (const space of this.#shared.replica.spaces) {
+    for (const space of this.#context.replica.spaces) {
       const { id } = space
       if (peer.spaces.has(id)) this.#sendDigest(node, space, id)
     }
@@ -326,17 +350,17 @@ export class AntiEntropy {
       this.#handle(peer, space, frame, nowMs)
     } catch (error) {
       if (!(error instanceof SkeinError) || error.code !== 'malformed') throw error
-      this.outputs.push({ kind: 'fault', from, code: error.code, what: error.message })
-      peer.exchanges.get(frame.space)?.end('refused', nowMs)
+      this.outputs.push({ kind: 'fault', from, code: error.code, message: error.message })
+      peer.exchanges.get(frame.space)?.end('rejected', nowMs)
       const receiver = this.#receivers.get(space)
-      if (receiver?.peer === from) receiver.end('refused', nowMs)
+      if (receiver?.peer === from) receiver.end('rejected', nowMs)
     }
     this.#reapSessions(nowMs)
   }
 
   #handle(peer: SyncPeer, space: Space, frame: Frame, nowMs: number): void {
     switch (frame.kind) {
-      case 'greeting':
+      case 'digest':
         return this.#onDigest(peer, space, frame, nowMs)
       case 'vector':
         return this.#exchange(peer, space, frame.space).vector(
@@ -351,34 +375,34 @@ export class AntiEntropy {
         if (frame.more && !this.#hasPendingRequest(frame.space, space, nowMs)) exchange.resume()
         const arrival = exchange.deltas(frame, nowMs)
         if (arrival === 'done') this.#sendDigest(peer.node, space, frame.space)
-        else if (arrival === 'below') this.#requestSnapshot(peer, space, nowMs)
+        else if (arrival === 'pruned') this.#requestSnapshot(peer, space, nowMs)
         else if (arrival === 'forked') this.#exchange(peer, space, frame.space).startChains(nowMs)
         return
       }
       case 'stored': {
-        let vector = peer.reportedThere.get(space.id)
-        if (vector === undefined) peer.reportedThere.set(space.id, (vector = new Map()))
+        let vector = peer.receivedReports.get(space.id)
+        if (vector === undefined) peer.receivedReports.set(space.id, (vector = new Map()))
         for (const { origin, seq } of frame.vector) {
           if (vector.has(origin) || vector.size < limits.frameOrigins) vector.set(origin, seq)
         }
-        const report = { kind: 'stored', space, peer: peer.node, vector, news: frame.vector } as const
+        const report = { kind: 'stored', space, peer: peer.node, vector, updates: frame.vector } as const
         this.outputs.push({ kind: 'report', report })
         return
       }
-      case 'stored-ask':
-        return this.durability.asked(peer, space, frame)
-      case 'tree-ask':
+      case 'stored-request':
+        return this.durability.onRequest(peer, space, frame)
+      case 'snapshot-request':
         return this.#onSnapshotRequest(peer, space, frame, nowMs)
-      case 'tree-offer':
-        return this.#findReceiver(peer, space, frame.session)?.offered(frame, nowMs)
-      case 'tree-cells':
+      case 'snapshot-begin':
+        return this.#findReceiver(peer, space, frame.session)?.begin(frame, nowMs)
+      case 'snapshot-chunk':
         return this.#findReceiver(peer, space, frame.session)?.cells(frame, nowMs)
-      case 'tree-ack': {
+      case 'snapshot-ack': {
         const sender = this.#findSender(peer.node, space)
         if (sender?.session === frame.session) return sender.ack(frame, nowMs)
         const receiver = this.#findReceiver(peer, space, frame.session)
         if (frame.stop) receiver?.end('stopped', nowMs)
-        else receiver?.heard(nowMs)
+        else receiver?.keepalive(nowMs)
         return
       }
       default:
@@ -386,12 +410,12 @@ export class AntiEntropy {
     }
   }
 
-  /** Handles a peer that has applied the same deltas but has different cells. */
+  /** Handles a peer that has applied the same deltas as this node but has different cells. */
   #onRootMismatch(peer: SyncPeer, space: Space, nowMs: number): void {
     // Comparing cells scans the whole space, so limit how often peers can trigger it.
-    if (nowMs - (this.#disputedMs.get(space) ?? -Infinity) < this.#shared.bounds.disputeMs) return
-    this.#disputedMs.set(space, nowMs)
-    this.#requestSnapshot(peer, space, nowMs, 'dispute')
+    if (nowMs - (this.#repairedMs.get(space) ?? -Infinity) < this.#context.limits.repairIntervalMs) return
+    this.#repairedMs.set(space, nowMs)
+    this.#requestSnapshot(peer, space, nowMs, 'repair')
   }
 
   #findReceiver(peer: SyncPeer, space: Space, session: number): SnapshotReceiver | undefined {
@@ -410,8 +434,9 @@ export class AntiEntropy {
   }
 
   /**
-   * Notifies all peers that an origin was closed here. Some may be waiting for more deltas of that origin, or have more
-   * of them.
+   * Tells all peers that this node has resolved a fork by closing the forked origin, so that the origin accepts no
+   * further deltas. A peer needs to know this if it is still waiting for more deltas of that origin, or if it has
+   * deltas that come after the point of closure.
    */
   #announceForks(space: Space): void {
     for (const peer of this.#peers.values()) {
@@ -426,44 +451,44 @@ export class AntiEntropy {
    */
   #requestSnapshot(peer: SyncPeer, space: Space, nowMs: number, cause: SnapshotCause = 'behind'): void {
     if (this.#receivers.has(space) || space.catchingUp || this.#isAvoided(peer, space, nowMs)) return
-    // State is never merged across a fork, so the snapshot would be rejected.
+    // If a fork is suspected, resolve it first. State is never merged across a fork, so a snapshot would be rejected.
     if (cause !== 'fork' && this.#forks.hasSuspects(space)) {
       return this.#exchange(peer, space, space.id).startChains(nowMs)
     }
-    const receiver = new SnapshotReceiver(this.#shared, this.#scans, this.#forks, space, peer.node, nowMs, cause)
+    const receiver = new SnapshotReceiver(this.#context, this.#scans, this.#forks, space, peer.node, nowMs, cause)
     this.#receivers.set(space, receiver)
     receiver.start(this.#storedStates)
   }
 
   #onSnapshotRequest(peer: SyncPeer, space: Space, request: SnapshotRequest, nowMs: number): void {
     const receiver = this.#receivers.get(space)
-    // Two nodes waiting for each other's snapshot would deadlock, so the one with the lower id stops waiting and sends
-    // its own.
-    if (receiver?.hasTarget === false && this.#shared.node < peer.node) receiver.end('stopped', nowMs)
+    // Two nodes that wait for each other's snapshot would deadlock. The node with the lower id therefore abandons its
+    // own request and serves the peer's.
+    if (receiver?.hasTarget === false && this.#context.node < peer.node) receiver.end('stopped', nowMs)
     const current = this.#findSender(peer.node, space)
     if (request.after !== '' && current?.session === request.session) return current.resume(nowMs)
     current?.end('lost', nowMs)
     this.#reapSessions(nowMs)
-    const since = nowMs - (peer.askedMs.get(space.id) ?? -Infinity)
-    const { offers, offerPauseMs } = this.#shared.bounds
-    const buckets = request.sums.length / 8
-    // Each transfer scans the whole space, so only a few run at a time. A space whose cells do not match its vector is
-    // never offered.
-    const isValid = request.after === '' && (buckets === 0 || (Number.isInteger(Math.log2(buckets)) && buckets >= 8))
+    const since = nowMs - (peer.snapshotRequestedMs.get(space.id) ?? -Infinity)
+    const { maxSnapshotSenders, snapshotIntervalMs } = this.#context.limits
+    const ranges = request.sums.length / 8
+    // Each transfer scans the whole space, so only a few run at a time. A space that is still catching up is never
+    // offered, because its cells do not match its version vector.
+    const isValid = request.after === '' && (ranges === 0 || (Number.isInteger(Math.log2(ranges)) && ranges >= 8))
     if (
       !isValid ||
-      !this.#mayOffer(peer, space, request, nowMs) ||
-      since < offerPauseMs ||
-      this.#senders.length >= offers ||
+      !this.#maySendSnapshot(peer, space, request, nowMs) ||
+      since < snapshotIntervalMs ||
+      this.#senders.length >= maxSnapshotSenders ||
       this.#isCatchingUp(space)
     ) {
-      const frame = { kind: 'tree-ack', space: space.id, session: request.session, seq: 0, stop: true } as const
+      const frame = { kind: 'snapshot-ack', space: space.id, session: request.session, seq: 0, stop: true } as const
       this.outputs.push({ kind: 'send', to: peer.node, frame })
       return
     }
-    peer.askedMs.set(space.id, nowMs)
+    peer.snapshotRequestedMs.set(space.id, nowMs)
     const sender = new SnapshotSender(
-      this.#shared,
+      this.#context,
       this.#scans,
       space,
       peer.node,
@@ -475,14 +500,15 @@ export class AntiEntropy {
   }
 
   /**
-   * Reports whether the peer may receive a snapshot. If its chain heads reveal a fork, starts resolving that first,
-   * because state is never merged across a fork. A peer on the losing side may still fetch the winning state.
+   * Reports whether this node may send the peer a snapshot. State is never merged across a fork. So if the hash chains
+   * in the peer's request reveal an unresolved fork, this method starts resolving the fork and returns false. Once the
+   * fork is resolved, a peer on the losing side may fetch the winning state.
    */
-  #mayOffer(peer: SyncPeer, space: Space, request: SnapshotRequest, nowMs: number): boolean {
+  #maySendSnapshot(peer: SyncPeer, space: Space, request: SnapshotRequest, nowMs: number): boolean {
     let isAllowed = true
     for (const head of request.vector) {
       const { kind } = compareHeads(space, head, undefined)
-      if (kind === 'none' || kind === 'tell' || kind === 'take') continue
+      if (kind === 'none' || kind === 'notify' || kind === 'accept') continue
       this.#forks.found(space, peer.node, head)
       isAllowed = false
     }
@@ -491,90 +517,97 @@ export class AntiEntropy {
   }
 
   #onDigest(peer: SyncPeer, space: Space, frame: SyncDigest, nowMs: number): void {
-    if (frame.answer) this.#sendDigest(peer.node, space, frame.space)
-    // A peer that is catching up serves no snapshot, so it is no alternative to an unresponsive peer.
-    if (frame.catchingUp) peer.greetedMs.delete(space.id)
-    else peer.greetedMs.set(space.id, nowMs)
+    if (frame.wantsReply) this.#sendDigest(peer.node, space, frame.space)
+    // Record that the peer can supply this space, so that `#isAvoided` can prefer it to an unresponsive peer. A peer
+    // that is itself catching up cannot serve a snapshot, so remove its record instead.
+    if (frame.catchingUp) peer.digestReceivedMs.delete(space.id)
+    else peer.digestReceivedMs.set(space.id, nowMs)
     const found = this.#compareDigest(space, frame)
     const { durable } = frame
     this.outputs.push({ kind: 'report', report: { kind: 'compared', space, peer: peer.node, found, durable } })
     if (found === 'equal') {
       peer.equalMs.set(space.id, nowMs)
-      // Everything in this vector is durable on the peer. Its later reports carry only changes.
-      if (durable) peer.reportedThere.set(space.id, new Map(space.vector))
+      // The replicas are equal, so the digest's `durable` flag means that the peer has every local delta on disk.
+      // Record the local version vector as the baseline, because the peer's later durability reports carry only
+      // changes.
+      if (durable) peer.receivedReports.set(space.id, new Map(space.vector))
       if (durable) peer.equalStates.set(space.id, spaceFingerprint(space))
     } else if (found === 'unequal') this.#onRootMismatch(peer, space, nowMs)
-    if (found !== 'apart' || this.#isAvoided(peer, space, nowMs)) return
-    const { backoff, bounds } = this.#shared
-    // A snapshot is cheaper than replaying deltas, but only from a peer that has not timed out.
-    const isNew = space.vector.size === 0 && frame.count > bounds.newcomerSiblings
+    if (found !== 'lagging' || this.#isAvoided(peer, space, nowMs)) return
+    const { backoff, limits } = this.#context
+    // For an empty replica, a snapshot is cheaper than replaying deltas. Request the snapshot only from a peer that has
+    // not timed out before.
+    const isNew = space.vector.size === 0 && frame.count > limits.bootstrapSiblings
     if (isNew && backoff.failures(peer.node, space.id) === 0) return this.#requestSnapshot(peer, space, nowMs)
     const exchange = this.#exchange(peer, space, frame.space)
-    if (exchange.busy || nowMs - exchange.startedMs < bounds.pauseMs) return
+    if (exchange.busy || nowMs - exchange.startedMs < limits.exchangeIntervalMs) return
     if (!this.#hasPendingRequest(frame.space, space, nowMs)) exchange.start(frame.context, nowMs)
   }
 
   /**
-   * Reports whether a delta request to any peer is outstanding. Only one peer is asked at a time; a peer that timed out
-   * does not count.
+   * Reports whether this node is waiting for deltas of the space from some peer. Callers use this to ask only one peer
+   * at a time. Requests to a peer that is backed off after a timeout are ignored.
    */
   #hasPendingRequest(id: SpaceId, space: Space, nowMs: number): boolean {
     for (const { node, exchanges } of this.#peers.values()) {
-      const isPending = exchanges.get(id)?.asked === true
-      if (isPending && !this.#shared.backoff.isBackedOff(node, space.id, nowMs)) return true
+      const isPending = exchanges.get(id)?.isRequesting === true
+      if (isPending && !this.#context.backoff.isBackedOff(node, space.id, nowMs)) return true
     }
     return false
   }
 
-  /** Reports whether to avoid this peer: it timed out, and another replica of the space has sent a digest recently. */
+  /**
+   * Reports whether to avoid requesting data from the given peer. That is the case if the peer timed out recently and
+   * an alternative exists: another responsive peer that has recently sent a digest of the space.
+   */
   #isAvoided({ node }: SyncPeer, { id }: Space, nowMs: number): boolean {
-    const { backoff, bounds } = this.#shared
+    const { backoff, limits } = this.#context
     if (!backoff.isBackedOff(node, id, nowMs)) return false
     for (const other of this.#peers.values()) {
       if (other.node === node || backoff.isBackedOff(other.node, id, nowMs)) continue
-      if (nowMs - (other.greetedMs.get(id) ?? -Infinity) <= bounds.lateMs) return true
+      if (nowMs - (other.digestReceivedMs.get(id) ?? -Infinity) <= limits.sessionTimeoutMs) return true
     }
     return false
   }
 
   #compareDigest(space: Space, { context, root, count, catchingUp }: SyncDigest): Comparison {
     if (catchingUp || space.catchingUp || this.#receivers.has(space)) return 'catching-up'
-    if (!equalBytes(context, space.history.contextDigest())) return 'apart'
+    if (!equalBytes(context, space.history.contextDigest())) return 'lagging'
     const localRoot = space.tree.root
     return count === localRoot[4] && equalBytes(root, rootBytes(localRoot)) ? 'equal' : 'unequal'
   }
 
   /**
-   * Reports whether the local cells do not match the vector, because a snapshot is being applied or they are on the
-   * losing side of a fork.
+   * Reports whether the local cells do not match the version vector, either because a snapshot is being applied or
+   * because this node is on the losing side of a fork.
    */
   #isCatchingUp(space: Space): boolean {
     return space.catchingUp || this.#receivers.get(space)?.isFromWinner === true
   }
 
-  #sendDigest(to: NodeId, space: Space, id: SpaceId, answer: boolean = false): void {
+  #sendDigest(to: NodeId, space: Space, id: SpaceId, wantsReply: boolean = false): void {
     const { root } = space.tree
     const frame: SyncDigest = {
-      kind: 'greeting',
+      kind: 'digest',
       space: id,
       context: space.history.contextDigest(),
       root: rootBytes(root),
       count: root[4] as number,
       durable: isDurable(space),
       catchingUp: this.#isCatchingUp(space),
-      answer,
+      wantsReply,
     }
     this.outputs.push({ kind: 'send', to, frame })
     const peer = this.#peers.get(to)
     const state = spaceFingerprint(space)
     if (frame.durable && peer?.equalStates.get(space.id) === state)
-      peer.toldStates.set(space.id, { state, atMs: this.#roundMs })
+      peer.sentStates.set(space.id, { state, atMs: this.#roundMs })
   }
 
-  #exchange(peer: SyncPeer, space: Space, id: SpaceId): Exchange {
+  #exchange(peer: SyncPeer, space: Space, id: SpaceId): DeltaExchange {
     let exchange = peer.exchanges.get(id)
     if (exchange === undefined)
-      peer.exchanges.set(id, (exchange = new Exchange(this.#shared, this.#forks, space, id, peer.node)))
+      peer.exchanges.set(id, (exchange = new DeltaExchange(this.#context, this.#forks, space, id, peer.node)))
     return exchange
   }
 
@@ -582,7 +615,7 @@ export class AntiEntropy {
     const peers = [...this.#peers.values()]
     const chosen: SyncPeer[] = []
     while (chosen.length < count && peers.length > 0) {
-      chosen.push(...peers.splice(this.#shared.random.below(peers.length), 1))
+      chosen.push(...peers.splice(this.#context.random.below(peers.length), 1))
     }
     return chosen
   }
@@ -591,7 +624,7 @@ export class AntiEntropy {
     const cached = this.#byId.get(id)
     if (cached !== undefined && !cached.deleted) return cached
     this.#byId.delete(id)
-    for (const space of this.#shared.replica.spaces) if (space.id === id) this.#byId.set(id, space)
+    for (const space of this.#context.replica.spaces) if (space.id === id) this.#byId.set(id, space)
     return this.#byId.get(id)
   }
 }

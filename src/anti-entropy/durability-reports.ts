@@ -1,24 +1,27 @@
 /** Reports to peers which deltas are durable on this node. */
 import { limits } from '../base/limits.ts'
-import type { Dot, OriginId, Vector } from '../crdt/dot.ts'
+import type { Dot, OriginId, Vector } from '../crdt/version-vector.ts'
 import type { Space } from '../replica/space.ts'
-import type { SpaceId, StoredRequest } from '../wire/frame.ts'
-import type { SyncContext } from './output.ts'
-import { spaceFingerprint, type SyncPeer } from './peer.ts'
+import type { SpaceId, StoredRequest } from '../wire/frame-types.ts'
+import type { SyncContext } from './outputs-and-limits.ts'
+import { spaceFingerprint, type SyncPeer } from './peer-state.ts'
 
 export class DurabilityReports {
-  readonly #shared: SyncContext
+  readonly #context: SyncContext
   readonly #find: (id: SpaceId) => Space | undefined
   /** Peers that are waiting for a report. */
   readonly #awaiting = new Set<SyncPeer>()
 
   constructor(shared: SyncContext, find: (id: SpaceId) => Space | undefined) {
-    this.#shared = shared
+    this.#context = shared
     this.#find = find
   }
 
-  /** Whether a peer waits for a durability report on a delta that is here but not durable yet. */
-  get isAsked(): boolean {
+  /**
+   * Whether a peer is waiting for confirmation that a delta is durable, and this node has applied that delta but not
+   * yet synced it to disk.
+   */
+  get isReportPending(): boolean {
     for (const { awaited } of this.#awaiting) {
       for (const [id, wanted] of awaited) {
         const vector = this.#find(id)?.vector
@@ -29,18 +32,18 @@ export class DurabilityReports {
   }
 
   /**
-   * Reports what has become durable here since the last report. The peer needs this to compute the stable frontier
-   * (replica/cut.ts). A digest between equal replicas conveys the same in one bit, but replicas are seldom equal under
-   * constant writes.
+   * Reports to the peer which deltas have become durable on this node since the last report. The peer needs the report
+   * to compute the stable frontier (replica/stable-frontier.ts). A digest's `durable` flag gives the same information,
+   * but only between equal replicas, and replicas are seldom equal under constant writes.
    */
   report(peer: SyncPeer, nowMs: number): void {
-    const { storedMs } = this.#shared.bounds
-    for (const space of this.#shared.replica.spaces) {
+    const { storedMs } = this.#context.limits
+    for (const space of this.#context.replica.spaces) {
       const { id } = space
       if (!peer.spaces.has(id) || nowMs - (peer.equalMs.get(id) ?? -Infinity) < storedMs) continue
-      let lastReport = peer.reportedHere.get(id)
-      if (lastReport === undefined) peer.reportedHere.set(id, (lastReport = { atMs: peer.sinceMs, vector: new Map() }))
-      if (nowMs - lastReport.atMs < storedMs || peer.isSettled(id, spaceFingerprint(space))) continue
+      let lastReport = peer.sentReports.get(id)
+      if (lastReport === undefined) peer.sentReports.set(id, (lastReport = { atMs: peer.sinceMs, vector: new Map() }))
+      if (nowMs - lastReport.atMs < storedMs || peer.isQuiescent(id, spaceFingerprint(space))) continue
       if (this.#sendStored(peer, space, space.logs.keys(), false)) lastReport.atMs = nowMs
     }
   }
@@ -49,13 +52,13 @@ export class DurabilityReports {
     this.#awaiting.delete(peer)
   }
 
-  /** Sends the reports that a newly stored batch makes due. */
+  /** Called after a batch is stored. Sends a durability report to each peer whose awaited deltas are now durable. */
   stored(): void {
     for (const peer of this.#awaiting) for (const id of peer.awaited.keys()) this.#reportAwaited(peer, id)
   }
 
   /** Handles a request for a durability report. Replies immediately, or once the dots that it names are durable. */
-  asked(peer: SyncPeer, space: Space, { vector }: StoredRequest): void {
+  onRequest(peer: SyncPeer, space: Space, { vector }: StoredRequest): void {
     const { id } = space
     if (vector.length === 0) {
       this.#sendStored(peer, space, space.logs.keys(), true)
@@ -66,10 +69,10 @@ export class DurabilityReports {
     this.#awaiting.add(peer)
     for (const { origin, seq } of vector) {
       const before = wanted.get(origin)
-      // Every awaited dot is checked after each stored batch, so limit the dots of unknown origins. The peer will
-      // retry.
+      // Every awaited dot is checked after each stored batch, so limit how many dots of unknown origins a peer may
+      // await. The peer will repeat its request.
       const isUnknown = before === undefined && !space.vector.has(origin)
-      if (isUnknown && wanted.size >= limits.strangeOrigins) continue
+      if (isUnknown && wanted.size >= limits.unknownOrigins) continue
       wanted.set(origin, Math.max(seq, before ?? 0))
     }
     this.#reportAwaited(peer, id)
@@ -87,13 +90,13 @@ export class DurabilityReports {
   }
 
   /**
-   * Sends the peer the durable sequence numbers of these origins. `resend` repeats earlier reports, which may have been
-   * lost.
+   * Sends the peer the highest durable sequence number of each given origin, if that number has changed since the last
+   * report. With `resend`, unchanged numbers are sent too, because an earlier report may have been lost.
    */
   #sendStored(peer: SyncPeer, space: Space, origins: Iterable<OriginId>, resend: boolean): boolean {
     const { id } = space
-    let lastReport = peer.reportedHere.get(id)
-    if (lastReport === undefined) peer.reportedHere.set(id, (lastReport = { atMs: peer.sinceMs, vector: new Map() }))
+    let lastReport = peer.sentReports.get(id)
+    if (lastReport === undefined) peer.sentReports.set(id, (lastReport = { atMs: peer.sinceMs, vector: new Map() }))
     const updates: Dot[] = []
     for (const origin of origins) {
       const seq = space.logs.get(origin)?.durableSeq ?? 0
@@ -103,7 +106,7 @@ export class DurabilityReports {
       lastReport.vector.set(origin, seq)
     }
     if (updates.length > 0 || resend) {
-      this.#shared.outputs.push({ kind: 'send', to: peer.node, frame: { kind: 'stored', space: id, vector: updates } })
+      this.#context.outputs.push({ kind: 'send', to: peer.node, frame: { kind: 'stored', space: id, vector: updates } })
     }
     return updates.length > 0
   }

@@ -21,14 +21,14 @@ function change(chance: Prng, member: Member): void {
 
 /** Random writes, lost links, crashes, pruned logs and commits, followed by a quiet phase. */
 function story(seed: number): void {
-  const bounds = {
+  const limits = {
     cellBytes: 500,
     windowBytes: 1500,
     chunkBytes: 400,
-    newcomerSiblings: 10,
-    ...(seed % 2 === 0 ? { foldEntries: 1 + (seed % 7) } : {}),
+    bootstrapSiblings: 10,
+    ...(seed % 2 === 0 ? { applyEntries: 1 + (seed % 7) } : {}),
   }
-  const fleet = new Fleet({ members: 3, bounds, seed, pageRows: 1 + (seed % 9) })
+  const fleet = new Fleet({ members: 3, limits, seed, pageRows: 1 + (seed % 9) })
   const { random, members } = fleet
   fleet.linkAll()
   const two = (): [Member, Member] => {
@@ -68,7 +68,7 @@ function story(seed: number): void {
 }
 
 describe('three nodes', () => {
-  test('[AE14] three nodes match the definition after random losses, cuts, prunings and crashes', () => {
+  test('[AE14] three nodes match the reference model after random losses, partitions, pruning and crashes', () => {
     for (const seed of seeds(15, 325)) {
       try {
         story(seed)
@@ -79,8 +79,8 @@ describe('three nodes', () => {
   })
 
   test('[AE14] seeds that once failed', () => {
-    // 102: an offer ended without notice. 14: a fold was expected to add nothing. 212, 319: the store had moved on
-    // from the state that was to be read. 1312: a batch was stored without notice.
+    // 102: a snapshot transfer ended without notification. 14: a merge was expected to add nothing. 212, 319: the store
+    // had moved on from the state that was to be read. 1312: a batch was stored without notification.
     for (const seed of [14, 102, 212, 319, 1312]) story(seed)
   })
 })

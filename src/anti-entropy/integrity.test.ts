@@ -1,17 +1,17 @@
 import { describe, expect, test } from 'vitest'
-import { noSiblings, type Sibling, type Siblings } from '../crdt/merge-cell.ts'
-import { encodeValue } from '../base/msgpack.ts'
+import { noSiblings, type Sibling, type Siblings } from '../crdt/cell-model-and-merge.ts'
+import { encodeValue } from '../base/encoding/msgpack.ts'
 import { counter } from '../crdt/types/counter.ts'
 import { register } from '../crdt/types/register.ts'
 import { KeyWriter, table } from '../replica/row-keys.ts'
 import { Fleet, differences, rot, type Member } from '../../test/support/anti-entropy/fleet.test-kit.ts'
-import type { SyncLimits } from './output.ts'
+import type { SyncLimits } from './outputs-and-limits.ts'
 import { seeds, sized } from '../../test/support/random-runs.ts'
 
 const name = '\x01\xc0'
 
-function pair(bounds: Partial<SyncLimits> = {}, seed = 1, entries = 200): [Fleet, Member, Member] {
-  const fleet = new Fleet({ members: 2, bounds, seed })
+function pair(limits: Partial<SyncLimits> = {}, seed = 1, entries = 200): [Fleet, Member, Member] {
+  const fleet = new Fleet({ members: 2, limits, seed })
   fleet.linkAll()
   const [a, b] = fleet.members as readonly [Member, Member]
   for (let i = 0; i < entries; i++) a.write(`k${i}`, register, 'set', { value: `value ${i}` })
@@ -58,9 +58,9 @@ function entryRow(member: Member, key: string): Uint8Array {
 
 describe('equal contexts and unequal roots', () => {
   test("[AE10] a node whose rows disagree with its root takes the peer's cells and reports it", () => {
-    for (const bounds of [{}, { foldEntries: 3 }]) {
-      const [fleet, a, b] = pair(bounds)
-      // Damage that the store did not notice: one of the entries is overwritten later, the other is not.
+    for (const limits of [{}, { applyEntries: 3 }]) {
+      const [fleet, a, b] = pair(limits)
+      // Corruption that the store did not notice: one of the entries is overwritten later, the other is not.
       rot(b.rows, entryRow(b, 'k7'), -1, 0x21)
       rot(b.rows, entryRow(b, 'k8'), -1, 0x21)
       b.restart()
@@ -70,7 +70,7 @@ describe('equal contexts and unequal roots', () => {
       expect(b.read('k8', register)).toBe('value 8')
       expect(differences(fleet)).toEqual([])
       expect(b.events.map(({ kind }) => kind)).toContain('integrity')
-      expect(b.reports.some(({ step, outcome }) => step === 'adopting' && outcome === 'done')).toBe(true)
+      expect(b.reports.some(({ step, outcome }) => step === 'snapshot-receive' && outcome === 'done')).toBe(true)
     }
   })
 
@@ -121,7 +121,7 @@ describe('equal contexts and unequal roots', () => {
     },
   )
 
-  test('[AE11] many cells are settled in parts', () => {
+  test('[AE11] many cells are reconciled in several steps', () => {
     const [fleet, a, b] = pair()
     const keys = Array.from({ length: 2200 }, (_, i) => `${i}${'k'.repeat(480)}`)
     for (const key of keys) a.write(key, register, 'set', { value: 1 })
@@ -145,26 +145,26 @@ describe('equal contexts and unequal roots', () => {
   })
 })
 
-describe('a peer that lies', () => {
-  const frames = ['tree-cells', 'tree-offer', 'tree-ack', 'vector', 'deltas', 'chains'] as const
+describe('a malicious peer', () => {
+  const frames = ['snapshot-chunk', 'snapshot-begin', 'snapshot-ack', 'vector', 'deltas', 'chains'] as const
 
   test.each(frames)(
     '[AE12] corrupted %s frames end a session or raise a fault, and the replicas still converge',
     (kind) => {
       let seen = 0
       for (const seed of seeds(6, 25)) {
-        const [fleet, a, b] = pair({ cellBytes: 300, windowBytes: 900, readMs: 10_000 }, seed, 60)
+        const [fleet, a, b] = pair({ cellBytes: 300, windowBytes: 900, scanTimeoutMs: 10_000 }, seed, 60)
         const { random } = fleet
         fleet.unlink(a, b)
         for (let i = 0; i < 300; i++) a.write(`k${random.below(60)}`, register, 'set', { value: `later ${i}` })
-        if (kind.startsWith('tree')) a.prune()
+        if (kind.startsWith('snapshot')) a.prune()
         fleet.link(a, b)
         let lies = 6
-        fleet.filter = (letter) => {
-          if (letter.frame.kind !== kind || lies === 0) return true
+        fleet.filter = (message) => {
+          if (message.frame.kind !== kind || lies === 0) return true
           seen++
           lies--
-          const frame = letter.frame as unknown as Record<string, unknown>
+          const frame = message.frame as unknown as Record<string, unknown>
           const field = random.pick(Object.keys(frame).filter((each) => each !== 'kind' && each !== 'space'))
           const value = frame[field]
           if (value instanceof Uint8Array) {
@@ -193,23 +193,25 @@ describe('a peer that lies', () => {
     for (let session = 1; session <= 1000; session++) {
       a.sync.handle(
         b.node,
-        { kind: 'tree-ask', space: id, session, vector: [], sums: new Uint8Array(0), after: '' },
+        { kind: 'snapshot-request', space: id, session, vector: [], sums: new Uint8Array(0), after: '' },
         fleet.nowMs,
       )
     }
     let scans = 0
     for (const output of a.sync.outputs) {
       if (output.kind === 'scan') scans++
-      if (output.kind === 'send' && output.frame.kind === 'tree-ack' && output.frame.stop) stopped++
+      if (output.kind === 'send' && output.frame.kind === 'snapshot-ack' && output.frame.stop) stopped++
     }
     expect(scans).toBeLessThanOrEqual(2)
     expect(stopped).toBeGreaterThan(990)
-    // All acknowledgements of the running offer are lost.
-    fleet.filter = ({ frame }) => frame.kind !== 'tree-ack'
+    // All acknowledgements of the running transfer are lost.
+    fleet.filter = ({ frame }) => frame.kind !== 'snapshot-ack'
     fleet.collect(a)
     fleet.settle()
-    expect(fleet.frames('tree-cells').length).toBeLessThanOrEqual(5)
+    expect(fleet.frames('snapshot-chunk').length).toBeLessThanOrEqual(5)
     fleet.pass(15_000)
-    expect(a.reports.filter(({ step }) => step === 'offering').every(({ outcome }) => outcome !== 'done')).toBe(true)
+    expect(a.reports.filter(({ step }) => step === 'snapshot-send').every(({ outcome }) => outcome !== 'done')).toBe(
+      true,
+    )
   })
 })

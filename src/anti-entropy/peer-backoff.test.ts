@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest'
-import { toHex } from '../base/bytes.ts'
+import { toHex } from '../base/encoding/bytes.ts'
 import { limits } from '../base/limits.ts'
 import { register } from '../crdt/types/register.ts'
-import type { Frame, NodeId, SpaceId } from '../wire/frame.ts'
+import type { Frame, NodeId, SpaceId } from '../wire/frame-types.ts'
 import { Fleet, differences, type Member } from '../../test/support/anti-entropy/fleet.test-kit.ts'
 import { PeerBackoff } from './peer-backoff.ts'
 
@@ -12,8 +12,8 @@ const [node, space] = ['aaaaaaaaaaaaaaaa' as NodeId, 'bbbbbbbbbbbbbbbb' as Space
  * `a` has what `honest` has. `silent` claims to have more, which no log has any more, and never sends frames of these
  * kinds.
  */
-function besideSilent(kept: readonly Frame['kind'][], bounds = {}): [Fleet, Member, Member, Member] {
-  const fleet = new Fleet({ members: 3, bounds })
+function besideSilent(kept: readonly Frame['kind'][], limits = {}): [Fleet, Member, Member, Member] {
+  const fleet = new Fleet({ members: 3, limits })
   const [a, honest, silent] = fleet.members as readonly [Member, Member, Member]
   fleet.link(a, honest)
   honest.write('k', register, 'set', { value: 0 })
@@ -41,8 +41,8 @@ function behind(
     honest.write('k', register, 'set', { value: second })
     const before = a.read('k', register) as number
     if (before < second - 4) late++
-    // `silent` greets more often than anybody else, so that it is asked.
-    for (let greetings = 3; greetings > 0; greetings--) {
+    // `silent` sends digests more often than any other peer, so that it is asked.
+    for (let digests = 3; digests > 0; digests--) {
       fleet.greet(silent, a)
       also()
       fleet.pass(333)
@@ -51,10 +51,10 @@ function behind(
   return late
 }
 
-describe('a silent peer', () => {
+describe('an unresponsive peer', () => {
   test('[AE16] delays a space by no more than a few rounds', () => {
-    const [fleet, a, honest] = besideSilent(['tree-offer', 'tree-cells', 'tree-ack'])
-    expect(a.space.catchingUp || fleet.frames('tree-ask').length > 0).toBe(true)
+    const [fleet, a, honest] = besideSilent(['snapshot-begin', 'snapshot-chunk', 'snapshot-ack'])
+    expect(a.space.catchingUp || fleet.frames('snapshot-request').length > 0).toBe(true)
     honest.write('k', register, 'set', { value: 'honest' })
     fleet.pass(10_000)
     expect(a.read('k', register)).toBe('honest')
@@ -62,23 +62,29 @@ describe('a silent peer', () => {
   })
 
   test.each([
-    ['with nothing but greetings', ['vector', 'deltas', 'tree-offer', 'tree-cells', 'tree-ack']],
-    ['before an offer', ['tree-offer', 'tree-cells', 'tree-ack']],
-    ['after an offer', ['tree-cells', 'tree-ack']],
-  ] as const)('[AE16] delays a space less and less, however often it greets: %s', (_, kept) => {
+    ['with nothing but digests', ['vector', 'deltas', 'snapshot-begin', 'snapshot-chunk', 'snapshot-ack']],
+    ['before an offer', ['snapshot-begin', 'snapshot-chunk', 'snapshot-ack']],
+    ['after an offer', ['snapshot-chunk', 'snapshot-ack']],
+  ] as const)('[AE16] delays a space less and less, however often it sends digests: %s', (_, kept) => {
     const [fleet, a, honest, silent] = besideSilent(kept)
     expect(behind(fleet, a, honest, silent, 100)).toBeLessThan(30)
     expect(behind(fleet, a, honest, silent, 300)).toBeLessThan(60)
   })
 
   test('[AE16] gains no time by sending requests', () => {
-    const [fleet, a, honest, silent] = besideSilent(['vector', 'deltas', 'tree-offer', 'tree-cells', 'tree-ack'])
-    // `silent` only sends requests, and `honest` receives no greetings that would make it ask.
+    const [fleet, a, honest, silent] = besideSilent([
+      'vector',
+      'deltas',
+      'snapshot-begin',
+      'snapshot-chunk',
+      'snapshot-ack',
+    ])
+    // `silent` only sends requests, and `honest` receives no digests that would make it ask.
     fleet.filter = ({ from, to, frame }) =>
-      frame.kind === 'greeting' ? to === a.node : from === a.node || from === honest.node
+      frame.kind === 'digest' ? to === a.node : from === a.node || from === honest.node
     const entries = [{ origin: silent.replica.origin, seq: 5 }]
     fleet.pass(20_000)
-    const question = { kind: 'vector', space: a.space.id, entries, form: 'full', answer: true } as const
+    const question = { kind: 'vector', space: a.space.id, entries, form: 'full', wantsReply: true } as const
     const ask = (): void => {
       a.sync.handle(silent.node, question, fleet.nowMs)
       fleet.collect(a)
@@ -87,9 +93,9 @@ describe('a silent peer', () => {
   })
 
   test('[AE16] gains no more time by keepalives than a peer may take to read a space', () => {
-    const [fleet, a, honest, silent] = besideSilent(['tree-offer', 'tree-cells'], { readMs: 20_000 })
-    const { session } = fleet.frames('tree-ask').at(-1) as { session: number }
-    const sign = { kind: 'tree-ack', space: a.space.id, session, seq: 0, stop: false } as const
+    const [fleet, a, honest, silent] = besideSilent(['snapshot-begin', 'snapshot-chunk'], { scanTimeoutMs: 20_000 })
+    const { session } = fleet.frames('snapshot-request').at(-1) as { session: number }
+    const sign = { kind: 'snapshot-ack', space: a.space.id, session, seq: 0, stop: false } as const
     for (let second = 0; second < 25; second++) {
       a.sync.handle(silent.node, sign, fleet.nowMs)
       fleet.pass(1000)
@@ -100,23 +106,23 @@ describe('a silent peer', () => {
   })
 
   test('[AE16] is asked after all if the preferred peers are catching up themselves', () => {
-    const [fleet, a, honest, silent] = besideSilent(['tree-offer', 'tree-cells', 'tree-ack'])
+    const [fleet, a, honest, silent] = besideSilent(['snapshot-begin', 'snapshot-chunk', 'snapshot-ack'])
     behind(fleet, a, honest, silent, 60)
-    const { frame: greeting } = fleet.sent.findLast(
-      ({ from, to, frame }) => from === honest.node && to === a.node && frame.kind === 'greeting',
+    const { frame: digest } = fleet.sent.findLast(
+      ({ from, to, frame }) => from === honest.node && to === a.node && frame.kind === 'digest',
     ) as { frame: Frame }
-    fleet.filter = ({ from, frame }) => from !== honest.node || frame.kind !== 'greeting'
-    a.sync.handle(honest.node, { ...greeting, catchingUp: true } as Frame, fleet.nowMs)
+    fleet.filter = ({ from, frame }) => from !== honest.node || frame.kind !== 'digest'
+    a.sync.handle(honest.node, { ...digest, catchingUp: true } as Frame, fleet.nowMs)
     fleet.greet(silent, a)
     fleet.pass(5000)
     expect(a.read('s', register)).toBe(4)
   })
 
-  test('[AE16] is asked again and again if there is no other peer, and its answer is accepted', () => {
-    const [fleet, a, honest, silent] = besideSilent(['tree-offer', 'tree-cells', 'tree-ack'])
+  test('[AE16] is retried if there is no other peer, and its response is accepted', () => {
+    const [fleet, a, honest, silent] = besideSilent(['snapshot-begin', 'snapshot-chunk', 'snapshot-ack'])
     fleet.unlink(a, honest)
     fleet.pass(100_000)
-    expect(fleet.frames('tree-ask').length).toBeGreaterThan(3)
+    expect(fleet.frames('snapshot-request').length).toBeGreaterThan(3)
     fleet.filter = () => true
     fleet.pass(40_000)
     expect(a.read('s', register)).toBe(4)
@@ -128,18 +134,18 @@ describe('a silent peer', () => {
 
 describe('a peer that disconnected', () => {
   test('[AE16] is not waited for while the disk stores what it had sent', () => {
-    const fleet = new Fleet({ members: 3, bounds: { newcomerSiblings: 0, cellBytes: 100 } })
+    const fleet = new Fleet({ members: 3, limits: { bootstrapSiblings: 0, cellBytes: 100 } })
     const [a, giver, other] = fleet.members as readonly [Member, Member, Member]
     for (let i = 0; i < 10; i++) giver.write(`k${i}`, register, 'set', { value: i })
     fleet.link(giver, other)
     fleet.pass(3000)
-    // Rows of the snapshot still go to the disk, and nobody is left to receive their acknowledgement.
-    fleet.filter = ({ to, frame }) => to !== a.node || frame.kind !== 'tree-cells' || frame.seq < 3
+    // Rows of the snapshot still go to the disk, and no peer is left to receive their acknowledgement.
+    fleet.filter = ({ to, frame }) => to !== a.node || frame.kind !== 'snapshot-chunk' || frame.seq < 3
     fleet.link(a, giver)
     fleet.commits = false
     fleet.greet(giver, a)
     fleet.settle()
-    expect(fleet.sent.filter(({ to, frame }) => to === a.node && frame.kind === 'tree-cells').length).toBe(2)
+    expect(fleet.sent.filter(({ to, frame }) => to === a.node && frame.kind === 'snapshot-chunk').length).toBe(2)
     fleet.drop(giver.node)
     fleet.commits = true
     fleet.filter = () => true
@@ -153,9 +159,9 @@ describe('a peer that disconnected', () => {
 describe('a peer that reads for a long time', () => {
   test.each([
     ['is waited for if it sends keepalives', 1000, ['done']],
-    ['times out without keepalives', 60_000, ['late']],
+    ['times out without keepalives', 60_000, ['timeout']],
   ])('[AE16] %s', (_, keepaliveMs, outcomes) => {
-    const fleet = new Fleet({ members: 2, bounds: { keepaliveMs, newcomerSiblings: 0 } })
+    const fleet = new Fleet({ members: 2, limits: { keepaliveMs, bootstrapSiblings: 0 } })
     fleet.linkAll()
     const [a, b] = fleet.members as readonly [Member, Member]
     b.write('k', register, 'set', { value: 1 })
@@ -165,14 +171,14 @@ describe('a peer that reads for a long time', () => {
     fleet.pass(8500)
     fleet.commits = true
     fleet.pass(5000)
-    const adopting = a.reports.filter(({ step }) => step === 'adopting')
-    expect(adopting.map(({ outcome }) => outcome)).toEqual(outcomes)
+    const received = a.reports.filter(({ step }) => step === 'snapshot-receive')
+    expect(received.map(({ outcome }) => outcome)).toEqual(outcomes)
     expect(a.read('k', register)).toBe(1)
   })
 })
 
 describe('peer backoff', () => {
-  test('[AE16] doubles with each failure up to a limit, and each answer takes one failure back', () => {
+  test('[AE16] doubles with each failure up to a limit, and each response cancels one failure', () => {
     const backoff = new PeerBackoff(100_000)
     expect(backoff.isBackedOff(node, space, 0)).toBe(false)
     backoff.failed(node, space, 1000, 0)
@@ -181,19 +187,19 @@ describe('peer backoff', () => {
     expect([3999, 4000].map((ms) => backoff.isBackedOff(node, space, ms))).toEqual([true, false])
     for (let i = 0; i < 60; i++) backoff.failed(node, space, 1000, 0)
     expect([99_999, 100_000].map((ms) => backoff.isBackedOff(node, space, ms))).toEqual([true, false])
-    backoff.answered(node, space)
+    backoff.responded(node, space)
     expect(backoff.isBackedOff(node, space, 0)).toBe(false)
     expect(backoff.failures(node, space)).toBe(61)
-    for (let i = 0; i < 70; i++) backoff.answered(node, space)
+    for (let i = 0; i < 70; i++) backoff.responded(node, space)
     expect(backoff.failures(node, space)).toBe(0)
   })
 
   test('[AE16] remembers no more peers than its limit', () => {
     const backoff = new PeerBackoff(100_000)
-    for (let i = 0; i <= limits.silences; i++) {
+    for (let i = 0; i <= limits.peerBackoffs; i++) {
       backoff.failed(i.toString(16).padStart(16, '0') as NodeId, space, 1000, 0)
     }
     const remembered = (i: number): number => backoff.failures(i.toString(16).padStart(16, '0') as NodeId, space)
-    expect([0, 1, limits.silences].map(remembered)).toEqual([0, 1, 1])
+    expect([0, 1, limits.peerBackoffs].map(remembered)).toEqual([0, 1, 1])
   })
 })

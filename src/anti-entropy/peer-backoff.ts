@@ -1,11 +1,11 @@
 /**
  * Per-space backoff for peers that did not respond in time. Such a peer gets a longer timeout next time, since it may
- * only be slow. If other peers replicate the space, it is also avoided for a while, since it may be dead or stalling
- * deliberately. Both periods grow with each consecutive failure. The second grows faster, so a stalling peer blocks a
- * space for an ever smaller share of the time.
+ * only be slow. If other peers replicate the space, the peer is also avoided for a while, since it may be dead or
+ * stalling deliberately. Both periods grow with each consecutive failure. The avoidance grows faster than the timeout,
+ * so a stalling peer blocks a space for an ever smaller share of the time.
  */
 import { limits } from '../base/limits.ts'
-import type { NodeId, SpaceId } from '../wire/frame.ts'
+import type { NodeId, SpaceId } from '../wire/frame-types.ts'
 
 interface Failure {
   readonly failures: number
@@ -30,11 +30,11 @@ export class PeerBackoff {
     this.#failures.set(key, { failures, untilMs: nowMs + backoffMs })
     // A peer can invent node ids at no cost, so bound the map by evicting the oldest entry.
     const [oldest] = this.#failures.keys()
-    if (this.#failures.size > limits.silences && oldest !== undefined) this.#failures.delete(oldest)
+    if (this.#failures.size > limits.peerBackoffs && oldest !== undefined) this.#failures.delete(oldest)
   }
 
-  /** Records a response from the peer. Each response cancels only one failure. */
-  answered(node: NodeId, space: SpaceId): void {
+  /** Records a response from the peer. This ends the backoff, but reduces the failure count only by one. */
+  responded(node: NodeId, space: SpaceId): void {
     const key = node + space
     const failures = this.failures(node, space) - 1
     if (failures < 1) this.#failures.delete(key)

@@ -3,8 +3,8 @@
  * converge.
  */
 import { describe, expect, test } from 'vitest'
-import { binaryString } from '../base/bytes.ts'
-import { covers, type Dot } from '../crdt/dot.ts'
+import { binaryString } from '../base/encoding/bytes.ts'
+import { covers, type Dot } from '../crdt/version-vector.ts'
 import { counter } from '../crdt/types/counter.ts'
 import { record } from '../crdt/types/record.ts'
 import { register } from '../crdt/types/register.ts'
@@ -20,7 +20,7 @@ function purgesAt(member: Member): readonly Purge[] {
   return keys.flatMap((key) => purgeType.read(member.space.entry(purgeKey(key)).cells(purgeType.id)).value.purges)
 }
 
-/** Carries out the purges as a node does, step by step. */
+/** Executes the purges as a node does, step by step. */
 function carryOut(member: Member): void {
   for (const purge of purgesAt(member)) {
     member.commit()
@@ -46,14 +46,14 @@ function leftAt(member: Member, fleet: Fleet): string[] {
 }
 
 function story(seed: number): { purged: number; below: number } {
-  const bounds = {
+  const limits = {
     cellBytes: 500,
     windowBytes: 1500,
     chunkBytes: 400,
-    newcomerSiblings: 10,
-    ...(seed % 2 === 0 ? { foldEntries: 1 + (seed % 7) } : {}),
+    bootstrapSiblings: 10,
+    ...(seed % 2 === 0 ? { applyEntries: 1 + (seed % 7) } : {}),
   }
-  const fleet = new Fleet({ members: 3, bounds, seed, pageRows: 1 + (seed % 9) })
+  const fleet = new Fleet({ members: 3, limits, seed, pageRows: 1 + (seed % 9) })
   const { random, members } = fleet
   fleet.linkAll()
   let secrets = 0
@@ -81,9 +81,9 @@ function story(seed: number): { purged: number; below: number } {
       member.restart()
     } else {
       fleet.nowMs += random.below(2000)
-      for (const one of members) {
-        if (one.sync.wakeAt <= fleet.nowMs) one.sync.timer(fleet.nowMs)
-        fleet.collect(one)
+      for (const member of members) {
+        if (member.sync.wakeAt <= fleet.nowMs) member.sync.timer(fleet.nowMs)
+        fleet.collect(member)
       }
     }
   }
@@ -98,7 +98,7 @@ function story(seed: number): { purged: number; below: number } {
   // This also holds after a restart.
   for (const member of members) member.restart()
   expect(differences(fleet)).toEqual([])
-  return { purged: purgesAt(members[0] as Member).length, below: fleet.frames('tree-ask').length }
+  return { purged: purgesAt(members[0] as Member).length, below: fleet.frames('snapshot-request').length }
 }
 
 describe('purging', () => {
@@ -117,7 +117,7 @@ describe('purging', () => {
     expect(sums.below).toBeGreaterThan(sized(3, 112))
   })
 
-  test('[PU3] a node that lacks a purged delta takes a snapshot and never receives the value', () => {
+  test('[PU3] a node that is missing a purged delta takes a snapshot and never receives the value', () => {
     const fleet = new Fleet({ members: 2 })
     const [a, b] = fleet.members as [Member, Member]
     a.write('c', counter, 'incr', { by: 1 })
@@ -133,8 +133,8 @@ describe('purging', () => {
     carryOut(a)
     const log = a.space.logs.get(origin)
     expect(log?.entry(2)).toBeUndefined()
-    expect(log?.remains(2)).toMatchObject({ isPurged: true })
-    expect([0, 1, 2, 3].map((seq) => log?.linkAt(seq)?.length)).toEqual([8, 8, 8, 8])
+    expect(log?.entryOrRemainder(2)).toMatchObject({ isPurged: true })
+    expect([0, 1, 2, 3].map((seq) => log?.chainHashAt(seq)?.length)).toEqual([8, 8, 8, 8])
     const sent: string[] = []
     fleet.filter = ({ frame }) => {
       sent.push(
@@ -148,7 +148,7 @@ describe('purging', () => {
     fleet.greet(b, a)
     fleet.pass(60_000)
     expect(differences(fleet)).toEqual([])
-    expect(sent).toContain('tree-cells')
+    expect(sent).toContain('snapshot-chunk')
     expect(sent.join()).not.toContain('leaked')
     expect(b.read('c', counter)).toBe(3)
     // A late copy of the delta itself counts as known, and not as a fork.

@@ -1,5 +1,8 @@
-/** Whether the host is this machine. Of all names, only `localhost` counts, because others may resolve to anything. */
+/**
+ * Reports whether `host` is a loopback address. The only host name accepted is `localhost`, because other names may
+ * resolve to any address.
+ */
 export function isLoopback(host: string): boolean {
-  // Sockets for both IPv4 and IPv6 show an IPv4 address with a prefix.
+  // Dual-stack sockets report an IPv4 address with the prefix `::ffff:`.
   return /^(?:localhost|::1|(?:::ffff:)?127(?:\.\d{1,3}){3})$/i.test(host)
 }

@@ -6,5 +6,5 @@ const [neededMajor, neededMinor] = [22, 12]
 
 const [major = 0, minor = 0] = process.versions.node.split('.').map(Number)
 if (major < neededMajor || (major === neededMajor && minor < neededMinor)) {
-  throw new Error(`Skein needs Node ${neededMajor}.${neededMinor} or newer; this is Node ${process.versions.node}.`)
+  throw new Error(`Skein requires Node ${neededMajor}.${neededMinor} or newer; this is Node ${process.versions.node}.`)
 }

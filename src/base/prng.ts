@@ -7,10 +7,13 @@ export interface Prng {
   uint32(): number
   /** An integer from 0 to below `n`. */
   below(n: number): number
-  /** true with this probability. */
+  /** Returns true with the given probability. */
   chance(probability: number): boolean
   pick<T>(items: readonly T[]): T
-  /** A new, independent generator. Drawing more numbers from one does not change the other. */
+  /**
+   * Returns a new, independent generator. Drawing numbers from the new generator does not affect this one, and vice
+   * versa.
+   */
   fork(stream: number): Prng
 }
 

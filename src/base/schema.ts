@@ -3,8 +3,8 @@
  * argument in the code, and describes it in the OpenAPI document.
  */
 import { SkeinError } from './errors.ts'
-import { didYouMean } from './nearest.ts'
-import type { Value } from './value.ts'
+import { didYouMean } from './text/suggest.ts'
+import type { Value } from './encoding/value.ts'
 
 export interface Schema<T = unknown> {
   readonly [keyword: string]: unknown
@@ -30,7 +30,9 @@ export type Serializable<T> = Value extends T
     ? T
     : { readonly [Name in keyof T]: Serializable<T[Name]> | (undefined extends T[Name] ? undefined : never) }
 
-/** The fields of an interface. For groups of arguments that several operations share. */
+/**
+ * The schema fields that correspond to the interface `T`. Used for groups of arguments that several operations share.
+ */
 export type FieldsOf<T> = {
   readonly [Name in keyof T & string as undefined extends T[Name] ? `${Name}?` : Name]-?: Schema<
     Exclude<T[Name], undefined>
@@ -117,7 +119,7 @@ export function check(schema: Schema, value: unknown, name: string = ''): void {
       const isKind = type === 'number' ? typeof value === 'number' : Number.isSafeInteger(value)
       if (isKind && (value as number) >= minimum && (value as number) <= maximum) return
       const from = minimum === -Infinity ? '' : ` from ${minimum}`
-      const requirement = `must be a ${type === 'number' ? '' : 'whole '}number`
+      const requirement = `must be ${type === 'number' ? 'a number' : 'an integer'}`
       throw invalid(name, `${requirement}${from}${maximum === Infinity ? '' : ` to ${maximum}`}`)
     }
     case 'array':
@@ -155,7 +157,7 @@ function checkList(schema: Schema, value: unknown, name: string): void {
       maxItems === Infinity ? `must have at least ${minItems} items` : `must have ${minItems} to ${maxItems} items`,
     )
   }
-  // Skip untyped items: even building their names takes time.
+  // If the items have no type there is nothing to check, so skip the loop, which would build a name for each item.
   if ((items as Keywords).type === undefined) return
   for (const [at, item] of value.entries()) check(items, item, `${name}[${at}]`)
 }
@@ -170,14 +172,15 @@ function checkObject(schema: Schema, value: unknown, name: string): void {
     if (fieldSchema === false || fieldSchema === undefined) {
       const fields = Object.keys(properties)
       const hint = didYouMean(field, fields) || (fields.length > 0 ? ` Known: ${fields.join(', ')}` : '')
-      throw invalid(prefix + field, `is not known here${hint && `.${hint}`}`)
+      throw invalid(prefix + field, `is not a known field${hint && `.${hint}`}`)
     }
     if (typeof fieldSchema === 'object' && fieldSchema === additionalProperties && field === '__proto__') {
-      throw invalid(prefix + field, 'cannot be the name of a field')
+      throw invalid(prefix + field, 'is not allowed as a field name')
     }
     if (fieldSchema !== true && input[field] !== undefined) check(fieldSchema, input[field], prefix + field)
   }
-  // Checked after unknown fields, because reporting a misspelt field is more helpful than reporting a missing one.
+  // Missing fields are checked after unknown fields, because a misspelt name causes both errors and the unknown-field
+  // error is more helpful.
   for (const field of required) if (input[field] === undefined) throw invalid(prefix + field, 'is missing')
   for (const field in dependentRequired)
     for (const other of dependentRequired[field] ?? [])
@@ -185,8 +188,8 @@ function checkObject(schema: Schema, value: unknown, name: string): void {
 }
 
 /**
- * Returns the parts of a value that match its schema, for records that any fleet member may have written. Returns
- * undefined if nothing matches or a required field is missing.
+ * Returns the parts of a value that match the schema, and drops the rest. Used to read replicated records, which any
+ * fleet member may have written. Returns undefined if nothing matches or a required field is missing.
  */
 export function parseLenient<T>(schema: Schema<T>, value: unknown): T | undefined {
   const { type, properties = {}, required = [], additionalProperties: others } = schema as Keywords

@@ -1,9 +1,9 @@
 /** The rule set in force for one space, together with the custom functions needed to evaluate it. */
-import { equalBytes } from '../base/bytes.ts'
+import { equalBytes } from '../base/encoding/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
 import type { Space } from '../replica/space.ts'
-import { rulesKey } from './keys.ts'
-import type { ConflictRule, Values } from './rules/rule.ts'
+import { rulesKey } from './system-keys.ts'
+import type { ConflictRule, Values } from './rules/rule-interface.ts'
 import {
   isSameRuleSet,
   defaultRuleSet,
@@ -13,7 +13,7 @@ import {
   type LostRuleSet,
   type RuleSet,
 } from './rule-set.ts'
-import { custom, customFunctionOf, type CustomFunctions, type Meeting } from './rules/custom.ts'
+import { custom, customFunctionOf, type CustomFunctions, type ConflictCandidate } from './rules/custom.ts'
 
 export class ActiveRules implements Pick<Required<Values>, 'custom'> {
   readonly #space: Space
@@ -25,9 +25,15 @@ export class ActiveRules implements Pick<Required<Values>, 'custom'> {
    */
   readonly #suspended = new Set<string>()
   set: RuleSet = defaultRuleSet
-  /** Rule sets that lost to `set` and that this node has already reported. */
+  /**
+   * Rule sets that were declared concurrently with the set in force and lost to it. This node has already reported
+   * them.
+   */
   lost: readonly LostRuleSet[]
-  /** The number of comparisons skipped because a function was unavailable. */
+  /**
+   * The number of comparisons that a custom rule skipped, because the input was too large or the rule's function
+   * failed.
+   */
   missed: number = 0
 
   constructor(space: Space, functions: CustomFunctions | undefined, onError: (error: SkeinError) => void) {
@@ -60,8 +66,8 @@ export class ActiveRules implements Pick<Required<Values>, 'custom'> {
   reportLost(declared: RuleSet): string {
     const { name } = this.#space
     const { version } = this.set
-    const message = `rules of version ${declared.version} that were declared for ${name} do not hold: others of version ${version} do`
-    this.#onError(new SkeinError('rules_older', message, { space: name, version }))
+    const message = `the rules of version ${declared.version} declared for ${name} are not in force: a different rule set of version ${version} takes precedence`
+    this.#onError(new SkeinError('rules_outdated', message, { space: name, version }))
     return message
   }
 
@@ -74,7 +80,10 @@ export class ActiveRules implements Pick<Required<Values>, 'custom'> {
     return rule.kind !== custom || this.#functions?.has(...customFunctionOf(rule)) === true
   }
 
-  custom(rule: ConflictRule, getCandidates: () => readonly (Meeting | undefined)[]): readonly (boolean | undefined)[] {
+  custom(
+    rule: ConflictRule,
+    getCandidates: () => readonly (ConflictCandidate | undefined)[],
+  ): readonly (boolean | undefined)[] {
     const functions = this.#functions
     if (functions === undefined || this.#suspended.has(rule.name) || !this.#hasFunction(rule)) return []
     const candidates = getCandidates()

@@ -1,35 +1,47 @@
 /**
- * Turns this node's findings in one space into cases. Each finding is stored in the same batch as the delta that caused
- * it, and is retained until a case contains it. The live replicas of the space are ranked by rendezvous hashing: the
- * first writes the case, and each later one writes it only if it is still incomplete. Another node therefore takes over
- * if one fails, and a case that is written twice has identical cells.
+ * Writes the replicated records (cases) of the conflicts that this node detects in one space. Until its case is
+ * written, a detected conflict is kept locally as a "finding", which is stored in the same batch as the delta that
+ * caused it.
+ *
+ * Several nodes usually detect the same conflict, so they take turns in rendezvous hash order. The first node writes
+ * the case. Each later node writes it only if it is still incomplete, and so takes over if the first node fails.
+ * Writing a case twice is harmless, because both writes produce identical cells.
  */
 import { limits } from '../base/limits.ts'
-import type { Reader } from '../base/msgpack.ts'
-import { covers } from '../crdt/dot.ts'
-import { tryWrite } from './decide/conflict-jobs.ts'
-import { disputedCells } from './decide/dispute.ts'
-import { RendezvousQueue, rendezvousRank } from '../tasks/rotation.ts'
+import type { Reader } from '../base/encoding/msgpack.ts'
+import { covers } from '../crdt/version-vector.ts'
+import { tryWrite } from './resolve/conflict-jobs.ts'
+import { disputedCells } from './resolve/disputed-cells.ts'
+import { RendezvousQueue, rendezvousRank } from '../tasks/rendezvous.ts'
 import type { Purge } from '../replica/purge-record.ts'
 import type { Replica } from '../replica/replica.ts'
 import type { Space } from '../replica/space.ts'
 import { caseId, isResolvedBy, readCase, type BranchPart, type Case, type CaseHead } from './record/case.ts'
-import { hasAncestors, hasBranches } from './record/case-type.ts'
-import { plainDot } from './dots.ts'
+import { hasAncestors, hasBranches } from './record/case-crdt-type.ts'
+import { plainDot } from './dot-codec.ts'
 import type { Finding } from './record/finding.ts'
-import type { Findings } from './record/findings.ts'
-import { isTaskEscalation, escalatedTaskKey } from './decide/questions.ts'
-import type { SpaceCases } from './decide/space-cases.ts'
+import type { Findings } from './record/pending-findings.ts'
+import { isTaskEscalation, escalatedTaskKey } from './resolve/task-escalations.ts'
+import type { SpaceCases } from './resolve/space-cases.ts'
 import { ruleKind } from './rules/all-rules.ts'
-import { latestDecisions, threadId } from './record/thread.ts'
+import { latestDecisions, decisionHistoryId } from './record/decision-history.ts'
 
-/** How long the replica set is cached. In a conflict storm there are too many findings to look it up for each. */
+/**
+ * How long the list of live replicas is cached. A conflict storm produces too many findings to look the list up for
+ * each.
+ */
 const replicaSetTtlMs = 250
 /** Delay before retrying after the replica rejects a write of cases. */
 const retryMs = 1_000
-/** How long a violation waits for further catch-up deltas, which may resolve it. Untuned. */
+/**
+ * How long this node waits before it writes the case for an invariant violation. Deltas that arrive in the meantime may
+ * end the violation, and then no case is needed. Untuned.
+ */
 const catchUpMs = 250
-/** Maximum bytes of findings in one delta: half of what fits. Untuned. */
+/**
+ * Maximum total size of the findings (detected conflicts) that one delta writes as cases: half of the delta size limit.
+ * Untuned.
+ */
 const maxBytesPerDelta = 400_000
 /** The agent name on deltas that write cases. */
 export const caseAuthor = 'skein'
@@ -39,17 +51,20 @@ interface CaseWriterConfig {
   readonly replica: Replica
   readonly node: string
   /** Returns the other live members that replicate the space. */
-  holders(space: Space): readonly string[]
+  livePeers(space: Space): readonly string[]
 }
 
 export class CaseWriter {
   readonly #config: CaseWriterConfig
   readonly #cases: SpaceCases
   readonly #findings: Findings
-  /** Reports whether the writers have converged on the same value, leaving nothing to decide. */
+  /** Reports whether the writers in a conflict have converged on the same value, leaving nothing to decide. */
   readonly #writersAgree: (head: CaseHead) => boolean
   readonly #rotation = new RendezvousQueue()
-  /** Findings that were loaded when the node started. Other nodes may have written their cases since. */
+  /**
+   * The ids of the findings (conflicts detected but not yet recorded) that were loaded from disk at startup. Other
+   * nodes may have written their cases while this node was down.
+   */
   #loaded: string[] = []
   #replicaSet: readonly string[] = []
   #replicaSetAtMs = -Infinity
@@ -69,50 +84,60 @@ export class CaseWriter {
   load(key: Uint8Array, reader: Reader): void {
     for (const { id, head } of this.#findings.load(key, reader)) {
       this.#loaded.push(id)
-      if (isTaskEscalation(head)) this.#cases.questions.open.set(id, [escalatedTaskKey(head)])
+      if (isTaskEscalation(head)) this.#cases.escalations.open.set(id, [escalatedTaskKey(head)])
     }
   }
 
-  /** Reports whether a finding has a branch that is in neither its case nor the pending finding with the same id. */
+  /**
+   * Reports whether a detected conflict adds anything to what this node already knows. It does if it has a branch that
+   * is neither in the recorded case nor in the pending finding with the same id.
+   */
   isNew({ id, branches }: Finding): boolean {
-    const isKnown = this.#findings.has(id) || this.#cases.isOnRecord(id)
+    const isKnown = this.#findings.has(id) || this.#cases.isRecorded(id)
     return !isKnown || [...branches.values()].some((dot) => !this.#cases.has(id, dot))
   }
 
   /**
-   * Stores a finding until its case is written. If `isSoleWriter` is set, this node writes the case without waiting for
-   * higher-ranked nodes.
+   * Stores a detected conflict until its case is written. Normally the nodes take turns to write the case, in
+   * rendezvous hash order. If `isSoleWriter` is set, this node writes the case without waiting for its turn.
    */
   add(finding: Finding, isSoleWriter: boolean, hasDeleted: boolean, nowMs: number): void {
     const { id } = finding
     const findings = this.#findings
     const kind = ruleKind(finding.head.kind)
-    const mayBeTransient = !isSoleWriter && kind?.invariant !== undefined && kind.actsOutside !== true
+    const mayBeTransient = !isSoleWriter && kind?.invariant !== undefined && kind.hasExternalEffects !== true
     if (!findings.has(id))
       this.#rotation.add(id, isSoleWriter ? 0 : this.#rank(id, nowMs), mayBeTransient ? nowMs + catchUpMs : nowMs)
     findings.add(finding, hasDeleted)
   }
 
   /**
-   * Assigns ids to the snapshot-merge findings (`below-log.ts`) and returns them. Their cases follow the latest
-   * decisions known to this node.
+   * Assigns case ids to the conflicts that were detected during a snapshot merge (`snapshot-conflicts.ts`), and returns
+   * those conflicts. An id depends on the latest decisions about the same subject, which cannot be read during the
+   * merge.
    */
   takeUnnamed(): readonly Finding[] {
     const { space } = this.#config
     return this.#findings.takeUnnamed().map((finding) => {
       const { rule, subject } = finding.head
-      const after = latestDecisions(this.#cases.thread(threadId(rule, subject))).map(plainDot)
+      const after = latestDecisions(this.#cases.decisionHistory(decisionHistoryId(rule, subject))).map(plainDot)
       const id = caseId(space.id, rule, subject, after)
       return { ...finding, id, head: { ...finding.head, after }, ancestors: new Map(), others: new Map() }
     })
   }
 
-  /** Notes that a case written by another node has arrived. While cases keep arriving, this node waits longer. */
+  /**
+   * Call this when a case written by another node arrives. Arriving cases show that the nodes whose turn comes earlier
+   * are still working, so this node postpones writing its own.
+   */
   caseArrived(nowMs: number): void {
     this.#rotation.resultArrived(nowMs)
   }
 
-  /** Drops a finding if its case contains it or a decision has resolved it. */
+  /**
+   * Drops the pending finding with this id if the recorded case already contains it, or if a decision has resolved it.
+   * Returns whether the finding was dropped.
+   */
   dropIfRecorded(id: string): boolean {
     const cases = this.#cases
     const findings = this.#findings
@@ -132,8 +157,8 @@ export class CaseWriter {
     for (const id of this.#findings.ids()) this.dropIfRecorded(id)
   }
 
-  /** Schedules the findings that were loaded at startup. */
-  planLoaded(nowMs: number): void {
+  /** Schedules the writing of cases for the findings that were loaded from disk at startup. */
+  scheduleLoaded(nowMs: number): void {
     for (const id of this.#loaded.splice(0)) this.#rotation.add(id, 1 + this.#rank(id, nowMs), nowMs)
   }
 
@@ -150,7 +175,7 @@ export class CaseWriter {
     this.#rotation.due(nowMs, (id) => {
       if (!findings.has(id) || ready.has(id) || this.dropIfRecorded(id)) return true
       const size = findings.sizeBytes(id)
-      hasMore = ready.size >= limits.casesAtOnce || (ready.size > 0 && sizeBytes + size > maxBytesPerDelta)
+      hasMore = ready.size >= limits.casesPerDelta || (ready.size > 0 && sizeBytes + size > maxBytesPerDelta)
       if (hasMore) return false
       ready.set(id, findings.read(id) as Finding)
       sizeBytes += size
@@ -160,7 +185,7 @@ export class CaseWriter {
     return hasMore
   }
 
-  /** Returns the ids of cases that could not be written. */
+  /** Writes the cases for these findings. Returns the ids of the cases that could not be written. */
   #write(ready: readonly Finding[], nowMs: number): readonly string[] {
     if (ready.length === 0) return []
     const { space, replica } = this.#config
@@ -169,20 +194,25 @@ export class CaseWriter {
     const rejection = tryWrite(() => {
       replica.transact(space, { nowMs, agent: caseAuthor, reason: 'conflict' }, (change) => {
         for (const finding of ready) cases.open(change, finding)
-        for (const conflict of agreed) cases.decide(change, conflict, { kind: 'dismiss' }, 'they came to the same')
+        for (const conflict of agreed)
+          cases.decide(change, conflict, { kind: 'dismiss' }, 'the writers converged on the same value')
       })
     })
     if (rejection === undefined) return []
-    // A retryable error affects the whole node: its disk is slow, or a fork is being resolved. Any other error comes
-    // from one of the cases, which must not block the rest.
+    // A retryable error affects the whole node, because its disk is slow or a fork is being resolved, so all cases are
+    // retried later. Any other error is caused by one of the cases. Write the cases one by one, so that the faulty case
+    // does not block the rest.
     if (rejection.retryable || ready.length === 1) return ready.map(({ id }) => id)
     return ready.flatMap((finding) => this.#write([finding], nowMs))
   }
 
-  /** Returns the finding's case if its writers now agree and the case disputes nothing else. */
+  /**
+   * Returns the finding's case if it can be dismissed: its writers have converged on the same value, and no other cell
+   * is in dispute.
+   */
   #agreedCase({ id, head }: Finding): Case | undefined {
     const conflict = this.#writersAgree(head) ? this.#cases.read(id) : undefined
-    if (conflict === undefined || conflict.decisions.length > 0 || conflict.more) return undefined
+    if (conflict === undefined || conflict.decisions.length > 0 || conflict.isTruncated) return undefined
     const { target, branches } = conflict
     const isOfTarget = ({ key, type, path, act }: BranchPart): boolean =>
       act === 'put' && key === target?.key && type === target.type && path === target.path
@@ -193,13 +223,16 @@ export class CaseWriter {
   /** Returns this node's rendezvous rank for a case: the number of nodes ahead of it. */
   #rank(id: string, nowMs: number): number {
     if (nowMs >= this.#replicaSetAtMs + replicaSetTtlMs) {
-      this.#replicaSet = this.#config.holders(this.#config.space)
+      this.#replicaSet = this.#config.livePeers(this.#config.space)
       this.#replicaSetAtMs = nowMs
     }
     return rendezvousRank(this.#config.node, this.#replicaSet, id)
   }
 
-  /** Deletes findings that contain purged values. Returns the ids of those that were pending. */
+  /**
+   * Deletes the pending findings that contain purged values. Returns their ids, except for findings that have no id
+   * yet.
+   */
   purge({ keys, upTo }: Purge): readonly string[] {
     return this.#findings.purge(({ branches, ancestors }) =>
       [...branches.values(), ...(ancestors?.values() ?? [])].some(

@@ -1,4 +1,4 @@
-/** Rule `document` over both kinds of documents, as clients of the two libraries edit them. */
+/** The `document` rule on Automerge and Yjs documents, edited through the libraries' own clients. */
 import * as A from '@automerge/automerge'
 import { describe, expect, test } from 'vitest'
 import * as Y from 'yjs'
@@ -6,7 +6,7 @@ import { automergeDoc, doc } from '../crdt/types/doc.ts'
 import { text, ydoc } from '../crdt/types/text.ts'
 import { begin, type Work } from '../../test/support/conflicts/conflicts.test-kit.ts'
 
-/** The document of the stories. */
+/** The document used in the scenarios. */
 interface Fields {
   [name: string]: unknown
   plan?: { owner?: string; steps?: (string | { say: string })[]; spent?: A.Counter }
@@ -36,33 +36,33 @@ const yjs =
     expect(site.write('d', text, 'update', { update: Y.encodeStateAsUpdate(copy, before) })).toBe(true)
   }
 
-/** What is raised when two did this at once, rule by rule; and nothing when one knew of the other. */
+/** Returns the conflicts raised by two concurrent edits, and checks that the same edits in sequence raise none. */
 function raised(before: Work, left: Work, right: Work): string[] {
-  const found = [
+  const results = [
     [left, right],
     [right, left],
-  ].map(([one, other]) => {
+  ].map(([first, second]) => {
     const [history, a, b, third] = begin({ rule: { rule: 'document' }, before })
-    one?.(a)
-    other?.(b)
+    first?.(a)
+    second?.(b)
     history.heal()
     expect(a.all()).toEqual(third.all())
     return third.all().map(({ subject, branches }) => {
       expect(branches).toHaveLength(2)
       return `${subject.length - 1}: ${branches
-        .map(({ did }) => did.map(({ act, value }) => `${act} ${JSON.stringify(value)}`).join())
+        .map(({ changes }) => changes.map(({ act, value }) => `${act} ${JSON.stringify(value)}`).join())
         .sort()
         .join(' | ')}`
     })
   })
-  expect(found[1]).toEqual(found[0])
+  expect(results[1]).toEqual(results[0])
   const [history, a, b, third] = begin({ rule: { rule: 'document' }, before })
   right(a)
   history.heal()
   left(b)
   history.heal()
   expect(third.ids()).toEqual([])
-  return found[0] as string[]
+  return results[0] as string[]
 }
 
 describe('rule document', () => {
@@ -71,47 +71,47 @@ describe('rule document', () => {
     fields.note = 'We meet at noon.'
   })
 
-  test('[M15] finds two values for one place of an Automerge document', () => {
+  test('[M15] detects concurrent values for one location of an Automerge document', () => {
     const owner = (name: string): Work => automerge((fields) => (planIn(fields).owner = name))
     expect(raised(plan, owner('ada'), owner('ben'))).toEqual(['2: put "ada" | put "ben"'])
     expect(raised(plan, owner('ada'), owner('ada'))).toEqual([])
     const item = (name: string): Work => automerge((fields) => (planIn(fields).steps[0] = name))
     expect(raised(plan, item('1'), item('2'))).toEqual(['1: put "1" | put "2"'])
-    // A new value is compared as a whole, however it was made.
-    const made = (value: () => unknown): Work => automerge((fields) => (fields.new = value()))
-    const inTurn = automerge((fields) => {
+    // A new value is compared as a whole, regardless of the operations that built it.
+    const setNew = (value: () => unknown): Work => automerge((fields) => (fields.new = value()))
+    const stepwise = automerge((fields) => {
       fields.new = { b: [3] }
-      const made = fields.new as { a?: string; b: number[]; gone?: boolean }
-      made.b.unshift(1, 2)
-      made.a = 'xz'
+      const built = fields.new as { a?: string; b: number[]; gone?: boolean }
+      built.b.unshift(1, 2)
+      built.a = 'xz'
       A.splice(fields, ['new', 'a'], 1, 0, 'y')
-      made.gone = true
-      delete made.gone
+      built.gone = true
+      delete built.gone
     })
     expect(
       raised(
         plan,
-        inTurn,
-        made(() => ({ a: 'xyz', b: [1, 2, 3] })),
+        stepwise,
+        setNew(() => ({ a: 'xyz', b: [1, 2, 3] })),
       ),
     ).toEqual([])
     expect(
       raised(
         plan,
-        inTurn,
-        made(() => ({ a: 'xyz', b: [2, 1, 3] })),
+        stepwise,
+        setNew(() => ({ a: 'xyz', b: [2, 1, 3] })),
       ),
     ).toEqual(['2: put {"a":"xyz","b":[1,2,3]} | put {"a":"xyz","b":[2,1,3]}'])
     expect(
       raised(
         plan,
-        made(() => new A.Counter(1)),
-        made(() => new A.Counter(2)),
+        setNew(() => new A.Counter(1)),
+        setNew(() => new A.Counter(2)),
       ),
     ).toEqual(['2: put 1 | put 2'])
   })
 
-  test('[M15] finds a value that was removed or replaced in an Automerge document while another writer wrote into it', () => {
+  test('[M15] detects a write into a value that was concurrently removed or replaced in an Automerge document', () => {
     const inPlan = automerge((fields) => (planIn(fields).owner = 'ada'))
     const spent = automerge((fields) => planIn(fields).spent.increment(2))
     const noPlan = automerge((fields) => delete fields.plan)
@@ -145,7 +145,7 @@ describe('rule document', () => {
         automerge((fields) => (fields.note = 'Never mind.')),
       ),
     ).toEqual(['1: drop undefined | put "They"'])
-    // Edits that merge are none.
+    // Edits that merge cleanly are not conflicts.
     expect(
       raised(
         plan,
@@ -175,7 +175,7 @@ describe('rule document', () => {
     of.getText('text').insert(0, 'We meet at noon.')
   })
 
-  test('[M15] finds two values under one key of a Yjs document, there before or not', () => {
+  test('[M15] detects concurrent values under a new or existing key of a Yjs document', () => {
     const owner = (name: unknown): Work => yjs((fields) => fields.set('owner', name))
     expect(raised(map, owner('ada'), owner('ben'))).toEqual(['1: put "ada" | put "ben"'])
     expect(raised(map, owner({ a: 1, b: -70 }), owner({ b: -70, a: 1 }))).toEqual([])
@@ -184,26 +184,26 @@ describe('rule document', () => {
     expect(raised(map, first(null), first(null))).toEqual([])
     const deeper = (goal: string): Work => yjs((fields) => mapIn(fields).set('goal', goal))
     expect(raised(map, deeper('rest'), deeper('play'))).toEqual(['1: put "play" | put "rest"'])
-    const made = (items: number[], more: string): Work =>
+    const setNew = (items: number[], label: string): Work =>
       yjs((fields) => {
         const array = new Y.Array<unknown>()
         fields.set('new', new Y.Map<unknown>([['items', array]]))
         for (const item of items) array.insert(0, [item])
-        array.push([new Y.Text(more)])
+        array.push([new Y.Text(label)])
       })
     expect(
       raised(
         map,
-        made([2, 1], 'x'),
+        setNew([2, 1], 'x'),
         yjs((fields) => fields.set('new', new Y.Map([['items', Y.Array.from([1, 2, new Y.Text('x')])]]))),
       ),
     ).toEqual([])
-    expect(raised(map, made([2, 1], 'x'), made([1, 2], 'x'))).toEqual([
+    expect(raised(map, setNew([2, 1], 'x'), setNew([1, 2], 'x'))).toEqual([
       '2: put {"items":[1,2,"x"]} | put {"items":[2,1,"x"]}',
     ])
   })
 
-  test('[M15] finds a value that was removed or replaced in a Yjs document while another writer wrote into it', () => {
+  test('[M15] detects a write into a value that was concurrently removed or replaced in a Yjs document', () => {
     const noOwner = yjs((fields) => fields.delete('owner'))
     expect(
       raised(
@@ -216,20 +216,20 @@ describe('rule document', () => {
     const noPlan = yjs((fields) => fields.delete('plan'))
     const newPlan = yjs((fields) => fields.set('plan', 'none'))
     const goal = yjs((fields) => mapIn(fields).set('goal', 'rest'))
-    const more = yjs((fields) => mapIn(fields).set('by', 'noon'))
+    const addField = yjs((fields) => mapIn(fields).set('by', 'noon'))
     expect(raised(map, noPlan, goal)).toEqual(['1: drop undefined | put "rest"'])
     expect(raised(map, newPlan, goal)).toEqual(['1: drop undefined | put "rest"'])
-    expect(raised(map, noPlan, more)).toEqual(['1: drop undefined | put {"by":"noon"}'])
-    expect(raised(map, newPlan, more)).toEqual(['1: put "none" | put {"by":"noon"}'])
-    // Edits that merge are none.
-    expect(raised(map, goal, more)).toEqual([])
+    expect(raised(map, noPlan, addField)).toEqual(['1: drop undefined | put {"by":"noon"}'])
+    expect(raised(map, newPlan, addField)).toEqual(['1: put "none" | put {"by":"noon"}'])
+    // Edits that merge cleanly are not conflicts.
+    expect(raised(map, goal, addField)).toEqual([])
     const push = (item: number): Work => yjs((fields) => (fields.get('list') as Y.Array<number>).push([item]))
     expect(raised(map, push(3), push(4))).toEqual([])
-    const type = (at: number, what: string): Work => yjs((_, of) => of.getText('text').insert(at, what))
+    const type = (at: number, inserted: string): Work => yjs((_, of) => of.getText('text').insert(at, inserted))
     expect(raised(map, type(3, 'x'), type(3, 'y'))).toEqual([])
   })
 
-  test('[M15] leaves passages to rule text, and keys to rule document', () => {
+  test('[M15] rule text ignores changes to keys', () => {
     const [history, left, right, third] = begin({ rule: { rule: 'text' }, before: map })
     yjs((fields) => fields.set('owner', 'ada'))(left)
     yjs((fields) => fields.set('owner', 'ben'))(right)
@@ -239,36 +239,36 @@ describe('rule document', () => {
     expect(third.ids()).toEqual([])
   })
 
-  test('[M15] tells the beginnings of two texts apart', () => {
-    const write = (name: string, what: string): Work => yjs((_, of) => of.getText(name).insert(0, what))
+  test('[M15] distinguishes insertions at the start of two different texts', () => {
+    const write = (name: string, inserted: string): Work => yjs((_, of) => of.getText(name).insert(0, inserted))
     const before: Work = (site) => [write('title', 'Plan')(site), write('body', 'We meet.')(site)]
-    const found = (one: Work, other: Work): number => {
+    const countConflicts = (first: Work, second: Work): number => {
       const [history, left, right, third] = begin({ rule: { rule: 'text' }, before })
-      one(left)
-      other(right)
+      first(left)
+      second(right)
       history.heal()
       return third.ids().length
     }
-    expect(found(write('title', 'Our '), write('body', 'Today '))).toBe(0)
-    expect(found(write('title', 'Our '), write('title', 'My '))).toBe(1)
-    expect(found(write('end', 'Ada'), write('end', 'Ben'))).toBe(1)
-    expect(found(write('end', 'Ada'), write('by', 'Ben'))).toBe(0)
+    expect(countConflicts(write('title', 'Our '), write('body', 'Today '))).toBe(0)
+    expect(countConflicts(write('title', 'Our '), write('title', 'My '))).toBe(1)
+    expect(countConflicts(write('end', 'Ada'), write('end', 'Ben'))).toBe(1)
+    expect(countConflicts(write('end', 'Ada'), write('by', 'Ben'))).toBe(0)
   })
 
-  test('[M15] tells an edit from the snapshot that is written with it', () => {
+  test('[M15] distinguishes an edit from the compaction snapshot in the same delta', () => {
     const [history, left, right] = begin({ rule: { rule: 'document' }, before: plan })
     const write = (to: typeof left, path: string, value: unknown): unknown =>
       to.write('d', doc, 'set', { path: [path], value })
-    let folds = 0
+    let compactions = 0
     for (let at = 0; at < 100; at++) {
       write(left, `k${at}`, 'x'.repeat(99))
       const { delta } = history.written.at(-1) as (typeof history.written)[number]
       if (delta.clears.length === 0) continue
-      folds++
+      compactions++
       write(right, `k${at}`, 'y')
     }
-    expect(folds).toBeGreaterThan(0)
+    expect(compactions).toBeGreaterThan(0)
     history.heal()
-    expect(left.all()).toHaveLength(folds)
+    expect(left.all()).toHaveLength(compactions)
   })
 })

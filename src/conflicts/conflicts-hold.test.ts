@@ -1,16 +1,16 @@
-/** Entries that an open conflict holds: nobody writes to them here until it is settled. */
+/** Entries held by an open conflict: local writes to them are rejected until it is closed. */
 import { expect, test } from 'vitest'
 import { record } from '../crdt/types/record.ts'
-import type { Conflict } from './decide/evidence.ts'
+import type { Conflict } from './resolve/evidence.ts'
 import type { RuleDeclaration } from './rule-set.ts'
-import { findingRows } from './conflicts.ts'
+import { findingRows } from './replica-conflict-manager.ts'
 import { begin, set, type History, type Site } from '../../test/support/conflicts/conflicts.test-kit.ts'
 
 const rule: RuleDeclaration = { rule: 'exclusive', field: 'status', values: [['done', 'cancelled']] }
 const done = set('t', { status: 'done' })
 const cancelled = set('t', { status: 'cancelled' })
 
-function frozen(declared: RuleDeclaration = rule): [History, Site, Site, Site, string] {
+function heldEntry(declared: RuleDeclaration = rule): [History, Site, Site, Site, string] {
   const [history, left, right, third] = begin({ rule: declared, before: set('t', { status: 'doing' }) })
   done(left)
   cancelled(right)
@@ -18,13 +18,13 @@ function frozen(declared: RuleDeclaration = rule): [History, Site, Site, Site, s
   return [history, left, right, third, left.ids()[0] as string]
 }
 
-test('[M12] every replica refuses to write to the entry, by a code that names the conflict, until it is settled', () => {
-  const [history, left, , third, id] = frozen()
+test('[M12] every replica rejects writes to a held entry, naming the conflict, until it is closed', () => {
+  const [history, left, , third, id] = heldEntry()
   for (const site of history.sites) {
     expect(site.write('t', record, 'set', { fields: { owner: 'x' } })).toBe(false)
-    expect(site.refused).toMatchObject({ code: 'entry_held', details: { key: 't', conflict: id } })
+    expect(site.rejection).toMatchObject({ code: 'entry_held', details: { key: 't', conflict: id } })
     expect(site.remove('t')).toBe(false)
-    // All of a transaction, or nothing.
+    // The whole transaction is rejected.
     const other = `other-${site.number}`
     expect(
       site.transact('agent', [
@@ -36,7 +36,7 @@ test('[M12] every replica refuses to write to the entry, by a code that names th
     expect(site.write('free', record, 'set', { fields: { a: site.number } })).toBe(true)
   }
   const [{ branches }] = left.all() as [Conflict]
-  third.settle(id, { kind: 'pick', branch: (branches[0] as Conflict['branches'][number]).dot })
+  third.resolve(id, { kind: 'pick', branch: (branches[0] as Conflict['branches'][number]).dot })
   history.heal()
   for (const site of history.sites) expect(site.write('t', record, 'set', { fields: { owner: site.node } })).toBe(true)
 })
@@ -45,16 +45,16 @@ test('[M12] writes from other nodes reach a held entry, and a later branch holds
   const [history, left, right, third] = begin({ rule, before: set('t', { status: 'doing' }) })
   done(left)
   cancelled(right)
-  left.takeAll(right)
-  right.takeAll(left)
+  left.pullAll(right)
+  right.pullAll(left)
   expect(left.write('t', record, 'set', { fields: { status: 'doing' } })).toBe(false)
-  // The third has not heard of it.
+  // The third site has not received the conflict.
   expect(third.write('t', record, 'set', { fields: { owner: 'x' } })).toBe(true)
   expect(third.write('t', record, 'set', { fields: { status: 'done' } })).toBe(true)
-  left.takeAll(third)
+  left.pullAll(third)
   expect(left.read('t', record)).toMatchObject({ owner: 'x' })
   left.due()
-  left.settle(left.ids()[0] as string, { kind: 'keep-both' })
+  left.resolve(left.ids()[0] as string, { kind: 'keep-both' })
   expect(left.write('t', record, 'set', { fields: { owner: 'y' } })).toBe(true)
   history.heal()
   expect(third.open()).toHaveLength(0)
@@ -68,29 +68,29 @@ test('[M12] entries are held from the moment of the finding, after a restart, an
   const [history, left, right, third] = begin({ rule, before: set('t', { status: 'doing' }) })
   done(left)
   cancelled(right)
-  left.takeAll(right)
+  left.pullAll(right)
   let at = 0
-  const refuses = (site: Site): boolean => !site.write('t', record, 'set', { fields: { owner: at++ } })
-  expect(refuses(left)).toBe(true)
+  const rejects = (site: Site): boolean => !site.write('t', record, 'set', { fields: { owner: at++ } })
+  expect(rejects(left)).toBe(true)
   left.restart()
-  expect(refuses(left)).toBe(true)
+  expect(rejects(left)).toBe(true)
   left.due()
   history.nowMs += 60_000
   left.due()
   expect(left.conflicts.cases(left.space).pending).toEqual([])
   left.restart()
-  expect(refuses(left)).toBe(true)
-  expect(refuses(third)).toBe(false)
+  expect(rejects(left)).toBe(true)
+  expect(rejects(third)).toBe(false)
   third.merge(left)
   third.restart()
   third.due()
-  expect(refuses(third)).toBe(true)
-  left.settle(left.ids()[0] as string, { kind: 'keep-both' })
+  expect(rejects(third)).toBe(true)
+  left.resolve(left.ids()[0] as string, { kind: 'keep-both' })
   third.merge(left)
-  // Before a write is refused, the case itself is read, so the stale index refuses nothing.
-  expect(refuses(third)).toBe(false)
+  // The case is reread before a write is rejected, so a stale index blocks nothing.
+  expect(rejects(third)).toBe(false)
   left.restart()
-  expect(refuses(left)).toBe(false)
+  expect(rejects(left)).toBe(false)
   left.commit()
   expect(left.rows.list(findingRows)).toEqual([])
 })
@@ -99,8 +99,8 @@ test('[M12] a case from a snapshot that holds nothing leaves no row', () => {
   const [history, left, right, third] = begin({ rule, before: set('t', { status: 'doing' }) })
   done(left)
   cancelled(right)
-  left.takeAll(right)
-  left.settle(left.ids()[0] as string, { kind: 'keep-both' })
+  left.pullAll(right)
+  left.resolve(left.ids()[0] as string, { kind: 'keep-both' })
   third.merge(left)
   third.commit()
   expect(third.rows.list(findingRows)).toHaveLength(1)
@@ -112,7 +112,7 @@ test('[M12] a case from a snapshot that holds nothing leaves no row', () => {
 })
 
 test('[M12] only the safe outcome hold blocks writes', () => {
-  const [, left] = frozen({ ...rule, safe: 'keep-last' })
+  const [, left] = heldEntry({ ...rule, safe: 'keep-last' })
   expect(left.open()).toHaveLength(1)
   expect(left.write('t', record, 'set', { fields: { owner: 'x' } })).toBe(true)
 })

@@ -1,24 +1,24 @@
 /** A decision never hides a later write, and a pick yields the state that one side wrote. */
 import { describe, expect, test } from 'vitest'
 import { prng, type Prng } from '../base/prng.ts'
-import { cellKey } from '../crdt/change.ts'
-import type { Sibling, Siblings } from '../crdt/merge-cell.ts'
+import { cellKey } from '../crdt/change-set.ts'
+import type { Sibling, Siblings } from '../crdt/cell-model-and-merge.ts'
 import { counter } from '../crdt/types/counter.ts'
 import { record } from '../crdt/types/record.ts'
 import { register } from '../crdt/types/register.ts'
 import { text } from '../crdt/types/text.ts'
-import type { Conflict } from './decide/evidence.ts'
-import type { PolicyDeclaration } from './decide/policy.ts'
+import type { Conflict } from './resolve/evidence.ts'
+import type { PolicyDeclaration } from './resolve/escalation-policy.ts'
 import type { Choice } from './record/choice.ts'
 import { defaultRules, type RuleDeclaration } from './rule-set.ts'
 import { History, begin, remove, set, type Site, type Work } from '../../test/support/conflicts/conflicts.test-kit.ts'
-import { storyOf } from '../../test/support/conflicts/conflicts.test-model.ts'
+import { describeHistory } from '../../test/support/conflicts/conflicts.test-model.ts'
 import { hiddenWrites } from '../../test/support/conflicts/later-writes.test-model.ts'
 import { isFullSize, seeds } from '../../test/support/random-runs.ts'
 
 const field: RuleDeclaration = { rule: 'field' }
 
-/** Two sites write concurrently, and all three know the case. */
+/** Two sites write concurrently, and the case replicates to all three. */
 function conflictOf(rule: RuleDeclaration, first: Work, second: Work, before?: Work): ReturnType<typeof begin> {
   const [history, left, right, third] = begin({ rule, ...(before && { before }) })
   first(left)
@@ -32,11 +32,11 @@ const ibans = (): ReturnType<typeof begin> =>
 
 function pick(site: Site, side: number): void {
   const [{ id, branches }] = site.open() as [Conflict]
-  site.settle(id, { kind: 'pick', branch: (branches[side] as Conflict['branches'][number]).dot })
+  site.resolve(id, { kind: 'pick', branch: (branches[side] as Conflict['branches'][number]).dot })
 }
 
 function decide(site: Site, choice: Choice): void {
-  site.settle((site.open()[0] as Conflict).id, choice)
+  site.resolve((site.open()[0] as Conflict).id, choice)
 }
 
 function expectEverywhere(history: History, value: unknown): void {
@@ -57,14 +57,14 @@ describe.each(laterWrites)('a later %s', (_, write, expected) => {
     history.exchange()
     const stale = { choice: { kind: 'pick', branch: branches[0]?.dot }, revision, agent: 'pat', reason: '' } as const
     expect(() => right.conflicts.cases(right.space).resolve(id, stale as never, history.nowMs)).toThrow(
-      /is at revision/,
+      /is now at revision/,
     )
     history.heal()
     expect(right.all()).toMatchObject([{ stage: 'dismissed', decisions: [{ agent: 'policy:evidence' }] }])
     expectEverywhere(history, expected)
   })
 
-  test('[M16] is left alone by a pick on the present revision', () => {
+  test('[M16] is unaffected by a pick on the current revision', () => {
     const [history, left] = ibans()
     write(left)
     pick(left, 0)
@@ -75,20 +75,20 @@ describe.each(laterWrites)('a later %s', (_, write, expected) => {
   test.each([
     ['a pick', (site: Site) => pick(site, 0)],
     ['a written value', (site: Site) => decide(site, { kind: 'write', value: 'decided' })],
-  ])('[M16] wins over %s that is concurrent and newer, on each site at once', (_, decision) => {
+  ])('[M16] wins over %s that is concurrent and newer, immediately on each site', (_, decision) => {
     const [history, left, right, third] = ibans()
     write(left)
     decision(right)
-    third.takeAll(right)
-    third.takeAll(left)
-    left.takeAll(right)
+    third.pullAll(right)
+    third.pullAll(left)
+    left.pullAll(right)
     for (const site of [left, third]) expect(site.read('k', record)).toEqual(expected)
     history.heal()
     expectEverywhere(history, expected)
   })
 })
 
-test('[M16] a later write wins over a concurrent decision when they meet in a snapshot', () => {
+test('[M16] a later write wins over a concurrent decision in a snapshot merge', () => {
   const [history, left, right] = ibans()
   set('k', { iban: 'right' })(left)
   decide(right, { kind: 'write', value: 'decided' })
@@ -124,7 +124,7 @@ test('[M16] picking a value that has expired does not bring it back', () => {
 test('[M16] a policy does not pick a value that its own side has deleted', () => {
   const history = new History(2)
   const [left, right] = history.sites as [Site, Site]
-  left.declare([field], 1, { policies: [{ name: 'newest', settle: 'keep-last' }] })
+  left.declare([field], 1, { policies: [{ name: 'newest', resolution: 'keep-last' }] })
   history.heal()
   set('k', { iban: 'old-1' })(left)
   set('k', { iban: 'old-2' })(right)
@@ -145,26 +145,26 @@ test('[M16] a case about an effect stays open after its receipts were deleted, a
   expectEverywhere(history, {})
 })
 
-test('[M16] an automatic closing gives way to a concurrent decision', () => {
+test('[M16] an automatic closure yields to a concurrent decision', () => {
   const [history, left, right, third] = ibans()
   set('k', { iban: 'right' })(left)
   for (let seconds = 0; seconds < 10; seconds++, history.nowMs += 1_000) left.due()
   expect(left.open()).toEqual([])
   const [{ id }] = right.open() as [Conflict]
-  right.settle(id, { kind: 'keep-both' })
+  right.resolve(id, { kind: 'keep-both' })
   history.heal()
   expect(third.all()).toMatchObject([{ stage: 'resolved', contradictory: false }])
 })
 
-test.each(['deltas', 'a snapshot'])('[M16] picks of different sides that meet by %s lose neither value', (way) => {
+test.each(['deltas', 'a snapshot'])('[M16] opposite picks merged through %s lose neither value', (way) => {
   const [first, second] = ['a'.repeat(9_000), 'b'.repeat(9_001)]
   const [history, left, right] = conflictOf(field, set('k', { text: first }), set('k', { text: second }))
   pick(left, 0)
   pick(right, 1)
   if (way === 'deltas') {
     const before = new Map(left.space.vector)
-    left.takeAll(right)
-    for (const [origin, seq] of before) right.takeFrom(left, origin, seq - (right.space.vector.get(origin) ?? 0))
+    left.pullAll(right)
+    for (const [origin, seq] of before) right.pullFrom(left, origin, seq - (right.space.vector.get(origin) ?? 0))
     expect(right.read('k', record)).toEqual({ text: second })
   } else left.merge(right)
   expect(left.read('k', record)).toEqual({ text: first })
@@ -199,7 +199,7 @@ describe('[M17] a pick yields the state that one side wrote', () => {
     ]
     for (const [side, state] of states.entries()) {
       const [history, left] = conflictOf(rule, done, cancelled, before)
-      expect(left.open()).toMatchObject([{ takesPick: true, takesValue: false }])
+      expect(left.open()).toMatchObject([{ canPick: true, canWriteValue: false }])
       pick(left, side)
       history.heal()
       expectEverywhere(history, state)
@@ -207,7 +207,7 @@ describe('[M17] a pick yields the state that one side wrote', () => {
     }
   })
 
-  test('and keeps what its own side wrote earlier, and changes that are in no conflict', () => {
+  test('and keeps the earlier writes of its side, and unrelated changes', () => {
     const steps: Work = (site) => {
       set('k', { status: 'doing', owner: 'ada' })(site)
       set('k', { status: 'done' })(site)
@@ -222,17 +222,17 @@ describe('[M17] a pick yields the state that one side wrote', () => {
     expectEverywhere(history, { status: 'done', owner: 'ada', note: 'unrelated' })
   })
 
-  test('also if the case has no room for the values that are live', () => {
+  test('even if the case is too full to record the live values', () => {
     const many =
       (name: string): Work =>
       (site) => {
         for (let at = 1; at <= 100; at++) set('k', { by: `${name} ${at}` })(site)
       }
     const [history, left] = conflictOf(field, many('left'), many('right'))
-    const [{ id, more, branches }] = left.open() as [Conflict]
-    const last = branches.find(({ did }) => did[0]?.value === 'left 100')
-    expect(more).toBe(true)
-    left.settle(id, { kind: 'pick', branch: last?.dot as never })
+    const [{ id, isTruncated, branches }] = left.open() as [Conflict]
+    const last = branches.find(({ changes }) => changes[0]?.value === 'left 100')
+    expect(isTruncated).toBe(true)
+    left.resolve(id, { kind: 'pick', branch: last?.dot as never })
     history.heal()
     expectEverywhere(history, { by: 'left 100' })
   })
@@ -248,12 +248,12 @@ describe('under the default rules', () => {
     return [history, left, right, third]
   }
 
-  function pickWhere(site: Site, rule: string, matches: (act: Conflict['branches'][0]['did'][0]) => boolean): void {
+  function pickWhere(site: Site, rule: string, matches: (act: Conflict['branches'][0]['changes'][0]) => boolean): void {
     const { id, branches } = site.open().find((open) => open.rule === rule) as Conflict
-    site.settle(id, { kind: 'pick', branch: branches.find(({ did }) => did.some(matches))?.dot as never })
+    site.resolve(id, { kind: 'pick', branch: branches.find(({ changes }) => changes.some(matches))?.dot as never })
   }
 
-  test('[M16] an old empty object that has left the log does not count as a later write', () => {
+  test('[M16] an old empty object that was pruned from the log does not count as a later write', () => {
     const [history, left, right, third] = fleet(set('k', { c: {} }))
     for (let count = 0; count < 600; count++) third.write('filler', counter, 'incr', { by: 1 })
     history.exchange()
@@ -263,7 +263,7 @@ describe('under the default rules', () => {
     decide(left, { kind: 'write', value: 'decided' })
     history.pass(5)
     do third.commit()
-    while (third.replica.prune(history.nowMs + 1e12, { keepMs: 0, keepBytes: 0 }).more)
+    while (third.replica.prune(history.nowMs + 1e12, { retentionMs: 0, retentionBytes: 0 }).more)
     third.commit()
     set('k', { x: 1 })(left)
     set('k', { y: 1 })(right)
@@ -287,7 +287,7 @@ describe('under the default rules', () => {
   test('[M16] picking the deletion of a text keeps a later edit', () => {
     const [history, left, right, third] = fleet()
     third.write('k', text, 'insert', { at: 0, text: 'b' })
-    left.takeAll(third)
+    left.pullAll(third)
     remove('k')(left)
     right.write('k', text, 'insert', { at: 0, text: 'new ' })
     history.heal()
@@ -324,7 +324,7 @@ describe('under the default rules', () => {
     expectEverywhere(history, { a: 'left a', b: 'left b' })
   })
 
-  test('a case stays open while fields that it has no room for are in conflict', () => {
+  test('a case stays open while fields that it could not record are in conflict', () => {
     const fields = (value: number, count: number): Record<string, number> =>
       Object.fromEntries(Array.from({ length: count }, (_, at) => [`f${String(at).padStart(3, '0')}`, value]))
     const [history, left, right] = fleet()
@@ -337,59 +337,59 @@ describe('under the default rules', () => {
   })
 })
 
-function write(site: Site, chance: Prng): void {
-  const value = (): number => chance.below(1_000)
+function write(site: Site, random: Prng): void {
+  const value = (): number => random.below(1_000)
   const works: readonly Work[] = [
     set('k', { a: value() }),
     set('k', { a: value(), b: value() }),
     set('k', { b: value(), c: { d: value() } }),
     set('k', { c: value() }),
     remove('k'),
-    () => void site.write('k', record, 'unset', { paths: [chance.pick(['a', 'b', 'c'])] }),
+    () => void site.write('k', record, 'unset', { paths: [random.pick(['a', 'b', 'c'])] }),
     () => void site.write('r', register, 'set', { value: value() }),
   ]
-  chance.pick(works)(site)
+  random.pick(works)(site)
 }
 
-function decideAtRandom(site: Site, chance: Prng): void {
+function decideAtRandom(site: Site, random: Prng): void {
   const open = site.open()
   if (open.length === 0) return
-  const { id, branches, takesPick, takesValue } = chance.pick(open)
+  const { id, branches, canPick, canWriteValue } = random.pick(open)
   try {
-    if (takesValue && chance.chance(0.4)) site.settle(id, { kind: 'write', value: 'decided' })
-    else if (takesPick) site.settle(id, { kind: 'pick', branch: chance.pick(branches).dot })
+    if (canWriteValue && random.chance(0.4)) site.resolve(id, { kind: 'write', value: 'decided' })
+    else if (canPick) site.resolve(id, { kind: 'pick', branch: random.pick(branches).dot })
   } catch (error) {
-    expect(error).toMatchObject({ message: expect.stringMatching(/is settled|had seen all sides/) as string })
+    expect(error).toMatchObject({ message: expect.stringMatching(/is closed|had seen all branches/) as string })
   }
 }
 
 test('[M16] in random histories, no site ever shows a decision in place of a later write', () => {
   const policies: readonly (readonly PolicyDeclaration[])[] = [
     [],
-    [{ name: 'newest', settle: 'keep-last' }],
-    [{ name: 'oldest', settle: 'keep-first', afterMs: 2_000 }],
+    [{ name: 'newest', resolution: 'keep-last' }],
+    [{ name: 'oldest', resolution: 'keep-first', afterMs: 2_000 }],
   ]
   const repairs = new Set<string>()
   for (const seed of seeds(40, 300)) {
-    const chance = prng(seed)
+    const random = prng(seed)
     const history = new History(3)
-    history.sites[0]?.declare(defaultRules, 1, { policies: chance.pick(policies) })
+    history.sites[0]?.declare(defaultRules, 1, { policies: random.pick(policies) })
     history.exchange()
     const check = (site: Site): void => {
       const hidden = hiddenWrites(site.space, history.written)
       if (hidden.length > 0)
-        expect.fail(`seed ${seed}, site ${site.node[0]}: ${hidden.join('\n')}\n${storyOf(history.written)}`)
+        expect.fail(`seed ${seed}, site ${site.node[0]}: ${hidden.join('\n')}\n${describeHistory(history.written)}`)
     }
     for (let step = 0; step < 40; step++) {
-      const site = chance.pick(history.sites)
-      const other = chance.pick(history.sites)
-      const action = chance.pick(['write', 'write', 'write', 'decide', 'decide', 'take', 'take', 'exchange', 'wait'])
-      if (action === 'write') write(site, chance)
-      else if (action === 'decide') decideAtRandom(site, chance)
-      else if (action === 'take') site.takeAll(other)
+      const site = random.pick(history.sites)
+      const other = random.pick(history.sites)
+      const action = random.pick(['write', 'write', 'write', 'decide', 'decide', 'take', 'take', 'exchange', 'wait'])
+      if (action === 'write') write(site, random)
+      else if (action === 'decide') decideAtRandom(site, random)
+      else if (action === 'take') site.pullAll(other)
       else if (action === 'exchange') history.exchange()
       else {
-        history.nowMs += chance.pick([10, 3_000])
+        history.nowMs += random.pick([10, 3_000])
         site.due()
       }
       check(site)
@@ -401,6 +401,6 @@ test('[M16] in random histories, no site ever shows a decision in place of a lat
   if (!isFullSize) return
   // The histories reach both repairs.
   expect([...repairs]).toEqual(
-    expect.arrayContaining(['a later write replaces the decision', 'two decisions picked different sides']),
+    expect.arrayContaining(['a later write supersedes the decision', 'two decisions picked different sides']),
   )
 })

@@ -1,4 +1,4 @@
-/** Each rule over a partition, two histories and a heal: what is raised, with which evidence, how it is settled. */
+/** Runs each rule through a partition and its healing: what is raised, with which evidence, and how it is resolved. */
 import { describe, expect, test } from 'vitest'
 import { claim } from '../crdt/types/claim.ts'
 import { counter } from '../crdt/types/counter.ts'
@@ -7,88 +7,88 @@ import { log } from '../crdt/types/log.ts'
 import { record } from '../crdt/types/record.ts'
 import { register } from '../crdt/types/register.ts'
 import { text } from '../crdt/types/text.ts'
-import type { CrdtType } from '../crdt/type.ts'
+import type { CrdtType } from '../crdt/crdt-type-interface.ts'
 import type { Choice } from './record/choice.ts'
-import type { Conflict } from './decide/evidence.ts'
+import type { Conflict } from './resolve/evidence.ts'
 import { ruleKinds } from './rules/all-rules.ts'
-import { begin, remove, set, type Beginning, type Work } from '../../test/support/conflicts/conflicts.test-kit.ts'
+import { begin, remove, set, type InitialState, type Work } from '../../test/support/conflicts/conflicts.test-kit.ts'
 import { faults } from '../../test/support/replica/rows.test-kit.ts'
 
-/** A partition, two histories, and the heal. */
-interface Story extends Beginning {
-  readonly tells: string
+/** What each side of a partition writes, and how the conflict is then decided. */
+interface Scenario extends InitialState {
+  readonly title: string
   readonly left: Work
   readonly right: Work
-  /** Without `pick`: the decision, usually `keep-both`. */
+  /** The decision if `pick` is unset. The default is `keep-both`. */
   readonly choice?: Choice
   /** Which branch is picked. */
   readonly pick?: 'left' | 'right'
-  /** What is read afterwards. */
+  /** The entries to read afterwards. */
   readonly read: readonly (readonly [string, CrdtType])[]
-  /** What the right side does that knows of the left, where it is something else. */
+  /** Replaces `right` in the variant where the right side has already seen the left one. */
   readonly after?: Work
-  /** Right sides that are no conflict with the left one. */
-  readonly silent: readonly Work[]
+  /** Alternatives to `right` that must not conflict with `left`. */
+  readonly harmless: readonly Work[]
 }
 
 const type =
-  (key: string, at: number, what: string): Work =>
+  (key: string, at: number, inserted: string): Work =>
   (site) =>
-    void site.write(key, text, 'insert', { at, text: what })
+    void site.write(key, text, 'insert', { at, text: inserted })
 const retype =
-  (key: string, at: number, count: number, what: string): Work =>
+  (key: string, at: number, count: number, inserted: string): Work =>
   (site) =>
     void site.transact(`agent-${site.node[0]}`, [
       [key, text, 'delete', { at, count }],
-      [key, text, 'insert', { at, text: what }],
+      [key, text, 'insert', { at, text: inserted }],
     ])
 const put =
   (key: string, path: readonly string[], value: unknown): Work =>
   (site) =>
     void site.write(key, doc, 'set', { path, value })
 
-const stories: readonly Story[] = [
+const scenarios: readonly Scenario[] = [
   {
     rule: { rule: 'field' },
-    tells: 'two planners set the model of one agent',
+    title: 'two planners set the model of one agent',
     before: set('agent-7', { model: 'small', task: 't-1' }),
     left: set('agent-7', { model: 'large' }),
     right: set('agent-7', { model: 'cheap' }),
     pick: 'left',
     read: [['agent-7', record]],
-    silent: [set('agent-7', { model: 'large' }), set('agent-7', { task: 't-2' }), set('agent-8', { model: 'cheap' })],
+    harmless: [set('agent-7', { model: 'large' }), set('agent-7', { task: 't-2' }), set('agent-8', { model: 'cheap' })],
   },
   {
     rule: { rule: 'delete' },
-    tells: 'a memory is cleaned up here and corrected there',
+    title: 'a memory is deleted and concurrently corrected',
     before: set('memory-1', { text: 'old' }),
     left: remove('memory-1'),
     right: set('memory-1', { text: 'corrected' }),
     pick: 'right',
     read: [['memory-1', record]],
-    silent: [remove('memory-1'), set('memory-2', { text: 'corrected' })],
+    harmless: [remove('memory-1'), set('memory-2', { text: 'corrected' })],
   },
   {
     rule: { rule: 'claim' },
-    tells: 'two agents take one task',
+    title: 'two agents claim the same task',
     left: (site) => void site.write('task-1', claim, 'acquire', { ttlMs: 60_000 }),
     right: (site) => void site.write('task-1', claim, 'acquire', { ttlMs: 60_000 }),
     pick: 'left',
     read: [['task-1', claim]],
-    silent: [
+    harmless: [
       (site) => void site.write('task-2', claim, 'acquire', { ttlMs: 60_000 }),
       (site) => void site.write('task-1', claim, 'acquire', { ttlMs: 60_000, owner: 'agent-a' }),
     ],
   },
   {
     rule: { rule: 'exclusive', field: 'status', values: [['done', 'cancelled']] },
-    tells: 'a task is done here and cancelled there',
+    title: 'a task is completed and concurrently cancelled',
     before: set('task-1', { status: 'doing' }),
     left: set('task-1', { status: 'done' }),
     right: set('task-1', { status: 'cancelled' }),
     pick: 'left',
     read: [['task-1', record]],
-    silent: [set('task-1', { status: 'done' }), set('task-1', { status: 'doing again' })],
+    harmless: [set('task-1', { status: 'done' }), set('task-1', { status: 'doing again' })],
   },
   {
     rule: {
@@ -96,51 +96,51 @@ const stories: readonly Story[] = [
       field: 'status',
       steps: { open: ['closed', 'assigned'], assigned: ['closed'], closed: [] },
     },
-    tells: 'a ticket is closed here and assigned there',
+    title: 'a ticket is closed and concurrently assigned',
     before: set('ticket-1', { status: 'open' }),
     left: set('ticket-1', { status: 'closed' }),
     right: set('ticket-1', { status: 'assigned' }),
     pick: 'left',
     read: [['ticket-1', record]],
-    silent: [set('ticket-1', { status: 'closed' }), set('ticket-1', { other: 'assigned' })],
+    harmless: [set('ticket-1', { status: 'closed' }), set('ticket-1', { other: 'assigned' })],
   },
   {
     rule: { rule: 'effect', prefix: 'refund-', receipt: 'receipt' },
-    tells: 'two agents refund one order',
+    title: 'two agents refund one order',
     before: set('refund-order-1', { amount: 30 }),
     left: set('refund-order-1', { back: 25, receipt: 're_1' }),
     right: set('refund-order-1', { back: 30, receipt: 're_2' }),
     pick: 'left',
     read: [['refund-order-1', record]],
     after: set('refund-order-1', { back: 30, receipt: 're_1' }),
-    silent: [set('refund-order-1', { receipt: 're_1' }), set('refund-order-2', { receipt: 're_2' })],
+    harmless: [set('refund-order-1', { receipt: 're_1' }), set('refund-order-2', { receipt: 're_2' })],
   },
   {
     rule: { rule: 'unique', field: 'externalId' },
-    tells: 'two records for one customer',
+    title: 'two records for one customer',
     left: set('customer-1', { externalId: 'cus_9' }),
     right: set('customer-2', { externalId: 'cus_9' }),
     read: [
       ['customer-1', record],
       ['customer-2', record],
     ],
-    silent: [set('customer-1', { externalId: 'cus_9' }), set('customer-2', { externalId: 'cus_8' })],
+    harmless: [set('customer-1', { externalId: 'cus_9' }), set('customer-2', { externalId: 'cus_8' })],
   },
   {
     rule: { rule: 'bound', keys: ['stock'], min: 0 },
-    tells: 'the last ones are sold twice',
+    title: 'the last items in stock are sold twice',
     before: (site) => void site.write('stock', counter, 'incr', { by: 3 }),
     left: (site) => void site.write('stock', counter, 'incr', { by: -2 }),
     right: (site) => void site.write('stock', counter, 'incr', { by: -2 }),
     read: [['stock', counter]],
-    silent: [
+    harmless: [
       (site) => void site.write('stock', counter, 'incr', { by: -1 }),
       (site) => void site.write('other', counter, 'incr', { by: -2 }),
     ],
   },
   {
     rule: { rule: 'reference', prefix: 'task-', field: 'plan', to: 'plan-' },
-    tells: 'a plan is deleted while a task is put under it',
+    title: 'a plan is deleted while a task is added to it',
     before: set('plan-1', { goal: 'ship' }),
     left: remove('plan-1'),
     right: set('task-1', { plan: '1' }),
@@ -148,11 +148,11 @@ const stories: readonly Story[] = [
       ['plan-1', record],
       ['task-1', record],
     ],
-    silent: [set('task-1', { plan: '2' }), set('note-1', { plan: '1' })],
+    harmless: [set('task-1', { plan: '2' }), set('note-1', { plan: '1' })],
   },
   {
     rule: { rule: 'stale', field: 'basedOn' },
-    tells: 'a mail is sent on a plan that was stopped',
+    title: 'an email is sent based on a plan that was stopped',
     before: set('plan-1', { state: 'go' }),
     left: set('plan-1', { state: 'stop' }),
     right: set('mail-1', { sent: true, basedOn: { 'plan-1': 'v1' } }),
@@ -160,11 +160,11 @@ const stories: readonly Story[] = [
       ['plan-1', record],
       ['mail-1', record],
     ],
-    silent: [set('mail-1', { sent: true, basedOn: { 'plan-2': 'v1' } }), set('mail-1', { sent: true })],
+    harmless: [set('mail-1', { sent: true, basedOn: { 'plan-2': 'v1' } }), set('mail-1', { sent: true })],
   },
   {
     rule: { rule: 'fence', field: 'under' },
-    tells: 'an agent goes on working after it lost its claim during a partition',
+    title: 'an agent keeps working after losing its claim during a partition',
     before: (site) => {
       site.write('task-1', claim, 'acquire', { ttlMs: 1000 })
       site.write('task-1', claim, 'release', { fence: 1 })
@@ -176,18 +176,18 @@ const stories: readonly Story[] = [
       ['result-1', record],
     ],
     after: set('result-1', { text: 'done', under: { 'task-1': 2 } }),
-    silent: [set('result-1', { under: { 'task-1': 2 } }), set('result-1', { under: { 'task-2': 1 } })],
+    harmless: [set('result-1', { under: { 'task-1': 2 } }), set('result-1', { under: { 'task-2': 1 } })],
   },
   {
     rule: { rule: 'types' },
-    tells: 'one key is a note here and a log there',
+    title: 'one key is created as a register and as a log',
     left: (site) => void site.write('note', register, 'set', { value: 'text' }),
     right: (site) => void site.write('note', log, 'append', { values: ['text'] }),
     read: [
       ['note', register],
       ['note', log],
     ],
-    silent: [(site) => void site.write('note', register, 'set', { value: 'other' })],
+    harmless: [(site) => void site.write('note', register, 'set', { value: 'other' })],
   },
   {
     rule: {
@@ -195,12 +195,16 @@ const stories: readonly Story[] = [
       prefix: 'payout-',
       schema: { anyOf: [{ not: { properties: { status: { const: 'paid' } } } }, { required: ['receipt'] }] },
     },
-    tells: 'a payout is marked as paid here, and its receipt is withdrawn there',
+    title: 'a payout is marked as paid while its receipt is removed',
     before: set('payout-1', { status: 'open', receipt: 're_1' }),
     left: set('payout-1', { status: 'paid' }),
     right: (site) => void site.write('payout-1', record, 'unset', { paths: ['receipt'] }),
     read: [['payout-1', record]],
-    silent: [set('payout-1', { receipt: 're_2' }), set('payout-1', { amount: 1 }), set('payout-2', { status: 'paid' })],
+    harmless: [
+      set('payout-1', { receipt: 're_2' }),
+      set('payout-1', { amount: 1 }),
+      set('payout-2', { status: 'paid' }),
+    ],
   },
   {
     rule: {
@@ -210,41 +214,41 @@ const stories: readonly Story[] = [
       functionVersion: 1,
       keys: ['job-1', 'job-2'],
     },
-    tells: 'two jobs that must not run at once are both begun',
+    title: 'two mutually exclusive jobs are both started',
     left: set('job-1', { status: 'doing' }),
     right: set('job-2', { status: 'doing', by: 'me' }),
     read: [
       ['job-1', record],
       ['job-2', record],
     ],
-    silent: [set('job-2', { status: 'done' }), set('job-3', { status: 'doing' })],
+    harmless: [set('job-2', { status: 'done' }), set('job-3', { status: 'doing' })],
   },
   {
     rule: { rule: 'text' },
-    tells: 'a sentence is rewritten here and corrected there',
+    title: 'a sentence is rewritten and concurrently corrected',
     before: type('note', 0, 'We meet on Monday at noon.'),
     left: retype('note', 11, 6, 'Friday'),
     right: type('note', 14, '-'),
     read: [['note', text]],
-    silent: [type('note', 26, ' Bring cake.'), retype('note', 0, 2, 'They'), type('other', 0, 'Monday')],
+    harmless: [type('note', 26, ' Bring cake.'), retype('note', 0, 2, 'They'), type('other', 0, 'Monday')],
   },
   {
     rule: { rule: 'document' },
-    tells: 'a plan is given two owners',
+    title: 'a plan is given two owners',
     before: put('plan', ['owner'], 'nobody'),
     left: put('plan', ['owner'], 'ada'),
     right: put('plan', ['owner'], 'ben'),
     read: [['plan', doc]],
-    silent: [put('plan', ['owner'], 'ada'), put('plan', ['goal'], 'ben'), put('other', ['owner'], 'ben')],
+    harmless: [put('plan', ['owner'], 'ada'), put('plan', ['goal'], 'ben'), put('other', ['owner'], 'ben')],
   },
   {
     rule: { rule: 'question' },
-    tells: 'one task is added with two inputs',
+    title: 'one task is added with two inputs',
     left: set('task/refund/9', { input: [40] }),
     right: set('task/refund/9', { input: [50] }),
     choice: { kind: 'write', value: '2' },
     read: [['task/refund/9', record]],
-    silent: [
+    harmless: [
       set('task/refund/9', { input: [40] }),
       set('task/refund/8', { input: [50] }),
       set('refund/9', { input: [50] }),
@@ -252,39 +256,42 @@ const stories: readonly Story[] = [
   },
 ]
 
-function brief(value: unknown): string {
+function abbreviate(value: unknown): string {
   return JSON.stringify(value, (_, each: unknown) => {
     if (typeof each !== 'object' || each === null || !('origin' in each) || !('seq' in each)) return each
     return `${String(each.origin).slice(0, 1)}${String(each.seq)}`
   })
 }
 
-function told(conflict: Conflict): string[] {
+function describeConflict(conflict: Conflict): string[] {
   const lines = [
-    `${conflict.severity} ${conflict.kind} ${conflict.id.slice(0, 8)} on ${brief(conflict.subject)}: ${conflict.says}`,
+    `${conflict.severity} ${conflict.kind} ${conflict.id.slice(0, 8)} on ${abbreviate(conflict.subject)}: ${conflict.description}`,
     `  ${conflict.state}; until then ${conflict.safe}; ${conflict.decides} decides; duplicate risk ${conflict.duplicateRisk}`,
   ]
-  for (const { dot, agent, did, supersededBy } of conflict.branches) {
-    for (const { key, path, act, value, over } of did) {
-      const later = supersededBy === undefined ? '' : `, later ${brief(supersededBy)}`
-      lines.push(`  ${brief(dot)} ${agent}: ${act} ${key} ${brief(path)} ${brief(value)} over ${brief(over)}${later}`)
+  for (const { dot, agent, changes, supersededBy } of conflict.branches) {
+    for (const { key, path, act, value, supersedes } of changes) {
+      const later = supersededBy === undefined ? '' : `, later ${abbreviate(supersededBy)}`
+      lines.push(
+        `  ${abbreviate(dot)} ${agent}: ${act} ${key} ${abbreviate(path)} ${abbreviate(value)} over ${abbreviate(supersedes)}${later}`,
+      )
     }
   }
   for (const { key, path, before } of conflict.differences) {
-    for (const { agent, value } of before) lines.push(`  before: ${key} ${brief(path)} was ${brief(value)} by ${agent}`)
+    for (const { agent, value } of before)
+      lines.push(`  before: ${key} ${abbreviate(path)} was ${abbreviate(value)} by ${agent}`)
   }
   lines.push(`  advice: ${conflict.advice}`)
   for (const { agent, choice, reason } of conflict.decisions) {
-    lines.push(`  decided by ${agent}: ${brief(choice)}${reason === undefined ? '' : ` since ${reason}`}`)
+    lines.push(`  decided by ${agent}: ${abbreviate(choice)}${reason === undefined ? '' : ` since ${reason}`}`)
   }
   return lines
 }
 
-function play(story: Story): string {
-  const [history, left, right, third] = begin(story)
-  const lines = [`# ${story.tells}`, '']
-  story.left(left)
-  story.right(right)
+function play(scenario: Scenario): string {
+  const [history, left, right, third] = begin(scenario)
+  const lines = [`# ${scenario.title}`, '']
+  scenario.left(left)
+  scenario.right(right)
   lines.push(`before the heal: ${left.ids().length} and ${right.ids().length}`)
   history.heal()
   const ids = history.sites.map((site) => site.ids())
@@ -295,53 +302,56 @@ function play(story: Story): string {
   expect(all[1]).toEqual(all[0])
   expect(all[2]).toEqual(all[0])
   const [conflict] = third.all() as [Conflict]
-  lines.push(...told(conflict))
+  lines.push(...describeConflict(conflict))
   const { branches } = conflict
-  const picker = story.pick && (story.pick === 'left' ? 'agent-a' : 'agent-b')
+  const picker = scenario.pick && (scenario.pick === 'left' ? 'agent-a' : 'agent-b')
   const picked = branches.find(({ agent }) => agent === picker)
   const choice: Choice =
-    picked === undefined ? (story.choice ?? { kind: 'keep-both' }) : { kind: 'pick', branch: picked.dot }
-  third.settle(conflict.id, choice, 'looked at it', 'person-1')
+    picked === undefined ? (scenario.choice ?? { kind: 'keep-both' }) : { kind: 'pick', branch: picked.dot }
+  third.resolve(conflict.id, choice, 'looked at it', 'person-1')
   history.heal()
-  lines.push('settled:')
-  lines.push(...told((left.all() as [Conflict])[0]).slice(1, 2), ...told((left.all() as [Conflict])[0]).slice(-1))
+  lines.push('closed:')
+  lines.push(
+    ...describeConflict((left.all() as [Conflict])[0]).slice(1, 2),
+    ...describeConflict((left.all() as [Conflict])[0]).slice(-1),
+  )
   for (const site of history.sites) {
     expect(site.open()).toEqual([])
     expect(site.all()[0]?.branches).toHaveLength(branches.length)
     expect(faults(site.rows, site.space)).toEqual([])
   }
-  for (const [key, type] of story.read) lines.push(`${key} reads ${JSON.stringify(left.read(key, type))}`)
+  for (const [key, type] of scenario.read) lines.push(`${key} reads ${JSON.stringify(left.read(key, type))}`)
   const roots = new Set(history.sites.map(({ space }) => [...space.tree.root].join(' ')))
   expect(roots.size).toBe(1)
-  // Raised once: one node wrote it, and everybody heard of it once.
-  for (const site of history.sites) expect(site.events.map(({ change }) => change)).toEqual(['opened', 'settled'])
+  // One node wrote the case, and each node saw exactly one event for it.
+  for (const site of history.sites) expect(site.events.map(({ change }) => change)).toEqual(['opened', 'closed'])
   expect(history.sites.flatMap(({ events }) => events).filter(({ local }) => local)).toHaveLength(2)
   return lines.join('\n')
 }
 
 describe('rules', () => {
-  test('[M2] every rule raises and settles its conflict as in the stored stories', async () => {
-    // A detector works outside of the pure core: see src/node/conflicts/detection.slow.test.ts.
-    expect([...stories.map(({ rule }) => rule.rule), 'meaning'].sort()).toEqual(
+  test('[M2] every rule raises and resolves its conflict as in the snapshot', async () => {
+    // Detectors run outside the pure core: see src/node/conflicts/detector-tasks.slow.test.ts.
+    expect([...scenarios.map(({ rule }) => rule.rule), 'meaning'].sort()).toEqual(
       ruleKinds.map(({ name }) => name).sort(),
     )
-    await expect(`${stories.map(play).join('\n\n')}\n`).toMatchFileSnapshot('conflicts.stories.txt')
+    await expect(`${scenarios.map(play).join('\n\n')}\n`).toMatchFileSnapshot('conflicts.scenarios.txt')
   })
 
-  test.each(stories.map((story) => [story.rule.rule, story] as const))(
-    '[M3] %s is silent where there is no conflict',
-    (_, story) => {
-      for (const silent of story.silent) {
-        const [history, left, right] = begin(story)
-        story.left(left)
-        silent(right)
+  test.each(scenarios.map((scenario) => [scenario.rule.rule, scenario] as const))(
+    '[M3] %s raises nothing if there is no conflict',
+    (_, scenario) => {
+      for (const harmless of scenario.harmless) {
+        const [history, left, right] = begin(scenario)
+        scenario.left(left)
+        harmless(right)
         history.heal()
         expect(history.sites.map((site) => site.ids())).toEqual([[], [], []])
       }
-      const [history, left, right] = begin(story)
-      story.left(left)
+      const [history, left, right] = begin(scenario)
+      scenario.left(left)
       history.heal()
-      const after = story.after ?? story.right
+      const after = scenario.after ?? scenario.right
       after(right)
       history.heal()
       expect(history.sites.map((site) => site.ids())).toEqual([[], [], []])
@@ -349,7 +359,7 @@ describe('rules', () => {
   )
 })
 
-test('outdated fences and replaced receipts are found even if only one node writes', () => {
+test('stale fences and overwritten receipts are detected even if only one node writes', () => {
   const rules = [
     { rule: 'fence', field: 'under' },
     { rule: 'effect', prefix: 'refund-', receipt: 'receipt', overwritten: true },
@@ -377,13 +387,15 @@ test('outdated fences and replaced receipts are found even if only one node writ
     ]),
   )
   expect(site.open()).toHaveLength(2)
-  const summary = 'ben acted on refund-1 after ada had: two receipts stand under one idempotency key.'
+  const summary = 'ben changed refund-1 after ada: one idempotency key has two different receipts.'
   expect(site.open().map((conflict) => conflict.summary)).toContain(summary)
   for (const { id, branches } of site.open()) {
     const [{ dot }] = branches as [Conflict['branches'][number]]
-    site.settle(
+    site.resolve(
       id,
-      site.all().some((one) => one.id === id && one.takesPick) ? { kind: 'pick', branch: dot } : { kind: 'keep-both' },
+      site.all().some((conflict) => conflict.id === id && conflict.canPick)
+        ? { kind: 'pick', branch: dot }
+        : { kind: 'keep-both' },
       'asked',
       'ada',
     )
@@ -394,11 +406,11 @@ test('outdated fences and replaced receipts are found even if only one node writ
   ])
 })
 
-test('[M2] a receipt that replaced another is found after that has left the log', () => {
+test('[M2] an overwritten receipt is detected after its delta has been pruned from the log', () => {
   const rule = { rule: 'effect', prefix: 'refund-', receipt: 'receipt', overwritten: true }
   const [history, left, right, late] = begin({ rule })
   left.write('refund-1', record, 'set', { fields: { receipt: 're_1' } }, 'ada')
-  right.takeAll(left)
+  right.pullAll(left)
   late.merge(left)
   late.write('refund-1', record, 'set', { fields: { receipt: 're_2' } }, 'ben')
   history.heal()
@@ -407,58 +419,64 @@ test('[M2] a receipt that replaced another is found after that has left the log'
   }
 })
 
-/** One after the other, on one side. */
+/** Runs several writes in sequence on one site. */
 const all =
   (...works: readonly Work[]): Work =>
   (site) => {
     for (const work of works) work(site)
   }
 const status = (value: string): Work => set('t', { status: value })
-const take: Work = (site) => void site.write('t-claim', claim, 'acquire', { ttlMs: 60_000 })
-const giveBack: Work = (site) => void site.write('t-claim', claim, 'release', { fence: 1 })
+const acquire: Work = (site) => void site.write('t-claim', claim, 'acquire', { ttlMs: 60_000 })
+const release: Work = (site) => void site.write('t-claim', claim, 'release', { fence: 1 })
 const steps = { todo: ['doing'], doing: ['review'], review: ['done'], done: [] }
 
-describe('writers that came to the same value cause no open conflict', () => {
+describe('writers that converge on the same value leave no open conflict', () => {
   const field = { rule: 'field' }
   const transition = { rule: 'transition', field: 'status', steps }
   test.each([
-    ['both went one way', field, all(status('doing'), status('done')), all(status('doing'), status('done')), 'settled'],
-    ['one took a detour', field, status('done'), all(status('doing'), status('done')), 'settled'],
-    ['they ended differently', field, all(status('doing'), status('done')), status('doing'), 'open'],
-    ['one lags behind', transition, status('doing'), all(...['doing', 'review', 'done'].map(status)), 'settled'],
     [
-      'the value that is shown lags behind',
+      'both wrote the same sequence',
+      field,
+      all(status('doing'), status('done')),
+      all(status('doing'), status('done')),
+      'closed',
+    ],
+    ['one took a detour', field, status('done'), all(status('doing'), status('done')), 'closed'],
+    ['they ended differently', field, all(status('doing'), status('done')), status('doing'), 'open'],
+    ['one lags behind', transition, status('doing'), all(...['doing', 'review', 'done'].map(status)), 'closed'],
+    [
+      'the visible value lags behind',
       transition,
       all(...['doing', 'review', 'done'].map(status)),
       status('doing'),
       'open',
     ],
     [
-      'one went back to where both began',
+      'one returned to the initial state',
       transition,
       all(...['doing', 'todo'].map(status)),
       all(...['doing', 'review', 'done'].map(status)),
       'open',
     ],
-    ['a claim was given back before', { rule: 'claim' }, all(take, giveBack), take, 'settled'],
-    ['a claim was given back after', { rule: 'claim' }, take, all(take, giveBack), 'open'],
+    ['a claim was released before the other was acquired', { rule: 'claim' }, all(acquire, release), acquire, 'closed'],
+    ['a claim was released after the other was acquired', { rule: 'claim' }, acquire, all(acquire, release), 'open'],
   ] as const)('%s', (_, rule, left, right, state) => {
-    const [history, one, other, third] = begin({ rule, before: status('todo') })
-    left(one)
-    right(other)
+    const [history, first, second, third] = begin({ rule, before: status('todo') })
+    left(first)
+    right(second)
     history.heal()
     expect(third.all().map((conflict) => conflict.state)).toEqual([state])
-    expect([one, other].map((site) => site.ids())).toEqual([third.ids(), third.ids()])
-    expect(one.write('t', record, 'set', { fields: { note: 'on' } })).toBe(state === 'settled' || rule !== transition)
+    expect([first, second].map((site) => site.ids())).toEqual([third.ids(), third.ids()])
+    expect(first.write('t', record, 'set', { fields: { note: 'on' } })).toBe(state === 'closed' || rule !== transition)
   })
 
-  test('a later write over both values is no agreement, and closes the case as overwritten', () => {
-    const [history, one, other, third] = begin({ rule: field, before: status('todo') })
-    status('doing')(one)
-    status('done')(other)
+  test('a later write over both values is not an agreement, and closes the case as overwritten', () => {
+    const [history, first, second, third] = begin({ rule: field, before: status('todo') })
+    status('doing')(first)
+    status('done')(second)
     history.exchange()
     status('done')(third)
     history.heal()
-    expect(third.all()).toMatchObject([{ state: 'settled', decisions: [{ agent: 'policy:evidence' }] }])
+    expect(third.all()).toMatchObject([{ state: 'closed', decisions: [{ agent: 'policy:evidence' }] }])
   })
 })

@@ -4,19 +4,19 @@ import { counter } from '../crdt/types/counter.ts'
 import { record } from '../crdt/types/record.ts'
 import { register } from '../crdt/types/register.ts'
 import { limits } from '../base/limits.ts'
-import { decodeValue, encodeValue } from '../base/msgpack.ts'
-import { pathOf, rootPath } from '../crdt/merge-cell.ts'
-import type { Dot } from '../crdt/dot.ts'
-import { versionOf } from '../crdt/version.ts'
+import { decodeValue, encodeValue } from '../base/encoding/msgpack.ts'
+import { pathOf, rootPath } from '../crdt/cell-model-and-merge.ts'
+import type { Dot } from '../crdt/version-vector.ts'
+import { versionOf } from '../crdt/entry-version.ts'
 import { caseId, type Case } from './record/case.ts'
 import type { Choice } from './record/choice.ts'
-import type { Conflict } from './decide/evidence.ts'
+import type { Conflict } from './resolve/evidence.ts'
 import { defaultRuleSet, declareRules, rulesType, type RuleSet } from './rule-set.ts'
-import { rulesKey } from './keys.ts'
-import type { TypeOperation } from '../crdt/type.ts'
-import { findingRows } from './conflicts.ts'
+import { rulesKey } from './system-keys.ts'
+import type { TypeOperation } from '../crdt/crdt-type-interface.ts'
+import { findingRows } from './replica-conflict-manager.ts'
 import { History, begin, clash, fieldRule, remove, set } from '../../test/support/conflicts/conflicts.test-kit.ts'
-import type { Beginning, Site, Work } from '../../test/support/conflicts/conflicts.test-kit.ts'
+import type { InitialState, Site, Work } from '../../test/support/conflicts/conflicts.test-kit.ts'
 import { beginPurge, purgeLog } from '../replica/purge.ts'
 import type { Space } from '../replica/space.ts'
 
@@ -25,12 +25,12 @@ describe('findings', () => {
     const [history, left, right] = begin(fieldRule)
     set('k', { a: 1 })(left)
     set('k', { a: 2 })(right)
-    left.takeAll(right)
+    left.pullAll(right)
     expect(left.conflicts.cases(left.space).pending).toHaveLength(1)
-    const found = left.all()
+    const beforeRestart = left.all()
     left.restart()
     expect(left.conflicts.cases(left.space).pending).toHaveLength(1)
-    expect(left.all()).toEqual(found)
+    expect(left.all()).toEqual(beforeRestart)
     history.heal()
     expect(right.all()).toHaveLength(1)
     left.commit()
@@ -42,10 +42,10 @@ describe('findings', () => {
     set('k', { a: 1 })(left)
     set('k', { a: 2 })(right)
     for (let round = 0; round < 3; round++)
-      for (const site of history.sites) for (const other of history.sites) if (other !== site) site.takeAll(other)
+      for (const site of history.sites) for (const other of history.sites) if (other !== site) site.pullAll(other)
     const turns = history.sites.map((site) => site.conflicts.wakeAt)
     expect(new Set(turns).size).toBe(3)
-    // The first node in turn is gone. The next one writes the case, and not before its turn.
+    // The first-ranked node is gone. The next one writes the case, but not before its turn.
     const [gone, next, last] = history.sites.toSorted((a, b) => a.conflicts.wakeAt - b.conflicts.wakeAt) as [
       Site,
       Site,
@@ -56,7 +56,7 @@ describe('findings', () => {
     history.nowMs = next.conflicts.wakeAt
     next.due()
     expect(next.conflicts.cases(next.space).pending).toEqual([])
-    last.takeAll(next)
+    last.pullAll(next)
     expect(last.conflicts.cases(last.space).pending).toEqual([])
     history.nowMs += 60_000
     last.due()
@@ -73,18 +73,18 @@ describe('findings', () => {
     for (const site of history.sites) {
       for (let i = 0; i < 600; i++) site.write('filler', counter, 'incr', { by: 1 })
       site.commit()
-      while (site.replica.prune(history.nowMs + 1e12, { keepMs: 0, keepBytes: 0 }).more) site.commit()
+      while (site.replica.prune(history.nowMs + 1e12, { retentionMs: 0, retentionBytes: 0 }).more) site.commit()
       expect([...site.space.logs.values()].some(({ floor }) => floor > 1)).toBe(true)
       site.restart()
     }
     expect(left.all()).toEqual(before)
-    left.settle(id, { kind: 'write', value: 3 })
+    left.resolve(id, { kind: 'write', value: 3 })
     expect(left.read('k', record)).toEqual({ a: 3 })
   })
 
   test('[M8] many cases are written in several deltas', () => {
     const [history, left, right] = begin(fieldRule)
-    const many = 2 * limits.casesAtOnce + 10
+    const many = 2 * limits.casesPerDelta + 10
     for (let at = 0; at < many; at++) {
       set(`k-${at}`, { a: 1 })(left)
       set(`k-${at}`, { a: 2 })(right)
@@ -97,24 +97,24 @@ describe('findings', () => {
     for (const { delta } of cases) expect(delta.writes.length).toBeLessThanOrEqual(limits.deltaWrites)
   })
 
-  test('[M8] the next cases wait until the last ones are on disk, but not for ever', () => {
+  test('[M8] further cases wait until the previous ones are durable, but not indefinitely', () => {
     const [history, left, right, third] = begin(fieldRule)
-    for (let at = 0; at < 4 * limits.casesAtOnce; at++) {
+    for (let at = 0; at < 4 * limits.casesPerDelta; at++) {
       set(`k-${at}`, { a: 1 })(left)
       set(`k-${at}`, { a: 2 })(right)
     }
-    left.takeAll(right)
-    // Nobody else is there to write any of them.
+    left.pullAll(right)
+    // No other node is available to write the cases.
     right.isDown = third.isDown = true
-    const pieces = (afterMs: number): number => {
+    const caseDeltas = (afterMs: number): number => {
       history.nowMs += afterMs
       left.due()
       return history.written.filter(({ delta }) => delta.reason === 'conflict').length
     }
     history.nowMs += 60_000
-    expect([pieces(0), pieces(10), pieces(10)]).toEqual([1, 1, 1])
+    expect([caseDeltas(0), caseDeltas(10), caseDeltas(10)]).toEqual([1, 1, 1])
     left.commit()
-    expect([pieces(10), pieces(10), pieces(2_000)]).toEqual([2, 2, 3])
+    expect([caseDeltas(10), caseDeltas(10), caseDeltas(2_000)]).toEqual([2, 2, 3])
   })
 
   test('[M8] many concurrent writes to one field are one case with a limited number of branches', () => {
@@ -126,19 +126,19 @@ describe('findings', () => {
     history.heal()
     const [conflict, ...others] = right.all() as [Conflict, ...Conflict[]]
     expect(others).toEqual([])
-    expect(conflict.more).toBe(true)
+    expect(conflict.isTruncated).toBe(true)
     expect(conflict.branches.length).toBeGreaterThanOrEqual(limits.caseBranches)
     expect(conflict.branches.length).toBeLessThanOrEqual(3 * limits.caseBranches)
     // A decision makes room for later branches.
-    left.settle(conflict.id, { kind: 'write', value: 'settled' })
+    left.resolve(conflict.id, { kind: 'write', value: 'closed' })
     set('k', { a: 'late' })(right)
     history.heal()
-    expect(left.all()).toMatchObject([{ id: conflict.id, more: false }])
-    expect(left.all()[0]?.branches.flatMap(({ did }) => did.map(({ value }) => value))).toContain('late')
+    expect(left.all()).toMatchObject([{ id: conflict.id, isTruncated: false }])
+    expect(left.all()[0]?.branches.flatMap(({ changes }) => changes.map(({ value }) => value))).toContain('late')
     expect(left.read('k', record)).toEqual({ a: 'late' })
   })
 
-  test('[M8] a branch without room in the case reopens it after a concurrent decision', () => {
+  test('[M8] a branch that a full case could not record reopens it after a concurrent decision', () => {
     const [history, left, right, third] = begin(fieldRule)
     for (let at = 0; at < limits.caseBranches / 2; at++) {
       set('k', { a: `left ${at}` })(left)
@@ -148,22 +148,22 @@ describe('findings', () => {
     const pass = (sites: readonly Site[]): void => {
       for (let second = 0; second < 30; second++, history.nowMs += 1_000) {
         for (const site of sites) {
-          for (const other of sites) if (other !== site) site.takeAll(other)
+          for (const other of sites) if (other !== site) site.pullAll(other)
           site.due()
           site.commit()
         }
       }
     }
     pass([left, right])
-    right.takeAll(third)
+    right.pullAll(third)
     pass([right])
     const [conflict] = left.all() as [Conflict]
-    expect([conflict, ...right.all()].map(({ more }) => more)).toEqual([false, true])
-    left.settle(conflict.id, { kind: 'write', value: 'settled' })
+    expect([conflict, ...right.all()].map(({ isTruncated }) => isTruncated)).toEqual([false, true])
+    left.resolve(conflict.id, { kind: 'write', value: 'closed' })
     history.heal()
     for (const site of history.sites) {
       const [open] = site.open() as [Conflict]
-      expect(open.branches.filter(({ settled }) => !settled).map(({ agent }) => agent)).toContain('agent-c')
+      expect(open.branches.filter(({ isResolved }) => !isResolved).map(({ agent }) => agent)).toContain('agent-c')
     }
   })
 
@@ -174,14 +174,14 @@ describe('findings', () => {
     history.heal()
     const [conflict] = right.all() as [Conflict]
     const long = conflict.branches.find(({ agent }) => agent === 'agent-a') as Conflict['branches'][number]
-    expect(long.did[0]).toMatchObject({ value: undefined, cutBytes: 10_003 })
-    right.settle(conflict.id, { kind: 'pick', branch: long.dot })
+    expect(long.changes[0]).toMatchObject({ value: undefined, omittedBytes: 10_003 })
+    right.resolve(conflict.id, { kind: 'pick', branch: long.dot })
     expect(right.read('k', record)).toEqual({ a: 'x'.repeat(10_000) })
   })
 })
 
 describe('a bound over all entries under a prefix', () => {
-  const budget: Beginning = {
+  const budget: InitialState = {
     rule: { rule: 'bound', prefix: 'spent-', together: true, max: 10 },
     before: set('other', { by: 9 }),
   }
@@ -190,10 +190,10 @@ describe('a bound over all entries under a prefix', () => {
     (site) =>
       void site.write(key, register, 'set', { value: by })
 
-  function counted(history: History): void {
+  function buildIndexes(history: History): void {
     for (const site of history.sites) {
       site.commit()
-      site.survey()
+      site.rescan()
     }
   }
 
@@ -201,7 +201,7 @@ describe('a bound over all entries under a prefix', () => {
     const [history, left, right, third] = begin(budget)
     spend('spent-0', 1)(third)
     history.exchange()
-    counted(history)
+    buildIndexes(history)
     spend('spent-a', 7)(left)
     spend('spent-b', 2)(right)
     history.heal()
@@ -222,7 +222,7 @@ describe('a bound over all entries under a prefix', () => {
     spend('spent-0', 5)(third)
     spend('spent-1', 5)(third)
     history.exchange()
-    counted(history)
+    buildIndexes(history)
     left.restart()
     left.remove('spent-1')
     right.remove('spent-1')
@@ -234,12 +234,14 @@ describe('a bound over all entries under a prefix', () => {
 })
 
 describe('the versions on which a write was based', () => {
-  const stale: Beginning = { rule: { rule: 'stale', field: 'basedOn' }, before: set('plan-1', { state: 'go' }) }
+  const stale: InitialState = { rule: { rule: 'stale', field: 'basedOn' }, before: set('plan-1', { state: 'go' }) }
 
   const versionAt = (site: Site, key: string): string =>
     versionOf(
       new Map(
-        [...site.space.entry(key).cells(record.id).all()].flatMap(([, all]) => all.map((one) => [one.origin, one.seq])),
+        [...site.space.entry(key).cells(record.id).all()].flatMap(([, all]) =>
+          all.map((sibling) => [sibling.origin, sibling.seq]),
+        ),
       ),
     )
 
@@ -259,10 +261,10 @@ describe('the versions on which a write was based', () => {
 
   test('[M2] a write that is based on a deleted entry is a conflict', () => {
     const unset: Work = (site) => void site.write('plan-1', record, 'unset', { paths: ['state'] })
-    for (const gone of [remove('plan-1'), unset]) {
+    for (const removal of [remove('plan-1'), unset]) {
       const [history, left, right] = begin(stale)
       const read = versionAt(left, 'plan-1')
-      gone(right)
+      removal(right)
       history.exchange()
       set('mail-1', { basedOn: { 'plan-1': read } })(left)
       set('mail-2', { basedOn: { 'plan-1': versionAt(left, 'plan-1') } })(left)
@@ -271,14 +273,14 @@ describe('the versions on which a write was based', () => {
     }
   })
 
-  test('[M3] a write that is based on the current version is no conflict', () => {
+  test('[M3] a write that is based on the current version is not a conflict', () => {
     const [history, left, right] = begin(stale)
     const read = versionAt(left, 'plan-1')
     set('plan-1', { state: 'stop' })(right)
     history.exchange()
     const versions = [versionAt(left, 'plan-1'), 'v1', '~0123456789abcd', 7, null]
     for (const [at, version] of versions.entries()) set(`mail-${at}`, { basedOn: { 'plan-1': version } })(left)
-    // In one act it changed what it was based on.
+    // One transaction changes both the entry and what it is based on.
     left.transact('agent-a', [
       ['plan-2', record, 'set', { fields: { state: 'go' } }],
       ['mail-9', record, 'set', { fields: { basedOn: { 'plan-2': '' } } }],
@@ -290,7 +292,7 @@ describe('the versions on which a write was based', () => {
     expect(left.ids()).toHaveLength(1)
   })
 
-  test('[M8] comparisons are limited, and those that were left out are counted', () => {
+  test('[M8] comparisons are limited, and skipped ones are counted', () => {
     const [, left] = begin(stale)
     const plans = Array.from({ length: 400 }, (_, at) => `plan-${at}`)
     for (let field = 0; field < 60; field++) {
@@ -320,12 +322,12 @@ describe('decisions', () => {
         .cases(left.space)
         .resolve('x', { choice: { kind: 'dismiss' }, revision, agent: 'p', reason: undefined }, 0),
     ).toThrow(expect.objectContaining({ code: 'unknown_conflict' }))
-    expect(resolve(left, { kind: 'write', value: 9 }, revision)).toBe('settled')
+    expect(resolve(left, { kind: 'write', value: 9 }, revision)).toBe('closed')
     const vector = new Map(left.space.vector)
     expect(resolve(left, { kind: 'write', value: 9 }, revision)).toBe('known')
     expect(left.space.vector).toEqual(vector)
     expect(() => resolve(left, { kind: 'dismiss' }, revision)).toThrow(
-      expect.objectContaining({ code: 'conflict_settled' }),
+      expect.objectContaining({ code: 'conflict_closed' }),
     )
     history.heal()
     expect(right.read('k', record)).toEqual({ a: 9 })
@@ -333,10 +335,10 @@ describe('decisions', () => {
     expect(right.open()).toEqual([])
   })
 
-  test('[M5] invalid decisions are refused and change nothing', () => {
+  test('[M5] invalid decisions are rejected and change nothing', () => {
     const [, left, , third, id] = clash()
     const own = third.space.history.contextDigest()
-    const wrong: unknown[] = [
+    const invalid: unknown[] = [
       { kind: 'win' },
       { kind: 'pick' },
       { kind: 'write' },
@@ -345,8 +347,8 @@ describe('decisions', () => {
       { kind: 'write', value: { nested: 1 } },
       { kind: 'pick', branch: { origin: left.replica.origin, seq: 99 } },
     ]
-    for (const choice of wrong) {
-      expect(() => third.settle(id, choice as Choice), JSON.stringify(choice)).toThrow(
+    for (const choice of invalid) {
+      expect(() => third.resolve(id, choice as Choice), JSON.stringify(choice)).toThrow(
         expect.objectContaining({ code: 'invalid_argument' }),
       )
     }
@@ -359,12 +361,12 @@ describe('decisions', () => {
     history.heal()
     const [conflict] = right.all() as [Conflict]
     const loser = conflict.branches.find(({ agent }) => agent === 'agent-a') as Conflict['branches'][number]
-    right.settle(conflict.id, { kind: 'pick', branch: loser.dot })
+    right.resolve(conflict.id, { kind: 'pick', branch: loser.dot })
     history.heal()
     for (const site of history.sites) expect(site.read('task', claim)).toMatchObject({ holder: 'agent-a', fence: 2 })
   })
 
-  test('[M5] picking the present holder of a claim keeps its fence', () => {
+  test('[M5] picking the current holder of a claim keeps its fence', () => {
     const [history, left, right] = begin({ rule: { rule: 'claim' } })
     for (const site of [left, right]) site.write('task', claim, 'acquire', { ttlMs: 60_000 })
     history.heal()
@@ -374,7 +376,7 @@ describe('decisions', () => {
     const { until } = right.read('task', claim) as ClaimState
     history.heal()
     const holder = conflict.branches.find(({ agent }) => agent === 'agent-b') as Conflict['branches'][number]
-    left.settle(conflict.id, { kind: 'pick', branch: holder.dot })
+    left.resolve(conflict.id, { kind: 'pick', branch: holder.dot })
     history.heal()
     expect(right.read('task', claim)).toEqual({ holder: 'agent-b', fence: 1, until })
     expect(right.siblings('task', claim, rootPath)).toBe(1)
@@ -390,7 +392,7 @@ describe('decisions', () => {
     history.heal()
     const [conflict] = third.all() as [Conflict]
     expect(conflict.branches).toHaveLength(2)
-    third.settle(conflict.id, { kind: 'write', value: 'done' })
+    third.resolve(conflict.id, { kind: 'write', value: 'done' })
     history.heal()
     for (const site of history.sites) expect(site.siblings('k', record, '\x91\xa6status')).toBe(2)
   })
@@ -399,8 +401,8 @@ describe('decisions', () => {
     const [history, left, right, third] = begin(fieldRule)
     set('k', { a: 1 })(left)
     set('k', { a: 2 })(right)
-    left.takeAll(right)
-    right.takeAll(left)
+    left.pullAll(right)
+    right.pullAll(left)
     history.nowMs += 60_000
     left.due()
     right.due()
@@ -416,9 +418,9 @@ describe('decisions', () => {
     set('k', { a: 2 })(right)
     history.heal()
     const [conflict] = third.all() as [Conflict]
-    const gone = conflict.branches.find(({ agent }) => agent === 'agent-a') as Conflict['branches'][number]
+    const deletion = conflict.branches.find(({ agent }) => agent === 'agent-a') as Conflict['branches'][number]
     set('k', { b: 3 })(left)
-    third.settle(conflict.id, { kind: 'pick', branch: gone.dot })
+    third.resolve(conflict.id, { kind: 'pick', branch: deletion.dot })
     history.heal()
     for (const site of history.sites) expect(site.read('k', record)).toEqual({ b: 3 })
   })
@@ -428,32 +430,32 @@ describe('decisions', () => {
     set('k', { a: 1 })(left)
     set('k', { a: 2 })(right)
     set('k', { a: 3 })(third)
-    left.takeAll(right)
+    left.pullAll(right)
     const [id] = left.ids() as [string]
-    left.settle(id, { kind: 'write', value: 4 })
+    left.resolve(id, { kind: 'write', value: 4 })
     expect(left.open()).toEqual([])
     history.heal()
-    const [again, ...others] = right.open() as [Conflict, ...Conflict[]]
+    const [reopened, ...others] = right.open() as [Conflict, ...Conflict[]]
     expect(others).toEqual([])
-    expect(again.id).toBe(id)
-    expect(again.branches).toHaveLength(4)
-    right.settle(id, { kind: 'write', value: 5 })
+    expect(reopened.id).toBe(id)
+    expect(reopened.branches).toHaveLength(4)
+    right.resolve(id, { kind: 'write', value: 5 })
     history.heal()
     expect(third.open()).toEqual([])
     set('k', { a: 6 })(left)
     set('k', { a: 7 })(right)
     history.heal()
-    const [anew] = third.open() as [Conflict]
-    expect(anew.id).not.toBe(id)
-    expect(anew).toMatchObject({ repeats: 2 })
-    // Named by the last decision that both had seen, and by that alone.
+    const [next] = third.open() as [Conflict]
+    expect(next.id).not.toBe(id)
+    expect(next).toMatchObject({ repeats: 2 })
+    // The id depends only on the last decision that both writers had seen.
     const [, last] = (right.conflicts.cases(right.space).read(id) as Case).decisions
-    expect(anew.id).toBe(caseId(right.space.id, 'field', anew.subject, [last as Dot]))
+    expect(next.id).toBe(caseId(right.space.id, 'field', next.subject, [last as Dot]))
     expect(history.sites.map((site) => site.ids().length)).toEqual([2, 2, 2])
   })
 
-  test('[M2] taking an expired claim is no conflict', () => {
-    for (const [ttlMs, found] of [
+  test('[M2] taking an expired claim is not a conflict', () => {
+    for (const [ttlMs, expected] of [
       [1_000, 0],
       [60_000, 1],
     ]) {
@@ -462,7 +464,7 @@ describe('decisions', () => {
       history.nowMs += 10_000
       right.write('task-1', claim, 'acquire', { ttlMs: 60_000 })
       history.heal()
-      expect(right.ids()).toHaveLength(found as number)
+      expect(right.ids()).toHaveLength(expected as number)
     }
   })
 
@@ -472,9 +474,9 @@ describe('decisions', () => {
     set('ben', { mail: 'a@x' })(right)
     history.heal()
     const [conflict] = left.all() as [Conflict]
-    expect(conflict).toMatchObject({ takesPick: false, takesValue: false })
+    expect(conflict).toMatchObject({ canPick: false, canWriteValue: false })
     const branch = (conflict.branches[0] as Conflict['branches'][number]).dot
-    expect(() => left.settle(conflict.id, { kind: 'pick', branch })).toThrow('decide with operations')
+    expect(() => left.resolve(conflict.id, { kind: 'pick', branch })).toThrow('decide with operations')
     expect(left.open()).toHaveLength(1)
   })
 
@@ -486,7 +488,7 @@ describe('decisions', () => {
     history.heal()
     const [conflict] = right.all() as [Conflict]
     const branch = conflict.branches.find(({ agent }) => agent === 'agent-a')?.dot as Dot
-    right.settle(conflict.id, { kind: 'pick', branch })
+    right.resolve(conflict.id, { kind: 'pick', branch })
     history.heal()
     expect(left.read('r', record)).toEqual({ receipt: 're_1', report: report('left'), by: 'ada' })
     expect(left.siblings('r', record, pathOf(['report']))).toBe(1)
@@ -500,7 +502,7 @@ describe('decisions', () => {
     expect(left.conflicts.of(left.space).declare({ ...set, bytes: older }, 1, 'owner').result).toBe('known')
   })
 
-  test('[M6] a conflict says that its subject keeps coming back', () => {
+  test('[M6] a conflict reports that its subject keeps recurring', () => {
     const [history, left, right, third] = begin(fieldRule)
     for (let round = 0; round <= limits.repeatedConflicts; round++) {
       set('k', { a: `left ${round}` })(left)
@@ -508,21 +510,21 @@ describe('decisions', () => {
       history.heal()
       const [conflict] = third.open() as [Conflict]
       expect(conflict).toMatchObject({ repeats: round, isRepeated: round >= limits.repeatedConflicts })
-      if (conflict.isRepeated) expect(conflict.advice).toContain('again and again')
-      third.settle(conflict.id, { kind: 'keep-both' })
+      if (conflict.isRepeated) expect(conflict.advice).toContain('keeps recurring')
+      third.resolve(conflict.id, { kind: 'keep-both' })
       history.heal()
     }
     expect(left.ids()).toHaveLength(limits.repeatedConflicts + 1)
   })
 
-  test('[M8] a conflict with too much evidence is recorded and marked as incomplete', () => {
+  test('[M8] a conflict with too much evidence is recorded and marked as truncated', () => {
     const [history, left, right] = begin({ rule: { rule: 'delete' }, before: set('k', { f0: 0 }) })
     remove('k')(left)
     for (let at = 0; at < 25; at++) {
       set('k', Object.fromEntries(Array.from({ length: 12 }, (_, i) => [`f${i}`, `${at}`.padEnd(4_000)])))(right)
     }
     history.heal()
-    for (const site of history.sites) expect(site.all()).toMatchObject([{ rule: 'delete', more: true }])
+    for (const site of history.sites) expect(site.all()).toMatchObject([{ rule: 'delete', isTruncated: true }])
   })
 
   test('[M8] many cases in one space do not block another space', () => {
@@ -542,12 +544,12 @@ describe('decisions', () => {
       [left, calm],
       [right, same],
     ] as const) {
-      for (let at = 0; at < 3 * limits.casesAtOnce; at++) write(site, site.space, `k${at}`, site.number)
+      for (let at = 0; at < 3 * limits.casesPerDelta; at++) write(site, site.space, `k${at}`, site.number)
       write(site, space, 'k', site.number)
     }
-    // It is the only one who could write them.
+    // Make `left` the only node that can write the cases.
     for (const site of history.sites) site.isDown = site !== left
-    left.takeAll(right)
+    left.pullAll(right)
     for (const { origin, seq } of same.logs.values()) {
       for (let at = (calm.vector.get(origin) ?? 0) + 1; at <= seq; at++) {
         const body = same.logs.get(origin)?.entry(at)?.body
@@ -555,36 +557,36 @@ describe('decisions', () => {
       }
     }
     left.due()
-    expect(left.conflicts.cases(left.space).pending.length).toBeGreaterThan(limits.casesAtOnce)
+    expect(left.conflicts.cases(left.space).pending.length).toBeGreaterThan(limits.casesPerDelta)
     expect(left.conflicts.cases(calm).pending).toEqual([])
   })
 
-  test('[M4] a delta that was compared and has left the log since becomes a branch', () => {
+  test('[M4] a delta that was loaded for comparison and then pruned still becomes a branch', () => {
     const [history, left, right] = begin(fieldRule)
-    // The bytes of short ones are kept for a while.
+    // The bytes of short deltas are retained for a while, so make these long.
     set('k', { a: 1, long: 'x'.repeat(2_000) })(left)
-    // What stands in the entry could be told without the log.
+    // Overwrite the first value, because a live value could be rebuilt without the log.
     set('k', { a: 3, long: 'x'.repeat(2_000) })(left)
     set('other', { a: 1 })(left)
-    // Logs are pruned by the segment.
+    // Logs are pruned in whole segments.
     for (let i = 0; i < 600; i++) left.write('filler', counter, 'incr', { by: 1 })
     set('other', { a: 2 })(right)
-    left.takeAll(right)
+    left.pullAll(right)
     set('k', { a: 2 })(right)
     left.commit()
-    while (left.replica.prune(history.nowMs + 1e12, { keepMs: 0, keepBytes: 0 }).more) left.commit()
+    while (left.replica.prune(history.nowMs + 1e12, { retentionMs: 0, retentionBytes: 0 }).more) left.commit()
     left.commit()
-    left.takeAll(right)
-    const found = left.all().filter(({ keys }) => keys.includes('k'))
-    expect(found.map(({ branches }) => branches.length)).toEqual([3])
+    left.pullAll(right)
+    const conflicts = left.all().filter(({ keys }) => keys.includes('k'))
+    expect(conflicts.map(({ branches }) => branches.length)).toEqual([3])
   })
 
   test('[M4] deleting a space deletes its findings', () => {
-    for (const when of ['while it runs', 'before it could tidy up']) {
+    for (const when of ['while it runs', 'after a crash before cleanup']) {
       const [, left, right] = begin(fieldRule)
       set('k', { a: 1 })(left)
       set('k', { a: 2 })(right)
-      left.takeAll(right)
+      left.pullAll(right)
       left.commit()
       expect(left.rows.list(findingRows)).not.toEqual([])
       left.replica.deleteSpace('s')
@@ -595,32 +597,32 @@ describe('decisions', () => {
     }
   })
 
-  test('[M8] the comparisons for one large delta are limited, and those that were left out are counted', () => {
+  test('[M8] the comparisons for one large delta are limited, and skipped ones are counted', () => {
     const [history, left, right] = begin(fieldRule)
     for (let at = 0; at < 120; at++)
       set('k', Object.fromEntries(Array.from({ length: 200 }, (_, i) => [`f${i}`, at])))(left)
     set('k', Object.fromEntries(Array.from({ length: 200 }, (_, i) => [`f${i}`, 'x'])))(right)
-    left.takeAll(right)
+    left.pullAll(right)
     expect(left.conflicts.cases(left.space).pending).toHaveLength(1)
     expect(left.conflicts.of(left.space).stats.missed).toBeGreaterThan(0)
     history.heal()
-    expect(right.open()).toMatchObject([{ keys: ['k'], more: true }])
+    expect(right.open()).toMatchObject([{ keys: ['k'], isTruncated: true }])
   })
 
   test('[M6] different concurrent decisions reopen a case, and equal ones do not', () => {
     const [history, left, right, third, id] = clash()
-    left.settle(id, { kind: 'keep-both' })
-    right.settle(id, { kind: 'dismiss' })
+    left.resolve(id, { kind: 'keep-both' })
+    right.resolve(id, { kind: 'dismiss' })
     history.heal()
     expect(third.open()).toMatchObject([{ id, contradictory: true }])
-    third.settle(id, { kind: 'write', value: 3 })
+    third.resolve(id, { kind: 'write', value: 3 })
     history.heal()
     for (const site of history.sites) expect(site.open()).toEqual([])
-    const [other, one, two, , same] = clash()
-    one.settle(same, { kind: 'write', value: 3 })
-    two.settle(same, { kind: 'write', value: 3 })
+    const [other, first, second, , same] = clash()
+    first.resolve(same, { kind: 'write', value: 3 })
+    second.resolve(same, { kind: 'write', value: 3 })
     other.heal()
-    expect(one.open()).toEqual([])
+    expect(first.open()).toEqual([])
   })
 
   test('[M6] equal concurrent decisions that each miss a branch leave the case open', () => {
@@ -628,48 +630,51 @@ describe('decisions', () => {
     set('k', { a: 1 })(left)
     set('k', { a: 2 })(third)
     set('k', { a: 3 })(right)
-    left.takeFrom(third, third.replica.origin, Infinity)
+    left.pullFrom(third, third.replica.origin, Infinity)
     const [id] = left.ids() as [string]
-    left.settle(id, { kind: 'keep-both' })
-    right.takeFrom(third, third.replica.origin, Infinity)
-    right.settle(id, { kind: 'keep-both' })
+    left.resolve(id, { kind: 'keep-both' })
+    right.pullFrom(third, third.replica.origin, Infinity)
+    right.resolve(id, { kind: 'keep-both' })
     history.heal()
     expect(third.open()).toMatchObject([{ id, contradictory: false }])
-    third.settle(id, { kind: 'keep-both' })
+    third.resolve(id, { kind: 'keep-both' })
     history.heal()
     for (const site of history.sites) expect(site.open()).toEqual([])
   })
 
-  /** `left` decides, and has no log any more of one write that is against the others; `right` finds it, not knowing of that. */
-  function decidedBelowTheLog(): readonly [History, Site, Site, Site] {
+  /**
+   * `left` decides after pruning one of the conflicting writes. `right` then detects that write, unaware of the
+   * decision.
+   */
+  function decidedAfterPruning(): readonly [History, Site, Site, Site] {
     const [history, left, right, third] = begin(fieldRule)
     set('k', { a: 1 })(third)
     set('k', { a: 9 })(right)
-    left.takeAll(third)
+    left.pullAll(third)
     left.commit()
-    left.replica.prune(history.nowMs + 1e12, { keepMs: 0, keepBytes: 0 })
+    left.replica.prune(history.nowMs + 1e12, { retentionMs: 0, retentionBytes: 0 })
     left.commit()
     set('k', { a: 2 })(third)
-    left.takeAll(third)
-    left.takeFrom(right, right.replica.origin, Infinity)
+    left.pullAll(third)
+    left.pullFrom(right, right.replica.origin, Infinity)
     const [id] = left.ids() as [string]
     expect((left.all() as [Conflict])[0].branches).toHaveLength(2)
-    left.settle(id, { kind: 'keep-both' })
-    right.takeAll(third)
+    left.resolve(id, { kind: 'keep-both' })
+    right.pullAll(third)
     expect((right.all() as [Conflict])[0].branches).toHaveLength(3)
     return [history, left, right, third]
   }
 
   test('[M6] a late finding that the decision had covered does not reopen the case', () => {
-    const [history] = decidedBelowTheLog()
+    const [history] = decidedAfterPruning()
     history.heal()
     for (const site of history.sites) expect(site.open()).toEqual([])
-    // Nor is there anything to write of it.
+    // No case is written for the finding either.
     expect(history.written.filter(({ delta }) => delta.reason === 'conflict')).toEqual([])
   })
 
   test('[M6] a branch that is recorded before the decision arrives does not reopen the case', () => {
-    const [history, , right] = decidedBelowTheLog()
+    const [history, , right] = decidedAfterPruning()
     history.nowMs += 60_000
     right.due()
     expect(right.conflicts.cases(right.space).pending).toEqual([])
@@ -682,12 +687,12 @@ describe('decisions', () => {
     set('k', { a: 1 })(left)
     set('k', { a: 2 })(right)
     set('k', { a: 3 })(third)
-    right.takeFrom(left, left.replica.origin, Infinity)
-    right.settle(right.ids()[0] as string, { kind: 'keep-both' })
-    // He hears of the third only now, and what he had seen when he decided is told by his log alone.
-    right.takeFrom(third, third.replica.origin, Infinity)
+    right.pullFrom(left, left.replica.origin, Infinity)
+    right.resolve(right.ids()[0] as string, { kind: 'keep-both' })
+    // `right` receives the third write only after deciding. Only its log shows what it had seen at the time.
+    right.pullFrom(third, third.replica.origin, Infinity)
     set('k', { b: 1 })(right)
-    left.takeFrom(third, third.replica.origin, Infinity)
+    left.pullFrom(third, third.replica.origin, Infinity)
     left.merge(right)
     expect(left.open()).toHaveLength(1)
   })
@@ -700,13 +705,13 @@ describe('decisions', () => {
     fill(600)
     const dot = { origin: right.replica.origin, seq: right.space.vector.get(right.replica.origin) ?? 0 }
     set('k', { a: 1 })(left)
-    right.takeAll(left)
+    right.pullAll(left)
     set('secret', { a: 1 })(right)
     fill(3)
     right.commit()
     const log = right.space.history.log(dot.origin)
     while (log.floor === 1) {
-      right.replica.prune(history.nowMs, { keepMs: 1e12, keepBytes: log.bytes - 1 })
+      right.replica.prune(history.nowMs, { retentionMs: 1e12, retentionBytes: log.bytes - 1 })
       right.commit()
     }
     const saw = (): number => right.conflicts.of(right.space).sawUpTo(dot, left.replica.origin)
@@ -719,16 +724,16 @@ describe('decisions', () => {
     expect(saw()).toBe(0)
   })
 
-  test('[M6] a settled case stays settled after restarts and late deliveries', () => {
+  test('[M6] a closed case stays closed after restarts and late deliveries', () => {
     const [history, left, right, third] = begin(fieldRule)
     set('k', { a: 1 })(left)
     set('k', { a: 2 })(right)
-    left.takeAll(right)
-    right.takeAll(left)
-    // Both have found it, one has settled it before anybody wrote it down.
-    left.settle(left.ids()[0] as string, { kind: 'keep-both' })
+    left.pullAll(right)
+    right.pullAll(left)
+    // Both sites have detected the conflict, and one resolves it before the case is written.
+    left.resolve(left.ids()[0] as string, { kind: 'keep-both' })
     right.restart()
-    right.takeAll(left)
+    right.pullAll(left)
     history.nowMs += 60_000
     right.due()
     history.heal()
@@ -741,8 +746,8 @@ describe('decisions', () => {
 })
 
 describe('declaring rules', () => {
-  test('[M7] an invalid declaration is refused with the name of the setting', () => {
-    const wrong: unknown[] = [
+  test('[M7] an invalid declaration is rejected with the name of the setting', () => {
+    const invalid: unknown[] = [
       'field',
       [{}],
       [{ rule: 'unheard-of' }],
@@ -761,7 +766,7 @@ describe('declaring rules', () => {
       [{ rule: 'field', name: 'x'.repeat(1000) }],
       [{ rule: 'field', prefix: 7 }],
     ]
-    for (const rules of wrong) {
+    for (const rules of invalid) {
       expect(() => declareRules(rules), JSON.stringify(rules)).toThrow(
         expect.objectContaining({ code: 'invalid_argument' }),
       )
@@ -771,7 +776,7 @@ describe('declaring rules', () => {
     expect(() => declareRules(many)).toThrow(expect.objectContaining({ code: 'too_large' }))
   })
 
-  test('[M7] the highest version counts, and declaring the same rules again writes nothing', () => {
+  test('[M7] the highest version wins, and redeclaring the same rules writes nothing', () => {
     const history = new History(2)
     const [left, right] = history.sites as [Site, Site]
     expect(left.declare([{ rule: 'field' }], 1)).toBe('declared')
@@ -805,7 +810,7 @@ describe('declaring rules', () => {
     expect(left.all()).toHaveLength(1)
   })
 
-  test('[M7] invalid cells are ignored as rules', () => {
+  test('[M7] malformed rule cells are ignored', () => {
     const [history, left, , third] = begin(fieldRule)
     for (const value of [1, 'rules', { version: 'x' }, { version: 1e9, rules: 'none' }]) {
       third.transact('faulty', [[rulesKey, rulesType, 'declare', { set: { bytes: encodeValue(value) } as RuleSet }]])

@@ -1,11 +1,11 @@
-/** Invariants hold on the merged state, however the replicas met. */
+/** Invariants are evaluated on the merged state, regardless of how the replicas synchronized. */
 import { describe, expect, test, vi } from 'vitest'
 import {
   History,
   begin,
   remove,
   set,
-  type Beginning,
+  type InitialState,
   type Site,
   type Work,
 } from '../../test/support/conflicts/conflicts.test-kit.ts'
@@ -13,10 +13,10 @@ import { counter } from '../crdt/types/counter.ts'
 import { log } from '../crdt/types/log.ts'
 import { record } from '../crdt/types/record.ts'
 import { text } from '../crdt/types/text.ts'
-import type { Conflict } from './decide/evidence.ts'
+import type { Conflict } from './resolve/evidence.ts'
 import type { RuleDeclaration } from './rule-set.ts'
 
-interface Story extends Beginning {
+interface Scenario extends InitialState {
   readonly left: Work
   readonly right: Work
   readonly subject: readonly unknown[]
@@ -30,7 +30,7 @@ const add =
   (site) =>
     void site.write(key, counter, 'incr', { by })
 
-const unique: Story = {
+const unique: Scenario = {
   rule: { rule: 'unique', field: 'mail' },
   left: set('user-1', { mail: 'a@b.c' }),
   right: set('user-2', { mail: 'a@b.c' }),
@@ -38,7 +38,7 @@ const unique: Story = {
   repair: set('user-2', { mail: 'x@b.c' }),
   other: 'user-1',
 }
-const reference: Story = {
+const reference: Scenario = {
   rule: { rule: 'reference', prefix: 'job-', field: 'plan', to: 'plan-' },
   before: set('plan-1', { goal: 'ship' }),
   left: remove('plan-1'),
@@ -47,7 +47,7 @@ const reference: Story = {
   repair: remove('job-1'),
   other: 'plan-1',
 }
-const bound: Story = {
+const bound: Scenario = {
   rule: { rule: 'bound', prefix: 'stock', min: 0, safe: 'keep-both' },
   before: add('stock', 5),
   left: add('stock', -4),
@@ -55,7 +55,7 @@ const bound: Story = {
   subject: ['stock'],
   repair: add('stock', 4),
 }
-const stories: readonly Story[] = [
+const scenarios: readonly Scenario[] = [
   unique,
   reference,
   bound,
@@ -85,25 +85,25 @@ const effect = {
 
 function prune(history: History, site: Site): void {
   site.commit()
-  site.replica.prune(history.nowMs + 1e12, { keepMs: 0, keepBytes: 0 })
+  site.replica.prune(history.nowMs + 1e12, { retentionMs: 0, retentionBytes: 0 })
   site.commit()
 }
 
-/** Every site takes the others' snapshots, and then they exchange deltas until all is quiet. */
+/** Every site merges the others' snapshots, and then they exchange deltas until quiescence. */
 function healBySnapshots(history: History): void {
   for (const to of history.sites) for (const from of history.sites) if (to !== from) to.merge(from)
   history.heal()
 }
 
-const meetings: Readonly<Record<string, (history: History, left: Site, right: Site) => void>> = {
-  'by the log': (history) => history.heal(),
+const syncMethods: Readonly<Record<string, (history: History, left: Site, right: Site) => void>> = {
+  'through the log': (history) => history.heal(),
   'after a restart': (history) => {
     for (const site of history.sites) site.restart()
     history.heal()
   },
   'with one side pruned': (history, left, right) => {
     prune(history, left)
-    left.takeAll(right)
+    left.pullAll(right)
     healBySnapshots(history)
   },
   'with both sides pruned': (history) => {
@@ -112,96 +112,96 @@ const meetings: Readonly<Record<string, (history: History, left: Site, right: Si
   },
 }
 
-function apart(story: Pick<Story, 'rule' | 'before' | 'left' | 'right'>): [History, Site, Site, Site] {
-  const [history, left, right, third] = begin(story)
-  story.left(left)
-  story.right(right)
+function partitioned(scenario: Pick<Scenario, 'rule' | 'before' | 'left' | 'right'>): [History, Site, Site, Site] {
+  const [history, left, right, third] = begin(scenario)
+  scenario.left(left)
+  scenario.right(right)
   return [history, left, right, third]
 }
 
-function nameOf({ rule }: Beginning): string {
+function nameOf({ rule }: InitialState): string {
   return rule.name ?? rule.rule
 }
 
-describe.each(Object.entries(meetings))('replicas that meet %s', (_, meet) => {
-  test.each([...stories, effect].map((story) => [nameOf(story), story] as const))(
-    '[M31] raise one case for %s, with the id that it has by the log',
-    (_, story) => {
-      const [history, left, right] = apart(story)
-      meet(history, left, right)
-      const [byLog, expected] = apart(story)
+describe.each(Object.entries(syncMethods))('replicas that synchronize %s', (_, synchronize) => {
+  test.each([...scenarios, effect].map((scenario) => [nameOf(scenario), scenario] as const))(
+    '[M31] raise one case for %s, with the same id as through the log',
+    (_, scenario) => {
+      const [history, left, right] = partitioned(scenario)
+      synchronize(history, left, right)
+      const [byLog, expected] = partitioned(scenario)
       byLog.heal()
       for (const site of history.sites) {
-        expect(site.all()).toMatchObject([{ id: expected.ids()[0], state: 'open', subject: story.subject }])
+        expect(site.all()).toMatchObject([{ id: expected.ids()[0], state: 'open', subject: scenario.subject }])
       }
     },
   )
 
-  test.each(stories.map((story) => [nameOf(story), story] as const))(
+  test.each(scenarios.map((scenario) => [nameOf(scenario), scenario] as const))(
     '[M33] raise nothing for %s if one side has repaired it',
-    (_, story) => {
-      const [history, left, right] = apart(story)
-      story.repair(right)
-      meet(history, left, right)
+    (_, scenario) => {
+      const [history, left, right] = partitioned(scenario)
+      scenario.repair(right)
+      synchronize(history, left, right)
       expect(history.sites.flatMap((site) => site.ids())).toEqual([])
     },
   )
 
-  test('[M31] raise a case for a receipt that was deleted before they met', () => {
-    const [history, left, right] = apart(effect)
+  test('[M31] raise a case for a receipt that was deleted before they synchronized', () => {
+    const [history, left, right] = partitioned(effect)
     remove('pay-1')(left)
-    meet(history, left, right)
+    synchronize(history, left, right)
     history.pass(30)
     expect(right.all()).toMatchObject([{ state: 'open', keys: ['pay-1', 'pay-2'] }])
   })
 })
 
-describe.each(stories.map((story) => [nameOf(story), story] as const))('%s', (name, story) => {
+describe.each(scenarios.map((scenario) => [nameOf(scenario), scenario] as const))('%s', (name, scenario) => {
   test('[M32] a local write that breaks it is rejected, and the error names the other entry', () => {
-    const [history, left] = begin(story)
-    story.left(left)
-    story.right(left)
-    const details = { rule: name, ...(story.other !== undefined && { other: story.other }) }
-    expect(left.refused).toMatchObject({ code: 'constraint_violation', details })
+    const [history, left] = begin(scenario)
+    scenario.left(left)
+    scenario.right(left)
+    const details = { rule: name, ...(scenario.other !== undefined && { other: scenario.other }) }
+    expect(left.rejection).toMatchObject({ code: 'constraint_violation', details })
     history.heal()
     expect(left.ids()).toEqual([])
   })
 
   test('[M33] its case closes when a write repairs it', () => {
-    const [history, , , third] = apart(story)
+    const [history, , , third] = partitioned(scenario)
     history.heal()
-    story.repair(third)
-    expect(third.refused).toBeUndefined()
+    scenario.repair(third)
+    expect(third.rejection).toBeUndefined()
     history.heal()
     for (const site of history.sites) {
-      expect(site.all()).toMatchObject([{ state: 'settled', decisions: [{ agent: 'policy:evidence' }] }])
+      expect(site.all()).toMatchObject([{ state: 'closed', decisions: [{ agent: 'policy:evidence' }] }])
     }
   })
 
   test('[M31] a dismissed violation is not raised again by a restart, a rebuild or a new node', () => {
-    const [history, left, right, third] = apart(story)
+    const [history, left, right, third] = partitioned(scenario)
     third.isDown = true
     history.heal()
-    left.settle(left.ids()[0] as string, { kind: 'dismiss' })
+    left.resolve(left.ids()[0] as string, { kind: 'dismiss' })
     history.heal()
     left.restart()
     right.space.indexes.rebuild()
     third.isDown = false
     third.merge(left)
     history.heal()
-    for (const site of history.sites) expect(site.all()).toMatchObject([{ state: 'settled' }])
+    for (const site of history.sites) expect(site.all()).toMatchObject([{ state: 'closed' }])
   })
 
-  test('[M31] the build of the index finds a violation that is older than the rule', () => {
-    const [history, left, right] = apart({ ...story, rule: { rule: 'types' } })
+  test('[M31] building the index detects a violation that predates the rule', () => {
+    const [history, left, right] = partitioned({ ...scenario, rule: { rule: 'types' } })
     history.heal()
-    left.declare([story.rule], 2)
+    left.declare([scenario.rule], 2)
     history.heal()
-    expect(right.all()).toMatchObject([{ state: 'open', subject: story.subject }])
+    expect(right.all()).toMatchObject([{ state: 'open', subject: scenario.subject }])
   })
 })
 
-test('[M32] a transaction is judged by its final state', () => {
+test('[M32] a transaction is checked against its final state', () => {
   const [, site] = begin(unique)
   site.declare([unique.rule, reference.rule], 2)
   const write = (...entries: readonly (readonly [string, object])[]): boolean =>
@@ -214,7 +214,7 @@ test('[M32] a transaction is judged by its final state', () => {
   expect(write(['user-1', { mail: 'b' }], ['user-2', { mail: 'a' }])).toBe(true)
   expect(write(['job-1', { plan: '1' }], ['plan-1', { goal: 'ship' }])).toBe(true)
   expect(site.remove('plan-1')).toBe(false)
-  expect(site.refused).toMatchObject({ details: { key: 'plan-1', other: 'job-1' } })
+  expect(site.rejection).toMatchObject({ details: { key: 'plan-1', other: 'job-1' } })
   const isRemoved = site.change('a', (change) => {
     for (const key of ['plan-1', 'job-1']) change.delete(site.space.entry(key), () => undefined)
   })
@@ -222,9 +222,9 @@ test('[M32] a transaction is judged by its final state', () => {
 })
 
 test('[M32] a write may reduce a violation, which stays dismissed, and must not increase it', () => {
-  const [history, left, right] = apart(bound)
+  const [history, left, right] = partitioned(bound)
   history.heal()
-  left.settle(left.ids()[0] as string, { kind: 'dismiss' })
+  left.resolve(left.ids()[0] as string, { kind: 'dismiss' })
   expect(left.write('stock', counter, 'incr', { by: -1 })).toBe(false)
   expect(left.write('stock', counter, 'incr', { by: 1 })).toBe(true)
   history.heal()
@@ -235,31 +235,31 @@ test('[M32] while the index is incomplete, the write is accepted and becomes a c
   const [history, left] = begin({ rule: { rule: 'types' }, before: unique.left })
   left.declare([unique.rule], 2)
   unique.right(left)
-  expect(left.refused).toBeUndefined()
+  expect(left.rejection).toBeUndefined()
   history.heal()
   expect(left.all()).toMatchObject([{ state: 'open', keys: ['user-1', 'user-2'] }])
 })
 
 test('[M31] a new violation of a subject that was decided is a new case', () => {
-  const [history, left, right, third] = apart(unique)
+  const [history, left, right, third] = partitioned(unique)
   history.heal()
-  third.settle(third.ids()[0] as string, { kind: 'keep-both' })
+  third.resolve(third.ids()[0] as string, { kind: 'keep-both' })
   for (const key of ['user-1', 'user-2']) remove(key)(third)
   history.heal()
   unique.left(left)
   unique.right(right)
-  meetings['with both sides pruned']?.(history, left, right)
+  syncMethods['with both sides pruned']?.(history, left, right)
   for (const site of history.sites)
     expect(
       site
         .all()
         .map(({ state }) => state)
         .sort(),
-    ).toEqual(['open', 'settled'])
+    ).toEqual(['closed', 'open'])
 })
 
 test('[M31] checks that were queued by a snapshot survive a crash', () => {
-  const [history, left, right] = apart(unique)
+  const [history, left, right] = partitioned(unique)
   left.merge(right)
   left.restart()
   for (const site of history.sites) site.isDown = site !== left
@@ -267,16 +267,16 @@ test('[M31] checks that were queued by a snapshot survive a crash', () => {
   expect(left.all()).toMatchObject([{ subject: unique.subject }])
 })
 
-test('[M31] a decision can restore a parent whose deletion has left the log', () => {
-  const [history, left, right] = apart(reference)
-  meetings['with both sides pruned']?.(history, left, right)
+test('[M31] a decision can restore a parent whose deletion has been pruned from the log', () => {
+  const [history, left, right] = partitioned(reference)
+  syncMethods['with both sides pruned']?.(history, left, right)
   const operations = [{ key: 'plan-1', type: 'record', op: 'set', fields: { goal: 'again' } }]
-  right.settle(right.ids()[0] as string, { kind: 'write', operations })
+  right.resolve(right.ids()[0] as string, { kind: 'write', operations })
   history.heal()
   expect([left.read('plan-1', record), left.open()]).toEqual([{ goal: 'again' }, []])
 })
 
-test('[M31] the deletion of a parent makes a case for each of many children', () => {
+test('[M31] deleting a parent raises one case for each of many children', () => {
   const [history, left, right] = begin(reference)
   reference.left(left)
   right.transact(
@@ -284,7 +284,7 @@ test('[M31] the deletion of a parent makes a case for each of many children', ()
     Array.from({ length: 1_100 }, (_, at) => [`job-${at}`, record, 'set', { fields: { plan: '1' } }]),
   )
   while (right.conflicts.of(right.space).invariants.hasBacklog) right.due()
-  right.takeAll(left)
+  right.pullAll(left)
   while (right.conflicts.of(right.space).invariants.hasBacklog) right.due()
   expect(right.ids()).toHaveLength(1_100)
   expect(history.sites[2]?.ids()).toEqual([])
@@ -295,7 +295,7 @@ test('[M31] a log whose items refer to a deleted parent is checked once for each
   reference.left(left)
   right.write('job-log', log, 'append', { values: Array.from({ length: 600 }, () => ({ plan: '1' })) })
   const entry = vi.spyOn(right.space, 'entry')
-  right.takeAll(left)
+  right.pullAll(left)
   while (right.conflicts.of(right.space).invariants.hasBacklog) right.due()
   expect(entry.mock.calls.filter(([key]) => key === 'plan-1').length).toBeLessThan(50)
   expect(right.all()).toMatchObject([{ subject: ['plan-1', 'job-log'] }])
@@ -327,11 +327,11 @@ test('a rule ignores the entries in `except`', () => {
   unique.left(left)
   unique.right(left)
   history.heal()
-  expect([left.refused, left.ids()]).toEqual([undefined, []])
+  expect([left.rejection, left.ids()]).toEqual([undefined, []])
 })
 
 describe('effect', () => {
-  const receipts = ({ branches }: Conflict): unknown[] => branches.map(({ did }) => did[0]?.value)
+  const receipts = ({ branches }: Conflict): unknown[] => branches.map(({ changes }) => changes[0]?.value)
 
   test('[M32] further receipts are accepted despite the hold and other rules, and stay a case when overwritten', () => {
     const [history, left, right] = begin(effect)
@@ -340,9 +340,9 @@ describe('effect', () => {
     effect.left(left)
     effect.right(left)
     set('pay-2', { receipt: 're_3' })(left)
-    expect(left.refused).toBeUndefined()
+    expect(left.rejection).toBeUndefined()
     set('pay-2', { note: 'held' })(left)
-    expect(left.refused).toMatchObject({ code: 'entry_held' })
+    expect(left.rejection).toMatchObject({ code: 'entry_held' })
     history.pass(30)
     expect(
       right
@@ -355,8 +355,8 @@ describe('effect', () => {
   test('[M32] an entry accepts more receipts than the index retains', () => {
     const [, site] = begin(effect)
     for (let at = 0; at < 12; at++) set('pay-1', { order: 9, receipt: `re_${at}` })(site)
-    expect(site.refused).toBeUndefined()
-    expect(site.open().map((known) => receipts(known).length)).toEqual([12])
+    expect(site.rejection).toBeUndefined()
+    expect(site.open().map((conflict) => receipts(conflict).length)).toEqual([12])
   })
 
   test('[M31] a receipt is remembered after its deletion and a restart, but not after a purge', () => {
@@ -420,27 +420,27 @@ describe('rules that need the log', () => {
     type(0, 'We meet on Monday.')(left)
     history.heal()
     for (const [at, work] of works.entries()) work(history.sites[at] as Site)
-    meetings[way]?.(history, left, right)
+    syncMethods[way]?.(history, left, right)
     expect(right.all()).toEqual(left.all())
     return [history, left.all()]
   }
 
   describe.each(['with one side pruned', 'with both sides pruned'])('%s', (way) => {
-    test('[M34] one case names them, and the merge is counted', () => {
-      const [history, found] = merged(rules, way, set('a', { n: 1 }), set('b', { n: 2 }))
-      expect(found).toMatchObject([{ kind: 'unchecked', state: 'open', subject: ['fence', 'stale'] }])
-      expect(found[0]?.summary).toContain('fence and stale')
+    test('[M34] one case names the rules, and the merge is counted as missed', () => {
+      const [history, conflicts] = merged(rules, way, set('a', { n: 1 }), set('b', { n: 2 }))
+      expect(conflicts).toMatchObject([{ kind: 'unchecked', state: 'open', subject: ['fence', 'stale'] }])
+      expect(conflicts[0]?.summary).toContain('fence and stale')
       expect(missed(history)).toBeGreaterThan(0)
     })
 
-    test('[M34] a node that only lagged gets none', () => {
-      const [history, found] = merged(rules, way, set('a', { n: 1 }))
-      expect([found, missed(history)]).toEqual([[], 0])
+    test('[M34] a node that only lagged raises no case', () => {
+      const [history, conflicts] = merged(rules, way, set('a', { n: 1 }))
+      expect([conflicts, missed(history)]).toEqual([[], 0])
     })
 
     test('[M34] the default rules only count the merge, unless both sides changed one text', () => {
-      const [history, found] = merged(undefined, way, set('a', { n: 1 }), type(0, 'x'))
-      expect(found).toEqual([])
+      const [history, conflicts] = merged(undefined, way, set('a', { n: 1 }), type(0, 'x'))
+      expect(conflicts).toEqual([])
       expect(missed(history)).toBeGreaterThan(0)
       expect(merged(undefined, way, remove('note'), type(5, 'x'))[1]).toMatchObject([
         { kind: 'unchecked', keys: ['note'] },

@@ -3,28 +3,34 @@
  * always replicates atomically. The highest version wins. Between two different sets with the same version, the one
  * with the greater bytes wins on every node.
  */
-import { compareBytes, equalBytes } from '../base/bytes.ts'
+import { compareBytes, equalBytes } from '../base/encoding/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
-import { encodeValue, tryDecodeValue } from '../base/msgpack.ts'
-import { isObject, type Value } from '../base/value.ts'
-import { rootPath, type Sibling } from '../crdt/merge-cell.ts'
-import type { Cells, CrdtType } from '../crdt/type.ts'
-import { checkEscalationPolicy, defaultEscalationPolicy, ruleName, parseEscalationPolicy } from './decide/policy.ts'
-import type { EscalationPolicy, WorkflowDeclaration } from './decide/policy.ts'
-import { snapshotMergeRule } from './find/below-log.ts'
-import { uncheckedMergeRule } from './find/unchecked.ts'
-import { deletedSpace } from './record/rescued.ts'
-import { deciders, safeOutcomes, severities } from './rules/rule.ts'
-import type { ConflictRule, Decider, SafeOutcome, Severity } from './rules/rule.ts'
+import { encodeValue, tryDecodeValue } from '../base/encoding/msgpack.ts'
+import { isObject, type Value } from '../base/encoding/value.ts'
+import { rootPath, type Sibling } from '../crdt/cell-model-and-merge.ts'
+import type { Cells, CrdtType } from '../crdt/crdt-type-interface.ts'
+import {
+  checkEscalationPolicy,
+  defaultEscalationPolicy,
+  ruleName,
+  parseEscalationPolicy,
+} from './resolve/escalation-policy.ts'
+import type { EscalationPolicy, EscalationDeclaration } from './resolve/escalation-policy.ts'
+import { snapshotMergeRule } from './detect/snapshot-conflicts.ts'
+import { uncheckedMergeRule } from './detect/unchecked-merges.ts'
+import { deletedSpace } from './record/deleted-space-writes.ts'
+import { deciders, safeOutcomes, severities } from './rules/rule-interface.ts'
+import type { ConflictRule, Decider, SafeOutcome, Severity } from './rules/rule-interface.ts'
 import { agentRaisedRule } from './rules/meaning.ts'
-import { question } from './rules/question.ts'
+import { question } from './rules/task-escalation.ts'
 import { ruleKind, ruleKinds } from './rules/all-rules.ts'
-import { invalidSetting, nonEmptyString, type RuleSettings } from './rules/settings.ts'
+import { invalidSetting, nonEmptyString, type RuleSettings } from './rules/common-setting-schemas.ts'
 import { check, parseLenient, listOf, object, oneOf, string } from '../base/schema.ts'
-import { systemTypes } from './keys.ts'
+import { systemTypes } from './system-keys.ts'
+import { decodeEscalation, encodeEscalation } from './resolve/escalation-policy-codec.ts'
 
-/** A rule as it is declared: its kind, with the settings of every rule and those of the kind. */
+/** A declared rule: its kind, the settings common to all rules, and those specific to the kind. */
 export interface RuleDeclaration {
   readonly rule: string
   /** Unique among the rules of the space. The default is the name of the kind. */
@@ -43,9 +49,9 @@ export interface RuleSet {
   /** 0 if no rules were declared, so that the default rules apply. */
   readonly version: number
   readonly rules: readonly ConflictRule[]
-  /** Names of rules that only a newer version can evaluate. */
+  /** The names of the rules that this node skips, because they are invalid or need a newer version of Skein. */
   readonly notEvaluated: readonly string[]
-  readonly workflow: EscalationPolicy
+  readonly escalation: EscalationPolicy
   /** The encoded declaration, as it is stored. */
   readonly bytes: Uint8Array
 }
@@ -73,8 +79,8 @@ const commonSettings = object(common)
 const managedPrefixes = ['task/', 'seen/', 'rate/', 'memory/', 'writes/', 'history/ran/']
 
 /**
- * The rules of a space that declares none. They report lost updates at low severity, and block no write. Declared rules
- * replace them: include these to keep them.
+ * The rules of a space that declares none. They report lost updates at low severity and never block a write. Declared
+ * rules replace them, so include these in a declaration to keep them.
  */
 export const defaultRules: readonly RuleDeclaration[] = ['field', 'delete', 'claim', 'text'].map((rule) =>
   Object.freeze({ rule, severity: 'low', except: managedPrefixes }),
@@ -84,18 +90,18 @@ export const defaultRuleSet: RuleSet = {
   version: 0,
   rules: defaultRules.flatMap((rule) => parseRule(rule.rule, { ...(rule as RuleSettings), name: rule.rule }) ?? []),
   notEvaluated: [],
-  workflow: defaultEscalationPolicy,
+  escalation: defaultEscalationPolicy,
   bytes: new Uint8Array(0),
 }
 
 /** Validates an untrusted declaration and encodes it as a rule set. Throws `invalid_argument` or `too_large`. */
-export function declareRules(declared: unknown, version: unknown = 1, escalation: WorkflowDeclaration = {}): RuleSet {
+export function declareRules(declared: unknown, version: unknown = 1, escalation: EscalationDeclaration = {}): RuleSet {
   if (!Number.isSafeInteger(version) || (version as number) < 1) {
-    throw invalidSetting('version', 'a whole number from 1 on')
+    throw invalidSetting('version', 'a positive integer')
   }
   if (!Array.isArray(declared)) throw invalidSetting('rules', 'an array of rules')
   if (declared.length > limits.rules) {
-    throw new SkeinError('too_large', `a space has at most ${limits.rules} rules`, { limit: limits.rules })
+    throw new SkeinError('too_large', `a space must have at most ${limits.rules} rules`, { limit: limits.rules })
   }
   const names = new Set<string>()
   const rules = (declared as readonly unknown[]).map((item) => {
@@ -108,7 +114,7 @@ export function declareRules(declared: unknown, version: unknown = 1, escalation
     const kind = ruleKind(declaration.rule) as ConflictRule['kind']
     const schema = object({ ...common, ...kind.settings })
     check(schema, declaration)
-    if (names.has(declaration.name)) throw invalidSetting(`name ${declaration.name}`, 'different for each rule')
+    if (names.has(declaration.name)) throw invalidSetting(`name ${declaration.name}`, 'unique within the space')
     if (declaration.name === agentRaisedRule.name)
       throw invalidSetting('name', `different from ${agentRaisedRule.name}, which is reserved`)
     names.add(declaration.name)
@@ -117,11 +123,12 @@ export function declareRules(declared: unknown, version: unknown = 1, escalation
     const stored = tryDecodeValue(encodeValue(defined as Value)) as RuleSettings
     check(schema, stored)
     kind.check?.(stored)
-    // `judged` tells other versions which revision of the rule's semantics was used here.
+    // `judged` records which version of this rule kind the declaring node implements. Nodes that implement an older
+    // version skip the rule.
     const settings: RuleSettings = { ...stored, judged: kind.version }
     return settings
   })
-  const workflow = checkEscalationPolicy(
+  const policy = checkEscalationPolicy(
     escalation,
     names
       .add(snapshotMergeRule.name)
@@ -130,9 +137,13 @@ export function declareRules(declared: unknown, version: unknown = 1, escalation
       .add(question.name)
       .add(agentRaisedRule.name),
   )
-  const bytes = encodeValue({ version: version as number, rules, ...(workflow !== undefined && { workflow }) })
+  const bytes = encodeValue({ version: version as number, rules, ...encodeEscalation(policy) })
   if (bytes.length > limits.rulesBytes) {
-    throw new SkeinError('too_large', `rules of ${bytes.length} bytes are over the limit`, { limit: limits.rulesBytes })
+    throw new SkeinError(
+      'too_large',
+      `the rule set has ${bytes.length} bytes, and must have at most ${limits.rulesBytes}`,
+      { limit: limits.rulesBytes },
+    )
   }
   return readRules(bytes)
 }
@@ -149,7 +160,7 @@ function withoutJudged({ bytes }: RuleSet): Uint8Array {
   return encodeValue({ ...value, rules })
 }
 
-/** Reads a set. Invalid rules are not evaluated. */
+/** Decodes a stored rule set. Invalid rules are listed in `notEvaluated`. */
 function readRules(bytes: Uint8Array): RuleSet {
   const value = tryDecodeValue(bytes)
   if (!isObject(value) || typeof value['version'] !== 'number' || !Array.isArray(value['rules'])) return defaultRuleSet
@@ -161,7 +172,13 @@ function readRules(bytes: Uint8Array): RuleSet {
     if (rule === undefined) notEvaluated.push(declaration['name'])
     else rules.push(rule)
   }
-  return { version: value['version'], rules, notEvaluated, workflow: parseEscalationPolicy(value['workflow']), bytes }
+  return {
+    version: value['version'],
+    rules,
+    notEvaluated,
+    escalation: parseEscalationPolicy(decodeEscalation(value)),
+    bytes,
+  }
 }
 
 function parseRule(name: string, declaration: RuleSettings): ConflictRule | undefined {
@@ -190,7 +207,7 @@ function parseRule(name: string, declaration: RuleSettings): ConflictRule | unde
   }
 }
 
-/** Of rule sets that were declared concurrently, the one that is in force. */
+/** Returns the rule set that wins among concurrently declared ones. */
 function winner(sets: readonly RuleSet[]): RuleSet {
   return sets.reduce((best, set) => {
     const isNewer = set.version > best.version
@@ -202,7 +219,10 @@ export function readRuleSet(cells: Cells): RuleSet {
   return winner(cells.get(rootPath).map(({ value }) => readRules(value)))
 }
 
-/** The rule sets that lost. They stay stored until a node that has received all of them declares rules again. */
+/**
+ * Returns the concurrently declared rule sets that lost. They remain stored until a node that has received all of them
+ * declares rules again.
+ */
 export function listLostRuleSets(cells: Cells): readonly LostRuleSet[] {
   const sets = cells.get(rootPath).map((by) => ({ ...readRules(by.value), by }))
   if (sets.length < 2) return []
@@ -217,7 +237,7 @@ export function listLostRuleSets(cells: Cells): readonly LostRuleSet[] {
 export const rulesType: CrdtType<RuleSet> = {
   id: systemTypes.rules,
   name: 'rules',
-  merge: 'the highest version, then the greater bytes',
+  merge: 'the highest version wins, then the greater bytes',
   operations: {
     declare: {
       parameters: ['set'],

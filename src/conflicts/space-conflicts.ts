@@ -3,50 +3,50 @@
  * them.
  */
 import type { Delta } from '../crdt/delta.ts'
-import { timeToMs } from '../crdt/clock.ts'
-import type { Dot } from '../crdt/dot.ts'
+import { timeToMs } from '../crdt/hybrid-clock.ts'
+import type { Dot } from '../crdt/version-vector.ts'
 import { SkeinError } from '../base/errors.ts'
-import { tryDecodeValue } from '../base/msgpack.ts'
-import { none } from '../base/short-lists.ts'
-import type { Cells } from '../crdt/type.ts'
+import { tryDecodeValue } from '../base/encoding/msgpack.ts'
+import { none } from '../base/collections/short-lists.ts'
+import type { Cells } from '../crdt/crdt-type-interface.ts'
 import { record } from '../crdt/types/record.ts'
 import { requireOperation } from '../crdt/types/all-types.ts'
 import { purgePrefix, purgeType, type Purge } from '../replica/purge-record.ts'
 import type { AppliedDelta, Committed } from '../replica/replica.ts'
-import type { MergedEntry } from '../replica/space-observer.ts'
+import type { MergedEntry } from '../replica/space-observer-interface.ts'
 import type { Space } from '../replica/space.ts'
 import { isSystemKey } from '../replica/system-keys.ts'
-import { taskPrefix } from '../tasks/task.ts'
-import type { Audit, AuditFact } from './record/audit.ts'
+import { taskPrefix } from '../tasks/task-record.ts'
+import type { Audit, AuditFact } from './record/audit-log.ts'
 import {
   detectAmbiguousOverwrites,
   detectSnapshotConflicts,
   collectLocalDeltas,
   type LocalDeltas,
-} from './find/below-log.ts'
+} from './detect/snapshot-conflicts.ts'
 import { keysOf, type Case } from './record/case.ts'
-import { auditDetails, changedCells, changesOf, type ConflictEvent } from './record/case-events.ts'
-import { resourceAuditFacts } from './record/world-facts.ts'
+import { auditDetails, auditEventName, changedCells, changesOf, type ConflictEvent } from './record/case-events.ts'
+import { resourceAuditFacts } from './record/resource-audit-facts.ts'
 import { CaseWriter, caseAuthor } from './case-writer.ts'
-import { ChangeDetails, withDeletedValues } from './find/change-details.ts'
-import type { ConflictJobs } from './decide/conflict-jobs.ts'
-import type { ConflictsConfig } from './conflicts.ts'
-import { dotName } from './dots.ts'
-import { Contention } from './find/contention.ts'
-import { DecisionRepairs } from './decide/decision-repairs.ts'
-import { ConflictDetector } from './find/finder.ts'
-import { Invariants } from './find/invariants.ts'
-import { SubjectCases } from './find/state-cases.ts'
-import { UncheckedMerges, uncheckedMergeRule } from './find/unchecked.ts'
+import { ChangeDetails, withDeletedValues } from './detect/replaced-values.ts'
+import type { ConflictJobs } from './resolve/conflict-jobs.ts'
+import type { ConflictsConfig } from './replica-conflict-manager.ts'
+import { dotName } from './dot-codec.ts'
+import { Contention } from './detect/concurrency-filter.ts'
+import { DecisionRepairs } from './resolve/decision-race-repairs.ts'
+import { ConflictDetector } from './detect/detector.ts'
+import { Invariants } from './detect/invariant-evaluator.ts'
+import { SubjectCases } from './detect/invariant-cases.ts'
+import { UncheckedMerges, uncheckedMergeRule } from './detect/unchecked-merges.ts'
 import type { Finding } from './record/finding.ts'
-import { Findings } from './record/findings.ts'
+import { Findings } from './record/pending-findings.ts'
 import { HeldEntries } from './record/held-entries.ts'
-import { caseIdOf, rulesKey } from './keys.ts'
-import { PendingGroups } from './meaning/pending-groups.ts'
-import { includesAgent } from './decide/policy.ts'
-import { TaskEscalations, isTaskEscalation, escalationReason, escalatedTaskKey } from './decide/questions.ts'
+import { caseIdOf, rulesKey } from './system-keys.ts'
+import { PendingGroups } from './meaning/unexamined-entry-groups.ts'
+import { includesAgent } from './resolve/escalation-policy.ts'
+import { TaskEscalations, isTaskEscalation, escalationReason, escalatedTaskKey } from './resolve/task-escalations.ts'
 import { isSameRuleSet, rulesType, type RuleSet } from './rule-set.ts'
-import { SpaceCases } from './decide/space-cases.ts'
+import { SpaceCases } from './resolve/space-cases.ts'
 import { ActiveRules } from './active-rules.ts'
 import { deltaAt, sawUpTo, ruleView } from './rules/space-view.ts'
 
@@ -66,7 +66,7 @@ export class SpaceConflicts {
   readonly cases: SpaceCases
   readonly held: HeldEntries
   readonly writer: CaseWriter
-  readonly questions: TaskEscalations
+  readonly escalations: TaskEscalations
   readonly repairs: DecisionRepairs
   readonly groups: PendingGroups
   readonly invariants: Invariants
@@ -75,7 +75,10 @@ export class SpaceConflicts {
   readonly #contention: Contention
   readonly #details = new ChangeDetails()
   #detector!: ConflictDetector
-  /** This node's side of the snapshot that is being merged. */
+  /**
+   * For the snapshot that is being merged: the sender's version vector, and the deltas on this node that the sender had
+   * not seen.
+   */
   #merging: { readonly with: MergedEntry['theirVector']; readonly own: LocalDeltas } | undefined
 
   constructor(config: SpaceConflictsConfig) {
@@ -83,9 +86,9 @@ export class SpaceConflicts {
     const { space, replica, rows } = config
     this.#findings = new Findings(space, replica, rows)
     this.rules = new ActiveRules(space, config.custom, (error) => config.failed?.(error))
-    this.questions = new TaskEscalations(space)
-    this.cases = new SpaceCases(space, replica, this.#findings, this.rules, this.questions, (conflict) =>
-      this.invariants.endedBecause(conflict),
+    this.escalations = new TaskEscalations(space)
+    this.cases = new SpaceCases(space, replica, this.#findings, this.rules, this.escalations, (conflict) =>
+      this.invariants.closeReason(conflict),
     )
     this.invariants = new Invariants({
       space,
@@ -93,25 +96,28 @@ export class SpaceConflicts {
       found: (finding, isOwn, nowMs) => this.#addFinding(finding, isOwn, nowMs),
       ended: (id) => this.#violationEnded(id),
       wake: () => config.wake(-Infinity),
-      survey: () => config.workflow({ kind: 'survey', space }),
+      rescan: () => config.requestWork({ kind: 'rescan', space }),
     })
     this.repairs = new DecisionRepairs(space, replica, this.cases)
     this.#contention = new Contention(space)
     this.held = new HeldEntries(space, replica, (id) => this.cases.read(id))
     this.writer = new CaseWriter(config, this.cases, this.#findings, (head) => this.#detector.agree(head))
-    const notify = (): void => config.workflow({ kind: 'detect', space })
-    this.groups = new PendingGroups({ space, replica, detectors: config.abilities?.detectors, notify })
+    const notify = (): void => config.requestWork({ kind: 'detect', space })
+    this.groups = new PendingGroups({ space, replica, detectors: config.capabilities?.detectors, notify })
     const hasRules = this.rules.refresh()
     this.#useRules()
     // Even a space without rules can have task escalations.
-    if (hasRules || space.vector.size > 0) config.workflow({ kind: 'survey', space })
+    if (hasRules || space.vector.size > 0) config.requestWork({ kind: 'rescan', space })
   }
 
   get space(): Space {
     return this.#config.space
   }
 
-  /** The numbers of pending findings and missed comparisons, and the rules that this node does not evaluate. */
+  /**
+   * Returns the number of conflicts detected but not yet written, the number of skipped comparisons, and the names of
+   * the rules that this node does not evaluate.
+   */
   get stats(): { readonly pending: number; readonly missed: number; readonly notEvaluated: readonly string[] } {
     const missed = this.rules.missed + this.groups.missed + this.#unchecked.missed
     const notEvaluated = [...this.rules.notEvaluated, ...this.groups.notEvaluated]
@@ -124,8 +130,9 @@ export class SpaceConflicts {
   }
 
   /**
-   * Declares a rule set. An older set has no effect, nor does one that has already lost to another. A different set
-   * with the current version is rejected; otherwise two applications would replace each other's rules forever.
+   * Declares a rule set. The call has no effect if the set's version is older than the current one, or if the set has
+   * already lost to a concurrently declared one. It throws if the set has the current version but different rules,
+   * because two applications would otherwise replace each other's rules forever.
    */
   declare(declared: RuleSet, nowMs: number, agent: string): Committed<'declared' | 'known' | 'older'> {
     const { set, lost } = this.rules
@@ -137,7 +144,7 @@ export class SpaceConflicts {
     const { version } = declared
     if (set.version === version) {
       if (isSameRuleSet(set, declared)) return { result: 'known', ...unchanged }
-      const message = `rules: ${this.space.name} has other rules with version ${version}`
+      const message = `rules: ${this.space.name} already has different rules with version ${version}; increase the version`
       throw new SkeinError('invalid_argument', message, { version })
     }
     return this.#config.replica.transact(this.space, { nowMs, agent, reason: 'rules' }, (change) => {
@@ -146,37 +153,40 @@ export class SpaceConflicts {
     })
   }
 
-  /** Processes an applied delta. Its findings are stored in the same batch as the delta. */
+  /** Processes an applied delta. Any conflicts that it causes are stored in the same batch as the delta. */
   applied(event: AppliedDelta, nowMs: number): void {
     const { delta, own, fault } = event
-    const { deleted, overNothing, replaced } = this.#details.take()
+    const { deleted, orphanedWrites, replaced } = this.#details.take()
     if (delta.writes.some(({ key }) => isSystemKey(key))) this.#systemChanged(event, nowMs)
     const { rules } = this.rules.set
     if (fault !== undefined) return
     const cells = (key: string): Cells => this.space.entry(key).cells(record.id)
     for (const fact of resourceAuditFacts(delta, cells)) this.#audit({ ...fact, dot: dotName(delta) }, nowMs)
-    for (const key of this.questions.changedBy(delta)) this.#syncEscalations(key, own, nowMs)
+    for (const key of this.escalations.changedBy(delta)) this.#syncEscalations(key, own, nowMs)
     this.#entriesChanged(delta, nowMs)
     const contention = this.#contention.observe(delta, own)
     if (contention !== 'none') this.repairs.applied(delta, replaced)
     if (this.repairs.isPending) this.#config.needsRepair()
     this.groups.applied(delta)
     if (rules.length === 0) return
-    this.#detector.removals.note(delta, event.place, deleted)
+    this.#detector.removals.note(delta, event.localSeq, deleted)
     for (const finding of event.bases === undefined ? none : this.#detector.basedOn(delta, event.bases)) {
       this.#addFinding(finding, true, nowMs, withDeletedValues(finding, deleted))
     }
     this.invariants.applied(delta, own, nowMs)
     const findings = own ? this.#detector.wrote(delta) : this.#detector.applied(delta, contention)
     for (const finding of findings) this.#addFinding(finding, own, nowMs, withDeletedValues(finding, deleted))
-    const mayBeUnchecked = contention !== 'none' || overNothing.length > 0 || this.#unchecked.relatesEntries
-    if (own || !mayBeUnchecked || !this.#detector.lacksLog(delta)) return
-    this.#findings.addUnnamed(detectAmbiguousOverwrites(delta, overNothing, rules, findings))
+    const mayBeUnchecked = contention !== 'none' || orphanedWrites.length > 0 || this.#unchecked.relatesEntries
+    if (own || !mayBeUnchecked || !this.#detector.hasPrunedConcurrentDeltas(delta)) return
+    this.#findings.addUnnamed(detectAmbiguousOverwrites(delta, orphanedWrites, rules, findings))
     this.#findings.addUnnamed(this.#unchecked.applied(ruleView(this.space), delta, findings))
     this.#config.wake(this.writer.wakeAt)
   }
 
-  /** Schedules a check of the open cases on the changed entries, since later writes may have ended them. */
+  /**
+   * Schedules a check of the open cases that involve the entries which a delta changed. The change may have ended those
+   * conflicts.
+   */
   #entriesChanged({ writes, clears }: Delta, nowMs: number): void {
     const { openByKey } = this.cases
     if (openByKey.size === 0) return
@@ -186,39 +196,44 @@ export class SpaceConflicts {
   }
 
   /**
-   * Drops the pending finding of a violation that has ended. If it is already recorded, the job loop closes its case.
+   * Handles the end of an invariant violation. A conflict that has not been written yet is dropped. If its case is
+   * already recorded, `ConflictJobs` is asked to close the case.
    */
   #violationEnded(id: string): void {
     this.#findings.drop(id)
     if (this.held.has(id)) this.held.update(id)
-    if (this.cases.isOnRecord(id)) this.#config.jobs.watch(this.space, id)
+    if (this.cases.isRecorded(id)) this.#config.jobs.watch(this.space, id)
   }
 
-  /** Raises a task's current escalation, if any, and ends its obsolete ones. */
+  /**
+   * Opens a conflict for a task's current escalation, if it has one. Conflicts for the task's earlier escalations are
+   * dropped or scheduled for closing.
+   */
   #syncEscalations(key: string, isSoleWriter: boolean, nowMs: number): void {
-    const { cases, questions } = this
-    const escalation = questions.find(key, this.rules.set.rules)
+    const { cases, escalations } = this
+    const escalation = escalations.find(key, this.rules.set.rules)
     if (escalation !== undefined) {
-      questions.open.set(escalation.id, [key])
+      escalations.open.set(escalation.id, [key])
       this.#addFinding(escalation, isSoleWriter, nowMs)
     }
-    for (const id of questions.open.idsOn(key)) {
+    for (const id of escalations.open.idsOn(key)) {
       if (id === escalation?.id) continue
       if (this.#findings.has(id)) this.#findings.drop(id)
-      if (cases.isOnRecord(id)) this.#config.jobs.watch(this.space, id)
-      else questions.open.set(id, none)
+      if (cases.isRecorded(id)) this.#config.jobs.watch(this.space, id)
+      else escalations.open.set(id, none)
     }
   }
 
   /** Returns the open conflict for a task's current escalation. */
-  questionOf(key: string, nowMs: number): Case | undefined {
+  escalationOfTask(key: string, nowMs: number): Case | undefined {
     this.#syncEscalations(key, true, nowMs)
-    const escalation = this.questions.find(key, this.rules.set.rules)
+    const escalation = this.escalations.find(key, this.rules.set.rules)
     return escalation && this.cases.read(escalation.id)
   }
 
   /**
-   * Records a new finding. `withDeleted` is the same finding plus the values that the delta deleted, if there are any.
+   * Records a detected conflict, unless it is already known. `withDeleted` is the same finding plus the values that the
+   * delta deleted, if there are any.
    */
   #addFinding(finding: Finding, isSoleWriter: boolean, nowMs: number, withDeleted?: Finding): void {
     if (!this.writer.isNew(finding)) return
@@ -235,16 +250,19 @@ export class SpaceConflicts {
     this.#detector.forget()
     this.#refreshRules(nowMs)
     this.writer.dropRecorded()
-    for (const key of this.questions.open.keys()) this.#syncEscalations(key, false, nowMs)
-    this.#config.workflow({ kind: 'survey', space: this.space })
+    for (const key of this.escalations.open.keys()) this.#syncEscalations(key, false, nowMs)
+    this.#config.requestWork({ kind: 'rescan', space: this.space })
   }
 
-  /** Compares the content of a snapshot with this node's entry. The findings are stored in the batch of the merge. */
+  /**
+   * Compares one entry of a snapshot with this node's copy of the entry. Any conflicts found are stored in the same
+   * batch as the merge.
+   */
   #compareMerged(entry: MergedEntry): void {
     if (isSystemKey(entry.key)) return
     this.groups.merged(entry)
     const { rules } = this.rules.set
-    const escalation = entry.key.startsWith(taskPrefix) ? this.questions.findMerged(entry, rules) : undefined
+    const escalation = entry.key.startsWith(taskPrefix) ? this.escalations.findMerged(entry, rules) : undefined
     if (escalation !== undefined) this.#findings.addUnnamed([escalation])
     this.#config.wake(this.writer.wakeAt)
     if (rules.length === 0) return
@@ -284,7 +302,7 @@ export class SpaceConflicts {
   #refreshRules(nowMs: number): void {
     if (this.rules.refresh()) {
       this.#useRules()
-      this.#config.workflow({ kind: 'survey', space: this.space })
+      this.#config.requestWork({ kind: 'rescan', space: this.space })
     }
     for (const set of this.rules.newlyLost()) {
       const { by, bytes } = set
@@ -311,16 +329,16 @@ export class SpaceConflicts {
     for (const [id, cells] of changedCells(space, delta.writes)) {
       writer.dropIfRecorded(id)
       const conflict = cells.size === 0 ? undefined : cases.read(id)
-      this.#config.jobs.look(space, id, conflict)
+      this.#config.jobs.examine(space, id, conflict)
       if (cells.size === 0) continue
       if (!own) writer.caseArrived(nowMs)
       if (conflict === undefined) continue
       if (conflict.safe === 'hold' || held.has(id)) held.update(id, conflict)
       // A conflict that closed because its writers agreed did no harm, so it does not count as recurring.
-      if (cells.has('decision') && conflict.state === 'settled' && delta.agent !== caseAuthor) {
-        cases.settled(conflict, timeToMs(delta.time))
+      if (cells.has('decision') && conflict.state === 'closed' && delta.agent !== caseAuthor) {
+        cases.noteClosed(conflict, timeToMs(delta.time))
       }
-      if (isTaskEscalation(conflict) && conflict.state === 'settled') this.questions.open.set(id, none)
+      if (isTaskEscalation(conflict) && conflict.state === 'closed') this.escalations.open.set(id, none)
       if (cells.has('decision')) this.invariants.closed(conflict)
       for (const change of changesOf(cells, conflict)) this.#report(event, change, conflict, nowMs)
     }
@@ -330,8 +348,11 @@ export class SpaceConflicts {
     const { id, rule, severity, revision } = conflict
     const { agent, reason } = delta
     const { name: space } = this.space
-    const details = auditDetails(conflict, change, () => this.cases.handling(conflict, nowMs))
-    this.#audit({ what: change, id, rule, agent, reason, revision, dot: dotName(delta), details }, nowMs)
+    const details = auditDetails(conflict, change, () => this.cases.triage(conflict, nowMs))
+    this.#audit(
+      { what: auditEventName(change), id, rule, agent, reason, revision, dot: dotName(delta), details },
+      nowMs,
+    )
     this.#config.event({
       space,
       id,
@@ -341,8 +362,8 @@ export class SpaceConflicts {
       ...escalationReason(conflict),
       change,
       local: own,
-      ...(change === 'settled' && { by: this.deciderOf(agent) }),
-      ...(change === 'settled' &&
+      ...(change === 'closed' && { by: this.deciderOf(agent) }),
+      ...(change === 'closed' &&
         isTaskEscalation(conflict) && { waitedMs: nowMs - timeToMs(conflict.branches.at(-1)?.time ?? 0) }),
       ...(change === 'opened' && this.cases.repetition(conflict)),
     })
@@ -350,10 +371,12 @@ export class SpaceConflicts {
 
   deciderOf(agent: string): NonNullable<ConflictEvent['by']> {
     if (agent.startsWith('policy:') || agent === caseAuthor) return 'policy'
-    return includesAgent(this.rules.set.workflow.people, agent) ? 'person' : 'agent'
+    return includesAgent(this.rules.set.escalation.approvers, agent) ? 'person' : 'agent'
   }
 
-  /** Writes the cases that are due, unless `mustWait` is set. Returns whether more are due than fit in one delta. */
+  /**
+   * Writes the cases that are due, unless `mustWait` is set. Returns true if more cases are due than fit in one delta.
+   */
   write(nowMs: number, wallMs: number, mustWait: boolean): boolean {
     for (const finding of this.writer.takeUnnamed()) {
       if (isTaskEscalation(finding.head)) this.#syncEscalations(escalatedTaskKey(finding.head), false, nowMs)
@@ -362,13 +385,13 @@ export class SpaceConflicts {
     }
     this.invariants.check(nowMs)
     this.held.updateChanged()
-    this.writer.planLoaded(nowMs)
+    this.writer.scheduleLoaded(nowMs)
     return !mustWait && this.writer.write(nowMs, wallMs)
   }
 
   /**
-   * Records an unchecked merge. Both sides report it, but they share one case, and a decision by either covers the
-   * other's report.
+   * Records a merge that some rules could not check. The nodes on both sides of the merge report it, but their reports
+   * share one case, so a decision on either side covers both reports.
    */
   #addUncheckedFinding(finding: Finding, nowMs: number): void {
     const { head, branches } = finding

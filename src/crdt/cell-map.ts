@@ -1,7 +1,7 @@
-import { noSiblings, type Path, type Siblings } from './merge-cell.ts'
-import type { Cells } from './type.ts'
+import { noSiblings, type Path, type Siblings } from './cell-model-and-merge.ts'
+import type { Cells } from './crdt-type-interface.ts'
 
-/** Some cells of one type in an entry, in the order of their paths. */
+/** An implementation of `Cells` backed by a map. It holds a subset of an entry's cells of one type, in path order. */
 export class CellMap implements Cells {
   readonly key: string
   readonly version: undefined = undefined

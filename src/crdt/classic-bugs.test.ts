@@ -3,13 +3,13 @@
  * our collection. Bugs that need a log, a tree or a network are tested where those are.
  */
 import { describe, expect, test } from 'vitest'
-import { encodeValue } from '../base/msgpack.ts'
+import { encodeValue } from '../base/encoding/msgpack.ts'
 import { prng } from '../base/prng.ts'
 import { origin } from '../../test/support/crdt/history.test-model.ts'
 import { advanceChain, encodeDelta, startChain, type Delta } from './delta.ts'
-import type { OriginId } from './dot.ts'
+import type { OriginId } from './version-vector.ts'
 import { State } from '../../test/support/crdt/state.test-model.ts'
-import type { CrdtType } from './type.ts'
+import type { CrdtType } from './crdt-type-interface.ts'
 import { counter } from './types/counter.ts'
 import { log } from './types/log.ts'
 import { record } from './types/record.ts'
@@ -67,7 +67,7 @@ describe('[C4.1] a context that is wider than its cells must not delete live key
     for (const state of [x, y]) expect(read(state, set)).toEqual(['unseen'])
   })
 
-  test('a snapshot with cells beyond its vector is refused when it is encoded', () => {
+  test('a snapshot with cells beyond its vector is rejected when it is encoded', () => {
     const state = new State()
     run(state, a, register, 'set', { value: 1 })
     state.vector.set(a, 0)
@@ -75,11 +75,11 @@ describe('[C4.1] a context that is wider than its cells must not delete live key
   })
 })
 
-test('[C4.3] a node that lost its disk does not have its first increments swallowed by its old ones', () => {
+test('[C4.3] a node that lost its disk does not have its new increments masked by its old ones', () => {
   const before = new State()
   run(before, origin(1, 1), counter, 'incr', { by: 40 })
   const peer = before.clone()
-  // The disk is lost, and with it the incarnation. The node has not heard of its peer yet.
+  // The disk is lost, and with it the epoch. The node has not heard of its peer yet.
   const after = new State()
   run(after, origin(1, 2), counter, 'incr', { by: 1 })
   run(after, origin(1, 2), counter, 'incr', { by: 1 })
@@ -195,14 +195,14 @@ describe('[C4.14] equal states have equal bytes, whatever JavaScript leaves open
     }
   })
 
-  test('NaN and lone surrogates are refused and not converted', () => {
-    const refused: unknown = expect.objectContaining({ code: 'invalid_value' })
+  test('NaN and lone surrogates are rejected and not converted', () => {
+    const rejection: unknown = expect.objectContaining({ code: 'invalid_value' })
     for (const value of [Number.NaN, '\ud800', { '\ud800': 1 }]) {
-      expect(() => one(register, 'set', { value })).toThrow(refused)
-      expect(() => one(record, 'set', { fields: { value } })).toThrow(refused)
-      expect(() => one(set, 'add', { values: [value] })).toThrow(refused)
+      expect(() => one(register, 'set', { value })).toThrow(rejection)
+      expect(() => one(record, 'set', { fields: { value } })).toThrow(rejection)
+      expect(() => one(set, 'add', { values: [value] })).toThrow(rejection)
     }
-    expect(() => one(record, 'set', { fields: { '\ud800': 1 } })).toThrow(refused)
+    expect(() => one(record, 'set', { fields: { '\ud800': 1 } })).toThrow(rejection)
   })
 
   test('an undefined field is treated as absent', () => {
@@ -243,7 +243,7 @@ describe('[C4.16] sequences of one origin', () => {
     expect(source.encode()).toEqual(bytes)
   })
 
-  test('two incarnations of one node that write at the same time are both counted', () => {
+  test('two epochs of one node that write at the same time are both counted', () => {
     const [x, y] = [new State(), new State()]
     for (let round = 0; round < 5; round++) {
       run(x, origin(1, 1), counter, 'incr', { by: 1 })
@@ -287,7 +287,7 @@ describe('[C4.17] rebuilding a state does not duplicate its content', () => {
 })
 
 describe('[C4.20] deltas do not grow or circulate', () => {
-  test('a known delta is reported as known, so that nobody forwards it', () => {
+  test('a known delta is reported as known, so that it is not forwarded', () => {
     const [x, y] = [new State(), new State()]
     const delta = run(x, a, register, 'set', { value: 1 }) as Delta
     expect(y.apply(delta)).toBe(true)
@@ -346,7 +346,7 @@ describe('[C4.22] counters keep their precision', () => {
     },
   )
 
-  test('every whole number up to 2^53 - 1 is exact, and larger results are refused', () => {
+  test('every integer up to 2^53 - 1 is exact, and larger results are rejected', () => {
     const state = new State()
     run(state, a, counter, 'incr', { by: max })
     expect(read(state, counter)).toBe(max)
@@ -379,7 +379,7 @@ describe('[C4.22] counters keep their precision', () => {
     }
   })
 
-  test('a sum beyond the exact integers, reached on two sides of a partition, reads as the largest one', () => {
+  test('a sum beyond the safe integers, reached on two sides of a partition, reads as the largest safe integer', () => {
     const [x, y] = [new State(), new State()]
     run(x, a, counter, 'incr', { by: max })
     run(y, b, counter, 'incr', { by: 1 })

@@ -1,13 +1,13 @@
 import { unpack } from 'msgpackr'
 import { describe, expect, test } from 'vitest'
-import { toHex } from '../base/bytes.ts'
+import { toHex } from '../base/encoding/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
-import { Writer, encodeValue } from '../base/msgpack.ts'
-import { pathOf } from './merge-cell.ts'
-import { advanceChain, decodeDelta, encodeDelta, extendsChain, linkTo, startChain } from './delta.ts'
+import { Writer, encodeValue } from '../base/encoding/msgpack.ts'
+import { pathOf } from './cell-model-and-merge.ts'
+import { advanceChain, decodeDelta, encodeDelta, extendsChain, chainHashWords, startChain } from './delta.ts'
 import type { CellWrite, Delta } from './delta.ts'
-import { originToBytes, originId } from './dot.ts'
+import { originToBytes, originId } from './version-vector.ts'
 import { fc } from '../../test/support/fast-check.ts'
 import { sized } from '../../test/support/random-runs.ts'
 
@@ -17,8 +17,8 @@ const delta: Delta = {
   origin: a,
   seq: 9,
   time: 3_686_400_000_000_001,
-  linkHigh: 0x1020304,
-  linkLow: -0x5060708,
+  prevHashHigh: 0x1020304,
+  prevHashLow: -0x5060708,
   context: [{ origin: b, seq: 3 }],
   agent: 'agent-7',
   reason: 'because',
@@ -147,7 +147,7 @@ describe('a delta', () => {
     expect(malformed(write(1, (writer) => (writer.number(1), writer.nil()), 5))).toBe('malformed')
   })
 
-  test('with random or damaged bytes is decoded or malformed, and raises no other error', () => {
+  test('with random or corrupt bytes is decoded or malformed, and raises no other error', () => {
     const good = encodeDelta(delta)
     fc.assert(
       fc.property(fc.uint8Array({ maxLength: 80 }), (bytes) => ['taken', 'malformed'].includes(malformed(bytes))),
@@ -169,7 +169,7 @@ describe('the chain', () => {
     const chains = [startChain('s', 1, a), startChain('t', 1, a), startChain('s', 2, a), startChain('s', 1, b)]
     expect(new Set(chains.map(String)).size).toBe(4)
     const [chain] = chains as [Uint32Array]
-    const link = linkTo(chain)
+    const link = chainHashWords(chain)
     expect(extendsChain({ ...delta, ...link }, chain)).toBe(true)
     advanceChain(chain, encodeDelta({ ...delta, ...link }))
     expect(extendsChain({ ...delta, ...link }, chain)).toBe(false)
@@ -178,6 +178,6 @@ describe('the chain', () => {
 
 test('the bytes of each origin in a large space are computed once', () => {
   const origins = Array.from({ length: 10_000 }, (_, at) => originId(at.toString(16).padStart(32, 'e')))
-  const made = origins.map((origin) => originToBytes(origin))
-  expect(origins.filter((origin, at) => originToBytes(origin) !== made[at])).toEqual([])
+  const encoded = origins.map((origin) => originToBytes(origin))
+  expect(origins.filter((origin, at) => originToBytes(origin) !== encoded[at])).toEqual([])
 })

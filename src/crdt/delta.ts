@@ -1,49 +1,52 @@
 /**
- * The delta: one atomic change of one space, and its canonical bytes. The log keeps these bytes, the chain hashes
- * them and peers receive them. So they are encoded once and never again.
+ * The delta: one atomic change of one space, and its canonical bytes. The same bytes are stored in the log, added to
+ * the origin's hash chain and sent to peers, so a delta is encoded only once.
  *
  * Layout, one MessagePack array:
  *   [time, link, origins, context, agent, reason, clears, writes]
  *   link     the first 8 bytes of the origin's chain hash before this delta
  *   origins  the foreign origins that are used below. A reference is 0 for the delta's own origin, else 1 + the index here
  *   context  [reference, seq, …]: what the writer has newly seen since its previous delta
- *   clears   [key, type or 0 for all, [reference, seq, …] to keep, …]
- *   writes   [key or nil if unchanged, type * 4 + expires * 2 + value, path, value?, expires?, superseded, …]
+ *   clears   [key, type or 0 for all, [reference, seq, …] to keep, …]: deletions of whole entries
+ *   writes   [key or nil if unchanged, type * 4 + hasExpiry * 2 + hasValue, path, value?, expires?, superseded, …]
  *            superseded: nil for none; a number n for the own dot seq - n; else [reference, seq, …]
  *
  * Origin and sequence are not included. The log's key and the frame's envelope give them, and the chain protects
  * them.
  */
-import { interned } from '../base/bytes.ts'
-import { hash128, lanes } from '../base/hash.ts'
-import { Reader, Writer } from '../base/msgpack.ts'
+import { interned } from '../base/encoding/bytes.ts'
+import { hash128, lanes } from '../base/encoding/murmur-hash.ts'
+import { Reader, Writer } from '../base/encoding/msgpack.ts'
 import { limits } from '../base/limits.ts'
-import { appended, none } from '../base/short-lists.ts'
-import type { Path, TypeId } from './merge-cell.ts'
-import { covers, readOrigin, writeOrigin, type Dot, type OriginId, type Seen } from './dot.ts'
+import { appended, none } from '../base/collections/short-lists.ts'
+import type { Path, TypeId } from './cell-model-and-merge.ts'
+import { covers, readOrigin, writeOrigin, type Dot, type OriginId, type Seen } from './version-vector.ts'
 
 export interface CellWrite {
   readonly key: string
   readonly type: TypeId
   readonly path: Path
-  /** Canonical bytes. Undefined for a removal. */
+  /** The value in canonical MessagePack, or undefined for a removal. */
   readonly value: Uint8Array | undefined
-  /** Wall time in milliseconds, or 0 for never. */
+  /** When the value expires, as wall-clock time in milliseconds, or 0 for never. */
   readonly expires: number
   readonly supersedes: readonly Dot[]
 }
 
 export interface ClearEntry {
   readonly key: string
-  /** 0 clears all types of the entry. */
+  /** The CRDT type whose cells are cleared, or 0 for all types in the entry. */
   readonly type: TypeId
   readonly keep: readonly Dot[]
 }
 
-/** The first two lanes of the origin's chain before a delta, as signed numbers. This avoids an array per delta. */
+/**
+ * The first two 32-bit words of the origin's chain hash before a delta, as signed integers. Two fields avoid allocating
+ * an array per delta.
+ */
 interface Link {
-  readonly linkHigh: number
-  readonly linkLow: number
+  readonly prevHashHigh: number
+  readonly prevHashLow: number
 }
 
 interface DeltaBody extends Link {
@@ -57,14 +60,14 @@ interface DeltaBody extends Link {
 
 export interface Delta extends DeltaBody, Dot {}
 
-export const linkBytes = 8
+export const chainHashBytes = 8
 
 /** The running hash over all deltas of one origin in one space. */
 export type Chain = Uint32Array
 
 /**
- * The start of an origin's chain. It depends on the space, its generation and the origin, so that chains cannot be
- * swapped.
+ * Returns the initial value of an origin's hash chain. It depends on the space, the space's generation and the origin,
+ * so that one chain cannot be mistaken for another.
  */
 export function startChain(space: string, generation: number, origin: OriginId): Chain {
   writer.begin()
@@ -75,29 +78,32 @@ export function startChain(space: string, generation: number, origin: OriginId):
   return lanes.slice()
 }
 
-/** Advances a chain over the bytes of the next delta, in place. */
+/** Extends an origin's hash chain, in place, with the bytes of its next delta. */
 export function advanceChain(chain: Chain, body: Uint8Array): void {
   hash128(body, 0, body.length, chain[0] as number, chain[1] as number, chain[2] as number, chain[3] as number)
   for (let i = 0; i < 4; i++) chain[i] = lanes[i] as number
 }
 
-const link = new Uint8Array(linkBytes)
+const link = new Uint8Array(chainHashBytes)
 const linkView = new DataView(link.buffer)
 
-/** The link of the next delta after this chain, as bytes that are valid until the next call. */
-export function linkOf(chain: Chain): Uint8Array {
+/**
+ * Returns the chain hash that the next delta must carry: the first 8 bytes of `chain`. The bytes are valid only until
+ * the next call.
+ */
+export function chainHashOf(chain: Chain): Uint8Array {
   linkView.setUint32(0, chain[0] as number)
   linkView.setUint32(4, chain[1] as number)
   return link
 }
 
-/** The link of the next delta after this chain. */
-export function linkTo(chain: Chain): Link {
-  return { linkHigh: (chain[0] as number) | 0, linkLow: (chain[1] as number) | 0 }
+/** Returns the chain hash that the next delta must carry, as two 32-bit words. */
+export function chainHashWords(chain: Chain): Link {
+  return { prevHashHigh: (chain[0] as number) | 0, prevHashLow: (chain[1] as number) | 0 }
 }
 
-export function extendsChain({ linkHigh, linkLow }: Link, chain: Chain): boolean {
-  return linkHigh === ((chain[0] as number) | 0) && linkLow === ((chain[1] as number) | 0)
+export function extendsChain({ prevHashHigh, prevHashLow }: Link, chain: Chain): boolean {
+  return prevHashHigh === ((chain[0] as number) | 0) && prevHashLow === ((chain[1] as number) | 0)
 }
 
 const writer = new Writer()
@@ -139,9 +145,9 @@ export function encodeDelta(delta: Delta): Uint8Array {
   writer.begin()
   writer.array(8)
   writer.number(delta.time)
-  writer.binHeader(linkBytes)
-  writer.word(delta.linkHigh)
-  writer.word(delta.linkLow)
+  writer.binHeader(chainHashBytes)
+  writer.word(delta.prevHashHigh)
+  writer.word(delta.prevHashLow)
   writer.array(foreign.length)
   for (const other of foreign) writeOrigin(writer, other)
   writeDots(delta.context, origin)
@@ -178,7 +184,8 @@ export function encodeDelta(delta: Delta): Uint8Array {
 const maxUnitBytes = 3
 
 /**
- * An upper bound for the bytes of a cell write, used to split large changes into several deltas. `name` is a cellKey.
+ * Returns an upper bound on the encoded size of a cell write, used to split large changes into several deltas. `name`
+ * is the cell's `cellKey`, and `superseded` is the number of dots that the write supersedes.
  */
 export function bytesToWrite(key: string, name: string, value: Uint8Array | undefined, superseded: number): number {
   return maxUnitBytes * key.length + name.length + (value?.length ?? 0) + 64 + 32 * superseded
@@ -187,8 +194,8 @@ export function bytesToWrite(key: string, name: string, value: Uint8Array | unde
 const maxSeq = Number.MAX_SAFE_INTEGER
 
 /**
- * The origins of the delta being decoded, its own first. Foreign origins must be listed in order of first use;
- * `usedOrigins` counts those used so far.
+ * The origins that the delta being decoded refers to, starting with the delta's own origin. The other origins must be
+ * listed in order of first use; `usedOrigins` counts how many have been used so far.
  */
 const decodedOrigins: OriginId[] = []
 let usedOrigins = 0
@@ -198,9 +205,9 @@ function readDots(reader: Reader): readonly Dot[] {
   if (left === 0) return none
   const dots: Dot[] = []
   for (; left > 0; left -= 2) {
-    if (left === 1) reader.fail('half a dot')
+    if (left === 1) reader.fail('incomplete dot')
     const index = reader.uint(decodedOrigins.length - 1)
-    if (index > usedOrigins && ++usedOrigins !== index) reader.fail('origins out of their order of use')
+    if (index > usedOrigins && ++usedOrigins !== index) reader.fail('origins not listed in order of first use')
     dots.push({
       origin: decodedOrigins[index] as OriginId,
       seq: reader.uint(maxSeq) || reader.fail('sequences start at 1'),
@@ -211,37 +218,37 @@ function readDots(reader: Reader): readonly Dot[] {
 
 function readKey(reader: Reader): string {
   const key = reader.string()
-  if (key === '') reader.fail('an empty key')
+  if (key === '') reader.fail('empty key')
   return key
 }
 
-/** Up to this many origins are compared with each other one by one. A set only pays off for more. */
+/** Up to this many origins are checked for duplicates by pairwise comparison. A `Set` is faster only for more. */
 const linearOrigins = 8
 
 function readOthers(reader: Reader, count: number): void {
   const seen = count > linearOrigins ? new Set(decodedOrigins) : undefined
   for (let left = count; left > 0; left--) {
     const other = readOrigin(reader)
-    if (seen?.has(other) ?? decodedOrigins.includes(other)) reader.fail('an origin named twice')
+    if (seen?.has(other) ?? decodedOrigins.includes(other)) reader.fail('duplicate origin')
     seen?.add(other)
     decodedOrigins.push(other)
   }
 }
 
 /**
- * Decodes the delta with that dot. Throws SkeinError `malformed`. Every version must reach the same verdict on the
- * same bytes: a delta that only some nodes reject would split the fleet.
+ * Decodes the delta whose dot is (`origin`, `seq`). Throws SkeinError `malformed`. Every release of Skein must accept
+ * and reject the same bytes, because a delta that only some nodes reject would split the fleet.
  */
 export function decodeDelta(origin: OriginId, seq: number, bytes: Uint8Array): Delta {
   const reader = new Reader(bytes)
   // Larger deltas could not be passed on to peers, alone or as part of a snapshot.
-  if (bytes.length > limits.deltaBytes) reader.fail('a delta over its limit')
-  if (reader.array() !== 8) reader.fail('a delta has eight parts')
+  if (bytes.length > limits.deltaBytes) reader.fail('delta exceeds the size limit')
+  if (reader.array() !== 8) reader.fail('a delta must have eight parts')
   const time = reader.uint()
-  if (reader.binHeader() !== linkBytes) reader.fail('a link of another length')
-  const linkHigh = reader.word() | 0
-  const linkLow = reader.word() | 0
-  // Skip this if it changes nothing: setting a length takes as long as decoding a field.
+  if (reader.binHeader() !== chainHashBytes) reader.fail('chain hash has the wrong length')
+  const prevHashHigh = reader.word() | 0
+  const prevHashLow = reader.word() | 0
+  // Truncate the array only when necessary, because assigning to `length` takes as long as decoding a field.
   if (decodedOrigins.length > 1) decodedOrigins.length = 1
   decodedOrigins[0] = origin
   usedOrigins = 0
@@ -252,16 +259,15 @@ export function decodeDelta(origin: OriginId, seq: number, bytes: Uint8Array): D
   const reason = reader.nil() ? undefined : reader.string()
   let clears: ClearEntry[] = none
   const clearItems = reader.array()
-  if (clearItems % 3 !== 0) reader.fail('half a clear')
+  if (clearItems % 3 !== 0) reader.fail('incomplete clear')
   const cleared = clearItems > 3 ? new Set<string>() : undefined
   for (let left = clearItems; left > 0; left -= 3) {
     const clear = { key: readKey(reader), type: reader.uint(255), keep: readDots(reader) }
     clears = appended(clears, clear)
     if (cleared === undefined) continue
-    // Each clear visits all cells of the entry, so repeated ones would keep every node busy at the cost of a few
-    // bytes.
+    // Each clear visits all cells of the entry, so a few bytes of repeated clears could keep every node busy.
     const name = `${clear.type} ${clear.key}`
-    if (cleared.has(name)) reader.fail('an entry cleared twice')
+    if (cleared.has(name)) reader.fail('entry cleared twice')
     cleared.add(name)
   }
   let writes: CellWrite[] = none
@@ -271,54 +277,56 @@ export function decodeDelta(origin: OriginId, seq: number, bytes: Uint8Array): D
   while (items > 0) {
     if (reader.peek() === 0xc0) {
       reader.nil()
-      if (key === undefined) reader.fail('a write without a key')
+      if (key === undefined) reader.fail('write without a key')
     } else {
       const next = readKey(reader)
-      if (next === key) reader.fail('a key written out twice')
+      if (next === key) reader.fail('repeated key is not elided')
       key = next
     }
     const head = reader.uint(1023)
     const type = head >> 2
-    if (type === 0) reader.fail('a write without a type')
+    if (type === 0) reader.fail('write without a type')
     const at = reader.at
     reader.skip()
-    if (reader.at - at > limits.pathBytes) reader.fail('a path over its limit')
+    if (reader.at - at > limits.pathBytes) reader.fail('path exceeds the size limit')
     const path = interned.of(bytes, at, reader.at)
     const value = (head & 1) === 1 ? reader.raw() : undefined
-    const expires = (head & 2) === 2 ? reader.uint() || reader.fail('an expiry of 0') : 0
+    const expires = (head & 2) === 2 ? reader.uint() || reader.fail('expiry of 0') : 0
     let supersedes: readonly Dot[] = none
     if (!reader.nil()) {
       const next = reader.peek()
       if (next < 0x80 || (next >= 0xcb && next <= 0xce)) {
         const back = reader.uint(seq - 1)
-        if (back === 0) reader.fail('a write that supersedes itself')
+        if (back === 0) reader.fail('write supersedes itself')
         supersedes = [{ origin, seq: seq - back }]
       } else {
         supersedes = readDots(reader)
-        if (supersedes.length === 1 && supersedes[0]?.origin === origin) reader.fail('an own dot written at length')
+        if (supersedes.length === 1 && supersedes[0]?.origin === origin) reader.fail('own dot is not in the short form')
       }
-      if (supersedes.length === 0) reader.fail('an empty list of dots')
+      if (supersedes.length === 0) reader.fail('empty list of dots')
     }
-    if (value === undefined && supersedes.length === 0) reader.fail('a write that does nothing')
+    if (value === undefined && supersedes.length === 0) reader.fail('write has no effect')
     if (cells !== undefined) {
       const name = `${key}\u0000${type}\u0000${path}`
-      if (cells.has(name)) reader.fail('a cell written twice')
+      if (cells.has(name)) reader.fail('cell written twice')
       cells.add(name)
     }
     const write = { key: key as string, type, path, value, expires, supersedes }
     writes = appended(writes, write)
     items -= 4 + (value === undefined ? 0 : 1) + (expires === 0 ? 0 : 1)
   }
-  if (items !== 0) reader.fail('half a write')
-  if (usedOrigins !== others) reader.fail('an origin that nothing names')
+  if (items !== 0) reader.fail('incomplete write')
+  if (usedOrigins !== others) reader.fail('unused origin')
   reader.finish()
-  return { origin, seq, time, linkHigh, linkLow, context, agent, reason, clears, writes }
+  return { origin, seq, time, prevHashHigh, prevHashLow, context, agent, reason, clears, writes }
 }
 
 /**
- * Returns why a delta is void, or undefined. A delta is void if it refers to writes that its writer cannot have seen.
- * `seen` is everything that the origin's earlier deltas had seen. The verdict depends only on the origin's chain, so
- * all replicas agree. A void delta advances the vector and the chain, but changes no cell.
+ * Returns the reason why a delta is void, or undefined if it is valid. A delta is void if it refers to writes that its
+ * writer cannot have seen. A void delta advances the version vector and the origin's hash chain, but changes no cell.
+ *
+ * `seen` is the combined causal context of the origin's earlier deltas. The result depends only on that origin's
+ * deltas, so all replicas agree.
  */
 export function voidReason(delta: Delta, seen: Seen): string | undefined {
   const { origin, context, clears, writes } = delta

@@ -4,16 +4,16 @@
  */
 import { unpack } from 'msgpackr'
 import { describe, expect, test } from 'vitest'
-import { toHex } from '../base/bytes.ts'
+import { toHex } from '../base/encoding/bytes.ts'
 import { limits } from '../base/limits.ts'
-import { decodeValue, encodeValue } from '../base/msgpack.ts'
+import { decodeValue, encodeValue } from '../base/encoding/msgpack.ts'
 import { prng, type Prng } from '../base/prng.ts'
-import type { Value } from '../base/value.ts'
-import { pathOf, pathValue } from './merge-cell.ts'
+import type { Value } from '../base/encoding/value.ts'
+import { pathOf, pathValue } from './cell-model-and-merge.ts'
 import { decodeDelta, encodeDelta, type CellWrite, type Delta } from './delta.ts'
-import type { Dot } from './dot.ts'
+import type { Dot } from './version-vector.ts'
 import { State } from '../../test/support/crdt/state.test-model.ts'
-import type { CrdtType } from './type.ts'
+import type { CrdtType } from './crdt-type-interface.ts'
 import { types, typeOf } from './types/all-types.ts'
 import {
   History,
@@ -132,7 +132,7 @@ describe.each(families)('%s', (_name, members) => {
       try {
         after.delete(write, entryKey, typeOf)
       } catch {
-        // A type that refuses deletion must change nothing.
+        // A type that rejects deletion must change nothing.
         expect(after.encode()).toEqual(before.encode())
       }
       for (const type of members) {
@@ -212,8 +212,8 @@ function nonsense(state: State, type: CrdtType, chance: Prng): Delta {
   const seq = (state.vector.get(faulty) ?? 0) + 1
   const time = 5_000 * 2048 + chance.below(100_000)
   const context = state.contextOf(faulty)
-  const made = { time, linkHigh: 0, linkLow: 0, context, agent: 'x', reason: undefined, clears: [], writes }
-  return decodeDelta(faulty, seq, encodeDelta({ origin: faulty, seq, ...made }))
+  const body = { time, prevHashHigh: 0, prevHashLow: 0, context, agent: 'x', reason: undefined, clears: [], writes }
+  return decodeDelta(faulty, seq, encodeDelta({ origin: faulty, seq, ...body }))
 }
 
 describe.each(types.map((type) => [type.name, type] as const))('%s', (name, type) => {
@@ -235,7 +235,7 @@ describe.each(types.map((type) => [type.name, type] as const))('%s', (name, type
     })
   })
 
-  test('agrees with its slow twin on every replica after every step', () => {
+  test('agrees with its reference model on every replica after every step', () => {
     const twin = twins[name]
     if (twin === undefined) return
     const view = (value: unknown): unknown => (twin.view === undefined ? value : twin.view(value))

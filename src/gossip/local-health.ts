@@ -2,11 +2,14 @@
  * Lifeguard's local health multiplier, an estimate of this node's own health. 0 is healthy. Each point adds one to the
  * factor that scales protocol periods and timeouts.
  */
-import type { MembershipTiming } from './timing.ts'
+import type { MembershipTiming } from './swim-timing.ts'
 
-/** The maximum score. From Lifeguard. */
+/** The maximum local health score. From Lifeguard. */
 const maxScore = 8
-/** Maximum points that one stall adds, which makes periods up to four times as long. Untuned. */
+/**
+ * Maximum points that one event loop stall adds to the health score. Three points make protocol periods four times as
+ * long. Untuned.
+ */
 const maxStallPoints = 3
 
 export class LocalHealth {
@@ -18,7 +21,7 @@ export class LocalHealth {
     this.#timing = timing
   }
 
-  /** The factor for periods and timeouts. */
+  /** The factor by which SWIM's periods and timeouts are lengthened. */
   get stretch(): number {
     return this.score + 1
   }
@@ -29,8 +32,8 @@ export class LocalHealth {
   }
 
   /**
-   * Records an event loop stall. The driver and membership may both report the same stall, so only one counts per
-   * period.
+   * Records an event loop stall. The driver and the SWIM state machine may both report the same stall, so at most one
+   * stall counts per protocol period.
    */
   stalled(lagMs: number, nowMs: number): void {
     if (nowMs - this.#stalledMs < this.#timing.periodMs) return

@@ -1,16 +1,19 @@
 /**
  * The table of known members, and the order in which they are probed. It only holds state; the protocol is in
- * membership.ts.
+ * swim.ts.
  */
-import { utf8Length } from '../base/bytes.ts'
+import { utf8Length } from '../base/encoding/bytes.ts'
 import { limits } from '../base/limits.ts'
 import type { Prng } from '../base/prng.ts'
-import type { MemberState, MemberUpdate, NodeId } from '../wire/frame.ts'
+import type { MemberState, MemberUpdate, NodeId } from '../wire/frame-types.ts'
 import type { Suspicion } from './suspicion.ts'
 
-/** The incarnation is -1 while the member is known only from a link. */
+/**
+ * A member of the fleet. Its incarnation is -1 if it has connected to this node, but no membership update about it has
+ * arrived yet.
+ */
 export interface Member extends Omit<MemberUpdate, 'by'> {
-  /** When this node learned of the state. */
+  /** When this node learned of the member's current state. */
   readonly sinceMs: number
 }
 
@@ -24,13 +27,13 @@ export function encodeMemberMeta(zone: string, name: string, problem: string = '
   return fits ? text : zone
 }
 
-export function decodeMemberMeta(text: string): Readonly<Record<'zone' | 'name' | 'trouble', string>> {
-  const [zone = '', name = '', trouble = ''] = text.split('\0')
-  return { zone, name, trouble }
+export function decodeMemberMeta(text: string): Readonly<Record<'zone' | 'name' | 'problem', string>> {
+  const [zone = '', name = '', problem = ''] = text.split('\0')
+  return { zone, name, problem }
 }
 
 /**
- * A member advertises one version number: the protocol version below this multiplier, and the Skein release above it.
+ * A member advertises two versions in one number: the Skein release times this multiplier, plus the protocol version.
  */
 const releaseMultiplier = 1_000_000
 
@@ -45,6 +48,15 @@ export function decodeRelease(version: number): string {
   if (version === 0) return ''
   const number = Math.floor(version / releaseMultiplier)
   return [number / 1_000_000, (number / 1000) % 1000, number % 1000].map(Math.floor).join('.')
+}
+
+/** The oldest release that may be a peer, 0.3.0, encoded as major * 1,000,000 + minor * 1,000 + patch. */
+const minPeerRelease = 3000
+
+/** Reports whether a member runs a release that is too old to be a peer. One that advertises no release is accepted. */
+export function isReleaseTooOld(version: number): boolean {
+  const release = Math.floor(version / releaseMultiplier)
+  return release > 0 && release < minPeerRelease
 }
 
 type Mutable<T> = { -readonly [Name in keyof T]: T[Name] }
@@ -67,7 +79,10 @@ export class MemberTable {
   readonly #members = new Map<NodeId, KnownMember>()
   readonly #linked = new Set<KnownMember>()
   readonly suspects: Set<KnownMember> = new Set()
-  /** All active members, and those that died since the last shuffle. */
+  /**
+   * The members in the order in which they are probed. Members that died or left stay in the list until the next
+   * shuffle.
+   */
   #probeOrder: KnownMember[] = []
   #nextProbe = 0
   activeCount = 0
@@ -136,7 +151,7 @@ export class MemberTable {
     this.#linked.delete(member)
   }
 
-  /** Without a link or an address, frames to the member would be lost. */
+  /** Reports whether frames can be sent to the member, which requires either an open link or an address to dial. */
   isReachable(member: KnownMember): boolean {
     return member.address !== '' || this.#linked.has(member)
   }
@@ -155,7 +170,7 @@ export class MemberTable {
     return undefined
   }
 
-  /** Moves the member to the front of those not yet probed in this round. */
+  /** Makes the member the next probe target, unless it was already probed in this round. */
   probeSoon(member: KnownMember): void {
     const at = this.#probeOrder.indexOf(member, this.#nextProbe)
     if (!isActive(member) || at < 0) return
@@ -174,9 +189,11 @@ export class MemberTable {
   }
 
   /**
-   * Returns the member to evict from a full table: the one that died or left earliest. If all are active, a new linked
-   * member replaces the unlinked one that was learned of most recently, because a peer may report thousands that do not
-   * exist.
+   * Chooses a member to evict from the full table, to make room for a new member. The first choice is the member that
+   * died or left earliest.
+   *
+   * If all members are active and the new member has a link (`isNewLinked`), the choice is the newest member without a
+   * link. A link proves that a member is real, whereas a peer may report thousands of members that do not exist.
    */
   evictable(isNewLinked: boolean): KnownMember | undefined {
     let oldestDead: KnownMember | undefined

@@ -1,6 +1,6 @@
 /** Pings awaiting an ack: this period's probe, and pings relayed for other nodes. */
 import { limits } from '../base/limits.ts'
-import type { NodeId } from '../wire/frame.ts'
+import type { NodeId } from '../wire/frame-types.ts'
 import type { KnownMember } from './member-table.ts'
 
 export interface Probe {
@@ -10,8 +10,8 @@ export interface Probe {
   readonly helpers: Set<NodeId>
   readonly nacks: Set<NodeId>
   readonly sentMs: number
-  hasAskedHelpers: boolean
-  askHelpersMs: number
+  hasSentPingRequests: boolean
+  pingRequestMs: number
   endMs: number
 }
 
@@ -58,7 +58,10 @@ export class PendingPings {
     return ping
   }
 
-  /** Returns the relayed pings whose requester is now due a nack, each only once, and drops expired pings. */
+  /**
+   * Returns the relayed pings whose target has not acked in time, so that the caller can send each requester a nack.
+   * Each ping is returned only once. Also drops expired pings.
+   */
   takeUnanswered(nowMs: number): RelayedPing[] {
     const unanswered: RelayedPing[] = []
     for (const [seq, ping] of this.#relayed) {
@@ -73,7 +76,7 @@ export class PendingPings {
 
   postponeProbe(byMs: number): void {
     if (this.probe === undefined) return
-    this.probe.askHelpersMs += byMs
+    this.probe.pingRequestMs += byMs
     this.probe.endMs += byMs
   }
 
@@ -81,7 +84,7 @@ export class PendingPings {
   dueMs(): number {
     const { probe } = this
     let dueMs = Infinity
-    if (probe !== undefined) dueMs = probe.hasAskedHelpers ? probe.endMs : probe.askHelpersMs
+    if (probe !== undefined) dueMs = probe.hasSentPingRequests ? probe.endMs : probe.pingRequestMs
     for (const { nackMs, endMs } of this.#relayed.values()) dueMs = Math.min(dueMs, nackMs, endMs)
     return dueMs
   }

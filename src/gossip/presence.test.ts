@@ -1,9 +1,9 @@
 /** Presence among a few nodes. The tests choose which of them have links. */
 import { describe, expect, test } from 'vitest'
 import { limits } from '../base/limits.ts'
-import { decodeValue, encodeValue } from '../base/msgpack.ts'
+import { decodeValue, encodeValue } from '../base/encoding/msgpack.ts'
 import { decodePacket, encodePacket } from '../wire/codec.ts'
-import type { NodeId, PresenceFrame, SpaceId } from '../wire/frame.ts'
+import type { NodeId, PresenceFrame, SpaceId } from '../wire/frame-types.ts'
 import type { Member } from './member-table.ts'
 import { Presence, type PresenceInput, type PresenceOutput } from './presence.ts'
 
@@ -122,12 +122,12 @@ describe('presence', () => {
     rooms.pass(4_000)
     expect(rooms.seen(1)).toEqual(['ann@0 1'])
     expect(rooms.events).toHaveLength(3)
-    // Node 2 misses the withdrawal and repeats the old statement to the others.
+    // Node 2 misses the withdrawal and repeats the old update to the others.
     rooms.cut.add([id(0), id(2)].sort().join(' ')).add([id(1), id(2)].sort().join(' '))
     rooms.set(0, 'ann', undefined)
     expect(rooms.seen(1)).toEqual([])
     rooms.cut.clear()
-    rooms.feed(id(2), { kind: 'message', from: id(1), frame: { kind: 'presence', space, statements: [] } })
+    rooms.feed(id(2), { kind: 'message', from: id(1), frame: { kind: 'presence', space, updates: [] } })
     rooms.pass(1_000)
     expect([rooms.seen(0), rooms.seen(1)]).toEqual([[], []])
     rooms.pass(6_000)
@@ -136,24 +136,24 @@ describe('presence', () => {
 
   test('[PR2] a presence ends when its node dies or restarts', () => {
     const rooms = new Rooms(3)
-    rooms.feed(id(1), { kind: 'linked', node: id(0), incarnation: 'a' })
+    rooms.feed(id(1), { kind: 'linked', node: id(0), epoch: 'a' })
     rooms.set(0, 'ann', 1)
     rooms.set(2, 'cyd', 1)
     rooms.dead.add(id(2))
     rooms.feed(id(1), { kind: 'departed', node: id(2) })
     expect(rooms.seen(1)).toEqual(['ann@0 1'])
-    // A statement from a node that has not heard of the death does not bring it back.
+    // An update from a node that has not heard of the death does not bring it back.
     const [{ value } = { value: new Uint8Array(0) }] = rooms.nodes.get(id(2))?.list(space, rooms.nowMs) ?? []
-    const statements = [{ node: id(2), agent: 'cyd', version: 2 ** 50, leftMs: 9_000, value: encodeValue(2) }]
+    const updates = [{ node: id(2), agent: 'cyd', version: 2 ** 50, leftMs: 9_000, value: encodeValue(2) }]
     expect(value.length).toBeGreaterThan(0)
-    rooms.feed(id(1), { kind: 'message', from: id(0), frame: { kind: 'presence', space, statements } })
+    rooms.feed(id(1), { kind: 'message', from: id(0), frame: { kind: 'presence', space, updates } })
     expect(rooms.seen(1)).toEqual(['ann@0 1'])
     rooms.start(id(0))
-    rooms.feed(id(1), { kind: 'linked', node: id(0), incarnation: 'b' })
+    rooms.feed(id(1), { kind: 'linked', node: id(0), epoch: 'b' })
     expect(rooms.seen(1)).toEqual([])
   })
 
-  test('[PR2] a restarted node withdraws the statements of its earlier run when it hears them', () => {
+  test('[PR2] a restarted node withdraws the updates of its earlier run when it hears them', () => {
     const rooms = new Rooms(3)
     rooms.set(0, 'ann', 1)
     rooms.nowMs -= 60_000
@@ -188,7 +188,7 @@ describe('presence', () => {
     }
   })
 
-  test('[PR4] statements are sent at most every 100 ms, with only the newest of each agent', () => {
+  test('[PR4] updates are sent at most every 100 ms, with only the newest of each agent', () => {
     const rooms = new Rooms(2)
     for (let step = 0; step < 1_000; step++) {
       rooms.set(0, 'ann', step)
@@ -200,19 +200,19 @@ describe('presence', () => {
     expect(rooms.seen(1)).toEqual(['ann@0 999', 'bob@0 -999'])
   })
 
-  test('[PR4] agents beyond the limit are refused, from peers as well', () => {
+  test('[PR4] agents beyond the limit are rejected, from peers as well', () => {
     const rooms = new Rooms(2)
     const node = rooms.nodes.get(id(0)) as Presence
     const value = encodeValue(1)
-    const statements = Array.from({ length: limits.presences + 10 }, (_, at) => ({
+    const updates = Array.from({ length: limits.presences + 10 }, (_, at) => ({
       node: id(1),
       agent: `agent-${at}`,
       version: 1,
       leftMs: 60_000,
       value,
     }))
-    for (let at = 0; at < statements.length; at += 1000) {
-      const frame: PresenceFrame = { kind: 'presence', space, statements: statements.slice(at, at + 1000) }
+    for (let at = 0; at < updates.length; at += 1000) {
+      const frame: PresenceFrame = { kind: 'presence', space, updates: updates.slice(at, at + 1000) }
       rooms.feed(id(0), { kind: 'message', from: id(1), frame })
     }
     expect(node.list(space, rooms.nowMs)).toHaveLength(limits.presences)
@@ -222,7 +222,7 @@ describe('presence', () => {
     expect(node.hasRoom(space, 'ann', limits.presencesBytes + 1)).toBe(false)
   })
 
-  test('[PR4] withdrawn agents take no room from new ones', () => {
+  test('[PR4] withdrawn agents do not count against the limit for new ones', () => {
     const rooms = new Rooms(2)
     for (let at = 0; at < 1.2 * limits.presences; at++) {
       rooms.set(0, `agent-${at}`, at, limits.presenceMs)
@@ -233,16 +233,16 @@ describe('presence', () => {
     for (const at of [0, 1]) expect(rooms.seen(at)).toHaveLength(10)
   })
 
-  test('[PR1] a forged version near the maximum does not make this node send invalid statements', () => {
+  test('[PR1] a forged version near the maximum does not make this node send invalid updates', () => {
     const rooms = new Rooms(3)
     rooms.set(0, 'ann', 1)
     for (const version of [Number.MAX_SAFE_INTEGER, Number.MAX_SAFE_INTEGER - 1, 2 ** 52 - 1]) {
-      const statement = { node: id(0), agent: 'ann', version, leftMs: 1_000, value: encodeValue('false') }
+      const update = { node: id(0), agent: 'ann', version, leftMs: 1_000, value: encodeValue('false') }
       for (const at of [0, 1]) {
         rooms.feed(id(at), {
           kind: 'message',
           from: id(2),
-          frame: { kind: 'presence', space, statements: [statement] },
+          frame: { kind: 'presence', space, updates: [update] },
         })
       }
       // The codec accepts all frames that follow.
@@ -252,7 +252,7 @@ describe('presence', () => {
       }
       expect(rooms.seen(0)).toEqual(['ann@0 4'])
     }
-    // The forged statement expires like any other.
+    // The forged update expires like any other.
     rooms.pass(2_000)
     rooms.set(0, 'ann', 'back')
     rooms.pass(200)

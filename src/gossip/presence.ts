@@ -1,30 +1,36 @@
 /**
- * Presence: ephemeral values that the agents in a space publish about themselves, each with its node. Presence exists
- * only in memory. It is not part of deltas, version vectors or storage, and nothing waits for it.
+ * Lets the agents in a space publish short-lived values about themselves (presence), and spreads these values to the
+ * other nodes. Presence exists only in memory. It is not part of deltas, version vectors or storage, and nothing waits
+ * for it.
  *
  * An update carries its remaining lifetime, counted from arrival, so clocks need not agree. An agent stays present by
- * refreshing its update. An update ends early when its node dies, leaves or restarts. A withdrawal is an update without
- * a value, retained for as long as the update that it ends could have lasted.
+ * refreshing its update. The update ends early if the agent's node dies, leaves or restarts. An agent withdraws by
+ * publishing an update without a value, which is retained until the previous update would have expired.
  *
- * A node sends updates to all linked peers that replicate the space. If some replicas have no link to it, it also
- * forwards the updates that it receives. Every node periodically resends a sample of what it knows. This also reveals
- * unlinked pairs: when a peer resends stale updates about a node, that node's updates are forwarded to it.
+ * A node sends its agents' updates to all linked peers that replicate the space. If it lacks a link to some replica, it
+ * also forwards the updates that it receives.
+ *
+ * Every node periodically resends a sample of the updates that it knows, which also reveals missing links. If peer A
+ * resends an outdated update from node B, this node concludes that A has no link to B, and forwards B's updates to A.
  *
  * Value size, the number of agents and their total bytes are limited. Updates for one space are batched, sent at most
  * every 100 ms, and coalesced to the newest per agent.
  */
-import { equalBytes } from '../base/bytes.ts'
+import { equalBytes } from '../base/encoding/bytes.ts'
 import { limits } from '../base/limits.ts'
 import type { Member } from './member-table.ts'
-import type { Membership } from './membership.ts'
-import type { NeighbourRings } from './roster.ts'
-import type { NodeId, PresenceFrame, PresenceUpdate, SpaceId } from '../wire/frame.ts'
+import type { Membership } from './swim.ts'
+import type { NeighbourRings } from './neighbour-rings.ts'
+import type { NodeId, PresenceFrame, PresenceUpdate, SpaceId } from '../wire/frame-types.ts'
 
 interface PresenceConfig {
   readonly self: NodeId
   readonly members: Pick<Membership, 'member' | 'members'>
   readonly roster: Pick<NeighbourRings, 'get'>
-  /** The linked peers, with the spaces that they announced; undefined before they did. */
+  /**
+   * The linked peers, with the spaces that each has announced. `spaces` is undefined until the peer's first
+   * announcement.
+   */
   peers(): Iterable<{ readonly node: NodeId; readonly spaces: ReadonlySet<SpaceId> | undefined }>
 }
 
@@ -38,8 +44,8 @@ export type PresenceInput =
       readonly ttlMs: number
     }
   | { readonly kind: 'message'; readonly from: NodeId; readonly frame: PresenceFrame }
-  /** A link to the node is up. A changed `incarnation` (its epoch) means that the node has restarted. */
-  | { readonly kind: 'linked'; readonly node: NodeId; readonly incarnation: string }
+  /** A link to the node is up. A changed `epoch` means that the node has restarted. */
+  | { readonly kind: 'linked'; readonly node: NodeId; readonly epoch: string }
   /** The linked node announced the spaces that it replicates. */
   | { readonly kind: 'holds'; readonly node: NodeId; readonly spaces: ReadonlySet<SpaceId> }
   /** The link is down; the node may still be alive. */
@@ -51,7 +57,7 @@ export type PresenceInput =
   | { readonly kind: 'timer' }
 
 export interface Present extends Omit<PresenceUpdate, 'version'> {
-  /** When the agent published the value, by its node's clock. */
+  /** When the agent published the value, according to the clock of the agent's node. */
   readonly shownAt: number
 }
 
@@ -75,15 +81,15 @@ interface StoredUpdate extends Omit<PresenceUpdate, 'leftMs'> {
 /** What this node knows of the presence in one space. */
 interface SpaceState {
   readonly space: SpaceId
-  readonly statements: Map<string, StoredUpdate>
+  readonly updates: Map<string, StoredUpdate>
   /** Keys of the updates waiting to be sent. */
   readonly fresh: Set<string>
   sentMs: number
 }
 
 /**
- * Minimum interval between frames for one space. Too short for a user to notice, but longer than one step of a loop
- * that reports every step.
+ * Minimum interval between presence frames for one space. The delay is too short for a user to notice, but long enough
+ * to coalesce the updates of an agent that publishes on every step of a loop.
  */
 const sendEveryMs = 100
 /** Minimum interval between sweeps for expired updates. */
@@ -92,22 +98,23 @@ const sweepEveryMs = 250
 const repeatEveryMs = 5_000
 const repeatBytes = 8_192
 /**
- * A peer that resends an update this much older than the current one is assumed to have no link to its author. Untuned:
- * above any network delay.
+ * If a peer resends a presence update that is this much older than the current one, the peer is assumed to have no link
+ * to the node that published it. Untuned: above any network delay.
  */
 const staleMs = 1_000
 /**
- * How long an author's updates are forwarded to a peer that has no link to the author. Each stale resend restarts the
- * period.
+ * How long this node forwards another node's presence updates to a peer that has no link to that other node. The period
+ * restarts whenever the peer resends an outdated update.
  */
 const forwardMs = 60_000
-/** The approximate size at which a frame is sent. */
+/** The approximate maximum size of a presence frame. Further updates go into a new frame. */
 const frameBytes = 131_072
 /** The approximate size of an update without its value. */
 const updateOverheadBytes = 64
 /**
- * No clock reaches this version. This node does not override such a version, since the next one might not fit in a
- * frame.
+ * An upper bound for plausible update versions, which are timestamps. A node that receives a leftover update about one
+ * of its own agents normally overrides it by publishing a higher version. If the leftover's version is at least
+ * `maxVersion`, the node ignores it instead, because a higher version might not fit in a frame.
  */
 const maxVersion = 2 ** 52
 
@@ -116,12 +123,18 @@ export class Presence {
   readonly #spaces = new Map<SpaceId, SpaceState>()
   /** Spaces that each linked peer announced. */
   readonly #announced = new Map<NodeId, ReadonlySet<SpaceId>>()
-  readonly #incarnations = new Map<NodeId, string>()
-  /** For each (peer, node) pair without a link, the time until which the node's updates are forwarded to the peer. */
+  readonly #epochs = new Map<NodeId, string>()
+  /**
+   * Pairs of a peer and a publishing node that seem to have no link to each other. The value is the time until which
+   * this node forwards the publisher's updates to the peer.
+   */
   readonly #unlinkedPairs = new Map<string, number>()
   #out: PresenceOutput[] = []
   #count = 0
-  /** How many of the `#count` updates are withdrawals. */
+  /**
+   * How many of the stored updates are withdrawals: updates with an empty value, which mark an agent as no longer
+   * present.
+   */
   #withdrawn = 0
   #bytes = 0
   /** No update expires before this time. */
@@ -142,14 +155,14 @@ export class Presence {
 
   /** Reports whether an update of this size from a local agent fits within the limits. */
   hasRoom(space: SpaceId, agent: string, sizeBytes: number): boolean {
-    return this.#fits(this.#spaces.get(space)?.statements.get(presenceKey(this.#config.self, agent)), sizeBytes)
+    return this.#fits(this.#spaces.get(space)?.updates.get(presenceKey(this.#config.self, agent)), sizeBytes)
   }
 
   /** The agents that are present, sorted by agent and then by node. */
   list(space: SpaceId, nowMs: number): Present[] {
     const all: Present[] = []
-    for (const { node, agent, value, untilMs, version } of this.#spaces.get(space)?.statements.values() ?? []) {
-      // Versions follow the clock of the node: see `#set`.
+    for (const { node, agent, value, untilMs, version } of this.#spaces.get(space)?.updates.values() ?? []) {
+      // A version is a timestamp from the clock of the agent's node: see `#set`.
       if (value.length > 0 && untilMs > nowMs)
         all.push({ node, agent, value, leftMs: untilMs - nowMs, shownAt: version })
     }
@@ -162,12 +175,12 @@ export class Presence {
         this.#set(input.space, input.agent, input.value, input.ttlMs, nowMs)
         break
       case 'message':
-        for (const statement of input.frame.statements) this.#apply(input.from, input.frame.space, statement, nowMs)
+        for (const update of input.frame.updates) this.#apply(input.from, input.frame.space, update, nowMs)
         break
       case 'linked': {
-        const before = this.#incarnations.get(input.node)
-        this.#incarnations.set(input.node, input.incarnation)
-        if (before !== undefined && before !== input.incarnation) this.#forget(({ node }) => node === input.node)
+        const before = this.#epochs.get(input.node)
+        this.#epochs.set(input.node, input.epoch)
+        if (before !== undefined && before !== input.epoch) this.#forget(({ node }) => node === input.node)
         break
       }
       case 'holds':
@@ -178,7 +191,7 @@ export class Presence {
         break
       case 'departed':
         this.#announced.delete(input.node)
-        this.#incarnations.delete(input.node)
+        this.#epochs.delete(input.node)
         this.#forget(({ node }) => node === input.node)
         break
       case 'drop':
@@ -200,9 +213,9 @@ export class Presence {
 
   #set(space: SpaceId, agent: string, value: Uint8Array, ttlMs: number, nowMs: number): void {
     const node = this.#config.self
-    const current = this.#spaces.get(space)?.statements.get(presenceKey(node, agent))
+    const current = this.#spaces.get(space)?.updates.get(presenceKey(node, agent))
     if (value.length === 0 && (current === undefined || current.value.length === 0)) return
-    // Versions follow the clock, so that after a restart they are higher than before.
+    // Derive the version from the clock, so that updates after a restart supersede those from before it.
     const version = Math.max((current?.version ?? 0) + 1, Math.max(0, Math.floor(nowMs)))
     const untilMs = value.length === 0 ? (current as StoredUpdate).untilMs : nowMs + ttlMs
     this.#store(space, { node, agent, version, value, untilMs, from: undefined }, nowMs)
@@ -210,9 +223,10 @@ export class Presence {
 
   #apply(from: NodeId, space: SpaceId, update: PresenceUpdate, nowMs: number): void {
     const { node, agent, version, leftMs } = update
-    const current = this.#spaces.get(space)?.statements.get(presenceKey(node, agent))
+    const current = this.#spaces.get(space)?.updates.get(presenceKey(node, agent))
     if (current !== undefined && version <= current.version) {
-      // Versions are timestamps from the clock of the update's node.
+      // Versions are timestamps, so their difference shows how outdated the peer's copy is. A very outdated copy
+      // suggests that the peer has no link to the publishing node, so start forwarding that node's updates to the peer.
       if (node !== from && version < current.version - staleMs)
         this.#unlinkedPairs.set(pairOf(from, node), nowMs + forwardMs)
       return
@@ -234,12 +248,12 @@ export class Presence {
   #store(space: SpaceId, update: StoredUpdate, nowMs: number): void {
     const state = this.#stateOf(space)
     const name = presenceKey(update.node, update.agent)
-    const before = state.statements.get(name)
+    const before = state.updates.get(name)
     if (!this.#fits(before, update.value.length)) return
     this.#count += before === undefined ? 1 : 0
     this.#withdrawn += Number(update.value.length === 0) - Number(before?.value.length === 0)
     this.#bytes += update.value.length - (before?.value.length ?? 0)
-    state.statements.set(name, update)
+    state.updates.set(name, update)
     this.#expiresAt = Math.min(this.#expiresAt, update.untilMs)
     if (this.#repeatAt === Infinity) this.#repeatAt = nowMs + repeatEveryMs
     state.fresh.add(name)
@@ -255,13 +269,16 @@ export class Presence {
     return this.#bytes + sizeBytes - (before?.value.length ?? 0) <= limits.presencesBytes
   }
 
-  /** Evicts withdrawals that have been sent. Thousands of agents may come and go within the lifetime of one update. */
+  /**
+   * Makes room by evicting withdrawals (updates that mark an agent as gone) that were already sent. They can fill the
+   * table, because thousands of agents may come and go before the first withdrawal expires.
+   */
   #evictWithdrawals(): void {
     if (this.#withdrawn === 0) return
-    for (const { statements, fresh } of this.#spaces.values()) {
-      for (const [name, { value }] of statements) {
+    for (const { updates, fresh } of this.#spaces.values()) {
+      for (const [name, { value }] of updates) {
         if (value.length > 0 || fresh.has(name)) continue
-        statements.delete(name)
+        updates.delete(name)
         this.#count--
         this.#withdrawn--
       }
@@ -271,21 +288,21 @@ export class Presence {
   #stateOf(space: SpaceId): SpaceState {
     let state = this.#spaces.get(space)
     if (state === undefined) {
-      this.#spaces.set(space, (state = { space, statements: new Map(), fresh: new Set(), sentMs: -Infinity }))
+      this.#spaces.set(space, (state = { space, updates: new Map(), fresh: new Set(), sentMs: -Infinity }))
     }
     return state
   }
 
-  #forget(matches: (statement: StoredUpdate) => boolean, only?: SpaceId): void {
-    for (const [space, { statements, fresh }] of this.#spaces) {
+  #forget(matches: (update: StoredUpdate) => boolean, only?: SpaceId): void {
+    for (const [space, { updates, fresh }] of this.#spaces) {
       if (only !== undefined && space !== only) continue
-      for (const [name, statement] of statements) {
-        if (!matches(statement)) continue
-        statements.delete(name)
+      for (const [name, update] of updates) {
+        if (!matches(update)) continue
+        updates.delete(name)
         fresh.delete(name)
         this.#count--
-        this.#bytes -= statement.value.length
-        if (statement.value.length > 0) this.#changed(space, statement, undefined)
+        this.#bytes -= update.value.length
+        if (update.value.length > 0) this.#changed(space, update, undefined)
         else this.#withdrawn--
       }
     }
@@ -296,8 +313,8 @@ export class Presence {
     this.#sweptMs = nowMs
     this.#forget(({ untilMs }) => untilMs <= nowMs)
     this.#expiresAt = Infinity
-    for (const { statements } of this.#spaces.values()) {
-      for (const { untilMs } of statements.values()) this.#expiresAt = Math.min(this.#expiresAt, untilMs)
+    for (const { updates } of this.#spaces.values()) {
+      for (const { untilMs } of updates.values()) this.#expiresAt = Math.min(this.#expiresAt, untilMs)
     }
   }
 
@@ -327,50 +344,52 @@ export class Presence {
     if (nowMs < state.sentMs + sendEveryMs) return
     const isMesh = this.#isMesh(state.space)
     const fresh = [...state.fresh]
-      .flatMap((name) => state.statements.get(name) ?? [])
+      .flatMap((name) => state.updates.get(name) ?? [])
       .filter(({ from }) => from === undefined || !isMesh || this.#unlinkedPairs.size > 0)
     state.fresh.clear()
     state.sentMs = nowMs
     if (fresh.length === 0) return
     for (const to of this.#peers(state.space)) {
-      const statements = fresh.filter(
+      const updates = fresh.filter(
         ({ from, node }) => from === undefined || !isMesh || this.#unlinkedPairs.has(pairOf(to, node)),
       )
-      this.#send(to, state.space, statements, nowMs)
+      this.#send(to, state.space, updates, nowMs)
     }
   }
 
   /**
-   * Sends initial state for each space that a peer newly replicates: this node's own updates, or all updates if some
-   * replicas are not linked.
+   * Sends a peer the current presence in each space that the peer has newly announced. Normally only this node's own
+   * updates are sent. If this node lacks a link to some replica of the space, it sends the updates of other nodes too.
    */
   #sendInitialState(node: NodeId, spaces: ReadonlySet<SpaceId>, nowMs: number): void {
     const before = this.#announced.get(node)
     this.#announced.set(node, new Set(spaces))
-    for (const { space, statements: stored, fresh } of this.#spaces.values()) {
+    for (const { space, updates: stored, fresh } of this.#spaces.values()) {
       if (!spaces.has(space) || before?.has(space) === true) continue
       const isMesh = this.#isMesh(space)
-      const statements: StoredUpdate[] = []
+      const updates: StoredUpdate[] = []
       for (const [name, update] of stored) {
-        // Fresh updates are about to be sent to all peers.
-        if (!fresh.has(name) && (update.from === undefined || !isMesh)) statements.push(update)
+        // Skip updates that are still queued, because they are about to be sent to all peers anyway.
+        if (!fresh.has(name) && (update.from === undefined || !isMesh)) updates.push(update)
       }
-      this.#send(node, space, statements, nowMs)
+      this.#send(node, space, updates, nowMs)
     }
   }
 
   /**
-   * Resends a sample of updates to one peer, rotating through the peers. The sample covers other nodes, which may have
-   * no link to the peer; this node, since frames may be lost; and the peer itself, which may have restarted.
+   * Resends a sample of the known updates to one peer, rotating through the peers. The sample includes:
+   * - updates of third nodes, which may have no link to the peer;
+   * - updates of this node, because frames may be lost;
+   * - the peer's own updates, because the peer may have restarted.
    */
   #repeat(nowMs: number): void {
     this.#repeatAt = this.#count === 0 ? Infinity : nowMs + repeatEveryMs
     for (const [pair, untilMs] of this.#unlinkedPairs) if (untilMs <= nowMs) this.#unlinkedPairs.delete(pair)
-    for (const { space, statements } of this.#spaces.values()) {
+    for (const { space, updates } of this.#spaces.values()) {
       const peers = this.#peers(space)
       const to = peers[this.#repeats % peers.length]
       if (to === undefined) continue
-      const all = [...statements.values()]
+      const all = [...updates.values()]
       let left = repeatBytes
       const chosen: StoredUpdate[] = []
       for (const update of spread(all, 37 * this.#repeats)) {
@@ -383,19 +402,19 @@ export class Presence {
   }
 
   #send(to: NodeId, space: SpaceId, all: readonly StoredUpdate[], nowMs: number, isRepeat: boolean = false): void {
-    let statements: PresenceUpdate[] = []
+    let updates: PresenceUpdate[] = []
     let sizeBytes = 0
     const flush = (): void => {
-      if (statements.length > 0) this.#out.push({ kind: 'send', to, frame: { kind: 'presence', space, statements } })
-      statements = []
+      if (updates.length > 0) this.#out.push({ kind: 'send', to, frame: { kind: 'presence', space, updates } })
+      updates = []
       sizeBytes = 0
     }
     for (const { node, agent, version, value, untilMs, from } of all) {
       const leftMs = Math.min(Math.ceil(untilMs - nowMs), limits.presenceMs)
       if (leftMs <= 0 || (!isRepeat && (node === to || from === to))) continue
-      statements.push({ node, agent, version, leftMs, value })
+      updates.push({ node, agent, version, leftMs, value })
       sizeBytes += value.length + updateOverheadBytes
-      if (sizeBytes >= frameBytes || statements.length >= limits.framePresences) flush()
+      if (sizeBytes >= frameBytes || updates.length >= limits.framePresences) flush()
     }
     flush()
   }
@@ -407,7 +426,10 @@ function presenceKey(node: NodeId, agent: string): string {
   return `${agent}\u0000${node}`
 }
 
-/** Yields all updates in strides from `start`, so that any prefix samples the whole list and therefore all nodes. */
+/**
+ * Yields all updates in a strided order that begins at index `start`. A caller that stops early thus gets a sample from
+ * across the whole list, and so from many nodes.
+ */
 function* spread(all: readonly StoredUpdate[], start: number): Generator<StoredUpdate, void, void> {
   const step = Math.ceil(Math.sqrt(all.length))
   for (let first = 0; first < step; first++) {

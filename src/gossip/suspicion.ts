@@ -1,22 +1,30 @@
 /**
- * One suspicion: the members that reported it (`accusers`), and the suspect's deadline to refute it (Lifeguard; Dadgar,
- * Phillips, Currey, 2017).
+ * Decides when a suspect member is declared dead, unless it refutes the suspicion first (Lifeguard; Dadgar, Phillips,
+ * Currey, 2017).
  *
- * The timeout starts long, because a single reporter may itself be faulty, and shrinks with each independent
- * confirmation. Two rules go beyond the paper: a node that suspects only indirectly waits longer than the reporters,
- * and every node pings the suspect once more before the deadline.
+ * The timeout starts long, because a single member that reports the suspicion may itself be faulty. It shrinks as
+ * further members (`reporters`) confirm the suspicion independently.
+ *
+ * Two rules go beyond the paper. A node that only heard of the suspicion waits longer than one whose own probe failed.
+ * Also, every node pings the suspect once more before the deadline.
  */
-import type { NodeId } from '../wire/frame.ts'
-import type { MembershipTiming } from './timing.ts'
+import type { NodeId } from '../wire/frame-types.ts'
+import type { MembershipTiming } from './swim-timing.ts'
 
-/** Maximum reporters remembered. Untuned: twice as many as the minimum timeout requires. */
+/**
+ * Maximum number of members that are remembered as having reported one suspicion. Untuned: twice the number that
+ * reduces the suspicion timeout to its minimum.
+ */
 const maxReporters = 8
-/** Extra periods for a node that suspects only indirectly, during which it pings the suspect. Untuned. */
+/**
+ * Extra periods before the deadline on a node that only heard of the suspicion from others. During these periods, the
+ * node pings the suspect itself. Untuned.
+ */
 const indirectExtraPeriods = 2
 
 export class Suspicion {
-  readonly accusers: NodeId[] = []
-  /** Whether this node's own probe failed. */
+  readonly reporters: NodeId[] = []
+  /** Whether this node's own probe of the suspect failed, as opposed to only hearing of the suspicion from others. */
   #isOwn = false
   #startedMs: number
   #isDeathConfirmed = false
@@ -33,9 +41,9 @@ export class Suspicion {
   }
 
   /** Adds a reporter. Returns false if it is already recorded or the list is full. */
-  accuse(by: NodeId, isOwn: boolean): boolean {
-    if (this.accusers.includes(by) || this.accusers.length >= maxReporters) return false
-    this.accusers.push(by)
+  confirm(by: NodeId, isOwn: boolean): boolean {
+    if (this.reporters.includes(by) || this.reporters.length >= maxReporters) return false
+    this.reporters.push(by)
     this.#isOwn ||= isOwn
     return true
   }
@@ -49,13 +57,13 @@ export class Suspicion {
    * Recomputes the deadline. The timeout falls from maximum to minimum with the logarithm of the number of reporters.
    */
   updateDeadline(fleetSize: number, timing: MembershipTiming): void {
-    // The last ping has its own deadline.
+    // Once the final ping has been sent, keep the deadline that `next` set for its ack.
     if (this.#hasPingedLast) return
     const { periodMs, suspicionPeriods, suspicionStretch, confirmations, deathPeriods } = timing
     const minMs = suspicionPeriods * periodMs * Math.max(1, Math.log10(fleetSize) / 2)
     const maxMs = minMs * suspicionStretch
     const expected = Math.min(confirmations, fleetSize - 2)
-    const share = expected <= 0 ? 1 : Math.min(1, Math.log(this.accusers.length) / Math.log(expected + 1))
+    const share = expected <= 0 ? 1 : Math.min(1, Math.log(this.reporters.length) / Math.log(expected + 1))
     const extraMs = this.#isOwn ? 0 : indirectExtraPeriods * periodMs
     const timeout = maxMs - (maxMs - minMs) * share + extraMs
     this.#deadlineMs = this.#startedMs + Math.min(timeout, this.#isDeathConfirmed ? deathPeriods * periodMs : Infinity)
@@ -69,7 +77,7 @@ export class Suspicion {
     return this.#isOwn || nowMs > this.#deadlineMs - indirectExtraPeriods * periodMs
   }
 
-  /** When `next` is due. */
+  /** Returns the time at which the caller must call `next`. */
   dueMs({ ackMs }: MembershipTiming): number {
     return this.#hasPingedLast ? this.#deadlineMs : this.#deadlineMs - ackMs
   }
@@ -85,7 +93,7 @@ export class Suspicion {
     return 'ping'
   }
 
-  /** Time in which this node stalled does not count. */
+  /** Extends the deadline by the time for which this node itself was stalled. */
   postpone(byMs: number): void {
     this.#startedMs += byMs
     this.#deadlineMs += byMs

@@ -9,24 +9,24 @@ import { SkeinError } from '../base/errors.ts'
 import { tablesOfSpace } from '../replica/row-keys.ts'
 import { FaultyStore, openCrashableStore } from '../../test/support/store/faulty.test-kit.ts'
 import { openMemoryStore } from '../store/memory-store.ts'
-import type { Store } from '../store/store.ts'
-import { nextTurn } from './storage/commits.ts'
+import type { Store } from '../store/store-interface.ts'
+import { nextTurn } from './driver/group-commit.ts'
 import { defineSpace } from './api/define-space.ts'
 import { SkeinNode } from './node.ts'
-import type { NodeConfig } from './node-config.ts'
+import type { NodeConfig } from './config.ts'
 import type { WatchEvent } from './watch/watch.ts'
 
-let incarnations = 0
+let epochs = 0
 
 function open(store: Store, more: Partial<NodeConfig> = {}): Promise<SkeinNode> {
   return SkeinNode.open({
     store,
     agent: 'agent-7',
     durability: 'memory',
-    retention: { keepMs: 1e12, keepBytes: 1e12 },
+    retention: { retentionMs: 1e12, retentionBytes: 1e12 },
     cacheBytes: 1e6,
     node: 'aaaaaaaaaaaaaaaa',
-    fresh: () => (++incarnations).toString(16).padStart(16, '0'),
+    randomId: () => (++epochs).toString(16).padStart(16, '0'),
     now: Date.now,
     ...more,
   })
@@ -56,7 +56,7 @@ async function take(events: AsyncIterator<WatchEvent, void, void>, count: number
   return taken
 }
 
-const refusedAs = (code: string): unknown => expect.objectContaining({ code })
+const errorWithCode = (code: string): unknown => expect.objectContaining({ code })
 
 describe('durability', () => {
   test('[N1] a write is visible at once and durable only after the store has it', async () => {
@@ -85,7 +85,7 @@ describe('durability', () => {
     expect(store.lastBatch).toBe(before + 1)
   })
 
-  test('[N3] a write that changes nothing is durable once the value that it found is durable', async () => {
+  test('[N3] a no-op write is durable once the existing value is', async () => {
     const store = faulty()
     await using node = await open(store)
     const flag = node.space('s').flag('f')
@@ -103,7 +103,7 @@ describe('durability', () => {
     await waiting
   })
 
-  test('[N3] a write that changes nothing still syncs the value that it found, if that was never synced', async () => {
+  test('[N3] a no-op write syncs the existing value if that was never synced', async () => {
     const store = openCrashableStore()
     await using node = await open(store, { durability: 'os' })
     const space = node.space('s')
@@ -127,16 +127,16 @@ describe('durability', () => {
 })
 
 describe('a full disk', () => {
-  test('[N4] refuses new writes, keeps earlier ones, can be read, and recovers by itself', async () => {
+  test('[N4] rejects new writes, retains earlier ones, allows reads, and recovers automatically', async () => {
     const store = faulty()
-    const told: unknown[] = []
-    await using node = await open(store, { observer: { refusing: (why) => told.push(why?.code) } })
+    const codes: unknown[] = []
+    await using node = await open(store, { observer: { storeRejecting: (why) => codes.push(why?.code) } })
     const counter = node.space('s').counter('n')
     await counter.incr().durable
     store.failWrites(Infinity)
     const caught = counter.incr()
     await expect.poll(() => node.status().state).toBe('full')
-    expect(() => counter.incr()).toThrow(refusedAs('store_full'))
+    expect(() => counter.incr()).toThrow(errorWithCode('store_full'))
     expect(counter.get().value).toBe(2)
     const listed: unknown[] = []
     for await (const entry of node.space('s').entries()) listed.push(entry.value)
@@ -144,7 +144,7 @@ describe('a full disk', () => {
     store.failWrites(0)
     await caught.durable
     expect(node.status().state).toBe('open')
-    expect(told).toEqual(['store_full', undefined])
+    expect(codes).toEqual(['store_full', undefined])
     await counter.incr().durable
     expect(counter.get().value).toBe(3)
   })
@@ -155,15 +155,15 @@ describe('a full disk', () => {
     await killed.space('s').counter('n').incr().durable
     const store = new FaultyStore(disk.crashProcess())
     store.failWrites(Infinity)
-    const told: unknown[] = []
-    await using node = await open(store, { observer: { refusing: (why) => told.push(why?.code) } })
+    const codes: unknown[] = []
+    await using node = await open(store, { observer: { storeRejecting: (why) => codes.push(why?.code) } })
     expect(node.status().state).toBe('full')
     const counter = node.space('s').counter('n')
     expect(counter.get().value).toBe(1)
-    expect(() => counter.incr()).toThrow(refusedAs('store_full'))
+    expect(() => counter.incr()).toThrow(errorWithCode('store_full'))
     store.failWrites(0)
     await expect.poll(() => node.status().state).toBe('open')
-    expect(told).toEqual(['store_full', undefined])
+    expect(codes).toEqual(['store_full', undefined])
     await counter.incr().durable
   })
 
@@ -179,21 +179,21 @@ describe('a full disk', () => {
     await expect.poll(() => node.status().state).toBe('full')
     await node.close()
     expect(await outcome).toBe('closed')
-    expect(() => node.space('s')).toThrow(refusedAs('closed'))
+    expect(() => node.space('s')).toThrow(errorWithCode('closed'))
   })
 
-  test('[N7] damage found while writing is final: waiting writes fail, and reads still work', async () => {
+  test('[N7] corruption detected while writing is permanent: pending writes fail, and reads still work', async () => {
     const store = faulty()
     await using node = await open(store)
     const counter = node.space('s').counter('n')
     await counter.incr().durable
     const write = store.write.bind(store)
-    store.write = () => Promise.reject(new SkeinError('store_damaged', 'acknowledged batches are missing'))
+    store.write = () => Promise.reject(new SkeinError('store_corrupt', 'acknowledged batches are missing'))
     const [one, other] = [counter.incr(), counter.incr()]
-    await expect(one.durable).rejects.toMatchObject({ code: 'store_damaged' })
+    await expect(one.durable).rejects.toMatchObject({ code: 'store_corrupt' })
     // A caller that asks only now gets the error too.
-    await expect(other.durable).rejects.toMatchObject({ code: 'store_damaged' })
-    expect(() => counter.incr()).toThrow(refusedAs('store_damaged'))
+    await expect(other.durable).rejects.toMatchObject({ code: 'store_corrupt' })
+    expect(() => counter.incr()).toThrow(errorWithCode('store_corrupt'))
     expect(counter.get().value).toBe(3)
     expect(node.status().state).toBe('failing')
     store.write = write
@@ -212,14 +212,14 @@ describe('a full disk', () => {
     await Promise.all([first, again])
   })
 
-  test('[N5] closing after damage closes the store; closing while a purge waits for a full disk ends', async () => {
-    const damaged = faulty()
-    const one = await open(damaged)
+  test('[N5] close completes after corruption, and while a space deletion waits for a full disk', async () => {
+    const corrupt = faulty()
+    const one = await open(corrupt)
     one.space('s').counter('n').incr()
-    damaged.write = () => Promise.reject(new SkeinError('store_damaged', 'acknowledged batches are missing'))
+    corrupt.write = () => Promise.reject(new SkeinError('store_corrupt', 'acknowledged batches are missing'))
     await expect.poll(() => one.status().state).toBe('failing')
     await one.close()
-    expect(() => damaged.get(Uint8Array.of(1))).toThrow(refusedAs('closed'))
+    expect(() => corrupt.get(Uint8Array.of(1))).toThrow(errorWithCode('closed'))
 
     const full = faulty()
     const two = await open(full)
@@ -232,7 +232,7 @@ describe('a full disk', () => {
     await deleting
   })
 
-  test('[N6] a writer that never waits gets the error busy, and that write changes nothing', async () => {
+  test('[N6] a writer that never awaits gets `busy`, and the rejected write changes nothing', async () => {
     const store = faulty()
     await using node = await open(store)
     const space = node.space('s')
@@ -242,7 +242,7 @@ describe('a full disk', () => {
     const flood = (): void => {
       for (; written < 2 * (limits.uncommittedBytes / value.length); written++) space.register(`k${written}`).set(value)
     }
-    expect(flood).toThrow(refusedAs('busy'))
+    expect(flood).toThrow(errorWithCode('busy'))
     expect(space.register(`k${written}`).get().exists).toBe(false)
     store.release()
     await node.flush()
@@ -275,11 +275,11 @@ describe('watching', () => {
     await using node = await open(openMemoryStore())
     const space = node.space('s')
     const events = space.watch()
-    const asked = [events.next(), events.next(), events.next()]
+    const pending = [events.next(), events.next(), events.next()]
     for (const key of ['a', 'b']) space.counter(key).incr()
     await events.return()
     space.counter('c').incr()
-    const results = await Promise.all([...asked, events.next()])
+    const results = await Promise.all([...pending, events.next()])
     expect(results.map(({ value }) => (value?.kind === 'change' ? value.key : value))).toEqual([
       'a',
       'b',
@@ -314,12 +314,12 @@ describe('watching', () => {
     const events = space.watch()
     space.as({ agent: 'ada' }).record('k').set({ a: 1 })
     space.as({ agent: 'bob' }).delete('k')
-    const told = await take(events, 2)
-    expect(told).toMatchObject([
+    const received = await take(events, 2)
+    expect(received).toMatchObject([
       { agent: 'ada', deleted: false },
       { agent: 'bob', deleted: true },
     ])
-    expect(await take(space.watch({ since: 'w0' }), 2)).toEqual(told)
+    expect(await take(space.watch({ since: 'w0' }), 2)).toEqual(received)
     await events.return()
   })
 
@@ -346,11 +346,11 @@ describe('watching', () => {
       'n5',
       'later',
     ])
-    // What it wrote before is its own, too.
+    // Writes from before the restart also count as local.
     expect(resumed).toEqual(resumed.map((event) => ({ ...event, local: true })))
   })
 
-  test('[W2] many watches that resume with few missed changes share turns of the event loop', async () => {
+  test('[W2] many watches that resume with few missed changes share event loop ticks', async () => {
     await using node = await open(openMemoryStore())
     const space = node.space('s')
     for (let i = 0; i < 10; i++) space.counter('n').incr()
@@ -365,7 +365,7 @@ describe('watching', () => {
     expect(turns).toBeLessThan(250)
   })
 
-  test('[W2] a watch on the past ends with its signal, and reports no change after it', async () => {
+  test('[W2] a watch that is replaying ends with its signal, and reports no later change', async () => {
     await using node = await open(openMemoryStore())
     const space = node.space('s')
     for (let i = 0; i < 3; i++) space.counter(`n${i}`).incr()
@@ -384,7 +384,7 @@ describe('watching', () => {
     const space = node.space('s')
     const events = space.watch()
     const first = events.next()
-    // A little longer than what was applied last is kept, and a queue on top of it.
+    // Enough changes to overflow both the shared change buffer and the watch's own queue.
     const count = limits.watchBuffer + Math.ceil(limits.recentBytes / 500)
     space.counter('n0').incr()
     await first
@@ -406,13 +406,13 @@ describe('watching', () => {
     for (let i = 0; i < 600; i++) space.counter('n').incr()
     const { token } = (await first).value as WatchEvent
     await events.return()
-    await node.prune({ keepMs: 0 })
+    await node.prune({ retentionMs: 0 })
     await sleep(2)
     space.counter('n').incr()
     const [gap, next] = await take(space.watch({ since: token }), 2)
     expect(gap).toMatchObject({ kind: 'gap', cause: 'pruned' })
     expect(next).toMatchObject({ kind: 'change', key: 'n' })
-    expect(() => space.watch({ since: 'nonsense' })).toThrow(refusedAs('invalid_token'))
+    expect(() => space.watch({ since: 'nonsense' })).toThrow(errorWithCode('invalid_token'))
   })
 
   test('[W6] after a restore from a backup, a later token gives a gap', async () => {
@@ -434,7 +434,7 @@ describe('watching', () => {
     expect((await space.watch({ since: token }).next()).value).toMatchObject({ kind: 'gap', cause: 'restored' })
   })
 
-  test('[W6] this also applies to a token from the middle of a transaction', async () => {
+  test('[W6] after a restore from a backup, a token from the middle of a transaction also gives a gap', async () => {
     const store = openMemoryStore()
     const first = await open(store)
     first.space('s').counter('n').incr()
@@ -506,7 +506,7 @@ describe('time', () => {
     expect(history.map(({ reason }) => reason)).toEqual([undefined, 'expired'])
   })
 
-  test('[T1] values expire within a minute after the clock has jumped forward, as after the sleep of a host', async () => {
+  test('[T1] values expire within a minute after the clock has jumped forward, as after a host suspend', async () => {
     vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout'] })
     onTestFinished(() => void vi.useRealTimers())
     let aheadMs = 0
@@ -580,7 +580,7 @@ describe('time', () => {
 })
 
 describe('listing', () => {
-  test('[L1] large entries that change during a listing are listed, and not mistaken for damage', async () => {
+  test('[L1] large entries that change during a listing are listed, and not mistaken for corruption', async () => {
     await using node = await open(openMemoryStore(), { cacheBytes: 1 })
     const space = node.space('s')
     const elements = (from: number): string[] => Array.from({ length: 800 }, (_, i) => `element ${from + i}`)
@@ -627,7 +627,7 @@ describe('spaces', () => {
     await node.flush()
     expect(await node.deleteSpace('s')).toBe(true)
     expect(await node.deleteSpace('s')).toBe(false)
-    expect(() => space.record('k1').get()).toThrow(refusedAs('space_deleted'))
+    expect(() => space.record('k1').get()).toThrow(errorWithCode('space_deleted'))
     let rows = 0
     for await (const page of store.range({ gte: Uint8Array.of(5), lt: Uint8Array.of(0x0c) })) rows += page.length
     expect(rows).toBe(0)
@@ -669,8 +669,8 @@ describe('spaces', () => {
   })
 })
 
-describe('arguments of programs', () => {
-  test('a schema does not refuse a write because of another field that was invalid before', async () => {
+describe('argument validation', () => {
+  test('a schema does not reject a write because another field was already invalid', async () => {
     await using node = await open(openMemoryStore())
     node.space('s').record('r').set({ a: 1, c: 1 })
     const schema = z.strictObject({ a: z.string(), b: z.number().optional() })
@@ -682,27 +682,27 @@ describe('arguments of programs', () => {
     expect(record.get().value).toEqual({ a: 'x', b: 5, c: 1 })
   })
 
-  test('hold() is refused in a transaction, and leaves no claim', async () => {
+  test('hold() is rejected in a transaction, and leaves no claim', async () => {
     await using node = await open(openMemoryStore())
     const space = node.space('s')
-    expect(() => space.transact((tx) => void tx.claim('c').hold(() => 1))).toThrow('not possible in a transaction')
+    expect(() => space.transact((tx) => void tx.claim('c').hold(() => 1))).toThrow('cannot be used in a transaction')
     expect(space.claim('c').get().exists).toBe(false)
   })
 
   test('adding an existing value with ttlMs does not shorten its life', async () => {
     await using node = await open(openMemoryStore())
     const space = node.space('s')
-    const brief = space.as({ ttlMs: 60_000 })
+    const expiring = space.as({ ttlMs: 60_000 })
     space.set('members').add('x')
     space.flag('paused').enable()
-    expect([brief.set('members').add('x').changed, brief.flag('paused').enable().changed]).toEqual([false, false])
-    // What ends sooner is prolonged.
-    expect(brief.set('members').add('y').changed).toBe(true)
+    expect([expiring.set('members').add('x').changed, expiring.flag('paused').enable().changed]).toEqual([false, false])
+    // A value that would expire sooner is extended.
+    expect(expiring.set('members').add('y').changed).toBe(true)
     expect(space.as({ ttlMs: 120_000 }).set('members').add('y').changed).toBe(true)
     expect(space.set('members').add('y').changed).toBe(true)
   })
 
-  test('an unknown option is refused', async () => {
+  test('an unknown option is rejected', async () => {
     await using node = await open(openMemoryStore())
     const typo = { win: 'disable' } as object
     expect(() => node.space('s').flag('f').disable(typo)).toThrow('win is not an option')

@@ -2,17 +2,20 @@
  * The replicated record of which arbiter a space uses for exclusive work. A node whose arbiter has a different id must
  * not use it.
  */
-import { asList } from '../base/value.ts'
-import { rootPath } from '../crdt/merge-cell.ts'
-import type { CrdtType } from '../crdt/type.ts'
-import { tryDecodeValue } from '../base/msgpack.ts'
+import { asList } from '../base/encoding/value.ts'
+import { rootPath } from '../crdt/cell-model-and-merge.ts'
+import type { CrdtType } from '../crdt/crdt-type-interface.ts'
+import { tryDecodeValue } from '../base/encoding/msgpack.ts'
 import type { Committed, Replica } from './replica.ts'
 import type { Space } from './space.ts'
 
 export interface ArbiterId {
-  /** Random. Also stored in the arbiter's own storage. */
+  /** A random id, which is also stored in the arbiter's own storage. */
   readonly id: string
-  /** This arbiter's locks have higher numbers, so locks from a former arbiter are never mistaken for its own. */
+  /**
+   * The arbiter numbers the locks that it grants. All of this arbiter's lock numbers are above this value, so that a
+   * lock granted by a former arbiter is never mistaken for a current one.
+   */
   readonly from: number
 }
 

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { prng } from '../base/prng.ts'
-import type { CrdtType, TypeOperation } from '../crdt/type.ts'
+import type { CrdtType, TypeOperation } from '../crdt/crdt-type-interface.ts'
 import { types } from '../crdt/types/all-types.ts'
 import type { Replica } from './replica.ts'
 import { MapRows, commit, openReplica } from '../../test/support/replica/rows.test-kit.ts'

@@ -1,20 +1,23 @@
-/** An entry in memory: a page of its live cells in the format of its row, or chunks of cells if the entry is large. */
+/**
+ * An entry in memory. A small entry holds its live cells in one buffer, encoded as in its row on disk. A large entry
+ * holds them in several chunks.
+ */
 import { limits } from '../base/limits.ts'
-import { Writer } from '../base/msgpack.ts'
-import type { RowReader, RowSink } from '../base/rows.ts'
-import { cellKey, nextVersion, type Entry } from '../crdt/change.ts'
-import type { Path, Siblings, TypeId } from '../crdt/merge-cell.ts'
-import type { Latest } from '../crdt/latest.ts'
-import type { Cells } from '../crdt/type.ts'
-import { Chunks } from './chunks.ts'
-import { Memos } from './memos.ts'
-import { CellPage, type StoredSibling } from './page.ts'
+import { Writer } from '../base/encoding/msgpack.ts'
+import type { RowReader, RowSink } from '../base/row-interfaces.ts'
+import { cellKey, nextVersion, type Entry } from '../crdt/change-set.ts'
+import type { Path, Siblings, TypeId } from '../crdt/cell-model-and-merge.ts'
+import type { SiblingSummary } from '../crdt/sibling-summary.ts'
+import type { Cells } from '../crdt/crdt-type-interface.ts'
+import { Chunks } from './entry-chunks.ts'
+import { Memos } from './entry-memos.ts'
+import { CellPage, type StoredSibling } from './cell-page.ts'
 import { KeyWriter, Views, table } from './row-keys.ts'
 import type { SpaceBase } from './space-base.ts'
 
 export interface EntryOwner extends Pick<SpaceBase, 'number' | 'rows' | 'origins' | 'agents'> {
   forget(entry: StoredEntry): void
-  /** Called when the entry has loaded more data, which increases its weight. */
+  /** Called when the entry has loaded more data, so that the cache can count the additional memory. */
   weigh(entry: StoredEntry): void
 }
 
@@ -22,7 +25,10 @@ const keys = new KeyWriter()
 const row = new Writer()
 const views = new Views()
 
-/** The first byte of a row that holds a directory of chunks. No cell begins with it. */
+/**
+ * The first byte of a large entry's row, which lists the entry's chunks instead of holding cells. No encoded cell
+ * begins with this byte.
+ */
 const directoryTag = 0xc0
 
 const emptyBytes = new Uint8Array(0)
@@ -36,19 +42,22 @@ const entryWeight = 300
 export class StoredEntry extends CellPage implements Entry {
   readonly key: string
   readonly hash: number
-  /** Set when the entry is used again, cleared when the cache's hand passes it. */
+  /** Set when the entry is used again, and cleared when the cache's eviction pass reaches it. */
   used = false
   #chunks: Chunks | undefined = undefined
   #memos: Memos | undefined = undefined
-  /** The types in the page; undefined until the first request. */
+  /** The CRDT types of the cells of an entry without chunks. Computed on first use. */
   #types: readonly TypeId[] | undefined = undefined
   version: number = nextVersion()
-  /** The batch that will carry the last change. The entry may leave the cache once that batch is stored. */
+  /**
+   * The number of the batch that writes the entry's last change to disk. The entry may leave the cache once that batch
+   * is stored.
+   */
   dirtyIn = 0
-  /** The snapshot merge that has been applied to this entry; see adoption.ts. */
-  adoption: object | undefined = undefined
+  /** The snapshot merge that has been applied to this entry; see snapshot-merge.ts. */
+  snapshotMerge: object | undefined = undefined
   readonly #owner: EntryOwner
-  /** The weight that the cache has counted for this entry. */
+  /** The memory, in bytes, that the cache has counted for this entry. */
   weighed = 0
   /** True if the entry is in the cache's main ring, false if it is in the small ring, where entries start. */
   kept = false
@@ -63,7 +72,7 @@ export class StoredEntry extends CellPage implements Entry {
   }
 
   /** Creates an uncached entry that reads its chunks from `rows`. */
-  static apart({ number, origins, agents }: EntryOwner, rows: RowReader, key: string, hash: number): StoredEntry {
+  static detached({ number, origins, agents }: EntryOwner, rows: RowReader, key: string, hash: number): StoredEntry {
     return new StoredEntry({ number, rows, origins, agents, forget: () => {}, weigh: () => {} }, key, hash)
   }
 
@@ -72,7 +81,7 @@ export class StoredEntry extends CellPage implements Entry {
    * yet.
    */
   copy(rows: RowReader): StoredEntry {
-    const copy = StoredEntry.apart(this.#owner, rows, this.key, this.hash)
+    const copy = StoredEntry.detached(this.#owner, rows, this.key, this.hash)
     if (this.#chunks === undefined) copy.hold(this.bytes)
     else copy.#chunks = this.#chunks.copy(copy.#owner)
     return copy
@@ -99,7 +108,7 @@ export class StoredEntry extends CellPage implements Entry {
     this.release()
   }
 
-  /** Frees the memos that types keep for this entry. Its cells stay. */
+  /** Frees the values that CRDT types have memoized for this entry. Its cells stay in memory. */
   release(): void {
     this.#memos?.release()
   }
@@ -118,7 +127,8 @@ export class StoredEntry extends CellPage implements Entry {
   }
 
   changedSince(version: number): readonly string[] | undefined {
-    // A later version belongs to changes that a transaction has staged.
+    // The caller's version is higher than the entry's if it was read from a transaction's uncommitted changes. Those
+    // changes are not recorded here, so the answer is unknown.
     return version > this.version ? undefined : this.#memos?.since(version)
   }
 
@@ -131,13 +141,19 @@ export class StoredEntry extends CellPage implements Entry {
     return this.#chunks === undefined ? this.cell(name, this.#owner) : this.#chunks.cell(name)
   }
 
-  /** Returns the cells in order, starting at `name`. A non-empty name also restricts them to its type. */
+  /**
+   * Returns the cells in name order, starting at `name`. If `name` is not empty, only cells of the same CRDT type as
+   * `name` are returned.
+   */
   cellsFrom(name: string): Iterable<readonly StoredSibling[]> {
     return this.#chunks === undefined ? this.from(name, this.#owner) : this.#chunks.from(name)
   }
 
-  /** The latest siblings of a type. Undefined for a small entry, which is quick to search. */
-  latest(type: TypeId): Latest | undefined {
+  /**
+   * Returns a summary of the latest siblings of one CRDT type. Returns undefined for an entry without chunks, which is
+   * small enough to search directly.
+   */
+  latest(type: TypeId): SiblingSummary | undefined {
     return this.#chunks?.latest(type)
   }
 
@@ -166,19 +182,22 @@ export class StoredEntry extends CellPage implements Entry {
   }
 
   /** Whether nearly everything that a read or write of this entry needs is in memory. */
-  get isAtHand(): boolean {
-    return this.#chunks?.isAtHand ?? true
+  get isLoaded(): boolean {
+    return this.#chunks?.isLoaded ?? true
   }
 
-  bring(hasTime: () => boolean): boolean {
-    return this.#chunks?.bring(hasTime) ?? true
+  preload(hasTime: () => boolean): boolean {
+    return this.#chunks?.preload(hasTime) ?? true
   }
 
   get heldBytes(): number {
     return this.sizeBytes + (this.#chunks?.heldBytes ?? 0)
   }
 
-  /** Returns all live siblings, or those in the cells that `cellsFrom(name)` yields. Used by clears. */
+  /**
+   * Returns all live siblings, or only those in the cells that `cellsFrom(name)` yields. Used to apply a delta that
+   * clears an entry.
+   */
   siblings(name: string = ''): StoredSibling[] {
     return [...this.cellsFrom(name)].flat()
   }
@@ -274,7 +293,7 @@ class EntryCells implements Cells {
     return this.#entry.last(this.#type, count)?.map(withPath)
   }
 
-  latest(): Latest | undefined {
+  latest(): SiblingSummary | undefined {
     return this.#entry.latest(this.#type)
   }
 

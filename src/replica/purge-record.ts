@@ -1,11 +1,14 @@
-/** The replicated record of purges: which entries, up to which dots, and which nodes have completed them. */
-import { fromBinaryString, toHex } from '../base/bytes.ts'
-import { asList, type Value } from '../base/value.ts'
-import { pathOf, rootPath } from '../crdt/merge-cell.ts'
-import { originToBytes, type Dot, type OriginId, type ReadonlyVector, type Vector } from '../crdt/dot.ts'
-import type { Cells, CrdtType } from '../crdt/type.ts'
-import { digestOf } from '../base/digest.ts'
-import { tryDecodeValue } from '../base/msgpack.ts'
+/**
+ * The replicated record of purges. It names the purged entries, the version vector up to which their writes are erased,
+ * and the nodes that have completed each purge.
+ */
+import { fromBinaryString, toHex } from '../base/encoding/bytes.ts'
+import { asList, type Value } from '../base/encoding/value.ts'
+import { pathOf, rootPath } from '../crdt/cell-model-and-merge.ts'
+import { originToBytes, type Dot, type OriginId, type ReadonlyVector, type Vector } from '../crdt/version-vector.ts'
+import type { Cells, CrdtType } from '../crdt/crdt-type-interface.ts'
+import { digestOf } from '../base/encoding/value-digest.ts'
+import { tryDecodeValue } from '../base/encoding/msgpack.ts'
 
 /** The prefix of the purge records, one for each purged key. */
 export const purgePrefix = '\u0000purge/'
@@ -14,7 +17,10 @@ export function purgeKey(key: string): string {
   return purgePrefix + digestOf(key)
 }
 
-/** A request to all nodes to remove every value that the deltas covered by `upTo` wrote to these entries. */
+/**
+ * A request to all nodes to erase the values that were written to the entries `keys` by any delta within the version
+ * vector `upTo`.
+ */
 export interface Purge {
   readonly dot: Dot
   readonly keys: readonly string[]
@@ -27,19 +33,23 @@ export interface PurgeReading {
   readonly done: ReadonlyMap<string, readonly Dot[]>
 }
 
-/** Origins and sequence numbers per cell. Longer lists span several cells. Untuned; leaves room for a thousand keys. */
+/**
+ * A purge's version vector is stored as a flat list of origins and sequence numbers, with at most this many items per
+ * cell. A longer list spans several cells. Untuned; leaves room in the cell for a thousand keys.
+ */
 const maxItemsPerCell = 2 * 4096
 
 export const purgeType: CrdtType<PurgeReading> = {
   id: 203,
   name: 'purge',
-  merge: 'all that were begun, and each node that has done them',
+  merge: 'the union of all purges, and of the nodes that have completed them',
   operations: {
     begin: {
       parameters: ['keys', 'upTo'],
       run(cells, change, args) {
         const seen = args['upTo'] as ReadonlyVector
-        // Earlier versions of Skein read only textual origins, and would treat a purge with binary ones as done.
+        // Write origins as text if they fit in one cell. Earlier versions of Skein cannot read binary origins, and
+        // would treat such a purge as done.
         const fitsOneCell = 2 * seen.size <= maxItemsPerCell
         const upTo = [...seen].flatMap(([origin, seq]): Value[] => [fitsOneCell ? origin : originToBytes(origin), seq])
         change.put(rootPath, [args['keys'] as Value, upTo.slice(0, maxItemsPerCell)])
@@ -47,7 +57,7 @@ export const purgeType: CrdtType<PurgeReading> = {
         for (; part * maxItemsPerCell < upTo.length; part++) {
           change.put(pathOf([part]), upTo.slice(part * maxItemsPerCell, (part + 1) * maxItemsPerCell))
         }
-        // Remove the remaining cells of the previous purge.
+        // If the previous purge of this key spanned more cells than this one, remove the extra cells.
         for (; cells.get(pathOf([part])).length > 0; part++) change.remove(pathOf([part]))
         return undefined
       },
@@ -56,7 +66,7 @@ export const purgeType: CrdtType<PurgeReading> = {
       parameters: ['node', 'dots', 'at'],
       run(_, change, args) {
         const dots = (args['dots'] as readonly Dot[]).flatMap(({ origin, seq }) => [origin, seq])
-        // A node that must purge again, after an older directory was restored, reports it again.
+        // A node may report the same purge twice: after an older data directory is restored, it must purge again.
         change.put(pathOf([args['node']]), [args['at'] as number, ...dots])
         return undefined
       },
@@ -69,7 +79,10 @@ export const purgeType: CrdtType<PurgeReading> = {
 function readPurges(cells: Cells): PurgeReading {
   const purges: Purge[] = []
   const done = new Map<string, Dot[]>()
-  /** Origins that did not fit in the root cell, by the delta that wrote them. Their cells sort first. */
+  /**
+   * The parts of each purge's version vector that did not fit in the root cell, keyed by the dot of the delta that
+   * wrote them. Their cells sort before the root cell, so they are read first.
+   */
   const overflow = new Map<string, Dot[]>()
   for (const [path, siblings] of cells.all()) {
     for (const { origin, seq, value } of siblings) {

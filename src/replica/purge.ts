@@ -1,19 +1,22 @@
 /**
- * A purge erases from this node all values that the covered deltas wrote to a set of entries. Replicated state changes
- * only through an ordinary delta, which deletes the live cells and records the purge. The values must also be erased
- * from this node's log. The log must still prove its hash chain, for which the chain hashes suffice, so a redacted
- * remainder of each affected delta stays. See docs/internals/decisions/purge.md.
+ * Erases all values that were written to a set of entries, up to a given version vector. A purge has two steps:
+ *
+ * 1. One ordinary delta deletes the live cells and records the purge. It replicates like any other delta.
+ * 2. Each node erases the values from its own log, by replacing each affected delta with a redacted copy. The copy
+ *    keeps the delta's chain hash, so the log's hash chain can still be checked.
+ *
+ * See docs/internals/decisions/purge.md.
  */
 import { decodeDelta, encodeDelta, type Delta } from '../crdt/delta.ts'
-import type { Dot } from '../crdt/dot.ts'
+import type { Dot } from '../crdt/version-vector.ts'
 import { typeOf } from '../crdt/types/all-types.ts'
 import { purgeKey, purgeType, type Purge } from './purge-record.ts'
 import type { Committed, Replica, WriteOptions } from './replica.ts'
 import type { Space } from './space.ts'
 
 /**
- * Bytes of deltas examined per step, and the fixed cost of each delta in bytes. Untuned; a step takes a few
- * milliseconds.
+ * One step of a purge examines about `stepBytes` of deltas. Each delta counts as its size plus `deltaWeight`, for its
+ * fixed cost. Untuned; a step takes a few milliseconds.
  */
 const stepBytes = 131_072
 const deltaWeight = 512
@@ -53,7 +56,8 @@ export function recordPurgesDone(
 }
 
 /**
- * Erases the values from the log. After each step, yields the number of deltas rewritten, so that other work can run.
+ * Erases the purged values from the delta log. The generator pauses after each step so that other work can run, and
+ * yields the number of deltas that the step rewrote.
  */
 export function* purgeLog(space: Space, { keys, upTo }: Purge): Generator<number, void, void> {
   const purged = new Set(keys)
@@ -62,7 +66,7 @@ export function* purgeLog(space: Space, { keys, upTo }: Purge): Generator<number
     let changed = 0
     let readBytes = 0
     for (let seq = log.floor; seq <= Math.min(log.storedSeq, upTo.get(origin) ?? 0); seq++) {
-      const row = log.remains(seq)
+      const row = log.entryOrRemainder(seq)
       const delta = row && decodeDelta(origin, seq, row.body)
       if (delta !== undefined && delta.writes.some(({ key }) => purged.has(key))) {
         log.purge(seq, remainder(delta, purged))
@@ -80,7 +84,11 @@ export function* purgeLog(space: Space, { keys, upTo }: Purge): Generator<number
   }
 }
 
-/** Keeps time, link, context, agent, and the writes to other entries. A clear marks each purged entry; it is never applied. */
+/**
+ * Returns a copy of a delta without its reason and without its writes to the purged entries. The copy keeps the time,
+ * chain hash, causal context, agent, and the writes to other entries. It marks each purged entry with a clear
+ * operation, which is never applied.
+ */
 function remainder(delta: Delta, purged: ReadonlySet<string>): Uint8Array {
   const touched = new Set(delta.writes.filter(({ key }) => purged.has(key)).map(({ key }) => key))
   const clears = delta.clears.filter(({ key }) => !touched.has(key))

@@ -2,11 +2,11 @@ import { describe, expect, test, vi } from 'vitest'
 import { limits } from '../base/limits.ts'
 import { prng } from '../base/prng.ts'
 import { State } from '../../test/support/crdt/state.test-model.ts'
-import { decodeDelta, encodeDelta, linkTo, type CellWrite, type Delta } from '../crdt/delta.ts'
-import type { Dot, OriginId } from '../crdt/dot.ts'
+import { decodeDelta, encodeDelta, chainHashWords, type CellWrite, type Delta } from '../crdt/delta.ts'
+import type { Dot, OriginId } from '../crdt/version-vector.ts'
 import { set } from '../crdt/types/set.ts'
 import { register } from '../crdt/types/register.ts'
-import { missingDeltas } from './catch-up.ts'
+import { missingDeltas } from './missing-deltas.ts'
 import type { ReceiveOutcome, Replica } from './replica.ts'
 import type { Space } from './space.ts'
 import { MapRows, bodyOf, commit, faults, openReplica } from '../../test/support/replica/rows.test-kit.ts'
@@ -36,7 +36,7 @@ function pair(): [Replica, Space, Replica, Space] {
   return [one, one.open('s'), two, two.open('s')]
 }
 
-describe('the waiting room', () => {
+describe('the causal buffer', () => {
   test('[R13] a delta that arrives early is applied once its predecessors are there', () => {
     const [one, x, two, y] = pair()
     const three = openReplica(new MapRows(), 'cccccccccccccccc')
@@ -45,18 +45,18 @@ describe('the waiting room', () => {
     const second = put(one, x, 'k', 2)
     expect([give(x, two, y, first), give(x, two, y, second)]).toEqual(['applied', 'applied'])
     const answer = put(two, y, 'k', 3)
-    // In reverse order: the answer follows both, and has another origin.
+    // In reverse order: the reply follows both, and has another origin.
     expect(give(y, three, z, answer)).toBe('held')
     expect(give(x, three, z, second)).toBe('held')
     expect(give(x, three, z, second)).toBe('known')
     expect(value(z, 'k')).toBeUndefined()
     expect(give(x, three, z, first)).toBe('applied')
     expect(value(z, 'k')).toBe(3)
-    expect(z.waiting.size).toBe(0)
+    expect(z.causalBuffer.size).toBe(0)
     expect(z.history.contextDigest()).toEqual(y.history.contextDigest())
   })
 
-  test('[R13] a waiting delta does not keep its packet in memory', () => {
+  test('[R13] a buffered delta does not keep its packet in memory', () => {
     const [one, x, two, y] = pair()
     const [first, second] = [put(one, x, 'k', 'first'), put(one, x, 'k', 'second')]
     const packet = new Uint8Array(10_000)
@@ -90,14 +90,14 @@ describe('the waiting room', () => {
         give(space, three, z, dot)
         expect(step).toBeLessThan(10_000)
       }
-      expect(z.waiting.size).toBe(0)
+      expect(z.causalBuffer.size).toBe(0)
       expect([...z.vector.values()].reduce((a, b) => a + b, 0)).toBe(30)
     }
   })
 
-  test('[R13] the waiting room is bounded over all spaces, and a delta that found no room can come again', () => {
+  test('[R13] the causal buffer is bounded over all spaces, and a delta that did not fit can be received again', () => {
     const [one, x, two, y] = pair()
-    const dots = Array.from({ length: limits.waitingDeltas + 2 }, (_, i) => put(one, x, 'k', i))
+    const dots = Array.from({ length: limits.causalBufferDeltas + 2 }, (_, i) => put(one, x, 'k', i))
     for (const dot of dots.slice(1, -1)) expect(give(x, two, y, dot)).toBe('held')
     const last = dots.at(-1) as Dot
     expect(give(x, two, y, last)).toBe('full')
@@ -111,9 +111,9 @@ describe('the waiting room', () => {
     put(one, x, 'k', 1)
     const second = put(one, x, 'k', 2)
     give(x, two, y, second)
-    expect(y.waiting.drop(nowMs - 1)).toEqual([])
-    expect(y.waiting.drop(nowMs)).toEqual([second])
-    expect(y.waiting.size).toBe(0)
+    expect(y.causalBuffer.drop(nowMs - 1)).toEqual([])
+    expect(y.causalBuffer.drop(nowMs)).toEqual([second])
+    expect(y.causalBuffer.size).toBe(0)
   })
 })
 
@@ -133,13 +133,13 @@ test('[C4.7] a later delta was applied over a gap, or twice by two routes (Autom
 test('[C4.19] one lost message let a cloud of dots grow without end, and peers were told about it: it is bounded and local', () => {
   const [one, x, two, y] = pair()
   const digest = y.history.contextDigest()
-  const dots = Array.from({ length: limits.waitingDeltas + 50 }, (_, i) => put(one, x, 'k', i))
+  const dots = Array.from({ length: limits.causalBufferDeltas + 50 }, (_, i) => put(one, x, 'k', i))
   for (const dot of dots.slice(1)) give(x, two, y, dot)
-  expect(y.waiting.size).toBe(limits.waitingDeltas)
+  expect(y.causalBuffer.size).toBe(limits.causalBufferDeltas)
   expect([y.vector.size, y.history.contextDigest()]).toEqual([0, digest])
   expect(missingDeltas(y, new Map(), 1e9).runs).toEqual([])
   give(x, two, y, dots[0] as Dot)
-  expect([...y.vector]).toEqual([[one.origin, limits.waitingDeltas + 1]])
+  expect([...y.vector]).toEqual([[one.origin, limits.causalBufferDeltas + 1]])
 })
 
 describe('void deltas', () => {
@@ -195,7 +195,7 @@ describe('void deltas', () => {
       origin,
       seq: 2,
       time: 2 ** 40,
-      ...linkTo(y.history.chainOf(origin)),
+      ...chainHashWords(y.history.chainOf(origin)),
       context: [],
       agent: 'a',
       reason: undefined,
@@ -245,7 +245,7 @@ describe('reports to peers', () => {
     expect(again.open('s').history.durableVector()).toEqual(new Map([[origin, 2]]))
   })
 
-  test('[R16] missing deltas are sent in an order in which they can be applied, wherever it is cut', () => {
+  test('[R16] missing deltas are sent in causal order, wherever the chunks end', () => {
     const random = prng(3)
     for (const maxBytes of [1, 100, 1000, 1e9]) {
       const rows = new MapRows()
@@ -306,7 +306,7 @@ describe('reports to peers', () => {
     const space = replica.open('s')
     for (let i = 0; i < 600; i++) put(replica, space, 'k', i)
     commit(replica, rows)
-    replica.prune(nowMs, { keepMs: 0, keepBytes: 0 })
+    replica.prune(nowMs, { retentionMs: 0, retentionBytes: 0 })
     expect(missingDeltas(space, new Map(), 1e9)).toEqual({ runs: [], sizeBytes: 0, more: false, below: true })
     expect(missingDeltas(space, space.vector, 1e9).below).toBe(false)
   })

@@ -1,16 +1,16 @@
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { describe, expect, test, vi } from 'vitest'
-import { toHex } from '../base/bytes.ts'
+import { toHex } from '../base/encoding/bytes.ts'
 import { limits } from '../base/limits.ts'
 import { prng, type Prng } from '../base/prng.ts'
-import { sameDot, type Sibling } from '../crdt/merge-cell.ts'
-import { cellKey, type ChangeSet } from '../crdt/change.ts'
+import { sameDot, type Sibling } from '../crdt/cell-model-and-merge.ts'
+import { cellKey, type ChangeSet } from '../crdt/change-set.ts'
 import { State } from '../../test/support/crdt/state.test-model.ts'
 import { decodeDelta } from '../crdt/delta.ts'
-import { originId, type Vector } from '../crdt/dot.ts'
-import { Latest } from '../crdt/latest.ts'
-import type { Cells, CrdtType } from '../crdt/type.ts'
+import { originId, type Vector } from '../crdt/version-vector.ts'
+import { SiblingSummary } from '../crdt/sibling-summary.ts'
+import type { Cells, CrdtType } from '../crdt/crdt-type-interface.ts'
 import { claim } from '../crdt/types/claim.ts'
 import { counter } from '../crdt/types/counter.ts'
 import { list } from '../crdt/types/list.ts'
@@ -20,7 +20,7 @@ import { register } from '../crdt/types/register.ts'
 import { set } from '../crdt/types/set.ts'
 import { typeOf } from '../crdt/types/all-types.ts'
 import { text } from '../crdt/types/text.ts'
-import type { NodeId } from '../wire/frame.ts'
+import type { NodeId } from '../wire/frame-types.ts'
 import { KeyWriter, entryKeyOf, spaceNumberOf, spaceRange, table, tableRange } from './row-keys.ts'
 import type { Replica } from './replica.ts'
 import type { Space } from './space.ts'
@@ -64,16 +64,16 @@ function read(space: Space, key: string, type: CrdtType): unknown {
   return type.read(space.entry(key).cells(type.id)).value
 }
 
-/** Sends the deltas that the other replica lacks, in the order in which they were applied. */
+/** Sends the deltas that the other replica is missing, in the order in which they were applied. */
 function deliver(from: Space, to: Replica, into: Space): number {
-  const missing: { place: number; origin: string; seq: number }[] = []
+  const missing: { localSeq: number; origin: string; seq: number }[] = []
   for (const log of from.logs.values()) {
     for (let seq = (into.vector.get(log.origin) ?? 0) + 1; seq <= log.seq; seq++) {
       const entry = log.entry(seq)
-      if (entry !== undefined) missing.push({ place: entry.place, origin: log.origin, seq })
+      if (entry !== undefined) missing.push({ localSeq: entry.localSeq, origin: log.origin, seq })
     }
   }
-  missing.sort((a, b) => a.place - b.place)
+  missing.sort((a, b) => a.localSeq - b.localSeq)
   for (const { origin, seq } of missing) {
     const body = bodyOf(from, origin, seq)
     expect(to.receive(into, { origin: origin as never, seq }, body, nowMs)).toBe('applied')
@@ -139,7 +139,7 @@ describe('one replica', () => {
     expect(write(replica, space, 'a', counter, 'incr', { by: 1 }).dot?.seq).toBe(2)
   })
 
-  test('[R4] a transaction inside a transaction is refused', () => {
+  test('[R4] a transaction inside a transaction is rejected', () => {
     const replica = openReplica(new MapRows())
     const space = replica.open('s')
     expect(() =>
@@ -164,8 +164,8 @@ describe('one replica', () => {
     const again = openReplica(rows, undefined, { rows: counted })
     const space = again.open('tasks')
     expect(read(space, 'task-99', register)).toBe(99)
-    for (const [key, row] of rows.list(spaceRange(table.leaf, space.number))) space.tree.tell(key, row)
-    space.tree.knowRows()
+    for (const [key, row] of rows.list(spaceRange(table.leaf, space.number))) space.tree.loadLeaf(key, row)
+    space.tree.markRowsComplete()
     reads = 0
     for (let i = 0; i < 500; i++) write(again, space, `new-${i}`, register, 'set', { value: i })
     expect(reads).toBeLessThan(10)
@@ -217,7 +217,7 @@ describe('one replica', () => {
     for (let i = 0; i < 1000; i++) remove(replica, space, `k-${i}`)
     remove(replica, space, 'big')
     commit(replica, rows)
-    while (replica.prune(nowMs + 1e9, { keepMs: 0, keepBytes: 1e12 }).more) commit(replica, rows)
+    while (replica.prune(nowMs + 1e9, { retentionMs: 0, retentionBytes: 1e12 }).more) commit(replica, rows)
     commit(replica, rows)
     for (const each of [table.entry, table.chunk, table.leaf, table.log, table.segment, table.expiry]) {
       expect(rowsIn(rows, each)).toBe(0)
@@ -234,16 +234,16 @@ describe('one replica', () => {
     const space = replica.open('s')
     for (let i = 0; i < 1024; i++) write(replica, space, 'k', register, 'set', { value: i }, nowMs + i)
     const log = space.logs.get(replica.origin)!
-    expect(replica.prune(nowMs + 1e9, { keepMs: 0, keepBytes: 0 }).more).toBe(false)
+    expect(replica.prune(nowMs + 1e9, { retentionMs: 0, retentionBytes: 0 }).more).toBe(false)
     expect(log.floor).toBe(1)
     commit(replica, rows)
-    replica.prune(nowMs + 1024, { keepMs: 512, keepBytes: 1e9 })
+    replica.prune(nowMs + 1024, { retentionMs: 512, retentionBytes: 1e9 })
     expect(log.floor).toBe(513)
     commit(replica, rows)
     const again = openReplica(rows)
     const reloaded = again.open('s')
     expect(reloaded.logs.get(replica.origin)!.floor).toBe(513)
-    again.prune(nowMs + 1024, { keepMs: 1e9, keepBytes: 20_000 })
+    again.prune(nowMs + 1024, { retentionMs: 1e9, retentionBytes: 20_000 })
     expect(reloaded.logs.get(replica.origin)!.floor).toBe(769)
     commit(again, rows)
     expect(faults(rows, reloaded)).toEqual([])
@@ -261,32 +261,32 @@ describe('one replica', () => {
       dead.push([id as NodeId, new Map(space.vector)])
     }
     commit(replica, rows)
-    replica.cut.roster = dead.map(([node]) => node)
-    for (const [node, vector] of dead) replica.cut.note(space.id, node, vector)
-    const asked = vi.spyOn(replica.cut, 'storedBy')
-    replica.prune(nowMs + 100, { keepMs: 1000, keepBytes: 1e9 })
+    replica.frontier.roster = dead.map(([node]) => node)
+    for (const [node, vector] of dead) replica.frontier.note(space.id, node, vector)
+    const asked = vi.spyOn(replica.frontier, 'storedBy')
+    replica.prune(nowMs + 100, { retentionMs: 1000, retentionBytes: 1e9 })
     expect(asked).not.toHaveBeenCalled()
-    replica.prune(nowMs + 1000, { keepMs: 0, keepBytes: 1e9 })
+    replica.prune(nowMs + 1000, { retentionMs: 0, retentionBytes: 1e9 })
     expect(Array.from(space.logs.values(), ({ floor }) => floor)).toEqual([2, ...Array.from({ length: 99 }, () => 1)])
     expect(asked.mock.calls.length).toBeLessThan(300)
   })
 
   test('[R7] a log that must stay above its size limit is not examined at every commit', () => {
     const rows = new MapRows()
-    const replica = openReplica(rows, undefined, { retention: { keepMs: 1e12, keepBytes: 10_000 } })
+    const replica = openReplica(rows, undefined, { retention: { retentionMs: 1e12, retentionBytes: 10_000 } })
     const space = replica.open('s')
-    replica.cut.roster = ['0'.repeat(16) as NodeId]
-    const looks: number[] = []
+    replica.frontier.roster = ['0'.repeat(16) as NodeId]
+    const checks: number[] = []
     for (let i = 0; i < 1000; i++) {
       write(replica, space, 'k', register, 'set', { value: i })
       commit(replica, rows)
       if (!replica.overfull) continue
-      looks.push(i)
+      checks.push(i)
       replica.prune(nowMs)
     }
     expect([space.history.logBytes > 20_000, space.logs.get(replica.origin)?.floor]).toEqual([true, 1])
-    expect(looks.length).toBeLessThan(500)
-    expect(looks.length).toBeGreaterThan(50)
+    expect(checks.length).toBeLessThan(500)
+    expect(checks.length).toBeGreaterThan(50)
   })
 
   test('[R8] an expiry deletes exactly the expired dot, once', () => {
@@ -425,7 +425,7 @@ describe('a received delta', () => {
 })
 
 describe('missing rows', () => {
-  test('[R11] are reported as damage: the write is refused, and nothing more reaches the disk', () => {
+  test('[R11] are reported as corruption: the write is rejected, and nothing more reaches the disk', () => {
     const rows = new MapRows()
     const replica = openReplica(rows)
     const space = replica.open('s')
@@ -434,7 +434,7 @@ describe('missing rows', () => {
     for (const [key] of rows.list(tableRange(table.leaf))) rows.del(key)
     const again = openReplica(rows)
     const reopened = again.open('s')
-    const damaged: unknown = expect.objectContaining({ code: 'store_damaged' })
+    const damaged: unknown = expect.objectContaining({ code: 'store_corrupt' })
     const before = rows.clone()
     expect(() => write(again, reopened, 'k1', register, 'set', { value: 'new' })).toThrow(damaged)
     expect(() => write(again, reopened, 'other', register, 'set', { value: 'new' })).toThrow(damaged)
@@ -488,7 +488,7 @@ describe('bugs that other stores shipped', () => {
     expect(space.logs.get(replica.origin)?.storedSeq).toBe(0)
     const next = replica.takeBatch(new MapRows())
     write(replica, space, 'c', register, 'set', { value: 3 })
-    expect(replica.mayTake).toBe(false)
+    expect(replica.canTakeBatch).toBe(false)
     replica.stored(batch)
     expect(space.logs.get(replica.origin)?.storedSeq).toBe(1)
     // It is in the log, but on no disk yet.
@@ -524,7 +524,7 @@ describe('bugs that other stores shipped', () => {
     expect(now!.time).toBeGreaterThan((nowMs + 60_000) * 2048)
   })
 
-  test('[C4.12] one clock a day ahead wins every write (cachapa/crdt): a write that saw it wins over it, and none is refused', () => {
+  test('[C4.12] one clock a day ahead wins every write (cachapa/crdt): a write that saw it wins over it, and none is rejected', () => {
     const [a, b] = [new MapRows(), new MapRows()]
     const ahead = openReplica(a, 'aaaaaaaaaaaaaaaa')
     const sane = openReplica(b, 'bbbbbbbbbbbbbbbb')
@@ -697,7 +697,7 @@ test('the newest value of a large entry is found without reading all of it, afte
     if (random.chance(0.1)) commit(replica, rows)
     const cells = space.entry('k').cells(set.id)
     const found = cells.latest?.()
-    const all = new Latest()
+    const all = new SiblingSummary()
     for (const [path, siblings] of cells.all()) all.addCell(cellKey(set.id, path), siblings)
     if (step > 50 && step < 300) expect(found).toBeDefined()
     if (found === undefined) continue
@@ -746,7 +746,7 @@ function story(seed: number): void {
   const all = [...space.logs.values()].flatMap((log) =>
     Array.from({ length: log.seq }, (_, i) => ({ origin: log.origin, seq: i + 1, ...log.entry(i + 1)! })),
   )
-  for (const { origin, seq, body } of all.sort((a, b) => a.place - b.place))
+  for (const { origin, seq, body } of all.sort((a, b) => a.localSeq - b.localSeq))
     oracle.apply(decodeDelta(origin, seq, body))
   expect(toHex(oracle.encode())).toBe(snapshots[0])
   expect(cellsOf(rows, space).length).toBe([...oracle.cells()].length)
@@ -797,7 +797,7 @@ describe('a list that follows its cells', () => {
     expect(followed).toEqual(read(openReplica(rows).open('s'), 'k', list))
   }
 
-  test('reads like one that was built anew', () => {
+  test('reads like one that was rebuilt from scratch', () => {
     for (const seed of seeds(12, 60)) edit(seed)
   })
 
@@ -886,7 +886,7 @@ describe('a list that follows its cells', () => {
 })
 
 describe('random histories', () => {
-  test('[R10] equal vectors, equal bytes, equal to the definition', () => {
+  test('[R10] equal version vectors give equal bytes, equal to the reference model', () => {
     for (const seed of seeds(50, 400)) {
       try {
         story(seed)

@@ -4,27 +4,27 @@
  *
  * | table | rest of the key | value |
  * | --- | --- | --- |
- * | meta | name | see `src/node/storage/node-of-store.ts` |
+ * | meta | name | see `src/node/storage/node-id-row.ts` |
  * | origin, agent | number | the name that the number identifies |
  * | space | number | name, generation, Merkle root, counters |
  * | entry | space, key | cells, or the directory of their chunks |
  * | chunk | space, key length, key, chunk number | cells |
- * | context | space, number | a context that others build on; see anchors.ts |
+ * | context | space, number | a context that others build on; see context-anchors.ts |
  * | writer | space, origin number | sequence, chain, log floor, context |
  * | log | space, origin number, sequence | position in the local apply order, delta |
  * | segment | space, origin number, first sequence | summary of 256 deltas, for pruning |
  * | leaf | space, leaf number | count and sum |
- * | expiry | space, time, key length, key, cell, origin number, sequence | empty |
- * | adoption | space, part | state of a snapshot transfer or merge; see adoption.ts |
+ * | expiry | space, time, key length, key, cell, origin, sequence | empty |
+ * | snapshotMerge | space, part | state of a snapshot transfer or merge; see snapshot-merge.ts |
  * | staged | space, 0, chunk number | a chunk of the snapshot's cells |
  * | staged | space, 1, key | empty; marks an entry as merged with the snapshot |
  * | evidence | space, number | deltas that version 0.2 kept after a fork; removed at the next start |
  * | local | name | node-local data of a driver, written in the same batch as the related change |
- * | trail | space, origin number | chain hashes from before the log; see log.ts |
+ * | trail | space, origin number | chain hashes from before the log; see origin-delta-log.ts |
  * | index | space, index number, row | a secondary index; see secondary-index.ts |
  */
-import { fromUtf8, utf8 } from '../base/bytes.ts'
-import type { RowRange } from '../base/rows.ts'
+import { fromUtf8, utf8 } from '../base/encoding/bytes.ts'
+import type { RowRange } from '../base/row-interfaces.ts'
 
 export const table = {
   meta: 0x01,
@@ -38,7 +38,7 @@ export const table = {
   segment: 0x09,
   leaf: 0x0a,
   expiry: 0x0b,
-  adoption: 0x0c,
+  snapshotMerge: 0x0c,
   staged: 0x0d,
   evidence: 0x0e,
   local: 0x0f,
@@ -55,7 +55,7 @@ export const tablesToOpen: readonly number[] = [
   table.context,
   table.writer,
   table.segment,
-  table.adoption,
+  table.snapshotMerge,
 ]
 
 export const tablesOfSpace: readonly number[] = [
@@ -66,7 +66,7 @@ export const tablesOfSpace: readonly number[] = [
   table.segment,
   table.leaf,
   table.expiry,
-  table.adoption,
+  table.snapshotMerge,
   table.staged,
   table.evidence,
   table.trail,
@@ -76,7 +76,9 @@ export const tablesOfSpace: readonly number[] = [
 
 const encoder = new TextEncoder()
 
-/** Space numbers from here on take six bytes of a row key; lower ones take one or two. */
+/**
+ * The numeric id of a space takes six bytes of a row key if it is at least this value, and one or two bytes otherwise.
+ */
 const minLongNumber = 0x7fff
 
 /** Cached views of the start of a reused buffer: creating a typed array costs more than copying a short row. */
@@ -106,7 +108,7 @@ export class KeyWriter {
     return this
   }
 
-  /** Appends a space number in as few bytes as possible, preserving numeric order. */
+  /** Appends the numeric id of a space in as few bytes as possible, preserving numeric order. */
   short(value: number): this {
     const bytes = this.#bytes
     if (value >= minLongNumber) {
@@ -194,7 +196,7 @@ export function localKey(name: string): Uint8Array {
   return Uint8Array.of(table.local, ...utf8(name))
 }
 
-/** The number of the space that a row belongs to, and the position in its key after that number. */
+/** Returns the numeric id of the space that a row belongs to, and the offset in the row key that follows the id. */
 export function spaceNumberOf(rowKey: Uint8Array): { value: number; next: number } {
   const first = rowKey[1] as number
   if (first < 0x80) return { value: first, next: 2 }

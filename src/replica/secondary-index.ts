@@ -1,30 +1,33 @@
 /**
- * A local secondary index: derived rows that map values to the entries that have them. See
- * docs/internals/decisions/indexes.md. After the table, the space and the number of the index, a row key continues:
+ * A local secondary index, which finds the entries that have a given value. See docs/internals/decisions/indexes.md.
+ *
+ * An entry is indexed as a whole or in parts. A *term* is a value under which a part is indexed, with an optional
+ * amount to be summed. A *posting* is the row that links one value to one part. Each row key begins with the table, the
+ * space and the index id, and continues:
  *
  * | row | rest of the key | value |
  * | --- | --- | --- |
- * | posting | 1, value, key, part | the neighbours among the postings of this value |
+ * | posting | 1, value, key, part | the previous and next posting of this value |
  * | head | 2, value | the number of postings, the sum of their amounts, and the most recently changed posting |
  * | terms | 3, key, part | the terms under which this part of the entry is indexed |
  *
- * Postings are in the order of their values, for range scans. The replica itself has only point reads, so the postings
- * of one value also form a doubly linked list: a change touches a constant number of rows, however many entries share
- * the value.
+ * Postings are sorted by value, for range scans. The replica itself can only read single rows, so the postings of one
+ * value also form a doubly linked list. A change touches a constant number of rows, however many entries share the
+ * value.
  */
-import { binaryString, equalBytes, fromBinaryString } from '../base/bytes.ts'
-import { decodeValue, encodeValue } from '../base/msgpack.ts'
-import type { RowRange, RowReader, RowSink } from '../base/rows.ts'
-import { none } from '../base/short-lists.ts'
-import type { Value } from '../base/value.ts'
-import type { Entry } from '../crdt/change.ts'
-import { assertIntact } from './damage.ts'
-import { encodeIndexValue } from './index-value.ts'
+import { binaryString, equalBytes, fromBinaryString } from '../base/encoding/bytes.ts'
+import { decodeValue, encodeValue } from '../base/encoding/msgpack.ts'
+import type { RowRange, RowReader, RowSink } from '../base/row-interfaces.ts'
+import { none } from '../base/collections/short-lists.ts'
+import type { Value } from '../base/encoding/value.ts'
+import type { Entry } from '../crdt/change-set.ts'
+import { assertIntact } from './assert-intact.ts'
+import { encodeIndexValue } from './index-value-codec.ts'
 import { KeyWriter, prefixRange, table } from './row-keys.ts'
 
 export type IndexTerm = {
   readonly value: Value
-  /** Added to the sum of the value. */
+  /** The term's contribution to the sum that the index keeps for this value. */
   readonly amount?: number
   /** Stored with the term, and not indexed. */
   readonly data?: Value
@@ -36,11 +39,15 @@ export interface IndexDefinition {
   /** Only entries whose keys begin with this are indexed, and no system entries. */
   readonly prefix: string
   /**
-   * The part of an entry that a cell (see `cellKey`) belongs to, or undefined if the index ignores the cell. Parts are
-   * indexed separately, so that appending to a long log does not read all of it. The entry as a whole is the part ''.
+   * Returns the part of an entry that a cell (see `cellKey`) belongs to, or undefined if the index ignores the cell. An
+   * index divides an entry into parts and indexes each separately, so that appending to a long log does not read the
+   * whole log. The empty string means the entry as a whole.
    */
   partOf(cell: string): string | undefined
-  /** Must read no other entry. `previous` are the terms that the part is indexed under now. */
+  /**
+   * Returns the terms under which to index a part of the entry. Must not read any other entry. `previous` holds the
+   * terms that the part is indexed under now.
+   */
   terms(entry: Entry, part: string, previous: readonly IndexTerm[]): readonly IndexTerm[]
 }
 
@@ -72,7 +79,10 @@ export function sumOfTerms(terms: readonly IndexTerm[]): bigint {
   return terms.reduce((sum, { amount }) => (amount === undefined ? sum : sum + fixedPoint(amount)), 0n)
 }
 
-/** The common prefix of the rows of an index. Number 0 is the catalog of the space. */
+/**
+ * Returns the key prefix that all rows of an index share. The index id 0 is reserved for the row that lists the space's
+ * indexes.
+ */
 export function indexKey(space: number, index: number): Uint8Array {
   return keys.start(table.index).short(space).ordered(index).bytes
 }
@@ -84,7 +94,10 @@ export class SecondaryIndex {
   isBuilt = false
   readonly #prefix: string
   readonly #rows: RowReader
-  /** Rows that may not be in the store yet, by key suffix. There is one map per batch, with the open batch first. */
+  /**
+   * Index rows that may not be on disk yet, by their key without `#prefix`. There is one map per batch, newest first.
+   * The first map collects the current changes.
+   */
   readonly #unstored = [new Map<string, Uint8Array | undefined>()]
 
   constructor(space: number, number: number, definition: IndexDefinition, rows: RowReader) {
@@ -94,19 +107,20 @@ export class SecondaryIndex {
     this.#rows = rows
   }
 
-  /** The number of postings of a value. */
+  /** Returns how many entries, or parts of entries, are indexed under a value. */
   count(value: Value): number {
     return this.#head(encodeIndexValue(value))[0]
   }
 
-  /** The sum of the amounts of a value: see `fixedPoint`. */
+  /** Returns the sum of the amounts of all terms with this value, in billionths (see `fixedPoint`). */
   sum(value: Value): bigint {
     return BigInt(this.#head(encodeIndexValue(value))[1])
   }
 
   /**
-   * Up to `max` postings of a value, the most recently changed first. The index must not change during the iteration. It
-   * resumes at `from` if that posting still exists, and otherwise starts at the beginning.
+   * Yields up to `max` of the entries, or parts of entries, that are indexed under a value, the most recently changed
+   * first. The index must not change during the iteration. The iteration starts at `from` if that posting still exists,
+   * and otherwise at the beginning.
    */
   *postings(value: Value, max: number = Infinity, from?: Posting): Generator<Posting, void, void> {
     const encoded = encodeIndexValue(value)
@@ -122,14 +136,17 @@ export class SecondaryIndex {
     return (this.#read(termsRow(posting)) as readonly IndexTerm[] | undefined) ?? none
   }
 
-  /** The stored posting rows with values from `min` to `max`, both inclusive. */
+  /** Returns the key range of the index rows for values from `min` to `max`, both inclusive. */
   range(min: Value, max: Value): RowRange {
     const rowsOf = (value: Value): RowRange =>
       prefixRange(fromBinaryString(`${this.#prefix}\x01${encodeIndexValue(value)}`))
     return { gte: rowsOf(min).gte, lt: rowsOf(max).lt }
   }
 
-  /** Indexes a part of an entry as it is now. With `forget`, the definition is not given the previous terms. */
+  /**
+   * Re-indexes one part of an entry from its current content. If `forget` is set, `definition.terms` is not told which
+   * terms the part was indexed under before.
+   */
   update(entry: Entry, part: string, forget: boolean): TermsChange {
     const posting = [entry.key, part] as const
     const before = this.terms(posting)

@@ -1,8 +1,8 @@
-import type { RowReader } from '../base/rows.ts'
-import type { NameTables } from './page.ts'
+import type { RowReader } from '../base/row-interfaces.ts'
+import type { NameTables } from './cell-page.ts'
 
 export interface SpaceIdentity {
-  /** Identifies the space in the rows of this node. */
+  /** The numeric id that identifies the space in this node's rows. */
   readonly number: number
   readonly name: string
   readonly generation: number

@@ -1,33 +1,44 @@
 /**
- * The secondary indexes of one space. Every cell change updates them, in the same batch as the entry. A catalog row
- * lists them with the progress of their scans, and records the Merkle root of the space. If the root differs when the
- * indexes are defined, a version without index support has written in the meantime, and they are rebuilt.
+ * The secondary indexes of one space. Every cell change updates them, in the same batch as the entry.
+ *
+ * A catalog row lists the indexes and how far each has been built. It also records the Merkle root of the space, to
+ * detect writes by a version of Skein without index support. Such writes leave the recorded root out of date, and the
+ * indexes are then rebuilt at startup.
  *
  * Work that needs a range scan is left to the driver; see `nextScan` and `obsolete`.
  */
-import { equalBytes } from '../base/bytes.ts'
+import { equalBytes } from '../base/encoding/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
-import { encodeValue, tryDecodeValue } from '../base/msgpack.ts'
-import type { RowRange, RowSink } from '../base/rows.ts'
-import { none } from '../base/short-lists.ts'
+import { encodeValue, tryDecodeValue } from '../base/encoding/msgpack.ts'
+import type { RowRange, RowSink } from '../base/row-interfaces.ts'
+import { none } from '../base/collections/short-lists.ts'
 import type { StoredEntry } from './entry.ts'
 import { prefixRange } from './row-keys.ts'
 import { SecondaryIndex, indexKey, type IndexDefinition, type TermsChange } from './secondary-index.ts'
 import type { Space } from './space.ts'
-import type { StoredSibling } from './page.ts'
+import type { StoredSibling } from './cell-page.ts'
 import { isSystemKey } from './system-keys.ts'
 
-/** Called in the middle of a change, so it must not ask the space for an entry. */
+/**
+ * Receives notifications from the secondary indexes of a space. Its methods are called in the middle of a change, so
+ * they must not ask the space for an entry.
+ */
 export interface IndexObserver {
-  /** A part of an entry was changed or scanned, and has terms now or had some before. */
+  /**
+   * Called when a part of an entry has been indexed, after a change or during a scan. Not called if the part has no
+   * index terms either before or after.
+   */
   indexed(index: SecondaryIndex, key: string, change: TermsChange, isScanned: boolean): void
   /** An entry was created, or lost its last cell. */
   existenceChanged(key: string): void
   /** A scan of the index has finished. */
   built(index: SecondaryIndex): void
-  /** There is work for the driver. */
+  /** Called when an index needs a scan of the entries. The driver gets the scan from `nextScan`. */
   scanNeeded(): void
-  /** Whether the observer has unprocessed calls. If the node stops in this state, all entries are scanned again. */
+  /**
+   * Whether the observer has notifications that it has not processed yet. If the node stops in this state, all entries
+   * are scanned again after the restart.
+   */
   readonly hasBacklog: boolean
 }
 
@@ -35,7 +46,10 @@ export interface IndexObserver {
 export interface IndexScan {
   readonly prefix: string
   readonly after: string
-  /** Returns false if the scan is obsolete. The driver then asks for the next scan. */
+  /**
+   * Indexes one entry. Returns false if this scan has been cancelled or restarted, in which case the driver calls
+   * `nextScan` again.
+   */
   visit(key: string): boolean
   finish(): void
 }
@@ -57,15 +71,15 @@ export class SpaceIndexes {
   readonly #space: Space
   #indexes: readonly SecondaryIndex[] = none
   #observer: IndexObserver | undefined
-  /** The last key that the scan of an index has visited. An index without a scan is not listed. */
+  /** For each index with a scan in progress, the last key that the scan has visited. */
   readonly #scans = new Map<SecondaryIndex, { cursor: string }>()
-  /** Numbers of indexes whose rows must be removed. */
+  /** The numeric ids of dropped indexes whose rows must still be removed. */
   #dropped: number[] = []
   #nextNumber = 1
-  /** Whether the catalog row exists, or will with the next batch. */
+  /** Whether the row that lists the space's indexes exists, or will be written with the next batch. */
   #hasCatalog = false
   readonly #changed = new Map<StoredEntry, ChangedEntry>()
-  /** The indexes of each batch that is not stored yet, oldest first. */
+  /** For each batch that is not on disk yet, oldest first, the indexes that were flushed into it. */
   readonly #inFlight: (readonly SecondaryIndex[])[] = []
 
   constructor(space: Space) {
@@ -77,9 +91,11 @@ export class SpaceIndexes {
   }
 
   /**
-   * Sets the indexes of the space: existing ones are kept, new ones are built, and the rest are dropped. After startup,
-   * call this before the space changes, or all indexes are rebuilt. `isEmpty` means that the space has only system
-   * entries.
+   * Sets the indexes of the space: existing ones are kept, new ones are built, and the rest are dropped. `isEmpty`
+   * means that the space has only system entries, so a new index needs no scan.
+   *
+   * After startup, call this before the first change to the space. If the space changes first, the stored indexes are
+   * out of date and are all rebuilt.
    */
   define(definitions: readonly IndexDefinition[], observer: IndexObserver, isEmpty: boolean): void {
     if (this.#observer === undefined) this.#load(definitions)
@@ -189,7 +205,10 @@ export class SpaceIndexes {
     }
   }
 
-  /** Removes the terms that definitions have carried over from earlier states of an entry, because it was purged. */
+  /**
+   * Re-indexes a purged entry from its current content only. An index definition may carry terms over from an entry's
+   * earlier states, and those terms could retain purged values.
+   */
   forget(key: string): void {
     const covering = this.#indexes.filter(({ definition }) => key.startsWith(definition.prefix))
     if (covering.length === 0 || isSystemKey(key)) return
@@ -229,7 +248,7 @@ export class SpaceIndexes {
 
   /**
    * Returns the row range of a dropped index, if there is one. Once the current batch is stored, the driver deletes the
-   * rows and then calls `removed`.
+   * rows and then calls the returned `removed` function.
    */
   obsolete(): { readonly rows: RowRange; removed(): void } | undefined {
     const [number] = this.#dropped
@@ -260,7 +279,7 @@ export class SpaceIndexes {
   }
 }
 
-/** The parts of an entry that these cells belong to. */
+/** Returns the parts of an entry that contain these cells, as the index definition divides the entry. */
 export function indexedParts(definition: IndexDefinition, cells: Iterable<string>): Set<string> {
   const parts = new Set<string>()
   for (const cell of cells) {

@@ -1,48 +1,51 @@
 /** One space of a replica. `apply` and `mergeEntry` change it in memory; `flush` writes the changed rows. */
 import { assert } from '../base/assert.ts'
-import { toHex } from '../base/bytes.ts'
+import { toHex } from '../base/encoding/bytes.ts'
 import { limits } from '../base/limits.ts'
-import { Reader, Writer } from '../base/msgpack.ts'
-import type { RowReader, RowSink } from '../base/rows.ts'
-import { appended, sortShortList, none } from '../base/short-lists.ts'
-import { cellKey } from '../crdt/change.ts'
-import { compareSiblings, hasDot, noSiblings, sameDot } from '../crdt/merge-cell.ts'
-import type { Sibling, Siblings, TypeId } from '../crdt/merge-cell.ts'
+import { Reader, Writer } from '../base/encoding/msgpack.ts'
+import type { RowReader, RowSink } from '../base/row-interfaces.ts'
+import { appended, sortShortList, none } from '../base/collections/short-lists.ts'
+import { cellKey } from '../crdt/change-set.ts'
+import { compareSiblings, hasDot, noSiblings, sameDot } from '../crdt/cell-model-and-merge.ts'
+import type { Sibling, Siblings, TypeId } from '../crdt/cell-model-and-merge.ts'
 import { advanceChain, voidReason, type CellWrite, type Delta } from '../crdt/delta.ts'
-import { covers, type OriginId, type ReadonlyVector, type Seen, type Vector } from '../crdt/dot.ts'
-import { SnapshotMerge, SnapshotStaging, snapshotMergePart } from './adoption.ts'
-import type { EntryCells, PendingCheckpoint, MergeRule, SpaceState, SnapshotCommit } from './adoption.ts'
-import type { EntryCache } from './cache.ts'
-import { writeDeletion, type SpaceDeletion } from './deletions.ts'
-import { Entries } from './entries.ts'
+import { covers, type OriginId, type ReadonlyVector, type Seen, type Vector } from '../crdt/version-vector.ts'
+import { SnapshotMerge, SnapshotStaging, snapshotMergePart } from './snapshot-merge.ts'
+import type { EntryCells, PendingCheckpoint, MergeRule, SpaceState, SnapshotCommit } from './snapshot-merge.ts'
+import type { EntryCache } from './entry-cache.ts'
+import { writeDeletion, type SpaceDeletion } from './space-deletions.ts'
+import { Entries } from './space-entries.ts'
 import type { StoredEntry } from './entry.ts'
-import { Expiries } from './expiries.ts'
-import { History } from './history.ts'
-import { writeHex } from '../wire/fields.ts'
-import { spaceIdOf } from '../wire/names.ts'
-import type { SpaceId } from '../wire/frame.ts'
-import type { OriginLog, Position } from './log.ts'
-import type { Names } from './names.ts'
+import { Expiries } from './expiry-index.ts'
+import { History } from './space-causal-state.ts'
+import { writeHex } from '../wire/frame-fields.ts'
+import { spaceIdOf } from '../wire/short-ids.ts'
+import type { SpaceId } from '../wire/frame-types.ts'
+import type { OriginLog, Position } from './origin-delta-log.ts'
+import type { InternTable } from './intern-table.ts'
 import { KeyWriter, table } from './row-keys.ts'
 import type { SpaceBase, SpaceIdentity } from './space-base.ts'
 import { SpaceIndexes } from './space-indexes.ts'
-import type { MergedCell, SpaceObserver } from './space-observer.ts'
+import type { MergedCell, SpaceObserver } from './space-observer-interface.ts'
 import { isSystemKey } from './system-keys.ts'
-import { MerkleTree, digestSibling, leafCount, writeSum, type Sum } from './tree.ts'
-import { CausalBuffer, type BufferUsage } from './waiting.ts'
+import { MerkleTree, digestSibling, leafCount, writeSum, type Sum } from './merkle-tree.ts'
+import { CausalBuffer, type BufferUsage } from './causal-buffer.ts'
 
 /** State shared by all spaces of a replica. */
 export interface SpaceDeps {
   readonly rows: RowReader
-  readonly origins: Names<OriginId>
-  readonly agents: Names<string>
+  readonly origins: InternTable<OriginId>
+  readonly agents: InternTable<string>
   readonly cache: EntryCache
-  readonly room: BufferUsage
+  readonly bufferUsage: BufferUsage
   /** Spaces with changes to write. */
   readonly dirty: Set<Space>
-  /** The batch that collects the current changes. */
+  /** The number of the batch in which the current changes will be written to disk. */
   batch: number
-  /** When to check for expired cells next, in corrected wall time. The first check is due immediately after opening. */
+  /**
+   * When to check for expired cells next, on the peer-corrected wall clock (`WallClock`). The first check is due
+   * immediately after opening.
+   */
   nextExpiry: number
 }
 
@@ -59,8 +62,8 @@ export class Space implements SpaceBase {
   readonly name: string
   readonly generation: number
   readonly rows: RowReader
-  readonly origins: Names<OriginId>
-  readonly agents: Names<string>
+  readonly origins: InternTable<OriginId>
+  readonly agents: InternTable<string>
   readonly id: SpaceId
   readonly history: History
   readonly vector: Vector
@@ -70,9 +73,12 @@ export class Space implements SpaceBase {
   readonly expiries: Expiries
   readonly indexes: SpaceIndexes = new SpaceIndexes(this)
   /** The causal buffer: deltas that arrived before their dependencies. */
-  readonly waiting: CausalBuffer
-  /** Nodes that reported replicating the space. A deletion is accepted from these, and from nodes that wrote to it. */
-  readonly holders: Set<string> = new Set()
+  readonly causalBuffer: CausalBuffer
+  /**
+   * Nodes that reported replicating the space. A deletion of the space is accepted only from these nodes, and from
+   * nodes that wrote to the space.
+   */
+  readonly replicaSet: Set<string> = new Set()
   deleted = false
   deletion: SpaceDeletion | undefined = undefined
   observer: SpaceObserver = {}
@@ -81,16 +87,19 @@ export class Space implements SpaceBase {
    * contains them.
    */
   target: ReadonlyVector | undefined = undefined
-  /** Stored chunks of a snapshot that is being fetched. */
+  /** The chunks received so far of a snapshot that is being fetched. They are kept in temporary rows. */
   staging: SnapshotStaging | undefined = undefined
   /** A committed snapshot that has not been merged into all entries yet. */
-  adoption: SnapshotMerge | undefined = undefined
-  /** Set by a reader of the rows. The next flush fills in the state that belongs to the rows it writes. */
-  imprint: PendingCheckpoint | undefined = undefined
-  /** Abandoned staged chunks, whose rows are deleted with the next flush. */
+  snapshotMerge: SnapshotMerge | undefined = undefined
+  /**
+   * A request for a version vector and Merkle root that match the rows on disk. A reader sets it before it scans the
+   * space's rows, and the next flush fills it in.
+   */
+  checkpoint: PendingCheckpoint | undefined = undefined
+  /** Snapshot transfers that were abandoned. The next flush deletes their temporary rows. */
   #abandoned: SnapshotStaging[] = []
   #finished: SnapshotMerge | undefined
-  /** The logs of each batch that is not stored yet, oldest first. */
+  /** For each batch that is not on disk yet, oldest first, the delta logs that were flushed into it. */
   readonly #inFlight: ReturnType<History['flush']>[] = []
   readonly #deps: SpaceDeps
 
@@ -109,13 +118,13 @@ export class Space implements SpaceBase {
     this.tree = new MerkleTree(number, deps.rows)
     this.entries = new Entries(this, deps.cache, this.tree)
     this.expiries = new Expiries(number)
-    this.waiting = new CausalBuffer(deps.room)
+    this.causalBuffer = new CausalBuffer(deps.bufferUsage)
   }
 
   /** Returns an entry, after merging in its cells from any snapshot merge in progress. */
   entry(key: string): StoredEntry {
     const entry = this.entries.get(key)
-    if (this.adoption !== undefined && entry.adoption !== this.adoption) this.adoption.take(entry)
+    if (this.snapshotMerge !== undefined && entry.snapshotMerge !== this.snapshotMerge) this.snapshotMerge.take(entry)
     return entry
   }
 
@@ -123,7 +132,7 @@ export class Space implements SpaceBase {
    * Reports whether the entry may hold a cell. There are no false negatives, and it is cheaper than reading the entry.
    */
   mayHold(key: string): boolean {
-    return this.adoption !== undefined || this.entries.mayHold(key)
+    return this.snapshotMerge !== undefined || this.entries.mayHold(key)
   }
 
   /** Reads every row that applying this delta will need, so that a corrupt row throws before anything changes. */
@@ -140,18 +149,23 @@ export class Space implements SpaceBase {
     }
   }
 
-  /** Applies a delta that is ready. `batch` will carry it to disk. Returns why the delta is void, if it is. */
+  /**
+   * Applies a delta whose dependencies have all been applied. `batch` is the number of the batch that will write it to
+   * disk. If the delta is invalid (see `voidReason`), it enters the log but changes no cell, and the reason is
+   * returned.
+   */
   apply(delta: Delta, body: Uint8Array, own: boolean, batch: number): string | undefined {
     const { origin, seq } = delta
     const log = this.history.log(origin)
     assert(seq === log.seq + 1, 'deltas of an origin are applied in order, once')
     const fault = voidReason(delta, log.context)
-    assert(fault === undefined || !own, 'what is written here speaks of what was seen here')
+    assert(fault === undefined || !own, 'a local delta is never void')
     advanceChain(log.chain, body)
     if (fault === undefined) {
       if (delta.clears.length > 0) {
         const context: Seen = new Map(delta.context.map((dot) => [dot.origin, dot.seq]))
-        // A writer on this node had seen everything here. Any other had seen its context and its own earlier deltas.
+        // A delete removes only the siblings that its writer had seen. A local writer had seen every sibling on this
+        // node. A remote writer had seen only its causal context and its own earlier deltas.
         this.#clear(delta, batch, (sibling) => own || covers(context, sibling) || covers(log.context, sibling))
       }
       let entry: StoredEntry | undefined
@@ -168,7 +182,7 @@ export class Space implements SpaceBase {
     return fault
   }
 
-  /** Deletes the cells that a delta clears, as far as its writer had seen them. */
+  /** Applies a delta's deletions of entries. Only the siblings that the delta's writer had seen are removed. */
   #clear({ origin, seq, clears }: Delta, batch: number, isSeen: (sibling: Sibling) => boolean): void {
     for (const { key, type, keep } of clears) {
       const entry = this.entry(key)
@@ -188,7 +202,7 @@ export class Space implements SpaceBase {
     }
   }
 
-  /** Writes a cell and updates the tree. Returns the siblings that were there before. */
+  /** Writes a cell and updates the Merkle tree. Returns the cell's previous siblings. */
   #write(entry: StoredEntry, write: CellWrite, { origin, seq, time, agent }: Delta): Siblings {
     const name = cellKey(write.type, write.path)
     const { value, expires } = write
@@ -231,7 +245,7 @@ export class Space implements SpaceBase {
    * must not claim to equal another.
    */
   get catchingUp(): boolean {
-    return this.target !== undefined || this.adoption !== undefined
+    return this.target !== undefined || this.snapshotMerge !== undefined
   }
 
   touch(): void {
@@ -239,20 +253,20 @@ export class Space implements SpaceBase {
   }
 
   /**
-   * Records a node that replicates the space. If the set is full, only the first message on a link can add one,
-   * evicting the oldest.
+   * Records that `node` replicates the space. `isFirst` means that this is the first message on the link to `node`. If
+   * the set is full, such a message makes `node` replace the oldest member, and any other message is ignored.
    */
-  heldBy(node: string, isFirst: boolean): void {
-    const { holders } = this
-    if (holders.has(node)) return
-    if (holders.size >= limits.spaceHolders) {
+  addReplica(node: string, isFirst: boolean): void {
+    const { replicaSet } = this
+    if (replicaSet.has(node)) return
+    if (replicaSet.size >= limits.spaceReplicas) {
       if (!isFirst) return
-      for (const oldest of holders) {
-        holders.delete(oldest)
+      for (const oldest of replicaSet) {
+        replicaSet.delete(oldest)
         break
       }
     }
-    holders.add(node)
+    replicaSet.add(node)
     this.touch()
   }
 
@@ -293,8 +307,8 @@ export class Space implements SpaceBase {
   }
 
   /**
-   * Compares the Merkle tree with the leaf sums from a scan, and discards the in-memory entries. The whole space must
-   * be in the store.
+   * Compares each Merkle leaf with its digest as recomputed from the entry rows (`leafOfRows`), and returns the
+   * differences. Also discards the in-memory entries. All changes to the space must already be on disk.
    */
   corrections(leafOfRows: (leaf: number) => Sum): LeafCorrection[] {
     const corrections: LeafCorrection[] = []
@@ -308,25 +322,28 @@ export class Space implements SpaceBase {
     return corrections
   }
 
-  /** Corrects the Merkle tree to match the rows. Changes applied to both since the scan are preserved. */
+  /**
+   * Applies the result of `corrections`, so that the Merkle tree matches the entry rows. Each correction is added to
+   * its leaf rather than replacing it, so writes made since the rows were scanned are preserved.
+   */
   correct(corrections: readonly LeafCorrection[], entries: number): void {
     for (const { leaf, by } of corrections) this.tree.shift(leaf, by)
     this.entries.count += entries
     if (corrections.length > 0) this.indexes.rebuild()
   }
 
-  seal(commit: SnapshotCommit, positions: Iterable<Position>): void {
-    assert(this.adoption === undefined, 'one snapshot is folded in at a time')
-    assert(this.staging?.storedCount === commit.lastKeys.length, 'the sealed snapshot is in the store')
+  commitSnapshot(commit: SnapshotCommit, positions: Iterable<Position>): void {
+    assert(this.snapshotMerge === undefined, 'only one snapshot is merged at a time')
+    assert(this.staging?.storedCount === commit.lastKeys.length, 'a snapshot is fully staged before it is committed')
     this.staging = undefined
     this.history.raise(positions)
-    this.adoption = new SnapshotMerge(this, commit, true)
+    this.snapshotMerge = new SnapshotMerge(this, commit, true)
     this.touch()
   }
 
-  finishAdoption(): void {
-    this.#finished = this.adoption
-    this.adoption = undefined
+  finishSnapshotMerge(): void {
+    this.#finished = this.snapshotMerge
+    this.snapshotMerge = undefined
     this.touch()
   }
 
@@ -340,13 +357,13 @@ export class Space implements SpaceBase {
   }
 
   /** Loads a row of a snapshot merge when the replica opens. Rows must arrive in key order. */
-  loadAdoption(key: Uint8Array, bytes: Uint8Array): void {
+  loadSnapshotMerge(key: Uint8Array, bytes: Uint8Array): void {
     switch (snapshotMergePart(key)) {
       case 'record':
-        this.adoption = SnapshotMerge.load(this, bytes)
+        this.snapshotMerge = SnapshotMerge.load(this, bytes)
         return
       case 'progress':
-        return this.adoption?.resume(bytes)
+        return this.snapshotMerge?.resume(bytes)
       case 'staging':
         this.staging = SnapshotStaging.load(this.number, bytes)
         return this.abandonStaging()
@@ -356,15 +373,15 @@ export class Space implements SpaceBase {
   /** Writes the changed rows. The replica flushes `agents` and `origins` after this. */
   flush(sink: RowSink): void {
     this.entries.flush(sink)
-    // Delete abandoned chunks first: the next staging uses the same rows.
+    // Delete the chunks of abandoned snapshot transfers first, because a new transfer reuses their row keys.
     this.#abandoned = this.#abandoned.filter((staging) => !staging.flush(sink))
     this.#finished?.finish(sink)
     this.#finished = undefined
     this.staging?.flush(sink)
-    this.adoption?.flush(sink)
-    if (this.imprint !== undefined) {
-      this.imprint.state = this.state()
-      this.imprint.isStored = false
+    this.snapshotMerge?.flush(sink)
+    if (this.checkpoint !== undefined) {
+      this.checkpoint.state = this.state()
+      this.checkpoint.isStored = false
     }
     this.tree.flush(sink)
     this.#inFlight.push(this.history.flush(sink))
@@ -374,25 +391,25 @@ export class Space implements SpaceBase {
   }
 
   /**
-   * Whether the space may be flushed again before its last flush is stored. That holds only if it has done nothing but
-   * apply deltas.
+   * Whether the space may be flushed again before its last flush is stored. This is allowed only if the space has done
+   * nothing but apply deltas.
    */
-  get isPlain(): boolean {
-    const { deleted, staging, adoption, imprint } = this
-    if (deleted || staging !== undefined || adoption !== undefined || imprint !== undefined) return false
+  get canPipeline(): boolean {
+    const { deleted, staging, snapshotMerge, checkpoint } = this
+    if (deleted || staging !== undefined || snapshotMerge !== undefined || checkpoint !== undefined) return false
     if (this.#abandoned.length > 0 || this.#finished !== undefined) return false
-    return this.history.isPlain
+    return this.history.canPipeline
   }
 
   /** Reports that the oldest in-flight batch is stored, so its contents may be evicted from memory. */
   stored(): void {
     const logs = this.#inFlight.shift()
-    assert(logs !== undefined, 'only what was taken is stored')
+    assert(logs !== undefined, 'a batch is stored only after it was taken')
     this.entries.stored()
     this.indexes.stored()
     this.history.stored(logs)
     this.staging?.stored()
-    if (this.imprint?.state !== undefined) this.imprint.isStored = true
+    if (this.checkpoint?.state !== undefined) this.checkpoint.isStored = true
     if (this.deleted && this.entries.areStored) this.entries.leaveCache()
   }
 
@@ -405,13 +422,13 @@ export class Space implements SpaceBase {
       writeDeletion(row, this.deletion)
       return row.bytes.subarray(0, row.at)
     }
-    row.number(this.history.places)
+    row.number(this.history.lastLocalSeq)
     row.number(this.entries.count)
     writeSum(row, this.tree.root)
-    // Without holders, keep the row's earlier format.
-    if (this.holders.size > 0) {
-      row.binHeader(8 * this.holders.size)
-      for (const node of this.holders) writeHex(row, node)
+    // The replica set is optional and comes last, so that a row without one keeps the format of earlier versions.
+    if (this.replicaSet.size > 0) {
+      row.binHeader(8 * this.replicaSet.size)
+      for (const node of this.replicaSet) writeHex(row, node)
     }
     return row.bytes.subarray(0, row.at)
   }
@@ -422,18 +439,18 @@ export class Space implements SpaceBase {
     reader.string()
     reader.uint()
     reader.uint()
-    this.history.places = reader.uint()
+    this.history.lastLocalSeq = reader.uint()
     this.entries.count = reader.uint()
     this.tree.load(reader)
     if (!reader.done) {
       const nodes = reader.bin()
-      for (let at = 0; at < nodes.length; at += 8) this.holders.add(toHex(nodes, at, at + 8))
+      for (let at = 0; at < nodes.length; at += 8) this.replicaSet.add(toHex(nodes, at, at + 8))
     }
     reader.finish()
   }
 }
 
-/** The first cell name that a clear of this type covers: see `cellsFrom`. */
+/** Returns the argument to `cellsFrom` that selects the cells of one CRDT type, or all cells if `type` is 0. */
 function clearStartName(type: TypeId): string {
   return type === 0 ? '' : cellKey(type, '')
 }

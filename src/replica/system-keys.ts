@@ -3,7 +3,7 @@
  * are replicated, hashed and pruned like all others, but listings and watches omit them.
  *
  * Their types have ids from 200 up and are not in the type registry, so a version that does not know one preserves its
- * cells unchanged. 200 to 202 belong to conflicts (`src/conflicts/keys.ts`), 203 to purges (`purge-record.ts`), 204 to
+ * cells unchanged. 200 to 202 belong to conflicts (`src/conflicts/system-keys.ts`), 203 to purges (`purge-record.ts`), 204 to
  * the arbiter (`arbiter-record.ts`), and 209 to values rescued from a deleted space.
  */
 

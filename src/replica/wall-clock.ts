@@ -2,23 +2,26 @@
  * A node's wall clock, corrected by its peers. Without correction, a host clock that is wrong for only a few seconds
  * would leave its error in every claim, expiry and timestamp written during that time.
  *
- * Each sync digest reveals the offset of the peer's clock. When the local clock is stepped, the offsets change by a
- * known amount, so the very next write already has the right time. A node uses the median of its peers' clocks and its
- * own, taking its own as it was before the step. A single wrong clock therefore moves no other node's time. Offsets
- * within the skew that nodes accept from each other are not corrected. A node that has had no recent contact with a
- * peer follows its own clock.
+ * Each anti-entropy digest reveals the offset of the peer's clock. The node uses the median of its peers' clocks and
+ * its own, so a single wrong clock moves no other node's time.
+ *
+ * If the host clock jumps, for example an hour ahead, the node subtracts that hour from every peer's offset, and counts
+ * its own clock as it was before the jump. The median is thus unaffected, and the very next write has the right time.
+ *
+ * No correction is made if the offset is within the clock skew that nodes accept from each other, or if the node has
+ * had no recent contact with a peer.
  */
-import { maxAheadMs } from '../crdt/clock.ts'
-import type { NodeId } from '../wire/frame.ts'
+import { maxAheadMs } from '../crdt/hybrid-clock.ts'
+import type { NodeId } from '../wire/frame-types.ts'
 
-/** The clock of a departed peer still counts for this many checks, about a minute. Untuned. */
+/** After a peer disconnects, its clock is still used for this many calls of `expirePeers`, about a minute. Untuned. */
 const maxMissedChecks = 12
 
 interface PeerClock {
   /** How far the peer's clock is ahead of the local one. */
   aheadMs: number
-  /** Checks since the peer was last linked or sent a digest. */
-  looks: number
+  /** The number of calls of `expirePeers` since the peer was last connected or its clock was last observed. */
+  missedChecks: number
 }
 
 export class WallClock {
@@ -34,15 +37,15 @@ export class WallClock {
   }
 
   /**
-   * Returns the time according to the earliest known clock, so that a clock running ahead cannot trigger a timed
-   * deletion prematurely.
+   * Returns the current time on whichever clock, local or a peer's, is furthest behind. Used for timed deletions, so
+   * that a clock running ahead cannot trigger one prematurely.
    */
   earliest(hostMs: number): number {
     return hostMs + Math.min(0, this.#correctionMs, ...[...this.#peers.values()].map(({ aheadMs }) => aheadMs))
   }
 
   /** Returns a monotonic time, unaffected by clock steps. Use it to measure durations. */
-  steady(hostMs: number): number {
+  monotonic(hostMs: number): number {
     return hostMs - this.#totalSteppedMs
   }
 
@@ -54,27 +57,27 @@ export class WallClock {
     this.#updateCorrection()
   }
 
-  heard(node: NodeId, aheadMs: number): void {
-    this.#peers.set(node, { aheadMs, looks: 0 })
+  observe(node: NodeId, aheadMs: number): void {
+    this.#peers.set(node, { aheadMs, missedChecks: 0 })
     this.#updateCorrection()
   }
 
   /** The peers that are rejected for excessive clock skew, each with how far its clock is ahead. */
-  get apart(): readonly (readonly [node: NodeId, aheadMs: number])[] {
+  get skewedPeers(): readonly (readonly [node: NodeId, aheadMs: number])[] {
     const offsets = [...this.#peers].map(([node, { aheadMs }]) => [node, aheadMs - this.#correctionMs] as const)
     return offsets.filter(([, aheadMs]) => Math.abs(aheadMs) > maxAheadMs)
   }
 
-  /** How far this host's clock is ahead of the others while a correction is in effect. */
-  get offMs(): number {
+  /** How far this host's clock is ahead of the corrected time. It is 0 if no correction is in effect. */
+  get offsetMs(): number {
     return -this.#correctionMs
   }
 
   /** Expires the clocks of departed peers. Call it every few seconds. */
-  look(isLinked: (node: NodeId) => boolean): void {
+  expirePeers(isLinked: (node: NodeId) => boolean): void {
     for (const [node, peer] of this.#peers) {
-      peer.looks = isLinked(node) ? 0 : peer.looks + 1
-      if (peer.looks > maxMissedChecks) this.#peers.delete(node)
+      peer.missedChecks = isLinked(node) ? 0 : peer.missedChecks + 1
+      if (peer.missedChecks > maxMissedChecks) this.#peers.delete(node)
     }
     this.#updateCorrection()
   }

@@ -3,13 +3,13 @@
  * entries involved, and may decide it if it has the `resolve` permission on all of them.
  */
 import { SkeinError } from '../base/errors.ts'
-import { PageItems } from '../base/page-items.ts'
-import type { AuditLine } from '../conflicts/record/audit.ts'
+import { PageItems } from '../base/page-collector.ts'
+import type { AuditLine } from '../conflicts/record/audit-log.ts'
 import { keysOf } from '../conflicts/record/case.ts'
 import type { Choice, EntryOperation } from '../conflicts/record/choice.ts'
 import type { ConflictEvent } from '../conflicts/record/case-events.ts'
-import type { Conflict } from '../conflicts/decide/evidence.ts'
-import type { WorkflowDeclaration } from '../conflicts/decide/policy.ts'
+import type { Conflict } from '../conflicts/resolve/evidence.ts'
+import type { EscalationDeclaration } from '../conflicts/resolve/escalation-policy.ts'
 import { declareRules, isSameRuleSet, type RuleSet } from '../conflicts/rule-set.ts'
 import type { Receipt } from '../node/api/receipt.ts'
 import { byDueTime, filterOf, type ConflictOptions, type DueSortKey } from '../node/conflicts/conflict-filter.ts'
@@ -17,14 +17,14 @@ import type {
   AuditOptions,
   ConflictGap,
   ConflictHistoryItem,
-  ConflictsStatus,
+  ConflictStats,
   RaiseOptions,
   SpaceRules,
   StatsOptions,
-} from '../node/conflicts/node-conflicts.ts'
-import { isDeletedSpace } from '../conflicts/record/rescued.ts'
+} from '../node/conflicts/conflicts-api.ts'
+import { isDeletedSpace } from '../conflicts/record/deleted-space-writes.ts'
 import type { SkeinNode } from '../node/node.ts'
-import { rejectSelfApproval, type EscalationConflict } from './approvals.ts'
+import { rejectSelfApproval, type EscalationConflict } from './auth/self-approval.ts'
 import {
   agentOf,
   hasPermission,
@@ -33,16 +33,15 @@ import {
   requireWritePermission,
   requireSpaceVisible,
   type Caller,
-  type Right,
-} from './access-rights.ts'
-import { auditText } from './audit-text.ts'
+  type Permission,
+} from './auth/authorize.ts'
+import { auditText } from './views/audit.ts'
 import type { FleetView } from './fleet-view.ts'
-import { decodeBinaryArguments, encodeCursor, jsonOf, decodeCursor } from '../base/json.ts'
+import { decodeBinaryArguments, encodeCursor, jsonOf, decodeCursor } from '../base/encoding/json.ts'
 import type { Page, Paging } from './service.ts'
-import { awaitWriteConcern, parseWriteConcern, type WriteConcernResult } from './waiting.ts'
-import type { WriteRequest } from './writes.ts'
-import type { renderedAuditLine } from './operations/conflict-answers.ts'
-import type { actionResponse } from './operations/conflicts.ts'
+import { awaitWriteConcern, parseWriteConcern, type WriteConcernResult } from './entries/write-concern.ts'
+import type { WriteRequest } from './entries/writes.ts'
+import type { actionResponse, renderedAuditLine } from './operations/conflict-responses.ts'
 import type { Serializable, ValueOf } from '../base/schema.ts'
 
 export type RenderedAuditLine = Serializable<ValueOf<typeof renderedAuditLine>>
@@ -54,7 +53,7 @@ export interface ActionResponse extends Omit<ValueOf<typeof actionResponse>, 'co
 }
 
 /** Rules as the caller sent them, not validated yet. */
-export type RulesInput = WorkflowDeclaration & { readonly rules: unknown; readonly version?: number }
+export type RulesInput = EscalationDeclaration & { readonly rules: unknown; readonly version?: number }
 
 /** Conflicts scanned before yielding to other callers. Untuned; a few milliseconds of work. */
 const scanBatchSize = 20
@@ -92,11 +91,12 @@ export class ConflictService {
       const [of, after] = decodeCursor(cursor, listing, 'string', 'string') as [string, string]
       last = { space: of, id: after }
     }
-    // The cursor names a space and a conflict, so the scan skips spaces that the caller may not know of.
+    // Skip spaces that the caller may not know of. Otherwise the returned cursor, which names a space and a conflict,
+    // could reveal them.
     const isVisible = (name: string): boolean => isSpaceVisible(caller, name)
-    for await (const conflict of this.#node.conflicts.scan(filter, { behind: last, id, mayKnow: isVisible })) {
+    for await (const conflict of this.#node.conflicts.scan(filter, { after: last, id, isSpaceVisible: isVisible })) {
       if (page.isFull) return { items: page.items, cursor: encodeCursor(listing, last?.space, last?.id) }
-      if (page.scan() % scanBatchSize === 0) await this.#node.mayWorkLong(caller.id)
+      if (page.scan() % scanBatchSize === 0) await this.#node.yieldToScheduler(caller.id)
       last = conflict
       if (!matches(conflict) || !hasPermissionOnAll(caller, 'read', conflict)) continue
       page.add(jsonOf(conflict) as Conflict)
@@ -107,8 +107,11 @@ export class ConflictService {
   /** All open conflicts that the caller may read. */
   async *open(caller: Caller): AsyncGenerator<Conflict, void, void> {
     let scanned = 0
-    for await (const conflict of this.#node.conflicts.scan({}, { mayKnow: (name) => isSpaceVisible(caller, name) })) {
-      if (++scanned % scanBatchSize === 0) await this.#node.mayWorkLong(caller.id)
+    for await (const conflict of this.#node.conflicts.scan(
+      {},
+      { isSpaceVisible: (name) => isSpaceVisible(caller, name) },
+    )) {
+      if (++scanned % scanBatchSize === 0) await this.#node.yieldToScheduler(caller.id)
       if (hasPermissionOnAll(caller, 'read', conflict)) yield conflict
     }
   }
@@ -137,9 +140,9 @@ export class ConflictService {
     const earliest = (): Conflict[] => candidates.sort(byDueTime).slice(0, limit + 1)
     for await (const conflict of this.#node.conflicts.scan(filter, {
       id,
-      mayKnow: (name) => isSpaceVisible(caller, name),
+      isSpaceVisible: (name) => isSpaceVisible(caller, name),
     })) {
-      if (++scanned % scanBatchSize === 0) await this.#node.mayWorkLong(caller.id)
+      if (++scanned % scanBatchSize === 0) await this.#node.yieldToScheduler(caller.id)
       if (!matches(conflict) || !isNext(conflict) || !hasPermissionOnAll(caller, 'read', conflict)) continue
       candidates.push(conflict)
       if (candidates.length > 2 * limit + scanBatchSize) candidates = earliest()
@@ -182,13 +185,13 @@ export class ConflictService {
     if (action !== 'propose') requirePermissionOnAll(caller, 'resolve', conflict)
     else if (!hasPermissionOnAll(caller, 'resolve', conflict)) requirePermissionOnAll(caller, 'write', conflict)
     const { choice } = options as { readonly choice?: Choice }
-    // A policy may accept a proposal.
+    // Check proposals for self-approval too, because a policy may accept a proposal automatically.
     if (action === 'resolve' || action === 'propose') rejectSelfApproval(caller, conflict, choice?.value)
     const agent = agentOf(caller, requestedAgent)
     const writeConcern = parseWriteConcern(wait, timeoutMs)
     const replay = once?.session.replay(once.number)
     if (replay !== undefined) {
-      const response = replay.answer as unknown as Omit<ActionResponse, keyof WriteConcernResult>
+      const response = replay.response as unknown as Omit<ActionResponse, keyof WriteConcernResult>
       return {
         ...response,
         ...(await awaitWriteConcern(this.#fleet, space, response.version, replay.durable, writeConcern)),
@@ -200,7 +203,7 @@ export class ConflictService {
     const receipt = act(id, { ...withBytes(options), space, ...(agent !== undefined && { agent }) })
     const { version, changed } = receipt
     const response = { version, changed, space }
-    if (once !== undefined) once.session.keep(once.number, response)
+    if (once !== undefined) once.session.retain(once.number, response)
     const durability = await awaitWriteConcern(this.#fleet, space, version, () => receipt.durable, writeConcern)
     const after = this.#find(caller, id, space)
     return {
@@ -225,7 +228,7 @@ export class ConflictService {
     const writeConcern = parseWriteConcern(wait, timeoutMs)
     const replay = once?.session.replay(once.number)
     if (replay !== undefined) {
-      const response = replay.answer as unknown as Omit<ActionResponse, keyof WriteConcernResult> & {
+      const response = replay.response as unknown as Omit<ActionResponse, keyof WriteConcernResult> & {
         readonly result: string
       }
       return {
@@ -238,7 +241,7 @@ export class ConflictService {
     const receipt = this.#node.conflicts.raise({ ...options, ...(agent !== undefined && { agent }) })
     const { version, changed, result } = receipt
     const response = { version, changed, space, result }
-    once?.session.keep(once.number, response)
+    once?.session.retain(once.number, response)
     const conflict = this.get(caller, result, space)
     return {
       ...response,
@@ -250,15 +253,15 @@ export class ConflictService {
   /** Returns the conflict for a task's current escalation. */
   ofTask(name: string, key: string): EscalationConflict | undefined {
     const space = this.#node.replica.find(name)
-    return space && this.#node.machine.conflicts.of(space).questionOf(key, this.#node.now())
+    return space && this.#node.machine.conflicts.of(space).escalationOfTask(key, this.#node.now())
   }
 
-  async stats(options: StatsOptions): Promise<readonly ConflictsStatus[]> {
+  async stats(options: StatsOptions): Promise<readonly ConflictStats[]> {
     this.#checkSpace(options.space)
     return this.#node.conflicts.stats(options)
   }
 
-  /** Reports changes from this call on. */
+  /** Yields the conflict events that occur after this call, for one space or for all. */
   watch(space: string | undefined, signal: AbortSignal): AsyncGenerator<ConflictEvent | ConflictGap, void, void> {
     this.#checkSpace(space)
     return filterBySpace(space, this.#node.conflicts.watch({ signal }).unref())
@@ -271,7 +274,8 @@ export class ConflictService {
     this.#checkSpace(options.space)
     if (before !== undefined) {
       const { after, ...rest } = options
-      if (after !== undefined) throw new SkeinError('invalid_argument', 'before excludes after', { argument: 'before' })
+      if (after !== undefined)
+        throw new SkeinError('invalid_argument', 'before and after must not be combined', { argument: 'before' })
       const page = await this.#node.conflicts.auditBefore(before, rest, limit)
       return { lines: page.lines.map((line) => this.#render(line)), ...(page.before && { before: page.before }) }
     }
@@ -289,7 +293,7 @@ export class ConflictService {
     const conflict = space && this.#node.machine.conflicts.cases(space).read(id)
     const keys = conflict === undefined ? [rule === '' ? id : rule] : keysOf(conflict)
     const subject = keys.map((key) => key.replace(/^task\//, '')).join(', ')
-    return { ...(jsonOf(line) as AuditLine), subject, says: auditText(line, subject) }
+    return { ...(jsonOf(line) as AuditLine), subject, summary: auditText(line, subject) }
   }
 
   rules(name: string): SpaceRules {
@@ -300,12 +304,12 @@ export class ConflictService {
    * Validates rules for a space, which need not exist yet. Throws if they are invalid, or if other rules of the same or
    * a newer version are in force.
    */
-  checked(name: string, { rules, version, ...workflow }: RulesInput): RuleSet {
-    const set = declareRules(rules, version, workflow)
+  validateRules(name: string, { rules, version, ...escalation }: RulesInput): RuleSet {
+    const set = declareRules(rules, version, escalation)
     const space = this.#node.replica.find(name)
-    if (space !== undefined && !this.#node.conflicts.takes(space, set)) {
+    if (space !== undefined && !this.#node.conflicts.accepts(space, set)) {
       const currentVersion = this.#node.conflicts.rules(name).version
-      throw new SkeinError('rules_superseded', `space ${name} has rules of version ${currentVersion}`, {
+      throw new SkeinError('rules_superseded', `space ${name} already has rules of version ${currentVersion}`, {
         version: currentVersion,
       })
     }
@@ -317,25 +321,28 @@ export class ConflictService {
     return space !== undefined && isSameRuleSet(this.#node.machine.conflicts.of(space).rules.set, rules)
   }
 
-  /** The rules are on disk when this resolves. */
+  /** Declares the rules of a space. Resolves once they are on disk. */
   async declare(name: string, rules: RuleSet, agent: string | undefined): Promise<void> {
     const space = this.#node.replica.find(name)
     if (space === undefined) throw spaceNotFound(name)
     this.#node.conflicts.declare(space, rules, agent)
-    await this.#node.whenStored(this.#node.settled(space, 'disk'))
+    await this.#node.whenStored(this.#node.batchToAwait(space, 'disk'))
   }
 
-  /** A conflict in a space that the caller may not know of is reported as missing. */
+  /**
+   * Returns a conflict by id, or throws. A conflict in a space that the caller may not know of is reported as not
+   * existing.
+   */
   #find(caller: Caller, id: string, space: string | undefined): Conflict {
     if (space !== undefined) requireSpaceVisible(caller, space)
     this.#checkSpace(space)
     const conflict = this.#node.conflicts.get(id, space === undefined ? {} : { space })
     if (conflict !== undefined && isSpaceVisible(caller, conflict.space)) return conflict
-    throw new SkeinError('unknown_conflict', `there is no conflict ${id}`, { id })
+    throw new SkeinError('unknown_conflict', `conflict ${id} does not exist`, { id })
   }
 
   #checkSpace(name: string | undefined): void {
-    this.#node.readable()
+    this.#node.checkReadable()
     if (name !== undefined && this.#node.replica.find(name) === undefined) throw spaceNotFound(name)
   }
 }
@@ -361,27 +368,32 @@ function withBytes(options: object): object {
 }
 
 function spaceNotFound(space: string): SkeinError {
-  return new SkeinError('not_found', `there is no space ${space} here`, { space })
+  return new SkeinError('not_found', `space ${space} does not exist on this node`, { space })
 }
 
-function hasPermissionOnAll(caller: Caller, right: Right, conflict: Conflict): boolean {
+function hasPermissionOnAll(caller: Caller, permission: Permission, conflict: Conflict): boolean {
   const { space, keys } = conflict
-  // A decision on a deleted space also covers entries that its case does not name, and may create new keys.
-  if (right !== 'read' && isDeletedSpace(conflict) && !hasPermission(caller, right, space)) return false
+  // Deciding a conflict about a deleted space needs the permission on the whole space, because the decision also
+  // affects entries that the conflict does not list, and may create new keys.
+  if (permission !== 'read' && isDeletedSpace(conflict) && !hasPermission(caller, permission, space)) return false
   return keys.length === 0
-    ? hasPermission(caller, right, space)
-    : keys.every((key) => hasPermission(caller, right, space, key))
+    ? hasPermission(caller, permission, space)
+    : keys.every((key) => hasPermission(caller, permission, space, key))
 }
 
 /**
  * Requires a permission on all entries of a conflict. The error does not name them, because the caller may not be
  * allowed to know them.
  */
-function requirePermissionOnAll(caller: Caller, right: Right, conflict: Conflict): void {
-  if (hasPermissionOnAll(caller, right, conflict)) return
+function requirePermissionOnAll(caller: Caller, permission: Permission, conflict: Conflict): void {
+  if (hasPermissionOnAll(caller, permission, conflict)) return
   const { space } = conflict
-  throw new SkeinError('forbidden', `${caller.agent} has no right to ${right} all entries of the conflict`, {
-    right,
-    space,
-  })
+  throw new SkeinError(
+    'forbidden',
+    `${caller.agent} must have the ${permission} permission on all entries of the conflict`,
+    {
+      permission,
+      space,
+    },
+  )
 }

@@ -1,18 +1,19 @@
-/** Conflicts and rules over HTTP, compared with the library, and the rights that they need. */
+/** Conflicts and rules over HTTP, compared with the library, and the permissions that they require. */
 import { expect, test, vi } from 'vitest'
-import type { Conflict } from '../conflicts/decide/evidence.ts'
-import { openNode } from '../node/open/open.ts'
-import { connect } from '../../packages/client/node.ts'
-import type { ActionBody } from '../node/conflicts/workflow-driver.ts'
-import { clash, type Opening } from '../../test/support/node/conflicts/clash.test-kit.ts'
+import type { Conflict } from '../conflicts/resolve/evidence.ts'
+import { connect } from '../../packages/client/connect-from-node.ts'
+import type { ActionBody } from '../node/conflicts/notifier.ts'
+import { clash, type NodeOpener } from '../../test/support/node/conflicts/clash.test-kit.ts'
 import { until } from '../../test/support/node/conflicts/node-conflicts.test-kit.ts'
-import { TokenStore } from './tokens.ts'
-import { jsonOf } from '../base/json.ts'
-import { served, temporary } from '../../test/support/service/http/server.test-kit.ts'
+import { TokenStore } from './auth/tokens.ts'
+import { jsonOf } from '../base/encoding/json.ts'
+import { serveNode, temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
 import { StreamClient } from '../../test/support/service/http/stream.test-kit.ts'
-import { SpaceCases } from '../conflicts/decide/space-cases.ts'
+import { SpaceCases } from '../conflicts/resolve/space-cases.ts'
+import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
-const fleet: Opening = (agent, join) => openNode({ memory: true, agent, listen: 'ws://127.0.0.1:0', join })
+const fleet: NodeOpener = (agent, join) =>
+  openNodeWithPlugins({ memory: true, agent, listen: 'ws://127.0.0.1:0', join })
 
 /** The value as JSON transmits it. */
 function wired(value: unknown): unknown {
@@ -23,9 +24,9 @@ const pathOf = ({ id }: Conflict): string => `/v1/conflicts/${id}`
 
 test('[M9] conflicts are listed with their evidence, and read with the history around them', async () => {
   const [node, , conflict] = await clash(fleet)
-  await using it = await served(node)
-  expect((await it.ask('GET', '/v1/conflicts')).body).toEqual({ conflicts: [wired(conflict)] })
-  const shown = await it.ask('GET', `${pathOf(conflict)}?space=s`)
+  await using it = await serveNode(node)
+  expect((await it.request('GET', '/v1/conflicts')).body).toEqual({ conflicts: [wired(conflict)] })
+  const shown = await it.request('GET', `${pathOf(conflict)}?space=s`)
   const { history, ...rest } = shown.body as { history: Record<string, unknown>[] }
   expect(rest).toEqual(wired(conflict))
   expect(history).toEqual(wired(await node.conflicts.history(conflict.id)))
@@ -42,9 +43,11 @@ test('[M9] the history around a conflict shows which branches had seen each chan
   const [left, right, first] = await clash(fleet)
   const { revision, id } = first
   left.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })
-  await until(() => (right.conflicts.get(id)?.state === 'settled' ? true : undefined))
-  await using it = await served(left)
-  const { history } = (await it.ask('GET', pathOf(first))).body as { history: { seenBy: unknown[]; agent: string }[] }
+  await until(() => (right.conflicts.get(id)?.state === 'closed' ? true : undefined))
+  await using it = await serveNode(left)
+  const { history } = (await it.request('GET', pathOf(first))).body as {
+    history: { seenBy: unknown[]; agent: string }[]
+  }
   left.space('s').record('t-1').set({ status: 'later' })
   const after = (await left.conflicts.history(id)) as readonly { readonly seenBy: unknown; readonly agent: string }[]
   expect(after).toHaveLength(history.length + 1)
@@ -54,13 +57,15 @@ test('[M9] the history around a conflict shows which branches had seen each chan
 
 test('[M9] reads, lists and watches name the open conflicts of an entry', async () => {
   const [left, right, { id }] = await clash(fleet)
-  await using it = await served(left)
+  await using it = await serveNode(left)
   const path = '/v1/spaces/s/entries'
   const space = left.space('s')
   space.record('t-9').set({ status: 'todo' })
-  expect((await it.ask('GET', `${path}/t-1`)).body).toMatchObject({ conflicts: [id], concurrent: [{}] })
-  expect((await it.ask('GET', path)).body).toMatchObject({ entries: [{ key: 't-1', conflicts: [id] }, { key: 't-9' }] })
-  expect((await it.ask('GET', `${path}/t-9`)).body['conflicts']).toBeUndefined()
+  expect((await it.request('GET', `${path}/t-1`)).body).toMatchObject({ conflicts: [id], concurrent: [{}] })
+  expect((await it.request('GET', path)).body).toMatchObject({
+    entries: [{ key: 't-1', conflicts: [id] }, { key: 't-9' }],
+  })
+  expect((await it.request('GET', `${path}/t-9`)).body['conflicts']).toBeUndefined()
   expect(space.read('t-1')?.conflicts).toEqual([id])
   expect(space.record('t-1').get().conflicts).toEqual([id])
   await until(() => right.space('s').record('t-1').get().conflicts)
@@ -70,7 +75,7 @@ test('[M9] reads, lists and watches name the open conflicts of an entry', async 
   expect((await watch.next()).value).toMatchObject({ key: 't-1', conflict: true })
   expect(space.record('t-1').get()).toMatchObject({ concurrent: [], conflicts: [id] })
   left.conflicts.resolve(id, { revision: left.conflicts.get(id)?.revision as string, choice: { kind: 'keep-both' } })
-  expect((await it.ask('GET', `${path}/t-1`)).body['conflicts']).toBeUndefined()
+  expect((await it.request('GET', `${path}/t-1`)).body['conflicts']).toBeUndefined()
   expect(space.record('t-1').get().conflicts).toBeUndefined()
   space.record('t-1').set({ status: 'done' })
   expect((await watch.next()).value).toMatchObject({ key: 't-1', conflict: false })
@@ -80,9 +85,9 @@ test('[M9] reads, lists and watches name the open conflicts of an entry', async 
 test('[M9] lists of conflicts have filters, and pages in a stable order', async () => {
   const keys = ['t-1', 't-2', 't-3', 't-4', 't-5']
   const [node] = await clash(fleet, keys)
-  await using it = await served(node)
+  await using it = await serveNode(node)
   const list = async (query: string): Promise<{ conflicts: Conflict[]; cursor?: string }> =>
-    (await it.ask('GET', `/v1/conflicts?${query}`)).body as never
+    (await it.request('GET', `/v1/conflicts?${query}`)).body as never
   const { conflicts: all } = await list('space=s')
   const ids = all.map(({ id }) => id)
   expect(ids).toEqual(ids.toSorted())
@@ -95,31 +100,31 @@ test('[M9] lists of conflicts have filters, and pages in a stable order', async 
     expect(cursor === undefined).toBe(pages === 2)
   }
   expect(paged).toEqual(ids)
-  expect((await list('prefix=t-3')).conflicts.map((one) => one.keys)).toEqual([['t-3']])
+  expect((await list('prefix=t-3')).conflicts.map((conflict) => conflict.keys)).toEqual([['t-3']])
   expect((await list('rule=effect')).conflicts).toEqual([])
   expect((await list('rule=field')).conflicts).toHaveLength(5)
   expect((await list('severity=medium&overdue=false&stage=open')).conflicts).toHaveLength(5)
   for (const none of ['severity=high', 'overdue=true', 'stage=snoozed', 'owner=ada', 'prefix=x-']) {
     expect((await list(none)).conflicts, none).toEqual([])
   }
-  const [one] = all as [Conflict]
-  node.conflicts.resolve(one.id, { revision: one.revision, choice: { kind: 'keep-both' } })
-  expect((await list('state=settled')).conflicts.map(({ id }) => id)).toEqual([one.id])
+  const [first] = all as [Conflict]
+  node.conflicts.resolve(first.id, { revision: first.revision, choice: { kind: 'keep-both' } })
+  expect((await list('state=closed')).conflicts.map(({ id }) => id)).toEqual([first.id])
   expect((await list('state=open')).conflicts).toHaveLength(4)
   expect((await list('state=all')).conflicts).toHaveLength(5)
   const read = vi.spyOn(SpaceCases.prototype, 'evidence').mockClear()
-  for (const state of ['all', 'settled']) {
-    expect((await list(`state=${state}&id=${one.id.slice(0, 12)}`)).conflicts.map(({ id }) => id)).toEqual([one.id])
+  for (const state of ['all', 'closed']) {
+    expect((await list(`state=${state}&id=${first.id.slice(0, 12)}`)).conflicts.map(({ id }) => id)).toEqual([first.id])
   }
   expect(read).toHaveBeenCalledTimes(2)
-  expect((await list(`id=${one.id.slice(0, 12)}`)).conflicts).toEqual([])
+  expect((await list(`id=${first.id.slice(0, 12)}`)).conflicts).toEqual([])
 })
 
-test('conflicts are listed by their due times, and stats count who settled them', async () => {
+test('conflicts are listed by due time, and stats count who closed them', async () => {
   const [node] = await clash(fleet, ['t-1', 't-2', 't-3', 't-4'])
-  await using it = await served(node)
+  await using it = await serveNode(node)
   const list = async (query: string): Promise<{ conflicts: Conflict[]; cursor?: string }> =>
-    (await it.ask('GET', `/v1/conflicts?sort=due&${query}`)).body as never
+    (await it.request('GET', `/v1/conflicts?sort=due&${query}`)).body as never
   const { conflicts: all } = await list('')
   const [first, second, third, last] = all.map(({ id }) => id) as [string, string, string, string]
   node.conflicts.snooze(first, { forMs: 20 * 86_400_000 })
@@ -134,23 +139,25 @@ test('conflicts are listed by their due times, and stats count who settled them'
   expect((await Array.fromAsync(client.conflicts.list({ sort: 'due' }))).map(({ id }) => id)).toEqual(order)
   const { revision } = all[0] as Conflict
   node.conflicts.resolve(first, { revision, choice: { kind: 'keep-both' }, agent: 'ann' })
-  expect(await client.conflicts.stats()).toMatchObject([{ settled: 1 }])
-  expect(await client.conflicts.stats({ since: 0 })).toMatchObject([{ decided: { policy: 0, person: 0, agent: 1 } }])
+  expect(await client.conflicts.stats()).toMatchObject([{ closed: 1 }])
+  expect(await client.conflicts.stats({ since: 0 })).toMatchObject([{ closedBy: { policy: 0, person: 0, agent: 1 } }])
   const later = await client.conflicts.stats({ since: Date.now() + 60_000 })
-  expect(later).toMatchObject([{ decided: { policy: 0, person: 0, agent: 0 } }])
+  expect(later).toMatchObject([{ closedBy: { policy: 0, person: 0, agent: 0 } }])
 })
 
 test('a decision to compensate names the side to undo, and an action that this node knows', async () => {
   const undone = Promise.withResolvers<ActionBody>()
   const conflicts = { actions: { back: async (body: ActionBody) => (undone.resolve(body), null) } }
   const [node, , { id, revision, branches }] = await clash((agent, join) =>
-    openNode({ memory: true, agent, listen: 'ws://127.0.0.1:0', join, conflicts }),
+    openNodeWithPlugins({ memory: true, agent, listen: 'ws://127.0.0.1:0', join, conflicts }),
   )
-  await using it = await served(node)
-  expect((await it.ask('GET', '/v1/conflicts/actions')).body).toEqual({ actions: [{ name: 'back', here: true }] })
+  await using it = await serveNode(node)
+  expect((await it.request('GET', '/v1/conflicts/actions')).body).toEqual({
+    actions: [{ name: 'back', isLocal: true }],
+  })
   const choice = { kind: 'compensate', action: 'back', branch: branches[1]?.dot }
   const decide = (other: object) =>
-    it.ask('POST', `/v1/conflicts/${id}/resolve`, { body: { revision, choice: { ...choice, ...other } } })
+    it.request('POST', `/v1/conflicts/${id}/resolve`, { body: { revision, choice: { ...choice, ...other } } })
   expect((await decide({ branch: { origin: '0'.repeat(32), seq: 1 } })).body).toMatchObject({
     code: 'invalid_argument',
   })
@@ -160,17 +167,17 @@ test('a decision to compensate names the side to undo, and an action that this n
 
 test('[M9] a conflict is resolved by its revision, once, in the name of the caller', async () => {
   const [left, right, conflict] = await clash(fleet)
-  await using it = await served(left)
+  await using it = await serveNode(left)
   const branch = conflict.branches.find(({ agent }) => agent === 'agent-b')?.dot
   const { revision } = conflict
   const body = { revision, choice: { kind: 'pick', branch }, reason: 'asked the customer' }
   const headers = { 'skein-agent': 'person-1' }
-  const first = await it.ask('POST', `${pathOf(conflict)}/resolve?wait=peers:1`, { body, headers })
+  const first = await it.request('POST', `${pathOf(conflict)}/resolve?wait=peers:1`, { body, headers })
   expect(first).toMatchObject({
     status: 200,
-    body: { changed: true, durable: true, reached: { met: true }, conflict: { state: 'settled' } },
+    body: { changed: true, durable: true, reached: { met: true }, conflict: { state: 'closed' } },
   })
-  expect(await it.ask('POST', `${pathOf(conflict)}/resolve`, { body, headers })).toMatchObject({
+  expect(await it.request('POST', `${pathOf(conflict)}/resolve`, { body, headers })).toMatchObject({
     status: 200,
     body: { changed: false },
   })
@@ -178,17 +185,17 @@ test('[M9] a conflict is resolved by its revision, once, in the name of the call
   expect(there.decisions).toMatchObject([{ agent: 'person-1', reason: 'asked the customer' }])
   expect(right.space('s').record('t-1').get().value).toEqual({ status: 'done' })
   const other = { ...body, choice: { kind: 'dismiss' } }
-  expect(await it.ask('POST', `${pathOf(conflict)}/resolve`, { body: other })).toMatchObject({
+  expect(await it.request('POST', `${pathOf(conflict)}/resolve`, { body: other })).toMatchObject({
     status: 409,
-    body: { code: 'conflict_settled' },
+    body: { code: 'conflict_closed' },
   })
 })
 
 test('[M9] all actions on a conflict work over HTTP and the stream', async () => {
   const [node, , conflict] = await clash(fleet)
-  await using it = await served(node)
-  const act = async (what: string, body: unknown): Promise<Record<string, unknown>> => {
-    const { status, body: answer } = await it.ask('POST', `${pathOf(conflict)}/${what}`, {
+  await using it = await serveNode(node)
+  const act = async (action: string, body: unknown): Promise<Record<string, unknown>> => {
+    const { status, body: answer } = await it.request('POST', `${pathOf(conflict)}/${action}`, {
       body,
       headers: { 'skein-agent': 'ada' },
     })
@@ -204,14 +211,14 @@ test('[M9] all actions on a conflict work over HTTP and the stream', async () =>
   expect(await act('snooze', { untilMs: 0 })).toMatchObject({ stage: 'proposed' })
   await using stream = await StreamClient.open(it.server.url)
   const { id } = conflict
-  expect(await stream.ask({ do: 'watchConflicts', space: 's' })).toMatchObject({ ok: { watching: true } })
-  expect(await stream.ask({ do: 'assign', conflict: id, to: null })).toMatchObject({
+  expect(await stream.request({ do: 'watchConflicts', space: 's' })).toMatchObject({ ok: { watching: true } })
+  expect(await stream.request({ do: 'assign', conflict: id, to: null })).toMatchObject({
     ok: { changed: true, space: 's' },
   })
   expect(await stream.take((message) => 'event' in message)).toMatchObject({ event: { change: 'assigned', id } })
-  expect(await stream.ask({ do: 'conflict', conflict: id })).toMatchObject({ ok: { id, stage: 'proposed' } })
-  expect(await stream.ask({ do: 'conflicts', stage: 'proposed' })).toMatchObject({ ok: { conflicts: [{ id }] } })
-  for (const wrong of [
+  expect(await stream.request({ do: 'conflict', conflict: id })).toMatchObject({ ok: { id, stage: 'proposed' } })
+  expect(await stream.request({ do: 'conflicts', stage: 'proposed' })).toMatchObject({ ok: { conflicts: [{ id }] } })
+  for (const invalid of [
     { do: 'assign', conflict: id },
     { do: 'assign', conflict: id, to: 5 },
     { do: 'resolve', conflict: id, revision, choice: 'dismiss' },
@@ -220,140 +227,144 @@ test('[M9] all actions on a conflict work over HTTP and the stream', async () =>
     { do: 'watchConflicts', prefix: 'a' },
     { do: 'watchConflicts', space: 5 },
   ]) {
-    expect(await stream.ask(wrong)).toMatchObject({ problem: { code: 'invalid_argument' } })
+    expect(await stream.request(invalid)).toMatchObject({ problem: { code: 'invalid_argument' } })
   }
   const operations = [{ key: 't-1', type: 'record', op: 'set', fields: { status: 'asked' } }]
   const resolve = { do: 'resolve', conflict: id, revision, choice: { kind: 'write', operations } }
-  expect(await stream.ask(resolve)).toMatchObject({ ok: { changed: true } })
-  expect(await stream.ask({ do: 'conflict', conflict: id })).toMatchObject({
+  expect(await stream.request(resolve)).toMatchObject({ ok: { changed: true } })
+  expect(await stream.request({ do: 'conflict', conflict: id })).toMatchObject({
     ok: { decisions: [{ choice: { operations } }] },
   })
   expect(node.space('s').record('t-1').get().value).toEqual({ status: 'asked' })
 })
 
 test('[M9] the audit log has pages and can be verified', async () => {
-  await using folder = await temporary()
+  await using folder = await temporaryDir()
   const [node, , { id, revision }] = await clash(fleet)
   node.conflicts.ack(id, { agent: 'ada', reason: 'looking' })
   node.conflicts.resolve(id, { revision, choice: { kind: 'dismiss' }, agent: 'eve', reason: 'none' })
   const tokens = new TokenStore(folder.path('tokens.json'))
-  const { token } = tokens.create({ agent: 'a', grants: [{ space: 's', prefix: '', rights: ['read'] }] })
+  const { token } = tokens.create({ agent: 'a', grants: [{ space: 's', prefix: '', permissions: ['read'] }] })
   const headers = { authorization: `Bearer ${token}` }
-  await using it = await served(node, { tokens })
+  await using it = await serveNode(node, { tokens })
   const lines: Record<string, unknown>[] = []
   for (let after: number | undefined = 0; after !== undefined;) {
     const path = `/v1/audit?space=s&conflict=${id}&limit=1&after=${after}`
-    const page = (await it.ask('GET', path, { headers })).body as { lines: typeof lines; after?: number }
+    const page = (await it.request('GET', path, { headers })).body as { lines: typeof lines; after?: number }
     expect(page.lines.length).toBeLessThan(2)
     lines.push(...page.lines)
     after = page.after
   }
-  const recorded = lines.map(({ subject: _subject, says: _says, ...line }) => line)
+  const recorded = lines.map(({ subject: _subject, summary: _summary, ...line }) => line)
   expect(recorded).toEqual(wired(await Array.fromAsync(node.conflicts.audit({ id }))))
   expect(lines.slice(-2)).toMatchObject([
-    { what: 'acknowledged', agent: 'ada', reason: 'looking', says: 'has seen the conflict about t-1' },
+    { what: 'acknowledged', agent: 'ada', reason: 'looking', summary: 'acknowledged the conflict on t-1' },
     { what: 'settled', agent: 'eve', reason: 'none' },
   ])
   const backwards: Record<string, unknown>[] = []
   for (let before: number | undefined = 0; before !== undefined;) {
     const path = `/v1/audit?space=s&conflict=${id}&limit=1&before=${before}`
-    const page = (await it.ask('GET', path, { headers })).body as { lines: typeof lines; before?: number }
+    const page = (await it.request('GET', path, { headers })).body as { lines: typeof lines; before?: number }
     expect(page.lines.length).toBeLessThan(2)
     backwards.push(...page.lines)
     before = page.before
   }
   expect(backwards).toEqual(lines.toReversed())
-  expect((await it.ask('GET', '/v1/audit?space=s&before=3&after=1', { headers })).status).toBe(400)
-  // The log covers the whole node, so this needs rights for all spaces.
-  expect(await it.ask('GET', '/v1/audit', { headers })).toMatchObject({ status: 403 })
-  expect(await it.ask('GET', '/v1/audit/verify', { headers })).toMatchObject({ status: 403 })
-  const all = tokens.create({ agent: 'b', grants: [{ space: '*', prefix: '', rights: ['read'] }] })
+  expect((await it.request('GET', '/v1/audit?space=s&before=3&after=1', { headers })).status).toBe(400)
+  // The log covers the whole node, so this requires permission on all spaces.
+  expect(await it.request('GET', '/v1/audit', { headers })).toMatchObject({ status: 403 })
+  expect(await it.request('GET', '/v1/audit/verify', { headers })).toMatchObject({ status: 403 })
+  const all = tokens.create({ agent: 'b', grants: [{ space: '*', prefix: '', permissions: ['read'] }] })
   const wide = { authorization: `Bearer ${all.token}` }
-  const { body } = await it.ask('GET', '/v1/audit/verify', { headers: wide })
+  const { body } = await it.request('GET', '/v1/audit/verify', { headers: wide })
   expect(body).toEqual(wired(await node.conflicts.verifyAudit()))
   expect(body).toMatchObject({ isIntact: true })
 })
 
 test('[M9] changes of conflicts arrive as server-sent events', async () => {
   const [node, , { id, revision }] = await clash(fleet)
-  await using it = await served(node)
+  await using it = await serveNode(node)
   const stop = new AbortController()
-  const answer = await fetch(`${it.server.url}/v1/conflicts/watch?space=s`, { signal: stop.signal })
-  expect(answer.headers.get('content-type')).toBe('text/event-stream; charset=utf-8')
-  await it.ask('POST', `/v1/conflicts/${id}/resolve`, {
+  const response = await fetch(`${it.server.url}/v1/conflicts/watch?space=s`, { signal: stop.signal })
+  expect(response.headers.get('content-type')).toBe('text/event-stream; charset=utf-8')
+  await it.request('POST', `/v1/conflicts/${id}/resolve`, {
     body: { revision, choice: { kind: 'dismiss' }, reason: 'none' },
   })
   let text = ''
-  for await (const chunk of answer.body as AsyncIterable<Uint8Array>) {
+  for await (const chunk of response.body as AsyncIterable<Uint8Array>) {
     text += new TextDecoder().decode(chunk)
-    if (text.includes('settled')) break
+    if (text.includes('closed')) break
   }
-  expect(text).toMatch(/\nevent: conflict\ndata: \{"space":"s","id":"[0-9a-f]{32}",.*"change":"settled"/)
+  expect(text).toMatch(/\nevent: conflict\ndata: \{"space":"s","id":"[0-9a-f]{32}",.*"change":"closed"/)
   stop.abort()
-  expect(await it.ask('GET', '/v1/conflicts/watch?space=nowhere')).toMatchObject({ status: 404 })
+  expect(await it.request('GET', '/v1/conflicts/watch?space=nowhere')).toMatchObject({ status: 404 })
 })
 
-test('[M9] a token needs rights for all entries of a conflict, to read it and to resolve it', async () => {
-  await using folder = await temporary()
+test('[M9] a token needs permission on all entries of a conflict to read or resolve it', async () => {
+  await using folder = await temporaryDir()
   const [node, , conflict] = await clash(fleet, ['t-1', 't-2'])
   const tokens = new TokenStore(folder.path('tokens.json'))
-  const grant = (rights: readonly ('read' | 'write' | 'resolve')[], prefix: string): { authorization: string } => ({
-    authorization: `Bearer ${tokens.create({ agent: 'agent-7', grants: [{ space: 's', prefix, rights }] }).token}`,
+  const grant = (
+    permissions: readonly ('read' | 'write' | 'resolve')[],
+    prefix: string,
+  ): { authorization: string } => ({
+    authorization: `Bearer ${tokens.create({ agent: 'agent-7', grants: [{ space: 's', prefix, permissions }] }).token}`,
   })
-  const [reader, judge, stranger] = [grant(['read'], 't-1'), grant(['read', 'resolve'], ''), grant(['read'], 'x-')]
-  await using it = await served(node, { tokens })
+  const [reader, resolver, unrelated] = [grant(['read'], 't-1'), grant(['read', 'resolve'], ''), grant(['read'], 'x-')]
+  await using it = await serveNode(node, { tokens })
   const seen = async (headers: Record<string, string>): Promise<unknown> => {
-    const { conflicts } = (await it.ask('GET', '/v1/conflicts', { headers })).body as { conflicts: Conflict[] }
+    const { conflicts } = (await it.request('GET', '/v1/conflicts', { headers })).body as { conflicts: Conflict[] }
     return conflicts.flatMap(({ keys }) => keys).sort()
   }
   expect(await seen(reader)).toEqual(['t-1'])
-  expect(await seen(judge)).toEqual(['t-1', 't-2'])
-  expect(await seen(stranger)).toEqual([])
-  expect(await it.ask('GET', '/v1/conflicts?space=s', { headers: reader })).toMatchObject({ status: 403 })
-  expect(await it.ask('GET', pathOf(conflict), { headers: stranger })).toMatchObject({ status: 403 })
-  // A refusal reveals nothing about the entries.
+  expect(await seen(resolver)).toEqual(['t-1', 't-2'])
+  expect(await seen(unrelated)).toEqual([])
+  expect(await it.request('GET', '/v1/conflicts?space=s', { headers: reader })).toMatchObject({ status: 403 })
+  expect(await it.request('GET', pathOf(conflict), { headers: unrelated })).toMatchObject({ status: 403 })
+  // A rejection reveals nothing about the entries.
   const conflicts = await Array.fromAsync(node.conflicts.list({ space: 's' }))
   const hidden = conflicts.find(({ keys }) => keys.includes('t-2')) as Conflict
-  const refused = await it.ask('GET', pathOf(hidden), { headers: reader })
-  expect(refused).toMatchObject({ status: 403, body: { code: 'forbidden' } })
-  expect(JSON.stringify(refused.body)).not.toContain('t-2')
-  const elsewhere = tokens.create({ agent: 'b', grants: [{ space: 'other', rights: ['read', 'write', 'admin'] }] })
+  const rejected = await it.request('GET', pathOf(hidden), { headers: reader })
+  expect(rejected).toMatchObject({ status: 403, body: { code: 'forbidden' } })
+  expect(JSON.stringify(rejected.body)).not.toContain('t-2')
+  const elsewhere = tokens.create({ agent: 'b', grants: [{ space: 'other', permissions: ['read', 'write', 'admin'] }] })
   const outsider = { authorization: `Bearer ${elsewhere.token}` }
-  expect(await it.ask('GET', pathOf(conflict), { headers: outsider })).toMatchObject({ status: 404 })
+  expect(await it.request('GET', pathOf(conflict), { headers: outsider })).toMatchObject({ status: 404 })
   // Spaces that the caller may not know are not scanned: a page might end there, and its cursor would name the space.
   const read = vi.spyOn(SpaceCases.prototype, 'evidence').mockClear()
   expect(await seen(outsider)).toEqual([])
   expect(read).not.toHaveBeenCalled()
   for (const name of ['s', 'nowhere']) {
-    const asked = await it.ask('GET', `${pathOf(conflict)}?space=${name}`, { headers: outsider })
-    expect(asked, name).toMatchObject({ status: 403 })
+    const response = await it.request('GET', `${pathOf(conflict)}?space=${name}`, { headers: outsider })
+    expect(response, name).toMatchObject({ status: 403 })
     const rules = { headers: outsider, body: { rules: [], version: 1 } }
-    expect(await it.ask('PUT', `/v1/spaces/${name}`, rules), name).toMatchObject({ status: 403 })
+    expect(await it.request('PUT', `/v1/spaces/${name}`, rules), name).toMatchObject({ status: 403 })
   }
   const body = { revision: conflict.revision, choice: { kind: 'keep-both' } }
-  const resolve = (headers: Record<string, string>) => it.ask('POST', `${pathOf(conflict)}/resolve`, { body, headers })
+  const resolve = (headers: Record<string, string>) =>
+    it.request('POST', `${pathOf(conflict)}/resolve`, { body, headers })
   expect(await resolve(reader)).toMatchObject({ status: 403, body: { code: 'forbidden' } })
-  const proposed = await it.ask('POST', `${pathOf(conflict)}/propose`, { body, headers: reader })
+  const proposed = await it.request('POST', `${pathOf(conflict)}/propose`, { body, headers: reader })
   expect(proposed.status).toBe(403)
-  expect(JSON.stringify(proposed.body)).toContain('no right to write all')
-  expect(await resolve({ ...judge, 'skein-agent': 'somebody' })).toMatchObject({ status: 403 })
+  expect(JSON.stringify(proposed.body)).toContain('must have the write permission on all')
+  expect(await resolve({ ...resolver, 'skein-agent': 'somebody' })).toMatchObject({ status: 403 })
   expect(node.conflicts.get(conflict.id)?.state).toBe('open')
-  expect(await resolve(judge)).toMatchObject({ status: 200 })
+  expect(await resolve(resolver)).toMatchObject({ status: 200 })
   expect(node.conflicts.get(conflict.id)?.decisions).toMatchObject([{ agent: 'agent-7' }])
 })
 
 test('[M7] rules are declared over HTTP, and an older version does not replace them', async () => {
-  await using it = await served(await openNode({ memory: true }))
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   const rules = [{ rule: 'effect', prefix: 'refund-', receipt: 'receipt', decides: 'person' }]
-  const put = (body: unknown, name = 'orders') => it.ask('PUT', `/v1/spaces/${name}`, { body })
+  const put = (body: unknown, name = 'orders') => it.request('PUT', `/v1/spaces/${name}`, { body })
   expect(await put({ rules: [{ rule: 'effect' }] })).toMatchObject({ status: 400, body: { code: 'invalid_argument' } })
   expect(await put({ rules: [{ rule: 'none-such' }] })).toMatchObject({ status: 400 })
   expect(await put({ version: 2 })).toMatchObject({ status: 400 })
   // Invalid rules do not create the space.
-  expect((await it.ask('GET', '/v1/spaces')).body).toEqual({ spaces: [] })
-  const made = await put({ rules })
-  expect(made).toMatchObject({ status: 201, body: { rules: { version: 1, notEvaluated: [] } } })
-  const shown = (await it.ask('GET', '/v1/spaces/orders')).body as { rules: { rules: unknown; version: number } }
+  expect((await it.request('GET', '/v1/spaces')).body).toEqual({ spaces: [] })
+  const created = await put({ rules })
+  expect(created).toMatchObject({ status: 201, body: { rules: { version: 1, notEvaluated: [] } } })
+  const shown = (await it.request('GET', '/v1/spaces/orders')).body as { rules: { rules: unknown; version: number } }
   expect(shown.rules.rules).toEqual([
     {
       rule: 'effect',
@@ -367,21 +378,23 @@ test('[M7] rules are declared over HTTP, and an older version does not replace t
   ])
   expect(await put({ rules })).toMatchObject({ status: 200 })
   expect(await put({ rules: [] })).toMatchObject({ status: 409, body: { code: 'rules_superseded' } })
-  // The rules and the workflow in an answer can be declared again.
-  const beside = {
-    people: ['person-*'],
+  // The rules and the escalation policy in a response can be declared again.
+  const escalation = {
+    approvers: ['person-*'],
     due: { critical: 60_000 },
-    policies: [{ name: 'soon', settle: 'keep-first', rules: ['effect'], afterMs: 1000 }],
+    policies: [{ name: 'soon', resolution: 'keep-first', rules: ['effect'], afterMs: 1000 }],
   }
-  expect(await put({ rules: shown.rules.rules, version: 2, ...beside })).toMatchObject({
+  expect(await put({ rules: shown.rules.rules, version: 2, ...escalation })).toMatchObject({
     status: 200,
-    body: { rules: { version: 2, ...beside } },
+    body: { rules: { version: 2, ...escalation } },
   })
-  const { rules: second } = (await it.ask('GET', '/v1/spaces/orders')).body as { rules: Record<string, unknown> }
+  const { rules: second } = (await it.request('GET', '/v1/spaces/orders')).body as { rules: Record<string, unknown> }
   const { notEvaluated: _none, ...declared } = second
   expect(await put(declared)).toMatchObject({ status: 200, body: { rules: declared } })
-  expect(await put({ rules: [], version: 3, policies: [{ name: 'x', settle: 'toss' }] })).toMatchObject({ status: 400 })
-  expect(await put({ people: ['a'] })).toMatchObject({ status: 400 })
+  expect(await put({ rules: [], version: 3, policies: [{ name: 'x', resolution: 'toss' }] })).toMatchObject({
+    status: 400,
+  })
+  expect(await put({ approvers: ['a'] })).toMatchObject({ status: 400 })
   expect(await put({ rules })).toMatchObject({ status: 409, body: { details: { version: 2 } } })
-  expect(await it.ask('PUT', '/v1/spaces/plain')).toMatchObject({ status: 201, body: { rules: { version: 0 } } })
+  expect(await it.request('PUT', '/v1/spaces/plain')).toMatchObject({ status: 201, body: { rules: { version: 0 } } })
 })

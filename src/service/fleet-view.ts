@@ -5,16 +5,16 @@
  * space.
  */
 import { SkeinError } from '../base/errors.ts'
-import { durationText } from '../base/readable.ts'
-import type { Value } from '../base/value.ts'
-import { covers, type Dot } from '../crdt/dot.ts'
+import { durationText } from '../base/text/format.ts'
+import type { Value } from '../base/encoding/value.ts'
+import { covers, type Dot } from '../crdt/version-vector.ts'
 import type { Space } from '../replica/space.ts'
-import type { MemberOfSpace, SpaceLag, SyncReport as FleetReport } from '../node/fleet/fleet.ts'
-import type { JournalName } from '../node/journal.ts'
+import type { MemberComparison, SpaceLag, SyncReport as FleetReport } from '../node/fleet/replication-progress.ts'
+import type { JournalName } from '../node/history/journal.ts'
 import type { SkeinNode } from '../node/node.ts'
-import type { PeerStatus } from '../node/fleet/peers.ts'
-import type { reached } from './operations/answers.ts'
-import type { peer, session, verdict } from './operations/fleet.ts'
+import type { PeerStatus } from '../node/fleet/peer-status.ts'
+import type { reached } from './operations/common-response-schemas.ts'
+import type { peer, session, verdict } from './operations/fleet-responses.ts'
 import type { Serializable, ValueOf } from '../base/schema.ts'
 
 export interface PeerView extends Serializable<ValueOf<typeof peer>> {}
@@ -38,7 +38,10 @@ const compareTimeoutMs = 20_000
  */
 const confirmTimeoutMs = 200
 
-/** How long to wait for unresponsive peers while joining, since this node may be the first of a new fleet. Untuned. */
+/**
+ * How long a starting node waits for its first peer before it stops reporting that it is joining. The wait must end,
+ * because this node may be the first of a new fleet. Untuned.
+ */
 const joinTimeoutMs = 30_000
 
 export class FleetView {
@@ -51,7 +54,7 @@ export class FleetView {
   constructor(node: SkeinNode, closing: AbortSignal) {
     this.#node = node
     this.#closing = closing
-    this.isJoining = !node.isEarlier && (node.joinsOthers || node.replica.cut.roster.length > 0)
+    this.isJoining = !node.isPointInTime && (node.hasSeeds || node.replica.frontier.roster.length > 0)
     // A failed join, as when the node closes in the meantime, also ends the joining state.
     const ended = (): void => void (this.isJoining = false)
     if (this.isJoining) void this.#join().then(ended, ended)
@@ -67,14 +70,17 @@ export class FleetView {
         () => true,
         () => false,
       )
-    let isWaiting = (await succeeds(fleet.met({ timeoutMs: joinTimeoutMs, signal }))) || fleet.awaitsReports
+    let isWaiting = (await succeeds(fleet.awaitFirstPeer({ timeoutMs: joinTimeoutMs, signal }))) || fleet.awaitsReports
     while (isWaiting && !signal.aborted && this.#node.status().state !== 'closed')
       isWaiting = !(await succeeds(this.#node.synced({ signal }))) && isMissingData()
   }
 
-  /** Lists the peers, after querying those whose durable state is unknown and waiting briefly for their responses. */
+  /**
+   * Lists the peers. If this node does not know which deltas a peer has stored, it first asks that peer, and waits
+   * briefly for the response.
+   */
   async peers(): Promise<readonly PeerView[]> {
-    if (this.#node.isEarlier) {
+    if (this.#node.isPointInTime) {
       const { journal } = this.#node
       return [...journal.all('node')].map((record) =>
         peerAsOf(record, this.#node.now(), journal.get('name', record[0][1] ?? '')),
@@ -86,14 +92,14 @@ export class FleetView {
 
   /** Runs anti-entropy now, for one space or for all, with every peer that replicates it. */
   async sync(name?: string): Promise<readonly SyncReport[]> {
-    const { spaces, exchanged } = await this.#compare(name)
+    const { spaces, stats } = await this.#compare(name)
     return spaces.flatMap(({ space, members }) =>
-      members.map(({ node, found }): SyncReport => {
-        const session = exchanged.find((stats) => stats.space === space && stats.node === node)
+      members.map(({ node, result }): SyncReport => {
+        const session = stats.find((entry) => entry.space === space && entry.node === node)
         const deltas = session === undefined ? 0 : session.deltasIn + session.deltasOut
         const cells = session === undefined ? 0 : session.cellsIn + session.cellsOut
         const sizeBytes = session === undefined ? 0 : session.bytesIn + session.bytesOut
-        const outcome = found !== 'equal' ? 'failed' : deltas + cells > 0 ? 'synced' : 'equal'
+        const outcome = result !== 'equal' ? 'failed' : deltas + cells > 0 ? 'synced' : 'equal'
         return { space, peer: node, outcome, deltas, cells, sizeBytes }
       }),
     )
@@ -105,8 +111,8 @@ export class FleetView {
     return spaces.map(({ space, root, members }) => ({
       space,
       root,
-      peers: members.map(({ node, found, keys }) => {
-        return { node, verdict: verdicts[found], root: found === 'equal' ? root : undefined, keys }
+      peers: members.map(({ node, result, keys }) => {
+        return { node, verdict: verdicts[result], root: result === 'equal' ? root : undefined, keys }
       }),
     }))
   }
@@ -139,7 +145,7 @@ export class FleetView {
       await fleet.reached(space, dots, { peers, timeoutMs, signal: this.#closing })
     } catch (error) {
       this.#closing.throwIfAborted()
-      if (!(error instanceof SkeinError) || error.code !== 'not_reached') throw error
+      if (!(error instanceof SkeinError) || error.code !== 'replication_timeout') throw error
       met = false
     }
     return { met, ...fleet.visibility(space, dots) }
@@ -151,7 +157,8 @@ export class FleetView {
 
   #find(name: string): Space {
     const space = this.#node.replica.find(name)
-    if (space === undefined) throw new SkeinError('not_found', `there is no space ${name} here`, { space: name })
+    if (space === undefined)
+      throw new SkeinError('not_found', `space ${name} does not exist on this node`, { space: name })
     return space
   }
 }
@@ -160,10 +167,10 @@ function peerView({ address, blocksMs, lastSeenMs, spaces, ...peer }: PeerStatus
   return {
     ...peer,
     address: address === '' ? undefined : address,
-    heardMs: lastSeenMs === undefined ? undefined : Math.max(0, host.now() - lastSeenMs),
-    lacks: { here: sum(spaces, 'thisLacks'), there: sum(spaces, 'peerLacks') },
+    lastSeenAgoMs: lastSeenMs === undefined ? undefined : Math.max(0, host.now() - lastSeenMs),
+    missing: { locally: sum(spaces, 'missingLocally'), onPeer: sum(spaces, 'missingOnPeer') },
     queueBytes: [...host.machine.links.peers].find((link) => link.node === peer.node)?.queue.heldBytes ?? 0,
-    stuck: blocksMs === undefined ? undefined : `keeps logs from being pruned for ${durationText(blocksMs)}`,
+    pruning: blocksMs === undefined ? undefined : `blocked for ${durationText(blocksMs)}`,
   }
 }
 
@@ -173,34 +180,35 @@ function peerAsOf(
   atMs: number,
   name: Value | undefined,
 ): PeerView {
-  const lacks = Number(value)
+  // The journal holds the number of changes that the peer is missing, or the negated start time of its outage.
+  const missing = Number(value)
   return {
     node,
     ...(typeof name === 'string' && { name }),
     address: undefined,
-    state: lacks < 0 ? 'dead' : 'alive',
-    heardMs: lacks < 0 ? atMs + lacks : 0,
-    lacks: { here: 0, there: Math.max(0, lacks) },
-    apart: [],
-    unheld: 0,
+    state: missing < 0 ? 'dead' : 'alive',
+    lastSeenAgoMs: missing < 0 ? atMs + missing : 0,
+    missing: { locally: 0, onPeer: Math.max(0, missing) },
+    nameCollisions: [],
+    unreplicatedSpaces: 0,
     zone: '',
     version: '',
-    linked: lacks >= 0,
+    linked: missing >= 0,
     onRoster: true,
     queueBytes: 0,
-    stuck: undefined,
+    pruning: undefined,
   }
 }
 
-function sum(spaces: readonly SpaceLag[], field: 'thisLacks' | 'peerLacks'): number {
+function sum(spaces: readonly SpaceLag[], field: 'missingLocally' | 'missingOnPeer'): number {
   return spaces.reduce((total, lag) => total + lag[field], 0)
 }
 
-const verdicts: Readonly<Record<MemberOfSpace['found'], VerifiedSpace['peers'][number]['verdict']>> = {
+const verdicts: Readonly<Record<MemberComparison['result'], VerifiedSpace['peers'][number]['verdict']>> = {
   equal: 'equal',
   unequal: 'different',
-  apart: 'undecided',
+  lagging: 'undecided',
   'catching-up': 'undecided',
-  silent: 'unreachable',
-  namesake: 'namesake',
+  unresponsive: 'unreachable',
+  name_collision: 'name_collision',
 }

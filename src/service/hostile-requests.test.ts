@@ -1,12 +1,12 @@
-/** Single requests that would keep all other callers waiting. `npm run test:suite -- abuse --steps` looks for further ones. */
+/** Single requests that would block all other callers. `npm run test:suite -- abuse --steps` searches for more. */
 import { expect, test } from 'vitest'
-import { served } from '../../test/support/service/http/server.test-kit.ts'
+import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
 import { SkeinError } from '../base/errors.ts'
-import { openNode } from '../node/open/open.ts'
-import { problemOf } from './problem.ts'
+import { problemOf } from './http/problem-details.ts'
+import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
-const transact = (count: number, one: (at: number) => object): object => ({
-  operations: Array.from({ length: count }, (_, at) => one(at)),
+const transact = (count: number, operationAt: (at: number) => object): object => ({
+  operations: Array.from({ length: count }, (_, at) => operationAt(at)),
 })
 const reserve = (): object => ({ key: 'b', type: 'budget', op: 'reserve', amount: 1 })
 const letter = (): object => ({ key: 't', type: 'text', op: 'insert', at: 0, text: 'a' })
@@ -17,9 +17,15 @@ const set = (value: string): string => `{"type":"register","op":"set","value":${
 const longName = `{"${'q'.repeat(2_000_000)}":1}`
 
 test.each([
-  ['1,000 reservations', 'spaces/s/transact', transact(1_000, reserve), 'too_large', 'do more with each'],
+  ['1,000 reservations', 'spaces/s/transact', transact(1_000, reserve), 'too_large', 'use fewer, larger operations'],
   ['a text, letter by letter', 'spaces/s/transact', transact(1_000, letter), 'too_large', 'transactOperations is 1000'],
-  ['budgets with rare schedules', 'spaces/s/transact', transact(30, refill), 'too_large', 'do more with each'],
+  [
+    'budgets with rare schedules',
+    'spaces/s/transact',
+    transact(30, refill),
+    'too_large',
+    'use fewer, larger operations',
+  ],
   [
     'a schedule of 2 MB',
     'spaces/s/entries/b/ops',
@@ -27,15 +33,9 @@ test.each([
     'invalid_argument',
     '',
   ],
-  ['a field with a long name', 'memory/s', `{"memories":[${longName}]}`, 'invalid_argument', 'is not known'],
-  ['many short texts', 'spaces/s/entries/a/ops', set(`["a"${',"a"'.repeat(480_000)}]`), 'too_large', 'divide it'],
-  [
-    'many numbers',
-    'spaces/s/entries/a/ops',
-    set(`[9007199254740993${',1'.repeat(900_000)}]`),
-    'too_large',
-    'divide it',
-  ],
+  ['a field with a long name', 'memory/s', `{"memories":[${longName}]}`, 'invalid_argument', 'is not a known field'],
+  ['many short texts', 'spaces/s/entries/a/ops', set(`["a"${',"a"'.repeat(480_000)}]`), 'too_large', 'split it'],
+  ['many numbers', 'spaces/s/entries/a/ops', set(`[9007199254740993${',1'.repeat(900_000)}]`), 'too_large', 'split it'],
   [
     'many fields',
     'spaces/s/entries/a/ops',
@@ -44,22 +44,22 @@ test.each([
     'fields',
   ],
   ['deep nesting', 'spaces/s/entries/a/ops', set('['.repeat(900_000) + ']'.repeat(900_000)), 'too_deep', ''],
-])('%s: refused at once, with a short reason', async (_, path, body, code, why) => {
-  await using it = await served(await openNode({ memory: true }))
+])('%s: rejected at once, with a short message', async (_, path, body, code, message) => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   it.node.space('s').budget('b').grant(2_000)
-  const answer = await it.ask('POST', `/v1/${path}`, { body })
-  expect(answer.body).toMatchObject({ code, detail: expect.stringContaining(why) as string })
-  expect(String(answer.body['detail']).length).toBeLessThan(1_000)
+  const response = await it.request('POST', `/v1/${path}`, { body })
+  expect(response.body).toMatchObject({ code, detail: expect.stringContaining(message) as string })
+  expect(String(response.body['detail']).length).toBeLessThan(1_000)
 })
 
-test('a transaction may be as long as its work allows', async () => {
-  await using it = await served(await openNode({ memory: true }))
+test('a transaction at the cost limit is accepted', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   it.node.space('s').budget('b').grant(2_000)
   for (const body of [transact(250, reserve), transact(125, letter), transact(20, refill)])
-    expect((await it.ask('POST', '/v1/spaces/s/transact', { body })).status).toBe(200)
+    expect((await it.request('POST', '/v1/spaces/s/transact', { body })).status).toBe(200)
 })
 
-test('an error does not send a long argument back', () => {
+test('an error does not echo a long argument', () => {
   const id = 'x'.repeat(1_000_000)
   const problem = problemOf(new SkeinError('not_found', `nothing called ${id} is on record`, { id }))
   expect(JSON.stringify(problem).length).toBeLessThan(6_000)

@@ -61,8 +61,8 @@ export function crc32c(bytes: Uint8Array, start: number = 0, end: number = bytes
 }
 
 /**
- * The form in which LevelDB stores a CRC: rotated and shifted, because the CRC of data that contains its own CRC is
- * weak.
+ * Converts a CRC to the form that LevelDB stores, by rotating it and adding a constant. LevelDB does this because a CRC
+ * over data that contains its own CRC is weak.
  */
 export function maskCrc(crc: number): number {
   return (((crc >>> 15) | (crc << 17)) + 0xa282ead8) >>> 0

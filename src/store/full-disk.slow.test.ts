@@ -23,7 +23,7 @@ async function smallDisk(mebibytes: number): Promise<string | undefined> {
   return mount
 }
 
-test('on a full disk writes are refused and reads continue, and with free space the same batch is written once', async ({
+test('on a full disk writes are rejected and reads continue, and with free space the same batch is written once', async ({
   skip,
 }) => {
   const mount = await smallDisk(4)

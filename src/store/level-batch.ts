@@ -4,15 +4,18 @@
  */
 import { assert } from '../base/assert.ts'
 import { SkeinError } from '../base/errors.ts'
-import { checksum32, checksumView, hash128, lanes } from '../base/hash.ts'
+import { checksum32, checksumView, hash128, lanes } from '../base/encoding/murmur-hash.ts'
 import type { Level } from 'level'
 import { assertUserKey } from './memory-store.ts'
-import type { Batch } from './store.ts'
+import type { Batch } from './store-interface.ts'
 
 export type Database = Level<Uint8Array, Uint8Array>
 
 const CHECKSUM_BYTES = 4
-/** Longest value that gets a cached view. Nearly all rows are shorter. */
+/**
+ * Values up to this size are passed to LevelDB through a cached typed array view; see `Arena`. Nearly all rows are
+ * shorter.
+ */
 const WINDOW_BYTES = 1024
 
 /** Whether a stored value (the value and its checksum) is intact and belongs to this key. */
@@ -28,14 +31,17 @@ export function isIntact(key: Uint8Array, stored: Uint8Array): boolean {
   )
 }
 
-/** LevelDB returns Buffers, whose `slice` does not copy. Readers are promised a Uint8Array. */
+/**
+ * Returns a plain Uint8Array view of a Buffer from LevelDB. Readers expect `slice` to copy, and a Buffer's `slice` does
+ * not.
+ */
 export function withoutBuffer(buffer: Uint8Array, length: number = buffer.length): Uint8Array {
   return new Uint8Array(buffer.buffer, buffer.byteOffset, length)
 }
 
 export function checkedValue(key: Uint8Array, stored: Uint8Array): Uint8Array {
   if (isIntact(key, stored)) return withoutBuffer(stored, stored.length - CHECKSUM_BYTES)
-  throw new SkeinError('store_damaged', 'A row on the disk does not have the checksum that was written with it.', {
+  throw new SkeinError('store_corrupt', 'Checksum mismatch in a row on disk.', {
     key: key.slice(),
     firstKey: key.slice(),
     lastKey: key.slice(),
@@ -43,10 +49,12 @@ export function checkedValue(key: Uint8Array, stored: Uint8Array): Uint8Array {
 }
 
 /**
- * A chained batch of `level`, used through the methods that abstract-level reserves for implementors. The public
- * methods repeat checks that `LevelBatch` has already made, allocate an object per row, and allow only one write per
- * batch. A batch's native memory is then freed only when V8 collects it, and V8 does not know its size: under load,
- * that added up to 300 MB. Here, one batch is cleared and reused.
+ * The internal methods of a chained batch in the `level` package, which abstract-level reserves for implementors. They
+ * are used because they let one batch be cleared and reused.
+ *
+ * The public methods need a new batch for every write. Its native memory is freed only when V8 collects it, and V8 does
+ * not know its size, so under load such batches added up to 300 MB. The public methods also allocate an object per row,
+ * and repeat checks that `LevelBatch` has already made.
  */
 interface NativeBatch {
   readonly db: Database
@@ -54,7 +62,7 @@ interface NativeBatch {
   _put(key: Uint8Array, value: Uint8Array): void
   _del(key: Uint8Array): void
   _write(options: { readonly sync: boolean }): Promise<void>
-  /** The database holds on to the batch until it is closed. */
+  /** Frees the batch. The database keeps a reference to every batch until this is called. */
   close(): Promise<void>
 }
 
@@ -103,16 +111,17 @@ export class Arena {
 }
 
 /**
- * Rows in one growing arena, together with their checksums. LevelDB copies each row when it is added. The arena
- * outlives the database handle, so that a rejected write can be repeated on a new one.
+ * A batch that collects its rows, with their checksums, in one growing buffer (`Arena`). Each row is also copied to
+ * LevelDB as it is added. The buffer is independent of the database handle, so a failed write can be repeated after the
+ * database is reopened.
  */
 export class LevelBatch implements Batch {
   readonly #arena: Arena
   readonly #database: () => Database
   #content: Uint8Array | undefined
   /**
-   * Holds exactly the rows of this batch. Undefined if there is no native batch yet, or if the rows must go to
-   * another database.
+   * LevelDB's own batch, holding exactly the rows of this one. Undefined if there was none to reuse for the current
+   * database handle, or if a write has already used it. `native()` then fills one from the buffer.
    */
   #native: NativeBatch | undefined
   #at = WINDOW_BYTES
@@ -123,8 +132,8 @@ export class LevelBatch implements Batch {
   constructor(arena: Arena, database: () => Database) {
     this.#arena = arena
     this.#database = database
-    // If the arena has no native batch yet, create it only when writing. Otherwise the database would hold on to the
-    // native batch of a batch that is never written.
+    // Reuse the buffer's LevelDB batch if it has one, but do not create one before the write. The database keeps a
+    // reference to every batch that it creates, even if that batch is never written.
     if (arena.native !== undefined && arena.native.db === database()) this.#native = emptyBatch(arena, database())
   }
 
@@ -155,7 +164,7 @@ export class LevelBatch implements Batch {
     this.#content = this.content()
   }
 
-  /** A native batch with all rows, for one write. */
+  /** Returns a LevelDB batch that holds all rows. It is valid for one write. */
   native(): NativeBatch {
     const database = this.#database()
     const native = this.#native
@@ -177,7 +186,10 @@ export class LevelBatch implements Batch {
     return native
   }
 
-  /** Returns a hash over the lengths and checksums of all rows in order, as a proxy for their bytes. */
+  /**
+   * Returns a hash that identifies the batch's content. It covers each row's lengths and checksum, in order, rather
+   * than the row's bytes.
+   */
   content(): Uint8Array {
     if (this.#content !== undefined) return this.#content
     hash128(this.#arena.tableBytes, 0, 16 * this.count, 0x62, 0x61, 0x74, this.count)
@@ -186,7 +198,7 @@ export class LevelBatch implements Batch {
     return content
   }
 
-  /** Called once after the write. Returns the arena for the next batch. */
+  /** Marks the batch as written, and returns its buffer for reuse by the next batch. Called once, after the write. */
   spend(): Arena {
     this.spent = true
     return this.#arena

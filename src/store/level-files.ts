@@ -11,16 +11,16 @@
  * the output of a compaction that a crash interrupted, are skipped, as LevelDB skips them.
  *
  * Not detected: a log or manifest that is truncated exactly between two records, and a file that was replaced by
- * another valid one. The high-water mark and the batch chain detect those (mark.ts, level.ts).
+ * another valid one. The high-water mark and the batch chain detect those (high-water-mark.ts, level.ts).
  *
  * The formats are defined in doc/log_format.md, doc/table_format.md and db/version_edit.cc of LevelDB 1.20. The LOCK
  * file is never opened here, because closing any handle on it would release LevelDB's lock.
  */
 import { readFile, readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import { BoundedReader } from '../base/bounded-reader.ts'
+import { BoundedReader } from '../base/encoding/bounded-reader.ts'
 import { crc32c, maskCrc } from './crc32c.ts'
-import type { Damage } from './store.ts'
+import type { Corruption } from './store-interface.ts'
 
 /** From LevelDB's log format. */
 const LOG_BLOCK_BYTES = 32 * 1024
@@ -28,17 +28,20 @@ const LOG_HEADER_BYTES = 7
 /** Type byte and CRC after each block of a table. */
 const TRAILER_BYTES = 5
 const FOOTER_BYTES = 48
-/** Bytes verified between pauses. Untuned; a few milliseconds of work. */
+/**
+ * Verification of a table pauses after each run of this many bytes, so that other work can run. Untuned; a few
+ * milliseconds of work.
+ */
 const PAUSE_BYTES = 1024 * 1024
 /** The last eight bytes of a table, low word first. */
 const MAGIC_LOW = 0x8b80fb57
 const MAGIC_HIGH = 0xdb477524
 
 /**
- * Corruption in a file. For a table block, the affected keys lie above `firstKey` (or from the start of the table) and
- * up to `lastKey`.
+ * Corruption in one of LevelDB's files. If it is in a table block, the affected keys are greater than `firstKey` and at
+ * most `lastKey`. Without `firstKey`, they begin at the start of the table.
  */
-export interface FileCorruption extends Damage {
+export interface FileCorruption extends Corruption {
   readonly file: string
   readonly offset: number
 }
@@ -50,14 +53,14 @@ interface TornTail {
 }
 
 export interface FilesReport {
-  /** There is no CURRENT, nor any file that it would have listed: LevelDB was never opened here. */
+  /** True if LevelDB was never opened in this directory: it has no CURRENT file, no table, and no log with content. */
   readonly absent: boolean
-  readonly damages: readonly FileCorruption[]
+  readonly corruptions: readonly FileCorruption[]
   /** Logs or manifests whose last record is incomplete, because of a crash during an append or a truncation. */
   readonly torn: readonly TornTail[]
   readonly checkedBytes: number
   readonly checkedFiles: number
-  /** Tables that are left to the next scrub. */
+  /** The number of tables that were not verified because of the size limit. The next background scrub verifies them. */
   readonly skippedTables: number
 }
 
@@ -111,10 +114,10 @@ export function readLevelLog(file: string, bytes: Uint8Array, each?: (record: Ui
   let recordStart = 0
   let records = 0
   let at = 0
-  const bad = (what: string, from: number): LogReading => {
+  const bad = (message: string, from: number): LogReading => {
     const next = nextRecordAfter(bytes, at)
     if (next === -1) return { records, torn: { file, offset: from, lostBytes: end - from } }
-    return { records, damage: { file, offset: at, what: `${what}, and more records follow at ${next}` } }
+    return { records, damage: { file, offset: at, message: `${message}, and more records follow at ${next}` } }
   }
   while (at < end) {
     const left = LOG_BLOCK_BYTES - (at % LOG_BLOCK_BYTES)
@@ -128,10 +131,10 @@ export function readLevelLog(file: string, bytes: Uint8Array, each?: (record: Ui
     const { kind, start, stop } = fragment
     if (kind === FULL || kind === FIRST) {
       // Records are appended whole, so no other record can begin before this one ends.
-      if (fragments.length > 0) return { records, damage: { file, offset: at, what: 'a record has no end' } }
+      if (fragments.length > 0) return { records, damage: { file, offset: at, message: 'a record has no end' } }
       recordStart = at
     } else if (fragments.length === 0) {
-      return { records, damage: { file, offset: at, what: 'a record has no beginning' } }
+      return { records, damage: { file, offset: at, message: 'a record has no beginning' } }
     }
     const part = bytes.subarray(start, stop)
     if (kind === FULL || kind === LAST) {
@@ -157,21 +160,21 @@ interface Fragment {
 
 function readFragment(bytes: Uint8Array, at: number): Fragment | string {
   const start = at + LOG_HEADER_BYTES
-  if (start > bytes.length) return 'a record header is cut'
+  if (start > bytes.length) return 'a record header is truncated'
   const length = (bytes[at + 4] as number) | ((bytes[at + 5] as number) << 8)
   const kind = bytes[at + 6] as number
   const stop = start + length
   if (kind < FULL || kind > LAST) return `a record has the unknown type ${kind}`
-  if (stop > bytes.length) return 'a record is cut'
-  if ((at % LOG_BLOCK_BYTES) + LOG_HEADER_BYTES + length > LOG_BLOCK_BYTES) return 'a record leaves its block'
-  if (maskCrc(crc32c(bytes, at + 6, stop)) !== readUint32(bytes, at)) return 'a record has a wrong checksum'
+  if (stop > bytes.length) return 'a record is truncated'
+  if ((at % LOG_BLOCK_BYTES) + LOG_HEADER_BYTES + length > LOG_BLOCK_BYTES) return 'a record extends beyond its block'
+  if (maskCrc(crc32c(bytes, at + 6, stop)) !== readUint32(bytes, at)) return 'checksum mismatch in a record'
   return { kind, start, stop }
 }
 
 /**
- * Finds the next record after a bad one at `at`, or returns -1. Every offset is tried, because the length of the bad
- * record cannot be trusted. Only the start of a record counts: later fragments of the bad record itself may have
- * reached the disk.
+ * Returns the offset of the next valid record after the bad one at `at`, or -1. Every offset is tried, because the
+ * length of the bad record cannot be trusted. Only a fragment that starts a record counts, because a middle or last
+ * fragment may belong to the bad record itself.
  */
 function nextRecordAfter(bytes: Uint8Array, at: number): number {
   for (let next = at + 1; next + LOG_HEADER_BYTES <= bytes.length; next++) {
@@ -195,7 +198,7 @@ function readUint32(bytes: Uint8Array, at: number): number {
 
 /** The files that are live, according to the manifest. */
 interface Version {
-  /** Logs with this number or a higher one are replayed, and also the previous one. */
+  /** Logs numbered `log` or higher are replayed, and so is the log numbered `previousLog`. */
   log: number
   previousLog: number
   /** The size of each table in bytes. */
@@ -206,7 +209,10 @@ function isLiveLog({ kind, number }: LevelFile, version: Version): boolean {
   return kind === 'log' && (number >= version.log || number === version.previousLog)
 }
 
-/** Applies an edit in the format of db/version_edit.cc. */
+/**
+ * Applies one record of LevelDB's manifest to the set of live files. The format is defined in LevelDB's
+ * db/version_edit.cc.
+ */
 function applyEdit(version: Version, record: Uint8Array): void {
   const cursor = new BoundedReader(record)
   while (!cursor.done) {
@@ -234,8 +240,8 @@ function applyEdit(version: Version, record: Uint8Array): void {
 export function snappyDecode(input: Uint8Array): Uint8Array {
   const cursor = new BoundedReader(input)
   const length = cursor.uint()
-  // The format cannot expand data by more than about 64/3.
-  if (length > 32 * input.length) throw new RangeError('a compressed block claims too much')
+  // Valid Snappy data expands by a factor of about 64/3 at most, so a larger declared size means corruption.
+  if (length > 32 * input.length) throw new RangeError('a compressed block declares too large a size')
   const output = new Uint8Array(length)
   let at = 0
   while (!cursor.done) {
@@ -279,18 +285,21 @@ function readHandle(cursor: BoundedReader): BlockHandle {
 /** Returns what is wrong with the block, or undefined. */
 function checkBlock(bytes: Uint8Array, { offset, size }: BlockHandle): string | undefined {
   const stop = offset + size
-  if (stop + TRAILER_BYTES > bytes.length - FOOTER_BYTES) return 'a block leaves the table'
+  if (stop + TRAILER_BYTES > bytes.length - FOOTER_BYTES) return 'a block extends beyond the table'
   if ((bytes[stop] as number) > 1) return 'a block has an unknown compression'
-  if (maskCrc(crc32c(bytes, offset, stop + 1)) !== readUint32(bytes, stop + 1)) return 'a block has a wrong checksum'
+  if (maskCrc(crc32c(bytes, offset, stop + 1)) !== readUint32(bytes, stop + 1)) return 'checksum mismatch in a block'
   return undefined
 }
 
-/** The entries of an index or metaindex block whose checksum was verified. */
+/** Returns the entries of an index or metaindex block. The caller must have verified the block's checksum. */
 function readIndex(bytes: Uint8Array, handle: BlockHandle): { key: Uint8Array; handle: BlockHandle }[] {
   return readBlock(bytes, handle).map(({ key, value }) => ({ key, handle: readHandle(new BoundedReader(value)) }))
 }
 
-/** The entries of a block whose checksum was verified, with LevelDB's internal keys. */
+/**
+ * Returns the entries of a table block. The keys still include LevelDB's eight-byte suffix (see `userKey`). The caller
+ * must have verified the block's checksum.
+ */
 function readBlock(bytes: Uint8Array, { offset, size }: BlockHandle): { key: Uint8Array; value: Uint8Array }[] {
   const stored = bytes.subarray(offset, offset + size)
   const block = bytes[offset + size] === 1 ? snappyDecode(stored) : stored
@@ -302,7 +311,7 @@ function readBlock(bytes: Uint8Array, { offset, size }: BlockHandle): { key: Uin
     const shared = cursor.uint()
     const unshared = cursor.uint()
     const valueLength = cursor.uint()
-    if (shared > key.length) throw new RangeError('an entry shares more than there is')
+    if (shared > key.length) throw new RangeError("an entry's shared prefix is longer than the previous key")
     const next = new Uint8Array(shared + unshared)
     next.set(key.subarray(0, shared))
     next.set(cursor.view(unshared), shared)
@@ -312,7 +321,7 @@ function readBlock(bytes: Uint8Array, { offset, size }: BlockHandle): { key: Uin
   return entries
 }
 
-/** Removes the sequence and type, eight bytes that LevelDB appends to each key. */
+/** Removes the sequence number and type, eight bytes that LevelDB appends to each key. */
 function userKey(internal: Uint8Array): Uint8Array {
   return internal.subarray(0, Math.max(0, internal.length - 8))
 }
@@ -327,8 +336,8 @@ async function verifyLevelTable(
   pause?: () => Promise<void>,
 ): Promise<FileCorruption[]> {
   const footer = bytes.length - FOOTER_BYTES
-  const corruptTable = (what: string, offset: number = Math.max(0, footer)): FileCorruption[] => [
-    { file, offset, what },
+  const corruptTable = (message: string, offset: number = Math.max(0, footer)): FileCorruption[] => [
+    { file, offset, message },
   ]
   if (footer < 0) return corruptTable('the table is shorter than its footer')
   if (readUint32(bytes, bytes.length - 8) !== MAGIC_LOW || readUint32(bytes, bytes.length - 4) !== MAGIC_HIGH) {
@@ -344,12 +353,12 @@ async function verifyLevelTable(
     let at = 0
     let previous: Uint8Array | undefined
     const check = (handle: BlockHandle, lastKey?: Uint8Array): void => {
-      const what = handle.offset === at ? checkBlock(bytes, handle) : 'blocks do not follow one another'
-      if (what !== undefined) {
+      const message = handle.offset === at ? checkBlock(bytes, handle) : 'blocks are not contiguous'
+      if (message !== undefined) {
         corruptions.push({
           file,
           offset: handle.offset,
-          what,
+          message,
           ...(previous && { firstKey: userKey(previous) }),
           ...(lastKey && { lastKey: userKey(lastKey) }),
         })
@@ -369,14 +378,14 @@ async function verifyLevelTable(
     check(metaindex)
     check(index)
     if (corruptions.length === 0 && at !== footer)
-      corruptions.push({ file, offset: at, what: 'there are bytes between the blocks and the footer' })
+      corruptions.push({ file, offset: at, message: 'there are bytes between the blocks and the footer' })
     return corruptions
   } catch (error) {
     return corruptTable(`the index cannot be read: ${(error as Error).message}`)
   }
 }
 
-/** The files that LevelDB reads when it opens a database. Their checksums must have been verified. */
+/** Lists the files that LevelDB reads when it opens the database. The caller must have verified their checksums. */
 export async function listLiveFiles(dir: string): Promise<string[]> {
   const manifest = (await readFile(join(dir, 'CURRENT'), 'latin1')).trim()
   const version: Version = { log: 0, previousLog: 0, tables: new Map() }
@@ -388,7 +397,7 @@ export async function listLiveFiles(dir: string): Promise<string[]> {
 }
 
 interface VerifyOptions {
-  /** Tables are only verified if everything together is at most this large. */
+  /** Tables are verified only if the manifest, logs and tables together are at most this large. */
   readonly boundBytes: number
   /**
    * Whether LevelDB has the directory open, in which case its last records may be incomplete and tables may disappear.
@@ -397,22 +406,22 @@ interface VerifyOptions {
   readonly signal?: AbortSignal
   readonly onFile?: (sizeBytes: number) => void
   /**
-   * Awaited periodically, so that other work can run. If it is set, logs are skipped: each must be checked in one
-   * piece, and every open checks them anyway.
+   * Awaited periodically, so that other work can run. If `pause` is set, LevelDB's logs are not verified, because the
+   * check of a log cannot be paused. The logs are verified whenever the store opens anyway.
    */
   readonly pause?: () => Promise<void>
 }
 
 export async function verifyLevelFiles(dir: string, options: VerifyOptions): Promise<FilesReport> {
   const files = await listLevelFiles(dir)
-  const damages: FileCorruption[] = []
+  const corruptions: FileCorruption[] = []
   const torn: TornTail[] = []
   let checkedBytes = 0
   let checkedFiles = 0
   let skippedTables = 0
   const report = (isAbsent: boolean = false): FilesReport => ({
     absent: isAbsent,
-    damages,
+    corruptions,
     torn,
     checkedBytes,
     checkedFiles,
@@ -430,7 +439,7 @@ export async function verifyLevelFiles(dir: string, options: VerifyOptions): Pro
       const code = (error as NodeJS.ErrnoException).code
       if (code === 'ENOENT') return undefined
       if (code !== 'EIO') throw error
-      damages.push({ file: name, offset: 0, what: 'the disk cannot read it (EIO)' })
+      corruptions.push({ file: name, offset: 0, message: 'the disk cannot read it (EIO)' })
       return undefined
     }
   }
@@ -439,25 +448,25 @@ export async function verifyLevelFiles(dir: string, options: VerifyOptions): Pro
   if (current === undefined) {
     const orphan = files.find((file) => file.kind === 'table' || (file.kind === 'log' && file.sizeBytes > 0))
     if (orphan !== undefined)
-      damages.push({ file: 'CURRENT', offset: 0, what: `it is missing, although ${orphan.name} exists` })
-    return report(damages.length === 0)
+      corruptions.push({ file: 'CURRENT', offset: 0, message: `it is missing, although ${orphan.name} exists` })
+    return report(corruptions.length === 0)
   }
   const match = /^(MANIFEST-\d+)\n$/.exec(Buffer.from(current).toString('latin1'))
   const manifestName = match?.[1]
   const manifest = manifestName === undefined ? undefined : await read(manifestName)
   if (manifestName === undefined || manifest === undefined) {
-    damages.push({ file: 'CURRENT', offset: 0, what: 'it names no manifest that is there' })
+    corruptions.push({ file: 'CURRENT', offset: 0, message: 'it does not name an existing manifest' })
     return report()
   }
   const version: Version = { log: 0, previousLog: 0, tables: new Map() }
   try {
     const reading = readLevelLog(manifestName, manifest, (record) => applyEdit(version, record))
-    if (reading.damage) damages.push(reading.damage)
+    if (reading.damage) corruptions.push(reading.damage)
     if (reading.torn) torn.push(reading.torn)
   } catch (error) {
-    damages.push({ file: manifestName, offset: 0, what: `an edit cannot be read: ${(error as Error).message}` })
+    corruptions.push({ file: manifestName, offset: 0, message: `an edit cannot be read: ${(error as Error).message}` })
   }
-  if (damages.length > 0) return report()
+  if (corruptions.length > 0) return report()
 
   const logs = files.filter((file) => isLiveLog(file, version))
   let logTorn: TornTail | undefined
@@ -465,9 +474,9 @@ export async function verifyLevelFiles(dir: string, options: VerifyOptions): Pro
     const bytes = await read(name)
     if (bytes === undefined) continue
     const reading = readLevelLog(name, bytes)
-    if (reading.damage) damages.push(reading.damage)
+    if (reading.damage) corruptions.push(reading.damage)
     if (logTorn && !options.live && reading.records > 0) {
-      damages.push({ ...logTorn, what: `a record is incomplete, although ${name} has later ones` })
+      corruptions.push({ ...logTorn, message: `a record is incomplete, although ${name} has later ones` })
     }
     logTorn = reading.torn ?? logTorn
   }
@@ -476,22 +485,24 @@ export async function verifyLevelFiles(dir: string, options: VerifyOptions): Pro
   let tableBytes = 0
   for (const sizeBytes of version.tables.values()) tableBytes += sizeBytes
   const skip = checkedBytes + tableBytes > options.boundBytes
-  // A table that was still being written when the files were listed is complete by the time a manifest names it.
+  // If the database is open, list the files again. The manifest may name a table that was still being written during
+  // the first listing, and is complete now.
   const tables = (options.live === true ? await listLevelFiles(dir) : files).filter((file) => file.kind === 'table')
   const byNumber = new Map(tables.map((file) => [file.number, file]))
   for (const [number, sizeBytes] of version.tables) {
     const file = byNumber.get(number)
     if (file === undefined) {
       if (!options.live) {
-        damages.push({ file: `${String(number).padStart(6, '0')}.ldb`, offset: 0, what: 'the table is gone' })
+        corruptions.push({ file: `${String(number).padStart(6, '0')}.ldb`, offset: 0, message: 'the table is missing' })
       }
     } else if (file.sizeBytes !== sizeBytes) {
-      damages.push({ file: file.name, offset: file.sizeBytes, what: `the table should have ${sizeBytes} bytes` })
+      corruptions.push({ file: file.name, offset: file.sizeBytes, message: `the table should have ${sizeBytes} bytes` })
     } else if (skip) skippedTables++
     else {
       const bytes = await read(file.name)
-      if (bytes === undefined && !options.live) damages.push({ file: file.name, offset: 0, what: 'the table is gone' })
-      if (bytes !== undefined) damages.push(...(await verifyLevelTable(file.name, bytes, options.pause)))
+      if (bytes === undefined && !options.live)
+        corruptions.push({ file: file.name, offset: 0, message: 'the table is missing' })
+      if (bytes !== undefined) corruptions.push(...(await verifyLevelTable(file.name, bytes, options.pause)))
     }
   }
   return report()

@@ -1,12 +1,13 @@
 /**
- * Opens the directory of a LevelDB store: locks it, verifies its files, and compares the batch chain with the
- * high-water mark. On corruption, it either fails or quarantines the whole directory.
+ * Opens the directory of a LevelDB store. Locks the directory, verifies its files, and checks that the database
+ * contains the last acknowledged batch, which high-water-mark.ts records. On corruption, it either fails or quarantines
+ * the whole directory.
  */
 import { existsSync } from 'node:fs'
 import { readdir, realpath, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Level } from 'level'
-import { equalBytes } from '../base/bytes.ts'
+import { equalBytes } from '../base/encoding/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
 import {
   createFormat,
@@ -16,16 +17,16 @@ import {
   quarantineDirectory,
   names,
   removeLeftovers,
-} from './directory.ts'
-import { lastMessage, mapFailure } from './failures.ts'
+} from './data-directory-layout.ts'
+import { lastMessage, mapFailure } from './error-mapping.ts'
 import { verifyLevelFiles, type FileCorruption, type FilesReport } from './level-files.ts'
-import { HostMark } from './host-mark.ts'
-import { HighWaterMark, noBatch, readBootId, readMark, type MarkedBatch, type MarkReading } from './mark.ts'
-import { readWindow, type BatchRow } from './batch-chain.ts'
-import { openLinked, createShmDirectory } from './in-memory.ts'
+import { HostMark } from './restore-detection-mark.ts'
+import { HighWaterMark, noBatch, readBootId, readMark, type MarkedBatch, type MarkReading } from './high-water-mark.ts'
+import { readWindow, type BatchRow } from './batch-hash-chain.ts'
+import { openLinked, createShmDirectory } from './read-only-open.ts'
 import type { Database } from './level-batch.ts'
 import { promoteTrial, dropTrial, firstBreak, makeTrial, recoverTrial } from './unsynced-tail.ts'
-import type { BatchRange, OpeningReport } from './store.ts'
+import type { BatchRange, OpeningReport } from './store-interface.ts'
 
 export const encodings = { keyEncoding: 'view', valueEncoding: 'view' } as const
 
@@ -36,7 +37,7 @@ interface Tuning {
   readonly compression: boolean
 }
 
-/** Opens the database in place, or through links. */
+/** Opens the database either in place or, on a full disk, through symlinks (see read-only-open.ts). */
 type OpenDatabase = (location: string) => Promise<Database>
 
 export async function openDatabase(location: string, tuning: Partial<Tuning>): Promise<Database> {
@@ -46,10 +47,13 @@ export async function openDatabase(location: string, tuning: Partial<Tuning>): P
 }
 
 /**
- * Locks the data directory. Node has no file locks, and a PID file can go stale, but LevelDB has a lock that ends with
- * the process. The database's own lock is not enough: LevelDB takes it just as it begins to rewrite files, whereas
- * neither verification nor moving the directory may run while another process writes. An empty LevelDB beside the data
- * is therefore opened first and held until the end, including while the database is being reopened.
+ * Locks the data directory by opening a second, empty LevelDB in it. Node has no file locks, and a PID file can go
+ * stale, but LevelDB's lock ends with the process.
+ *
+ * The main database's own lock cannot serve, because LevelDB takes it only when it opens and starts to rewrite files.
+ * Before that, the store verifies the files and may move the directory, and no other process may write meanwhile. The
+ * empty database therefore opens first. It stays open until the store closes, even while the main database is being
+ * reopened.
  */
 async function lockDirectory(dir: string): Promise<Database> {
   const location = join(dir, names.lock)
@@ -58,8 +62,9 @@ async function lockDirectory(dir: string): Promise<Database> {
     return await openDatabase(location, tiny)
   } catch (error) {
     const { code } = mapFailure(error, dir)
-    if (code !== 'store_damaged' && code !== 'store_failed') throw error
-    // Delete its content, which does not matter, but not the LOCK file, which another process may hold.
+    if (code !== 'store_corrupt' && code !== 'store_failed') throw error
+    // The empty database that serves as the lock is unreadable. Its content does not matter, so delete its files. Keep
+    // the LOCK file, because another process may have locked it.
     for (const name of await readdir(location)) {
       if (name !== 'LOCK') await rm(join(location, name), { recursive: true, force: true })
     }
@@ -70,16 +75,19 @@ async function lockDirectory(dir: string): Promise<Database> {
 /** Corruption detected while opening, before the decision to fail or to quarantine the directory. */
 class CorruptionError extends Error {
   readonly mayBeLost: BatchRange | undefined
-  readonly damages: readonly FileCorruption[]
+  readonly corruptions: readonly FileCorruption[]
 
-  constructor(message: string, mayBeLost?: BatchRange, damages: readonly FileCorruption[] = []) {
+  constructor(message: string, mayBeLost?: BatchRange, corruptions: readonly FileCorruption[] = []) {
     super(message)
     this.mayBeLost = mayBeLost
-    this.damages = damages
+    this.corruptions = corruptions
   }
 }
 
-/** Returns all batches that the high-water mark covers, any of which may be lost if the database is corrupt. */
+/**
+ * Returns the range of all acknowledged batches, according to the high-water mark file. Any of them may be lost if the
+ * database is corrupt.
+ */
 function wholeRange({ state }: MarkReading): BatchRange | undefined {
   if (state === undefined || state.acknowledged.number === 0) return undefined
   return { from: 1, to: state.acknowledged.number, untilMs: state.acknowledged.timeMs }
@@ -88,10 +96,13 @@ function wholeRange({ state }: MarkReading): BatchRange | undefined {
 function describeCorruptions(corruptions: readonly FileCorruption[]): string {
   const [first] = corruptions
   const more = corruptions.length > 1 ? ` (and ${corruptions.length - 1} more)` : ''
-  return first === undefined ? '' : `${first.file} at ${first.offset}: ${first.what}${more}`
+  return first === undefined ? '' : `${first.file} at ${first.offset}: ${first.message}${more}`
 }
 
-/** Whether the machine was restarted since the mark was written. Undefined if unknown. */
+/**
+ * Reports whether the machine has rebooted since it had the boot id `markedBoot`. Returns undefined if either boot id
+ * is unknown.
+ */
 function restartedSince(markedBoot: Uint8Array): boolean | undefined {
   const boot = readBootId()
   const isKnown = boot.some((byte) => byte !== 0) && markedBoot.some((byte) => byte !== 0)
@@ -99,8 +110,8 @@ function restartedSince(markedBoot: Uint8Array): boolean | undefined {
 }
 
 /**
- * Compares the batch rows with the high-water mark. Throws `CorruptionError` if a batch that was acknowledged at `disk`
- * durability is missing.
+ * Compares the database's most recent batches with the last acknowledged batch in the high-water mark file. Throws
+ * `CorruptionError` if a batch that was acknowledged at `disk` durability is missing.
  */
 function compareWithMark(rows: readonly BatchRow[], { state, condition }: MarkReading): Partial<OpeningReport> {
   const head = rows.at(-1)
@@ -152,19 +163,19 @@ interface OpenedDatabase {
 }
 
 /**
- * Verifies the files, opens the database and verifies the chain. If it throws `CorruptionError`, the database is
- * closed.
+ * Verifies LevelDB's files, opens the database, and verifies the hash chain of its batches. If it throws
+ * `CorruptionError`, the database is closed.
  */
 async function verifyAndOpen(dir: string, open: OpenDatabase, verifyBytes: number): Promise<OpenedDatabase> {
   await recoverTrial(dir)
   const location = join(dir, names.db)
   const mark = readMark(join(dir, names.mark))
   const files = await verifyLevelFiles(location, { boundBytes: verifyBytes })
-  if (files.damages.length > 0) {
-    const corruption = new CorruptionError(describeCorruptions(files.damages), wholeRange(mark), files.damages)
+  if (files.corruptions.length > 0) {
+    const corruption = new CorruptionError(describeCorruptions(files.corruptions), wholeRange(mark), files.corruptions)
     const backupDir = await truncateUnsynced(dir, mark, corruption, open)
     const opened = await openVerified(dir, location, mark, files, open)
-    const warning = `The unsynced part of the log was broken (${corruption.message}). The log was cut there, and the original is kept in ${backupDir}.`
+    const warning = `The unsynced tail of the log was corrupt (${corruption.message}). The log was truncated there, and the original is kept in ${backupDir}.`
     return { ...opened, report: { ...opened.report, warnings: [...(opened.report.warnings ?? []), warning] } }
   }
   if (files.absent && mark.state !== undefined && mark.state.acknowledged.number > 0) {
@@ -172,15 +183,15 @@ async function verifyAndOpen(dir: string, open: OpenDatabase, verifyBytes: numbe
   }
   const [tornTail] = files.torn
   if (tornTail !== undefined && mark.state?.clean === true) {
-    const what = `${tornTail.file} ends in a broken record at ${tornTail.offset} although the store was closed properly`
-    throw new CorruptionError(what, wholeRange(mark), [{ file: tornTail.file, offset: tornTail.offset, what }])
+    const message = `${tornTail.file} ends in a torn record at ${tornTail.offset} although the store was closed cleanly`
+    throw new CorruptionError(message, wholeRange(mark), [{ file: tornTail.file, offset: tornTail.offset, message }])
   }
   return openVerified(dir, location, mark, files, open)
 }
 
 /**
- * Truncates a log that is broken only in its unsynced part, and returns where the original was saved. Throws
- * `corruption` if the problem goes beyond that.
+ * Truncates a LevelDB log whose damage is confined to writes that were never synced, and returns where the original was
+ * saved. Throws `corruption` if the damage goes beyond those writes.
  */
 async function truncateUnsynced(
   dir: string,
@@ -188,14 +199,15 @@ async function truncateUnsynced(
   corruption: CorruptionError,
   open: OpenDatabase,
 ): Promise<string> {
-  const at = firstBreak(corruption.damages)
+  const at = firstBreak(corruption.corruptions)
   const { state } = mark
-  // Without a reboot, the OS still had all writes, synced or not, so this is real corruption.
+  // Only a machine crash can tear unsynced writes. After a clean close, or if the machine has not rebooted, the damage
+  // is real corruption.
   if (at === undefined || state === undefined || state.clean || restartedSince(state.boot) === false) throw corruption
   try {
     const trial = await makeTrial(dir, at)
     const files = await verifyLevelFiles(trial, { boundBytes: 0 })
-    if (files.damages.length > 0) throw corruption
+    if (files.corruptions.length > 0) throw corruption
     const { database } = await openVerified(dir, trial, mark, files, open)
     await database.close()
   } catch (error) {
@@ -217,19 +229,20 @@ async function openVerified(
     database = await open(location)
   } catch (error) {
     const failure = mapFailure(error, dir)
-    if (failure.code !== 'store_damaged') throw failure
+    if (failure.code !== 'store_corrupt') throw failure
     throw new CorruptionError(`LevelDB cannot open it: ${lastMessage(error)}`, wholeRange(mark))
   }
   try {
     const rows = await readWindow(database)
-    if (typeof rows === 'string') throw new CorruptionError(`the chain of batches is broken: ${rows}`, wholeRange(mark))
+    if (typeof rows === 'string')
+      throw new CorruptionError(`the hash chain of batches is broken: ${rows}`, wholeRange(mark))
     return { database, rows, mark, files, report: compareWithMark(rows, mark) }
   } catch (error) {
     await database.close()
     if (error instanceof CorruptionError) throw error
     const failure = mapFailure(error, dir)
-    if (failure.code !== 'store_damaged') throw failure
-    throw new CorruptionError('the chain of batches cannot be read', wholeRange(mark))
+    if (failure.code !== 'store_corrupt') throw failure
+    throw new CorruptionError('the hash chain of batches cannot be read', wholeRange(mark))
   }
 }
 
@@ -241,7 +254,7 @@ function describeLoss(range: BatchRange | undefined): string {
 
 export interface OpenAttempt {
   readonly dir: string
-  readonly onDamage: 'refuse' | 'set-aside'
+  readonly onCorruption: 'fail' | 'quarantine'
   readonly tuning: Tuning
   readonly verifyBytes: number
   readonly hasPeers: boolean
@@ -260,22 +273,23 @@ export interface StoreComponents {
 
 export async function openDirectory(
   attempt: OpenAttempt,
-  setAside?: OpeningReport['setAside'],
+  quarantined?: OpeningReport['quarantined'],
 ): Promise<StoreComponents> {
   const { tuning, verifyBytes } = attempt
   const inspect = async (dir: string): Promise<'new' | 'ours' | SkeinError> => {
     try {
       return await inspectDirectory(dir)
     } catch (error) {
-      if (error instanceof SkeinError && error.code === 'store_damaged') return error
+      if (error instanceof SkeinError && error.code === 'store_corrupt') return error
       throw error
     }
   }
-  // Inspect first without the lock, so that a foreign directory stays untouched. The inspection under the lock is
-  // authoritative.
+  // Inspect the directory before locking it, because locking creates files, and a directory that is not a Skein store
+  // must stay untouched. The inspection is repeated under the lock, and that result is authoritative.
   await inspect(attempt.dir)
   await makeDirectory(attempt.dir)
-  // Locks are tracked by path within the process, and closing a lock file under any other name would release the lock.
+  // Resolve symlinks, because LevelDB tracks this process's locks by path. If the lock file were opened and closed
+  // under a second path, the lock would be released.
   const dir = await realpath(attempt.dir)
   const lock = await lockDirectory(dir)
   let keepLock = false
@@ -290,8 +304,9 @@ export async function openDirectory(
       opened = await verifyAndOpen(dir, (location) => openDatabase(location, tuning), verifyBytes)
     } catch (error) {
       if (!(error instanceof CorruptionError)) throw error
-      if (attempt.onDamage === 'refuse' || setAside !== undefined) throw toSkeinError(error, dir)
-      // Windows cannot rename a directory with open files. Elsewhere the lock is held until the name is free.
+      if (attempt.onCorruption === 'fail' || quarantined !== undefined) throw toSkeinError(error, dir)
+      // Windows cannot rename a directory with open files. On other systems, the lock is held until the directory has
+      // been renamed.
       if (process.platform === 'win32') await lock.close()
       const path = await quarantineDirectory(dir, new Date())
       await lock.close()
@@ -305,11 +320,12 @@ export async function openDirectory(
     const { database, mark: reading } = opened
     const last = lastOf(opened)
     try {
-      // Opening has written the log's content into synced tables, so all batches are on the disk now.
+      // When LevelDB opened, it wrote its log into synced tables. The last batch therefore counts as both acknowledged
+      // and synced.
       const mark = new HighWaterMark(join(dir, names.mark), reading.sequence, last, last)
       const hostMark = attempt.hasPeers ? HostMark.open(dir, opened.rows, last) : undefined
       keepLock = true
-      const opening = { ...reportOf(opened, dir), ...(setAside && { setAside }) }
+      const opening = { ...reportOf(opened, dir), ...(quarantined && { quarantined }) }
       return { dir, database, lock, mark, hostMark, last, opening }
     } catch (error) {
       await database.close()
@@ -320,14 +336,17 @@ export async function openDirectory(
   }
 }
 
-/** Opens the store without writing to its disk. Throws `full`, the original error, if that is not possible. */
+/**
+ * Opens the store read-only, without writing to its full disk. If that is not possible, throws `full`, the error from
+ * the attempt to open it normally.
+ */
 export async function openForReading(attempt: OpenAttempt, full: SkeinError): Promise<StoreComponents> {
   const dir = await realpath(attempt.dir)
   const shmDir = existsSync(join(dir, names.db, 'CURRENT')) ? await createShmDirectory(dir) : undefined
   if (shmDir === undefined) throw full
   const lock = await lockDirectory(shmDir)
   const close = async (): Promise<void> => {
-    // Once the lock is released, the directory may belong to another process.
+    // Remove the directory in shared memory only while holding the lock. Afterwards, another process may be using it.
     if (lock.status === 'open') await rm(shmDir, { recursive: true, force: true })
     await lock.close()
   }
@@ -367,11 +386,11 @@ function reportOf(opened: OpenedDatabase, dir: string): OpeningReport {
 }
 
 function toSkeinError(corruption: CorruptionError, dir: string): SkeinError {
-  const { message, mayBeLost, damages } = corruption
+  const { message, mayBeLost, corruptions } = corruption
   return new SkeinError(
-    'store_damaged',
-    `The store in ${dir} is damaged: ${message}. ${describeLoss(mayBeLost)}`,
-    { dir, damages, ...(mayBeLost && { mayBeLost }) },
+    'store_corrupt',
+    `The store in ${dir} is corrupt: ${message}. ${describeLoss(mayBeLost)}`,
+    { dir, corruptions, ...(mayBeLost && { mayBeLost }) },
     corruption,
   )
 }

@@ -20,19 +20,19 @@ import { basename, dirname, join } from 'node:path'
 import { Level } from 'level'
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest'
 import { SkeinError } from '../base/errors.ts'
-import { checksum32 } from '../base/hash.ts'
+import { checksum32 } from '../base/encoding/murmur-hash.ts'
 import { prng } from '../base/prng.ts'
 import { crc32c, maskCrc } from './crc32c.ts'
-import { formatText } from './directory.ts'
+import { formatText } from './data-directory-layout.ts'
 import { listLevelFiles, readLevelLog, snappyDecode, verifyLevelFiles } from './level-files.ts'
 import { openLevelStore, type LevelStore, type LevelStoreOptions } from './level.ts'
-import { readMark } from './mark.ts'
+import { readMark } from './high-water-mark.ts'
 import { codeOf, collect, commit, storeSuite } from '../../test/support/store/store.suite.ts'
 
 const bytes = (...values: number[]): Uint8Array => Uint8Array.from(values)
 let root: string
-let made = 0
-const freshDir = (): string => join(root, `d${made++}`)
+let created = 0
+const freshDir = (): string => join(root, `d${created++}`)
 
 beforeAll(async () => {
   root = await mkdtemp(join(tmpdir(), 'skein-store-'))
@@ -89,8 +89,8 @@ test('a store whose files were deleted acknowledges no more writes, but can stil
   await commit(store, [[bytes(1), bytes(1)]])
   await rm(dir, { recursive: true })
   const writeAgain = async (): Promise<string> => codeOf(() => commit(store, [[bytes(1), bytes(1)]]))
-  await vi.waitFor(async () => expect(await writeAgain()).toBe('store_damaged'), { timeout: 60_000, interval: 1100 })
-  expect(await writeAgain()).toBe('store_damaged')
+  await vi.waitFor(async () => expect(await writeAgain()).toBe('store_corrupt'), { timeout: 60_000, interval: 1100 })
+  expect(await writeAgain()).toBe('store_corrupt')
   expect(store.get(bytes(1))).toEqual(bytes(1))
   await store.close()
   await expect(stat(dir)).rejects.toThrow('ENOENT')
@@ -100,7 +100,7 @@ test.each(['in memory', 'in one table', 'in tables of several levels'])(
   '[PU4] after compacting, no file holds overwritten or removed values: %s',
   async (where) => {
     const dir = freshDir()
-    const text = (what: string): Uint8Array => new TextEncoder().encode(what)
+    const text = (message: string): Uint8Array => new TextEncoder().encode(message)
     const [overwritten, removed, kept] = ['overwritten-7f3a9c', 'removed-51be20', 'kept-88d1e4']
     await using store = await openLevelStore({ dir, writeBufferBytes: 65_536 })
     const chance = prng(7)
@@ -130,18 +130,18 @@ test.each(['in memory', 'in one table', 'in tables of several levels'])(
         // LevelDB removes files in the background.
         if (entry.isFile()) all += await readFile(join(entry.parentPath, entry.name), 'latin1').catch(() => '')
       }
-      return [overwritten, removed, kept].filter((what) => all.includes(what))
+      return [overwritten, removed, kept].filter((message) => all.includes(message))
     }
     // A file may be merged away while the files are being read, so poll.
     await expect.poll(inFiles).toEqual([overwritten, removed, kept])
     await store.compact()
     await expect.poll(inFiles).toEqual([kept])
     expect(store.get(bytes(8, 199))).toEqual(text(kept))
-    expect((await store.scrub()).damages).toEqual([])
+    expect((await store.scrub()).corruptions).toEqual([])
   },
 )
 
-test('[PU4] a log that a power cut left broken is cut, and the original is kept until the next compaction', async () => {
+test('[PU4] a log torn by a power failure is truncated, and the original is kept until the next compaction', async () => {
   const dir = freshDir()
   await using store = await openLevelStore({ dir })
   const leaked = new TextEncoder().encode('leaked-2b9d07')
@@ -187,7 +187,7 @@ async function failureOf(run: () => Promise<unknown>): Promise<SkeinError> {
   throw new Error('it did not fail')
 }
 
-/** Copies the directory of an open store, which is what a power cut without losses would leave. */
+/** Copies the directory of an open store, which is what a power failure without losses would leave. */
 async function crashCopy(dir: string): Promise<string> {
   const target = freshDir()
   await cp(dir, target, { recursive: true })
@@ -220,7 +220,7 @@ test('the checksum matches the CRC-32C test vectors, at every length and seed', 
 test('snappy decodes literals, near and far copies and overlaps, and invalid input throws without allocating memory', () => {
   expect(snappyDecode(bytes(3, 0x08, 1, 2, 3))).toEqual(bytes(1, 2, 3))
   expect(snappyDecode(bytes(8, 0x04, 1, 2, 0x09, 2))).toEqual(bytes(1, 2, 1, 2, 1, 2, 1, 2))
-  expect(() => snappyDecode(bytes(0xff, 0xff, 0xff, 0x7f, 0))).toThrow('claims too much')
+  expect(() => snappyDecode(bytes(0xff, 0xff, 0xff, 0x7f, 0))).toThrow('declares too large a size')
   expect(() => snappyDecode(bytes(8, 0x04, 1, 2, 0x09, 3))).toThrow('outside')
   expect(() => snappyDecode(bytes(4, 0x04, 1, 2))).toThrow('too short')
 })
@@ -230,7 +230,7 @@ describe('the data directory', () => {
     const dir = freshDir()
     await using store = await openLevelStore({ dir })
     await commit(store, [[bytes(1), bytes(1)]])
-    const failure = await failureOf(() => openLevelStore({ dir, onDamage: 'set-aside' }))
+    const failure = await failureOf(() => openLevelStore({ dir, onCorruption: 'quarantine' }))
     expect(failure.code).toBe('store_locked')
     expect(failure.message).toContain(dir)
     const script = `import { openLevelStore } from ${JSON.stringify(new URL('level.ts', import.meta.url).href)}
@@ -265,15 +265,15 @@ describe('the data directory', () => {
     expect((await stat(lock)).ino).toBe(ino)
   })
 
-  test('a newer format, a foreign directory and a path below a file are refused', async () => {
+  test('a newer format, a foreign directory and a path below a file are rejected', async () => {
     const newer = freshDir()
     await mkdir(newer)
     await writeFile(join(newer, 'format'), formatText(2, 'then'))
-    expect(await codeOf(() => openLevelStore({ dir: newer, onDamage: 'set-aside' }))).toBe('store_newer')
+    expect(await codeOf(() => openLevelStore({ dir: newer, onCorruption: 'quarantine' }))).toBe('store_newer')
     const foreign = freshDir()
     await mkdir(foreign)
     await writeFile(join(foreign, 'notes.txt'), 'mine')
-    expect(await codeOf(() => openLevelStore({ dir: foreign, onDamage: 'set-aside' }))).toBe('store_foreign')
+    expect(await codeOf(() => openLevelStore({ dir: foreign, onCorruption: 'quarantine' }))).toBe('store_foreign')
     expect(await readdir(foreign)).toEqual(['notes.txt'])
     const below = openLevelStore({ dir: join(foreign, 'notes.txt', 'deeper') })
     await expect(below).rejects.toThrow(/is a file/)
@@ -283,7 +283,7 @@ describe('the data directory', () => {
   test.skipIf(process.platform === 'win32')('a new directory is accessible only to its user', async () => {
     const dir = join(freshDir(), 'data')
     await (await openLevelStore({ dir })).close()
-    for (const made of [dir, dirname(dir)]) expect((await stat(made)).mode & 0o077).toBe(0)
+    for (const path of [dir, dirname(dir)]) expect((await stat(path)).mode & 0o077).toBe(0)
   })
 
   test('the database does not hold on to the memory of large batches', async () => {
@@ -346,13 +346,13 @@ describe('crashes', () => {
     const child = spawn(process.execPath, ['--input-type=module-typescript', '-e', script], {
       stdio: ['ignore', 'pipe', 'inherit'],
     })
-    let told = ''
+    let output = ''
     child.stdout.setEncoding('utf8').on('data', (text: string) => {
-      told += text
-      if (told.length > 3000) child.kill('SIGKILL')
+      output += text
+      if (output.length > 3000) child.kill('SIGKILL')
     })
     await once(child, 'close')
-    const last = Number(told.trimEnd().split('\n').at(-1))
+    const last = Number(output.trimEnd().split('\n').at(-1))
     expect(last).toBeGreaterThan(500)
     await using store = await openLevelStore({ dir })
     expect(store.opening).toMatchObject({ found: 'unclean', warnings: [] })
@@ -363,7 +363,7 @@ describe('crashes', () => {
     }
   })
 
-  test('a lost tail is reported if it was acknowledged at `os`, and is damage if it was acknowledged at `disk`', async () => {
+  test('a lost tail is reported if it was acknowledged at `os`, and is corruption if it was acknowledged at `disk`', async () => {
     for (const durability of ['os', 'disk'] as const) {
       const dir = freshDir()
       await using store = await openLevelStore({ dir })
@@ -375,7 +375,7 @@ describe('crashes', () => {
       if (durability === 'disk') {
         const before = await contents(copy)
         const failure = await failureOf(() => openLevelStore({ dir: copy }))
-        expect(failure.code).toBe('store_damaged')
+        expect(failure.code).toBe('store_corrupt')
         expect(failure.details['mayBeLost']).toMatchObject({ from: 2, to: 2 })
         expect(before.size).toBeGreaterThan(3)
         continue
@@ -389,7 +389,7 @@ describe('crashes', () => {
     }
   })
 
-  test('a database that lacks whole batches is detected by the mark, without any broken record', async () => {
+  test('a database that is missing whole batches is detected by the high-water mark, without any broken record', async () => {
     const dir = freshDir()
     const store = await openLevelStore({ dir })
     await commit(store, [[bytes(1), bytes(1)]])
@@ -399,7 +399,7 @@ describe('crashes', () => {
     await rm(join(dir, 'db'), { recursive: true })
     await rename(join(earlier, 'db'), join(dir, 'db'))
     const failure = await failureOf(() => openLevelStore({ dir }))
-    expect(failure.code).toBe('store_damaged')
+    expect(failure.code).toBe('store_corrupt')
     expect(failure.message).toContain('batches 2 to 2')
   })
 
@@ -416,7 +416,7 @@ describe('crashes', () => {
     }
     await cp(join(other, 'mark'), join(dir, 'mark'))
     const failure = await failureOf(() => openLevelStore({ dir }))
-    expect(failure.code).toBe('store_damaged')
+    expect(failure.code).toBe('store_corrupt')
     expect(failure.message).toContain('is not the one that was acknowledged')
   })
 
@@ -430,7 +430,7 @@ describe('crashes', () => {
       const rest = await openLevelStore({ dir })
       for (let i = 0; i <= later; i++) await commit(rest, [[bytes(2, i >> 8, i & 255), bytes(2)]], 'os')
       await rest.close()
-      // Simulate what LevelDB makes of a damaged stretch of its log: batch 1101 never happened, but those after it
+      // Simulate what LevelDB makes of a corrupt stretch of its log: batch 1101 never happened, but those after it
       // did. Each of them wrote its rows and its batch row, and deleted the batch row that left the window.
       const options = { keyEncoding: 'view', valueEncoding: 'view' } as const
       await using whole = new Level<Uint8Array, Uint8Array>(join(dir, 'db'), options)
@@ -444,12 +444,12 @@ describe('crashes', () => {
       await holed.close()
       await cp(join(dir, 'mark'), join(before, 'mark'))
       const failure = await failureOf(() => openLevelStore({ dir: before }))
-      expect(failure.code).toBe('store_damaged')
+      expect(failure.code).toBe('store_corrupt')
       expect(failure.message).toContain(later === 3 ? 'chain of batches' : 'should have been deleted')
     }
   })
 
-  test('a store with an unreadable mark opens with a warning', async () => {
+  test('a store with an unreadable high-water mark opens with a warning', async () => {
     const dir = freshDir()
     const store = await openLevelStore({ dir })
     await commit(store, [[bytes(1), bytes(1)]])
@@ -512,7 +512,7 @@ function valueFor(at: number, round: number): Uint8Array {
 type Verdict = 'right' | 'open' | 'read' | 'reported' | 'wrong'
 
 /**
- * Opens a damaged directory and reads every key. The result is right everywhere, refused, or silently wrong, which
+ * Opens a corrupt directory and reads every key. The result is right everywhere, rejected, or silently wrong, which
  * must never happen.
  */
 async function judge(
@@ -524,7 +524,7 @@ async function judge(
   try {
     store = await openLevelStore({ dir, ...options })
   } catch (error) {
-    return error instanceof SkeinError && error.code === 'store_damaged' ? 'open' : 'wrong'
+    return error instanceof SkeinError && error.code === 'store_corrupt' ? 'open' : 'wrong'
   }
   try {
     let verdict: Verdict = 'right'
@@ -536,7 +536,7 @@ async function judge(
           value === undefined || expected === undefined ? value === expected : Buffer.compare(value, expected) === 0
         if (!isRight) return 'wrong'
       } catch (error) {
-        if (!(error instanceof SkeinError) || error.code !== 'store_damaged') return 'wrong'
+        if (!(error instanceof SkeinError) || error.code !== 'store_corrupt') return 'wrong'
         verdict = 'read'
       }
     }
@@ -547,7 +547,7 @@ async function judge(
 }
 
 describe('each guard on its own', () => {
-  test('in a log, a bad record before others is damage, a bad last record is torn, and every flipped bit is detected', async () => {
+  test('in a log, a bad record before others is corruption, a bad last record is torn, and every flipped bit is detected', async () => {
     const dir = freshDir()
     await using store = await openLevelStore({ dir })
     for (let n = 0; n < 12; n++)
@@ -569,7 +569,7 @@ describe('each guard on its own', () => {
       // Only the padding at the end of a block may change, because nothing reads it.
       const isFiller = at % 32768 > 32768 - 7 && damage === undefined && torn === undefined
       if (!isFiller)
-        expect([at, at < lastRecord ? damage?.what.includes('follow') : torn !== undefined]).toEqual([at, true])
+        expect([at, at < lastRecord ? damage?.message.includes('follow') : torn !== undefined]).toEqual([at, true])
       log[at] = log[at] ^ (1 << (i % 8))
     }
   })
@@ -583,19 +583,21 @@ describe('each guard on its own', () => {
     }
     for (const length of [table.sizeBytes - 1, 20, 0]) {
       await truncate(join(dir, 'db', table.name), length)
-      const { damages } = await verifyLevelFiles(join(dir, 'db'), { boundBytes: 0 })
-      expect(damages).toMatchObject([{ file: table.name, what: `the table should have ${table.sizeBytes} bytes` }])
+      const { corruptions } = await verifyLevelFiles(join(dir, 'db'), { boundBytes: 0 })
+      expect(corruptions).toMatchObject([
+        { file: table.name, message: `the table should have ${table.sizeBytes} bytes` },
+      ])
     }
     await rm(join(dir, 'db', table.name))
-    const { damages } = await verifyLevelFiles(join(dir, 'db'), { boundBytes: 0 })
-    expect(damages).toMatchObject([{ file: table.name, what: 'the table is gone' }])
+    const { corruptions } = await verifyLevelFiles(join(dir, 'db'), { boundBytes: 0 })
+    expect(corruptions).toMatchObject([{ file: table.name, message: 'the table is missing' }])
   })
 
-  test('a broken record after a proper close is damage, even if the mark misses nothing', async () => {
+  test('a torn record after a clean close is corruption, even if the high-water mark misses nothing', async () => {
     const dir = freshDir()
     await (await openLevelStore({ dir })).close()
     await writeFile(await newestLog(dir), bytes(1, 2, 3, 4, 5, 0, 1, 8))
-    expect(await codeOf(() => openLevelStore({ dir }))).toBe('store_damaged')
+    expect(await codeOf(() => openLevelStore({ dir }))).toBe('store_corrupt')
   })
 
   test('a flipped bit in the format file is never taken for a newer version or a foreign directory', async () => {
@@ -604,11 +606,11 @@ describe('each guard on its own', () => {
     const format = await readFile(join(dir, 'format'))
     for (let at = 0; at < format.length; at++) {
       await flip(join(dir, 'format'), at, at % 7)
-      expect([at, await codeOf(() => openLevelStore({ dir }))]).toEqual([at, 'store_damaged'])
+      expect([at, await codeOf(() => openLevelStore({ dir }))]).toEqual([at, 'store_corrupt'])
       await writeFile(join(dir, 'format'), format)
     }
     await flip(join(dir, 'format'), 0, 0)
-    await expect(openLevelStore({ dir })).rejects.toThrow(/ written with it\. \w/)
+    await expect(openLevelStore({ dir })).rejects.toThrow(/ checksum mismatch\. \w/)
   })
 
   test('a missing batch row, and one that does not continue the previous one, break the chain', async () => {
@@ -626,7 +628,7 @@ describe('each guard on its own', () => {
     const options = { keyEncoding: 'view', valueEncoding: 'view' } as const
     await using source = new Level<Uint8Array, Uint8Array>(join(other, 'db'), options)
     for (const [value, words] of [
-      [await source.get(row), 'does not continue'],
+      [await source.get(row), 'does not chain from'],
       [undefined, 'batches 3 to 3 are missing'],
     ] as const) {
       const raw = new Level<Uint8Array, Uint8Array>(join(dir, 'db'), options)
@@ -637,9 +639,9 @@ describe('each guard on its own', () => {
   })
 })
 
-describe('damage', () => {
+describe('corruption', () => {
   for (const clean of [true, false]) {
-    test(`no flipped bit and no cut leads to silently wrong reads, after a ${clean ? 'proper close' : 'crash'}`, async () => {
+    test(`no flipped bit and no truncation leads to silently wrong reads, after a ${clean ? 'clean close' : 'crash'}`, async () => {
       const dir = freshDir()
       const model = await sample(dir, clean)
       const files = [...(await contents(dir)).keys()]
@@ -649,14 +651,14 @@ describe('damage', () => {
       const chance = prng(clean ? 21 : 22)
       const tally: Record<Verdict, number> = { right: 0, open: 0, read: 0, reported: 0, wrong: 0 }
       const wrong: string[] = []
-      const attempt = async (what: string, file: string, change: (bytes: Buffer) => Buffer): Promise<void> => {
+      const attempt = async (message: string, file: string, change: (bytes: Buffer) => Buffer): Promise<void> => {
         const copy = freshDir()
         await mkdir(join(copy, 'db'), { recursive: true })
         for (const name of files) if (name !== file) await symlinkOrCopy(join(dir, name), join(copy, name))
         await writeFile(join(copy, file), change(await readFile(join(dir, file))))
         const verdict = await judge(copy, model)
         tally[verdict]++
-        if (verdict === 'wrong') wrong.push(`${file} ${what}`)
+        if (verdict === 'wrong') wrong.push(`${file} ${message}`)
         await rm(copy, { recursive: true })
       }
       for (const file of files) {
@@ -681,27 +683,31 @@ describe('damage', () => {
     })
   }
 
-  test('refusing a damaged store writes nothing, and setting it aside keeps every byte and starts empty', async () => {
+  test('failing on a corrupt store writes nothing, and quarantine keeps every byte and starts empty', async () => {
     const dir = freshDir()
     await sample(dir, true)
     const table = (await listLevelFiles(join(dir, 'db'))).find((file) => file.kind === 'table') as { name: string }
     await flip(join(dir, 'db', table.name), 100, 3)
     const before = await contents(dir)
     const failure = await failureOf(() => openLevelStore({ dir }))
-    expect(failure.code).toBe('store_damaged')
+    expect(failure.code).toBe('store_corrupt')
     expect(failure.message).toContain(table.name)
     expect(failure.message).toContain('batches 1 to 81')
     expect(await contents(dir)).toEqual(before)
-    await using store = await openLevelStore({ dir, onDamage: 'set-aside' })
-    expect(store.opening).toMatchObject({ found: 'fresh', lastBatch: 0, setAside: { mayBeLost: { from: 1, to: 81 } } })
-    const aside = store.opening.setAside as { path: string }
+    await using store = await openLevelStore({ dir, onCorruption: 'quarantine' })
+    expect(store.opening).toMatchObject({
+      found: 'fresh',
+      lastBatch: 0,
+      quarantined: { mayBeLost: { from: 1, to: 81 } },
+    })
+    const aside = store.opening.quarantined as { path: string }
     expect(aside.path.startsWith(`${dir}.damaged-`)).toBe(true)
     expect(await contents(aside.path)).toEqual(before)
     expect((await readdir(root)).filter((name) => name.startsWith(`${basename(dir)}.`))).toEqual([basename(aside.path)])
     await commit(store, [[bytes(1), bytes(1)]])
   })
 
-  test('tables that are too large to verify at opening: a read of the damage throws, the scrub reports the keys, and the rest is readable', async () => {
+  test('tables that are too large to verify at opening: a read of the corruption throws, the scrub reports the keys, and the rest is readable', async () => {
     const dir = freshDir()
     const model = await sample(dir, true)
     // Flip a bit within a live value, which is found by its bytes, since the values do not compress.
@@ -721,10 +727,10 @@ describe('damage', () => {
     await using store = await openLevelStore({ dir, verifyBytes: 0 })
     const report = await store.scrub()
     expect(report.complete).toBe(true)
-    // The damage is in the file, or in the row if a compaction has already copied it under a new checksum of
+    // The corruption is in the file, or in the row if a compaction has already copied it under a new checksum of
     // LevelDB's.
     expect(
-      report.damages.some(
+      report.corruptions.some(
         ({ file, lastKey }) => (file ?? `db/${damaged}`) === `db/${damaged}` && lastKey !== undefined,
       ),
     ).toBe(true)
@@ -732,7 +738,7 @@ describe('damage', () => {
     expect(stopped.complete).toBe(false)
   })
 
-  test('a wrong value that LevelDB would return is refused by our own checksum', async () => {
+  test('a wrong value that LevelDB would return is rejected by our own checksum', async () => {
     const dir = freshDir()
     const store = await openLevelStore({ dir })
     await commit(store, [
@@ -749,12 +755,12 @@ describe('damage', () => {
     await using again = await openLevelStore({ dir })
     for (const key of [bytes(1), bytes(3)]) {
       const failure = await failureOf(async () => again.get(key))
-      expect(failure).toMatchObject({ code: 'store_damaged', details: { key } })
+      expect(failure).toMatchObject({ code: 'store_corrupt', details: { key } })
     }
     expect(again.get(bytes(2))).toEqual(bytes(4, 5, 6))
-    expect(await codeOf(() => collect(again.range({ gte: bytes(0), lt: bytes(9) })))).toBe('store_damaged')
-    const { damages } = await again.scrub()
-    expect(damages.map(({ firstKey }) => firstKey?.[0])).toEqual([1, 3])
+    expect(await codeOf(() => collect(again.range({ gte: bytes(0), lt: bytes(9) })))).toBe('store_corrupt')
+    const { corruptions } = await again.scrub()
+    expect(corruptions.map(({ firstKey }) => firstKey?.[0])).toEqual([1, 3])
   })
 })
 
@@ -805,14 +811,14 @@ test('the files of a live store verify while it is writing', async () => {
     progress.isDone = true
   })()
   while (!progress.isDone) {
-    expect((await store.scrub()).damages).toEqual([])
+    expect((await store.scrub()).corruptions).toEqual([])
     const report = await verifyLevelFiles(join(dir, 'db'), { boundBytes: Infinity, live: true })
-    expect(report.damages).toEqual([])
+    expect(report.corruptions).toEqual([])
   }
   await writing
 })
 
-test('a table that was still being written when the files of a live store were listed is not damage', async () => {
+test('a table that was still being written when the files of a live store were listed is not corruption', async () => {
   const dir = freshDir()
   {
     await using store = await openLevelStore({ dir, writeBufferBytes: 64 * 1024 })
@@ -824,8 +830,8 @@ test('a table that was still being written when the files of a live store were l
   const whole = readFileSync(name)
   writeFileSync(name, '')
   const options = { boundBytes: Infinity, live: true, onFile: () => writeFileSync(name, whole) }
-  const { damages, checkedFiles } = await verifyLevelFiles(join(dir, 'db'), options)
-  expect(damages).toEqual([])
+  const { corruptions, checkedFiles } = await verifyLevelFiles(join(dir, 'db'), options)
+  expect(corruptions).toEqual([])
   expect(checkedFiles).toBeGreaterThan(2)
 })
 

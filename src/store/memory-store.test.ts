@@ -36,7 +36,7 @@ test('deleted rows use no memory, even if the rows are never sorted', async () =
   await store.close()
 })
 
-test('after a failure the same batch can be written again', async () => {
+test('after a failure the same batch can be rewritten', async () => {
   const store = new FaultyStore(openMemoryStore())
   store.failWrites(2)
   const batch = store.batch()
@@ -62,7 +62,7 @@ test('a batch that arrived although its write failed is not applied twice', asyn
   expect(store.lastBatch).toBe(1)
 })
 
-test('held writes wait until they are released, and damaged reads throw', async () => {
+test('held writes wait until they are released, and corrupt reads throw', async () => {
   const store = new FaultyStore(openMemoryStore())
   store.holdWrites()
   let written = false
@@ -72,11 +72,11 @@ test('held writes wait until they are released, and damaged reads throw', async 
   store.release()
   await writing
   store.damageReads((key) => key[0] === 1)
-  expect(await codeOf(() => store.get(bytes(1)))).toBe('store_damaged')
+  expect(await codeOf(() => store.get(bytes(1)))).toBe('store_corrupt')
   expect(store.get(bytes(2))).toBeUndefined()
 })
 
-test('a process crash keeps `os` batches, and a power cut keeps `disk` batches and a prefix of the rest', async () => {
+test('a process crash keeps `os` batches, and a power failure keeps `disk` batches and a prefix of the rest', async () => {
   for (let seed = 0; seed < 30; seed++) {
     const store = openCrashableStore()
     for (let i = 1; i <= 3; i++) await commit(store, [[bytes(i), bytes(i)]], 'os')

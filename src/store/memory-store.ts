@@ -1,10 +1,10 @@
 /** A store that keeps nothing after close: for tests and `memory: true`. Ranges and snapshots are isolated from writes, as in LevelDB. */
-import type { Durability } from '../base/rows.ts'
+import type { Durability } from '../base/row-interfaces.ts'
 import { assert } from '../base/assert.ts'
 import { SkeinError } from '../base/errors.ts'
-import { Writer } from '../base/msgpack.ts'
-import { SortedRows } from '../base/sorted-rows.ts'
-import { satisfiesDurability, reservedByte } from './store.ts'
+import { Writer } from '../base/encoding/msgpack.ts'
+import { SortedRows } from '../base/collections/sorted-rows.ts'
+import { satisfiesDurability, reservedByte } from './store-interface.ts'
 import type {
   Batch,
   OpeningReport,
@@ -15,18 +15,18 @@ import type {
   StoreSnapshot,
   StoreStatus,
   StoreSupport,
-} from './store.ts'
+} from './store-interface.ts'
 
 const allRows: RowRange = { gte: Uint8Array.of(), lt: Uint8Array.of(reservedByte) }
 
 export function assertUserKey(key: Uint8Array): void {
-  assert(key.length > 0 && key[0] !== reservedByte, 'row keys are not empty and stay out of the reserved byte')
+  assert(key.length > 0 && key[0] !== reservedByte, 'row keys are non-empty and do not start with the reserved byte')
 }
 
 /** One operation of a batch. Without a value it is a deletion. */
 export type BatchOperation = readonly [key: Uint8Array, value: Uint8Array | undefined]
 
-/** A batch as a list of copies, for the memory store and the stores that are built on it. */
+/** A batch that keeps copies of its operations in a list. Used by the memory store and the stores that extend it. */
 export class ListBatch implements Batch {
   readonly operations: BatchOperation[] = []
   sizeBytes = 0
@@ -56,7 +56,7 @@ export class ListBatch implements Batch {
   }
 }
 
-/** Short rows share a buffer, because one for each would take more memory than the row. */
+/** Short rows share a buffer, because the overhead of a separate buffer would exceed the row itself. */
 const slab = new Writer(4096)
 const shortBytes = 512
 
@@ -70,7 +70,7 @@ function copy(bytes: Uint8Array): Uint8Array {
 }
 
 interface MemoryStoreOptions {
-  /** For stores that extend this one and offer more. */
+  /** Lets a store that extends this one declare more capabilities. */
   readonly supports?: StoreSupport
   readonly opening?: OpeningReport
 }
@@ -142,7 +142,7 @@ export class MemoryStore implements Store {
     assertDurability(this.supports, durability)
     this.#writing = true
     try {
-      // As on a disk, the commit never happens within the call, so that no caller relies on it.
+      // Commit asynchronously, as a disk store does, so that no caller comes to rely on a synchronous commit.
       await Promise.resolve()
       this.#assertOpen()
       this.apply(batch)
@@ -168,7 +168,7 @@ export class MemoryStore implements Store {
       rows += page.length
       for (const [key, value] of page) sizeBytes += key.length + value.length
     }
-    return { rows, files: 0, sizeBytes, damages: [], complete: true }
+    return { rows, files: 0, sizeBytes, corruptions: [], complete: true }
   }
 
   compact(): Promise<void> {
@@ -193,7 +193,7 @@ export function assertDurability(supports: StoreSupport, durability: Durability)
   if (satisfiesDurability(supports.durability, durability)) return
   throw new SkeinError(
     'invalid_argument',
-    `This store cannot keep rows at durability "${durability}": ${supports.reason ?? 'no reason given'}.`,
+    `This store does not support durability "${durability}": ${supports.reason ?? 'no reason given'}.`,
     { durability, highest: supports.durability },
   )
 }

@@ -1,20 +1,20 @@
 /**
- * Repairs a log after a power failure. Unsynced bytes may survive in any mixture: some sectors of the log old and some
- * new, or a broken record with complete ones after it. That is not corruption, but the loss that writing without a sync
- * accepts. LevelDB, however, would skip the broken record and apply the later ones, leaving a hole. The log is
- * therefore truncated at the first break. The part before it must hold every synced batch; otherwise nothing is
- * changed.
+ * Repairs a LevelDB log after a power failure, by truncating it at the first broken record.
  *
- * This is done in a trial copy beside the database, with tables hard-linked and logs copied. The original stays
- * unchanged until the trial has been opened and compared with the high-water mark. A crash in between leaves at least
- * one of them complete.
+ * A power failure may keep any mixture of the unsynced sectors, so a broken record can be followed by complete ones.
+ * This is the expected risk of writing without a sync. LevelDB would skip the broken record and apply the later ones,
+ * leaving a hole. The log is truncated only if every synced batch precedes the broken record.
+ *
+ * The truncation is done in a trial copy beside the database, with tables hard-linked and logs copied. The original
+ * stays unchanged until the copy has been opened and compared with the high-water mark. A crash in between leaves at
+ * least one of the two complete.
  */
 import { copyFile, link, mkdir, readFile, readdir, rename, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { pathExists, names, syncDirectory } from './directory.ts'
+import { pathExists, names, syncDirectory } from './data-directory-layout.ts'
 import { classifyLevelFile, listLevelFiles, type FileCorruption } from './level-files.ts'
 
-/** Returns the earliest break, or undefined if any file other than a log is corrupt. */
+/** Returns the earliest broken log record, or undefined if any file other than a log is corrupt. */
 export function firstBreak(corruptions: readonly FileCorruption[]): FileCorruption | undefined {
   let first: FileCorruption | undefined
   for (const corruption of corruptions) {
@@ -27,7 +27,7 @@ export function firstBreak(corruptions: readonly FileCorruption[]): FileCorrupti
   return first
 }
 
-/** Creates the trial, a copy of the database up to the break, and returns its path. */
+/** Creates a trial copy of the database whose log ends before the broken record `at`. Returns the path of the copy. */
 export async function makeTrial(dir: string, at: FileCorruption): Promise<string> {
   const from = join(dir, names.db)
   const trial = join(dir, names.trial)
@@ -45,7 +45,9 @@ export async function makeTrial(dir: string, at: FileCorruption): Promise<string
   return trial
 }
 
-/** Replaces the database with the trial. Keeps the untruncated logs, and returns their directory. */
+/**
+ * Replaces the database with the truncated copy from `makeTrial`. Keeps the original logs, and returns their directory.
+ */
 export async function promoteTrial(dir: string, now: Date): Promise<string> {
   const backupDir = join(dir, `${names.cutLogs}${now.toISOString().replace(/[:.]/g, '-')}`)
   await rename(join(dir, names.db), backupDir)
@@ -57,7 +59,7 @@ export async function promoteTrial(dir: string, now: Date): Promise<string> {
   return backupDir
 }
 
-/** Removes the logs saved before a truncation, which still hold values that have since been deleted. */
+/** Removes the original logs that `promoteTrial` saved, because they may hold values that have since been deleted. */
 export async function removeSavedLogs(dir: string): Promise<void> {
   for (const name of await readdir(dir)) {
     if (name.startsWith(names.cutLogs)) await rm(join(dir, name), { recursive: true, force: true })
@@ -68,10 +70,14 @@ export function dropTrial(dir: string): Promise<void> {
   return rm(join(dir, names.trial), { recursive: true, force: true })
 }
 
-/** Completes or discards a trial that a crash interrupted. Must run first when a store opens. */
+/**
+ * Cleans up after a crash during a log truncation: either discards the truncated copy of the database or moves it into
+ * place. Must run first when a store opens.
+ */
 export async function recoverTrial(dir: string): Promise<void> {
   if (!(await pathExists(join(dir, names.trial)))) return
-  // A trial exists without a database only after it was opened and compared.
+  // If the original database is still there, discard the copy. Otherwise use the copy: the original is moved away only
+  // after the copy has been verified.
   if (await pathExists(join(dir, names.db))) await dropTrial(dir)
   else await rename(join(dir, names.trial), join(dir, names.db))
 }

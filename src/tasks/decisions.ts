@@ -3,102 +3,113 @@
  * one transaction.
  */
 import { SkeinError } from '../base/errors.ts'
-import type { Value } from '../base/value.ts'
-import { addTask, heldAttempt, endUndo, withoutUndefined, readTask } from './attempts.ts'
-import type { TaskEntry, RecordWriter } from './attempts.ts'
-import { inDoubtAttempts, successfulAttempts, phaseOf, receiptOfEnding, resourceIdOf, type Phase } from './phase.ts'
-import { idOfTask, hasUnknownOutcome, keyOfTask, undoId, type Attempt, type Task } from './task.ts'
-import type { NewTask } from './new-task.ts'
+import type { Value } from '../base/encoding/value.ts'
+import { addTask, heldAttempt, endUndo, withoutUndefined, readTask, writeDecision } from './task-transitions.ts'
+import type { TaskEntry, RecordWriter } from './task-transitions.ts'
+import { inDoubtAttempts, successfulAttempts, phaseOf, receiptOfEnd, resourceIdOf, type Phase } from './task-state.ts'
+import { encodeAttemptEnd } from './stored-field-names.ts'
+import { idOfTask, hasUnknownOutcome, keyOfTask, undoId, type Attempt, type Task } from './task-record.ts'
+import type { NewTask } from './task-spec.ts'
 
 /** Returns the decisions that are valid for a task in this phase. */
 function optionsOf(phase: Phase, { settings, steps }: Task): readonly string[] {
-  if (phase.kind === 'asking') return phase.question.options
+  if (phase.kind === 'escalated') return phase.escalation.options
   if (phase.kind === 'done') return settings.undo === true || steps.length > 0 ? ['undo'] : []
-  if (phase.kind === 'dropped') return ['retry']
+  if (phase.kind === 'cancelled') return ['retry']
   return phase.kind === 'running' ? ['drop'] : ['retry', 'drop']
 }
 
 /**
- * Decides an escalated task, or cancels, retries or undoes one that is not escalated. Throws `conflict_settled` if
+ * Decides an escalated task, or cancels, retries or undoes one that is not escalated. Throws `conflict_closed` if
  * there is nothing to decide.
  */
 export function decideTask(entry: TaskEntry, choice: string, writer: RecordWriter, reason?: string): void {
   const task = readTask(entry)
-  if (task === undefined) throw new SkeinError('not_found', `there is no task ${entry.key}`, { key: entry.key })
+  if (task === undefined) throw new SkeinError('not_found', `task ${entry.key} not found`, { key: entry.key })
   const phase = phaseOf(task)
   const options = optionsOf(phase, task)
   const { decision } = task
-  const isDecisionCurrent = phase.kind !== 'asking' && decision?.fence === (task.attempts.at(-1)?.fence ?? 0)
-  if (isDecisionCurrent && choice === [decision.answer, decision.receipt ?? []].flat().join(' ')) {
+  const isDecisionCurrent = phase.kind !== 'escalated' && decision?.fence === (task.attempts.at(-1)?.fence ?? 0)
+  if (isDecisionCurrent && choice === [decision.choice, decision.receipt ?? []].flat().join(' ')) {
     // The same agent is retrying a call whose response it did not receive.
     if (decision.by === writer.agent) return
-    throw new SkeinError('conflict_settled', `${decision.by} has decided this already: ${choice}`, { key: entry.key })
+    throw new SkeinError('conflict_closed', `${decision.by} has already decided: ${choice}`, { key: entry.key })
   }
-  const isFreeForm = phase.kind === 'asking' && phase.question.why === 'ask'
-  const [, answer = choice, receipt] = (isFreeForm ? undefined : /^(done|undo) (.+)$/s.exec(choice)) ?? []
+  const isFreeForm = phase.kind === 'escalated' && phase.escalation.reason === 'ask'
+  const [, option = choice, receipt] = (isFreeForm ? undefined : /^(done|undo) (.+)$/s.exec(choice)) ?? []
   // Cancelling a task that awaits approval counts as a rejection.
   const isRejection = choice === 'drop' && options.includes('no')
-  const isOption = options.includes(choice) || (answer === 'done' && options.includes(answer)) || isRejection
+  const isOption = options.includes(choice) || (option === 'done' && options.includes(option)) || isRejection
   if (!isOption && !(isFreeForm && (options.length === 0 || choice === 'drop'))) {
     if (options.length === 0)
-      throw new SkeinError('conflict_settled', `${entry.key} is done already`, { key: entry.key })
-    throw new SkeinError('invalid_argument', `${entry.key} takes the answers ${options.join(', ')}, not ${choice}`, {
-      argument: 'answer',
-      options,
-    })
+      throw new SkeinError('conflict_closed', `${entry.key} is already done`, { key: entry.key })
+    throw new SkeinError(
+      'invalid_argument',
+      `invalid choice "${choice}" for ${entry.key}: must be one of ${options.join(', ')}`,
+      {
+        argument: 'choice',
+        options,
+      },
+    )
   }
   const successes = successfulAttempts(task)
   const { agent: by, nowMs: at } = writer
   const fence = task.attempts.at(-1)?.fence ?? 0
-  if (answer === 'keep') {
+  if (option === 'keep') {
     const accepted = [...successes, ...task.attempts.filter(hasUnknownOutcome)]
     return entry.set({ attempts: Object.fromEntries(accepted.map(({ id }) => [id, { kept: true }])) })
   }
-  if (phase.kind === 'asking' && phase.question.why === 'input' && answer !== 'drop') {
-    entry.set({ input: [task.inputs[Number(answer) - 1] as Value] })
-    // An approval may refer to the other input, and one may be granted concurrently on another node.
-    if (task.settings.approve === true || decision?.isAgreed === true) {
-      entry.set({
-        decision: [withoutUndefined({ answer: 'retry', fence, settles: decision?.settles, by, at, reason })],
-      })
+  if (phase.kind === 'escalated' && phase.escalation.reason === 'input' && option !== 'drop') {
+    entry.set({ input: [task.inputs[Number(option) - 1] as Value] })
+    // Reset any approval by writing a new decision. An earlier approval may have been meant for the other input, and so
+    // may an approval that is granted concurrently on another node.
+    if (task.settings.approve === true || decision?.isApproved === true) {
+      writeDecision(entry, { choice: 'retry', fence, settles: decision?.settles, by, at, reason })
     }
     return
   }
-  if (phase.kind === 'asking' && answer === 'undo') {
-    // Undo only this duplicate. The other resource stays.
+  if (phase.kind === 'escalated' && option === 'undo') {
+    // Undo only the duplicate resource that `receipt` names, and keep the other resource.
     return undoResource(entry, task, receipt)
   }
-  if (phase.kind === 'done' && answer === 'undo') {
-    const receipts = new Set(successes.map(({ end }) => receiptOfEnding(end)))
+  if (phase.kind === 'done' && option === 'undo') {
+    const receipts = new Set(successes.map(({ end }) => receiptOfEnd(end)))
     for (const resourceReceipt of receipts.size === 0 ? [phase.receipt] : receipts)
       undoResource(entry, task, resourceReceipt)
   }
-  if (['drop', 'no'].includes(answer) && task.steps.length > 0) undoSteps(entry, task)
-  const settled = attemptsResolvedBy(answer, task, phase)
+  if (['drop', 'no'].includes(option) && task.steps.length > 0) undoSteps(entry, task)
+  const settled = attemptsResolvedBy(option, task, phase)
   const settles = settled.length === 0 ? undefined : settled
   // A cancelled task that is retried needs a new approval.
-  const isAgreed = ['retry', 'repeat'].includes(answer) && decision?.isAgreed === true ? true : undefined
-  entry.set({ decision: [withoutUndefined({ answer, isAgreed, receipt, fence, settles, by, at, reason })] })
-  if (['done', 'drop'].includes(answer)) endUndo(entry, answer === 'done')
+  const isApproved = ['retry', 'repeat'].includes(option) && decision?.isApproved === true ? true : undefined
+  writeDecision(entry, { choice: option, isApproved, receipt, fence, settles, by, at, reason })
+  if (['done', 'drop'].includes(option)) endUndo(entry, option === 'done')
 }
 
-/** Returns the ids of the in-doubt attempts at an effect that this decision resolves. */
-function attemptsResolvedBy(answer: string, task: Task, phase: Phase): readonly string[] {
+/**
+ * Returns the ids of the attempts whose unknown outcome the decision `choice` resolves. The list is empty unless the
+ * task is an effect.
+ */
+function attemptsResolvedBy(choice: string, task: Task, phase: Phase): readonly string[] {
   const { attempts, decision, settings } = task
   if (settings.effect === undefined) return []
   const alreadyResolved = decision?.settles ?? []
-  // These decisions do not state what happened, and neither did a cancellation that precedes a `retry`.
-  if (['retry', 'yes', 'no'].includes(answer)) return phase.kind === 'dropped' ? [] : alreadyResolved
-  // Attempts that a later attempt has resolved are excluded: it may have found the resource of an attempt that this
-  // node has not received yet.
-  // Undoing one attempt's resource says nothing about another attempt that is still running.
-  const running = answer === 'undo' ? [] : attempts.filter(({ end, isLost }) => end === undefined && !isLost)
+  // These choices say nothing about what happened at the provider, so they resolve no further attempts. Retrying a
+  // cancelled task puts the attempts that the cancellation resolved back in doubt.
+  if (['retry', 'yes', 'no'].includes(choice)) return phase.kind === 'cancelled' ? [] : alreadyResolved
+  // The decision resolves only the attempts that are still running or in doubt. An attempt that a later attempt has
+  // already resolved is deliberately left out, because that resolution may prove wrong: the resource that the later
+  // attempt found may belong to a third attempt that has not replicated here yet.
+  //
+  // An `undo` resolves no running attempts, since undoing one attempt's resource says nothing about another attempt
+  // that is still running.
+  const running = choice === 'undo' ? [] : attempts.filter(({ end, isLost }) => end === undefined && !isLost)
   const open = [...running, ...inDoubtAttempts(task)]
   const resolved = new Set([...alreadyResolved, ...open.map(({ id }) => id)])
-  // An attempt whose own outcome is unknown resolved nothing, so the decision also covers the in-doubt attempts that it
-  // knew of.
+  // Suppose that attempt B began while attempt A was in doubt, and the decision resolves B. B never found out what A
+  // did, so the decision must resolve A as well.
   for (const attempt of attempts.toReversed())
-    if (resolved.has(attempt.id)) for (const id of attempt.doubts) resolved.add(id)
+    if (resolved.has(attempt.id)) for (const id of attempt.inDoubtIds) resolved.add(id)
   return [...resolved]
 }
 
@@ -125,7 +136,8 @@ function undoResource(
 ): void {
   const successes = all.filter(({ end, isUndone }) => end?.kind === 'done' && !isUndone && end.receipt === receipt)
   const last = successes.at(-1)
-  // An operator may have declared the task done. The last attempt with an unknown outcome then counts as the creator.
+  // If no attempt succeeded, an operator has declared the task done. The last attempt with an unknown outcome is then
+  // taken to have created the resource.
   const creators =
     last === undefined ? all.filter((attempt) => hasUnknownOutcome(attempt) && !attempt.isUndone).slice(-1) : successes
   const mark = { undone: true, undo: last?.id ?? '0' }
@@ -144,7 +156,7 @@ function undoResource(
   addTask(entry.other(keyOfTask(undoId(idOfTask(entry.key), last?.id))), {
     ...withoutUndefined({ exclusive, leaseMs, attempts }),
     input: undo as unknown as Value,
-    ...(effect !== undefined && { effect: withoutUndefined({ keyForMs: effect.keyForMs }) }),
+    ...(effect !== undefined && { effect: withoutUndefined({ idempotencyWindowMs: effect.idempotencyWindowMs }) }),
   })
 }
 
@@ -159,7 +171,8 @@ function undoSteps(entry: TaskEntry, { attempts, steps, settings: { exclusive } 
 /** Maximum number of workflows recorded per step. A step that reaches this limit is never compensated. */
 const maxWorkflowsPerStep = 100
 /**
- * Listed among a step's workflows if the task existed before any of them requested it. Such a step is always needed.
+ * A marker in a step's list of workflows, added if the task already existed before any workflow requested it. Such a
+ * step is always needed, so it is never compensated.
  */
 const directCaller = '*'
 
@@ -170,11 +183,12 @@ const directCaller = '*'
 export function addStep(workflow: TaskEntry, attempt: string, step: TaskEntry, task: NewTask): boolean {
   heldAttempt(workflow, attempt)
   if (readTask(workflow)?.settings.effect !== undefined) {
-    const why = 'is an effect, and would act again after it has waited for a step. Make it a step of a workflow'
-    throw new SkeinError('invalid_argument', `${workflow.key} ${why}`, { argument: 'for' })
+    const reason =
+      'is an effect and cannot have steps, because it would act again after waiting for one. Make it a step of a workflow instead'
+    throw new SkeinError('invalid_argument', `${workflow.key} ${reason}`, { argument: 'for' })
   }
   if (task.every !== undefined) {
-    throw new SkeinError('invalid_argument', `${step.key} is a schedule, and no step of a workflow`, {
+    throw new SkeinError('invalid_argument', `${step.key} is a schedule and cannot be a workflow step`, {
       argument: 'every',
     })
   }
@@ -202,34 +216,36 @@ export function compensateStep(step: TaskEntry, workflowId: string, writer: Reco
   if (isNeeded(step, task, workflowId)) return undefined
   const phase = phaseOf(task)
   const id = idOfTask(step.key)
-  const isOpen = phase.kind === 'running' || (phase.kind === 'open' && phase.doubts.length > 0)
-  if (isOpen || (phase.kind === 'asking' && ['unknown', 'twice'].includes(phase.question.why))) return id
+  const isOpen = phase.kind === 'running' || (phase.kind === 'open' && phase.inDoubt.length > 0)
+  if (isOpen || (phase.kind === 'escalated' && ['unknown', 'duplicate_effect'].includes(phase.escalation.reason)))
+    return id
   const undo = (): string => {
     const undone = readTask(step)?.attempts.findLast(({ isUndone }) => isUndone)
     return undoId(id, undone?.undo ?? undone?.id)
   }
-  if (phase.kind === 'dropped') return phase.decision.answer === 'undo' ? undo() : undefined
-  const answer = phase.kind === 'done' ? 'undo' : 'drop'
-  if (phase.kind === 'done' && !optionsOf(phase, task).includes(answer)) return undefined
-  decideTask(step, answer, writer, `${workflowId} was dropped`)
-  return answer === 'undo' ? undo() : undefined
+  if (phase.kind === 'cancelled') return phase.decision.choice === 'undo' ? undo() : undefined
+  const choice = phase.kind === 'done' ? 'undo' : 'drop'
+  if (phase.kind === 'done' && !optionsOf(phase, task).includes(choice)) return undefined
+  decideTask(step, choice, writer, `${workflowId} was cancelled`)
+  return choice === 'undo' ? undo() : undefined
 }
 
 /**
- * Reports whether any caller still needs the step. A cancelled workflow may have been retried, and another workflow's
- * resources may be in use long after its record was deleted.
+ * Reports whether any caller still needs the step. A workflow needs it unless that workflow is currently cancelled. A
+ * workflow whose record was deleted also counts as needing it, because its resources may still be in use, unless it is
+ * `workflowId`, the workflow that is being compensated.
  */
 function isNeeded(step: TaskEntry, task: Task, workflowId?: string): boolean {
   return task.for.some((id) => {
     if (id === directCaller) return true
     const workflow = readTask(step.other(keyOfTask(id)))
-    return workflow === undefined ? id !== workflowId : phaseOf(workflow).kind !== 'dropped'
+    return workflow === undefined ? id !== workflowId : phaseOf(workflow).kind !== 'cancelled'
   })
 }
 
 /**
- * Reports whether a cancelled workflow's compensation has yet to reach the step, or was itself cancelled by an
- * operator.
+ * Reports whether one of the step's workflows has a compensation task that is not done: it is either still in progress,
+ * or was cancelled by an operator.
  */
 function isUndoPending(step: TaskEntry, task: Task): boolean {
   return task.for.some((id) => {
@@ -240,22 +256,24 @@ function isUndoPending(step: TaskEntry, task: Task): boolean {
 }
 
 /**
- * Compensates a resource that was created on one side of a partition after the other side had undone the task or
- * cancelled its workflow. If another workflow needs the resource and it may no longer exist, escalates the task
- * instead. Returns whether anything was written.
+ * Handles a task that succeeded on one side of a partition while the other side undid the task or cancelled its
+ * workflow. Returns whether anything was written.
+ *
+ * Normally the resource is no longer wanted, and is compensated now. If another workflow still needs the resource, the
+ * task is escalated instead, because the other side's undo may have removed it.
  */
 export function compensateLate(entry: TaskEntry, { agent: by, nowMs: at }: RecordWriter): boolean {
   const task = readTask(entry)
   const phase = task && phaseOf(task)
   if (task === undefined || phase?.kind !== 'done' || !optionsOf(phase, task).includes('undo')) return false
   const { attempts, decision, settings } = task
-  const isCompensated = decision?.answer === 'undo'
+  const isCompensated = decision?.choice === 'undo'
   const isOrphan = task.for.length > 0 && !isNeeded(entry, task)
   // A `retry` or `done` decision means that an operator wants the resource although its workflow was cancelled.
-  const isLate = isOrphan && !['retry', 'done'].includes(decision?.answer ?? '') && !isUndoPending(entry, task)
+  const isLate = isOrphan && !['retry', 'done'].includes(decision?.choice ?? '') && !isUndoPending(entry, task)
   const isEscalated = task.for.some((id) => {
     const workflow = readTask(entry.other(keyOfTask(id)))
-    return workflow !== undefined && phaseOf(workflow).kind === 'asking'
+    return workflow !== undefined && phaseOf(workflow).kind === 'escalated'
   })
   if (isEscalated || (!isCompensated && !isLate)) return false
   const twinOf = (attempt: Attempt): Attempt | undefined =>
@@ -265,23 +283,28 @@ export function compensateLate(entry: TaskEntry, { agent: by, nowMs: at }: Recor
     )
   const twins = successfulAttempts(task).filter((attempt) => twinOf(attempt) !== undefined)
   if (isCompensated && task.for.length > 0 && !isOrphan) {
-    const end = [{ kind: 'unclear', at, error: 'it was made, and taken back on the other side of a cut network' }]
+    const error = 'the resource was created, but undone on the other side of a partition'
+    const end = [encodeAttemptEnd({ kind: 'unknown', at, error })]
     if (twins.length > 0) entry.set({ attempts: Object.fromEntries(twins.map(({ id }) => [id, { end, asks: true }])) })
     return twins.length > 0
   }
-  // An undone resource cannot reappear under an id that the provider chose. It can under a name that the application
-  // chose.
-  const isNamed = settings.effect === undefined || settings.effect.keyForMs === Number.MAX_SAFE_INTEGER
+  // A twin is a successful attempt that reports the same resource id as an attempt that was undone. There are two
+  // cases:
+  // - If the provider chooses the ids, the twin's resource is the one that was already undone, so the twin is only
+  //   marked as undone.
+  // - If the application chooses the name, the twin may have created the resource again, so it is compensated again
+  //   below.
+  const isNamed = settings.effect === undefined || settings.effect.idempotencyWindowMs === Number.MAX_SAFE_INTEGER
   for (const attempt of isNamed ? [] : twins) {
     const twin = twinOf(attempt) as Attempt
     const mark = { undone: true, undo: twin.undo ?? twin.id, ...(twin.isRemoved && { removed: true }) }
     entry.set({ attempts: { [attempt.id]: mark } })
   }
   const updated = readTask(entry) ?? task
-  for (const receipt of new Set(successfulAttempts(updated).map(({ end }) => receiptOfEnding(end))))
+  for (const receipt of new Set(successfulAttempts(updated).map(({ end }) => receiptOfEnd(end))))
     undoResource(entry, updated, receipt)
-  const reason = 'it had been taken back on the other side of a cut network'
+  const reason = 'it had been undone on the other side of a partition'
   const fence = attempts.at(-1)?.fence
-  entry.set({ decision: [withoutUndefined({ answer: 'undo', fence, settles: decision?.settles, by, at, reason })] })
+  writeDecision(entry, { choice: 'undo', fence, settles: decision?.settles, by, at, reason })
   return true
 }

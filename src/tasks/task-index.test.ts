@@ -1,9 +1,9 @@
-/** The counts of an index that has followed many changes are those of one that reads all tasks now. */
-import type { Fields } from '../base/value.ts'
+/** An incrementally maintained index must match one that is built from scratch. */
+import type { Fields } from '../base/encoding/value.ts'
 import { expect, test } from 'vitest'
 import { prng } from '../base/prng.ts'
 import { TaskIndex } from './task-index.ts'
-import { parseTask, type Task } from './task.ts'
+import { parseTask, type Task } from './task-record.ts'
 
 const hour = 3_600_000
 const end = { kind: 'done', at: 0, result: null }
@@ -22,13 +22,13 @@ const records: readonly (Fields | undefined)[] = [
   { input: [1], options: [{ effect: {} }], attempts: { '1-x': { start: [{ by: 'ann', at: 0 }] } } },
 ]
 
-test('counts follow all changes of tasks, and so does the search for stuck ones', () => {
+test('counts and stuck tasks stay correct across random changes', () => {
   const random = prng(7)
   const tasks = new Map<string, Task | undefined>()
   const indexed = (): TaskIndex =>
-    new TaskIndex({ read: (key) => tasks.get(key), place: () => 0, runsInMs: () => undefined }, 'ann')
+    new TaskIndex({ read: (key) => tasks.get(key), rank: () => 0, runsInMs: () => undefined }, 'ann')
   const index = indexed()
-  const clocks = { steadyMs: 0, wallMs: 10 * hour }
+  const clocks = { monotonicMs: 0, wallMs: 10 * hour }
   for (let step = 0; step < 3_000; step++) {
     const key = `task/${random.pick(['a', 'b', 'c'])}/${random.below(30)}`
     const value = random.pick(records)
@@ -37,22 +37,22 @@ test('counts follow all changes of tasks, and so does the search for stuck ones'
     index.changed(key, clocks)
     index.due(clocks)
     if (step % 100 !== 0) continue
-    const anew = indexed()
-    for (const key of tasks.keys()) anew.changed(key, clocks)
-    expect(Object.fromEntries(index.counts())).toEqual(Object.fromEntries(anew.counts()))
+    const rebuilt = indexed()
+    for (const key of tasks.keys()) rebuilt.changed(key, clocks)
+    expect(Object.fromEntries(index.counts())).toEqual(Object.fromEntries(rebuilt.counts()))
     const mayRead = (name: string): boolean => name !== 'c'
-    const later = { steadyMs: clocks.steadyMs + 2 * hour, wallMs: clocks.wallMs + 2 * hour }
+    const later = { monotonicMs: clocks.monotonicMs + 2 * hour, wallMs: clocks.wallMs + 2 * hour }
     const isStuck = [...tasks.keys()].filter((key) => index.stuckMs(key, later) !== undefined)
     const { all } = index.countsByKind(later, mayRead)
     expect(all.stuck).toBe(isStuck.filter((key) => !key.startsWith('task/c/')).length)
-    expect(all.running).toBe(anew.countsByKind(later, mayRead).all.running)
+    expect(all.running).toBe(rebuilt.countsByKind(later, mayRead).all.running)
   }
 })
 
-test('a name is fresh when one of its tasks can be taken, and only once', () => {
+test('a name is reported as fresh once when one of its tasks becomes ready', () => {
   const tasks = new Map<string, Task | undefined>()
-  const index = new TaskIndex({ read: (key) => tasks.get(key), place: () => 0, runsInMs: () => undefined }, 'ann')
-  const clocks = { steadyMs: 0, wallMs: 0 }
+  const index = new TaskIndex({ read: (key) => tasks.get(key), rank: () => 0, runsInMs: () => undefined }, 'ann')
+  const clocks = { monotonicMs: 0, wallMs: 0 }
   const change = (key: string, value: Fields): void => {
     tasks.set(key, parseTask({ value, concurrent: [] }))
     index.changed(key, clocks)
@@ -64,44 +64,44 @@ test('a name is fresh when one of its tasks can be taken, and only once', () => 
   expect([index.next(['a']), index.next(['b'])]).toEqual(['task/a/1', undefined])
 })
 
-test('a task that others are offered first can be begun here at any moment', () => {
+test('a task that is offered to other nodes first still counts as ready on this node', () => {
   const task = parseTask({ value: { input: [1] }, concurrent: [] }) as Task
-  const index = new TaskIndex({ read: () => task, place: () => 1, runsInMs: () => undefined }, 'ann')
-  // Times are fractions, and 50 ms later there are fewer digits for them.
+  const index = new TaskIndex({ read: () => task, rank: () => 1, runsInMs: () => undefined }, 'ann')
+  // Times are floating-point numbers, which lose precision when 50 ms are added.
   for (let digit = 0; digit < 8; digit++) {
-    const clocks = { steadyMs: 1_000 + digit * 2 ** -43, wallMs: hour }
+    const clocks = { monotonicMs: 1_000 + digit * 2 ** -43, wallMs: hour }
     const key = `task/a/${digit}`
     index.changed(key, clocks)
-    expect([index.placeOf(key, task, clocks).state, digit]).toEqual(['ready', digit])
+    expect([index.schedulingOf(key, task, clocks).state, digit]).toEqual(['ready', digit])
   }
 })
 
-test('a task can be begun at exactly its time', () => {
+test('a task is ready at exactly `notBefore`', () => {
   const wallMs = Date.parse('2026-03-30T07:00Z')
   const task = parseTask({ value: { input: [1], notBefore: wallMs }, concurrent: [] }) as Task
-  const index = new TaskIndex({ read: () => task, place: () => 0, runsInMs: () => undefined }, 'ann')
+  const index = new TaskIndex({ read: () => task, rank: () => 0, runsInMs: () => undefined }, 'ann')
   for (let tenth = 0; tenth < 10; tenth++) {
-    const clocks = { steadyMs: 1_000 + tenth / 10, wallMs }
+    const clocks = { monotonicMs: 1_000 + tenth / 10, wallMs }
     const key = `task/a/${tenth}`
     index.changed(key, clocks)
-    expect([index.placeOf(key, task, clocks).state, tenth]).toEqual(['ready', tenth])
+    expect([index.schedulingOf(key, task, clocks).state, tenth]).toEqual(['ready', tenth])
   }
 })
 
-test('a task that nobody takes is told: after minutes if nobody ever began one of its name, otherwise after unusually long', () => {
+test('an untaken task is reported after minutes if no task of its name has ever started, and otherwise when it is overdue', () => {
   const tasks = new Map<string, Task | undefined>()
-  const index = new TaskIndex({ read: (key) => tasks.get(key), place: () => 0, runsInMs: () => undefined }, 'ann')
+  const index = new TaskIndex({ read: (key) => tasks.get(key), rank: () => 0, runsInMs: () => undefined }, 'ann')
   const wallMs = 10 * hour
   const change = (key: string, value: Fields): void => {
     tasks.set(key, parseTask({ value, concurrent: [] }))
-    index.changed(key, { steadyMs: 0, wallMs })
+    index.changed(key, { monotonicMs: 0, wallMs })
   }
   change('task/a/1', { input: [1] })
   change('task/a/2', { input: [1] })
   change('task/b/1', { input: [1], attempts: { '1-x': { start: [{ by: 'ann', at: wallMs }], end: [end] } } })
   change('task/b/2', { input: [1] })
   const after = (ms: number): object =>
-    index.untaken({ steadyMs: ms, wallMs: wallMs + ms }).map(({ name, count }) => [name, count])
+    index.untaken({ monotonicMs: ms, wallMs: wallMs + ms }).map(({ name, count }) => [name, count])
   expect([after(60_000), after(130_000), after(2 * hour)]).toEqual([
     [],
     [['a', 2]],

@@ -5,16 +5,25 @@
  * Durations are measured on this node's monotonic clock from the moment it saw the record, so clocks need not be
  * synchronized. Only `notBefore` is a wall-clock time.
  */
-import { Agenda } from '../base/agenda.ts'
-import { DurationEstimate } from './pace.ts'
-import { phaseOf, unfinishedAttempt, type OpenPhase, type Phase } from './phase.ts'
-import { idOfTask, isSystemTaskId, keyOfTask, taskName, undoId, taskVersion, type Attempt, type Task } from './task.ts'
-import { kindOf, type SchedulingState, type TaskKind } from './view.ts'
-import { lowestPriority } from './new-task.ts'
+import { EventQueue } from '../base/collections/scheduled-event-heap.ts'
+import { DurationEstimate } from './duration-estimate.ts'
+import { phaseOf, unfinishedAttempt, type OpenPhase, type Phase } from './task-state.ts'
+import {
+  idOfTask,
+  isSystemTaskId,
+  keyOfTask,
+  taskName,
+  undoId,
+  taskVersion,
+  type Attempt,
+  type Task,
+} from './task-record.ts'
+import { kindOf, type SchedulingState, type TaskKind } from './task-view.ts'
+import { lowestPriority } from './task-spec.ts'
 
 export interface Clocks {
   /** Monotonic time, which keeps advancing while the host is suspended. */
-  readonly steadyMs: number
+  readonly monotonicMs: number
   readonly wallMs: number
 }
 
@@ -23,28 +32,34 @@ export interface TaskIndexHost {
   read(key: string): Task | undefined
   /**
    * Returns this node's rendezvous rank for the entry. Nodes ranked before it are offered the task first; see
-   * `tasks/rotation.ts`.
+   * `rendezvous.ts`.
    */
-  place(key: string): number
+  rank(key: string): number
   /** Returns the time until this node must add runs of the schedule, or undefined if there is no next run. */
   runsInMs(key: string, task: Task): number | undefined
 }
 
 /**
- * The delay per rank before a task is offered to this node. Untuned: long enough for the previous node's attempt to
- * arrive.
+ * A node offers a task to its workers only after this delay times the node's rendezvous rank. Untuned: long enough for
+ * an attempt begun by the previous node in rank order to arrive.
  */
 const offerStaggerMs = 50
 /**
- * The rank of every node other than an exclusive task's last holder. Untuned: by then the holder has released the lock
- * or begun its next attempt.
+ * If another node made the last attempt at an exclusive task, this node uses this high rank instead of its rendezvous
+ * rank, and so offers the task to its workers late. Untuned: by then, the other node has released the arbiter lock or
+ * begun its next attempt.
  */
 const nonHolderRank = 20
-/** The delay per rank before this node declares an attempt lost. */
+/**
+ * After an attempt's lease expires, a node waits this long times its rendezvous rank before declaring the attempt lost.
+ */
 const lossStaggerMs = 1_000
 /** To prevent starvation, one in this many picks takes the longest-waiting task regardless of priority. */
 const fairEvery = 8
-/** The wall clock may be corrected, so a longer wait for `notBefore` is recomputed at this interval. */
+/**
+ * While a task waits for its `notBefore` time, the remaining wait is recomputed at this interval, because the wall
+ * clock may be corrected.
+ */
 const recheckMs = 60_000
 /** How long a task is postponed after a failed write. Untuned. */
 const postponedMs = 10_000
@@ -52,8 +67,8 @@ const postponedMs = 10_000
 /** The number of tasks re-evaluated per step. Untuned: a few milliseconds of work. */
 const batchSize = 500
 /**
- * If no task of a name has ever begun, the name is reported as having no worker after this time. Untuned: processes
- * that start together are up by then.
+ * If no task of some name has ever begun, the name is reported as having no worker once its tasks have been ready for
+ * this long. Untuned: workers that start together with the node are up by then.
  */
 const noWorkerTimeoutMs = 120_000
 
@@ -70,34 +85,39 @@ interface Row {
   readonly name: string
   kind: TaskKind | undefined
   /** The state according to the record. A `waiting` task that is ready to be taken also has a `queue`. */
-  state: 'waiting' | 'running' | 'asking'
-  /** Identifies the attempt and its last heartbeat or its end. Timeouts run from the last change of this value. */
-  sign: string
-  seenMs: number
+  state: 'waiting' | 'running' | 'escalated'
+  /**
+   * A string that identifies the latest attempt and its last heartbeat, or its end. Timeouts run from the last change
+   * of this string.
+   */
+  progress: string
+  changedMs: number
   /** When the last heartbeat arrived. Undefined if none has since this node loaded the task. */
-  heardMs?: number
+  heartbeatMs?: number
   /** The queue that holds the task while it is ready. */
   queue?: Map<string, number> | undefined
   version: number
   /** Wall-clock time at which the last attempt began. */
   begunAt: number
   /** The reason why the task was postponed. */
-  why?: string | undefined
+  reason?: string | undefined
   /** The last heartbeat of the unfinished attempt. */
   awaited?: Heartbeat | undefined
   /** When a waiting task becomes ready. */
   atMs: number
   /** When the task is next re-evaluated, or Infinity if no check is scheduled. */
-  lookMs: number
+  checkMs: number
 }
 
 /**
- * Queues of ready tasks, by version and then by priority. Each priority has two FIFO queues: the tasks for which this
- * node ranks first, then the rest.
+ * Queues of ready tasks, by required worker version and then by priority. Each priority has two FIFO queues: one for
+ * the tasks where this node is first in rendezvous order, and one for the rest.
  */
 type Queues = Map<number, readonly Map<string, number>[]>
 
-/** A worker's version of each task name. The worker skips tasks that began under a higher version. */
+/**
+ * For each task name, the version that a worker implements. The worker skips tasks that began under a higher version.
+ */
 export type Versions = Readonly<Record<string, number>>
 
 /** Ready tasks of one name that no worker has taken for a long time. */
@@ -107,7 +127,7 @@ export interface UntakenTasks {
   readonly idleMs: number
 }
 
-type TaskCounts = Readonly<Record<'ready' | 'waiting' | 'running' | 'asking', number>>
+type TaskCounts = Readonly<Record<'ready' | 'waiting' | 'running' | 'escalated', number>>
 
 export type KindCounts = Readonly<Record<'all' | TaskKind, TaskCounts & { readonly stuck: number }>>
 
@@ -115,15 +135,18 @@ export class TaskIndex {
   readonly #host: TaskIndexHost
   readonly #node: string
   readonly #rows = new Map<string, Row>()
-  /** By task name. */
+  /** The queues of ready tasks, by task name. */
   readonly #ready = new Map<string, Queues>()
-  /** Keys of the tasks that are currently offered to higher-ranked nodes, and will soon be offered to this one. */
+  /**
+   * Keys of the tasks that are due, but are first offered to nodes earlier in the rendezvous order. They will soon
+   * become ready on this node.
+   */
   readonly #offered = new Set<string>()
   /** Names for which a task has become ready since the last call of `fresh`. */
   readonly #fresh = new Set<string>()
   /** For each task key, the tasks that are waiting for it. */
   readonly #dependents = new Map<string, Set<string>>()
-  readonly #agenda = new Agenda()
+  readonly #agenda = new EventQueue()
   readonly #durations = new DurationEstimate()
   /** Waiting tasks that are due for re-evaluation. */
   #recheck: string[] = []
@@ -133,7 +156,7 @@ export class TaskIndex {
   /** The monotonic time of the last call of `due`. */
   #nowMs = 0
   #pickCount = 0
-  /** The names of tasks that have requested steps. */
+  /** The task names known to be workflows, because a task of that name has requested steps. */
   readonly workflows: Set<string> = new Set()
 
   constructor(host: TaskIndexHost, node: string) {
@@ -151,33 +174,34 @@ export class TaskIndex {
     const unfinished = task && unfinishedAttempt(task)
     if (task !== undefined && phase !== undefined) this.#durations.changed(name, task, phase)
     if (task !== undefined && task.steps.length > 0) this.workflows.add(name)
-    const isOver = phase === undefined || phase.kind === 'done' || phase.kind === 'dropped'
+    const isOver = phase === undefined || phase.kind === 'done' || phase.kind === 'cancelled'
     if (isOver) this.#freeDependents(key, clocks)
     if (task === undefined || phase === undefined || (isOver && unfinished === undefined)) {
       this.#rows.delete(key)
       return
     }
-    const sign = progressMarker(phase, unfinished)
+    const progress = progressMarker(phase, unfinished)
     const kind = kindOf(task)
     const state = isOver ? 'running' : phase.kind === 'open' ? 'waiting' : phase.kind
-    const { steadyMs } = clocks
-    const times = { seenMs: steadyMs, version: 0, begunAt: 0, atMs: 0, lookMs: Infinity }
-    const row: Row = before ?? { key, name, kind, state, sign, ...times }
+    const { monotonicMs } = clocks
+    const times = { changedMs: monotonicMs, version: 0, begunAt: 0, atMs: 0, checkMs: Infinity }
+    const row: Row = before ?? { key, name, kind, state, progress, ...times }
     if (before === undefined) this.#rows.set(key, row)
-    else if (row.sign !== sign) row.seenMs = row.heardMs = steadyMs
+    else if (row.progress !== progress) row.changedMs = row.heartbeatMs = monotonicMs
     row.kind = kind
     row.state = state
-    row.sign = sign
-    row.queue = row.why = undefined
+    row.progress = progress
+    row.queue = row.reason = undefined
     row.version = taskVersion(task)
     row.begunAt = task.attempts.at(-1)?.at ?? 0
     row.awaited = unfinished && { id: unfinished.id, beat: unfinished.beat, leaseMs: unfinished.leaseMs }
-    // Keep an earlier scheduled check. It schedules the next one itself, so frequent heartbeats add no timers.
+    // Keep an earlier timer if one is already set. When it fires, it schedules the next lease check, so frequent
+    // heartbeats add no timers.
     if (unfinished !== undefined)
-      return this.#schedule(row, Math.min(row.lookMs, this.#lostMs(row, unfinished.leaseMs)))
-    row.lookMs = Infinity
+      return this.#schedule(row, Math.min(row.checkMs, this.#lostMs(row, unfinished.leaseMs)))
+    row.checkMs = Infinity
     if (phase.kind === 'open' && task.schedule !== undefined)
-      this.#scheduleRuns(row, task, before === undefined, steadyMs)
+      this.#scheduleRuns(row, task, before === undefined, monotonicMs)
     else if (phase.kind === 'open') this.#offer(row, task, phase, clocks)
   }
 
@@ -187,41 +211,45 @@ export class TaskIndex {
   }
 
   /** Schedules the task's next check, replacing any other. */
-  #schedule(row: Row, lookMs: number): void {
-    if (row.lookMs === lookMs) return
-    row.lookMs = lookMs
-    this.#agenda.plan(lookMs, () => {
+  #schedule(row: Row, checkMs: number): void {
+    if (row.checkMs === checkMs) return
+    row.checkMs = checkMs
+    this.#agenda.plan(checkMs, () => {
       const { key, awaited } = row
-      if (row.lookMs !== lookMs || this.#rows.get(key) !== row) return
-      row.lookMs = Infinity
+      if (row.checkMs !== checkMs || this.#rows.get(key) !== row) return
+      row.checkMs = Infinity
       if (awaited === undefined) this.#recheck.push(key)
       else if (this.#lostMs(row, awaited.leaseMs) <= this.#nowMs) this.#losses.push({ key, attempt: awaited })
       else this.#schedule(row, this.#lostMs(row, awaited.leaseMs))
     })
   }
 
-  /** Defers declaring the attempt lost. It is reported again shortly, unless a heartbeat arrives. */
-  spare(key: string, awaited: Pick<Attempt, 'id'>, { steadyMs }: Clocks): void {
+  /**
+   * Defers declaring an attempt lost. `due` reports its expired lease again after `postponedMs`, unless a heartbeat
+   * arrives.
+   */
+  deferLoss(key: string, awaited: Pick<Attempt, 'id'>, { monotonicMs }: Clocks): void {
     const row = this.#rows.get(key)
-    if (row?.awaited?.id === awaited.id) this.#schedule(row, steadyMs + postponedMs)
+    if (row?.awaited?.id === awaited.id) this.#schedule(row, monotonicMs + postponedMs)
   }
 
-  #lostMs({ key, seenMs }: Row, leaseMs: number): number {
-    return seenMs + leaseMs + lossStaggerMs * this.#host.place(key)
+  #lostMs({ key, changedMs }: Row, leaseMs: number): number {
+    return changedMs + leaseMs + lossStaggerMs * this.#host.rank(key)
   }
 
-  #scheduleRuns(row: Row, task: Task, isNew: boolean, steadyMs: number): void {
+  #scheduleRuns(row: Row, task: Task, isNew: boolean, monotonicMs: number): void {
     const waitMs = this.#host.runsInMs(row.key, task)
     if (waitMs === undefined) return
-    // A run may have been missed before this node knew the schedule.
+    // Also look for due runs when the schedule is first indexed, because a run may have been missed before this node
+    // knew the schedule.
     if (isNew || waitMs <= 0) this.runs.push(row.key)
-    this.#schedule(row, steadyMs + (waitMs <= 0 ? postponedMs : Math.min(waitMs, recheckMs)))
+    this.#schedule(row, monotonicMs + (waitMs <= 0 ? postponedMs : Math.min(waitMs, recheckMs)))
   }
 
   #offer(row: Row, task: Task, phase: OpenPhase, clocks: Clocks): void {
     const { key } = row
     if (task.permit !== undefined && task.permit !== this.#node) {
-      row.why = `only node ${task.permit} may do it, as version 0.2 had it. If that node is lost, or has no worker for it, release the task from it`
+      row.reason = `the task was added by version 0.2 with a permit for node ${task.permit}. If that node is lost or has no worker for it, run \`skein tasks release\``
       return
     }
     const id = this.#blockerOf(key, task, phase)
@@ -233,37 +261,38 @@ export class TaskIndex {
       return
     }
     const rank = this.#rankOf(key, task)
-    const { steadyMs, wallMs } = clocks
-    const dueMs = Math.max(row.seenMs + phase.waitMs, steadyMs + (task.notBefore - wallMs))
+    const { monotonicMs, wallMs } = clocks
+    const dueMs = Math.max(row.changedMs + phase.waitMs, monotonicMs + (task.notBefore - wallMs))
     const atMs = dueMs + offerStaggerMs * rank
-    if (atMs <= steadyMs) {
+    if (atMs <= monotonicMs) {
       this.#fresh.add(row.name)
       row.queue = this.#queue(row, task.priority, rank === 0)
-      row.queue.set(key, steadyMs)
+      row.queue.set(key, monotonicMs)
       return
     }
-    if (dueMs <= steadyMs) this.#offered.add(key)
+    if (dueMs <= monotonicMs) this.#offered.add(key)
     row.atMs = atMs
-    this.#schedule(row, Math.min(atMs, steadyMs + recheckMs))
+    this.#schedule(row, Math.min(atMs, monotonicMs + recheckMs))
   }
 
   /** Returns the number of nodes that are offered the task before this one. */
   #rankOf(key: string, { settings, attempts }: Task): number {
     const owner = settings.exclusive === true ? attempts.at(-1)?.node : undefined
-    if (owner === undefined) return this.#host.place(key)
+    if (owner === undefined) return this.#host.rank(key)
     return owner === this.#node ? 0 : nonHolderRank
   }
 
   /** Returns the id of a task that must finish before this one can begin. */
-  #blockerOf(key: string, { after, attempts }: Task, { behind }: OpenPhase): string | undefined {
+  #blockerOf(key: string, { after, attempts }: Task, { blockedBy }: OpenPhase): string | undefined {
     const kindOf = (id: string): Phase['kind'] | undefined => {
       const task = this.#host.read(keyOfTask(id))
       return task && phaseOf(task).kind
     }
-    // A pending undo could remove a resource that is recreated under the same name.
+    // Wait for unfinished compensation tasks too, since they could remove a resource that this task recreates under the
+    // same name.
     const undone = attempts.filter(({ undo, isRemoved }) => undo !== undefined && !isRemoved)
-    const first = [behind, ...undone.map(({ undo }) => undoId(idOfTask(key), undo))]
-    const open = first.find((id) => id !== undefined && !['done', 'dropped', undefined].includes(kindOf(id)))
+    const first = [blockedBy, ...undone.map(({ undo }) => undoId(idOfTask(key), undo))]
+    const open = first.find((id) => id !== undefined && !['done', 'cancelled', undefined].includes(kindOf(id)))
     if (open !== undefined) return open
     return after.find((id) => kindOf(id) !== 'done')
   }
@@ -291,28 +320,28 @@ export class TaskIndex {
 
   /** Runs the checks that are due. Returns the attempts whose leases expired without a heartbeat. */
   due(clocks: Clocks): readonly ExpiredLease[] {
-    this.#nowMs = clocks.steadyMs
-    while (this.#agenda.nextAt <= clocks.steadyMs) this.#agenda.next()?.run()
+    this.#nowMs = clocks.monotonicMs
+    while (this.#agenda.nextAt <= clocks.monotonicMs) this.#agenda.next()?.run()
     for (const key of this.#recheck.splice(0, batchSize)) this.changed(key, clocks)
     const losses = this.#losses
     this.#losses = []
     return losses
   }
 
-  /** Postpones a task that could not be written. It is offered again after `waitMs`. */
-  postpone(key: string, clocks: Clocks, why?: string, waitMs: number = postponedMs): void {
+  /** Postpones a task for which no attempt can begin now. The task is offered again after `waitMs`. */
+  postpone(key: string, clocks: Clocks, reason?: string, waitMs: number = postponedMs): void {
     const row = this.#rows.get(key)
     if (row === undefined || row.awaited !== undefined) return
-    row.why = why
+    row.reason = reason
     row.queue?.delete(key)
     row.queue = undefined
     this.#offered.delete(key)
-    row.atMs = clocks.steadyMs + waitMs
+    row.atMs = clocks.monotonicMs + waitMs
     this.#schedule(row, row.atMs)
   }
 
   /** Returns the local scheduling state of an open task. */
-  placeOf(key: string, task: Task, { steadyMs, wallMs }: Clocks): SchedulingState {
+  schedulingOf(key: string, task: Task, { monotonicMs, wallMs }: Clocks): SchedulingState {
     const row = this.#rows.get(key)
     if (row === undefined || row.queue !== undefined || this.#offered.has(key)) {
       return { state: 'ready', waitMs: 0 }
@@ -320,67 +349,68 @@ export class TaskIndex {
     const phase = phaseOf(task)
     const missing = phase.kind === 'open' ? this.#blockerOf(key, task, phase) : undefined
     if (missing !== undefined) return { state: 'blocked', waitMs: 0, missing }
-    const waitMs = Math.max(0, row.atMs - steadyMs)
+    const waitMs = Math.max(0, row.atMs - monotonicMs)
     return {
       state: 'waiting',
       waitMs,
-      ...(row.why === undefined ? { untilMs: Math.round(wallMs + waitMs) } : { why: row.why }),
+      ...(row.reason === undefined ? { untilMs: Math.round(wallMs + waitMs) } : { reason: row.reason }),
     }
   }
 
-  /** Returns the keys of the running or of the escalated tasks. */
-  keysOf(state: 'running' | 'asking'): readonly string[] {
+  /** Returns the keys of the tasks that are in the given state. */
+  keysOf(state: 'running' | 'escalated'): readonly string[] {
     return [...this.#rows.values()].filter((row) => row.state === state).map(({ key }) => key)
   }
 
   /** Returns the wall-clock time at which the last heartbeat of the task's attempt arrived, if any did. */
-  heardAt(key: string, { steadyMs, wallMs }: Clocks): number | undefined {
-    const heardMs = this.#rows.get(key)?.heardMs
-    return heardMs === undefined ? undefined : Math.round(wallMs - (steadyMs - heardMs))
+  lastHeartbeatAt(key: string, { monotonicMs, wallMs }: Clocks): number | undefined {
+    const heartbeatMs = this.#rows.get(key)?.heartbeatMs
+    return heartbeatMs === undefined ? undefined : Math.round(wallMs - (monotonicMs - heartbeatMs))
   }
 
   /** Returns how long the task has been ready, or undefined if it is not. */
-  readyMs(key: string, { steadyMs }: Clocks): number | undefined {
+  readyMs(key: string, { monotonicMs }: Clocks): number | undefined {
     const sinceMs = this.#rows.get(key)?.queue?.get(key)
-    return sinceMs === undefined ? undefined : steadyMs - sinceMs
+    return sinceMs === undefined ? undefined : monotonicMs - sinceMs
   }
 
   /**
-   * Returns how long the task has made no progress, if that is much longer than is typical. Either its attempt does not
-   * end, or it is ready and no worker takes any task of its name.
+   * Returns how long the task has been stuck, or undefined if it is not stuck. A running task is stuck if its attempt
+   * began more than `thresholdMs` ago. A ready task is stuck if it has waited that long, and no worker has taken any
+   * task of its name in that time.
    */
   stuckMs(
     key: string,
-    { steadyMs, wallMs }: Clocks,
-    thresholdMs = this.#durations.longMs(taskName(key)),
+    { monotonicMs, wallMs }: Clocks,
+    thresholdMs = this.#durations.overdueMs(taskName(key)),
   ): number | undefined {
     const row = this.#rows.get(key)
     const sinceMs = row?.queue?.get(key)
     const isRunning = row?.state === 'running'
     if (row === undefined || (!isRunning && sinceMs === undefined)) return undefined
-    const idleMs = Math.min(steadyMs - (sinceMs ?? 0), wallMs - this.#durations.begunAt(taskName(key)))
+    const idleMs = Math.min(monotonicMs - (sinceMs ?? 0), wallMs - this.#durations.begunAt(taskName(key)))
     const quietMs = isRunning ? wallMs - row.begunAt : idleMs
     return quietMs > thresholdMs ? quietMs : undefined
   }
 
   /** Returns the age of the oldest ready task of this name, or undefined if none is ready. */
-  waitingMs(name: string, { steadyMs }: Clocks): number | undefined {
+  waitingMs(name: string, { monotonicMs }: Clocks): number | undefined {
     const sinceMs = oldestReadyMs([...(this.#ready.get(name)?.values() ?? [])].flat())
-    return sinceMs === Infinity ? undefined : Math.round(steadyMs - sinceMs)
+    return sinceMs === Infinity ? undefined : Math.round(monotonicMs - sinceMs)
   }
 
   /**
    * Lists the names whose ready tasks no worker takes. A name whose tasks have run before is listed only after an
    * unusually long wait.
    */
-  untaken({ steadyMs, wallMs }: Clocks): readonly UntakenTasks[] {
+  untaken({ monotonicMs, wallMs }: Clocks): readonly UntakenTasks[] {
     return [...this.#ready].flatMap(([name, versions]) => {
       const queues = [...versions.values()].flat()
       const sinceMs = oldestReadyMs(queues)
       const begunAt = this.#durations.begunAt(name)
-      const idleMs = Math.min(steadyMs - sinceMs, wallMs - begunAt)
+      const idleMs = Math.min(monotonicMs - sinceMs, wallMs - begunAt)
       const count = queues.reduce((sum, { size }) => sum + size, 0)
-      return idleMs > (begunAt === 0 ? noWorkerTimeoutMs : this.#durations.longMs(name))
+      return idleMs > (begunAt === 0 ? noWorkerTimeoutMs : this.#durations.overdueMs(name))
         ? [{ name, count, idleMs }]
         : []
     })
@@ -389,7 +419,7 @@ export class TaskIndex {
   /** The number of stuck tasks, by task name. */
   stuck(clocks: Clocks, among: Iterable<Row> = this.#rows.values()): ReadonlyMap<string, number> {
     const groups = [...byName(among)].map(([name, rows]) => {
-      const thresholdMs = this.#durations.longMs(name)
+      const thresholdMs = this.#durations.overdueMs(name)
       return [name, rows.filter(({ key }) => this.stuckMs(key, clocks, thresholdMs) !== undefined).length] as const
     })
     return new Map(groups)
@@ -400,15 +430,19 @@ export class TaskIndex {
     return (this.#rows.get(key)?.version ?? 0) <= (versions[taskName(key)] ?? Infinity)
   }
 
-  /** Returns a task that is still being offered to a higher-ranked node, for a caller that will not wait. */
+  /**
+   * Returns a task that is due but is still being offered to nodes earlier in the rendezvous order. Used for a worker
+   * that will not wait for this node's turn.
+   */
   nextOffered(names: readonly string[], versions: Versions = {}): string | undefined {
     const isEligible = (key: string): boolean => names.includes(taskName(key)) && this.isFor(key, versions)
     return [...this.#offered].find(isEligible)
   }
 
   /**
-   * Yields the names for which a task has become ready since the last call, including those that appear during the
-   * iteration. A change to one task thus costs nothing for workers that wait for other names.
+   * Yields the task names for which a task has become ready since the last call, including names that are added during
+   * the iteration. The dispatcher serves only the workers that wait for these names, so a change to one task costs
+   * nothing for other workers.
    */
   *fresh(): Generator<string, void, void> {
     for (const name of this.#fresh) {
@@ -417,12 +451,12 @@ export class TaskIndex {
     }
   }
 
-  /** Marks a name as fresh, because a worker that was paused for it can take its tasks again. */
+  /** Makes `fresh` yield this name again, because a worker that was paused for the name can take its tasks again. */
   refresh(name: string): void {
     this.#fresh.add(name)
   }
 
-  /** Whether there is a task for a worker with these versions. */
+  /** Reports whether a task of this name is ready that a worker with these versions may take. */
   has(name: string, versions: Versions = {}): boolean {
     return this.#queuesUpTo(name, versions[name]).some((queues) => queues.some(({ size }) => size > 0))
   }
@@ -460,11 +494,11 @@ export class TaskIndex {
   }
 
   /**
-   * Counts the tasks in each state by kind, and the stuck ones. Includes only names that the caller may read, and
-   * system tasks only if they are escalated.
+   * Counts the tasks in each state, and the stuck tasks, by task kind. Only task names that the caller may read are
+   * counted. System tasks are counted only if they are escalated.
    */
   countsByKind(clocks: Clocks, mayRead: (name: string) => boolean): KindCounts {
-    const isShown = ({ key, state }: Row): boolean => state === 'asking' || !isSystemTaskId(idOfTask(key))
+    const isShown = ({ key, state }: Row): boolean => state === 'escalated' || !isSystemTaskId(idOfTask(key))
     const all = [...byName(this.#rows.values())].flatMap(([name, rows]) => (mayRead(name) ? rows.filter(isShown) : []))
     const of = (rows: readonly Row[]): KindCounts['all'] => {
       const stuck = [...this.stuck(clocks, rows).values()].reduce((sum, count) => sum + count, 0)
@@ -484,7 +518,7 @@ function byName(rows: Iterable<Row>): ReadonlyMap<string, readonly Row[]> {
 }
 
 function countsOf(rows: readonly Row[]): TaskCounts {
-  const counts = { ready: 0, waiting: 0, running: 0, asking: 0 }
+  const counts = { ready: 0, waiting: 0, running: 0, escalated: 0 }
   for (const { queue, state } of rows) counts[queue === undefined ? state : 'ready']++
   return counts
 }

@@ -1,9 +1,9 @@
 /** The task operations of a space, shared by embedded nodes and remote clients. */
-import type { Value } from '../base/value.ts'
+import type { Value } from '../base/encoding/value.ts'
 import type { Versions } from './task-index.ts'
 import { jsonValue, listOf, number, object, oneOf, string, boolean, integer, type ValueOf } from '../base/schema.ts'
-import { workerRequirements, taskId, type WorkerRequirements, type NewTask } from './new-task.ts'
-import { attemptSchema, type TaskKind, type TaskState, type TaskView } from './view.ts'
+import { workerRequirements, taskId, type WorkerRequirements, type NewTask } from './task-spec.ts'
+import { attemptSchema, type TaskKind, type TaskState, type TaskView } from './task-view.ts'
 
 export interface NextOptions {
   /** How long to wait for a task if none is ready. By default the call does not wait. */
@@ -15,7 +15,9 @@ export interface NextOptions {
   readonly leaseMs?: number
   /** Take only the task with this id. */
   readonly id?: string
-  /** The worker's version of each task name. Tasks that began under a higher version are skipped. */
+  /**
+   * For each task name, the version that the worker implements. Tasks that began under a higher version are skipped.
+   */
   readonly versions?: Versions
   /** A random request id. If the response is lost, a retry with the same id gets the same response. */
   readonly request?: string
@@ -24,7 +26,7 @@ export interface NextOptions {
   readonly signal?: AbortSignal
 }
 
-export const attemptId = { ...string, description: 'The attempt, as `next` returned it.' }
+export const attemptId = { ...string, description: 'The attempt id, as returned by `next`.' }
 
 /** A task that has been assigned to this worker. */
 export const takenTaskSchema = object({
@@ -32,29 +34,39 @@ export const takenTaskSchema = object({
   attempt: attemptId,
   fence: {
     ...integer,
-    description: 'Grows with each attempt. A resource can refuse a lower one than it has seen.',
+    description:
+      'The fencing token, which increases with each attempt. A resource can reject a token lower than one it has seen.',
   },
   leaseMs: number,
   input: jsonValue,
-  before: { ...listOf(attemptSchema), description: 'Earlier attempts that failed or were lost, the oldest first.' },
+  previousAttempts: {
+    ...listOf(attemptSchema),
+    description: 'Earlier attempts that failed or were lost, oldest first.',
+  },
   idempotencyKey: {
     ...string,
     description:
-      'For calls that change something outside. It stays the same until it is certain that nothing has happened.',
+      'The key to pass with every mutating call to the provider. It stays the same until it is certain that the call had no effect.',
   },
   'settings?': {
     ...workerRequirements,
-    description: 'What its record demands. If your program demands something else, end with `laterMs`.',
+    description:
+      'The settings in the task record. If the worker requires others, finish with `laterMs` and `settings`.',
   },
+  // Never rename this field. A worker from another release would read its absence as false, and could repeat an effect.
   'isDoubtful?': {
     ...boolean,
-    description: 'An earlier attempt may have acted. Look before you act, or finish with `isUnknown`.',
+    description:
+      'An earlier attempt may have taken effect. Check the provider before calling it, or finish with `isUnknown`.',
   },
-  'isAccepted?': { ...boolean, description: 'The provider has accepted an earlier call. Only look.' },
-  'isApproved?': { ...boolean, description: 'Somebody has agreed that it is done.' },
+  'isAccepted?': {
+    ...boolean,
+    description: 'The provider has accepted an earlier call. Check for its result, and do not call again.',
+  },
+  'isApproved?': { ...boolean, description: 'The task has been approved.' },
   'hasWaited?': {
     ...boolean,
-    description: 'The provider did not have it before, and the time to wait has passed since.',
+    description: 'The last check did not find the resource at the provider, and the visibility delay has passed since.',
   },
 })
 export interface TakenTask extends ValueOf<typeof takenTaskSchema> {}
@@ -64,23 +76,23 @@ export type Outcome =
   | { readonly result: Value; readonly receipt?: string; readonly isFound?: boolean }
   /**
    * For an effect, an error alone proves nothing: the effect may have happened.
-   * - `isNotDone`: it certainly did not happen.
+   * - `isRejected`: it certainly did not happen.
    * - `isAccepted`: the provider accepted the call, and the receipt is pending.
-   * - `isForGood`: it did not happen, and a retry would be rejected too.
+   * - `isNonRetryable`: it did not happen, and a retry would be rejected too.
    */
   | {
       readonly error: string
-      readonly isNotDone?: boolean
+      readonly isRejected?: boolean
       readonly isAccepted?: boolean
-      readonly isForGood?: boolean
+      readonly isNonRetryable?: boolean
     }
   /** The outcome of the effect cannot be determined, or a retry would be pointless. The task is escalated. */
   | { readonly isUnknown: true; readonly error?: string }
-  /** Nothing was done. The task becomes ready again after `laterMs`, or when the task `behind` has finished. */
+  /** Nothing was done. The task becomes ready again after `laterMs`, or when the task `blockedBy` has finished. */
   | {
       readonly laterMs: number
-      readonly behind?: string
-      readonly hasLooked?: boolean
+      readonly blockedBy?: string
+      readonly wasNotFound?: boolean
       /** Human-readable description of what was missing. */
       readonly error?: string
       /** The worker's requirements, if they differ from the task's record. */
@@ -105,13 +117,13 @@ export interface TaskQuery {
   readonly after?: string
 }
 
-/** The circuit breaker of an agent whose recent tasks of one name have failed. */
+/** The state of a circuit breaker, which pauses an agent whose recent tasks of one name have failed. */
 export const breaker = object({
   name: string,
   agent: string,
   state: oneOf(
     ['open', 'half_open'],
-    '`open`: it gets none for `leftMs`. `half_open`: it gets them again, and the next failure opens the breaker anew.',
+    '`open`: the agent gets no tasks of this name for `leftMs`. `half_open`: it gets them again, and the next failure reopens the breaker.',
   ),
   'leftMs?': integer,
 })
@@ -120,7 +132,7 @@ export type Breaker = ValueOf<typeof breaker>
 export interface TaskPage {
   /** The circuit breakers on this node, if any. */
   readonly breakers?: readonly Breaker[]
-  /** How long the oldest ready task of the name has been waiting. */
+  /** How long the oldest ready task with the queried name has been waiting. */
   readonly waitingMs?: number | undefined
   readonly tasks: readonly TaskView[]
   /**
@@ -130,14 +142,14 @@ export interface TaskPage {
   readonly next?: string
 }
 
-export interface TaskDoor<Tx> {
+export interface TaskQueue<Tx> {
   /** Adds a task, and resolves once it is durable. Resolves to false if it already exists with the same input. */
   add(id: string, task: NewTask, options?: Pick<BeginOptions, 'for'>): Promise<boolean>
   next(names: readonly string[], options?: NextOptions): Promise<TakenTask | undefined>
   /** Adds the task unless it exists, and takes it if that is possible now, in one transaction. */
   begin(id: string, task: NewTask, options?: BeginOptions): Promise<TakenTask | undefined>
   /** Sends a heartbeat. The note is passed to the next attempt if this one fails. */
-  keep(id: string, attempt: string, note?: Value): Promise<void>
+  heartbeat(id: string, attempt: string, note?: Value): Promise<void>
   /**
    * Ends the attempt. Writes made by `write` are part of the same transaction. Throws `stale_fence` if the attempt does
    * not hold the task.
@@ -145,15 +157,19 @@ export interface TaskDoor<Tx> {
   finish(id: string, attempt: string, outcome: Outcome, write?: (tx: Tx) => void): Promise<void>
   /** Writes on behalf of the attempt, once for each `request`. Throws `stale_fence` if the attempt does not hold the task. */
   write(id: string, attempt: string, write: (tx: Tx) => void, request?: string): Promise<void>
-  answer(id: string, answer: string, reason?: string): Promise<void>
   /**
-   * Compensates a step of a cancelled workflow, unless another workflow needs it. Returns the id of a task that must
-   * finish first, or of the compensation task.
+   * Decides an escalated task with one of its options. Any other task can be retried with `retry`, cancelled with
+   * `drop`, or compensated with `undo`.
    */
-  takeBack(id: string, workflow: string): Promise<string | undefined>
+  decide(id: string, choice: string, reason?: string): Promise<void>
   /**
-   * Force-releases a task from the only node that may run it, so that other nodes can continue. This is safe only if
-   * that node will never act again. Its effects are treated as having unknown outcomes.
+   * Compensates a step of a cancelled workflow, unless another workflow needs the step. Returns the id of the task to
+   * wait for, if any: the step itself while its outcome is undetermined, otherwise its compensation task.
+   */
+  compensate(id: string, workflow: string): Promise<string | undefined>
+  /**
+   * Takes a task away from the node `from`, which has the sole right to run it, so that other nodes can continue. This
+   * is safe only if `from` will never act again. Its attempts at an effect are treated as having unknown outcomes.
    */
   release(id: string, from: string): Promise<void>
   /** Returns the task. With `waitMs`, waits until it is done, cancelled or escalated. */

@@ -1,17 +1,25 @@
 import { expect, test, vi } from 'vitest'
-import { digestOf } from '../base/digest.ts'
-import type { Value, Fields } from '../base/value.ts'
-import { addTask, beginAttempt, endAttempt, heldAttempt, loseAttempt, readTask, renewAttempt } from './attempts.ts'
-import type { StartedAttempt, TaskEntry } from './attempts.ts'
+import { digestOf } from '../base/encoding/value-digest.ts'
+import type { Value, Fields } from '../base/encoding/value.ts'
+import {
+  addTask,
+  beginAttempt,
+  endAttempt,
+  heldAttempt,
+  loseAttempt,
+  readTask,
+  renewAttempt,
+} from './task-transitions.ts'
+import type { StartedAttempt, TaskEntry } from './task-transitions.ts'
 import { addStep, decideTask, compensateStep } from './decisions.ts'
 import { finishAttempt, takenTask } from './worker-requests.ts'
-import { phaseOf } from './phase.ts'
-import { parseTask, type Task } from './task.ts'
+import { phaseOf } from './task-state.ts'
+import { parseTask, type Task } from './task-record.ts'
 import { TaskIndex } from './task-index.ts'
-import { viewOf } from './view.ts'
-import type { Effect } from './new-task.ts'
+import { viewOf } from './task-view.ts'
+import type { Effect } from './task-spec.ts'
 
-/** The record of one task, written by one writer after another. */
+/** An in-memory task record without concurrent writes. */
 class Entry implements TaskEntry {
   readonly key: string
   value: Record<string, Value> = {}
@@ -54,10 +62,10 @@ class Entry implements TaskEntry {
 function merged(before: Value | undefined, after: Value): Value {
   if (typeof after !== 'object' || after === null || Array.isArray(after)) return after
   const old = (typeof before === 'object' && before !== null && !Array.isArray(before) ? before : {}) as Fields
-  return { ...old, ...Object.fromEntries(Object.entries(after).map(([name, one]) => [name, merged(old[name], one)])) }
+  return { ...old, ...Object.fromEntries(Object.entries(after).map(([name, item]) => [name, merged(old[name], item)])) }
 }
 
-test('[TA8] a task that failed waits longer each time, and asks when its attempts are used up', () => {
+test('[TA8] a failing task backs off exponentially, and is escalated when its attempts are exhausted', () => {
   const entry = new Entry()
   addTask(entry, { input: 1, attempts: 3 })
   const waits: number[] = []
@@ -69,28 +77,28 @@ test('[TA8] a task that failed waits longer each time, and asks when its attempt
   expect(waits[0]).toBeGreaterThan(600)
   expect(waits[0]).toBeLessThanOrEqual(1_000)
   expect(waits[1]).toBeGreaterThan(1_300)
-  expect(phaseOf(entry.task)).toMatchObject({ kind: 'asking', question: { why: 'spent' } })
+  expect(phaseOf(entry.task)).toMatchObject({ kind: 'escalated', escalation: { reason: 'attempts_exhausted' } })
   decideTask(entry, 'retry', { agent: 'eve', nowMs: 0 })
   expect(phaseOf(entry.task)).toMatchObject({ kind: 'open', waitMs: 0 })
   decideTask(entry, 'drop', { agent: 'eve', nowMs: 0 }, 'not needed')
-  expect(phaseOf(entry.task)).toMatchObject({ kind: 'dropped', decision: { by: 'eve', reason: 'not needed' } })
+  expect(phaseOf(entry.task)).toMatchObject({ kind: 'cancelled', decision: { by: 'eve', reason: 'not needed' } })
 })
 
-test('[TA8] an effect asks nobody before it has failed for a day', () => {
+test('[TA8] an effect is escalated only after failing for a day', () => {
   const entry = new Entry()
-  addTask(entry, { input: 1, effect: { keyForMs: Number.MAX_SAFE_INTEGER } })
+  addTask(entry, { input: 1, effect: { idempotencyWindowMs: Number.MAX_SAFE_INTEGER } })
   let nowMs = 0
   for (let phase = phaseOf(entry.task); phase.kind === 'open'; phase = phaseOf(entry.task)) {
     nowMs += phase.waitMs
     const id = beginAttempt(entry, { agent: 'ann', nowMs, unique: 'ann' })?.attempt.id ?? ''
-    endAttempt(entry, id, { kind: 'unclear', at: nowMs, error: 'the provider is away' })
+    endAttempt(entry, id, { kind: 'unknown', at: nowMs, error: 'the provider is away' })
   }
-  expect(phaseOf(entry.task)).toMatchObject({ kind: 'asking', question: { why: 'unknown' } })
+  expect(phaseOf(entry.task)).toMatchObject({ kind: 'escalated', escalation: { reason: 'unknown' } })
   expect(nowMs / 3_600_000).toBeGreaterThanOrEqual(24)
   expect(nowMs / 3_600_000).toBeLessThan(25)
 })
 
-test('[TA8] an attempt that was put back does not count, and leaves nothing behind', () => {
+test('[TA8] a postponed attempt is not counted, and is pruned from the record', () => {
   const entry = new Entry()
   addTask(entry, { input: 1, attempts: 1 })
   for (let round = 0; round < 3; round++) endAttempt(entry, entry.begin(), { kind: 'later', at: 0, waitMs: 50 })
@@ -98,11 +106,11 @@ test('[TA8] an attempt that was put back does not count, and leaves nothing behi
   expect(entry.task.attempts.map(({ fence }) => fence)).toEqual([3])
 })
 
-test('[TA8] a task that kills its workers stops after its attempts', () => {
+test('[TA8] a task that kills its workers is escalated when its attempts are exhausted', () => {
   const entry = new Entry()
   addTask(entry, { input: 1, attempts: 2 })
   for (const _ of [1, 2]) loseAttempt(entry, { id: entry.begin(), beat: 0 })
-  expect(phaseOf(entry.task)).toMatchObject({ kind: 'asking', question: { why: 'spent' } })
+  expect(phaseOf(entry.task)).toMatchObject({ kind: 'escalated', escalation: { reason: 'attempts_exhausted' } })
 })
 
 test('[TA7] a late result still counts, because the work was done', () => {
@@ -110,13 +118,13 @@ test('[TA7] a late result still counts, because the work was done', () => {
   addTask(entry, { input: 1 })
   const id = entry.begin()
   expect(loseAttempt(entry, { id, beat: 0 })).toBe(true)
-  expect(() => heldAttempt(entry, id)).toThrow('without a sign of life')
-  // It ended on a node that did not know that it was lost.
+  expect(() => heldAttempt(entry, id)).toThrow('without a heartbeat')
+  // The attempt ended on a node that did not know that it was lost.
   entry.set({ attempts: { [id]: { end: [{ kind: 'done', at: 0, result: 7 }] } } })
   expect(phaseOf(entry.task)).toMatchObject({ kind: 'done', result: 7 })
 })
 
-test('[TA5] an attempt that showed a sign of life meanwhile is not lost', () => {
+test('[TA5] an attempt that sent a heartbeat in the meantime is not marked lost', () => {
   const entry = new Entry()
   addTask(entry, { input: 1 })
   const id = entry.begin()
@@ -126,7 +134,7 @@ test('[TA5] an attempt that showed a sign of life meanwhile is not lost', () => 
   expect(entry.task.attempts[0]?.note).toBe('half')
 })
 
-test('[TA3] of two attempts that began at once one holds the task, the same one on every node', () => {
+test('[TA3] of two concurrent attempts, the same one holds the task on every node', () => {
   const entry = new Entry()
   addTask(entry, { input: 1 })
   const other = new Entry()
@@ -134,15 +142,18 @@ test('[TA3] of two attempts that began at once one holds the task, the same one 
   const [ann, bob] = [entry.begin('ann'), other.begin('bob')]
   entry.set(other.value)
   expect(heldAttempt(entry, bob).by).toBe('bob')
-  expect(() => heldAttempt(entry, ann)).toThrow('bob has begun attempt 1')
+  expect(() => heldAttempt(entry, ann)).toThrow('bob has started attempt 1')
 })
 
-test('[TA11] different inputs under one key that were written apart are a question', () => {
+test('[TA11] different inputs written concurrently under one key escalate the task', () => {
   const value = { input: ['b'] }
   const concurrent = [{ value: { path: ['input'], value: ['a'] } }, { value: { path: ['priority'], value: 1 } }]
   const task = parseTask({ value, concurrent }) as Task
   expect(task.inputs).toEqual(['a', 'b'])
-  expect(phaseOf(task)).toMatchObject({ kind: 'asking', question: { why: 'input', options: ['1', '2', 'drop'] } })
+  expect(phaseOf(task)).toMatchObject({
+    kind: 'escalated',
+    escalation: { reason: 'input', options: ['1', '2', 'drop'] },
+  })
   const written: Fields[] = []
   const entry: TaskEntry = {
     key: 'task/job/1',
@@ -155,7 +166,7 @@ test('[TA11] different inputs under one key that were written apart are a questi
   expect(written).toEqual([{ input: ['b'] }])
 })
 
-test('[TA11] a task that was done with one of two inputs asks whether that is right', () => {
+test('[TA11] a task that completed with one of two inputs is escalated for confirmation', () => {
   const done = new Entry()
   addTask(done, { input: 'b' })
   const id = done.begin()
@@ -169,12 +180,12 @@ test('[TA11] a task that was done with one of two inputs asks whether that is ri
     unset: () => undefined,
     other: () => entry,
   }
-  expect(phaseOf(readTask(entry) as Task)).toMatchObject({ question: { why: 'input', options: ['keep'] } })
+  expect(phaseOf(readTask(entry) as Task)).toMatchObject({ escalation: { reason: 'input', options: ['keep'] } })
   decideTask(entry, 'keep', { agent: 'eve', nowMs: 0 })
   expect(written).toEqual([{ attempts: { [id]: { kept: true } } }])
 })
 
-test('[TA1] fields that nobody could have meant are read as if they were absent', () => {
+test('[TA1] invalid fields are treated as absent', () => {
   const attempts = {
     x: { start: [{ by: 'ann' }] },
     '1-a': { start: 7 },
@@ -200,113 +211,113 @@ test('[TA1] fields that nobody could have meant are read as if they were absent'
   expect(parseTask({ value: { input: 'a' }, concurrent: [] })).toBeUndefined()
 })
 
-class Shelf {
+class IndexedTasks {
   readonly tasks = new Map<string, Entry>()
   readonly index = new TaskIndex(
-    { read: (key) => this.tasks.get(key)?.task, place: () => 0, runsInMs: () => undefined },
+    { read: (key) => this.tasks.get(key)?.task, rank: () => 0, runsInMs: () => undefined },
     'ann',
   )
-  steadyMs = 0
+  monotonicMs = 0
 
   add(id: string, more: object = {}): Entry {
     const entry = new Entry(`task/${id}`)
     addTask(entry, { input: id, ...more })
     this.tasks.set(entry.key, entry)
-    this.look(entry)
+    this.reindex(entry)
     return entry
   }
 
-  look({ key }: Entry): void {
+  reindex({ key }: Entry): void {
     this.index.changed(key, this.clocks)
   }
 
-  get clocks(): { readonly steadyMs: number; readonly wallMs: number } {
-    return { steadyMs: this.steadyMs, wallMs: 1_000_000 + this.steadyMs }
+  get clocks(): { readonly monotonicMs: number; readonly wallMs: number } {
+    return { monotonicMs: this.monotonicMs, wallMs: 1_000_000 + this.monotonicMs }
   }
 
-  /** Takes everything that can be taken now. */
+  /** Takes and completes all ready tasks. */
   takeAll(names = ['job']): string[] {
     this.index.due(this.clocks)
     const taken: string[] = []
     for (let key = this.index.next(names); key !== undefined; key = this.index.next(names)) {
       const entry = this.tasks.get(key) as Entry
       endAttempt(entry, entry.begin(), { kind: 'done', at: 0, result: null })
-      this.look(entry)
+      this.reindex(entry)
       taken.push(key.slice('task/'.length))
     }
     return taken
   }
 }
 
-test('[TA10] the highest priority goes first, and every eighth time the task that waited longest', () => {
-  const shelf = new Shelf()
-  shelf.add('job/old', { priority: 4 })
-  shelf.steadyMs = 10
-  for (let at = 0; at < 10; at++) shelf.add(`job/${at}`, { priority: 1 })
-  const taken = shelf.takeAll()
+test('[TA10] the highest priority goes first, but every eighth pick takes the longest-waiting task', () => {
+  const tasks = new IndexedTasks()
+  tasks.add('job/old', { priority: 4 })
+  tasks.monotonicMs = 10
+  for (let at = 0; at < 10; at++) tasks.add(`job/${at}`, { priority: 1 })
+  const taken = tasks.takeAll()
   expect(taken.slice(0, 3)).toEqual(['job/0', 'job/1', 'job/2'])
   expect(taken.indexOf('job/old')).toBe(7)
 })
 
-test('[TA9] a task waits for its time, and for the tasks before it', () => {
-  const shelf = new Shelf()
-  shelf.add('job/late', { notBefore: 1_000_500 })
-  shelf.add('job/last', { after: ['job/late', 'job/first'] })
-  shelf.add('job/first')
-  expect(shelf.takeAll()).toEqual(['job/first'])
-  shelf.steadyMs = 499
-  expect(shelf.takeAll()).toEqual([])
-  shelf.steadyMs = 500
-  expect(shelf.takeAll()).toEqual(['job/late', 'job/last'])
+test('[TA9] a task waits for `notBefore` and for its dependencies', () => {
+  const tasks = new IndexedTasks()
+  tasks.add('job/late', { notBefore: 1_000_500 })
+  tasks.add('job/last', { after: ['job/late', 'job/first'] })
+  tasks.add('job/first')
+  expect(tasks.takeAll()).toEqual(['job/first'])
+  tasks.monotonicMs = 499
+  expect(tasks.takeAll()).toEqual([])
+  tasks.monotonicMs = 500
+  expect(tasks.takeAll()).toEqual(['job/late', 'job/last'])
 })
 
-test('[TA5] an attempt is lost after a whole lease without a sign of life, measured by this node', () => {
-  const shelf = new Shelf()
-  const entry = shelf.add('job/1', { leaseMs: 1_000 })
+test('[TA5] an attempt is lost after a full lease without a heartbeat, measured on this node', () => {
+  const tasks = new IndexedTasks()
+  const entry = tasks.add('job/1', { leaseMs: 1_000 })
   const id = entry.begin()
-  shelf.look(entry)
-  shelf.steadyMs = 900
+  tasks.reindex(entry)
+  tasks.monotonicMs = 900
   renewAttempt(entry, id)
-  shelf.look(entry)
-  shelf.steadyMs = 1_899
-  expect(shelf.index.due(shelf.clocks)).toEqual([])
-  shelf.steadyMs = 1_900
-  expect(shelf.index.due(shelf.clocks)).toMatchObject([{ key: 'task/job/1', attempt: { id } }])
+  tasks.reindex(entry)
+  tasks.monotonicMs = 1_899
+  expect(tasks.index.due(tasks.clocks)).toEqual([])
+  tasks.monotonicMs = 1_900
+  expect(tasks.index.due(tasks.clocks)).toMatchObject([{ key: 'task/job/1', attempt: { id } }])
 })
 
-test('[TA5] a wall clock that jumps by an hour neither ends a lease nor prolongs it', () => {
-  const shelf = new Shelf()
-  const entry = shelf.add('job/1', { leaseMs: 1_000 })
+test('[TA5] a wall clock that jumps by an hour neither expires nor extends a lease', () => {
+  const tasks = new IndexedTasks()
+  const entry = tasks.add('job/1', { leaseMs: 1_000 })
   entry.begin()
-  shelf.look(entry)
-  const at = (steadyMs: number, aheadMs: number): number =>
-    shelf.index.due({ steadyMs, wallMs: 1_000_000 + steadyMs + aheadMs }).length
+  tasks.reindex(entry)
+  const at = (monotonicMs: number, aheadMs: number): number =>
+    tasks.index.due({ monotonicMs, wallMs: 1_000_000 + monotonicMs + aheadMs }).length
   expect([at(500, 3_600_000), at(999, -3_600_000), at(1_000, -3_600_000)]).toEqual([0, 0, 1])
 })
 
-test('[TA3] a record keeps all attempts that count, also above a hundred, and then a person is asked', () => {
+test('[TA3] a record retains all counted attempts, even beyond 100, until the task is escalated', () => {
   const entry = new Entry()
   addTask(entry, { input: 1, attempts: 120 })
   for (let attempt = 0; attempt < 120; attempt++)
     endAttempt(entry, entry.begin(), { kind: 'failed', at: 0, error: 'no' })
   expect(entry.task.attempts).toHaveLength(120)
-  expect(phaseOf(entry.task).kind).toBe('asking')
+  expect(phaseOf(entry.task).kind).toBe('escalated')
 })
 
-test('[TA5] a short lease is checked in time, although an earlier attempt had a long one', () => {
-  const shelf = new Shelf()
-  const entry = shelf.add('job/1')
+test('[TA5] a short lease is checked in time even if an earlier attempt had a long one', () => {
+  const tasks = new IndexedTasks()
+  const entry = tasks.add('job/1')
   const first = beginAttempt(entry, { agent: 'ann', nowMs: 0, unique: 'a', leaseMs: 600_000 })
-  shelf.look(entry)
+  tasks.reindex(entry)
   endAttempt(entry, first?.attempt.id ?? '', { kind: 'later', at: 0, waitMs: 0 })
-  shelf.look(entry)
+  tasks.reindex(entry)
   beginAttempt(entry, { agent: 'bob', nowMs: 0, unique: 'b', leaseMs: 1_000 })
-  shelf.look(entry)
-  shelf.steadyMs = 1_000
-  expect(shelf.index.due(shelf.clocks)).toHaveLength(1)
+  tasks.reindex(entry)
+  tasks.monotonicMs = 1_000
+  expect(tasks.index.due(tasks.clocks)).toHaveLength(1)
 })
 
-test('[EF6] an attempt on the other side of a partition may have acted too, and that is a question', () => {
+test('[EF6] an attempt on the other side of a partition may have acted too, which escalates the task', () => {
   const entry = new Entry()
   addTask(entry, { input: 1, effect: {} })
   const other = new Entry()
@@ -314,20 +325,23 @@ test('[EF6] an attempt on the other side of a partition may have acted too, and 
   const [ann, bob] = [entry.begin('ann'), other.begin('bob')]
   endAttempt(other, bob, { kind: 'done', at: 0, result: null, receipt: 'r-1' })
   entry.set(other.value)
-  // Its worker may still be at work.
+  // Ann's worker may still be running.
   expect(phaseOf(entry.task)).toMatchObject({ kind: 'done', receipt: 'r-1' })
-  const index = new TaskIndex({ read: () => entry.task, place: () => 0, runsInMs: () => undefined }, 'ann')
-  index.changed(entry.key, { steadyMs: 0, wallMs: 0 })
-  expect(index.due({ steadyMs: 30_000, wallMs: 0 })).toMatchObject([{ attempt: { id: ann } }])
+  const index = new TaskIndex({ read: () => entry.task, rank: () => 0, runsInMs: () => undefined }, 'ann')
+  index.changed(entry.key, { monotonicMs: 0, wallMs: 0 })
+  expect(index.due({ monotonicMs: 30_000, wallMs: 0 })).toMatchObject([{ attempt: { id: ann } }])
   expect(loseAttempt(entry, { id: ann, beat: 0 })).toBe(true)
-  expect(phaseOf(entry.task)).toMatchObject({ kind: 'asking', question: { why: 'twice', options: ['keep'] } })
+  expect(phaseOf(entry.task)).toMatchObject({
+    kind: 'escalated',
+    escalation: { reason: 'duplicate_effect', options: ['keep'] },
+  })
   decideTask(entry, 'keep', { agent: 'eve', nowMs: 0 })
   expect(phaseOf(entry.task)).toMatchObject({ kind: 'done', receipt: 'r-1' })
 })
 
-test('[EF7] an attempt that failed settles nothing about one that it did not know of', () => {
+test('[EF7] a failed attempt does not resolve an in-doubt attempt that it did not know of', () => {
   const entry = new Entry()
-  addTask(entry, { input: 1, effect: { findAfterMs: 100 } })
+  addTask(entry, { input: 1, effect: { visibilityDelayMs: 100 } })
   const other = new Entry()
   other.set(entry.value)
   loseAttempt(entry, { id: entry.begin('ann'), beat: 0 })
@@ -335,17 +349,17 @@ test('[EF7] an attempt that failed settles nothing about one that it did not kno
   entry.set(other.value)
   const second = beginAttempt(entry, { agent: 'cyd', nowMs: 0, unique: 'c' })
   expect(second).toMatchObject({ isDoubtful: true, hasWaited: false })
-  endAttempt(entry, second?.attempt.id ?? '', { kind: 'later', at: 0, waitMs: 100, hasLooked: true })
+  endAttempt(entry, second?.attempt.id ?? '', { kind: 'later', at: 0, waitMs: 100, wasNotFound: true })
   const third = beginAttempt(entry, { agent: 'cyd', nowMs: 0, unique: 'c' })
   expect(third).toMatchObject({ isDoubtful: true, hasWaited: true })
   endAttempt(entry, third?.attempt.id ?? '', { kind: 'failed', at: 0, error: 'refused' })
   expect(beginAttempt(entry, { agent: 'cyd', nowMs: 0, unique: 'c' })).toMatchObject({ isDoubtful: false })
 })
 
-test('[EF2] a space that was made again under its name has other idempotency keys, and the first one keeps those of version 0.2', () => {
+test('[EF2] a recreated space has different idempotency keys, and its first generation keeps those of version 0.2', () => {
   const added = (): Entry => {
     const entry = new Entry()
-    addTask(entry, { input: 1, effect: { keyForMs: 1_000 } })
+    addTask(entry, { input: 1, effect: { idempotencyWindowMs: 1_000 } })
     return entry
   }
   const keyIn = (entry: Entry, generation: number): string => {
@@ -355,98 +369,101 @@ test('[EF2] a space that was made again under its name has other idempotency key
   const keys = [1, 2, 3].map((generation) => keyIn(added(), generation))
   expect(keys[0]).toBe(digestOf(['shop', added().key.slice('task/'.length), 0]))
   expect(new Set(keys).size).toBe(3)
-  // An attempt of version 0.2 has no generation in its key, and the next one repeats the call under the same key.
+  // An attempt of version 0.2 has no generation in its key, and the next attempt retries with the same key.
   const entry = added()
   loseAttempt(entry, { id: entry.begin(), beat: 0 })
   expect(keyIn(entry, 2)).toBe(keys[0])
 })
 
-test('[EF6] a look may have found the thing of the other side, so what it was taken back for is open again', () => {
+test("[EF6] a lookup may have found the other side's resource, so undoing it leaves a possible duplicate", () => {
   const [here, there] = [new Entry(), new Entry()]
-  addTask(here, { input: 1, effect: { findAfterMs: 100 }, undo: true })
+  addTask(here, { input: 1, effect: { visibilityDelayMs: 100 }, undo: true })
   there.set(here.value)
-  // Here, the answer of the first call was lost, and a look finds what the other side has made.
+  // On this side, the response to the first call was lost, and a lookup finds the other side's resource.
   finishAttempt(here, here.begin('ann'), { error: 'reset' }, eve)
   finishAttempt(here, here.begin('ann'), { result: null, receipt: 'r-1' }, eve)
   decideTask(here, 'undo', eve)
-  expect(phaseOf(here.task).kind).toBe('dropped')
+  expect(phaseOf(here.task).kind).toBe('cancelled')
   finishAttempt(there, there.begin('bob'), { result: null, receipt: 'r-1' }, eve)
   here.set(there.value)
-  expect(phaseOf(here.task)).toMatchObject({ kind: 'asking', question: { why: 'twice' } })
+  expect(phaseOf(here.task)).toMatchObject({ kind: 'escalated', escalation: { reason: 'duplicate_effect' } })
 })
 
-test('[EF6] where two attempts began apart, the one thing that is found may not be the only one', () => {
+test('[EF6] after two independent attempts, the resource that a lookup finds may not be the only one', () => {
   const entry = new Entry()
-  addTask(entry, { input: 1, effect: { findAfterMs: 100 } })
+  addTask(entry, { input: 1, effect: { visibilityDelayMs: 100 } })
   const other = new Entry()
   other.set(entry.value)
-  for (const [one, by] of [[entry, 'ann'] as const, [other, 'bob'] as const])
-    loseAttempt(one, { id: one.begin(by), beat: 0 })
+  for (const [item, by] of [[entry, 'ann'] as const, [other, 'bob'] as const])
+    loseAttempt(item, { id: item.begin(by), beat: 0 })
   entry.set(other.value)
   const end = { kind: 'done', at: 0, result: null, receipt: 'r-1' } as const
   endAttempt(entry, entry.begin('cyd'), end)
-  expect(phaseOf(entry.task)).toMatchObject({ kind: 'asking', question: { why: 'twice' } })
+  expect(phaseOf(entry.task)).toMatchObject({ kind: 'escalated', escalation: { reason: 'duplicate_effect' } })
   decideTask(entry, 'keep', { agent: 'eve', nowMs: 0 })
   expect(phaseOf(entry.task)).toMatchObject({ kind: 'done', receipt: 'r-1' })
-  // Each side asked the provider for itself, and both found the same thing.
+  // Each side queried the provider separately, and both found the same resource.
   const sides = [new Entry(), new Entry()] as const
-  addTask(sides[0], { input: 1, effect: { findAfterMs: 100 } })
+  addTask(sides[0], { input: 1, effect: { visibilityDelayMs: 100 } })
   sides[1].set(sides[0].value)
   for (const [at, side] of sides.entries()) {
     loseAttempt(side, { id: side.begin(`ann${at}`), beat: 0 })
     endAttempt(side, side.begin(`bob${at}`), end)
   }
   sides[0].set(sides[1].value)
-  expect(phaseOf(sides[0].task)).toMatchObject({ kind: 'asking', question: { why: 'twice' } })
-  // Attempts that knew of each other made one thing together.
+  expect(phaseOf(sides[0].task)).toMatchObject({ kind: 'escalated', escalation: { reason: 'duplicate_effect' } })
+  // Attempts that knew of each other created only one resource.
   const calm = new Entry()
-  addTask(calm, { input: 1, effect: { findAfterMs: 100 } })
+  addTask(calm, { input: 1, effect: { visibilityDelayMs: 100 } })
   for (const by of ['ann', 'bob']) loseAttempt(calm, { id: calm.begin(by), beat: 0 })
   endAttempt(calm, calm.begin('cyd'), end)
   expect(phaseOf(calm.task)).toMatchObject({ kind: 'done', receipt: 'r-1' })
 })
 
-test('each kind of effect says what is promised after a crash and while the network is cut', () => {
-  const cut = 'While the network is cut, both sides may act, and that is then a question.'
+test('each kind of effect states its guarantee after a crash and during a partition', () => {
+  const partitioned = 'During a partition, both sides may act, and a duplicate is escalated.'
   const day = 86_400_000
-  const promises: readonly (readonly [Effect, string])[] = [
+  const guarantees: readonly (readonly [Effect, string])[] = [
     [
-      { keyForMs: Number.MAX_SAFE_INTEGER },
-      'Once: after a crash the call is repeated under the same key. The provider recognises it. While the network is cut, both sides use that key.',
+      { idempotencyWindowMs: Number.MAX_SAFE_INTEGER },
+      'Once: after a crash, the call is retried with the same idempotency key. The provider deduplicates it. During a partition, both sides use that key.',
     ],
-    [{ keyForMs: day }, 'recognises it for 24 h; later, somebody has to decide.'],
-    [{ keyForMs: day, findAfterMs: 0 }, 'recognises it for 24 h; later, the provider is asked first.'],
+    [{ idempotencyWindowMs: day }, 'deduplicates it for 24 h; later, the task is escalated.'],
     [
-      { findAfterMs: 60_000 },
-      `Once: after a crash the provider is asked first, and shows within 1 min what it did. ${cut}`,
+      { idempotencyWindowMs: day, visibilityDelayMs: 0 },
+      'deduplicates it for 24 h; later, the provider is checked first.',
     ],
-    [{}, `Once, or a question: after a crash nothing can tell whether it happened, so somebody decides. ${cut}`],
+    [
+      { visibilityDelayMs: 60_000 },
+      `Once: after a crash, the provider is checked first. It shows a new resource within 1 min. ${partitioned}`,
+    ],
+    [{}, `Once, or escalated: after a crash, the outcome cannot be verified, so an operator decides. ${partitioned}`],
   ]
-  for (const [effect, promise] of promises) {
+  for (const [effect, guarantee] of guarantees) {
     const entry = new Entry()
     addTask(entry, { input: 1, effect })
     const view = viewOf(shop, entry.key, entry.task, () => ({ state: 'ready', waitMs: 0 }))
-    expect(view.promise).toContain(promise)
+    expect(view.guarantee).toContain(guarantee)
   }
   const alone = new Entry()
   addTask(alone, { input: 1, effect: {}, exclusive: true })
-  const { promise } = viewOf(shop, alone.key, alone.task, () => ({ state: 'ready', waitMs: 0 }))
-  expect(promise).toContain('While the network is cut, one side acts.')
+  const { guarantee } = viewOf(shop, alone.key, alone.task, () => ({ state: 'ready', waitMs: 0 }))
+  expect(guarantee).toContain('During a partition, only one side acts.')
 })
 
-test('[TA30] an exclusive task that has had a million owners goes on', () => {
+test('[TA30] an exclusive task still runs after a million lock holders', () => {
   const entry = new Entry()
   addTask(entry, { input: 1, exclusive: true })
-  const claim = { number: 1_000_000, isTakeover: false }
-  const begun = beginAttempt(entry, { agent: 'ann', nowMs: 0, unique: 'a', node: 'a', claim })
+  const lock = { number: 1_000_000, isTakeover: false }
+  const begun = beginAttempt(entry, { agent: 'ann', nowMs: 0, unique: 'a', node: 'a', lock })
   expect(begun?.attempt.fence).toBe(1_000_000_001)
   expect(phaseOf(entry.task).kind).toBe('running')
 })
 
-test('[QU3] a label tells other systems what has become of a task (S-01 to S-15)', () => {
+test('[QU3] a label reports the detailed state of a task to other systems (S-01 to S-15)', () => {
   const labelOf = (entry: Entry): string =>
     viewOf(shop, entry.key, entry.task, () => ({ state: 'ready', waitMs: 0 })).label
-  const effect = { findAfterMs: 100 }
+  const effect = { visibilityDelayMs: 100 }
   const entry = new Entry()
   addTask(entry, { input: 1, effect, approve: true })
   const labels = [labelOf(entry)]
@@ -458,7 +475,7 @@ test('[QU3] a label tells other systems what has become of a task (S-01 to S-15)
   then(() => decideTask(entry, 'yes', writer))
   let first = ''
   then(() => (first = entry.begin('ann')))
-  then(() => endAttempt(entry, first, { kind: 'unclear', at: 0, error: 'accepted', isAccepted: true }))
+  then(() => endAttempt(entry, first, { kind: 'unknown', at: 0, error: 'accepted', isAccepted: true }))
   const next = entry.begin('bob')
   then(() => finishAttempt(entry, next, { isUnknown: true, error: 'no receipt' }, writer))
   then(() => decideTask(entry, 'done re_1', writer))
@@ -472,7 +489,7 @@ test('[QU3] a label tells other systems what has become of a task (S-01 to S-15)
   ])
 })
 
-test('[QU5] a link to a receipt leads to a web page, and to nothing else', () => {
+test('[QU5] a receipt link must be an HTTP or HTTPS URL', () => {
   const add = (link: string): Entry => {
     const entry = new Entry()
     addTask(entry, { input: 1, effect: { link } })
@@ -489,10 +506,10 @@ test('[QU5] a link to a receipt leads to a web page, and to nothing else', () =>
   expect(read()).toBeUndefined()
 })
 
-test('[EF6] a key that the provider forgot between two attempts that began apart does not make them one', () => {
+test('[EF6] an idempotency key that expired between two independent attempts does not deduplicate them', () => {
   const phaseAfter = (waitMs: number): unknown => {
     const entry = new Entry()
-    addTask(entry, { input: 1, effect: { keyForMs: 10_000 } })
+    addTask(entry, { input: 1, effect: { idempotencyWindowMs: 10_000 } })
     const other = new Entry()
     other.set(entry.value)
     loseAttempt(entry, { id: entry.begin('ann'), beat: 0 })
@@ -502,82 +519,82 @@ test('[EF6] a key that the provider forgot between two attempts that began apart
     return phaseOf(entry.task)
   }
   expect(phaseAfter(1_000)).toMatchObject({ kind: 'done', receipt: 'r-1' })
-  expect(phaseAfter(9_000)).toMatchObject({ kind: 'asking', question: { why: 'twice' } })
+  expect(phaseAfter(9_000)).toMatchObject({ kind: 'escalated', escalation: { reason: 'duplicate_effect' } })
 })
 
-test('[EF7] to retry an effect that was dropped in doubt asks the same question again', () => {
+test('[EF7] retrying an effect that was cancelled while in doubt escalates it again', () => {
   const entry = new Entry()
   addTask(entry, { input: 1, effect: {} })
   loseAttempt(entry, { id: entry.begin(), beat: 0 })
   decideTask(entry, 'drop', { agent: 'eve', nowMs: 0 })
   decideTask(entry, 'retry', { agent: 'bot', nowMs: 0 })
-  expect(phaseOf(entry.task)).toMatchObject({ kind: 'asking', question: { why: 'unknown' } })
+  expect(phaseOf(entry.task)).toMatchObject({ kind: 'escalated', escalation: { reason: 'unknown' } })
   decideTask(entry, 'repeat', { agent: 'eve', nowMs: 0 })
-  expect(phaseOf(entry.task)).toMatchObject({ kind: 'open', doubts: [] })
+  expect(phaseOf(entry.task)).toMatchObject({ kind: 'open', inDoubt: [] })
 })
 
-test('a task is stuck if nothing happens to it for much longer than others of its name take', () => {
-  const shelf = new Shelf()
+test('a task is stuck if it makes no progress for much longer than other tasks of its name take', () => {
+  const tasks = new IndexedTasks()
   const [minute, hour] = [60_000, 3_600_000]
-  const stuck = (): object => Object.fromEntries(shelf.index.stuck(shelf.clocks))
-  shelf.add('job/1')
-  shelf.steadyMs = hour
+  const stuck = (): object => Object.fromEntries(tasks.index.stuck(tasks.clocks))
+  tasks.add('job/1')
+  tasks.monotonicMs = hour
   expect(stuck()).toEqual({ job: 0 })
-  // Nobody takes it, and it is not known how long such a task takes.
-  shelf.steadyMs += 1
+  // No worker takes it, and the typical duration of such a task is unknown.
+  tasks.monotonicMs += 1
   expect(stuck()).toEqual({ job: 1 })
 
   const begin = (entry: Entry): string =>
-    beginAttempt(entry, { agent: 'ann', nowMs: shelf.clocks.wallMs, unique: 'a' })?.attempt.id ?? ''
+    beginAttempt(entry, { agent: 'ann', nowMs: tasks.clocks.wallMs, unique: 'a' })?.attempt.id ?? ''
   const take = (id: string, tookMs: number): void => {
-    const entry = shelf.add(id)
+    const entry = tasks.add(id)
     const attempt = begin(entry)
-    endAttempt(entry, attempt, { kind: 'done', at: shelf.clocks.wallMs + tookMs, result: null })
-    shelf.look(entry)
+    endAttempt(entry, attempt, { kind: 'done', at: tasks.clocks.wallMs + tookMs, result: null })
+    tasks.reindex(entry)
   }
-  // Others are taken, so it only waits for its turn.
+  // Other tasks of the name are being taken, so this one is merely queued.
   for (const id of ['job/2', 'job/3', 'job/4']) take(id, 2 * minute)
   expect(stuck()).toEqual({ job: 0 })
-  const running = shelf.tasks.get('task/job/1') as Entry
+  const running = tasks.tasks.get('task/job/1') as Entry
   begin(running)
-  shelf.look(running)
-  shelf.steadyMs += 20 * minute
+  tasks.reindex(running)
+  tasks.monotonicMs += 20 * minute
   expect(stuck()).toEqual({ job: 0 })
-  shelf.steadyMs += 1
-  expect(shelf.index.stuckMs('task/job/1', shelf.clocks)).toBe(20 * minute + 1)
+  tasks.monotonicMs += 1
+  expect(tasks.index.stuckMs('task/job/1', tasks.clocks)).toBe(20 * minute + 1)
 })
 
-test('[EF7] an answer settles nothing about an attempt that its author could not see', () => {
+test('[EF7] a decision does not resolve an attempt that its author could not see', () => {
   const entry = new Entry()
   addTask(entry, { input: 1, effect: {} })
   const other = new Entry()
   other.set(entry.value)
   const ann = entry.begin('ann')
   for (const _ of [1, 2]) {
-    endAttempt(other, other.begin('bob'), { kind: 'unclear', at: 0, error: 'no answer' })
+    endAttempt(other, other.begin('bob'), { kind: 'unknown', at: 0, error: 'no answer' })
     decideTask(other, 'repeat', { agent: 'eve', nowMs: 0 })
   }
   endAttempt(other, other.begin('bob'), { kind: 'done', at: 0, result: null, receipt: 'r-1' })
   expect(phaseOf(other.task)).toMatchObject({ kind: 'done', receipt: 'r-1' })
   entry.set(other.value)
   expect(loseAttempt(entry, { id: ann, beat: 0 })).toBe(true)
-  expect(phaseOf(entry.task)).toMatchObject({ kind: 'asking', question: { why: 'twice' } })
+  expect(phaseOf(entry.task)).toMatchObject({ kind: 'escalated', escalation: { reason: 'duplicate_effect' } })
 })
 
-test('[EF7] to retry an effect that waits settles no doubt', () => {
+test('[EF7] retrying a waiting effect does not resolve its in-doubt attempts', () => {
   const entry = new Entry()
-  addTask(entry, { input: 1, effect: { findAfterMs: 100 } })
-  endAttempt(entry, entry.begin(), { kind: 'unclear', at: 0, error: 'no answer' })
+  addTask(entry, { input: 1, effect: { visibilityDelayMs: 100 } })
+  endAttempt(entry, entry.begin(), { kind: 'unknown', at: 0, error: 'no answer' })
   decideTask(entry, 'retry', { agent: 'eve', nowMs: 0 })
   const second = beginAttempt(entry, { agent: 'ann', nowMs: 0, unique: 'a' })
   expect(second).toMatchObject({ isDoubtful: true })
-  // The provider needs this time until it shows what was made.
-  endAttempt(entry, second?.attempt.id ?? '', { kind: 'later', at: 0, waitMs: 100, hasLooked: true })
+  // This wait is the provider's visibility delay.
+  endAttempt(entry, second?.attempt.id ?? '', { kind: 'later', at: 0, waitMs: 100, wasNotFound: true })
   decideTask(entry, 'retry', { agent: 'bob', nowMs: 0 })
   expect(phaseOf(entry.task)).toMatchObject({ kind: 'open', waitMs: 100 })
 })
 
-test('[TA14] the reservation of a task that was put back is not forgotten', () => {
+test('[TA14] the reservation of a postponed task is retained', () => {
   const entry = new Entry()
   addTask(entry, { input: 1, spend: { budget: 'refunds', amount: 1 } })
   const reserve = vi.fn((_: unknown, earlier: readonly string[]) => (earlier.length === 0 ? 'r-1' : undefined))
@@ -589,27 +606,27 @@ test('[TA14] the reservation of a task that was put back is not forgotten', () =
   expect(entry.task.attempts.map(({ reserved }) => reserved)).toContain('r-1')
 })
 
-test('[EF6] things without a receipt that were made under different idempotency keys are not one thing', () => {
+test('[EF6] resources without receipts that were created under different idempotency keys are duplicates', () => {
   const entry = new Entry()
-  addTask(entry, { input: 1, attempts: 1, effect: { keyForMs: 86_400_000 } })
+  addTask(entry, { input: 1, attempts: 1, effect: { idempotencyWindowMs: 86_400_000 } })
   const first = entry.begin()
   loseAttempt(entry, { id: first, beat: 0 })
   decideTask(entry, 'repeat', { agent: 'eve', nowMs: 0 })
   for (const id of [entry.begin(), first]) endAttempt(entry, id, { kind: 'done', at: 0, result: null })
-  expect(phaseOf(entry.task)).toMatchObject({ kind: 'asking', question: { why: 'twice' } })
+  expect(phaseOf(entry.task)).toMatchObject({ kind: 'escalated', escalation: { reason: 'duplicate_effect' } })
 })
 
-test('[TA12] of two answers to an approval that were given apart, the no counts', () => {
+test('[TA12] of two concurrent decisions on an approval, the rejection wins', () => {
   const decision = (answer: string): Value => [{ answer, fence: 0, by: 'eve', at: 0 }]
   const value = { input: [1], options: [{ approve: true }], decision: decision('yes') }
   const concurrent = [{ value: { path: ['decision'], value: decision('no') } }]
   expect(phaseOf(parseTask({ value, concurrent: [] }) as Task)).toMatchObject({ kind: 'open' })
-  expect(phaseOf(parseTask({ value, concurrent }) as Task)).toMatchObject({ kind: 'dropped' })
+  expect(phaseOf(parseTask({ value, concurrent }) as Task)).toMatchObject({ kind: 'cancelled' })
   const dropped = [{ value: { path: ['decision'], value: decision('drop') } }]
-  expect(phaseOf(parseTask({ value, concurrent: dropped }) as Task)).toMatchObject({ kind: 'dropped' })
+  expect(phaseOf(parseTask({ value, concurrent: dropped }) as Task)).toMatchObject({ kind: 'cancelled' })
 })
 
-test('[EF7] an answer about one attempt leaves the question about another that its author did not know', () => {
+test('[EF7] a decision about one attempt leaves another one in doubt that its author did not know of', () => {
   const entry = new Entry()
   addTask(entry, { input: 1, effect: {} })
   const ann = entry.begin('ann')
@@ -617,63 +634,66 @@ test('[EF7] an answer about one attempt leaves the question about another that i
   decideTask(entry, 'done re_1', { agent: 'eve', nowMs: 0 })
   expect(phaseOf(entry.task)).toMatchObject({ kind: 'done', receipt: 're_1' })
   entry.set({ attempts: { '1-zoe': { start: [{ by: 'zoe', at: 0 }], lost: true } } })
-  expect(phaseOf(entry.task)).toMatchObject({ kind: 'asking', question: { why: 'twice', options: ['keep'] } })
+  expect(phaseOf(entry.task)).toMatchObject({
+    kind: 'escalated',
+    escalation: { reason: 'duplicate_effect', options: ['keep'] },
+  })
   decideTask(entry, 'keep', { agent: 'eve', nowMs: 0 })
   expect(phaseOf(entry.task)).toMatchObject({ kind: 'done', receipt: 're_1' })
 })
 
-test('[EF2] a refusal after a call without an answer proves nothing about that call', () => {
+test('[EF2] a rejection after a call without a response proves nothing about that call', () => {
   const entry = new Entry()
-  addTask(entry, { input: 1, effect: { keyForMs: 86_400_000 } })
-  endAttempt(entry, entry.begin(), { kind: 'unclear', at: 0, error: 'no answer' })
+  addTask(entry, { input: 1, effect: { idempotencyWindowMs: 86_400_000 } })
+  endAttempt(entry, entry.begin(), { kind: 'unknown', at: 0, error: 'no answer' })
   endAttempt(entry, entry.begin(), { kind: 'failed', at: 0, error: 'unreachable' })
   const third = beginAttempt(entry, { agent: 'ann', nowMs: 0, unique: 'a' })
-  expect(third?.attempt).toMatchObject({ round: 0, doubts: [expect.stringContaining('1-')] })
+  expect(third?.attempt).toMatchObject({ round: 0, inDoubtIds: [expect.stringContaining('1-')] })
 })
 
 const shop = 'shop'
 const eve = { agent: 'eve', nowMs: 0 }
 
-test('[TA12] only an answer is an agreement: attempts prove none, and a drop ends it', () => {
+test('[TA12] only a decision approves a task: attempts do not imply approval, and cancelling revokes it', () => {
   const entry = new Entry()
   addTask(entry, { input: 1, attempts: 1 })
   finishAttempt(entry, entry.begin('mallory'), { error: 'x' }, eve)
   decideTask(entry, 'retry', eve)
-  const settings = { approve: true, effect: { keyForMs: 86_400_000 } }
+  const settings = { approve: true, effect: { idempotencyWindowMs: 86_400_000 } }
   finishAttempt(entry, entry.begin(), { laterMs: 0, settings }, eve)
-  const asks = { kind: 'asking', question: { why: 'approve' } }
-  expect(phaseOf(entry.task)).toMatchObject(asks)
+  const awaitsApproval = { kind: 'escalated', escalation: { reason: 'approve' } }
+  expect(phaseOf(entry.task)).toMatchObject(awaitsApproval)
   decideTask(entry, 'yes', eve)
-  // The agreement says nothing about what the first attempt did.
-  expect(phaseOf(entry.task)).toMatchObject({ kind: 'open', doubts: [{ by: 'mallory' }] })
+  // The approval says nothing about what the first attempt did.
+  expect(phaseOf(entry.task)).toMatchObject({ kind: 'open', inDoubt: [{ by: 'mallory' }] })
   finishAttempt(entry, entry.begin(), { error: 'no answer' }, eve)
-  expect(phaseOf(entry.task)).toMatchObject({ question: { why: 'unknown' } })
+  expect(phaseOf(entry.task)).toMatchObject({ escalation: { reason: 'unknown' } })
   decideTask(entry, 'repeat', eve)
   expect(phaseOf(entry.task)).toMatchObject({ kind: 'open' })
   for (const answer of ['drop', 'retry']) decideTask(entry, answer, eve)
-  expect(phaseOf(entry.task)).toMatchObject(asks)
+  expect(phaseOf(entry.task)).toMatchObject(awaitsApproval)
 })
 
-test('an answer to a call that got no answers settles all of them', () => {
+test('one decision resolves all calls that got no response', () => {
   const entry = new Entry()
-  addTask(entry, { input: 1, attempts: 2, effect: { keyForMs: 1_000_000_000 } })
+  addTask(entry, { input: 1, attempts: 2, effect: { idempotencyWindowMs: 1_000_000_000 } })
   for (let attempt = 0; attempt < 2; attempt++) loseAttempt(entry, { id: entry.begin(), beat: 0 })
-  expect(phaseOf(entry.task).kind).toBe('asking')
+  expect(phaseOf(entry.task).kind).toBe('escalated')
   decideTask(entry, 'repeat', eve)
   finishAttempt(entry, entry.begin(), { result: 're_1' }, eve)
   expect(phaseOf(entry.task).kind).toBe('done')
 })
 
-test('an effect that version 0.2 asked about after five failures is not tried again by itself', () => {
+test('an effect that version 0.2 escalated after five failures is not retried automatically', () => {
   const entry = new Entry()
-  addTask(entry, { input: 1, effect: { keyForMs: 1_000_000_000 } })
+  addTask(entry, { input: 1, effect: { idempotencyWindowMs: 1_000_000_000 } })
   for (let attempt = 0; attempt < 5; attempt++) finishAttempt(entry, entry.begin(), { error: 'no answer' }, eve)
   expect(phaseOf(entry.task).kind).toBe('open')
   const earlier = JSON.parse(JSON.stringify(entry.value).replaceAll(',"patient":true', '')) as Fields
-  expect(phaseOf(parseTask({ value: earlier, concurrent: [] }) as Task).kind).toBe('asking')
+  expect(phaseOf(parseTask({ value: earlier, concurrent: [] }) as Task).kind).toBe('escalated')
 })
 
-test('[TA12] an agreement is about one input', () => {
+test('[TA12] an approval applies to one input', () => {
   const entry = new Entry()
   addTask(entry, { input: 'b', approve: true })
   decideTask(entry, 'yes', eve)
@@ -687,10 +707,10 @@ test('[TA12] an agreement is about one input', () => {
   }
   decideTask(merged, '1', eve)
   expect(entry.task.inputs).toEqual(['a'])
-  expect(phaseOf(entry.task)).toMatchObject({ question: { why: 'approve' } })
+  expect(phaseOf(entry.task)).toMatchObject({ escalation: { reason: 'approve' } })
 })
 
-test('[TA12] an agreement to one input, given apart from the choice of another one, does not count', () => {
+test('[TA12] approving one input has no effect if another was chosen concurrently', () => {
   const entry = new Entry()
   addTask(entry, { input: 'b', approve: true })
   const merged: TaskEntry = {
@@ -701,29 +721,29 @@ test('[TA12] an agreement to one input, given apart from the choice of another o
     other: () => entry,
   }
   decideTask(merged, '1', eve)
-  // At another node, somebody has agreed to the first input meanwhile.
+  // Meanwhile, an operator has approved the first input on another node.
   const value = { ...entry.value, decision: [{ answer: 'yes', fence: 0, by: 'ann', at: 0 }] }
   const concurrent = [{ value: { path: ['decision'], value: entry.value['decision'] } }]
-  expect(phaseOf(parseTask({ value, concurrent }) as Task)).toMatchObject({ question: { why: 'approve' } })
+  expect(phaseOf(parseTask({ value, concurrent }) as Task)).toMatchObject({ escalation: { reason: 'approve' } })
 })
 
-test('[TA13] only the attempt that holds the task demands something of it, and it takes no agreement away', () => {
+test('[TA13] only the attempt that holds the task can impose requirements, and it cannot remove an approval', () => {
   const entry = new Entry()
-  addTask(entry, { input: 1, effect: { findAfterMs: 1 }, approve: true })
+  addTask(entry, { input: 1, effect: { visibilityDelayMs: 1 }, approve: true })
   decideTask(entry, 'yes', eve)
   const stale = entry.begin('mallory')
   loseAttempt(entry, { id: stale, beat: 0 })
   const held = entry.begin()
-  const lies = { laterMs: 0, settings: { approve: false, effect: { keyForMs: 1 } } } as const
-  finishAttempt(entry, stale, lies, eve)
-  expect(entry.task.settings).toEqual({ effect: { findAfterMs: 1 }, approve: true })
-  finishAttempt(entry, held, lies, eve)
-  expect(entry.task.settings).toEqual({ effect: { keyForMs: 1 }, approve: true })
+  const wrongSettings = { laterMs: 0, settings: { approve: false, effect: { idempotencyWindowMs: 1 } } } as const
+  finishAttempt(entry, stale, wrongSettings, eve)
+  expect(entry.task.settings).toEqual({ effect: { visibilityDelayMs: 1 }, approve: true })
+  finishAttempt(entry, held, wrongSettings, eve)
+  expect(entry.task.settings).toEqual({ effect: { idempotencyWindowMs: 1 }, approve: true })
   const bad = { laterMs: 0, settings: { spend: { budget: 'b', amount: -1 } } }
-  expect(() => finishAttempt(entry, entry.begin(), bad, eve)).toThrow('amount must be a whole number')
+  expect(() => finishAttempt(entry, entry.begin(), bad, eve)).toThrow('amount must be an integer')
 })
 
-test('[TA14] each thing is paid for, with the amount that the program asked for last', () => {
+test('[TA14] each resource is charged, with the amount that the worker last required', () => {
   const entry = new Entry()
   addTask(entry, { input: 1, undo: true })
   const reserve = vi.fn(() => `r-${reserve.mock.calls.length}`)
@@ -744,17 +764,17 @@ test('[TA14] each thing is paid for, with the amount that the program asked for 
   expect(reserve).toHaveBeenCalledTimes(3)
 })
 
-test('[TA12] a question that was dropped can be asked again, also if its task needs an agreement', () => {
+test('[TA12] a cancelled question can be asked again, even if its task needs approval', () => {
   const entry = new Entry()
   addTask(entry, { input: 1, approve: true, ask: { question: 'Which one?' } })
   decideTask(entry, 'drop', eve)
   decideTask(entry, 'retry', eve)
-  expect(phaseOf(entry.task)).toMatchObject({ kind: 'asking', question: { why: 'ask' } })
+  expect(phaseOf(entry.task)).toMatchObject({ kind: 'escalated', escalation: { reason: 'ask' } })
 })
 
-test('[WF8] an undo that is done again after a cut also removes what the other side has made under the same name', () => {
+test('[WF8] an undo that runs after a partition also removes what the other side created under the same name', () => {
   const entry = new Entry()
-  addTask(entry, { input: 1, undo: true, effect: { keyForMs: 1 } })
+  addTask(entry, { input: 1, undo: true, effect: { idempotencyWindowMs: 1 } })
   const first = entry.begin()
   endAttempt(entry, first, { kind: 'done', at: 1, result: 1, receipt: 'label' })
   decideTask(entry, 'undo', eve)
@@ -764,27 +784,27 @@ test('[WF8] an undo that is done again after a cut also removes what the other s
   const undo = entry.other(`task/job:undo/1/${first}`)
   const again = beginAttempt(undo, { ...eve, nowMs: 4, unique: 'a' })?.attempt.id ?? ''
   endAttempt(undo, again, { kind: 'done', at: 5, result: null })
-  expect(phaseOf(entry.task).kind).toBe('dropped')
+  expect(phaseOf(entry.task).kind).toBe('cancelled')
   expect(entry.task.attempts.map(({ isRemoved }) => isRemoved)).toEqual([true, true])
 })
 
-test('[WF4] a workflow takes back what it asked for first, and nothing else', () => {
+test('[WF4] a workflow compensates only the steps that it added itself', () => {
   const workflow = new Entry('task/hire/1')
   addTask(workflow, { input: 1 })
   const attempt = workflow.begin()
   const [own, foreign, unrelated] = ['own', 'foreign', 'unrelated'].map((name) => workflow.other(`task/${name}/1`))
   const task = { input: 1, approve: true }
-  for (const one of [foreign, unrelated]) addTask(one as Entry, task)
-  for (const one of [own, foreign]) addStep(workflow, attempt, one as Entry, task)
-  const end = { error: 'no space', isNotDone: true }
+  for (const item of [foreign, unrelated]) addTask(item as Entry, task)
+  for (const item of [own, foreign]) addStep(workflow, attempt, item as Entry, task)
+  const end = { error: 'no space', isRejected: true }
   finishAttempt(workflow, attempt, end, eve)
-  for (const one of [own, foreign, unrelated]) compensateStep(one as Entry, 'hire/1', eve)
-  const kinds = [own, foreign, unrelated].map((one) => phaseOf((one as Entry).task).kind)
-  expect(kinds).toEqual(['dropped', 'asking', 'asking'])
-  // The mark of a caller that was there first is no workflow that could give it up.
+  for (const item of [own, foreign, unrelated]) compensateStep(item as Entry, 'hire/1', eve)
+  const kinds = [own, foreign, unrelated].map((item) => phaseOf((item as Entry).task).kind)
+  expect(kinds).toEqual(['cancelled', 'escalated', 'escalated'])
+  // The marker for a direct caller is not a workflow, and cannot give up the step.
   compensateStep(foreign as Entry, '*', eve)
-  expect(phaseOf((foreign as Entry).task).kind).toBe('asking')
-  // The same answer, sent again after somebody has decided to retry, drops nothing.
+  expect(phaseOf((foreign as Entry).task).kind).toBe('escalated')
+  // Resending the same outcome after an operator has decided to retry does not cancel the workflow again.
   decideTask(workflow, 'retry', eve)
   finishAttempt(workflow, attempt, end, eve)
   expect(phaseOf(workflow.task)).toMatchObject({ kind: 'open' })

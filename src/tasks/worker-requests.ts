@@ -1,20 +1,21 @@
 /**
- * The decisions that a node makes on behalf of the workers that take its tasks. The simulator makes the same decisions
+ * Pure helpers with which a node handles workers' requests to take and finish tasks. The simulator runs the same logic
  * in the same order.
  */
 import { limits } from '../base/limits.ts'
-import { applyRequirements, endAttempt, providerKey, withoutUndefined, readTask } from './attempts.ts'
-import type { StartedAttempt, TaskEntry, RecordWriter } from './attempts.ts'
+import { applyRequirements, endAttempt, providerKey, withoutUndefined, readTask } from './task-transitions.ts'
+import type { StartedAttempt, TaskEntry, RecordWriter } from './task-transitions.ts'
 import { decideTask } from './decisions.ts'
 import type { Outcome, TakenTask } from './task-operations.ts'
-import { inDoubtAttempts } from './phase.ts'
-import { idOfTask, type Attempt, type AttemptEnd, type Task } from './task.ts'
-import { attemptView } from './view.ts'
-import type { Effect } from './new-task.ts'
+import { inDoubtAttempts } from './task-state.ts'
+import { idOfTask, type Attempt, type AttemptEnd, type Task } from './task-record.ts'
+import { attemptView } from './task-view.ts'
+import type { Effect } from './task-spec.ts'
 
 /**
- * Returns the id suffix that distinguishes an attempt from concurrent ones. Among those, the highest id holds the task,
- * and it belongs to the node with the lowest rendezvous rank.
+ * Returns the id suffix that distinguishes an attempt from concurrent attempts. Among concurrent attempts, the highest
+ * id wins the task. The suffix starts with `z` for rendezvous rank 0, `y` for rank 1, and so on, so the node that was
+ * offered the task first wins.
  */
 export function attemptIdSuffix(rank: number, run: string, count: number): string {
   return `${String.fromCharCode(122 - rank)}${run.slice(16, 22)}${count.toString(36)}`
@@ -31,7 +32,9 @@ export function takenTask(space: string, key: string, begun: StartedAttempt): Ta
     fence: attempt.fence,
     leaseMs: attempt.leaseMs,
     input: task.inputs[0] ?? null,
-    before: task.attempts.filter(({ end, note }) => end?.kind !== 'later' || note !== undefined).map(attemptView),
+    previousAttempts: task.attempts
+      .filter(({ end, note }) => end?.kind !== 'later' || note !== undefined)
+      .map(attemptView),
     idempotencyKey: providerKey(space, id, attempt),
     settings: withoutUndefined({ effect, exclusive, approve, spend, undo }),
     ...(task.settings.effect !== undefined && { isDoubtful, isAccepted, hasWaited }),
@@ -40,9 +43,12 @@ export function takenTask(space: string, key: string, begun: StartedAttempt): Ta
 }
 
 /**
- * Selects what a node waits for once an attempt is on disk, in case another node began one concurrently: `arrival`
- * waits until that node's attempt would have arrived, and `reach` until the live nodes have this one. All nodes compete
- * for a system task at the same moment.
+ * Selects how a node checks for a competing attempt on another node, before it hands a task to its worker:
+ * - `none`: it does not wait.
+ * - `arrival`: it waits briefly for the other node's attempt to arrive.
+ * - `reach`: it waits until the live nodes have received its own attempt.
+ *
+ * System tasks always use `reach`, because all nodes compete for them at the same moment.
  */
 export function confirmationMode(
   effect: Effect | undefined,
@@ -51,10 +57,13 @@ export function confirmationMode(
 ): 'none' | 'arrival' | 'reach' {
   if (isSystemTask) return 'reach'
   if (effect === undefined) return rank === 0 ? 'none' : 'arrival'
-  return effect.keyForMs !== undefined ? 'none' : 'reach'
+  return effect.idempotencyWindowMs !== undefined ? 'none' : 'reach'
 }
 
-/** Ends the attempt. If `isFirst` is true, the worker's accompanying writes belong to the task and are applied. */
+/**
+ * Ends an attempt with the outcome that its worker reported. `isFirst` in the result says whether the writes that the
+ * worker sent with the outcome should be applied; see `endAttempt`.
+ */
 export function finishAttempt(
   entry: TaskEntry,
   id: string,
@@ -62,17 +71,18 @@ export function finishAttempt(
   writer: RecordWriter,
 ): { readonly end: AttemptEnd; readonly isFirst: boolean } {
   const before = readTask(entry)
-  const end = endingOf(outcome, writer.nowMs, before?.settings.effect !== undefined)
+  const end = endOf(outcome, writer.nowMs, before?.settings.effect !== undefined)
   const isFirst = endAttempt(entry, id, end)
   if (isFirst && 'settings' in outcome && outcome.settings !== undefined) applyRequirements(entry, outcome.settings)
   if ('isUnknown' in outcome) entry.set({ attempts: { [id]: { asks: true } } })
-  // A rejected workflow is cancelled, which compensates its steps. A rejection proves nothing about an earlier call
-  // that got no response.
-  const isWorkflow = 'isNotDone' in outcome && outcome.isNotDone === true && (before?.steps.length ?? 0) > 0
+  // Cancel the task in two cases. A rejected workflow is always cancelled, which compensates its steps. Any other task
+  // is cancelled if its rejection is permanent and no earlier attempt is in doubt, because a rejection proves nothing
+  // about an earlier call that got no response.
+  const isWorkflow = 'isRejected' in outcome && outcome.isRejected === true && (before?.steps.length ?? 0) > 0
   if (
     isFirst &&
     end.kind === 'failed' &&
-    (isWorkflow || (end.isForGood === true && !hasInDoubtAttempts(readTask(entry))))
+    (isWorkflow || (end.isNonRetryable === true && !hasInDoubtAttempts(readTask(entry))))
   ) {
     decideTask(entry, 'drop', writer, end.error)
   }
@@ -83,7 +93,7 @@ function hasInDoubtAttempts(task: Task | undefined): boolean {
   return task !== undefined && inDoubtAttempts(task).length > 0
 }
 
-function endingOf(outcome: Outcome, at: number, isEffect: boolean): AttemptEnd {
+function endOf(outcome: Outcome, at: number, isEffect: boolean): AttemptEnd {
   if ('result' in outcome) {
     const { isFound: _onlyCounted, ...success } = outcome
     return { kind: 'done', at, ...success }
@@ -92,12 +102,12 @@ function endingOf(outcome: Outcome, at: number, isEffect: boolean): AttemptEnd {
     const { laterMs: waitMs, settings: _ofTask, error, ...rest } = outcome
     return { kind: 'later', at, waitMs, ...rest, ...(error !== undefined && { error: truncateError(error) }) }
   }
-  const error = truncateError(outcome.error ?? 'the worker could not tell')
-  const isForGood = 'isForGood' in outcome && outcome.isForGood === true
-  const isProven = isForGood || ('isNotDone' in outcome && outcome.isNotDone === true)
-  if (!isEffect || isProven) return { kind: 'failed', at, error, ...(isForGood && { isForGood }) }
+  const error = truncateError(outcome.error ?? 'the worker could not determine the outcome')
+  const isNonRetryable = 'isNonRetryable' in outcome && outcome.isNonRetryable === true
+  const isProven = isNonRetryable || ('isRejected' in outcome && outcome.isRejected === true)
+  if (!isEffect || isProven) return { kind: 'failed', at, error, ...(isNonRetryable && { isNonRetryable }) }
   return {
-    kind: 'unclear',
+    kind: 'unknown',
     at,
     error,
     ...('isAccepted' in outcome && outcome.isAccepted === true && { isAccepted: true }),
@@ -108,7 +118,7 @@ function truncateError(error: string): string {
   return error.slice(0, limits.reasonBytes).toWellFormed()
 }
 
-/** Reports whether the attempt's worker exited with an earlier run of this node. */
-export function isOrphan({ life }: Attempt, run: string): boolean {
-  return life !== undefined && life !== run && life.slice(0, 16) === run.slice(0, 16)
+/** Reports whether the attempt's worker ran inside an earlier process of this node, and so exited with that process. */
+export function isOrphan({ nodeRun }: Attempt, run: string): boolean {
+  return nodeRun !== undefined && nodeRun !== run && nodeRun.slice(0, 16) === run.slice(0, 16)
 }

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
-import { fromHex, toHex } from '../base/bytes.ts'
+import { fromHex, toHex } from '../base/encoding/bytes.ts'
 import { identityOf } from '../node/security/identity.ts'
 import { Handshake, type HandshakeOutput } from './handshake.ts'
-import type { Identity } from './transport.ts'
-import { keyPairOf, primitives, sealsOf } from './primitives.ts'
+import type { Identity } from './transport-interface.ts'
+import { keyPairOf, primitives, sealsOf } from './crypto.ts'
 
 const bytes = (fill: number): Uint8Array => new Uint8Array(32).fill(fill)
 const identities = { dialler: identityOf(bytes(101)), listener: identityOf(bytes(102)) }
@@ -72,8 +72,8 @@ test('[K7] two nodes of one fleet identify each other with three messages, and s
 })
 
 test('identities are not visible on the wire', () => {
-  const said = Buffer.concat(meet().sent)
-  for (const { publicKey } of Object.values(identities)) expect(said.includes(Buffer.from(publicKey))).toBe(false)
+  const transcript = Buffer.concat(meet().sent)
+  for (const { publicKey } of Object.values(identities)) expect(transcript.includes(Buffer.from(publicKey))).toBe(false)
 })
 
 test('every connection has different keys', () => {
@@ -92,34 +92,34 @@ test('[K7] a change to any byte of any message is detected before the receiver a
         changed[place] = (changed[place] as number) ^ 0x04
         return changed
       })
-      // The receiver of the changed message refuses it. The dialler sends the third message last, so it has accepted by then.
+      // The receiver of the changed message rejects it. The dialler sends the third message last, so it has accepted by then.
       expect(listener?.kind === 'accepted').toBe(false)
-      expect(dialler?.kind).toBe(at === 2 ? 'accepted' : at === 1 ? 'refused' : undefined)
+      expect(dialler?.kind).toBe(at === 2 ? 'accepted' : at === 1 ? 'rejected' : undefined)
       if (at === 0) expect(sent.length).toBe(1)
     }
   }
 })
 
-test('a message that is truncated, too long, out of turn or repeated is refused', () => {
+test('a message that is truncated, too long, out of turn or repeated is rejected', () => {
   const { sent } = meet()
   for (const role of ['dialler', 'listener'] as const) {
     for (const [at, right] of sent.entries()) {
       for (const message of [right.subarray(0, -1), Uint8Array.of(...right, 0), new Uint8Array(0)]) {
         const end = machine(role)
         end.start()
-        expect(end.handle(message)[0]?.kind, `${role} ${at}`).toBe('refused')
-        expect(end.handle(right)[0]?.kind).toBe('refused')
+        expect(end.handle(message)[0]?.kind, `${role} ${at}`).toBe('rejected')
+        expect(end.handle(right)[0]?.kind).toBe('rejected')
       }
     }
   }
   const listener = machine('listener')
   listener.start()
   const [first, , third] = sent as [Uint8Array, Uint8Array, Uint8Array]
-  expect(listener.handle(third)[0]?.kind).toBe('refused')
+  expect(listener.handle(third)[0]?.kind).toBe('rejected')
   const other = machine('listener')
   other.start()
   expect(other.handle(first)[0]?.kind).toBe('send')
-  expect(other.handle(first)[0]?.kind).toBe('refused')
+  expect(other.handle(first)[0]?.kind).toBe('rejected')
 })
 
 test('recorded messages cannot open another connection', () => {
@@ -127,7 +127,9 @@ test('recorded messages cannot open another connection', () => {
   const later = machine('listener', { fresh: 99 })
   later.start()
   expect(later.handle(sent[0] as Uint8Array)[0]?.kind).toBe('send')
-  expect(later.handle(sent[2] as Uint8Array)).toEqual([{ kind: 'refused', what: 'its proof cannot be decrypted' }])
+  expect(later.handle(sent[2] as Uint8Array)).toEqual([
+    { kind: 'rejected', message: "the peer's proof cannot be decrypted" },
+  ])
 })
 
 test('[K7] a member cannot impersonate another, neither with its public key nor with its signature from another connection', () => {
@@ -136,8 +138,8 @@ test('[K7] a member cannot impersonate another, neither with its public key nor 
     const signed: Uint8Array[] = []
     const recorded: Identity = {
       publicKey: victim.publicKey,
-      sign: (what) => {
-        signed.push(victim.sign(what))
+      sign: (message) => {
+        signed.push(victim.sign(message))
         return signed.at(-1) as Uint8Array
       },
     }
@@ -145,9 +147,9 @@ test('[K7] a member cannot impersonate another, neither with its public key nor 
     const met = as({ identity: recorded })
     expect([met.dialler?.kind, met.listener?.kind]).toEqual(['accepted', 'accepted'])
     const own = identityOf(bytes(103))
-    for (const sign of [(what: Uint8Array) => own.sign(what), () => signed[0] as Uint8Array]) {
+    for (const sign of [(message: Uint8Array) => own.sign(message), () => signed[0] as Uint8Array]) {
       const { dialler, listener } = as({ fresh: 77, identity: { publicKey: victim.publicKey, sign } })
-      expect((role === 'dialler' ? listener : dialler)?.kind).toBe('refused')
+      expect((role === 'dialler' ? listener : dialler)?.kind).toBe('rejected')
     }
   }
 })
@@ -156,7 +158,7 @@ test('a message of one role is not accepted as that of the other', () => {
   const dialler = machine('dialler')
   const [first] = dialler.start()
   if (first?.kind !== 'send') return expect.unreachable()
-  expect(dialler.handle(first.bytes)[0]?.kind).toBe('refused')
+  expect(dialler.handle(first.bytes)[0]?.kind).toBe('rejected')
 })
 
 test('the listener takes the first of its own keys that the dialler offers', () => {
@@ -167,25 +169,25 @@ test('the listener takes the first of its own keys that the dialler offers', () 
   expect(chosen([1, 2], [2, 1])).toEqual([1, 0])
   expect(chosen([1, 2, 3, 4], [3])).toEqual([2, 0])
   expect(chosen([1], [5, 4, 3, 1])).toEqual([0, 3])
-  expect(chosen([1, 2], [3, 4])).toEqual([undefined, 'refused'])
+  expect(chosen([1, 2], [3, 4])).toEqual([undefined, 'rejected'])
 })
 
 test('removing the tag of the new key does not downgrade a member to the old key', () => {
   const { dialler, listener } = meet({ keys: [2, 1] }, { keys: [2, 1] }, (message, at) =>
     at === 0 ? Uint8Array.of(1, 1, ...message.subarray(2, 34), ...message.subarray(50)) : message,
   )
-  expect([dialler, listener?.kind]).toEqual([undefined, 'refused'])
+  expect([dialler, listener?.kind]).toEqual([undefined, 'rejected'])
 })
 
 test('a proof is valid for one channel only', () => {
   const [one, two] = [bytes(1), bytes(2)]
   expect(meet({ binding: one }, { binding: one }).listener?.kind).toBe('accepted')
   for (const binding of [two, new Uint8Array(0)]) {
-    expect(meet({ binding: one }, { binding }).listener?.kind).toBe('refused')
+    expect(meet({ binding: one }, { binding }).listener?.kind).toBe('rejected')
   }
 })
 
-test('ephemeral keys of low order, which make every secret the same, are refused', () => {
+test('ephemeral keys of low order, which make every secret the same, are rejected', () => {
   const low = [
     '00'.repeat(32),
     `01${'00'.repeat(31)}`,

@@ -22,17 +22,20 @@
  *
  * This is a pure state machine. Ephemeral keys are passed in.
  */
-import { concatBytes, toHex, utf8 } from '../base/bytes.ts'
+import { concatBytes, toHex, utf8 } from '../base/encoding/bytes.ts'
 import { limits } from '../base/limits.ts'
-import { primitives, type KeyPair } from './primitives.ts'
-import { nodeIdOf, type Identity } from './transport.ts'
+import { primitives, type KeyPair } from './crypto.ts'
+import { nodeIdOf, type Identity } from './transport-interface.ts'
 
 interface HandshakeConfig {
   readonly role: 'dialler' | 'listener'
   /** 32 bytes each. The listener prefers earlier ones. */
   readonly fleetKeys: readonly Uint8Array[]
   readonly identity: Identity
-  /** Creates an X25519 key for this connection. Called once, and by a listener only after the peer has proven a fleet key. */
+  /**
+   * Creates an ephemeral X25519 key pair for this connection. Called once; a listener calls it only after the peer has
+   * proven that it knows a fleet key.
+   */
   fresh(): KeyPair
   /** The channel binding: a value known only to the two ends of this connection. Empty without TLS. */
   readonly binding: Uint8Array
@@ -50,7 +53,7 @@ export type HandshakeOutput =
       readonly receiveKey: Uint8Array
     }
   /** The reason is for the local log. Close the connection without telling the peer. */
-  | { readonly kind: 'refused'; readonly what: string }
+  | { readonly kind: 'rejected'; readonly message: string }
 
 const version = 1
 const keyBytes = 32
@@ -69,7 +72,10 @@ function join(...parts: readonly (Uint8Array | string | number)[]): Uint8Array {
 
 type State =
   | { readonly kind: 'fresh' }
-  /** Each state names the awaited message. The listener awaits the first and third, the dialler the second. */
+  /**
+   * Each state is named after the handshake message that it awaits. The listener awaits the first and third messages,
+   * and the dialler awaits the second.
+   */
   | { readonly kind: 'first' }
   | { readonly kind: 'second'; readonly transcript: Uint8Array; readonly fresh: KeyPair }
   | { readonly kind: 'third'; readonly transcript: Uint8Array; readonly secret: Secret }
@@ -94,7 +100,8 @@ export class Handshake {
   constructor(config: HandshakeConfig) {
     const { fleetKeys, binding } = config
     this.#config = config
-    // The derived keys serve only to prove that a node knows a fleet key.
+    // Derive a separate key from each fleet key, so that the handshake proves knowledge of a fleet key without using
+    // that key directly.
     this.#memberKeys = fleetKeys.map((key) => primitives.derive(key, utf8(label), utf8('member')))
     this.#channel = primitives.sha256(join(label, binding.length, binding))
   }
@@ -114,7 +121,8 @@ export class Handshake {
 
   handle(bytes: Uint8Array): HandshakeOutput[] {
     const state = this.#state
-    // Any error ends the handshake permanently.
+    // Enter the final state first, so that any error ends the handshake permanently. A step that expects another
+    // message sets the next state itself.
     this.#state = { kind: 'over' }
     try {
       switch (state.kind) {
@@ -126,27 +134,27 @@ export class Handshake {
           return this.#third(bytes, state.transcript, state.secret)
         case 'fresh':
         case 'over':
-          throw new HandshakeRejection('an unexpected message')
+          throw new HandshakeRejection('unexpected handshake message')
       }
     } catch (error) {
       if (!(error instanceof HandshakeRejection)) throw error
-      return [{ kind: 'refused', what: error.message }]
+      return [{ kind: 'rejected', message: error.message }]
     }
   }
 
   #first(bytes: Uint8Array): HandshakeOutput[] {
     const count = bytes[1] ?? 0
     const tagsAt = 2 + keyBytes
-    if (bytes[0] !== version) throw new HandshakeRejection('an unknown version, or not a handshake')
+    if (bytes[0] !== version) throw new HandshakeRejection('unknown handshake version, or not a handshake')
     if (count < 1 || count > limits.fleetKeys || bytes.length !== tagsAt + count * tagBytes) {
-      throw new HandshakeRejection('an invalid first message')
+      throw new HandshakeRejection('invalid first handshake message')
     }
     const head = bytes.subarray(0, tagsAt)
     const theirs = bytes.subarray(2, tagsAt)
     let keyIndex = -1
     let tagIndex = -1
-    // Compare all pairs, even after a match, so that timing reveals nothing. The loop runs backwards so that the first
-    // key wins.
+    // Compare every local fleet key with every tag, even after a match, so that timing reveals nothing. The loop runs
+    // backwards so that the earliest matching local key is the one chosen.
     for (let mine = this.#memberKeys.length - 1; mine >= 0; mine--) {
       const tag = this.#tag(this.#memberKeys[mine] as Uint8Array, head)
       for (let at = 0; at < count; at++) {
@@ -156,7 +164,7 @@ export class Handshake {
         tagIndex = at
       }
     }
-    if (keyIndex === -1) throw new HandshakeRejection('it knows no fleet key of this node')
+    if (keyIndex === -1) throw new HandshakeRejection("the peer has none of this node's fleet keys")
     const fresh = this.#config.fresh()
     const secret = this.#secret(fresh, theirs, keyIndex)
     const transcript = primitives.sha256(join(this.#channel, bytes))
@@ -171,7 +179,7 @@ export class Handshake {
     const openBytes = 1 + keyBytes
     const fleetKey = bytes[0] ?? 255
     if (bytes.length !== openBytes + boxBytes || fleetKey >= this.#memberKeys.length) {
-      throw new HandshakeRejection('an invalid second message')
+      throw new HandshakeRejection('invalid second handshake message')
     }
     const secret = this.#secret(fresh, bytes.subarray(1, openBytes), fleetKey)
     const beforeBox = primitives.sha256(join(transcript, bytes.subarray(0, openBytes)))
@@ -184,7 +192,7 @@ export class Handshake {
   }
 
   #third(bytes: Uint8Array, transcript: Uint8Array, secret: Secret): HandshakeOutput[] {
-    if (bytes.length !== boxBytes) throw new HandshakeRejection('an invalid third message')
+    if (bytes.length !== boxBytes) throw new HandshakeRejection('invalid third handshake message')
     const publicKey = this.#checkProof('dialler', secret, transcript, bytes)
     return [this.#accepted(publicKey, secret, primitives.sha256(join(transcript, bytes)))]
   }
@@ -209,7 +217,7 @@ export class Handshake {
 
   #secret(fresh: KeyPair, theirs: Uint8Array, fleetKey: number): Secret {
     const shared = primitives.agree(fresh.privateKey, theirs)
-    if (shared === undefined) throw new HandshakeRejection('a weak ephemeral key')
+    if (shared === undefined) throw new HandshakeRejection('weak ephemeral key')
     return { fleetKey, member: this.#memberKeys[fleetKey] as Uint8Array, shared }
   }
 
@@ -230,10 +238,11 @@ export class Handshake {
 
   #checkProof(role: 'dialler' | 'listener', secret: Secret, transcript: Uint8Array, box: Uint8Array): Uint8Array {
     const plain = primitives.unbox(this.#key(secret, `${role} proof`, transcript), box, transcript)
-    if (plain?.length !== keyBytes + signatureBytes) throw new HandshakeRejection('its proof cannot be decrypted')
+    if (plain?.length !== keyBytes + signatureBytes)
+      throw new HandshakeRejection("the peer's proof cannot be decrypted")
     const publicKey = Uint8Array.from(plain.subarray(0, keyBytes))
     if (!primitives.verify(publicKey, join(label, role, transcript, publicKey), plain.subarray(keyBytes))) {
-      throw new HandshakeRejection(`it does not own the key ${toHex(publicKey)}`)
+      throw new HandshakeRejection(`the peer does not own the key ${toHex(publicKey)}`)
     }
     return publicKey
   }

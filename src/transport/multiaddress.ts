@@ -8,7 +8,7 @@ import { limits } from '../base/limits.ts'
 
 export interface Multiaddress {
   readonly text: string
-  /** The host of the first connection: the peer, or its relay. */
+  /** The host that is dialled: the peer itself, or its relay if the address is relayed. */
   readonly host: string
   readonly port: number
   readonly isRelayed: boolean
@@ -31,11 +31,11 @@ export function parseMultiaddress(text: string): Multiaddress {
   }
   if (text.length > limits.memberTextLength) fail(`it is longer than ${limits.memberTextLength} characters`)
   const { kind, host = '', port, first, relayed } = form.exec(text)?.groups ?? {}
-  if (kind === undefined) return fail('write it like /ip4/127.0.0.1/tcp/7400')
-  if (Number(port) > 65_535) fail('the highest port is 65535')
+  if (kind === undefined) return fail('it must have the form /ip4/127.0.0.1/tcp/7400')
+  if (Number(port) > 65_535) fail('the port must be at most 65535')
   const needed = kind === 'ip4' ? 4 : kind === 'ip6' ? 6 : 0
-  if (isIP(host) !== needed) fail(`${host} does not fit /${kind}`)
-  if (relayed !== undefined && first === undefined) fail('it does not name the relay by its peer id')
+  if (isIP(host) !== needed) fail(`${host} is not valid for /${kind}`)
+  if (relayed !== undefined && first === undefined) fail('it must name the relay by its peer id')
   return { text, host, port: Number(port), isRelayed: relayed !== undefined }
 }
 

@@ -1,15 +1,15 @@
 /** The base class of WebSocket and libp2p connections: their state, limits and shutdown. */
 import { assert } from '../base/assert.ts'
 import { SkeinError, type ErrorCode } from '../base/errors.ts'
-import { Keepalive, type LinkTotals } from './pulse.ts'
+import { Keepalive, type LinkTotals } from './keepalive.ts'
 import type { SocketLimits } from './socket-transport.ts'
-import type { Connection, ConnectionHandlers, TransportEvent } from './transport.ts'
+import type { Connection, ConnectionHandlers, TransportEvent } from './transport-interface.ts'
 
 export interface SocketParts {
   readonly remote: string
   readonly node: string | undefined
-  readonly bounds: SocketLimits
-  readonly tell: (event: TransportEvent) => void
+  readonly limits: SocketLimits
+  readonly onEvent: (event: TransportEvent) => void
   /** Called when the socket has closed. */
   ended(): void
 }
@@ -17,14 +17,14 @@ export interface SocketParts {
 export abstract class SocketConnection<Parts extends SocketParts> implements Connection {
   readonly node: string | undefined
   protected readonly parts: Parts
-  protected readonly pulse: Keepalive
+  protected readonly keepalive: Keepalive
   protected handlers: ConnectionHandlers | undefined
   protected state: 'open' | 'closing' | 'closed' = 'open'
 
   constructor(parts: Parts) {
     this.parts = parts
     this.node = parts.node
-    this.pulse = new Keepalive(parts.bounds, performance.now())
+    this.keepalive = new Keepalive(parts.limits, performance.now())
   }
 
   /** Call this once, as soon as the handlers are known. */
@@ -42,11 +42,11 @@ export abstract class SocketConnection<Parts extends SocketParts> implements Con
 
   send(bytes: Uint8Array): boolean {
     if (this.state !== 'open') return false
-    const { messageBytes, waitingBytes } = this.parts.bounds
+    const { messageBytes, waitingBytes } = this.parts.limits
     assert(bytes.length <= messageBytes, `a message of ${bytes.length} bytes is within the limit`)
     this.write(bytes)
     if (this.waitingBytes <= waitingBytes) return this.hasRoom()
-    this.fail('peer_slow', `${this.waitingBytes} bytes wait for it`)
+    this.fail('peer_slow', `${this.waitingBytes} bytes are queued for the peer`)
     return false
   }
 
@@ -66,22 +66,22 @@ export abstract class SocketConnection<Parts extends SocketParts> implements Con
   /** Runs the periodic keepalive check. */
   check(nowMs: number, lateMs: number): void {
     if (this.state !== 'open') return
-    const output = this.pulse.check(this.totals, nowMs, lateMs)
-    if (output.kind === 'lost') this.fail('peer_lost', output.what)
+    const output = this.keepalive.check(this.totals, nowMs, lateMs)
+    if (output.kind === 'lost') this.fail('peer_lost', output.message)
     else if (output.kind === 'ping') this.ping()
   }
 
-  protected fail(code: ErrorCode, what: string, cause?: unknown, details: object = {}): void {
+  protected fail(code: ErrorCode, message: string, cause?: unknown, details: object = {}): void {
     if (this.state !== 'open') return
-    const { remote, node, tell } = this.parts
-    this.end(new SkeinError(code, `the link to ${remote} was closed: ${what}`, { remote, node, ...details }, cause))
-    tell({ kind: 'fault', remote, node, code, what })
-    this.abort(what, cause)
+    const { remote, node, onEvent } = this.parts
+    this.end(new SkeinError(code, `the link to ${remote} was closed: ${message}`, { remote, node, ...details }, cause))
+    onEvent({ kind: 'fault', remote, node, code, message })
+    this.abort(message, cause)
   }
 
   /**
-   * Marks the connection closed. The `closed` handler runs on the next tick, because the caller may still be in `send`,
-   * and is skipped if the caller closes first.
+   * Marks the connection closed. The `closed` handler is deferred to the next tick, because handlers must not run
+   * during `send`. It is skipped if the owner of the connection calls `close` before then.
    */
   protected end(error: SkeinError | undefined): void {
     this.state = 'closed'

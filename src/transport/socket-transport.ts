@@ -5,11 +5,11 @@
 import { assert } from '../base/assert.ts'
 import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
-import { IncomingConnections, type IncomingLimits } from './incoming.ts'
-import { LiveConnections, type LiveConnectionOptions } from './live.ts'
-import type { KeepaliveSettings } from './pulse.ts'
+import { IncomingConnections, type IncomingLimits } from './incoming-limits.ts'
+import { LiveConnections, type LiveConnectionOptions } from './connection-set.ts'
+import type { KeepaliveSettings } from './keepalive.ts'
 import type { SocketConnection, SocketParts } from './socket-connection.ts'
-import type { Opened, ConnectionRejectionReason, TransportEvent } from './transport.ts'
+import type { Opened, ConnectionRejectionReason, TransportEvent } from './transport-interface.ts'
 
 export interface SocketLimits extends IncomingLimits, LiveConnectionOptions, KeepaliveSettings {
   readonly messageBytes: number
@@ -18,11 +18,11 @@ export interface SocketLimits extends IncomingLimits, LiveConnectionOptions, Kee
 
 const defaultLimits: SocketLimits = {
   messageBytes: limits.packetBytes,
-  waitingBytes: limits.linkWaitingBytes,
-  linksIn: limits.linksIn,
-  linksInPerAddress: limits.linksInPerAddress,
-  strangers: limits.strangers,
-  strangersPerAddress: limits.strangersPerAddress,
+  waitingBytes: limits.linkQueueBytes,
+  inboundLinks: limits.inboundLinks,
+  inboundLinksPerAddress: limits.inboundLinksPerAddress,
+  unauthenticated: limits.unauthenticated,
+  unauthenticatedPerAddress: limits.unauthenticatedPerAddress,
   handshakeMs: limits.handshakeMs,
   // Untuned. Three checks fit into `silentMs`, so that one lost segment does not end a link.
   checkEveryMs: 5_000,
@@ -33,28 +33,28 @@ const defaultLimits: SocketLimits = {
 
 export interface SocketOptions {
   /** Overrides limits.ts, for tests. */
-  readonly bounds?: Partial<SocketLimits>
-  readonly tell?: (event: TransportEvent) => void
+  readonly limits?: Partial<SocketLimits>
+  readonly onEvent?: (event: TransportEvent) => void
 }
 
 export abstract class SocketTransport {
   addresses: readonly string[] = []
   bound: readonly string[] | undefined = undefined
-  protected readonly bounds: SocketLimits
+  protected readonly limits: SocketLimits
   protected readonly incoming: IncomingConnections
   protected readonly connections: LiveConnections<SocketConnection<SocketParts>>
   protected readonly hasFleetKey: boolean
   readonly #tell: (event: TransportEvent) => void
   #closed: Promise<void> | undefined
 
-  constructor({ bounds, tell }: SocketOptions, fleetKeys: readonly Uint8Array[] = []) {
+  constructor({ limits: bounds, onEvent }: SocketOptions, fleetKeys: readonly Uint8Array[] = []) {
     for (const { length } of fleetKeys) assert(length === 32, 'a fleet key has 32 bytes')
     assert(fleetKeys.length <= limits.fleetKeys, 'the number of fleet keys is within the limit')
     this.hasFleetKey = fleetKeys.length > 0
-    this.bounds = { ...defaultLimits, ...bounds }
-    this.connections = new LiveConnections(this.bounds)
-    this.incoming = new IncomingConnections(this.bounds, (...refusal) => this.refused('in', ...refusal))
-    this.#tell = (event) => tell?.(event)
+    this.limits = { ...defaultLimits, ...bounds }
+    this.connections = new LiveConnections(this.limits)
+    this.incoming = new IncomingConnections(this.limits, (...rejection) => this.reportRejection('in', ...rejection))
+    this.#tell = (event) => onEvent?.(event)
   }
 
   protected get isClosed(): boolean {
@@ -68,14 +68,19 @@ export abstract class SocketTransport {
   protected checkAllowed(address: string, isLocal: boolean, example: string): void {
     if (this.hasFleetKey || isLocal) return
     throw new SkeinError(
-      'fleet_key_needed',
+      'fleet_key_required',
       `${address} is not on this host. Without a fleet key, only loopback addresses like ${example} are allowed`,
       { address },
     )
   }
 
-  protected refused(direction: 'in' | 'out', remote: string, reason: ConnectionRejectionReason, what: string): void {
-    this.#tell({ kind: 'refused', direction, remote, reason, what })
+  protected reportRejection(
+    direction: 'in' | 'out',
+    remote: string,
+    reason: ConnectionRejectionReason,
+    message: string,
+  ): void {
+    this.#tell({ kind: 'rejected', direction, remote, reason, message })
   }
 
   protected begin(
@@ -83,7 +88,7 @@ export abstract class SocketTransport {
     opened: Opened,
   ): void {
     const ended = (): void => this.connections.delete(connection)
-    const connection = open({ bounds: this.bounds, tell: this.#tell, ended })
+    const connection = open({ limits: this.limits, onEvent: this.#tell, ended })
     this.connections.add(connection)
     connection.start(opened(connection))
   }

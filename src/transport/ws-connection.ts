@@ -1,13 +1,13 @@
 /**
  * Wraps an established WebSocket as a `Connection`. All messages of one turn of the event loop are sent in one write.
- * pulse.ts detects dead peers.
+ * keepalive.ts detects dead peers.
  */
 import type { Socket } from 'node:net'
 import type { WebSocket } from 'ws'
-import type { Seals } from './primitives.ts'
-import type { LinkTotals } from './pulse.ts'
+import type { Seals } from './crypto.ts'
+import type { LinkTotals } from './keepalive.ts'
 import { SocketConnection, type SocketParts } from './socket-connection.ts'
-import type { ConnectionHandlers } from './transport.ts'
+import type { ConnectionHandlers } from './transport-interface.ts'
 
 interface WsParts extends SocketParts {
   readonly web: WebSocket
@@ -20,10 +20,16 @@ interface WsParts extends SocketParts {
 /** Close codes of RFC 6455 for a normal end: done, going away, or no code. */
 const normalCloseCodes: ReadonlySet<number> = new Set([1000, 1001, 1005])
 
-/** From this size on, copying a message costs more than it saves. Untuned. */
+/**
+ * Messages of at least this size are sent through the `ws` library. Smaller messages are copied into one buffer with
+ * their frame header, which saves a separate write. Untuned.
+ */
 const copyThresholdBytes = 4_096
 
-/** Builds a final binary frame (RFC 6455, 5.2). Its mask is zero and has no effect; ws.ts explains why. */
+/**
+ * Builds an unfragmented binary WebSocket frame (RFC 6455, 5.2). If a mask is required, it is all zeros and so leaves
+ * the payload unchanged; ws.ts explains why that is safe.
+ */
 function frameOf(payload: Uint8Array, isMasked: boolean): Uint8Array {
   const { length } = payload
   const isLong = length > 125
@@ -41,25 +47,26 @@ export class WsConnection extends SocketConnection<WsParts> {
   #isCorked = false
 
   start(handlers: ConnectionHandlers): void {
-    const { web, socket, seals, bounds } = this.parts
+    const { web, socket, seals, limits } = this.parts
     this.handlers = handlers
     web.on('message', (data: Buffer, isBinary: boolean) => {
-      this.pulse.heard()
+      this.keepalive.received()
       if (this.state !== 'open') return
-      if (!isBinary) return this.fail('peer_protocol', 'it sent a text message')
+      if (!isBinary) return this.fail('peer_protocol', 'the peer sent a text message')
       const bytes = seals === undefined ? data : seals.open(data)
-      if (bytes === undefined) return this.fail('peer_protocol', 'it sent a message with a broken seal')
-      if (bytes.length > bounds.messageBytes)
-        return this.fail('peer_protocol', `it sent a message of ${bytes.length} bytes`)
-      // Pass a plain Uint8Array, because `slice` of a Buffer does not copy.
+      if (bytes === undefined) return this.fail('peer_protocol', 'a message from the peer failed authentication')
+      if (bytes.length > limits.messageBytes)
+        return this.fail('peer_protocol', `the peer sent a message of ${bytes.length} bytes`)
+      // Pass a plain Uint8Array, because receivers call `slice` to copy bytes, and `Buffer.slice` returns a view
+      // instead.
       handlers.message(new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length))
     })
-    web.on('ping', () => this.pulse.heard())
-    web.on('pong', () => this.pulse.heard())
+    web.on('ping', () => this.keepalive.received())
+    web.on('pong', () => this.keepalive.received())
     web.on('error', (error) => {
       const isProtocol = ((error as NodeJS.ErrnoException).code ?? '').startsWith('WS_ERR')
-      if (isProtocol) this.fail('peer_protocol', `it sent an invalid WebSocket message: ${error.message}`, error)
-      else this.fail('peer_lost', `the connection broke: ${error.message}`, error)
+      if (isProtocol) this.fail('peer_protocol', `the peer sent an invalid WebSocket message: ${error.message}`, error)
+      else this.fail('peer_lost', `connection failed: ${error.message}`, error)
     })
     web.on('close', (code) => this.#closed(code))
     socket.on('drain', () => {
@@ -89,8 +96,9 @@ export class WsConnection extends SocketConnection<WsParts> {
   }
 
   /**
-   * Sends a small message as one buffer. The library would write header and payload separately, which takes a third of the total time
-   * for occasional messages. Compression is off, so complete frames may be written between those of the library.
+   * Writes one message. A small message is framed here and written as one buffer. The `ws` library would write header
+   * and payload separately, which costs a third of the total time when messages are infrequent. Bypassing the library
+   * is safe because compression is off, so the library never leaves a frame half written.
    */
   #write(payload: Uint8Array): void {
     const { web, socket, isMasked } = this.parts
@@ -121,7 +129,7 @@ export class WsConnection extends SocketConnection<WsParts> {
     if (this.state !== 'open') return
     if (normalCloseCodes.has(closeCode)) this.end(undefined)
     else if (closeCode === 1006)
-      this.fail('peer_lost', 'it disconnected without a close frame', undefined, { closeCode })
-    else this.fail('peer_protocol', `it closed with code ${closeCode}`, undefined, { closeCode })
+      this.fail('peer_lost', 'the peer disconnected without a close frame', undefined, { closeCode })
+    else this.fail('peer_protocol', `the peer closed with code ${closeCode}`, undefined, { closeCode })
   }
 }

@@ -4,29 +4,38 @@ import { TLSSocket } from 'node:tls'
 import type { WebSocket } from 'ws'
 import { limits } from '../base/limits.ts'
 import { Handshake } from './handshake.ts'
-import { freshKeyPair, sealsOf, type Seals } from './primitives.ts'
-import type { Identity } from './transport.ts'
+import { freshKeyPair, sealsOf, type Seals } from './crypto.ts'
+import type { Identity } from './transport-interface.ts'
 
 export interface Established {
   readonly node: string | undefined
-  /** Encrypts each message if there is no TLS. With TLS it is undefined, and the proof is bound to the TLS connection. */
+  /**
+   * Encrypts each message on a connection without TLS. Undefined with TLS, where the handshake is bound to the TLS
+   * connection instead.
+   */
   readonly seals: Seals | undefined
 }
 
-/** RFC 9266: a value that only the two ends of a TLS 1.3 connection know. */
+/**
+ * Returns the TLS channel binding (RFC 9266), a value that only the two ends of a TLS 1.3 connection know. Empty
+ * without TLS.
+ */
 function bindingOf(socket: Socket): Uint8Array {
   if (!(socket instanceof TLSSocket)) return new Uint8Array(0)
   return new Uint8Array(socket.exportKeyingMaterial(32, 'EXPORTER-Channel-Binding', Buffer.alloc(0)))
 }
 
-/** Calls `proven` or `refused` once, or neither if the WebSocket closes first. */
+/**
+ * Runs the fleet key handshake over the WebSocket. Calls either `proven` or `onRejected` once, or neither if the
+ * WebSocket closes first.
+ */
 export function proveOverWs(
   web: WebSocket,
   socket: Socket,
   role: 'dialler' | 'listener',
   { fleetKeys, identity }: { readonly fleetKeys: readonly Uint8Array[]; readonly identity: Identity },
   proven: (established: Established) => void,
-  refused: (reason: string) => void,
+  onRejected: (reason: string) => void,
 ): void {
   const binding = bindingOf(socket)
   const machine = new Handshake({ role, fleetKeys, identity, fresh: freshKeyPair, binding })
@@ -49,9 +58,9 @@ export function proveOverWs(
           proven({ node: output.node, seals })
           break
         }
-        case 'refused':
+        case 'rejected':
           finish()
-          refused(output.what)
+          onRejected(output.message)
           break
       }
     }
@@ -59,13 +68,13 @@ export function proveOverWs(
   const message = (data: Buffer, isBinary: boolean): void =>
     execute(machine.handle(isBinary ? data : new Uint8Array(0)))
   /**
-   * Limits the bytes that an unauthenticated peer may send. The library alone would buffer a message of the maximum
-   * size.
+   * Limits the bytes that an unauthenticated peer may send. Without this check, the `ws` library would buffer up to the
+   * maximum message size.
    */
   const count = (): void => {
-    if (isOver || socket.bytesRead - readBefore <= limits.strangerBytes) return
+    if (isOver || socket.bytesRead - readBefore <= limits.unauthenticatedBytes) return
     finish()
-    refused('it sent too many bytes before its proof')
+    onRejected('the peer sent too many bytes before authenticating')
   }
   web.on('message', message)
   socket.on('data', count)

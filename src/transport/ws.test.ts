@@ -7,7 +7,7 @@ import { ephemeralIdentity } from '../node/security/identity.ts'
 import { authority, certificateOf } from '../../test/support/transport/certificates.test-kit.ts'
 import { End, codeOf, dial, transportSuite, until } from '../../test/support/transport/transport.suite.ts'
 import type { TransportUnderTestOptions, TransportsUnderTest } from '../../test/support/transport/transport.suite.ts'
-import type { Transport, TransportEvent } from './transport.ts'
+import type { Transport, TransportEvent } from './transport-interface.ts'
 import { garbage, openFreezableProxy, openTlsRelay, rawClient } from '../../test/support/transport/ws.test-kit.ts'
 import { openWsTransport, type WsTransportOptions } from './ws.ts'
 
@@ -26,11 +26,11 @@ function prepare(scheme: 'ws' | 'wss', more: () => WsTransportOptions): () => Pr
       waitingBytes,
       handshakeMs = 25_000,
       checksOften = false,
-      tell,
+      onEvent,
     }: TransportUnderTestOptions): Promise<Transport> =>
       openWsTransport({
         listen: at === 'none' ? [] : [at ?? `${scheme}://127.0.0.1:0`],
-        bounds: {
+        limits: {
           ...(checksOften && { checkEveryMs: 30, silentMs: 250 }),
           closeMs: 10_000,
           // Room for hundreds of connections with both ends in one process, next to other tests.
@@ -38,7 +38,7 @@ function prepare(scheme: 'ws' | 'wss', more: () => WsTransportOptions): () => Pr
           ...(messageBytes === undefined ? {} : { messageBytes }),
           ...(waitingBytes === undefined ? {} : { waitingBytes }),
         },
-        ...(tell === undefined ? {} : { tell }),
+        ...(onEvent === undefined ? {} : { onEvent }),
         ...more(),
       })
     return {
@@ -95,14 +95,14 @@ describe('ws', () => {
   const listening = async (options: WsTransportOptions, scheme = 'ws') => {
     const events: TransportEvent[] = []
     const ends: End[] = []
-    const tell = (event: TransportEvent): unknown => events.push(event)
-    const transport = open({ listen: [`${scheme}://127.0.0.1:0`], tell, ...options })
+    const onEvent = (event: TransportEvent): unknown => events.push(event)
+    const transport = open({ listen: [`${scheme}://127.0.0.1:0`], onEvent, ...options })
     await transport.listen((connection) => {
       const end = new End(connection)
       ends.push(end)
       return end
     })
-    const reasons = (): unknown[] => events.map((event) => (event.kind === 'refused' ? event.reason : event.code))
+    const reasons = (): unknown[] => events.map((event) => (event.kind === 'rejected' ? event.reason : event.code))
     return { transport, events, ends, reasons, address: transport.addresses[0] as string }
   }
   const dialCode = (transport: Transport, address: string): Promise<string> =>
@@ -117,8 +117,8 @@ describe('ws', () => {
       'ws://127.0.0.1.example.org',
     ]) {
       const transport = open({ listen: [address], security: { fleetKeys: [], identity: ephemeralIdentity() } })
-      expect(await codeOf(transport.listen((connection) => new End(connection)))).toBe('fleet_key_needed')
-      expect(await dialCode(transport, address)).toBe('fleet_key_needed')
+      expect(await codeOf(transport.listen((connection) => new End(connection)))).toBe('fleet_key_required')
+      expect(await dialCode(transport, address)).toBe('fleet_key_required')
     }
     const { address } = await listening({ listen: ['ws://localhost:0'] })
     expect((await dial(open({}), address)).connection.node).toBeUndefined()
@@ -126,13 +126,13 @@ describe('ws', () => {
 
   test('if only one of two nodes has a fleet key, both report this', async () => {
     const [bare, keyed] = [{}, secured(1)]
-    for (const [here, there, heard, told] of [
-      [bare, keyed, 'or does it have a fleet key?', 'it has no fleet key, but this node has one'],
-      [keyed, bare, 'or does it have no fleet key?', 'it has a fleet key, but this node has none'],
+    for (const [here, there, received, told] of [
+      [bare, keyed, 'or does it have a fleet key?', 'the peer has no fleet key, but this node has one'],
+      [keyed, bare, 'or does it have no fleet key?', 'the peer has a fleet key, but this node has none'],
     ] as const) {
       const server = await listening(there)
-      await expect(dial(open(here), server.address)).rejects.toThrow(heard)
-      expect(server.events).toMatchObject([{ reason: 'request', what: told }])
+      await expect(dial(open(here), server.address)).rejects.toThrow(received)
+      expect(server.events).toMatchObject([{ reason: 'request', message: told }])
     }
   })
 
@@ -157,30 +157,30 @@ describe('ws', () => {
     }
     for (const [at, mine] of steps.entries()) {
       for (const [other, theirs] of steps.entries()) {
-        expect(await meets(mine, theirs), `${at} ${other}`).toBe(mine.some((one) => theirs.includes(one)))
+        expect(await meets(mine, theirs), `${at} ${other}`).toBe(mine.some((end) => theirs.includes(end)))
       }
     }
   })
 
-  test('[K8] a node of another fleet learns only that it was refused, while the log has the reason', async () => {
+  test('[K8] a node of another fleet learns only that it was rejected, while the log has the reason', async () => {
     const server = await listening(secured(1))
-    expect(await dialCode(open(secured(2)), server.address)).toBe('peer_refused')
-    expect(await dialCode(open({}), server.address)).toBe('peer_refused')
+    expect(await dialCode(open(secured(2)), server.address)).toBe('peer_rejected')
+    expect(await dialCode(open({}), server.address)).toBe('peer_rejected')
     expect(server.reasons()).toEqual(['proof', 'request'])
-    await expect(dial(open(secured(2)), server.address)).rejects.toThrow('(does it have another fleet key?)')
+    await expect(dial(open(secured(2)), server.address)).rejects.toThrow('(does it use a different fleet key?)')
     expect(server.ends).toEqual([])
     // A node with a key does not connect to one without.
     const careless = await listening({})
-    expect(await dialCode(open(secured(1)), careless.address)).toBe('peer_refused')
+    expect(await dialCode(open(secured(1)), careless.address)).toBe('peer_rejected')
     expect(careless.ends).toEqual([])
   })
 
-  test('[K8] a stranger receives no data after the upgrade, whatever it sends', async () => {
+  test('[K8] an unauthenticated client receives no data after the upgrade, whatever it sends', async () => {
     const server = await listening(secured(1))
     const proven = { 'Sec-WebSocket-Protocol': 'skein.1.proven' }
     const binary = (bytes: Uint8Array): Buffer =>
       Buffer.concat([Buffer.from([0x82, 0x80 | bytes.length, 0, 0, 0, 0]), bytes])
-    const wishes: Buffer[] = [
+    const payloads: Buffer[] = [
       ...garbage.map(([, bytes]) => Buffer.from(bytes)),
       binary(new Uint8Array(50)),
       binary(Uint8Array.of(1, 1, ...new Uint8Array(48).fill(7))),
@@ -188,24 +188,24 @@ describe('ws', () => {
       // An incomplete large message. The server does not wait for the rest.
       Buffer.concat([Buffer.from([0x82, 0xff, 0, 0, 0, 0, 0, 0x0f, 0, 0, 0, 0, 0, 0]), new Uint8Array(8000)]),
     ]
-    for (const wish of wishes) {
+    for (const payload of payloads) {
       const before = server.events.length
       const socket = await rawClient(server.address, proven)
       let answer = Buffer.alloc(0)
       socket.on('data', (bytes: Buffer) => (answer = Buffer.concat([answer, bytes])))
       const closed = new Promise((resolve) => socket.once('close', resolve))
-      socket.write(wish)
+      socket.write(payload)
       await closed
-      // Only invalid WebSocket data gets an answer: a close frame, as RFC 6455 requires.
-      expect(answer.toString('hex')).toMatch(wishes.indexOf(wish) < garbage.length ? /^(8802....)?$/ : /^$/)
+      // Only invalid WebSocket data gets a response: a close frame, as RFC 6455 requires.
+      expect(answer.toString('hex')).toMatch(payloads.indexOf(payload) < garbage.length ? /^(8802....)?$/ : /^$/)
       expect(server.events.length).toBe(before + 1)
     }
     expect(server.reasons()).not.toContain('slow')
     expect(server.ends).toEqual([])
   })
 
-  test('[K11] a peer that proves itself too late or sends nothing is disconnected', async () => {
-    const server = await listening({ ...secured(1), bounds: { handshakeMs: 50 } })
+  test('[K11] a peer that authenticates too late or sends nothing is disconnected', async () => {
+    const server = await listening({ ...secured(1), limits: { handshakeMs: 50 } })
     // On a busy machine, 50 ms may be over before the upgrade.
     const socket = await rawClient(server.address, { 'Sec-WebSocket-Protocol': 'skein.1.proven' }).catch(
       () => undefined,
@@ -214,27 +214,27 @@ describe('ws', () => {
     const silent = await openFreezableProxy(server.address)
     cleanUps.push(() => silent.close())
     silent.freeze()
-    const client = open({ ...secured(1), bounds: { handshakeMs: 50 } })
+    const client = open({ ...secured(1), limits: { handshakeMs: 50 } })
     expect(await dialCode(client, silent.address)).toBe('peer_unreachable')
     await until(() => server.events.length === 2)
     expect(server.reasons()).toEqual(['slow', 'slow'])
   })
 
-  test('[K11] strangers are limited, in total and per address, and do not take up the places of known peers', async () => {
-    const bounds = { strangers: 10, strangersPerAddress: 3, linksIn: 2, linksInPerAddress: 2 }
-    const server = await listening({ ...secured(1), bounds })
+  test('[K11] unauthenticated connections are limited, in total and per address, and do not count against authenticated peers', async () => {
+    const limits = { unauthenticated: 10, unauthenticatedPerAddress: 3, inboundLinks: 2, inboundLinksPerAddress: 2 }
+    const server = await listening({ ...secured(1), limits })
     const proven = { 'Sec-WebSocket-Protocol': 'skein.1.proven' }
-    const strangers = [await rawClient(server.address, proven), await rawClient(server.address, proven)]
+    const unauthenticated = [await rawClient(server.address, proven), await rawClient(server.address, proven)]
     const client = open(secured(1))
     const [one, two] = [await dial(client, server.address), await dial(client, server.address)]
     const third = await codeOf(client.dial(server.address, (connection) => new End(connection), never))
     await until(() => server.events.length === 1)
     // The listener identifies the peer last, so the dialler may already have seen the connection open.
-    expect(['none', 'peer_refused']).toContain(third)
-    strangers.push(await rawClient(server.address, proven))
+    expect(['none', 'peer_rejected']).toContain(third)
+    unauthenticated.push(await rawClient(server.address, proven))
     await expect(rawClient(server.address, proven)).rejects.toThrow()
     expect(server.reasons()).toEqual(['full', 'full'])
-    for (const socket of strangers) socket.destroy()
+    for (const socket of unauthenticated) socket.destroy()
     one.connection.send(Uint8Array.of(1))
     two.connection.close()
     await until(() => server.ends.length === 2 && server.ends[0]?.received.length === 1)
@@ -245,7 +245,7 @@ describe('ws', () => {
     await until(() => server.ends[2]?.received.length === 1)
   })
 
-  test('[K13] web pages and plain requests are refused', async () => {
+  test('[K13] web pages and plain requests are rejected', async () => {
     const server = await listening({})
     await expect(rawClient(server.address, { Origin: 'http://127.0.0.1' })).rejects.toThrow()
     await expect(rawClient(server.address, { 'Sec-WebSocket-Protocol': 'other' })).rejects.toThrow()
@@ -264,7 +264,7 @@ describe('ws', () => {
       await new Promise((resolve) => http.close(resolve))
     })
     const { port } = http.address() as { port: number }
-    expect(await dialCode(open({}), `ws://127.0.0.1:${port}`)).toBe('peer_refused')
+    expect(await dialCode(open({}), `ws://127.0.0.1:${port}`)).toBe('peer_rejected')
   })
 
   test('[K10] a man in the middle can neither read nor change messages', async () => {
@@ -299,22 +299,24 @@ describe('ws', () => {
     }
   })
 
-  test('wss: an untrusted certificate is refused, and mutual TLS requires one from the dialler', async () => {
+  test('wss: an untrusted certificate is rejected, and mutual TLS requires one from the dialler', async () => {
     const server = await listening({ ...secured(1), tls: { ...tls, clientCertificates: true } }, 'wss')
     const foreign = authority('another authority')
     const mine = await dial(open({ ...secured(1), tls }), server.address)
     mine.connection.send(Uint8Array.of(1))
     await until(() => server.ends[0]?.received.length === 1)
-    expect(await dialCode(open({ ...secured(1), tls: { ca: foreign.cert } }), server.address)).toBe('peer_unproven')
-    expect(await dialCode(open(secured(1)), server.address)).toBe('peer_unproven')
-    expect(await dialCode(open({ ...secured(1), tls: { ca: root.cert } }), server.address)).toBe('peer_refused')
+    expect(await dialCode(open({ ...secured(1), tls: { ca: foreign.cert } }), server.address)).toBe(
+      'peer_unauthenticated',
+    )
+    expect(await dialCode(open(secured(1)), server.address)).toBe('peer_unauthenticated')
+    expect(await dialCode(open({ ...secured(1), tls: { ca: root.cert } }), server.address)).toBe('peer_rejected')
     const stranger = { ...certificateOf(foreign, 'a stranger'), ca: root.cert }
-    expect(await dialCode(open({ ...secured(1), tls: stranger }), server.address)).toBe('peer_refused')
-    expect(await dialCode(open({ ...secured(2), tls }), server.address)).toBe('peer_refused')
+    expect(await dialCode(open({ ...secured(1), tls: stranger }), server.address)).toBe('peer_rejected')
+    expect(await dialCode(open({ ...secured(2), tls }), server.address)).toBe('peer_rejected')
     expect(server.ends.length).toBe(1)
     await until(() => server.events.length === 6)
     expect(server.events).toContainEqual(
-      expect.objectContaining({ reason: 'proof', what: expect.stringContaining('UNABLE_TO_VERIFY') as string }),
+      expect.objectContaining({ reason: 'proof', message: expect.stringContaining('UNABLE_TO_VERIFY') as string }),
     )
     expect(server.reasons()).toContain('proof')
   })
@@ -324,18 +326,18 @@ describe('ws', () => {
     const dialled = dial(open({ ...secured(1), tls }), server.address.replace('wss', 'ws'))
     await expect(dialled).rejects.toThrow('(does it speak wss or libp2p, or does it have no fleet key?)')
     await until(() => server.events.length === 1)
-    expect(server.events).toMatchObject([{ reason: 'request', what: 'it dials ws, but this node uses wss' }])
+    expect(server.events).toMatchObject([{ reason: 'request', message: 'the peer dialled ws, but this node uses wss' }])
   })
 
   test('[K11] wss: closed connections no longer count', async () => {
-    const bounds = { linksIn: 1, linksInPerAddress: 1, strangers: 1, strangersPerAddress: 1 }
-    const server = await listening({ ...secured(1), tls, bounds }, 'wss')
+    const limits = { inboundLinks: 1, inboundLinksPerAddress: 1, unauthenticated: 1, unauthenticatedPerAddress: 1 }
+    const server = await listening({ ...secured(1), tls, limits }, 'wss')
     const client = open({ ...secured(1), tls })
     for (let round = 0; round < 5; round++) {
       const mine = await dial(client, server.address)
       mine.connection.send(Uint8Array.of(1))
       await until(() => server.ends[round]?.received.length === 1)
-      expect(await dialCode(open({ ...secured(2), tls }), server.address)).toBe('peer_refused')
+      expect(await dialCode(open({ ...secured(2), tls }), server.address)).toBe('peer_rejected')
       mine.connection.close()
       await until(() => server.ends[round]?.end !== undefined)
       await sleep(20)
@@ -347,7 +349,7 @@ describe('ws', () => {
     const server = await listening({ ...secured(1), tls }, 'wss')
     const relay = await openTlsRelay(server.address, tls)
     cleanUps.push(() => relay.close())
-    expect(await dialCode(open({ ...secured(1), tls }), relay.address)).toBe('peer_refused')
+    expect(await dialCode(open({ ...secured(1), tls }), relay.address)).toBe('peer_rejected')
     expect(server.reasons()).toEqual(['proof'])
   })
 
@@ -363,10 +365,10 @@ describe('ws', () => {
     expect(await codeOf(transport.listen((connection) => new End(connection)))).toBe('address_unavailable')
   })
 
-  test('[K4] a process that stalled does not take its peers for lost', async () => {
-    const bounds = { checkEveryMs: 20, silentMs: 100 }
-    const server = await listening({ bounds })
-    const mine = await dial(open({ bounds }), server.address)
+  test('[K4] a process that stalled does not consider its peers lost', async () => {
+    const limits = { checkEveryMs: 20, silentMs: 100 }
+    const server = await listening({ limits })
+    const mine = await dial(open({ limits }), server.address)
     await until(() => server.ends.length === 1)
     // Stall at various times between two checks.
     for (let round = 0; round < 8; round++) {
@@ -379,7 +381,7 @@ describe('ws', () => {
     expect([mine.end, server.ends[0]?.end]).toEqual([undefined, undefined])
   })
 
-  test('[K14] messages of one turn of the event loop leave in one write', async () => {
+  test('[K14] messages of one event loop tick are sent in one write', async () => {
     const server = await listening({})
     let writes = 0
     const way = await openFreezableProxy(server.address, (bytes) => {

@@ -1,6 +1,6 @@
 /**
  * The WebSocket transport (RFC 6455), built on the `ws` package: binary messages, no delay for small ones, and one
- * connection per pair of nodes. WebSocket compression is off, because wire/envelope.ts compresses packets.
+ * connection per pair of nodes. WebSocket compression is off, because wire/compression.ts compresses packets.
  *
  * Without a fleet key, only loopback addresses are allowed. Connections that have not completed the handshake are
  * counted separately, are limited in number, duration and bytes, and get no explanation when they are rejected. Web
@@ -15,16 +15,19 @@ import { connect as connectSecurely, type SecureContextOptions, type TLSSocket }
 import { WebSocket, WebSocketServer } from 'ws'
 import { SkeinError, type ErrorCode } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
-import { parseWsAddress, wsAddressText, type WsAddress } from './address.ts'
-import { lookUpAtRandom } from './names.ts'
-import { sealBytes } from './primitives.ts'
+import { parseWsAddress, wsAddressText, type WsAddress } from './ws-address.ts'
+import { lookupAtRandom } from './dns.ts'
+import { sealBytes } from './crypto.ts'
 import { SocketTransport, type SocketOptions } from './socket-transport.ts'
-import type { Identity, Opened, ConnectionRejectionReason, Transport } from './transport.ts'
+import type { Identity, Opened, ConnectionRejectionReason, Transport } from './transport-interface.ts'
 import { WsConnection } from './ws-connection.ts'
 import { proveOverWs, type Established } from './ws-handshake.ts'
 
 export interface WsTransportOptions extends SocketOptions {
-  /** `ws://127.0.0.1:7400`; port 0 picks a free one. Without any, the transport only dials. */
+  /**
+   * The addresses to listen on, such as `ws://127.0.0.1:7400`. Port 0 picks a free port. Without an address, the
+   * transport only dials.
+   */
   readonly listen?: readonly string[]
   /**
    * The addresses that peers should dial, if they differ from `listen`, such as a DNS name or a mapped port. By default, the host name
@@ -40,7 +43,10 @@ export interface WsTransportOptions extends SocketOptions {
 }
 
 interface WsSecurity {
-  /** 32 bytes each. Any of them is accepted. If both ends share several, the listener's first one is used. */
+  /**
+   * The fleet keys, 32 bytes each. A peer may prove any one of them. If both ends share several keys, the one that
+   * comes first in the listener's list is used.
+   */
   readonly fleetKeys: readonly Uint8Array[]
   readonly identity: Identity
 }
@@ -59,8 +65,9 @@ export interface WsTls {
 }
 
 /**
- * Both ends must name the same subprotocol, so that a node does not mistake another WebSocket server for a peer. It
- * also reveals at once that one side has no fleet key.
+ * The WebSocket subprotocol names: `open` for nodes without a fleet key, and `proven` for nodes with one. Both ends
+ * must use the same name, so a node does not mistake another WebSocket server for a peer. A mismatch also reveals at
+ * once that only one side has a fleet key.
  */
 const subprotocols = { open: 'skein.1', proven: 'skein.1.proven' } as const
 
@@ -89,9 +96,9 @@ class WsTransport extends SocketTransport implements Transport {
   get #webOptions() {
     return {
       perMessageDeflate: false,
-      maxPayload: this.bounds.messageBytes + sealBytes,
+      maxPayload: this.limits.messageBytes + sealBytes,
       maxFragments: limits.linkMessageParts,
-      closeTimeout: this.bounds.closeMs,
+      closeTimeout: this.limits.closeMs,
       skipUTF8Validation: true,
     } as const
   }
@@ -125,22 +132,27 @@ class WsTransport extends SocketTransport implements Transport {
 
   #bind(address: WsAddress, accept: Opened): Promise<string> {
     const server = this.#server(address)
-    server.maxConnections = this.bounds.linksIn + this.bounds.strangers
+    server.maxConnections = this.limits.inboundLinks + this.limits.unauthenticated
     server.on('connection', (socket: Socket) => this.incoming.add(socket))
     server.on('request', ({ socket }: IncomingMessage) =>
-      this.incoming.refuse(socket, 'request', 'it sent a plain HTTP request'),
+      this.incoming.reject(socket, 'request', 'the client sent a plain HTTP request'),
     )
     server.on('clientError', (error: NodeJS.ErrnoException, socket: Duplex) => {
       const isPlain = error.code === 'ERR_SSL_HTTP_REQUEST'
-      this.incoming.refuse(socket as Socket, 'request', isPlain ? 'it dials ws, but this node uses wss' : error.message)
+      this.incoming.reject(
+        socket as Socket,
+        'request',
+        isPlain ? 'the peer dialled ws, but this node uses wss' : error.message,
+      )
     })
     server.on('tlsClientError', (error: Error, socket: TLSSocket) => {
-      // After an invalid certificate the socket is already closed, and its address is no longer known.
+      // If the client's certificate was invalid, the socket is already closed and its address is unknown. So report
+      // that rejection directly, without an address.
       const authError = socket.authorizationError as unknown
-      if (typeof authError !== 'string') this.incoming.refuse(socket, 'request', `TLS: ${error.message}`)
-      else this.refused('in', '', 'proof', `TLS: a client has an invalid certificate: ${authError}`)
+      if (typeof authError !== 'string') this.incoming.reject(socket, 'request', `TLS: ${error.message}`)
+      else this.reportRejection('in', '', 'proof', `TLS: a client has an invalid certificate: ${authError}`)
     })
-    server.on('drop', () => this.refused('in', '', 'full', 'the limit of sockets is reached'))
+    server.on('drop', () => this.reportRejection('in', '', 'full', 'the socket limit is reached'))
     server.on('upgrade', (request: IncomingMessage, socket: Duplex, head: Buffer) =>
       this.#upgrade(request, socket as Socket, head, accept),
     )
@@ -150,7 +162,8 @@ class WsTransport extends SocketTransport implements Transport {
         server.on('error', () => undefined)
         this.#servers.add(server)
         const { port } = server.address() as { port: number }
-        // A node that listens on all addresses needs one that peers can dial. By default, that is its host name.
+        // A node that listens on all interfaces must advertise one address that peers can dial. By default, that is its
+        // host name.
         const isAny = address.host === '0.0.0.0' || address.host === '::'
         resolve(wsAddressText(address.secure, isAny ? hostname() : address.host, port))
       })
@@ -160,8 +173,9 @@ class WsTransport extends SocketTransport implements Transport {
   #server({ text, secure }: WsAddress): Server {
     const { tls = {} } = this.#options
     const { cert, key, clientCertificates = false } = tls
-    const maxHeaderSize = limits.strangerBytes
-    // Not a static import: importing node:http also evaluates a WebSocket client, which takes 14 MB and 30 ms.
+    const maxHeaderSize = limits.unauthenticatedBytes
+    // Load node:http on demand. A static import would also evaluate Node's WebSocket client, which takes 14 MB and 30
+    // ms.
     if (!secure) return process.getBuiltinModule('node:http').createServer({ maxHeaderSize })
     if (cert === undefined || key === undefined) {
       throw new SkeinError('invalid_argument', `listening on ${text} requires tls: { cert, key }`, { address: text })
@@ -171,7 +185,7 @@ class WsTransport extends SocketTransport implements Transport {
       const server = process.getBuiltinModule('node:https').createServer({
         ...current,
         maxHeaderSize,
-        handshakeTimeout: this.bounds.handshakeMs,
+        handshakeTimeout: this.limits.handshakeMs,
         requestCert: clientCertificates,
         rejectUnauthorized: clientCertificates,
       })
@@ -192,7 +206,7 @@ class WsTransport extends SocketTransport implements Transport {
       host,
       port,
       servername: isIP(host) === 0 ? host : '',
-      lookup: lookUpAtRandom,
+      lookup: lookupAtRandom,
       ALPNProtocols: ['http/1.1'],
       ...secureContextOf(this.#options.tls),
     })
@@ -200,29 +214,29 @@ class WsTransport extends SocketTransport implements Transport {
 
   #upgrade(request: IncomingMessage, socket: Socket, head: Buffer, accept: Opened): void {
     const { origin, 'sec-websocket-protocol': offered } = request.headers
-    if (origin !== undefined) return this.incoming.refuse(socket, 'request', 'it is a web page')
+    if (origin !== undefined) return this.incoming.reject(socket, 'request', 'the client is a web page')
     if (offered !== this.#subprotocol) {
-      return this.incoming.refuse(
+      return this.incoming.reject(
         socket,
         'request',
         offered === subprotocols.open
-          ? 'it has no fleet key, but this node has one'
+          ? 'the peer has no fleet key, but this node has one'
           : offered === subprotocols.proven
-            ? 'it has a fleet key, but this node has none'
-            : `it asks for protocol ${JSON.stringify(offered)} instead of ${this.#subprotocol}`,
+            ? 'the peer has a fleet key, but this node has none'
+            : `the peer requested protocol ${JSON.stringify(offered)} instead of ${this.#subprotocol}`,
       )
     }
     this.#upgrader.handleUpgrade(request, socket, head, (web) => {
       const remote = remoteOf(socket)
       // Until the peer has authenticated, any error closes the connection without an explanation.
-      const onError = (error: Error): void => this.incoming.refuse(socket, 'request', error.message)
+      const onError = (error: Error): void => this.incoming.reject(socket, 'request', error.message)
       web.on('error', onError)
       const established = (result: Established): void => {
         web.off('error', onError)
         if (this.isClosed || !this.incoming.admit(socket)) return web.terminate()
         this.#start(web, socket, 'listener', remote, result, accept)
       }
-      this.#establish(web, socket, 'listener', established, (reason) => this.incoming.refuse(socket, 'proof', reason))
+      this.#establish(web, socket, 'listener', established, (reason) => this.incoming.reject(socket, 'proof', reason))
     })
   }
 
@@ -248,16 +262,16 @@ class WsTransport extends SocketTransport implements Transport {
     } catch (error) {
       return reject(new SkeinError('invalid_argument', `tls: ${messageOf(error as Error)}`, { address: text }, error))
     }
-    let reached: 'nobody' | 'socket' | 'peer' = 'nobody'
+    let reached: 'none' | 'socket' | 'peer' = 'none'
     socket.once('connect', () => (reached = address.secure ? 'socket' : 'peer'))
     socket.once('secureConnect', () => (reached = 'peer'))
     const web = new WebSocket(text, this.#subprotocol, {
       ...this.#webOptions,
       followRedirects: false,
       createConnection: () => socket,
-      // Masks exist to stop web pages from sending bytes that proxies mistake for requests. No web page chooses these
-      // bytes, and with a fleet key they are encrypted. The library skips an all-zero mask, which saves a pass over
-      // every message.
+      // Use an all-zero WebSocket mask, which the library skips, to save a pass over every message. This is safe
+      // because masks exist only to stop web pages from sending bytes that proxies mistake for requests. No web page
+      // chooses these bytes, and with a fleet key they are encrypted.
       generateMask: (mask) => mask.fill(0),
     })
     const failed = (code: ErrorCode, reason: ConnectionRejectionReason, message: string, cause?: unknown): void => {
@@ -265,14 +279,14 @@ class WsTransport extends SocketTransport implements Transport {
       web.on('error', () => undefined)
       web.terminate()
       socket.destroy()
-      this.refused('out', text, reason, message)
-      reject(new SkeinError(code, `${text} could not be dialled: ${message}`, { address: text }, cause))
+      this.reportRejection('out', text, reason, message)
+      reject(new SkeinError(code, `cannot dial ${text}: ${message}`, { address: text }, cause))
     }
-    const abort = (): void => failed('aborted', 'gone', 'it was cancelled', signal.reason)
+    const abort = (): void => failed('aborted', 'gone', 'the dial was cancelled', signal.reason)
     const stop = (): void => failed('closed', 'gone', 'the transport was closed')
     const timer = setTimeout(() => {
-      failed('peer_unreachable', 'slow', `no answer within ${this.bounds.handshakeMs} ms`)
-    }, this.bounds.handshakeMs)
+      failed('peer_unreachable', 'slow', `no response within ${this.limits.handshakeMs} ms`)
+    }, this.limits.handshakeMs)
     let isSettled = false
     const settle = (): boolean => {
       if (isSettled) return false
@@ -285,19 +299,25 @@ class WsTransport extends SocketTransport implements Transport {
     signal.addEventListener('abort', abort)
     this.#cancelDials.add(stop)
     web.on('error', (error: NodeJS.ErrnoException) => {
-      if (reached === 'nobody') failed('peer_unreachable', 'gone', messageOf(error), error)
+      if (reached === 'none') failed('peer_unreachable', 'gone', messageOf(error), error)
       else if (reached === 'socket' && error.code !== 'ECONNRESET')
-        failed('peer_unproven', 'proof', messageOf(error), error)
+        failed('peer_unauthenticated', 'proof', messageOf(error), error)
       else {
         const key = `does it have ${this.#security === undefined ? 'a' : 'no'} fleet key?`
         const others = address.secure ? key : `does it speak wss or libp2p, or ${key}`
         const isHttp = error.message.endsWith(' 404')
-        const hint = isHttp ? 'is it the HTTP address of a node? `skein status` there has the one for peers' : others
-        failed('peer_refused', 'gone', `it refused the connection: ${messageOf(error)} (${hint})`, error)
+        const hint = isHttp
+          ? 'is it the HTTP address of a node? `skein status` on that node shows its peer address'
+          : others
+        failed('peer_rejected', 'gone', `the peer rejected the connection: ${messageOf(error)} (${hint})`, error)
       }
     })
     web.on('close', () =>
-      failed('peer_refused', 'gone', 'it closed the connection during setup (does it have another fleet key?)'),
+      failed(
+        'peer_rejected',
+        'gone',
+        'the peer closed the connection during setup (does it use a different fleet key?)',
+      ),
     )
     web.on('open', () => {
       const established = (result: Established): void => {
@@ -307,7 +327,7 @@ class WsTransport extends SocketTransport implements Transport {
         this.#start(web, socket, 'dialler', text, result, opened)
         resolve()
       }
-      this.#establish(web, socket, 'dialler', established, (reason) => failed('peer_unproven', 'proof', reason))
+      this.#establish(web, socket, 'dialler', established, (reason) => failed('peer_unauthenticated', 'proof', reason))
     })
   }
 
@@ -317,10 +337,10 @@ class WsTransport extends SocketTransport implements Transport {
     socket: Socket,
     role: 'dialler' | 'listener',
     established: (result: Established) => void,
-    refused: (reason: string) => void,
+    onRejected: (reason: string) => void,
   ): void {
     if (this.#security === undefined) established({ node: undefined, seals: undefined })
-    else proveOverWs(web, socket, role, this.#security, established, refused)
+    else proveOverWs(web, socket, role, this.#security, established, onRejected)
   }
 
   #start(
@@ -343,7 +363,7 @@ class WsTransport extends SocketTransport implements Transport {
 
   protected async end(): Promise<void> {
     for (const stop of this.#cancelDials) stop()
-    this.incoming.closeStrangers()
+    this.incoming.closeUnauthenticated()
     const servers = [...this.#servers].map((server) => new Promise<void>((resolve) => server.close(() => resolve())))
     await this.connections.close()
     await Promise.all(servers)
@@ -363,7 +383,8 @@ function remoteOf({ remoteAddress = '', remotePort = 0 }: Socket): string {
 }
 
 function messageOf(error: Error): string {
-  // If a name has several addresses, each has its own error, and the AggregateError has no message.
+  // If a host name resolves to several IP addresses, a failed connect throws an AggregateError without a message. Use
+  // the message of its first inner error.
   const inner = error instanceof AggregateError ? (error.errors as readonly Error[])[0] : undefined
   return (inner ?? error).message
 }

@@ -1,18 +1,18 @@
 /** The frames with which nodes read and write the objects of a node-hosted arbiter. */
 import { limits } from '../base/limits.ts'
-import { bool, frameOf, textPart, uint, type FrameCodecs } from './fields.ts'
+import { bool, frameOf, textPart, uint, type FrameCodecs } from './frame-fields.ts'
 
 const key = textPart(limits.arbiterKeyBytes, 'bytes of a key')
 const value = textPart(limits.arbiterValueBytes, 'bytes of a value')
 const version = textPart(limits.arbiterKeyBytes, 'bytes of a version')
 
-export const arbiterFrames: FrameCodecs<'arbiter-ask' | 'arbiter-answer'> = {
-  'arbiter-ask': frameOf('arbiter-ask', 0x2b, { seq: uint, isWrite: bool, key, value, version }),
-  'arbiter-answer': frameOf('arbiter-answer', 0x2c, {
+export const arbiterFrames: FrameCodecs<'arbiter-request' | 'arbiter-response'> = {
+  'arbiter-request': frameOf('arbiter-request', 0x2b, { seq: uint, isWrite: bool, key, value, version }),
+  'arbiter-response': frameOf('arbiter-response', 0x2c, {
     seq: uint,
-    isDone: bool,
+    ok: bool,
     value,
     version,
-    refusal: textPart(limits.refusalBytes, 'bytes of a reason'),
+    rejection: textPart(limits.rejectReasonBytes, 'bytes of a reason'),
   }),
 }

@@ -1,15 +1,15 @@
 import { deflateRawSync } from 'node:zlib'
 import { unpackMultiple } from 'msgpackr'
 import { describe, expect, test } from 'vitest'
-import { binaryString, fromHex, toHex } from '../base/bytes.ts'
+import { binaryString, fromHex, toHex } from '../base/encoding/bytes.ts'
 import { limits } from '../base/limits.ts'
-import { Writer } from '../base/msgpack.ts'
+import { Writer } from '../base/encoding/msgpack.ts'
 import { prng } from '../base/prng.ts'
-import { originId, type OriginId } from '../crdt/dot.ts'
+import { originId, type OriginId } from '../crdt/version-vector.ts'
 import { decodePacket, encodePacket, encodePackets, frameCodecs, protocol } from './codec.ts'
-import type { Frame, NodeId } from './frame.ts'
+import type { Frame, NodeId } from './frame-types.ts'
 import { anyFrame, framesOfKind } from '../../test/support/wire/frames.test-kit.ts'
-import { originHashHex, originHash, spaceIdOf } from './names.ts'
+import { originHashHex, originHash, spaceIdOf } from './short-ids.ts'
 import { fc } from '../../test/support/fast-check.ts'
 
 const space = spaceIdOf('tasks', 1)
@@ -137,7 +137,7 @@ describe('a packet', () => {
     expect(decodePacket(packet)).toEqual({ frames: [nack], fault: undefined })
   })
 
-  test('is refused if it is too long or has too many frames', () => {
+  test('is rejected if it is too long or has too many frames', () => {
     expect(faultOf(new Uint8Array(limits.packetBytes + 1))).toBe('too_large')
     const nack: Frame = { kind: 'nack', seq: 1 }
     const many = Array.from({ length: limits.packetFrames + 1 }, () => nack)
@@ -149,7 +149,7 @@ describe('a packet', () => {
 
   test('is closed when the next frame does not fit', () => {
     const cells = (seq: number): Frame => ({
-      kind: 'tree-cells',
+      kind: 'snapshot-chunk',
       space,
       session: 1,
       seq,
@@ -179,7 +179,7 @@ describe('a hello of another major version', () => {
   })
 })
 
-describe('frames that are not in canonical form are refused', () => {
+describe('frames that are not in canonical form are rejected', () => {
   const table = (...origins: string[]): Uint8Array => fromHex(`0123456701234567${origins.join('')}`)
   const [a, b] = ['a'.repeat(32), 'b'.repeat(32)]
   const body = new Uint8Array(3)
@@ -210,8 +210,8 @@ describe('frames that are not in canonical form are refused', () => {
     ['a varint beyond all sequences', short(1, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x7f)],
     ['a varint without an end', short(1, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80)],
     ['a short origin beyond 32 bits', short(0x80, 0x80, 0x80, 0x80, 0x20, 1)],
-    ['a greeting without a count', [0x18, new Uint8Array(25)]],
-    ['a greeting whose count has leading zeros', [0x18, new Uint8Array(27)]],
+    ['a digest without a count', [0x18, new Uint8Array(25)]],
+    ['a digest whose count has leading zeros', [0x18, new Uint8Array(27)]],
     ['a member that is named as its own accuser', [0x08, 1, [new Uint8Array(16), '', 0, 0, '', 0]]],
     ['a member in an unknown state', [0x08, 1, [new Uint8Array(8), '', 0, 4, '', 0]]],
     ['an incomplete statement', [0x08, 1, [new Uint8Array(8)]]],
@@ -243,7 +243,7 @@ describe('frames that are not in canonical form are refused', () => {
 
   test.each<[title: string, frame: unknown[]]>([
     ['an address', [0x0a, 1, new Uint8Array(8), 'x'.repeat(limits.addressBytes + 1), []]],
-    ['a reason', [0x01, '', 'x'.repeat(limits.refusalBytes + 1)]],
+    ['a reason', [0x01, '', 'x'.repeat(limits.rejectReasonBytes + 1)]],
     ['a space name', [0x02, ['x'.repeat(limits.spaceNameBytes + 1), 1]]],
     ['a table', [0x11, new Uint8Array(8 + 16 * (limits.frameOrigins + 1)), []]],
     ['leaf sums', [0x20, table(), [], new Uint8Array(0), 1, new Uint8Array(limits.leafSumBytes + 8), '']],
@@ -272,21 +272,21 @@ describe('[P5] a false count allocates nothing', () => {
 describe('bytes', () => {
   const [origin] = originsOf(1) as [OriginId]
 
-  test('[P6] of a greeting: at most 32 up to a million siblings', () => {
-    const greeting = (count: number): number =>
+  test('[P6] of a digest: at most 32 up to a million siblings', () => {
+    const digest = (count: number): number =>
       encodePacket([
         {
-          kind: 'greeting',
+          kind: 'digest',
           space,
           context: new Uint8Array(8),
           root: new Uint8Array(8),
           count,
           durable: true,
           catchingUp: true,
-          answer: true,
+          wantsReply: true,
         },
       ]).length
-    expect([0, 255, 65_535, 1_000_000, 16_777_215, 2 ** 53 - 1].map(greeting)).toEqual([30, 30, 31, 32, 32, 36])
+    expect([0, 255, 65_535, 1_000_000, 16_777_215, 2 ** 53 - 1].map(digest)).toEqual([30, 30, 31, 32, 32, 36])
   })
 
   test('[P6] of a single pushed delta: at most 40 more than its body', () => {
@@ -313,8 +313,8 @@ describe('bytes', () => {
       const full = origins.map((name, at) => ({ origin: name, seq: seqs[at] as number }))
       const bytes = (frame: Frame): number => encodePacket([frame]).length / count
       return [
-        bytes({ kind: 'vector', space, entries: short, form: 'short', answer: true }),
-        bytes({ kind: 'vector', space, entries: full, form: 'full', answer: true }),
+        bytes({ kind: 'vector', space, entries: short, form: 'short', wantsReply: true }),
+        bytes({ kind: 'vector', space, entries: full, form: 'full', wantsReply: true }),
       ].map((each) => Number(each.toFixed(1)))
     })
     expect(sizes).toEqual([
@@ -326,7 +326,7 @@ describe('bytes', () => {
   })
 })
 
-describe('packing', () => {
+describe('compression', () => {
   const text = (seq: number): Uint8Array =>
     Uint8Array.from(`{"key":"task-${seq}","status":"doing"}`, (c) => c.charCodeAt(0))
   const deltas: Frame = {
@@ -342,50 +342,50 @@ describe('packing', () => {
 
   test('makes a packet smaller, and every receiver accepts it', () => {
     const plain = encodePacket([deltas])
-    const packed = encodePacket([deltas], { packed: true })
-    expect(packed.length).toBeLessThan(plain.length / 3)
-    expect(decodePacket(packed)).toEqual({ frames: [deltas], fault: undefined })
+    const compressed = encodePacket([deltas], { compressed: true })
+    expect(compressed.length).toBeLessThan(plain.length / 3)
+    expect(decodePacket(compressed)).toEqual({ frames: [deltas], fault: undefined })
   })
 
   test('leaves packets unchanged that are small or do not compress', () => {
     const small: Frame[] = [{ kind: 'nack', seq: 1 }]
-    expect(encodePacket(small, { packed: true })).toEqual(encodePacket(small))
+    expect(encodePacket(small, { compressed: true })).toEqual(encodePacket(small))
     const chance = prng(9)
     const noise = Uint8Array.from({ length: 5000 }, () => chance.below(256))
-    const cells: Frame[] = [{ kind: 'tree-cells', space, session: 1, seq: 1, cells: noise, last: true }]
-    expect(encodePacket(cells, { packed: true })).toEqual(encodePacket(cells))
-    // A packet that compresses too well would be refused as a bomb, so it is sent uncompressed.
+    const cells: Frame[] = [{ kind: 'snapshot-chunk', space, session: 1, seq: 1, cells: noise, last: true }]
+    expect(encodePacket(cells, { compressed: true })).toEqual(encodePacket(cells))
+    // A packet that compresses too well would be rejected as a bomb, so it is sent uncompressed.
     const zeros: Frame[] = [
-      { kind: 'tree-cells', space, session: 1, seq: 1, cells: new Uint8Array(900_000), last: true },
+      { kind: 'snapshot-chunk', space, session: 1, seq: 1, cells: new Uint8Array(900_000), last: true },
     ]
-    expect(encodePacket(zeros, { packed: true })).toEqual(encodePacket(zeros))
+    expect(encodePacket(zeros, { compressed: true })).toEqual(encodePacket(zeros))
   })
 
-  test('[P5] a decompression bomb is refused before it is decompressed', () => {
+  test('[P5] a decompression bomb is rejected before it is decompressed', () => {
     expect(faultOf(envelope(new Uint8Array(limits.packetBytes + 1)))).toBe('too_large')
     expect(faultOf(envelope(new Uint8Array(1_000_000)))).toBe('too_large')
     // This one states a smaller size than it has.
     expect(faultOf(envelope(new Uint8Array(1_000_000), 1000))).toBe('malformed')
   })
 
-  test('an envelope is refused if its size is wrong, or if it is truncated, corrupt, nested or followed by bytes', () => {
+  test('a compressed packet is rejected if its size is wrong, or if it is truncated, corrupt, nested or followed by bytes', () => {
     const plain = encodePacket([deltas])
-    const packed = encodePacket([deltas], { packed: true })
+    const compressed = encodePacket([deltas], { compressed: true })
     expect(faultOf(envelope(plain, plain.length + 1))).toBe('malformed')
     expect(faultOf(envelope(plain, plain.length, deflateRawSync(plain).subarray(0, 200)))).toBe('malformed')
     expect(faultOf(envelope(plain, plain.length, new Uint8Array(200).fill(0xff)))).toBe('malformed')
-    expect(faultOf(envelope(packed))).toBe('malformed')
-    expect(faultOf(Uint8Array.of(...packed, ...encodePacket([{ kind: 'nack', seq: 1 }])))).toBe('malformed')
-    for (let end = 1; end < packed.length; end += 7) expect(faultOf(packed.slice(0, end))).toBe('malformed')
+    expect(faultOf(envelope(compressed))).toBe('malformed')
+    expect(faultOf(Uint8Array.of(...compressed, ...encodePacket([{ kind: 'nack', seq: 1 }])))).toBe('malformed')
+    for (let end = 1; end < compressed.length; end += 7) expect(faultOf(compressed.slice(0, end))).toBe('malformed')
   })
 })
 
 test('frames decoded from a Buffer contain no Buffer', () => {
-  const cells: Frame = { kind: 'tree-cells', space, session: 1, seq: 1, cells: new Uint8Array(5), last: true }
+  const cells: Frame = { kind: 'snapshot-chunk', space, session: 1, seq: 1, cells: new Uint8Array(5), last: true }
   expect(decodePacket(Buffer.from(encodePacket([cells]))).frames).toEqual([cells])
 })
 
-describe('names', () => {
+describe('short ids', () => {
   test('of spaces depend on name and generation', () => {
     expect(spaceIdOf('tasks', 1)).toMatch(/^[0-9a-f]{16}$/)
     const names = [spaceIdOf('tasks', 1), spaceIdOf('tasks', 2), spaceIdOf('task', 1), spaceIdOf('', 0)]

@@ -6,20 +6,20 @@
  * MessagePack headers before its fields are read, so kinds and fields of a later minor version are skipped.
  */
 import { assert } from '../base/assert.ts'
-import { concatBytes } from '../base/bytes.ts'
+import { concatBytes } from '../base/encoding/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
-import { Reader, Writer, skipValue } from '../base/msgpack.ts'
-import { deltaFrames } from './delta-frames.ts'
-import { compressPacket, envelopeCode, decompressPacket } from './envelope.ts'
-import { bounded, type FrameCodec, type FrameCodecs } from './fields.ts'
-import type { Frame } from './frame.ts'
-import { compactEncodingMinor, deletionMinor, memberFrames, protocol } from './member-frames.ts'
+import { Reader, Writer, skipValue } from '../base/encoding/msgpack.ts'
+import { deltaFrames } from './broadcast-frames.ts'
+import { compressPacket, compressedCode, decompressPacket } from './compression.ts'
+import { bounded, type FrameCodec, type FrameCodecs } from './frame-fields.ts'
+import type { Frame } from './frame-types.ts'
+import { compactEncodingMinor, deletionMinor, memberFrames, protocol } from './hello-and-membership-frames.ts'
 import { arbiterFrames } from './arbiter-frames.ts'
 import { presenceFrames } from './presence-frames.ts'
 import { syncFrames } from './sync-frames.ts'
 
-/** Why the rest of a packet was not read. It counts against the sender. */
+/** The reason why the rest of a packet could not be decoded. The sender is held responsible for it. */
 interface WireFault {
   readonly code: 'malformed' | 'too_large'
   readonly message: string
@@ -28,12 +28,15 @@ interface WireFault {
 }
 
 interface DecodedPacket {
-  /** The frames before the fault. Their byte fields are views of the packet: copy what must outlive it. */
+  /**
+   * The frames that were decoded before any fault. Their byte fields are views into the packet, so copy any that must
+   * be kept longer than the packet.
+   */
   readonly frames: readonly Frame[]
   readonly fault: WireFault | undefined
 }
 
-export { compactEncodingMinor as briefMinor, deletionMinor, protocol }
+export { compactEncodingMinor, deletionMinor, protocol }
 
 export const frameCodecs: FrameCodecs<Frame['kind']> = {
   ...memberFrames,
@@ -48,7 +51,7 @@ const byCode: readonly (FrameCodec<Frame> | undefined)[] = tableOf(Object.values
 function tableOf(codecs: readonly FrameCodec<Frame>[]): (FrameCodec<Frame> | undefined)[] {
   const table: (FrameCodec<Frame> | undefined)[] = Array.from({ length: 64 })
   for (const codec of codecs) {
-    assert(codec.code < envelopeCode && table[codec.code] === undefined, 'each kind of frame has a different code')
+    assert(codec.code < compressedCode && table[codec.code] === undefined, 'each kind of frame has a different code')
     table[codec.code] = codec
   }
   return table
@@ -64,8 +67,8 @@ export function encodeFrame(into: Writer, frame: Frame): void {
 }
 
 interface PacketOptions {
-  /** Compress large packets. For links where bandwidth is more expensive than processor time (docs/internals/decisions/packing.md). */
-  readonly packed?: boolean
+  /** Compress large packets. For links where bandwidth is more expensive than processor time (docs/internals/decisions/compression.md). */
+  readonly compressed?: boolean
 }
 
 /** Encodes frames that fit into one packet. */
@@ -78,14 +81,14 @@ export function encodePacket(frames: readonly Frame[], options: PacketOptions = 
 /** Encodes frames into as many packets as needed. A single frame must fit into one packet. */
 export function encodePackets(frames: readonly Frame[], options: PacketOptions = {}): Uint8Array[] {
   const [only] = frames
-  if (frames.length === 1 && only !== undefined && options.packed !== true) return [frameToBytes(only)]
+  if (frames.length === 1 && only !== undefined && options.compressed !== true) return [frameToBytes(only)]
   const packets: Uint8Array[] = []
   let pieces: Uint8Array[] = []
   let size = 0
   const close = (): void => {
     if (pieces.length === 0) return
     const plain = concatBytes(pieces)
-    packets.push(options.packed === true ? compressPacket(plain) : plain)
+    packets.push(options.compressed === true ? compressPacket(plain) : plain)
     pieces = []
     size = 0
   }
@@ -109,8 +112,8 @@ function frameToBytes(frame: Frame): Uint8Array {
 
 /**
  * Decodes a packet, and never throws. The frames refer to the packet's bytes, so the caller must not modify it
- * afterwards. Decoding stops after a hello of another major version, in which the following frames may have a different
- * meaning.
+ * afterwards. Decoding stops after a `hello` frame that announces another major protocol version, because the frames
+ * after it may have a different meaning.
  */
 export function decodePacket(packet: Uint8Array): DecodedPacket {
   const frames: Frame[] = []
@@ -134,10 +137,13 @@ export function decodePacket(packet: Uint8Array): DecodedPacket {
   }
 }
 
-/** Decodes one frame. The reader ends with the frame, so a missing field fails. */
+/**
+ * Decodes one frame, or returns undefined if its kind is unknown. `reader` must end where the frame ends, so that a
+ * missing field is an error instead of a read from the next frame.
+ */
 function decodeFrame(reader: Reader): Frame | undefined {
   reader.array()
   const code = reader.uint()
-  if (code === envelopeCode) reader.fail('an envelope inside a packet')
+  if (code === compressedCode) reader.fail('compressed packet nested in a packet')
   return byCode[code]?.read(reader)
 }

@@ -1,10 +1,10 @@
 /** The codec of the presence frame, which lists the agents present in a space. Presence is never stored. */
 import { assert } from '../base/assert.ts'
 import { limits } from '../base/limits.ts'
-import { decodeValue } from '../base/msgpack.ts'
-import { bounded, frameOf, listPart, nodeId, recordPart, spaceId, textPart, uint } from './fields.ts'
-import type { FrameCodecs, Part } from './fields.ts'
-import type { PresenceUpdate } from './frame.ts'
+import { decodeValue } from '../base/encoding/msgpack.ts'
+import { bounded, frameOf, listPart, nodeId, recordPart, spaceId, textPart, uint } from './frame-fields.ts'
+import type { FrameCodecs, Part } from './frame-fields.ts'
+import type { PresenceUpdate } from './frame-types.ts'
 
 const leftMs: Part<number> = { ...uint, read: (reader) => reader.uint(limits.presenceMs) }
 
@@ -34,6 +34,6 @@ const update = recordPart<PresenceUpdate>({
 export const presenceFrames: FrameCodecs<'presence'> = {
   presence: frameOf('presence', 0x2a, {
     space: spaceId,
-    statements: listPart(update, limits.framePresences, 'statements'),
+    updates: listPart(update, limits.framePresences, 'updates'),
   }),
 }

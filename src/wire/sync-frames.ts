@@ -3,11 +3,11 @@
  * for budget rights.
  */
 import { assert } from '../base/assert.ts'
-import { hexOfWord, idText } from '../base/bytes.ts'
+import { hexOfWord, idText } from '../base/encoding/bytes.ts'
 import { limits } from '../base/limits.ts'
-import type { Reader, Writer } from '../base/msgpack.ts'
-import { linkBytes } from '../crdt/delta.ts'
-import type { Dot, OriginId } from '../crdt/dot.ts'
+import type { Reader, Writer } from '../base/encoding/msgpack.ts'
+import { chainHashBytes } from '../crdt/delta.ts'
+import type { Dot, OriginId } from '../crdt/version-vector.ts'
 import {
   bounded,
   byOrigin,
@@ -33,11 +33,14 @@ import {
   writeSeqs,
   writeTable,
   writeVarint,
-} from './fields.ts'
-import type { FrameCodecs } from './fields.ts'
-import type { ChainHead, Fork, Head, ChainHashRun, SpaceId, VectorEntry } from './frame.ts'
+} from './frame-fields.ts'
+import type { FrameCodecs } from './frame-fields.ts'
+import type { ChainHead, Fork, Head, ChainHashRun, SpaceId, VectorEntry } from './frame-types.ts'
 
-/** The size of a digest's space, context, root and flags. The count follows, in as many bytes as it needs. */
+/**
+ * The size of the fixed part of a `digest` frame: the fields `space`, `context` and `root`, and the flags. `count`
+ * follows, in as many bytes as it needs.
+ */
 const digestHeaderBytes = 3 * idBytes + 1
 
 /** Writes a number big-endian, without leading zero bytes. */
@@ -52,7 +55,10 @@ function shortestLength(value: number): number {
   return length
 }
 
-/** Writes one byte string of varints: for each entry the gap to the previous origin, then the sequence. */
+/**
+ * Writes the short form of a version vector, as one byte string of varints. The entries are sorted by origin hash. Each
+ * is written as the difference from the previous hash, followed by the sequence number.
+ */
 function writeShortEntries(writer: Writer, entries: readonly VectorEntry[]): void {
   assert(entries.length <= limits.frameOrigins, 'a frame names no more origins than the limit')
   const sorted = entries
@@ -90,7 +96,7 @@ function readShortEntries(reader: Reader): VectorEntry[] {
   return entries
 }
 
-/** Writes the chain hashes of the heads as one byte string. */
+/** Writes the chain hash of each origin's last delta, concatenated in one byte string. */
 function writeChains(writer: Writer, heads: readonly ChainHead[]): void {
   writer.binHeader(chainBytes * heads.length)
   for (const { chain } of heads) {
@@ -104,7 +110,10 @@ function readChains<D extends Dot>(reader: Reader, dots: readonly D[]): (D & { r
   return dots.map((dot, at) => ({ ...dot, chain: chains.subarray(chainBytes * at, chainBytes * (at + 1)) }))
 }
 
-/** Writes the forks of the heads: [index of the head, seq, at, chain hash, …]. */
+/**
+ * Writes the forks of those origins in `heads` that have one, as a flat array: [index in `heads`, seq, at, chain hash,
+ * …].
+ */
 function writeForks(writer: Writer, heads: readonly ChainHead[]): void {
   const forked = [...heads.entries()].filter(([, { fork }]) => fork !== undefined)
   writer.array(4 * forked.length)
@@ -113,12 +122,13 @@ function writeForks(writer: Writer, heads: readonly ChainHead[]): void {
     writer.number(index)
     writer.number(seq)
     writer.number(at)
-    writeBytes(writer, link, linkBytes)
+    writeBytes(writer, link, chainHashBytes)
   }
 }
 
 /**
- * Reads an array of groups [index of the head, …], in ascending order of index. `read` consumes the rest of each group.
+ * Reads optional data about the elements of `heads`. The data is a flat array of groups of `items` values. Each group
+ * starts with an index into `heads`, in ascending order, and the callback `read` consumes the rest of the group.
  */
 function readPerHead<H>(
   reader: Reader,
@@ -127,12 +137,12 @@ function readPerHead<H>(
   read: (head: H, index: number) => void,
 ): void {
   const length = reader.array()
-  if (length % items !== 0) reader.fail('incomplete facts about a head')
+  if (length % items !== 0) reader.fail('incomplete data for a head')
   let next = 0
   for (let left = length; left > 0; left -= items) {
     const index = reader.uint()
     const head = heads[index]
-    if (head === undefined || index < next) return reader.fail('facts without a head')
+    if (head === undefined || index < next) return reader.fail('data without a head')
     next = index + 1
     read(head, index)
   }
@@ -143,18 +153,24 @@ function readForks<T extends ChainHead>(reader: Reader, heads: T[]): T[] {
     const seq = reader.uint()
     const at = reader.uint()
     if (seq < 1 || at < seq || at > head.seq) reader.fail('a fork out of range')
-    heads[index] = { ...head, fork: { seq, at, link: readBytes(reader, linkBytes) } }
+    heads[index] = { ...head, fork: { seq, at, link: readBytes(reader, chainHashBytes) } }
   })
   return heads
 }
 
-/** Writes [index of the head, from, chain hashes, …]. */
+/**
+ * Writes runs of consecutive chain hashes as a flat array: [index of the origin in `heads`, first sequence number,
+ * chain hashes, …].
+ */
 function writeChainHashRuns(writer: Writer, heads: readonly ChainHead[], runs: readonly ChainHashRun[]): void {
   const indexes = new Map(heads.map(({ origin }, index) => [origin, index]))
   writer.array(3 * runs.length)
   for (const { origin, from, links } of byOrigin(runs)) {
     const index = indexes.get(origin)
-    assert(index !== undefined && links.length % linkBytes === 0, 'links of a head, 8 bytes each')
+    assert(
+      index !== undefined && links.length % chainHashBytes === 0,
+      'chain hashes belong to a head and have 8 bytes each',
+    )
     writer.number(index)
     writer.number(from)
     writer.bin(links)
@@ -166,20 +182,25 @@ function readChainHashRuns(reader: Reader, heads: readonly ChainHead[]): ChainHa
   readPerHead(reader, heads, 3, ({ origin, seq }) => {
     const from = reader.uint()
     const links = reader.bin()
-    if (links.length % linkBytes !== 0) reader.fail('an incomplete link')
-    if (from < 1 || from + links.length / linkBytes > seq + 1) reader.fail('links after their head')
+    if (links.length % chainHashBytes !== 0) reader.fail('incomplete chain hash')
+    if (from < 1 || from + links.length / chainHashBytes > seq + 1) reader.fail('chain hashes beyond their head')
     runs.push({ origin, from, links })
   })
   return runs
 }
 
-/** Writes the chain hashes that precede the heads: [index of the head, chain hashes, …]. */
+/**
+ * Writes the chain hashes that precede each origin's last delta, as a flat array: [index in `heads`, chain hashes, …].
+ */
 function writeTrails(writer: Writer, heads: readonly Head[]): void {
   const trails = [...heads.entries()].filter(([, { links }]) => links !== undefined)
   writer.array(2 * trails.length)
   for (const [index, { seq, links }] of trails) {
     const { length } = links as Uint8Array
-    assert(length > 0 && length % linkBytes === 0 && length / linkBytes < seq, 'links before a head, 8 bytes each')
+    assert(
+      length > 0 && length % chainHashBytes === 0 && length / chainHashBytes < seq,
+      'chain hashes precede a head and have 8 bytes each',
+    )
     writer.number(index)
     writer.bin(links as Uint8Array)
   }
@@ -188,21 +209,22 @@ function writeTrails(writer: Writer, heads: readonly Head[]): void {
 function readTrails(reader: Reader, heads: Head[]): Head[] {
   readPerHead(reader, heads, 2, (head, index) => {
     const links = reader.bin()
-    if (links.length === 0 || links.length % linkBytes !== 0) reader.fail('an incomplete link')
-    if (links.length / linkBytes >= head.seq) reader.fail('links before the first delta')
+    if (links.length === 0 || links.length % chainHashBytes !== 0) reader.fail('incomplete chain hash')
+    if (links.length / chainHashBytes >= head.seq) reader.fail('chain hashes before the first delta')
     heads[index] = { ...head, links }
   })
   return heads
 }
 
 /**
- * Writes the heads of a snapshot as five fields:
- * - a sorted table of all origins that are heads or occur in a context,
- * - their sequences, or 0 for an origin that is not a head,
- * - the chain hashes of the heads,
- * - the times of the heads,
- * - for each head, in the given order, [index of the head, gap, sequence, …]: the dots in which its context differs
- *   from the previous one. The gap counts the origins of the table between this dot and the previous dot.
+ * Writes the heads of a snapshot, each of which describes the last delta of one origin. There are five fields:
+ * - a sorted table of all origins that have a head or occur in a causal context
+ * - their sequence numbers, or 0 for an origin without a head
+ * - the chain hashes of the heads
+ * - the times of the heads
+ * - for each head, in the given order, [index of the head, gap, sequence number, …]: the dots in which its causal
+ *   context differs from the previous head's. Each gap is the number of origins in the table to skip since the previous
+ *   dot.
  */
 function writeHeads(writer: Writer, space: SpaceId, heads: readonly Head[]): void {
   const sorted = byOrigin(heads)
@@ -238,7 +260,10 @@ function writeHeads(writer: Writer, space: SpaceId, heads: readonly Head[]): voi
   }
 }
 
-/** Returns the heads sorted by origin, and the order in which they were sent. */
+/**
+ * Reads what `writeHeads` wrote. `sorted` has the heads by origin, and `order` has their indexes in the order in which
+ * they were sent.
+ */
 function readHeads(reader: Reader): { space: SpaceId; sorted: Head[]; order: number[] } {
   const { space, origins } = readSortedTable(reader)
   const seqs = readSeqs(reader, origins.length, 0)
@@ -280,58 +305,58 @@ function readHeads(reader: Reader): { space: SpaceId; sorted: Head[]; order: num
 }
 
 export const syncFrames: FrameCodecs<
-  | 'greeting'
+  | 'digest'
   | 'vector'
   | 'stored'
-  | 'stored-ask'
+  | 'stored-request'
   | 'chains'
-  | 'tree-ask'
-  | 'tree-offer'
-  | 'tree-cells'
-  | 'tree-ack'
-  | 'rights-ask'
+  | 'snapshot-request'
+  | 'snapshot-begin'
+  | 'snapshot-chunk'
+  | 'snapshot-ack'
+  | 'rights-request'
 > = {
-  // A single byte string, because an idle fleet sends little else.
-  greeting: {
+  // A digest is packed into a single byte string to save bytes, because an idle fleet sends little else.
+  digest: {
     code: 0x18,
     fields: 1,
-    write(writer, { space, context, root, count, durable, catchingUp, answer }) {
-      assert(context.length === idBytes && root.length === idBytes, 'digests of a greeting have 8 bytes')
+    write(writer, { space, context, root, count, durable, catchingUp, wantsReply }) {
+      assert(context.length === idBytes && root.length === idBytes, 'the hashes of a digest have 8 bytes')
       writer.binHeader(digestHeaderBytes + shortestLength(count))
       writeHex(writer, space)
       writer.raw(context)
       writer.raw(root)
-      writeFlags(writer, durable, catchingUp, answer)
+      writeFlags(writer, durable, catchingUp, wantsReply)
       writeShortest(writer, count)
     },
     read(reader) {
       const bytes = reader.bin()
       const length = bytes.length - digestHeaderBytes
-      if (length < 1 || length > 7) reader.fail('a greeting of the wrong length')
+      if (length < 1 || length > 7) reader.fail('digest has the wrong length')
       const flags = bytes[digestHeaderBytes - 1] as number
       let count = 0
       for (let at = digestHeaderBytes; at < bytes.length; at++) count = count * 0x100 + (bytes[at] as number)
-      if (length > 1 && bytes[digestHeaderBytes] === 0) reader.fail('a number that is longer than needed')
-      if (count > Number.MAX_SAFE_INTEGER) reader.fail('a number out of range')
+      if (length > 1 && bytes[digestHeaderBytes] === 0) reader.fail('non-minimal number')
+      if (count > Number.MAX_SAFE_INTEGER) reader.fail('number out of range')
       return {
-        kind: 'greeting',
+        kind: 'digest',
         space: idText(bytes, 0, idBytes) as SpaceId,
         context: bytes.subarray(idBytes, 2 * idBytes),
         root: bytes.subarray(2 * idBytes, 3 * idBytes),
         count,
         durable: (flags & 1) !== 0,
         catchingUp: (flags & 2) !== 0,
-        answer: (flags & 4) !== 0,
+        wantsReply: (flags & 4) !== 0,
       }
     },
   },
   vector: {
     code: 0x19,
     fields: 3,
-    write(writer, { space, entries, form, answer }) {
+    write(writer, { space, entries, form, wantsReply }) {
       if (form === 'short') {
         writeTable(writer, space)
-        writeFlags(writer, answer, true)
+        writeFlags(writer, wantsReply, true)
         writeShortEntries(writer, entries)
         return
       }
@@ -341,48 +366,48 @@ export const syncFrames: FrameCodecs<
         space,
         sorted.map(({ origin }) => origin),
       )
-      writeFlags(writer, answer, false)
+      writeFlags(writer, wantsReply, false)
       writeSeqs(writer, sorted)
     },
     read(reader) {
       const { space, origins } = readSortedTable(reader)
       const flags = readFlags(reader)
-      const answer = (flags & 1) !== 0
+      const wantsReply = (flags & 1) !== 0
       if ((flags & 2) !== 0) {
         if (origins.length > 0) reader.fail('unused origins in the table')
-        return { kind: 'vector', space, entries: readShortEntries(reader), form: 'short', answer }
+        return { kind: 'vector', space, entries: readShortEntries(reader), form: 'short', wantsReply }
       }
       const seqs = readSeqs(reader, origins.length, 1)
       const entries = origins.map((origin, at) => ({ origin, seq: seqs[at] as number }))
-      return { kind: 'vector', space, entries, form: 'full', answer }
+      return { kind: 'vector', space, entries, form: 'full', wantsReply }
     },
   },
   stored: {
     code: 0x1a,
     fields: 2,
     write: (writer, { space, vector }) => writeDots(writer, space, vector),
-    // Sequence 0 withdraws an earlier report: the disk now has nothing from that origin.
+    // Sequence number 0 withdraws an earlier report: the disk now has nothing from that origin.
     read(reader) {
       const { space, dots } = readDots(reader, 0)
       return { kind: 'stored', space, vector: dots }
     },
   },
-  'stored-ask': {
+  'stored-request': {
     code: 0x29,
     fields: 2,
     write: (writer, { space, vector }) => writeDots(writer, space, vector),
     read(reader) {
       const { space, dots } = readDots(reader, 1)
-      return { kind: 'stored-ask', space, vector: dots }
+      return { kind: 'stored-request', space, vector: dots }
     },
   },
   chains: {
     code: 0x1b,
     fields: 6,
-    write(writer, { space, heads, links, answer }) {
+    write(writer, { space, heads, links, wantsReply }) {
       const sorted = byOrigin(heads)
       writeDots(writer, space, sorted)
-      writeFlags(writer, answer)
+      writeFlags(writer, wantsReply)
       writeChains(writer, sorted)
       writeForks(writer, sorted)
       writeChainHashRuns(writer, sorted, links)
@@ -391,10 +416,10 @@ export const syncFrames: FrameCodecs<
       const { space, dots } = readDots(reader, 1)
       const flags = readFlags(reader)
       const heads = readForks(reader, readChains(reader, dots))
-      return { kind: 'chains', space, heads, links: readChainHashRuns(reader, heads), answer: (flags & 1) !== 0 }
+      return { kind: 'chains', space, heads, links: readChainHashRuns(reader, heads), wantsReply: (flags & 1) !== 0 }
     },
   },
-  'tree-ask': {
+  'snapshot-request': {
     code: 0x20,
     fields: 6,
     write(writer, { space, session, vector, sums, after }) {
@@ -413,19 +438,19 @@ export const syncFrames: FrameCodecs<
       const sums = reader.bin()
       bounded(sums.length, limits.leafSumBytes, 'bytes of leaf sums')
       if (sums.length % 8 !== 0) reader.fail('an incomplete leaf sum')
-      return { kind: 'tree-ask', space, session, vector, sums, after: reader.string() }
+      return { kind: 'snapshot-request', space, session, vector, sums, after: reader.string() }
     },
   },
-  'tree-offer': {
+  'snapshot-begin': {
     code: 0x21,
     fields: 11,
-    write(writer, { space, session, heads, buckets, count, root }) {
+    write(writer, { space, session, heads, ranges, count, root }) {
       writeHeads(writer, space, heads)
       writeForks(writer, byOrigin(heads))
       writeTrails(writer, byOrigin(heads))
       writer.number(session)
-      assert(8 * buckets.length <= limits.leafSumBytes / 8, 'a bit for each leaf at most')
-      writer.bin(buckets)
+      assert(8 * ranges.length <= limits.leafSumBytes / 8, 'a bit for each leaf at most')
+      writer.bin(ranges)
       writer.number(count)
       writeBytes(writer, root, chainBytes)
     },
@@ -434,22 +459,28 @@ export const syncFrames: FrameCodecs<
       const complete = readTrails(reader, readForks(reader, sorted))
       const heads = order.map((at) => complete[at] as Head)
       const session = reader.uint()
-      const buckets = reader.bin()
-      bounded(8 * buckets.length, limits.leafSumBytes / 8, 'buckets')
+      const ranges = reader.bin()
+      bounded(8 * ranges.length, limits.leafSumBytes / 8, 'leaf ranges')
       return {
-        kind: 'tree-offer',
+        kind: 'snapshot-begin',
         space,
         session,
         heads,
-        buckets,
+        ranges,
         count: reader.uint(),
         root: readBytes(reader, chainBytes),
       }
     },
   },
-  'tree-cells': frameOf('tree-cells', 0x22, { space: spaceId, last: bool, session: uint, seq: uint, cells: bin }),
-  'tree-ack': frameOf('tree-ack', 0x23, { space: spaceId, stop: bool, session: uint, seq: uint }),
-  'rights-ask': {
+  'snapshot-chunk': frameOf('snapshot-chunk', 0x22, {
+    space: spaceId,
+    last: bool,
+    session: uint,
+    seq: uint,
+    cells: bin,
+  }),
+  'snapshot-ack': frameOf('snapshot-ack', 0x23, { space: spaceId, stop: bool, session: uint, seq: uint }),
+  'rights-request': {
     code: 0x28,
     fields: 3,
     write(writer, { space, key, to, amount }) {
@@ -460,8 +491,8 @@ export const syncFrames: FrameCodecs<
     read(reader) {
       const { space, origins } = readTable(reader)
       const [to] = origins
-      if (to === undefined || origins.length > 1) return reader.fail('one origin was expected')
-      return { kind: 'rights-ask', space, key: reader.string(), to, amount: reader.uint() }
+      if (to === undefined || origins.length > 1) return reader.fail('expected one origin')
+      return { kind: 'rights-request', space, key: reader.string(), to, amount: reader.uint() }
     },
   },
 }

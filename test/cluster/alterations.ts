@@ -1,6 +1,5 @@
 /**
- * Changes of the source with which a node can be started: a later version of it, or a planted fault that the checks
- * must find.
+ * Source patches with which a node can be started: a later version, or an injected bug that the checker must detect.
  */
 export interface Edit {
   readonly file: string
@@ -17,7 +16,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
   'later-version': {
     says: 'speaks a later minor version: every packet has an additional frame that other nodes do not know',
     edits: [
-      { file: 'src/wire/member-frames.ts', from: 'major: 1, minor: 2 }', to: 'major: 1, minor: 3 }' },
+      { file: 'src/wire/hello-and-membership-frames.ts', from: 'major: 1, minor: 2 }', to: 'major: 1, minor: 3 }' },
       {
         file: 'src/node/machine/links.ts',
         from: "this.outputs.push({ kind: 'send', link, bytes })",
@@ -25,8 +24,8 @@ export const alterations: Readonly<Record<string, Alteration>> = {
       },
       {
         file: 'src/node/machine/links.ts',
-        from: "import type { Frame, Hello, NodeId, SpaceId } from '../../wire/frame.ts'",
-        to: "import { withUnknownFrame } from '../../../packages/testing/sim/packets.ts'\nimport type { Frame, Hello, NodeId, SpaceId } from '../../wire/frame.ts'",
+        from: "import type { Frame, Hello, NodeId, SpaceId } from '../../wire/frame-types.ts'",
+        to: "import { withUnknownFrame } from '../../../packages/testing/sim/describe-packets.ts'\nimport type { Frame, Hello, NodeId, SpaceId } from '../../wire/frame-types.ts'",
       },
     ],
   },
@@ -34,12 +33,12 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     says: 'acknowledges writes before they are stored, with a slow store',
     edits: [
       {
-        file: 'src/node/storage/commits.ts',
+        file: 'src/node/driver/group-commit.ts',
         from: 'if (batch <= this.#stored) return Promise.resolve()',
         to: 'if (batch >= 0) { this.kick(); return Promise.resolve() }',
       },
       {
-        file: 'src/node/storage/commits.ts',
+        file: 'src/node/driver/group-commit.ts',
         from: '        await this.#store.write(batch, durability)\n',
         to: '        await new Promise((resolve) => setTimeout(resolve, 1500))\n        await this.#store.write(batch, durability)\n',
       },
@@ -79,7 +78,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     says: 'forgets its answers, and applies a write twice if its answer was lost',
     edits: [
       {
-        file: 'src/service/sessions.ts',
+        file: 'src/service/dedup/sessions.ts',
         from: 'const retained = this.#rows.get(rowOf(number))?.get(number)',
         to: 'const retained = undefined as RetainedResponse | undefined',
       },

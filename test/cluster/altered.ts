@@ -1,6 +1,6 @@
 /**
  * Loaded into a node before its own code (`--import`). It changes the text of one source file while the node reads it,
- * and nothing on disk. So a fleet can contain nodes of a later version, or with a planted fault, without a second copy
+ * and nothing on disk. So a fleet can contain nodes of a later version, or with an injected bug, without a second copy
  * of the code. TEST_ALTERATION names the change.
  */
 import { registerHooks } from 'node:module'

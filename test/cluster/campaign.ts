@@ -1,16 +1,16 @@
 /**
- * One campaign: clients run while faults happen. Then all faults end, every node is read, and the checker judges the
- * history.
+ * One campaign: clients run while faults are injected. Then all faults heal, every node is read, and the checker
+ * verifies the history.
  */
 import { join } from 'node:path'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { prng } from '../../src/base/prng.ts'
 import { check, type Anomaly } from './checker.ts'
-import { Cluster, type Spoken, type Way } from './cluster.ts'
-import { Nemesis, mostAstrayMs, plan, type Planned } from './faults.ts'
+import { Cluster, type TransportKind, type NetworkKind } from './cluster.ts'
+import { Nemesis, maxSkewMs, plan, type Planned } from './faults.ts'
 import { History } from './history.ts'
-import { Resident } from './long-lived-clients.ts'
+import { LongLivedClient } from './long-lived-clients.ts'
 import { Client, budgets, readAll, type Shared } from './workload.ts'
 
 export interface CampaignSettings {
@@ -19,13 +19,13 @@ export interface CampaignSettings {
   readonly lengthMs: number
   readonly home: string
   readonly alteration?: string | undefined
-  readonly way?: Way
-  readonly transport?: Spoken
+  readonly way?: NetworkKind
+  readonly transport?: TransportKind
 }
 
 export interface Campaign {
   readonly anomalies: readonly Anomaly[]
-  /** Problems that are not in the history: nodes that ended, or that did not become equal. */
+  /** Problems that the history does not show: nodes that exited, or that did not converge. */
   readonly problems: readonly string[]
   readonly figures: Readonly<Record<string, number>>
   readonly planned: readonly Planned[]
@@ -69,7 +69,7 @@ export async function campaign({
   const nemesis = new Nemesis(cluster, history)
   const figures: Record<string, number> = {}
   let isOver = false
-  let residents: readonly Resident[] = []
+  let residents: readonly LongLivedClient[] = []
   let work: readonly Promise<unknown>[] = []
   try {
     await Promise.all(cluster.members.map(({ index }) => cluster.start(index)))
@@ -77,7 +77,7 @@ export async function campaign({
       for (const key of budgets) await reader.do({ f: 'grant', key, amount: 20 }, { node })
     }
     residents = await Promise.all(
-      cluster.members.map((member) => Resident.open(member, history, chance.fork(200 + member.index), shared)),
+      cluster.members.map((member) => LongLivedClient.open(member, history, chance.fork(200 + member.index), shared)),
     )
     const stays = residents.map((resident) => resident.run(() => isOver))
     work = [...clients.map((client) => client.run(() => isOver)), ...stays]
@@ -110,7 +110,7 @@ export async function campaign({
     history.close()
   }
   const { wallMovedMs } = history
-  const clocksApartMs = wallMovedMs + (withClocks ? 2 * mostAstrayMs : 0)
+  const clocksApartMs = wallMovedMs + (withClocks ? 2 * maxSkewMs : 0)
   const verdict = check(history.events, { nodes, spreadsWithinMs, clocksApartMs })
   figures['ms the wall clock moved'] = wallMovedMs
   for (const [name, number] of nemesis.figures) figures[`fault: ${name}`] = number

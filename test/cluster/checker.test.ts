@@ -1,5 +1,5 @@
 /**
- * Tests of the checker that judges the cluster runs: a correct history has no finding, and each kind of error is found
+ * Tests of the checker that verifies the cluster runs: a correct history has no finding, and each kind of error is found
  * under its name. `npm run test:suite -- cluster --plant …` does the same with real nodes.
  */
 import { expect, test } from 'vitest'
@@ -83,7 +83,7 @@ test('a correct history has no findings', () => {
   expect(figures).toMatchObject({ 'operations ok': 22, 'operations info': 3, 'operations fail': 1 })
 })
 
-test('finds an acknowledged element that is missing at the end, and elements that were never added or were refused', () => {
+test('finds an acknowledged element that is missing at the end, and elements that were never added or were rejected', () => {
   const end = (elements: readonly string[]): Line[] => [
     [900, 5, 0, 'ok', readSet, { elements }, final],
     [900, 5, 1, 'ok', readSet, { elements: ['a'] }, final],
@@ -94,7 +94,7 @@ test('finds an acknowledged element that is missing at the end, and elements tha
   expect(found([[10, 5, 0, 'ok', add('a')], [20, 5, 0, 'fail', add('z')], ...end(['a', 'z'])])).toEqual(['set'])
 })
 
-test('an operation without an answer may take effect at any time', () => {
+test('an operation without a response may take effect at any time', () => {
   const events: Event[] = [
     { type: 'invoke', id: 0, ms: 1, client: 'c0', node: 0, life: 1, work: add('a') },
     ...[0, 1].flatMap((node): Event[] => [
@@ -169,7 +169,7 @@ test('two holders at a time are accepted only during a fault', () => {
   expect(found([first, [200, 5, 0, 'ok', release('x', 1)], renewed, [600, 5, 1, 'ok', acquire('y'), held(2)]])).toEqual(
     [],
   )
-  // Both sides of a cut held the claim. The other holder won when they met, and released it.
+  // Both sides of a partition held the claim. The other holder won when they met, and released it.
   const rival: Line = [300, 5, 1, 'ok', acquire('z'), held(1)]
   expect(found([first, rival, [600, 5, 0, 'ok', acquire('y'), held(2)]])).toEqual([])
 })
@@ -224,11 +224,11 @@ test('finds an overspent budget, and one that lost a grant or a spending', () =>
   expect(found([[10, 5, 0, 'ok', readBudget, { granted: 5, spent: 5, overspent: 1 }]])).toEqual(['budget'])
 })
 
-test('finds a node that does not answer at the end', () => {
+test('finds a node that does not respond at the end', () => {
   expect(found([[900, 5, 0, 'ok', readSet, { elements: [] }, final]])).toEqual(['answers'])
 })
 
-test('every planted fault still matches one place in the source', () => {
+test('every injected bug still matches one place in the source', () => {
   for (const [name, { edits }] of Object.entries(alterations)) {
     for (const { file, from } of edits) {
       const text = readFileSync(new URL(`../../${file}`, import.meta.url), 'utf8')

@@ -1,7 +1,7 @@
 /**
- * Checks a history against the promises to clients. It imports nothing of the product. Each check is a function of the
- * operations, and returns a finding with the few operations that show it. An operation without a known outcome counts
- * as done or as not done, whichever excuses the observations.
+ * Checks a history against the guarantees to clients. It imports no product code. Each check is a function of the
+ * operations, and returns an anomaly with the few operations that demonstrate it. An operation with an unknown outcome
+ * counts as applied or not, whichever explains the observations.
  */
 import type { Event, Invoked, Result } from './history.ts'
 
@@ -34,9 +34,9 @@ export interface Anomaly {
 
 export interface CheckerSettings {
   readonly nodes: number
-  /** Without faults, all nodes show a write within this time. Cut links are dialled again by then. */
+  /** Without faults, all nodes show a write within this time. Partitioned links have been redialled by then. */
   readonly spreadsWithinMs: number
-  /** The most by which the wall clocks of nodes may differ. A claim may be over for another node earlier by as much. */
+  /** Maximum skew between the wall clocks of nodes. A claim may expire this much earlier on another node. */
   readonly clocksApartMs: number
 }
 
@@ -144,7 +144,7 @@ function sets(operations: readonly Operation[]): Anomaly[] {
   return found
 }
 
-/** A node shows an element as long as it runs, once it has shown it. Acknowledged elements are shown for ever. */
+/** A node shows an element as long as it runs, once it has shown it. Acknowledged elements are shown forever. */
 function shownSets(operations: readonly Operation[]): Anomaly[] {
   const found: Anomaly[] = []
   const adds = grouped(of(operations, 'add').filter(isOk), ({ work, node }) => `${work.key} ${node}`)
@@ -316,7 +316,7 @@ function calmOf(events: readonly Event[]): Span[] {
   return spans
 }
 
-/** The time in which an owner surely held a claim: from the answer, until the claim ends or is released. */
+/** The interval in which an owner certainly held a claim: from the response until the claim expires or is released. */
 interface Tenure {
   readonly one: Operation
   readonly owner: string
@@ -368,7 +368,10 @@ function holders(
   for (const key of new Set(of(operations, 'acquire').map(({ work }) => work.key))) {
     const tenures = tenuresOf(operations, key, clocksApartMs)
     const takers = of(operations, 'acquire', 'renew').filter((one) => one.work.key === key && mayBeDone(one))
-    /** Did another holder take the claim over when the two sides met, without either knowing of the other before? */
+    /**
+     * Reports whether another holder took over the claim when a partition healed, with neither having seen the other
+     * before.
+     */
     const isBeaten = (first: Tenure, byMs: number): boolean =>
       takers.some(
         (other) =>
@@ -380,7 +383,7 @@ function holders(
       )
     for (const first of tenures) {
       for (const second of tenures) {
-        // A holder that acquires its own claim again renews it, and takes it from nobody.
+        // A holder that acquires its own claim again renews it, and takes it from no other holder.
         if (second.owner === first.owner || !second.isNew || second.one.ms < first.one.ms) continue
         const isExcused = !isKnown(first.one, second.one) || isBeaten(first, second.one.endMs)
         if (second.one.endMs < first.toMs) {

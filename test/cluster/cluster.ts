@@ -5,7 +5,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { newFleetKey } from '../../src/node/security/fleet-key.ts'
 import type { Prng } from '../../src/base/prng.ts'
-import { canTellDiallers, processOf } from './dialler.ts'
+import { canIdentifyDiallers, processOf } from './dialler.ts'
 import { Member } from './member.ts'
 import { Namespaces } from './namespaces.ts'
 import type { Network } from './network.ts'
@@ -16,19 +16,19 @@ export interface Settings {
   readonly count: number
   readonly home: string
   readonly chance: Prng
-  /** The planted fault in every node. */
+  /** The injected bug in every node. */
   readonly alteration?: string | undefined
-  readonly way?: Way
-  readonly transport?: Spoken
+  readonly way?: NetworkKind
+  readonly transport?: TransportKind
   /** Wall clocks can be set. */
   readonly isAstray?: boolean
-  /** Further words for the `skein up` of each node. */
+  /** Extra arguments for each node's `skein up`. */
   readonly words?: (index: number) => readonly string[]
 }
 
-export type Way = 'proxies' | 'namespaces'
+export type NetworkKind = 'proxies' | 'namespaces'
 /** The transport between the nodes. */
-export type Spoken = 'ws' | 'libp2p'
+export type TransportKind = 'ws' | 'libp2p'
 
 /** Stands for the source of every connection on systems other than Linux. */
 const unknownDialler = -1
@@ -180,14 +180,14 @@ function multiaddressOf(address: string): string {
 async function proxied(members: readonly Member[], count: number, random: Prng): Promise<Proxies> {
   const proxies = new Proxies(
     (port, localPort) => {
-      if (!canTellDiallers) return unknownDialler
+      if (!canIdentifyDiallers) return unknownDialler
       const pids = members.map((member) => member.pid ?? -1)
       const pid = processOf(port, localPort, pids)
       return pid === undefined ? undefined : pids.indexOf(pid)
     },
     () => random.below(1_000_000) / 1_000_000,
   )
-  // A node tells only the address that it advertises, so the one it listens on is chosen here.
+  // A node reports only the address that it advertises, so its listen address is chosen here.
   for (let node = 0; node < count; node++) await proxies.open(node, await freePort())
   return proxies
 }

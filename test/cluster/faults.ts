@@ -18,7 +18,7 @@ export type Fault =
       readonly how: 'hold' | 'reset'
       readonly oneWay: boolean
     }
-  /** A link that comes and goes. */
+  /** A flapping link. */
   | {
       readonly kind: 'flap'
       readonly some: readonly number[]
@@ -29,7 +29,7 @@ export type Fault =
   /** Its wall clock jumps, and jumps back. */
   | { readonly kind: 'clock'; readonly node: number; readonly offsetMs: number }
   | { readonly kind: 'thin'; readonly node: number; readonly bytesPerSecond: number }
-  /** Cut off, then killed. Writes that are not on its disk survive only on peers that had received them. */
+  /** Partitioned, then killed. Writes that are not on its disk survive only on peers that had received them. */
   | {
       readonly kind: 'cut and kill'
       readonly node: number
@@ -43,11 +43,11 @@ export interface Planned {
   readonly fault: Fault
 }
 
-/** Long enough for cut links to be dialled again, and for some claims after that. */
+/** Long enough for partitioned links to be redialled, and for a few claims after that. */
 const calmMs = 38_000
 
-/** Less than the minute at which nodes refuse each other. */
-export const mostAstrayMs = 20_000
+/** Less than the minute at which nodes reject each other. */
+export const maxSkewMs = 20_000
 
 export function plan(chance: Prng, nodes: number, lengthMs: number, withClocks: boolean): Planned[] {
   const all = Array.from({ length: nodes }, (_, node) => node)
@@ -63,7 +63,7 @@ export function plan(chance: Prng, nodes: number, lengthMs: number, withClocks: 
 
 function draw(chance: Prng, all: readonly number[], withClocks: boolean): Fault {
   if (withClocks && chance.chance(0.2)) {
-    const offsetMs = chance.below(2 * mostAstrayMs) - mostAstrayMs
+    const offsetMs = chance.below(2 * maxSkewMs) - maxSkewMs
     return { kind: 'clock', node: chance.pick(all), offsetMs }
   }
   const node = chance.pick(all)
@@ -99,7 +99,7 @@ export class Nemesis {
   /** Faults that have begun and not ended, those of the network and others. */
   readonly #active = new Set<Fault>()
   readonly #network = new Set<Fault>()
-  /** Nodes that are down or stand still because of a fault. */
+  /** Nodes that are down or paused because of a fault. */
   readonly #busy = new Set<number>()
 
   constructor(cluster: Cluster, history: History) {
@@ -191,7 +191,7 @@ export class Nemesis {
     }
   }
 
-  /** The rules of all faults together: cuts over slowness. */
+  /** The combined link rules of all active faults. Partitions take precedence over slowness. */
   #weave(up: ReadonlySet<Fault>): void {
     const { network, members } = this.#cluster
     const nodes = members.map(({ index }) => index)

@@ -31,7 +31,7 @@ export interface Result {
   readonly fence?: number
   /** How long an acquired claim is held, from its invocation at the earliest. */
   readonly ttlMs?: number
-  /** The same by the wall clock of its node, only for people. */
+  /** The same by the wall clock of its node, for display only. */
   readonly until?: number
   readonly owner?: string | null
   readonly granted?: number
@@ -47,7 +47,7 @@ export interface Invoked {
   readonly ms: number
   readonly client: string
   readonly node: number
-  /** The number of the start of that node. */
+  /** How many times that node had been started. */
   readonly life: number
   /** A read after all faults have ended. */
   readonly final?: true
@@ -59,7 +59,7 @@ export interface Ended {
   readonly id: number
   readonly ms: number
   readonly result?: Result
-  /** Why not. */
+  /** The reason for the failure. */
   readonly why?: string
 }
 
@@ -79,7 +79,7 @@ export class History {
   readonly #file: number
   #next = 0
   #isClosed = false
-  /** The least and the most by which the wall clock of the machine was ahead of the monotonic one. */
+  /** The minimum and maximum offset of the machine's wall clock from the monotonic clock. */
   readonly #aheadMs = { least: Infinity, most: -Infinity }
 
   constructor(path: string) {

@@ -1,24 +1,24 @@
-/** One request to a node, and its outcome: an answer, certainly not received, or unknown. */
+/** One request to a node, and its outcome: a response, certainly not received, or unknown. */
 import { request, type Agent } from 'node:http'
 
-export type Asked =
+export type RequestOutcome =
   | { readonly kind: 'answer'; readonly status: number; readonly body: Readonly<Record<string, unknown>> }
   /** Nothing listened at the address, so it was not done and never will be. */
   | { readonly kind: 'refused' }
   /** It may have been done, or be done later. */
   | { readonly kind: 'lost'; readonly why: string }
 
-/** A node that nothing disturbs answers within this time, also on a busy host. During faults, requests are given up sooner. */
+/** An undisturbed node responds within this time, even on a busy host. During faults, requests time out sooner. */
 export const patienceMs = 30_000
 
-export interface Door {
+export interface HttpEndpoint {
   readonly socketPath?: string
   readonly port?: number
   readonly agent: Agent
 }
 
 export function ask(
-  door: Door,
+  endpoint: HttpEndpoint,
   method: string,
   path: string,
   {
@@ -30,13 +30,15 @@ export function ask(
     readonly headers?: Readonly<Record<string, string>>
     readonly timeoutMs?: number
   } = {},
-): Promise<Asked> {
+): Promise<RequestOutcome> {
   return new Promise((resolve) => {
     const text = body === undefined ? undefined : JSON.stringify(body)
     const asked = request(
       {
-        ...(door.socketPath === undefined ? { host: '127.0.0.1', port: door.port } : { socketPath: door.socketPath }),
-        agent: door.agent,
+        ...(endpoint.socketPath === undefined
+          ? { host: '127.0.0.1', port: endpoint.port }
+          : { socketPath: endpoint.socketPath }),
+        agent: endpoint.agent,
         method,
         path,
         signal: AbortSignal.timeout(timeoutMs),

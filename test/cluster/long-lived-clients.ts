@@ -1,8 +1,8 @@
 /**
- * Programs that stay connected to their node: each uses `skein/client` during the whole run, with many writes in flight
- * when the node is killed, frozen or stopped. They check promises about a whole session: a write is applied once,
- * however often its node went away. Writes are applied in the order in which they were made. Each write is answered in
- * the end. A watcher ends with the state of the node.
+ * Clients that stay connected to their node. Each uses `skein/client` for the whole run, with many writes in flight
+ * when the node is killed, paused or stopped. They check the session guarantees: a write is applied exactly once,
+ * however often its node went down; writes are applied in order; every write eventually gets a response; and a watcher
+ * ends with the node's state.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { inspect } from 'node:util'
@@ -22,7 +22,7 @@ const notes = 'note-'
 /** Writes that were certainly not applied. The outcome of all others is unknown. */
 const refusals: readonly string[] = ['budget_exceeded', 'busy', 'closed']
 
-export class Resident {
+export class LongLivedClient {
   readonly #name: string
   readonly #member: Member
   readonly #history: History
@@ -44,10 +44,10 @@ export class Resident {
     shared.registers.push(this.#register)
   }
 
-  static async open(member: Member, history: History, chance: Prng, shared: Shared): Promise<Resident> {
+  static async open(member: Member, history: History, chance: Prng, shared: Shared): Promise<LongLivedClient> {
     const node = `unix:${member.socket}`
-    const client = await connect({ node, agent: 'resident', tell: () => undefined })
-    return new Resident(member, history, chance, shared, client)
+    const client = await connect({ node, agent: 'resident', onEvent: () => undefined })
+    return new LongLivedClient(member, history, chance, shared, client)
   }
 
   get #register(): string {
@@ -59,7 +59,7 @@ export class Resident {
     const open = new Set<Promise<void>>()
     this.#watching = this.#watch().catch((error: unknown) => error)
     while (!isOver()) {
-      for (let count = 1 + this.#chance.below(mostAtOnce); count > 0 && this.#client.waiting < 500; count--) {
+      for (let count = 1 + this.#chance.below(mostAtOnce); count > 0 && this.#client.pending < 500; count--) {
         const done = this.#write(this.#choose()).finally(() => open.delete(done))
         open.add(done)
       }

@@ -5,7 +5,7 @@ import { Agent } from 'node:http'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
-import { ask, type Asked, type Door } from './http.ts'
+import { ask, type RequestOutcome, type HttpEndpoint } from './http.ts'
 
 const main = fileURLToPath(new URL('../../packages/cli/main.ts', import.meta.url))
 const clock = fileURLToPath(new URL('clock.ts', import.meta.url))
@@ -22,15 +22,15 @@ export interface MemberOptions {
   readonly advertise: string
   readonly listen: string
   readonly join: readonly string[]
-  readonly keepMs?: string
-  /** Words before the command: `ip netns exec …`. */
+  readonly retentionMs?: string
+  /** A prefix of the command, such as `ip netns exec …`. */
   readonly prefix?: readonly string[]
   /** It is reached over the socket in its directory, because it has a loopback interface of its own. */
   readonly isApart?: boolean
   /** Its wall clock can be set. */
   readonly isAstray?: boolean
   readonly transport: 'ws' | 'libp2p'
-  /** Further words for `skein up`. */
+  /** Extra arguments for `skein up`. */
   readonly words?: readonly string[]
 }
 
@@ -48,12 +48,12 @@ export class Member {
   readonly log: string
   readonly #options: MemberOptions
   #child: ChildProcess | undefined
-  #door: Door | undefined
+  #door: HttpEndpoint | undefined
   #agent = new Agent({ keepAlive: true })
   node = ''
   /** How often it was started. */
   life = 0
-  /** The planted fault for every start from now on. */
+  /** The injected bug for every start from now on. */
   alteration: string | undefined
   /** The command line that it is started with. Another checkout has another version. */
   program: string = main
@@ -83,7 +83,7 @@ export class Member {
     return join(this.home, 'fleet.key')
   }
 
-  /** The same in every life of the node. */
+  /** The same across restarts of the node. */
   get socket(): string {
     return join(this.dir, 'node.sock')
   }
@@ -102,7 +102,7 @@ export class Member {
   }
 
   async start(): Promise<void> {
-    const { advertise, listen, join: others, keepMs, prefix = [], isApart = false, transport } = this.#options
+    const { advertise, listen, join: others, retentionMs, prefix = [], isApart = false, transport } = this.#options
     const words = [
       ...prefix,
       process.execPath,
@@ -125,7 +125,7 @@ export class Member {
       this.keyFile,
       '--log',
       process.env['CLUSTER_LOG'] ?? 'info',
-      ...(keepMs === undefined ? [] : ['--keep-ms', keepMs]),
+      ...(retentionMs === undefined ? [] : ['--retention-ms', retentionMs]),
       ...others.flatMap((one) => ['--join', one]),
       ...(this.#options.words ?? []),
     ]
@@ -174,7 +174,7 @@ export class Member {
       : { port: Number(new URL(String(ready['http'])).port), agent: this.#agent }
   }
 
-  /** Ends it, by a crash or cleanly. */
+  /** Stops the node, by a crash or cleanly. */
   async end(signal: 'SIGKILL' | 'SIGTERM'): Promise<void> {
     const child = this.#child
     if (child === undefined) return
@@ -203,13 +203,13 @@ export class Member {
 
   /** The address for `--node` of the command line; undefined while it is down. */
   get url(): string | undefined {
-    const door = this.#door
-    if (door === undefined) return undefined
-    return door.socketPath === undefined ? `http://127.0.0.1:${door.port}` : `unix:${door.socketPath}`
+    const endpoint = this.#door
+    if (endpoint === undefined) return undefined
+    return endpoint.socketPath === undefined ? `http://127.0.0.1:${endpoint.port}` : `unix:${endpoint.socketPath}`
   }
 
-  ask(method: string, path: string, options: Parameters<typeof ask>[3] = {}): Promise<Asked> {
-    const door = this.#door
-    return door === undefined ? Promise.resolve({ kind: 'refused' }) : ask(door, method, path, options)
+  ask(method: string, path: string, options: Parameters<typeof ask>[3] = {}): Promise<RequestOutcome> {
+    const endpoint = this.#door
+    return endpoint === undefined ? Promise.resolve({ kind: 'refused' }) : ask(endpoint, method, path, options)
   }
 }

@@ -1,7 +1,7 @@
 /**
  * The alternative network: each node has a network namespace of its own, and virtual cables connect them to one bridge.
- * Here packets are really lost, TCP retransmits them, and a dial into a cut gets no answer. It needs root and support
- * in the kernel. To cut one direction, the sender is given a hardware address that does not exist. A cut always loses
+ * Here packets are really lost, TCP retransmits them, and a dial into a partition gets no response. It needs root and support
+ * in the kernel. To cut one direction, the sender is given a hardware address that does not exist. A partition always loses
  * packets and never resets a connection. Delay, jitter and rate need a queueing discipline (netem), which not every
  * kernel has.
  */
@@ -14,7 +14,7 @@ function ip(...words: readonly string[]): void {
 }
 
 /** The reason why this network cannot be used here, or undefined if it can. */
-export function whyNoNamespaces(): string | undefined {
+export function namespacesUnavailableReason(): string | undefined {
   if (process.platform !== 'linux' || process.getuid?.() !== 0) return 'they take root on Linux'
   const name = `skein-${process.pid}-try`
   try {

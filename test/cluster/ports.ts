@@ -1,7 +1,7 @@
-/** Ports for programs that must be told where to listen. */
+/** Allocates ports for processes that need their listen port in advance. */
 import { createServer } from 'node:net'
 
-/** Given out by this process. A port is free until its program listens. */
+/** Allocated by this process. A port looks free until its process listens. */
 const given = new Set<number>()
 
 /** Below the range from which the system picks ports, so that no other program gets one while its node is down. */

@@ -3,13 +3,13 @@ import { createServer, connect, type AddressInfo, type Server, type Socket } fro
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { afterEach, beforeEach, expect, test } from 'vitest'
-import { canTellDiallers, processOf } from './dialler.ts'
+import { canIdentifyDiallers, processOf } from './dialler.ts'
 import { Proxies, clear } from './proxy.ts'
 
 let proxies: Proxies
 let server: Server
 let port: number
-/** What the listener has heard, over all connections. */
+/** The bytes that the listener has received, over all connections. */
 let heard: string
 let accepted: Socket[]
 
@@ -88,7 +88,7 @@ test('a connection through a held link is established only after it heals', asyn
   await until(() => heard === 'a')
 })
 
-test('a cut by reset ends existing connections and new ones', async () => {
+test('a partition by reset ends existing connections and new ones', async () => {
   const { socket } = await dialled()
   socket.write('a')
   await until(() => heard === 'a')
@@ -135,7 +135,7 @@ test('bytes of a lost packet arrive later, together with all bytes that were sen
   await until(() => heard === 'ab')
 })
 
-test.skipIf(!canTellDiallers)('the kernel knows which process dialled', async () => {
+test.skipIf(!canIdentifyDiallers)('the kernel knows which process dialled', async () => {
   const { socket } = await dialled()
   expect(processOf(socket.localPort ?? 0, port, [1, process.pid])).toBe(process.pid)
   expect(processOf(socket.localPort ?? 0, port, [1])).toBeUndefined()

@@ -13,7 +13,7 @@ import { createServer, connect, type AddressInfo, type Server, type Socket } fro
 import type { Network } from './network.ts'
 
 export interface Rule {
-  /** `hold` keeps all bytes back, and neither side is told. */
+  /** `hold` keeps all bytes back, and neither side is notified. */
   readonly cut: 'none' | 'hold' | 'reset'
   readonly delayMs: number
   readonly jitterMs: number

@@ -1,8 +1,8 @@
 /**
- * npm run test:suite -- cluster: real nodes, a network that the test controls, and checkers that know nothing of the product.
- * Two kinds of runs take turns until the time is over: the story, and campaigns of random faults. It exits with 1 after
- * any finding, and prints the seed, the faults and the few operations that show it. The directories with histories and
- * logs are kept.
+ * npm run test:suite -- cluster: real nodes, a network under the test's control, and black-box checkers. Two kinds of
+ * runs alternate until the time is up: the operations scenario, and campaigns of random faults. It exits with 1 after
+ * any finding, and prints the seed, the faults and the few operations that demonstrate it. The directories with
+ * histories and logs are kept.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -11,10 +11,10 @@ import { parseArgs } from 'node:util'
 import { alterations } from './alterations.ts'
 import { campaign } from './campaign.ts'
 import { checks, type Anomaly, type Operation } from './checker.ts'
-import type { Spoken, Way } from './cluster.ts'
-import { canTellDiallers } from './dialler.ts'
-import { whyNoNamespaces } from './namespaces.ts'
-import { story } from './scenario.ts'
+import type { TransportKind, NetworkKind } from './cluster.ts'
+import { canIdentifyDiallers } from './dialler.ts'
+import { namespacesUnavailableReason } from './namespaces.ts'
+import { runOperationsScenario } from './scenario.ts'
 import { skippedExitCode } from '../support/exit-codes.ts'
 
 const plants = Object.keys(alterations).filter((name) => name !== 'later-version')
@@ -22,12 +22,12 @@ const plants = Object.keys(alterations).filter((name) => name !== 'later-version
 const help = `npm run test:suite -- cluster [options]
 
   --minutes M   how long, about (2)
-  --only KIND   story or campaign
-  --nodes N     nodes of a fleet (the story: 3, and 8 from 5 minutes on; campaigns: 3 and 5 in turn)
+  --only KIND   story (the operations scenario) or campaign
+  --nodes N     nodes of a fleet (the scenario: 3, and 8 from 5 minutes on; campaigns: 3 and 5 in turn)
   --seed S      of the first run (1); later runs count up. The timing still differs from run to run
   --way WAY     the network: proxies or namespaces (campaigns: every third in namespaces, where they can be made)
   --transport T what nodes speak: ws or libp2p (every fourth campaign, and a short first one, over libp2p; all else over ws)
-  --plant NAME  plants a fault that must be found: ${plants.join(', ')}
+  --plant NAME  injects a bug that must be found: ${plants.join(', ')}
   --keep        keeps the directories of green runs as well
   --help
 
@@ -39,8 +39,8 @@ interface Settings {
   readonly only: 'story' | 'campaign' | undefined
   readonly nodes: number | undefined
   readonly seed: number
-  readonly way: Way | undefined
-  readonly transport: Spoken | undefined
+  readonly way: NetworkKind | undefined
+  readonly transport: TransportKind | undefined
   readonly plant: string | undefined
   readonly keep: boolean
 }
@@ -105,7 +105,7 @@ const campaignMs = 90_000
 const shortestCampaignMs = 15_000
 /** The first campaign, over the other transport. A transport that does not work at all fails by then. */
 const firstCampaignMs = 20_000
-/** The time for starting, becoming equal and reading everything, besides the faults. A guess. */
+/** The time to start, converge and read everything, in addition to the faults. Untuned. */
 const beforeAndAfterMs = 10_000
 const mostShown = 12
 
@@ -153,7 +153,7 @@ class Runs {
     const home = join(this.#dir, `story-${seed}`)
     const { plant, transport = 'ws' } = this.#settings
     say(`\nstory, ${nodes} nodes over ${transport}, seed ${seed}`)
-    const { problems, skipped, figures } = await story({
+    const { problems, skipped, figures } = await runOperationsScenario({
       seed,
       nodes,
       home,
@@ -166,7 +166,13 @@ class Runs {
     this.#end(home, problems, `--only story --transport ${transport} --nodes ${nodes} --seed ${seed}`)
   }
 
-  async campaign(nodes: number, seed: number, lengthMs: number, way: Way, transport: Spoken): Promise<void> {
+  async campaign(
+    nodes: number,
+    seed: number,
+    lengthMs: number,
+    way: NetworkKind,
+    transport: TransportKind,
+  ): Promise<void> {
     const home = join(this.#dir, `campaign-${seed}`)
     say(`\ncampaign, ${nodes} nodes, seed ${seed}, ${Math.round(lengthMs / 1000)} s of faults, ${way}, ${transport}`)
     const { plant } = this.#settings
@@ -206,7 +212,7 @@ class Runs {
 
 async function main(): Promise<number> {
   const settings = settingsOf(process.argv.slice(2))
-  if (!canTellDiallers) {
+  if (!canIdentifyDiallers) {
     say('skipped: only the tables of Linux tell which process opened a connection, and this is another system')
     return skippedExitCode
   }
@@ -217,7 +223,7 @@ async function main(): Promise<number> {
   // Planned time, not measured time, so that the same options give the same runs on every machine.
   let leftMs = minutes * 60_000
   const runs = new Runs(settings, dir)
-  const whyNot = whyNoNamespaces()
+  const whyNot = namespacesUnavailableReason()
   if (whyNot !== undefined) {
     if (settings.way === 'namespaces') usage(`there are no namespaces here: ${whyNot}`)
     runs.skipped.add(`campaigns in namespaces: ${whyNot}`)

@@ -1,7 +1,7 @@
 /**
- * The life of a fleet: all operations and failures that an operator meets, one chapter after another, while programs
- * keep writing. At the end every acknowledged write must be on every node, and the command line must report that all
- * are equal.
+ * The life cycle of a fleet: the operations and failures that an operator encounters, one step after another, while
+ * clients keep writing. At the end, every acknowledged write must be on every node, and the command line must report
+ * that all replicas are equal.
  */
 import { execFileSync, spawnSync } from 'node:child_process'
 import { copyFileSync, cpSync, mkdirSync, rmSync, writeFileSync } from 'node:fs'
@@ -9,20 +9,20 @@ import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { prng, type Prng } from '../../src/base/prng.ts'
 import { stackOf } from './campaign.ts'
-import { Cluster, type Spoken } from './cluster.ts'
-import { patienceMs, type Asked } from './http.ts'
+import { Cluster, type TransportKind } from './cluster.ts'
+import { patienceMs, type RequestOutcome } from './http.ts'
 import { Writers } from './writers.ts'
 
-export interface StorySettings {
+export interface ScenarioSettings {
   readonly seed: number
   readonly nodes: number
   readonly home: string
   readonly alteration?: string | undefined
-  readonly transport?: Spoken
+  readonly transport?: TransportKind
   readonly tell: (line: string) => void
 }
 
-export interface Told {
+export interface ScenarioResult {
   readonly problems: readonly string[]
   readonly skipped: readonly string[]
   readonly figures: Readonly<Record<string, number>>
@@ -166,7 +166,14 @@ const chapters: readonly Chapter[] = [
   { title: 'a disk fills up while its node runs, the node is killed, and then there is space again', tell: fullDisk },
 ]
 
-export async function story({ seed, nodes, home, alteration, transport = 'ws', tell }: StorySettings): Promise<Told> {
+export async function runOperationsScenario({
+  seed,
+  nodes,
+  home,
+  alteration,
+  transport = 'ws',
+  tell,
+}: ScenarioSettings): Promise<ScenarioResult> {
   mkdirSync(home, { recursive: true })
   const chance = prng(seed)
   const problems: string[] = []
@@ -201,7 +208,7 @@ export async function story({ seed, nodes, home, alteration, transport = 'ws', t
       for (const crash of crashes) problems.push(`node ${index}: ${crash}, and nobody had asked for it`)
     }
   } catch (error) {
-    problems.push(`the story ended early: ${stackOf(error)}`)
+    problems.push(`the scenario ended early: ${stackOf(error)}`)
   } finally {
     await writers.stop()
     await cluster.close()
@@ -219,7 +226,7 @@ function add(figures: Record<string, number>, name: string): void {
   figures[name] = (figures[name] ?? 0) + 1
 }
 
-/** Stopped in order and started again, as an upgrade does. */
+/** Shuts the node down cleanly and restarts it, as an upgrade does. */
 async function again({ cluster, figures }: Scene, node: number): Promise<void> {
   await cluster.end(node, 'SIGTERM')
   await cluster.start(node)
@@ -303,7 +310,8 @@ async function fullDisk({ cluster, small, problems, figures, writers }: Scene): 
     if (asked.kind === 'answer' && asked.body['code'] === 'store_full') refusals++
   }
   if (refusals < 3) problems.push(`node ${small} went on taking writes with a full disk`)
-  const some = (): Promise<Asked> => member.ask('GET', '/v1/spaces/shop/entries?limit=5', { timeoutMs: patienceMs })
+  const some = (): Promise<RequestOutcome> =>
+    member.ask('GET', '/v1/spaces/shop/entries?limit=5', { timeoutMs: patienceMs })
   const read = await some()
   if (read.kind !== 'answer' || read.status !== 200)
     problems.push(`node ${small} does not answer reads: ${JSON.stringify(read)}`)

@@ -7,7 +7,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Prng } from '../../src/base/prng.ts'
 import type { Cluster } from './cluster.ts'
 import type { History, Outcome, Result, Work } from './history.ts'
-import { patienceMs, type Asked } from './http.ts'
+import { patienceMs, type RequestOutcome } from './http.ts'
 
 export const sets: readonly string[] = ['seen-0', 'seen-1', 'seen-2']
 export const counters: readonly string[] = ['hits-0', 'hits-1']
@@ -16,7 +16,7 @@ export const budgets: readonly string[] = ['purse-0']
 export const space = 'work'
 
 const claimMs = 4_000
-/** Between two operations of one client. */
+/** The pause between two operations of one client. */
 const pauseMs = 25
 const behindMs = 1_500
 
@@ -195,13 +195,13 @@ type Ask = (
   method: string,
   path: string,
   options: { body?: unknown; headers?: Readonly<Record<string, string>>; timeoutMs?: number },
-) => Promise<Asked>
+) => Promise<RequestOutcome>
 
-function send(ask: Ask, work: Work, after: string | undefined): Promise<Asked> {
+function send(ask: Ask, work: Work, after: string | undefined): Promise<RequestOutcome> {
   const entry = `/v1/spaces/${space}/entries/${work.key}`
-  const write = (body: Readonly<Record<string, unknown>>, agent?: string): Promise<Asked> =>
+  const write = (body: Readonly<Record<string, unknown>>, agent?: string): Promise<RequestOutcome> =>
     ask('POST', `${entry}/ops`, { body, ...(agent !== undefined && { headers: { 'skein-agent': agent } }) })
-  const read = (type: string): Promise<Asked> => {
+  const read = (type: string): Promise<RequestOutcome> => {
     const query = new URLSearchParams({ type, ...(after !== undefined && { after, timeout: String(behindMs) }) })
     return ask('GET', `${entry}?${query.toString()}`, {})
   }
@@ -236,7 +236,7 @@ function send(ask: Ask, work: Work, after: string | undefined): Promise<Asked> {
 }
 
 /** A write is acknowledged by 200 with `durable`. 202 means that it may not be on disk yet. */
-function outcomeOf(asked: Asked, work: Work): Done {
+function outcomeOf(asked: RequestOutcome, work: Work): Done {
   if (asked.kind === 'refused') return { outcome: 'fail', result: {}, version: '' }
   if (asked.kind === 'lost') return { outcome: 'info', result: {}, version: '' }
   const { status, body } = asked
@@ -254,7 +254,7 @@ function outcomeOf(asked: Asked, work: Work): Done {
   return { outcome, result: {}, version: '' }
 }
 
-function whyOf(asked: Asked): string {
+function whyOf(asked: RequestOutcome): string {
   if (asked.kind === 'answer')
     return `${asked.status} ${typeof asked.body['code'] === 'string' ? asked.body['code'] : ''}`
   return asked.kind === 'lost' ? asked.why : 'nobody listens'

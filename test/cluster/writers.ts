@@ -1,11 +1,11 @@
-/** Programs that write during the whole story, and remember all acknowledged writes. */
+/** Clients that write during the whole scenario, and remember all acknowledged writes. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Prng } from '../../src/base/prng.ts'
 import type { Cluster } from './cluster.ts'
 import { patienceMs } from './http.ts'
 
 const space = 'shop'
-/** Between two writes of one writer. */
+/** The pause between two writes of one writer. */
 const pauseMs = 40
 const pageItems = 500
 
@@ -42,7 +42,7 @@ export class Writers {
     this.#running = []
   }
 
-  /** No program writes on that node meanwhile. */
+  /** No application writes on that node meanwhile. */
   async without(node: number, work: () => Promise<void>): Promise<void> {
     this.#avoided.add(node)
     while ((this.#busy.get(node) ?? 0) > 0) await sleep(20)
@@ -87,7 +87,7 @@ export class Writers {
     }
   }
 
-  /** True: acknowledged; false: refused; undefined: nobody knows. */
+  /** True if acknowledged, false if rejected, undefined if the outcome is unknown. */
   async #ask(node: number, key: string, body: unknown): Promise<boolean | undefined> {
     const count = (name: string): void => void (this.figures[name] = (this.figures[name] ?? 0) + 1)
     const asked = await this.#cluster.member(node).ask('POST', `/v1/spaces/${space}/entries/${key}/ops`, { body })

@@ -1,14 +1,14 @@
 /**
- * Test vectors for other implementations of the protocol. docs/internals/protocol-vectors.json is made here from fixed
- * inputs. Byte strings are hexadecimal; 32-bit lanes are 8 hexadecimal digits each, in order.
+ * Test vectors for other implementations of the protocol. docs/internals/protocol-vectors.json is generated here from
+ * fixed inputs. Byte strings are hexadecimal; 32-bit lanes are 8 hexadecimal digits each, in order.
  */
-import { fromBinaryString, toHex } from '../../src/base/bytes.ts'
-import { checksum32, hash128, lanes } from '../../src/base/hash.ts'
-import { encodeValue } from '../../src/base/msgpack.ts'
-import { cellKey } from '../../src/crdt/change.ts'
-import { pathOf } from '../../src/crdt/merge-cell.ts'
-import { advanceChain, decodeDelta, linkOf, startChain, type Chain } from '../../src/crdt/delta.ts'
-import { originId, type Dot } from '../../src/crdt/dot.ts'
+import { fromBinaryString, toHex } from '../../src/base/encoding/bytes.ts'
+import { checksum32, hash128, lanes } from '../../src/base/encoding/murmur-hash.ts'
+import { encodeValue } from '../../src/base/encoding/msgpack.ts'
+import { cellKey } from '../../src/crdt/change-set.ts'
+import { pathOf } from '../../src/crdt/cell-model-and-merge.ts'
+import { advanceChain, decodeDelta, chainHashOf, startChain, type Chain } from '../../src/crdt/delta.ts'
+import { originId, type Dot } from '../../src/crdt/version-vector.ts'
 import { State, encodeSnapshot } from '../support/crdt/state.test-model.ts'
 import { types, type TypeName } from '../../src/crdt/types/all-types.ts'
 import { fleetIdOf } from '../../src/node/open/open.ts'
@@ -16,13 +16,13 @@ import { identityOf } from '../../src/node/security/identity.ts'
 import { MapRows, cellsOf, commit, openReplica } from '../support/replica/rows.test-kit.ts'
 import type { Replica } from '../../src/replica/replica.ts'
 import type { Space } from '../../src/replica/space.ts'
-import { digestSibling, leafOf } from '../../src/replica/tree.ts'
+import { digestSibling, leafOf } from '../../src/replica/merkle-tree.ts'
 import { Handshake, type HandshakeOutput } from '../../src/transport/handshake.ts'
-import { keyPairOf, sealsOf } from '../../src/transport/primitives.ts'
-import { encodeCompactDelta } from '../../src/wire/brief.ts'
+import { keyPairOf, sealsOf } from '../../src/transport/crypto.ts'
+import { encodeCompactDelta } from '../../src/wire/compact-delta.ts'
 import { decodePacket, encodePacket } from '../../src/wire/codec.ts'
-import type { ChainHead, Frame, NodeId } from '../../src/wire/frame.ts'
-import { originHashHex, spaceIdOf } from '../../src/wire/names.ts'
+import type { ChainHead, Frame, NodeId } from '../../src/wire/frame-types.ts'
+import { originHashHex, spaceIdOf } from '../../src/wire/short-ids.ts'
 
 const ascii = (text: string): Uint8Array => new TextEncoder().encode(text)
 const words = (some: Iterable<number>): string[] => Array.from(some, (word) => word.toString(16).padStart(8, '0'))
@@ -75,11 +75,11 @@ function siblings(): unknown {
   ]
 }
 
-/** Two writers take turns in one space. */
+/** Two writers alternate in one space. */
 function space(): unknown {
   const rows = new MapRows()
   const replicas = [nodeA, nodeB].map((node, at) =>
-    openReplica(at === 0 ? rows : new MapRows(), node, { incarnation: [a, b][at]?.slice(16) ?? '' }),
+    openReplica(at === 0 ? rows : new MapRows(), node, { epoch: [a, b][at]?.slice(16) ?? '' }),
   ) as [Replica, Replica]
   const spaces = replicas.map((replica) => replica.open('tasks')) as [Space, Space]
   const deltas: unknown[] = []
@@ -99,7 +99,7 @@ function space(): unknown {
     const body = (held.logs.get(dot.origin)?.entry(dot.seq)?.body ?? new Uint8Array(0)).slice()
     replicas[1 - who]?.receive(spaces[1 - who] as Space, dot, body, options.nowMs)
     const chain = chains.get(dot.origin) ?? startChain('tasks', 1, dot.origin)
-    const before = { chain: words(chain), link: toHex(linkOf(chain)) }
+    const before = { chain: words(chain), link: toHex(chainHashOf(chain)) }
     advanceChain(chain, body)
     chains.set(dot.origin, chain)
     const { time, context } = decodeDelta(dot.origin, dot.seq, body)
@@ -131,7 +131,7 @@ function space(): unknown {
   }
 }
 
-/** The writes of two writers to an entry of each type, in turn. */
+/** For each type, the operations that two writers alternately apply to one entry. */
 const operations: Readonly<Record<string, readonly (readonly [name: string, args: Record<string, unknown>])[]>> = {
   register: [['set', { value: ['any', 1] }]],
   record: [
@@ -192,7 +192,7 @@ function cellsOfTypes(): unknown {
   })
 }
 
-/** One of each kind, small enough to be read. */
+/** One frame of each kind, small enough to read. */
 function frames(): Frame[] {
   const id = spaceIdOf('tasks', 1)
   const bytes = (length: number, first: number): Uint8Array => Uint8Array.from({ length }, (_, at) => first + at)
@@ -210,19 +210,19 @@ function frames(): Frame[] {
       minor: 0,
       fleet: '00'.repeat(8),
       node: nodeA,
-      incarnation: '0000000000000001',
+      epoch: '0000000000000001',
       nowMs,
       address: 'ws://a:7400',
     },
-    { kind: 'refuse', code: 'fleet', reason: 'this node belongs to another fleet' },
+    { kind: 'reject', code: 'fleet', reason: 'this node belongs to another fleet' },
     { kind: 'spaces', spaces: [{ id, name: 'tasks', generation: 1 }] },
-    { kind: 'ended', spaces: [{ name: 'drafts', generation: 2 }] },
+    { kind: 'tombstones', spaces: [{ name: 'drafts', generation: 2 }] },
     { kind: 'deletion', space: id, seen: [{ origin: a, seq: 7 }], isKnown: true, isHeld: false, next: 2 },
     { kind: 'ping', seq: 5, updates: [{ ...member, state: 'alive', by: nodeB }] },
     { kind: 'ack', seq: 5, updates: [{ ...member, state: 'suspect', by: nodeA }] },
     { kind: 'ping-request', seq: 6, target: nodeB, address: 'ws://b:7400', updates: [] },
     { kind: 'nack', seq: 6 },
-    { kind: 'members', members: [{ ...member, state: 'left', by: nodeB }], answer: true },
+    { kind: 'members', members: [{ ...member, state: 'left', by: nodeB }], wantsReply: true },
     {
       kind: 'deltas',
       space: id,
@@ -243,20 +243,20 @@ function frames(): Frame[] {
       more: false,
       hops: 3,
     },
-    { kind: 'notice', space: id, dots },
+    { kind: 'ihave', space: id, dots },
     { kind: 'pull', space: id, after: [{ origin: a, seq: 0 }], graft: true },
     { kind: 'prune', space: id, writers: [nodeA, nodeB] },
     {
-      kind: 'greeting',
+      kind: 'digest',
       space: id,
       context: bytes(8, 1),
       root: bytes(8, 17),
       count: 70_000,
       durable: true,
       catchingUp: false,
-      answer: false,
+      wantsReply: false,
     },
-    { kind: 'vector', space: id, entries: dots, form: 'full', answer: true },
+    { kind: 'vector', space: id, entries: dots, form: 'full', wantsReply: true },
     {
       kind: 'vector',
       space: id,
@@ -264,20 +264,20 @@ function frames(): Frame[] {
         .map(({ origin, seq }) => ({ origin: originHashHex(origin), seq }))
         .sort((one, other) => (one.origin < other.origin ? -1 : 1)),
       form: 'short',
-      answer: false,
+      wantsReply: false,
     },
     { kind: 'stored', space: id, vector: dots },
-    { kind: 'stored-ask', space: id, vector: dots },
+    { kind: 'stored-request', space: id, vector: dots },
     {
       kind: 'chains',
       space: id,
       heads: [firstHead, { ...lastHead, fork: { seq: 280, at: 282, link: bytes(8, 40) } }],
       links: [{ origin: a, from: 6, links: bytes(16, 60) }],
-      answer: true,
+      wantsReply: true,
     },
-    { kind: 'tree-ask', space: id, session: 1, vector: chained, sums: bytes(16, 0), after: '' },
+    { kind: 'snapshot-request', space: id, session: 1, vector: chained, sums: bytes(16, 0), after: '' },
     {
-      kind: 'tree-offer',
+      kind: 'snapshot-begin',
       space: id,
       session: 1,
       heads: [
@@ -297,21 +297,21 @@ function frames(): Frame[] {
           context: dots.map(({ origin }) => ({ origin, seq: 2 })),
         },
       ],
-      buckets: bytes(2, 1),
+      ranges: bytes(2, 1),
       count: 3,
       root: bytes(16, 64),
     },
-    { kind: 'tree-cells', space: id, session: 1, seq: 1, cells: bytes(4, 1), last: true },
-    { kind: 'tree-ack', space: id, session: 1, seq: 1, stop: false },
-    { kind: 'tree-ack', space: id, session: 1, seq: 0, stop: false },
-    { kind: 'rights-ask', space: id, key: 'tokens', to: a, amount: 500 },
-    { kind: 'arbiter-ask', seq: 1, isWrite: false, key: 'fleet', value: '', version: '' },
-    { kind: 'arbiter-ask', seq: 2, isWrite: true, key: 'claim/1', value: '{"by":null}', version: 'v1' },
-    { kind: 'arbiter-answer', seq: 2, isDone: true, value: '', version: 'v2', refusal: '' },
+    { kind: 'snapshot-chunk', space: id, session: 1, seq: 1, cells: bytes(4, 1), last: true },
+    { kind: 'snapshot-ack', space: id, session: 1, seq: 1, stop: false },
+    { kind: 'snapshot-ack', space: id, session: 1, seq: 0, stop: false },
+    { kind: 'rights-request', space: id, key: 'tokens', to: a, amount: 500 },
+    { kind: 'arbiter-request', seq: 1, isWrite: false, key: 'fleet', value: '', version: '' },
+    { kind: 'arbiter-request', seq: 2, isWrite: true, key: 'claim/1', value: '{"by":null}', version: 'v1' },
+    { kind: 'arbiter-response', seq: 2, ok: true, value: '', version: 'v2', rejection: '' },
     {
       kind: 'presence',
       space: id,
-      statements: [
+      updates: [
         { node: nodeA, agent: 'agent-7', version: nowMs, leftMs: 30_000, value: encodeValue({ doing: 't-42' }) },
         { node: nodeB, agent: 'agent-8', version: nowMs + 1, leftMs: 12_000, value: new Uint8Array(0) },
       ],
@@ -319,7 +319,7 @@ function frames(): Frame[] {
   ]
 }
 
-/** Two nodes do the handshake, without TLS and with it, and then each sends one message. */
+/** Two nodes complete the handshake, without and with a TLS binding, and then exchange sealed messages. */
 function links(): unknown {
   const filled = (fill: number): Uint8Array => new Uint8Array(32).fill(fill)
   const fleetKeys = { dialler: [filled(0x11), filled(0x22)], listener: [filled(0x33), filled(0x22), filled(0x11)] }
@@ -365,7 +365,7 @@ function links(): unknown {
   })
 }
 
-/** Refused packets, each with its code, and packets of which a part is skipped. */
+/** Packets that are rejected, each with its error code, and packets that are partly skipped. */
 const refused: readonly (readonly [why: string, packet: string, code: string])[] = [
   ['a cut frame', '930805', 'malformed'],
   ['a number longer than needed', '920bcc05', 'malformed'],

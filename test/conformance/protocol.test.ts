@@ -1,14 +1,12 @@
 /**
- * docs/internals/protocol.md and its vectors must match the code.
- *
- * UPDATE_DOCS=1 npm test -- test/conformance/protocol.test.ts writes the vectors anew. A change in them is a change of the
- * protocol.
+ * docs/internals/protocol.md and its vectors must match the code. To regenerate the vectors, run `UPDATE_DOCS=1 npm
+ * test -- test/conformance/protocol.test.ts`. Any change in their bytes is a protocol change.
  */
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { limits } from '../../src/base/limits.ts'
-import { fromHex } from '../../src/base/bytes.ts'
+import { fromHex } from '../../src/base/encoding/bytes.ts'
 import { types } from '../../src/crdt/types/all-types.ts'
 import { decodePacket, frameCodecs, protocol } from '../../src/wire/codec.ts'
 import { protocolVectors } from './protocol-vectors.ts'
@@ -44,6 +42,6 @@ test('[P7] docs/internals/protocol.md lists each kind and type with its number a
   expect(text).toContain(`version ${protocol.major}.${protocol.minor}`)
   const numbered = [...text.matchAll(/^\| (\d+) \| ([a-z]+) \|/gm)].map(([, id, name]) => [Number(id), name])
   expect(numbered).toEqual(types.map(({ id, name }) => [id, name]))
-  // Limits are named, so that the table in docs/reference/limits.md is theirs too.
+  // The page refers to limits by name, and docs/reference/limits.md has their values.
   for (const [, name = ''] of text.matchAll(/limit `(\w+)`/g)) expect(Object.keys(limits)).toContain(name)
 })

@@ -2,20 +2,20 @@
  * The cells of an entry, with any content that a peer may have written. All types read them, and so does the code for
  * rules, conflicts and purges. Cells without a meaning must count as nothing, and must not stop anything.
  */
-import { binaryString } from '../../src/base/bytes.ts'
+import { binaryString } from '../../src/base/encoding/bytes.ts'
 import { SkeinError } from '../../src/base/errors.ts'
-import { Reader, decodeValue, encodeValue, skipValue } from '../../src/base/msgpack.ts'
-import type { Value } from '../../src/base/value.ts'
-import { pathValue, type Path, type TypeId } from '../../src/crdt/merge-cell.ts'
-import { originId } from '../../src/crdt/dot.ts'
+import { Reader, decodeValue, encodeValue, skipValue } from '../../src/base/encoding/msgpack.ts'
+import type { Value } from '../../src/base/encoding/value.ts'
+import { pathValue, type Path, type TypeId } from '../../src/crdt/cell-model-and-merge.ts'
+import { originId } from '../../src/crdt/version-vector.ts'
 import { State } from '../support/crdt/state.test-model.ts'
-import type { Cells, CrdtType } from '../../src/crdt/type.ts'
+import type { Cells, CrdtType } from '../../src/crdt/crdt-type-interface.ts'
 import { typeOf } from '../../src/crdt/types/all-types.ts'
 import { keysOf, readCase, type Case } from '../../src/conflicts/record/case.ts'
-import { caseType } from '../../src/conflicts/record/case-type.ts'
-import { latestDecisions, readDecisionHistory } from '../../src/conflicts/record/thread.ts'
+import { caseType } from '../../src/conflicts/record/case-crdt-type.ts'
+import { latestDecisions, readDecisionHistory } from '../../src/conflicts/record/decision-history.ts'
 import { purgeType } from '../../src/replica/purge-record.ts'
-import { readTriageState, queueType, defaultDueMs } from '../../src/conflicts/record/case-queue.ts'
+import { readTriageState, queueType, defaultDueMs } from '../../src/conflicts/record/case-triage.ts'
 import { listLostRuleSets, readRuleSet, rulesType } from '../../src/conflicts/rule-set.ts'
 import { clash, set } from '../support/conflicts/conflicts.test-kit.ts'
 import { beginPurge } from '../../src/replica/purge.ts'
@@ -43,17 +43,17 @@ function conflict(): Known {
   const [history, left, right, , id] = clash()
   const choice = { kind: 'write', value: 3 } as const
   const { revision } = left.conflicts.cases(left.space).read(id) as Case
-  left.say('acknowledge', {})
-  left.say('assign', { to: 'ann' })
-  left.say('snooze', { until: history.nowMs + 1e6 })
-  left.say('propose', { proposal: { choice, revision, confidence: 0.5 } })
+  left.triage('acknowledge', {})
+  left.triage('assign', { to: 'ann' })
+  left.triage('snooze', { until: history.nowMs + 1e6 })
+  left.triage('propose', { proposal: { choice, revision, confidence: 0.5 } })
   const corpus = (): Uint8Array[] =>
     left.keys().flatMap((key) => {
       const entry = left.space.entry(key)
       return entry.types().map((type) => told(type, entry.cells(type)))
     })
   const open = corpus()
-  left.settle(id, { kind: 'write', value: 3 })
+  left.resolve(id, { kind: 'write', value: 3 })
   set('k', { a: 5 })(right)
   history.heal()
   beginPurge(left.replica, left.space, 'k', [], { nowMs: history.nowMs, agent: 'ann', reason: undefined })

@@ -1,6 +1,6 @@
-/** Tests of the fuzzer: it finds planted faults, and some thousand inputs find no fault in any target. */
+/** Tests of the fuzzer: it finds injected bugs, and some thousand inputs find no fault in any target. */
 import { describe, expect, test } from 'vitest'
-import { encodeValue, decodeValue } from '../../src/base/msgpack.ts'
+import { encodeValue, decodeValue } from '../../src/base/encoding/msgpack.ts'
 import { attempt, fuzz, type Report } from './fuzzer.ts'
 import { taken, type Target } from './target.ts'
 import { targets } from './targets.ts'
@@ -27,7 +27,7 @@ function spin(microseconds: number): void {
   }
 }
 
-describe('the fuzzer finds planted faults', () => {
+describe('the fuzzer finds injected bugs', () => {
   const valid = encodeValue([1, 'abc', { k: [true, 2] }])
   const planted = (name: string, run: (bytes: Uint8Array) => void): Target => ({
     name,

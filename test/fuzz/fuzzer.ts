@@ -11,15 +11,15 @@ import { taken, type Target } from './target.ts'
 /** Inputs between two readings of the coverage, which are expensive. Fewer while much is still new. */
 const leastBatch = 32
 const mostBatch = 2048
-/** The limit of processor time for one input: far above the normal need, and far below a hang. */
+/** The limit of CPU time for one input: far above the normal need, and far below a hang. */
 const baseMs = 50
 const msPerByte = 0.002
 /** The limit of memory for one input: 1 MB and 64 times its size. */
 const baseBytes = 1024 * 1024
 const bytesPerByte = 64
-/** More findings of one kind tell nothing new. */
+/** Further findings of one kind add no information. */
 const findingsKept = 5
-/** The most time for shrinking a finding, which may be a hang. */
+/** Maximum time for shrinking a finding, which may be a hang. */
 const shrinkMs = 2000
 
 export interface Finding {

@@ -4,12 +4,12 @@
  * attacker who has the fleet key. That part is built here after docs/internals/protocol.md, not by the code under test.
  *
  * For every input: nothing is thrown. Only the exact bytes of the honest end are accepted. An attacker without a fleet
- * key gets no byte, and causes no fresh key. After a refusal nothing more is sent.
+ * key gets no byte, and causes no fresh key. After a rejection nothing more is sent.
  */
-import { equalBytes, utf8 } from '../../src/base/bytes.ts'
+import { equalBytes, utf8 } from '../../src/base/encoding/bytes.ts'
 import { identityOf } from '../../src/node/security/identity.ts'
 import { Handshake, type HandshakeOutput } from '../../src/transport/handshake.ts'
-import { keyPairOf, primitives } from '../../src/transport/primitives.ts'
+import { keyPairOf, primitives } from '../../src/transport/crypto.ts'
 import { hold, taken, type Target } from './target.ts'
 
 const filled = (fill: number): Uint8Array => new Uint8Array(32).fill(fill)
@@ -95,7 +95,7 @@ export const handshake: Target = {
     const message = point === 3 ? primitives.box(third.key, said, third.between) : said
     const outputs = one.machine.handle(message)
     hold(outputs.length > 0 && outputs.length <= 2, 'each message is answered, refused or accepted')
-    const refusal = outputs.find(({ kind }) => kind === 'refused')
+    const refusal = outputs.find(({ kind }) => kind === 'rejected')
     hold(refusal === undefined || outputs.length === 1, 'a refused peer gets no byte')
     const isHonest = equalBytes(said, [honest.first, honest.second, honest.third, third.plain][point] as Uint8Array)
     const accepted = outputs.find(({ kind }) => kind === 'accepted')
@@ -112,10 +112,10 @@ export const handshake: Target = {
       hold(one.made === before + (answer.length > 0 ? 1 : 0), 'a fresh key is only made after a proof of the fleet key')
       hold(answer.length === 0 || answer.length === 145, 'an answer has its length')
     }
-    if (refusal?.kind === 'refused') {
+    if (refusal?.kind === 'rejected') {
       const [again] = one.machine.handle([honest.first, honest.second, honest.third, honest.third][point] as Uint8Array)
-      hold(again?.kind === 'refused', 'after a refusal nothing more is sent')
+      hold(again?.kind === 'rejected', 'after a refusal nothing more is sent')
     }
-    return refusal?.kind === 'refused' ? refusal.what.replace(/[0-9a-f]{64}/, 'KEY') : taken
+    return refusal?.kind === 'rejected' ? refusal.message.replace(/[0-9a-f]{64}/, 'KEY') : taken
   },
 }

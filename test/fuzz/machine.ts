@@ -1,23 +1,23 @@
 /**
- * A whole machine, and a peer that sends anything: frames of real exchanges, mutated, in any order, again and again. If
+ * A whole machine, and a peer that sends anything: frames of real exchanges, mutated, in any order, repeatedly. If
  * the machine closes the link, the peer dials again. Nothing may be thrown. The effect of one frame and the stored data
- * are limited. Memory and disk must match the deltas. An honest peer that connects later must become equal.
+ * are limited. Memory and disk must match the deltas. An honest peer that connects later must converge.
  */
-import { skipValue } from '../../src/base/msgpack.ts'
+import { skipValue } from '../../src/base/encoding/msgpack.ts'
 import { limits } from '../../src/base/limits.ts'
 import { prng } from '../../src/base/prng.ts'
 import { register } from '../../src/crdt/types/register.ts'
 import { set } from '../../src/crdt/types/set.ts'
 import { budget } from '../../src/crdt/types/budget.ts'
-import type { CrdtType } from '../../src/crdt/type.ts'
-import type { Row } from '../../src/base/rows.ts'
+import type { CrdtType } from '../../src/crdt/crdt-type-interface.ts'
+import type { Row } from '../../src/base/row-interfaces.ts'
 import { Machine } from '../../src/node/machine/machine.ts'
 import type { Input, MachineEvent, Output } from '../../src/node/machine/input-output.ts'
 import { MapRows, faults } from '../support/replica/rows.test-kit.ts'
 import { spaceRange, table } from '../../src/replica/row-keys.ts'
 import type { Space } from '../../src/replica/space.ts'
 import { decodePacket, encodePackets, protocol } from '../../src/wire/codec.ts'
-import type { Frame, NodeId } from '../../src/wire/frame.ts'
+import type { Frame, NodeId } from '../../src/wire/frame-types.ts'
 import { framesOfKind } from '../support/wire/frames.test-kit.ts'
 import { Broken, hold, taken, type Target } from './target.ts'
 import { fc } from '../support/fast-check.ts'
@@ -25,12 +25,14 @@ import { fc } from '../support/fast-check.ts'
 const fleet = '00000000000000aa'
 const epochMs = 1_800_000_000_000
 /** Very small, so that snapshots of a few cells are requested, staged, and cut into chunks. */
-const bounds = { newcomerSiblings: 10, cellBytes: 500, windowBytes: 1500 }
+const syncLimits = { bootstrapSiblings: 10, cellBytes: 500, windowBytes: 1500 }
 const pageRows = 8
-/** The most bytes that one frame may cause. All data here is some 10 kB, and the largest answers are parts of it. */
+/**
+ * Maximum bytes that one frame may trigger. All data here is about 10 kB, and the largest responses are parts of it.
+ */
 const mostOutputs = 100
 const mostSentBytes = 100_000
-/** An offer, an adoption, a repair and a fold each read the rows once. */
+/** Sending a snapshot, receiving one, a repair and a merge each read the rows once. */
 const mostScans = 10
 const convergeMs = 90_000
 const mostSteps = 20_000
@@ -52,17 +54,17 @@ class Node {
     this.name = name
     this.machine = new Machine({
       node: id.repeat(16),
-      incarnation: id.repeat(16),
+      epoch: id.repeat(16),
       rows: this.rows,
       cacheBytes: 100_000,
-      retention: { keepMs: 1e12, keepBytes: 1e12 },
+      retention: { retentionMs: 1e12, retentionBytes: 1e12 },
       fleet,
       address: name,
       join,
       roster: [],
       zone: '',
       random: prng(id.charCodeAt(0)),
-      bounds,
+      syncLimits,
       holds: (space) => space === 's',
     })
     this.space = this.machine.replica.open('s')
@@ -130,7 +132,7 @@ class Bench {
     if (this.#hostile === undefined) {
       this.#hostile = 2 * this.#links++ + 1
       this.feed(node, { kind: 'opened', link: this.#hostile, outgoing: false })
-      for (const packet of greetings(this.nowMs)) this.#say(node, packet)
+      for (const packet of helloPackets(this.nowMs)) this.#say(node, packet)
     }
     this.#outputs = 0
     this.#sentBytes = 0
@@ -225,11 +227,11 @@ class Bench {
         node.scans.delete(output.scan)
         break
       case 'renew':
-        this.#post(node, { kind: 'incarnation', incarnation: this.steps.toString(16).padStart(16, 'e') })
+        this.#post(node, { kind: 'epoch', epoch: this.steps.toString(16).padStart(16, 'e') })
         break
       case 'applied':
       case 'merged':
-      case 'ended':
+      case 'deleted':
         break
       case 'event':
         if (node === this.nodes[0]) this.told.add(summary(output.event))
@@ -248,7 +250,7 @@ function summary(event: MachineEvent): string {
     case 'session':
       return `${event.report.step} ${event.report.outcome}`
     case 'sync':
-      return event.event.kind === 'integrity' ? event.event.what : event.event.kind
+      return event.event.kind === 'integrity' ? event.event.message : event.event.kind
     default:
       return event.kind
   }
@@ -256,10 +258,10 @@ function summary(event: MachineEvent): string {
 
 const hostile = 'b'.repeat(16) as NodeId
 
-function greetings(nowMs: number): Uint8Array[] {
+function helloPackets(nowMs: number): Uint8Array[] {
   const { major, minor } = protocol
   const frames: Frame[] = [
-    { kind: 'hello', major, minor, fleet, node: hostile, incarnation: 'b'.repeat(16), nowMs, address: 'peer-b' },
+    { kind: 'hello', major, minor, fleet, node: hostile, epoch: 'b'.repeat(16), nowMs, address: 'peer-b' },
     { kind: 'spaces', spaces: [{ id: spaceId(), name: 's', generation: 1 }] },
   ]
   return encodePackets(frames)
@@ -277,8 +279,8 @@ function victim(bench: Bench): Node {
   return node
 }
 
-/** The messages of an honest peer, in stories that together need every kind of frame. */
-const stories: readonly ((bench: Bench, a: Node) => void)[] = [
+/** The messages of an honest peer, in scenarios that together need every kind of frame. */
+const exchanges: readonly ((bench: Bench, a: Node) => void)[] = [
   // Both have written; logs suffice.
   (bench) => {
     const b = bench.add('peer-b', 'b', ['peer-a'])
@@ -291,7 +293,7 @@ const stories: readonly ((bench: Bench, a: Node) => void)[] = [
   (bench) => {
     const b = bench.add('peer-b', 'b')
     for (let i = 0; i < 30; i++) bench.write(b, register, 'set', `key-${i}`, { value: i })
-    b.machine.replica.prune(bench.nowMs + 1, { keepMs: 0, keepBytes: 0 })
+    b.machine.replica.prune(bench.nowMs + 1, { retentionMs: 0, retentionBytes: 0 })
     b.machine.handle({ kind: 'local' }, bench.nowMs)
     bench.add('peer-c', 'c', ['peer-b', 'peer-a'])
     bench.pass(1000)
@@ -315,7 +317,7 @@ const stories: readonly ((bench: Bench, a: Node) => void)[] = [
   (bench) => {
     const b = bench.add('peer-b', 'b', ['peer-a'])
     bench.pass(2000)
-    for (const output of b.machine.askRights(b.space, 'b', 40, bench.nowMs)) {
+    for (const output of b.machine.requestRights(b.space, 'b', 40, bench.nowMs)) {
       if (output.kind === 'send') bench.heard.push(output.bytes)
     }
     bench.pass(2000)
@@ -374,8 +376,8 @@ function within({ machine, scans }: Node): void {
   hold(replica.spaces.length <= 2, 'spaces that nobody here holds are not opened')
   hold(machine.membership.size <= limits.members, 'members have a bound')
   let waiting = 0
-  for (const space of replica.spaces) waiting += space.waiting.size
-  hold(waiting <= limits.waitingDeltas, 'deltas that wait have a bound')
+  for (const space of replica.spaces) waiting += space.causalBuffer.size
+  hold(waiting <= limits.causalBufferDeltas, 'deltas that wait have a bound')
   hold(scans.size <= mostScans, 'scans have a bound')
   for (const { queue } of machine.links.peers) hold(queue.heldBytes <= limits.peerQueueBytes, 'a queue has a bound')
 }
@@ -383,13 +385,13 @@ function within({ machine, scans }: Node): void {
 /** Memory, rows and logs must agree. */
 function sound({ machine, rows }: Node): void {
   for (const space of machine.replica.spaces) {
-    if (space.catchingUp || space.adoption !== undefined) continue
+    if (space.catchingUp || space.snapshotMerge !== undefined) continue
     const found = faults(rows, space)
     hold(found.length === 0, `after all that: ${found.join('; ')}`)
   }
 }
 
-/** An honest peer connects, and both must become equal. */
+/** An honest peer connects, and both must converge. */
 function healthy(bench: Bench, node: Node): void {
   const honest = bench.add('peer-h', '7', ['peer-a'])
   bench.write(honest, register, 'set', 'honest', { value: 'here' })
@@ -424,10 +426,10 @@ export const machine: Target = {
   baseMs: 2000,
   inputsTested: 100,
   corpus() {
-    const recorded = stories.map((story) => {
+    const recorded = exchanges.map((exchange) => {
       const bench = new Bench()
       const node = victim(bench)
-      story(bench, node)
+      exchange(bench, node)
       return scriptOf(bench.heard)
     })
     return [...recorded, ...Object.values(framesOfKind).map((frames) => drawn(frames as fc.Arbitrary<Frame>))]
@@ -439,7 +441,7 @@ export const machine: Target = {
     within(node)
     const { faults: refused, told } = bench
     bench.leave(node)
-    // Waiting deltas are dropped and sessions end if nobody continues them.
+    // Buffered deltas are dropped and sessions time out if the peer does not continue them.
     bench.pass(1000)
     within(node)
     healthy(bench, node)

@@ -3,7 +3,7 @@
  * them, besides the usual mutations of bytes. They never fail: bytes that are no longer MessagePack are mutated as
  * plain bytes.
  */
-import { Writer } from '../../src/base/msgpack.ts'
+import { Writer } from '../../src/base/encoding/msgpack.ts'
 import type { Prng } from '../../src/base/prng.ts'
 
 const longest = 64 * 1024

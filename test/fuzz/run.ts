@@ -1,9 +1,9 @@
 /**
- * npm run test:suite -- fuzz: feeds every decoder mutations of valid input and holds each to its promises: no error but those allowed, no
- * hang, no memory that the bytes do not pay for, nothing that does not come back as it was. Exit 1 with any finding, each
- * with the command that plays it again.
- *
- * The search follows V8's block coverage through node:inspector. Why no fuzzer from elsewhere: docs/internals/decisions/fuzzing.md.
+ * npm run test:suite -- fuzz: feeds every decoder mutations of valid input and checks its contract: only the allowed
+ * errors, no hang, no memory out of proportion to the input, and exact round trips. It exits with 1 after any finding,
+ * and prints the command that replays it.
+ * The search is guided by V8's block coverage through node:inspector. docs/internals/decisions/fuzzing.md explains why
+ * no third-party fuzzer is used.
  */
 import { createHash } from 'node:crypto'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
@@ -35,7 +35,7 @@ async function main(args: readonly string[]): Promise<number> {
     process.stdout.write(help)
     return 0
   }
-  // Before the code that it is to cover.
+  // Must be imported before the code that it covers.
   const coverage = new Coverage()
   const { targets } = await import('./targets.ts')
   const { attempt, fuzz } = await import('./fuzzer.ts')

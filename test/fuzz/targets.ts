@@ -1,11 +1,11 @@
 /** Every decoder for data from outside. A new target is one entry at the end. */
 import { isDeepStrictEqual } from 'node:util'
-import { equalBytes } from '../../src/base/bytes.ts'
+import { equalBytes } from '../../src/base/encoding/bytes.ts'
 import { SkeinError } from '../../src/base/errors.ts'
-import { Reader, Writer, decodeValue, encodeValue, skipValue } from '../../src/base/msgpack.ts'
+import { Reader, Writer, decodeValue, encodeValue, skipValue } from '../../src/base/encoding/msgpack.ts'
 import { prng } from '../../src/base/prng.ts'
 import { decodeDelta, encodeDelta, type Delta } from '../../src/crdt/delta.ts'
-import { originId } from '../../src/crdt/dot.ts'
+import { originId } from '../../src/crdt/version-vector.ts'
 import { State, decodeSnapshot } from '../support/crdt/state.test-model.ts'
 import { checkChunks } from '../../src/crdt/types/automerge-check.ts'
 import { editing as automergeEditing } from '../support/crdt/types/automerge-edits.test-model.ts'
@@ -13,17 +13,17 @@ import { types } from '../../src/crdt/types/all-types.ts'
 import { checkUpdate } from '../../src/crdt/types/yjs-check.ts'
 import { editing as yjsEditing } from '../support/crdt/types/yjs-edits.test-model.ts'
 import { anyValue, workload } from '../../packages/testing/sim/crdt-workload.ts'
-import { Ranks } from '../../src/replica/ranks.ts'
+import { Ranks } from '../../src/replica/origin-order.ts'
 import { readSpaceIdentity } from '../../src/replica/space.ts'
-import { readSum, writeSum } from '../../src/replica/tree.ts'
+import { readSum, writeSum } from '../../src/replica/merkle-tree.ts'
 import { crc32c, maskCrc } from '../../src/store/crc32c.ts'
-import { catchRejection } from '../../src/base/bounded-reader.ts'
+import { catchRejection } from '../../src/base/encoding/bounded-reader.ts'
 import { readLevelLog, snappyDecode } from '../../src/store/level-files.ts'
-import { encodeCompactDelta, isCompactDelta, expandCompactDelta } from '../../src/wire/brief.ts'
+import { encodeCompactDelta, isCompactDelta, expandCompactDelta } from '../../src/wire/compact-delta.ts'
 import { decodePacket, encodePackets, protocol } from '../../src/wire/codec.ts'
-import type { Frame } from '../../src/wire/frame.ts'
+import type { Frame } from '../../src/wire/frame-types.ts'
 import { framesOfKind } from '../support/wire/frames.test-kit.ts'
-import { spaceIdOf } from '../../src/wire/names.ts'
+import { spaceIdOf } from '../../src/wire/short-ids.ts'
 import { cellsTarget } from './cells.ts'
 import { handshake } from './handshake.ts'
 import { machine } from './machine.ts'
@@ -65,7 +65,7 @@ function histories(): { deltas: Delta[]; states: State[] } {
 let made: ReturnType<typeof histories> | undefined
 const history = (): ReturnType<typeof histories> => (made ??= histories())
 
-/** The allowed refusals of our decoders: one sentence with one of these codes. */
+/** The allowed rejections of our decoders: one sentence with one of these codes. */
 function refusal(error: unknown, ...codes: readonly string[]): string {
   if (!(error instanceof SkeinError) || !codes.includes(error.code)) throw error
   return error.message
@@ -93,7 +93,7 @@ const packet: Target = {
     return [
       ...frames.flatMap((frame) => encodePackets([frame])),
       ...encodePackets(frames.slice(0, 8)),
-      ...deltas.flatMap((frame) => [...encodePackets([frame]), ...encodePackets([frame], { packed: true })]),
+      ...deltas.flatMap((frame) => [...encodePackets([frame]), ...encodePackets([frame], { compressed: true })]),
     ]
   },
   run(bytes) {
@@ -172,7 +172,7 @@ const messagePack: Target = {
       hold(skipValue(bytes, 0) === bytes.length, 'a value ends where its headers say')
       hold(equalBytes(encodeValue(value), bytes), 'a value that was taken has one form')
     } catch (error) {
-      // A field called __proto__ can be read as data, but writing it is refused.
+      // A field called __proto__ can be read as data, but writing it is rejected.
       answer = refusal(error, 'malformed', 'reserved_name')
     }
     try {
@@ -189,7 +189,7 @@ const yjs: Target = {
   corpus: () => yjsEditing(prng(5), 3, 60).updates,
   run(bytes) {
     const checked = checkUpdate(bytes)
-    return 'refused' in checked ? checked.refused : taken
+    return 'rejection' in checked ? checked.rejection : taken
   },
 }
 
@@ -198,7 +198,7 @@ const automerge: Target = {
   corpus: () => automergeEditing(prng(5), 3, 60).changes,
   run(bytes) {
     const checked = checkChunks(bytes)
-    return 'refused' in checked ? checked.refused : taken
+    return 'rejection' in checked ? checked.rejection : taken
   },
 }
 
@@ -257,7 +257,7 @@ const levelLog: Target = {
   run(bytes) {
     const { records, damage, torn } = readLevelLog('x', bytes)
     hold(records >= 0, 'records are counted')
-    return damage?.what ?? (torn === undefined ? taken : 'torn')
+    return damage?.message ?? (torn === undefined ? taken : 'torn')
   },
 }
 
@@ -271,7 +271,7 @@ const snappy: Target = {
   run(bytes) {
     try {
       const found = catchRejection(() => snappyDecode(bytes))
-      if ('refused' in found) return found.refused
+      if ('rejection' in found) return found.rejection
     } catch (error) {
       if (!(error instanceof RangeError) || error.message.startsWith('Invalid')) throw error
       return error.message

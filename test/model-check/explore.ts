@@ -1,14 +1,14 @@
 /**
- * Tries every order of steps within a scope, breadth first, and visits each state once. So the first finding is the
- * shortest. In each state, the invariants of the design are compared with a definition that has no protocol in it. Then
- * all faults end, and the nodes must become equal.
+ * Explores every interleaving of steps within a scope, breadth first, visiting each state once, so the first
+ * counterexample is the shortest. In each state, the invariants of the design are checked against a definition that
+ * involves no protocol. Then all faults heal, and the nodes must converge.
  */
-import { covers } from '../../src/crdt/dot.ts'
+import { covers } from '../../src/crdt/version-vector.ts'
 import { State } from '../support/crdt/state.test-model.ts'
 import { counter } from '../../src/crdt/types/counter.ts'
 import { seqOf, textOf, type Entry, type Image } from './image.ts'
 import { dotName } from './model.ts'
-import { contextOf, keyOfWorld, Model, tell, valueOf, worldOf, type Scope, type World } from './world.ts'
+import { contextOf, keyOfState, Model, tell, valueOf, stateOf, type Scope, type ModelState } from './world.ts'
 
 export interface Outcome {
   readonly states: number
@@ -24,7 +24,7 @@ export interface Outcome {
 export interface Bounds {
   readonly depth: number
   readonly states: number
-  /** Lets the nodes become equal from every n-th state. */
+  /** Lets the nodes converge from every n-th state. */
   readonly settleEvery: number
 }
 
@@ -37,9 +37,9 @@ interface Way {
 export function explore(scope: Scope, { depth, states, settleEvery }: Bounds): Outcome {
   const model = new Model(scope)
   const checks = new Checks()
-  const start = worldOf(scope)
-  const seen = new Set([keyOfWorld(start)])
-  let layer: (readonly [World, Way])[] = [[start, { from: undefined, step: '', depth: 0 }]]
+  const start = stateOf(scope)
+  const seen = new Set([keyOfState(start)])
+  let layer: (readonly [ModelState, Way])[] = [[start, { from: undefined, step: '', depth: 0 }]]
   let deepest = 0
   while (layer.length > 0 && deepest < depth) {
     deepest++
@@ -47,7 +47,7 @@ export function explore(scope: Scope, { depth, states, settleEvery }: Bounds): O
     for (const [world, way] of layer) {
       for (const { name, take } of model.steps(world)) {
         const after = take()
-        const key = keyOfWorld(after)
+        const key = keyOfState(after)
         if (seen.has(key)) continue
         seen.add(key)
         const here: Way = { from: way, step: name, depth: deepest }
@@ -84,7 +84,7 @@ function stepsOf(way: Way): string[] {
 export function replay(model: Model, steps: readonly string[]): string[] {
   const lines: string[] = []
   const told = new Map<string, string>()
-  let world = worldOf(model.scope)
+  let world = stateOf(model.scope)
   for (const step of steps) {
     world = taken(model, world, step)
     lines.push(step)
@@ -97,7 +97,7 @@ export function replay(model: Model, steps: readonly string[]): string[] {
   return lines
 }
 
-export function taken(model: Model, world: World, name: string): World {
+export function taken(model: Model, world: ModelState, name: string): ModelState {
   const open = model.steps(world)
   const step = open.find((one) => one.name === name)
   if (step === undefined) throw new Error(`"${name}" is not open; open are:\n${open.map((one) => one.name).join('\n')}`)
@@ -108,14 +108,14 @@ export function taken(model: Model, world: World, name: string): World {
 export class Checks {
   readonly #expected = new Map<string, { readonly text: string; readonly sums: ReadonlyMap<string, number> }>()
 
-  world(world: World): string | undefined {
+  world(world: ModelState): string | undefined {
     return (
       this.#oneDot(world) ?? this.#promises(world) ?? this.#causes(world) ?? this.#cells(world) ?? this.#budget(world)
     )
   }
 
   /** 3: a dot is never used twice. If a memory was cloned, the fork is settled instead. */
-  #oneDot({ entries, forked }: World): string | undefined {
+  #oneDot({ entries, forked }: ModelState): string | undefined {
     const last = entries.at(-1)
     if (last === undefined || forked) return undefined
     const twin = entries.find((one) => one !== last && dotName(one.delta) === dotName(last.delta))
@@ -123,7 +123,7 @@ export class Checks {
   }
 
   /** 1: acknowledged writes stay as long as their disk. */
-  #promises({ nodes }: World): string | undefined {
+  #promises({ nodes }: ModelState): string | undefined {
     for (const { name, live, promised } of nodes.values()) {
       for (const [origin, seq] of promised) {
         if (seqOf(live.state.vector, origin) >= seq || live.closed.has(origin)) continue
@@ -134,7 +134,7 @@ export class Checks {
   }
 
   /** 5: no delta is applied without those on which it depends. */
-  #causes({ nodes }: World): string | undefined {
+  #causes({ nodes }: ModelState): string | undefined {
     for (const { name, live } of nodes.values()) {
       for (const { delta } of live.log) {
         if (!covers(live.state.vector, delta)) continue
@@ -145,8 +145,8 @@ export class Checks {
     return undefined
   }
 
-  /** 2 and 4: the cells follow from the vector alone, so equal vectors have equal roots. */
-  #cells({ nodes, entries, forked }: World): string | undefined {
+  /** 2 and 4: the cells follow from the vector alone, so equal version vectors have equal roots. */
+  #cells({ nodes, entries, forked }: ModelState): string | undefined {
     const byContext = new Map<string, { readonly name: string; readonly live: Image }>()
     for (const { name, live } of nodes.values()) {
       if (live.rotten.length > 0) continue
@@ -167,7 +167,7 @@ export class Checks {
     return undefined
   }
 
-  /** The plain definition: all deltas up to a vector, merged without a protocol. */
+  /** The reference model: all deltas up to a vector, merged without a protocol. */
   #expectedAt(
     context: string,
     { state: { vector } }: Image,
@@ -193,7 +193,7 @@ export class Checks {
   }
 
   /** 7: a budget is never overspent after a crash, partition or reordering. */
-  #budget({ nodes, restored }: World): string | undefined {
+  #budget({ nodes, restored }: ModelState): string | undefined {
     if (restored) return undefined
     for (const { name, live } of nodes.values()) {
       const value = valueOf(live, 'b') as { readonly overspent?: number } | undefined
@@ -202,8 +202,8 @@ export class Checks {
     return undefined
   }
 
-  /** 7: a fence never decreases while a process lives. Neither does a vector, except by a re-adoption. */
-  step(before: World, after: World): string | undefined {
+  /** 7: a fence never decreases while a process lives. Neither does a vector, except by a fork recovery. */
+  step(before: ModelState, after: ModelState): string | undefined {
     for (const { name, live, process } of after.nodes.values()) {
       const old = before.nodes.get(name)
       if (old === undefined || old.process !== process || old.live.target?.replaces === true) continue
@@ -216,8 +216,8 @@ export class Checks {
     return undefined
   }
 
-  /** At the end all vectors are equal, no transfer is running, and nothing is damaged. */
-  agreement({ nodes }: World): string | undefined {
+  /** At the end all vectors are equal, no transfer is running, and nothing is corrupt. */
+  agreement({ nodes }: ModelState): string | undefined {
     const [first, ...rest] = [...nodes.values()]
     for (const node of nodes.values()) {
       if (node.live.target !== undefined) return `${node.name} catches up for ever`
@@ -228,7 +228,7 @@ export class Checks {
   }
 
   /** 1 and 4: an element that a node showed before the faults ended is shown by all nodes, unless it was removed. */
-  kept(before: World, after: World): string | undefined {
+  kept(before: ModelState, after: ModelState): string | undefined {
     const removed = after.entries.flatMap(({ delta }) => delta.writes.filter(({ value }) => value === undefined))
     for (const { name, live } of before.nodes.values()) {
       for (const [key, type, path] of live.state.cells()) {

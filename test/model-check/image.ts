@@ -3,15 +3,15 @@
  * only their meaning. Cells, deltas, contexts and merging are the real code of src/crdt. Images are never changed in
  * place, so that states can share them: every function here returns a new one.
  */
-import { binaryString } from '../../src/base/bytes.ts'
+import { binaryString } from '../../src/base/encoding/bytes.ts'
 import { SkeinError } from '../../src/base/errors.ts'
-import { sameDot, type Sibling, type TypeId } from '../../src/crdt/merge-cell.ts'
+import { sameDot, type Sibling, type TypeId } from '../../src/crdt/cell-model-and-merge.ts'
 import { advanceChain, decodeDelta, encodeDelta, startChain, type CellWrite, type Delta } from '../../src/crdt/delta.ts'
-import { covers, type Dot, type OriginId, type ReadonlyVector } from '../../src/crdt/dot.ts'
+import { covers, type Dot, type OriginId, type ReadonlyVector } from '../../src/crdt/version-vector.ts'
 import { encodeSnapshot, State } from '../support/crdt/state.test-model.ts'
 import { typeNamed } from '../../src/crdt/types/all-types.ts'
 
-/** A delta with its place in its origin's chain. */
+/** A delta with its position in its origin's chain. */
 export interface Entry {
   readonly delta: Delta
   readonly before: string
@@ -30,13 +30,13 @@ export interface Target {
   readonly differing: readonly string[]
   /** The received entries, each with the state from which it was read. */
   readonly staged: ReadonlyMap<string, State>
-  /** Re-adoption: the snapshot replaces the present cells, and the own log is applied on top of it. */
+  /** Fork recovery: the snapshot replaces the present cells, and the own log is applied on top of it. */
   readonly replaces: boolean
 }
 
 /**
- * The place where an origin forked, as far as the nodes that met could tell, and the hash that distinguishes the two
- * histories.
+ * The point at which an origin forked, as far as the comparing nodes could determine it, and the hash that
+ * distinguishes the two histories.
  */
 export interface Fork {
   /** Before it the histories are equal. */
@@ -146,7 +146,7 @@ export interface Operation {
   readonly args: Readonly<Record<string, unknown>>
 }
 
-/** The log entry that an operation creates, or undefined if it changes nothing or is refused. */
+/** The log entry that an operation creates, or undefined if it changes nothing or is rejected. */
 export function written(
   image: Image,
   origin: OriginId,
@@ -171,7 +171,7 @@ export function written(
 export function rewritten(image: Image, origin: OriginId, reason: string, writes: readonly CellWrite[]): Entry {
   const { state, time } = image
   const seq = seqOf(state.vector, origin) + 1
-  const head = { origin, seq, time: time + 1, linkHigh: 0, linkLow: 0, context: state.contextOf(origin) }
+  const head = { origin, seq, time: time + 1, prevHashHigh: 0, prevHashLow: 0, context: state.contextOf(origin) }
   const delta = { ...head, agent: 'node', reason, clears: [], writes }
   return entryOf(decodeDelta(origin, seq, encodeDelta(delta)), headOf(image, origin))
 }
@@ -190,7 +190,7 @@ function nameOf(type: TypeId, path: string, dot: Dot): string {
 }
 
 /** One sibling disappears from its cell, but not from the sums. */
-export function rotted(image: Image, key: string, type: TypeId, path: string, gone: Sibling): Image {
+export function corrupted(image: Image, key: string, type: TypeId, path: string, gone: Sibling): Image {
   const { vector } = image.state
   const left = [...image.state.cells()].map(([k, t, p, siblings]) => {
     const hit = k === key && t === type && p === path

@@ -1,13 +1,13 @@
 /**
- * Explores the model in small scopes, checks that it finds planted faults, and tells seven stories that every real
- * machine must follow in the same way. A story names its steps, and each must be possible when its turn comes.
+ * Explores the model in small scopes, checks that it finds injected bugs, and tells seven scenarios that every real
+ * machine must follow in the same way. A scenario names its steps, and each must be possible when its turn comes.
  */
 import { describe, expect, test } from 'vitest'
 import { Checks, explore, replay, taken, type Bounds } from './explore.ts'
 import { applied, byKey, emptyImage, written, type Entry, type Fork, type Image } from './image.ts'
 import { faults, originOf, type Fault } from './model.ts'
 import { scopes } from './scopes.ts'
-import { Model, tell, valueOf, worldOf, type Scope } from './world.ts'
+import { Model, tell, valueOf, stateOf, type Scope } from './world.ts'
 
 const anyFork: Fork = { seq: 1, at: 1, chain: '' }
 
@@ -21,7 +21,7 @@ describe('every order of steps in', () => {
   })
 })
 
-/** The scope in which each planted fault is found first. */
+/** The scope in which each injected bug is found first. */
 const foundIn: Readonly<Record<Fault, string>> = {
   'a chunk carries the whole vector of its sender': 'crashes and catch-up',
   'a gap in an origin is leapt over': 'pushes in any order',
@@ -42,7 +42,7 @@ const foundIn: Readonly<Record<Fault, string>> = {
   'a snapshot leaves its chains behind': 'a memory cloned, beside one who took cells',
 }
 
-describe('the exploration finds the planted fault that', () => {
+describe('the exploration finds the injected bug that', () => {
   test.each(faults)('%s', (fault) => {
     const scope = scopes.find(({ title }) => title === foundIn[fault])
     const { violation, transcript } = explore({ ...(scope as Scope), fault }, { ...shallow, settleEvery: 1 })
@@ -52,10 +52,10 @@ describe('the exploration finds the planted fault that', () => {
 })
 
 /** The content of every node after each step, and at the end when all are equal. */
-function story(scope: Omit<Scope, 'title'>, steps: readonly string[]): string {
+function runScript(scope: Omit<Scope, 'title'>, steps: readonly string[]): string {
   const model = new Model({ title: 'a story', ...scope })
   const checks = new Checks()
-  let world = worldOf(model.scope)
+  let world = stateOf(model.scope)
   for (const step of steps) {
     const next = taken(model, world, step)
     expect(checks.step(world, next) ?? checks.world(next)).toBeUndefined()
@@ -76,7 +76,7 @@ test('a catch-up in parts whose sender loses its disk: received cells stay, and 
     'b pulls a1:1 from a',
     'b pulls a1:2 from a',
   ]
-  expect(story(scope, [...steps, 'b stores', 'a crashes', 'a writes add s w', 'b pulls a2:1 from a']))
+  expect(runScript(scope, [...steps, 'b stores', 'a crashes', 'a writes add s w', 'b pulls a2:1 from a']))
     .toMatchInlineSnapshot(`
       "
       a writes add s x
@@ -119,7 +119,7 @@ test('a cell is merged with the vector at which it was read, not with a later on
     'b writes add s z',
   ]
   const rest = ['b takes in s from a', 'a writes add s y', 'b merges what a had', 'b pulls a1:2 from a']
-  expect(story(scope, [...steps, ...rest])).toMatchInlineSnapshot(`
+  expect(runScript(scope, [...steps, ...rest])).toMatchInlineSnapshot(`
     "
     a writes add s x
         a(a1:1) s=["x"]
@@ -155,7 +155,7 @@ test('a healthy node beside one that lost a sibling to bit rot keeps its own, an
   const steps = ['a writes set r 1', 'b pulls a1:1 from a', 'b writes set q 2', 'b prunes', 'b loses a1:1 of r to rot']
   // The leaves differ in q only. The rotten cell makes no difference, and is not compared.
   const beside = ['a starts to catch up with b', 'a takes in q from b', 'a merges what b had']
-  expect(story(scope, [...steps, ...beside])).toMatchInlineSnapshot(`
+  expect(runScript(scope, [...steps, ...beside])).toMatchInlineSnapshot(`
     "
     a writes set r 1
         a(a1:1) r={"field":"1"}
@@ -180,10 +180,10 @@ test('a healthy node beside one that lost a sibling to bit rot keeps its own, an
     "
   `)
   // A node that needs the rotten cell itself gets it from another peer.
-  expect(() => story(scope, [...steps, 'c starts to catch up with b'])).toThrow('is not open')
+  expect(() => runScript(scope, [...steps, 'c starts to catch up with b'])).toThrow('is not open')
 })
 
-test('add and remove in turn across a cut: a node that is restored from a backup brings no removed element back', () => {
+test('alternating adds and removes across a partition: a node that is restored from a backup resurrects no removed element', () => {
   const scope = {
     programs: { a: ['add s x', 'remove s x', 'add s x', 'remove s x', 'add t y'], b: [] },
     mishaps: { restore: 1, tell: 1, prune: 1, target: 1 },
@@ -198,7 +198,7 @@ test('add and remove in turn across a cut: a node that is restored from a backup
     'a writes remove s x',
   ]
   const back = ['b starts to catch up with a', 'b takes in s from a', 'b merges what a had']
-  expect(story(scope, [...steps, ...cut, ...back])).toMatchInlineSnapshot(`
+  expect(runScript(scope, [...steps, ...cut, ...back])).toMatchInlineSnapshot(`
     "
     a writes add s x
         a(a1:1) s=["x"]
@@ -229,7 +229,7 @@ test('add and remove in turn across a cut: a node that is restored from a backup
   `)
 })
 
-test('two halves of a fleet that removed each other and pruned their logs become equal again', () => {
+test('two halves of a fleet that removed each other and pruned their logs converge again', () => {
   const scope = {
     programs: { a: ['add s x', 'remove s x', 'add t v'], b: ['add t w'] },
     mishaps: { part: 1, prune: 2, target: 2 },
@@ -251,7 +251,7 @@ test('two halves of a fleet that removed each other and pruned their logs become
   ]
   const again = ['b takes in s from a', 'b takes in t from a', 'a takes in s from b', 'a takes in t from b']
   const merged = ['b merges what a had', 'a merges what b had']
-  expect(story(scope, [...steps, ...apart, ...again, ...merged])).toMatchInlineSnapshot(`
+  expect(runScript(scope, [...steps, ...apart, ...again, ...merged])).toMatchInlineSnapshot(`
     "
     a writes add s x
         a(a1:1) s=["x"]
@@ -295,7 +295,7 @@ test('after a restore and a clone, a counter is exact, and a budget shows the ov
   const steps = ['a and b exclude each other', 'a writes incr c 1', 'a writes grant b 2', 'a writes spend b 2']
   const sent = ['b pulls a1:1 from a', 'b pulls a1:2 from a', 'b pulls a1:3 from a', 'the disk of a is cloned']
   const rest = ['A writes incr c 4', 'a comes back from a backup', 'a writes incr c 2', 'a writes spend b 2']
-  expect(story(scope, [...steps, ...sent, ...rest])).toMatchInlineSnapshot(`
+  expect(runScript(scope, [...steps, ...sent, ...rest])).toMatchInlineSnapshot(`
     "
     a and b exclude each other
         a()
@@ -345,7 +345,7 @@ test('after a running node is cloned, one history wins, the writes of the other 
   ]
   const met = ['b pulls a1:1 from a', 'b pulls a1:2 from a', 'b writes add s w', 'A closes a fork with b']
   const settled = ['b starts to re-adopt from A', 'b takes in s from A', 'b re-adopts what A had']
-  expect(story(scope, [...steps, ...met, ...settled])).toMatchInlineSnapshot(`
+  expect(runScript(scope, [...steps, ...met, ...settled])).toMatchInlineSnapshot(`
     "
     a writes add s x
         a(a1:1) s=["x"]
@@ -391,7 +391,7 @@ test('a known limit: a fork is not found once the losing part has left the log, 
     'A writes add s v',
   ]
   const pulls = ['b pulls a1:1 from A', 'b pulls a1:2 from A', 'b pulls a1:3 from A']
-  let world = worldOf(model.scope)
+  let world = stateOf(model.scope)
   // There is one acknowledgement of node b and a roster of two, so A takes itself for the other member.
   for (const step of [...steps, ...pulls, 'b tells what its disk has', 'A prunes']) world = taken(model, world, step)
   expect(new Checks().world(model.settled(world))).toContain('equal vectors and other cells')
@@ -400,7 +400,7 @@ test('a known limit: a fork is not found once the losing part has left the log, 
 test('a known limit: a repair that copies cells loses counts that belong to the losing origin', () => {
   const programs = { a: ['incr c 1', 'incr c 2'], A: ['incr c 4'], b: [] }
   const model = new Model({ title: 'the limit', programs, mishaps: { 'clone memory': 1 }, stored: true })
-  let world = worldOf(model.scope)
+  let world = stateOf(model.scope)
   const steps = ['a writes incr c 1', 'the memory of a is cloned', 'a writes incr c 2', 'A writes incr c 4']
   for (const step of steps) world = taken(model, world, step)
   const read = [...model.settled(world).nodes.values()].map(({ live }) => valueOf(live, 'c'))

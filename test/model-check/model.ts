@@ -8,8 +8,8 @@
  * Not in the model: timers, flow control, the encoding of frames, sketches, membership, conflicts, and the repair of
  * two nodes that are both consistent but differ.
  */
-import { equalBytes } from '../../src/base/bytes.ts'
-import { hasDot } from '../../src/crdt/merge-cell.ts'
+import { equalBytes } from '../../src/base/encoding/bytes.ts'
+import { hasDot } from '../../src/crdt/cell-model-and-merge.ts'
 import type { CellWrite } from '../../src/crdt/delta.ts'
 import {
   covers,
@@ -19,7 +19,7 @@ import {
   type Dot,
   type OriginId,
   type ReadonlyVector,
-} from '../../src/crdt/dot.ts'
+} from '../../src/crdt/version-vector.ts'
 import { encodeSnapshot, State } from '../support/crdt/state.test-model.ts'
 import {
   applied,
@@ -36,7 +36,7 @@ import {
 } from './image.ts'
 import type { Entry, Fork, Image, Operation, Target } from './image.ts'
 
-/** Planted faults that the exploration must find, named after their effect. */
+/** Injected bugs that the exploration must find, named after their effect. */
 export const faults = [
   'a chunk carries the whole vector of its sender',
   'a gap in an origin is leapt over',
@@ -69,7 +69,7 @@ export interface Node {
   readonly disk: Image
   /** An older disk, for a restore. */
   readonly backup: Image
-  /** Its earlier incarnations since a restore. Their disk is still here, so all that they wrote is known. */
+  /** Its earlier epochs since a restore. Their disk is still here, so all that they wrote is known. */
   readonly ended: readonly OriginId[]
   /** Deltas that wait for those on which they depend. */
   readonly waiting: readonly Entry[]
@@ -77,7 +77,7 @@ export interface Node {
   readonly promised: ReadonlyVector
 }
 
-/** The most deltas that may wait, for the bounded waiting room of a real node. */
+/** Maximum buffered deltas, modelling the bounded causal buffer of a real node. */
 const waitingRoom = 2
 
 export class Protocol {
@@ -294,8 +294,8 @@ export class Protocol {
 
   /**
    * The snapshot replaces the state, because cells are never edited. Then the part of the own log that the snapshot
-   * does not cover is applied on top. Writes that would still be lost are written again, as a delta of a new
-   * incarnation.
+   * does not cover is applied on top. Writes that would still be lost are rewritten, as a delta of a new
+   * epoch.
    */
   #readopted(node: Node, { snapshot }: Target, incarnation: number): { node: Node; entry: Entry | undefined } {
     const { live } = node
@@ -326,7 +326,7 @@ export class Protocol {
 
   /**
    * Two nodes compare chains. If an origin forked, the better side closes it at its present end and does not change.
-   * The other side re-adopts the state from it. A node that is exactly at the end of a closed origin closes it too.
+   * The other side recovers the state from it. A node that is exactly at the end of a closed origin closes it too.
    */
   meet(node: Node, other: Node): Node {
     const { live } = node
@@ -345,7 +345,7 @@ export class Protocol {
   }
 
   /**
-   * Whether this node must take over the state of the other's disk, because its own is damaged or on the losing side.
+   * Whether this node must take over the state of the other's disk, because its own is corrupt or on the losing side.
    */
   mustReadopt(node: Node, other: Node): boolean {
     const { live } = node
@@ -380,7 +380,7 @@ function isAstray(one: Image, other: Image, origin: OriginId): boolean {
   return seq >= fork.seq && chainAt(other, origin, seq) !== headOf(one, origin)
 }
 
-/** The place where two histories part, as far as both can prove. `mine` is the winning one. */
+/** The point at which two histories diverge, as far as both can prove. `mine` is the winning one. */
 function firstForked(mine: Image, theirs: Image, origin: OriginId): Fork {
   let same = 0
   for (let at = 1; ; at++) {
@@ -401,7 +401,7 @@ function rank(image: Image, origin: OriginId): string {
 }
 
 /**
- * The writes that a re-adoption would lose: siblings and removals by deltas that are in the old state and not in the
+ * The writes that a fork recovery would lose: siblings and removals by deltas that are in the old state and not in the
  * new one. A dot that both know was removed on the other side, and stays removed.
  */
 function lostBy(old: Image, next: Image, snapshot: Image): CellWrite[] {
@@ -437,7 +437,7 @@ function isOffChain(old: Image, snapshot: Image, { origin, seq }: Dot): boolean 
 }
 
 /**
- * Whether the account of an earlier incarnation may be taken over: this disk must surely have all of its deltas, because it was not put
+ * Whether the account of an earlier epoch may be taken over: this disk must surely have all of its deltas, because it was not put
  * back since, or because every awaited disk has just as many.
  */
 function isRetired(node: Node, other: OriginId, current: OriginId): boolean {
@@ -461,7 +461,7 @@ export function originOf(name: string, incarnation: number): OriginId {
   return originId(nodeIdOf(name) + incarnation.toString(16).padStart(16, '0'))
 }
 
-/** `a1:2`: the second delta of node a in its first incarnation. */
+/** `a1:2`: the second delta of node a in its first epoch. */
 export function dotName({ origin, seq }: Dot): string {
   return `${originName(origin)}:${seq}`
 }

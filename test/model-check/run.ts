@@ -7,7 +7,7 @@
 import { explore } from './explore.ts'
 import { scopes } from './scopes.ts'
 
-const usage = `npm run test:suite -- model-check [WORLDS [WORD]]; there are:\n${scopes.map(({ title }) => `  ${title}`).join('\n')}`
+const usage = `npm run test:suite -- model-check [STATES [FILTER]]; there are:\n${scopes.map(({ title }) => `  ${title}`).join('\n')}`
 
 function main([states = '20000', word = '']: readonly string[]): number {
   const chosen = scopes.filter(({ title }) => title.includes(word))

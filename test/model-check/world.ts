@@ -1,20 +1,20 @@
 /**
- * A *world* is a state of a few nodes, with every step that is possible next. Each step has a readable name. A *scope*
- * limits it: the writes of each node, and the number of each kind of mishap.
+ * A model state holds a few nodes, with every step that is possible next. Each step has a readable name. A *scope*
+ * bounds the exploration: the writes of each node, and the number of failures of each kind.
  */
 import { typeOf } from '../../src/crdt/types/all-types.ts'
-import { covers } from '../../src/crdt/dot.ts'
-import { byKey, emptyImage, keyOf, rotted, type Entry, type Image, type Operation } from './image.ts'
+import { covers } from '../../src/crdt/version-vector.ts'
+import { byKey, emptyImage, keyOf, corrupted, type Entry, type Image, type Operation } from './image.ts'
 import { dotName, nodeName, originName, Protocol, type Fault, type Node } from './model.ts'
 
 /** Failures, and actions of an operator, each with the number that is left. */
-export type Mishap = 'crash' | 'restore' | 'clone disk' | 'clone memory' | 'rot' | 'part' | 'prune' | 'target' | 'tell'
+export type Failure = 'crash' | 'restore' | 'clone disk' | 'clone memory' | 'rot' | 'part' | 'prune' | 'target' | 'tell'
 
 export interface Scope {
   readonly title: string
   /** The writes of each node, in this order: `add s x`, `incr c 2`, `spend b 1`, `give b 1 to b`. */
   readonly programs: Readonly<Record<string, readonly string[]>>
-  readonly mishaps: Partial<Readonly<Record<Mishap, number>>>
+  readonly mishaps: Partial<Readonly<Record<Failure, number>>>
   /** Deltas are also pushed, so they may arrive late, twice, in any order, and after the end of their writer. */
   readonly pushed?: boolean
   /** Every step is on disk at once, for scopes that are not about lost writes. */
@@ -26,14 +26,14 @@ export interface Scope {
   readonly fault?: Fault | undefined
 }
 
-export interface World {
+export interface ModelState {
   readonly nodes: ReadonlyMap<string, Node>
   /** All deltas that were ever written, because the network may still carry them, and for the checks. */
   readonly entries: readonly Entry[]
   readonly left: Readonly<Record<string, number>>
   /** The position of each node in its list of writes. */
   readonly written: Readonly<Record<string, number>>
-  /** The number of incarnations, by node. */
+  /** The number of epochs, by node. */
   readonly incarnations: Readonly<Record<string, number>>
   readonly restored: boolean
   readonly forked: boolean
@@ -41,10 +41,10 @@ export interface World {
 
 export interface Step {
   readonly name: string
-  readonly take: () => World
+  readonly take: () => ModelState
 }
 
-export function worldOf({ programs, mishaps, alone }: Scope): World {
+export function stateOf({ programs, mishaps, alone }: Scope): ModelState {
   const names = Object.keys(programs).filter((name) => name === name.toLowerCase())
   const nodes = new Map<string, Node>()
   for (const name of names) {
@@ -66,13 +66,13 @@ export class Model {
   }
 
   /** Every step that is possible now. A name stands for one step. */
-  steps(world: World): Step[] {
+  steps(world: ModelState): Step[] {
     const steps: Step[] = []
-    const add = (name: string, take: () => World): void => {
+    const add = (name: string, take: () => ModelState): void => {
       steps.push({ name, take })
     }
     const { protocol, scope } = this
-    const left = (mishap: Mishap): boolean => (world.left[mishap] ?? 0) > 0
+    const left = (mishap: Failure): boolean => (world.left[mishap] ?? 0) > 0
     for (const node of world.nodes.values()) {
       const { name, live } = node
       const others = [...world.nodes.values()].filter((other) => other !== node)
@@ -129,7 +129,7 @@ export class Model {
     return steps
   }
 
-  #addTarget(world: World, node: Node, add: (name: string, take: () => World) => void): void {
+  #addTarget(world: ModelState, node: Node, add: (name: string, take: () => ModelState) => void): void {
     const { live, name } = node
     const { target } = live
     if (target === undefined) return
@@ -155,9 +155,14 @@ export class Model {
     })
   }
 
-  #addMishaps(world: World, node: Node, others: readonly Node[], add: (name: string, take: () => World) => void): void {
+  #addMishaps(
+    world: ModelState,
+    node: Node,
+    others: readonly Node[],
+    add: (name: string, take: () => ModelState) => void,
+  ): void {
     const { live, name } = node
-    const left = (mishap: Mishap): boolean => (world.left[mishap] ?? 0) > 0
+    const left = (mishap: Failure): boolean => (world.left[mishap] ?? 0) > 0
     if (left('crash')) {
       add(`${name} crashes`, () => with_(spend(world, ['crash']), this.protocol.crash(node)))
     }
@@ -185,7 +190,7 @@ export class Model {
       for (const [key, type, path, siblings] of live.state.cells()) {
         for (const sibling of siblings) {
           add(`${name} loses ${dotName(sibling)} of ${key} to rot`, () => {
-            const image = rotted(live, key, type, path, sibling)
+            const image = corrupted(live, key, type, path, sibling)
             return with_(spend(world, ['rot']), { ...node, live: image, disk: image })
           })
         }
@@ -202,17 +207,17 @@ export class Model {
     }
   }
 
-  #put(world: World, node: Node): World {
+  #put(world: ModelState, node: Node): ModelState {
     const late = this.scope.stored === true && node.disk !== node.live
     return with_(world, late ? this.protocol.store(node) : node)
   }
 
-  #sent(world: World, entry: Entry): boolean {
+  #sent(world: ModelState, entry: Entry): boolean {
     const guarded = [...world.nodes.values()].some((node) => !this.protocol.mayLeave(node, entry))
     return !guarded || [...world.nodes.values()].some(({ disk }) => covers(disk.state.vector, entry.delta))
   }
 
-  #operation(world: World, line: string): Operation {
+  #operation(world: ModelState, line: string): Operation {
     const [name = '', key = '', value = '', , to = ''] = line.split(' ')
     switch (name) {
       case 'add':
@@ -239,21 +244,21 @@ export class Model {
   // --- settling ---------------------------------------------------------------------------------------------------
 
   /** Ends all failures, connects all nodes, and returns the state that they must reach by themselves. */
-  settled(world: World): World {
+  settled(world: ModelState): ModelState {
     let now = { ...world, left: {} as Record<string, number> }
     for (let round = 0; round < 12; round++) {
-      const before = keyOfWorld(now)
+      const before = keyOfState(now)
       for (const name of now.nodes.keys()) {
         now = with_(now, this.protocol.store(now.nodes.get(name) as Node))
         for (const other of now.nodes.keys()) if (other !== name) now = this.#talk(now, name, other)
       }
-      if (keyOfWorld(now) === before) break
+      if (keyOfState(now) === before) break
     }
     return now
   }
 
   /** An old target is dropped, because its sender may be gone. A node that needs one will request it again. */
-  #talk(world: World, name: string, from: string): World {
+  #talk(world: ModelState, name: string, from: string): ModelState {
     const { protocol } = this
     const sender = world.nodes.get(from) as Node
     let node = protocol.meet(dropped(world.nodes.get(name) as Node), sender)
@@ -274,7 +279,7 @@ function dropped(node: Node): Node {
   return { ...node, live: { ...node.live, target: undefined } }
 }
 
-function with_(world: World, node: Node): World {
+function with_(world: ModelState, node: Node): ModelState {
   return { ...world, nodes: new Map(world.nodes).set(node.name, node) }
 }
 
@@ -283,18 +288,18 @@ function without(node: Node, other: Node): Node {
   return { ...node, live: { ...node.live, roster } }
 }
 
-function spend(world: World, mishaps: readonly Mishap[]): World {
+function spend(world: ModelState, mishaps: readonly Failure[]): ModelState {
   const left = { ...world.left }
   for (const mishap of mishaps) left[mishap] = (left[mishap] ?? 0) - 1
   return { ...world, left }
 }
 
 /** A real node takes 64 random bits. Here it is the next number, so that equal histories are equal. */
-function fresh(world: World, node: Node): number {
+function fresh(world: ModelState, node: Node): number {
   return (world.incarnations[nodeName(node)] ?? 0) + 1
 }
 
-function withEntry(world: World, node: Node, entry: Entry): World {
+function withEntry(world: ModelState, node: Node, entry: Entry): ModelState {
   const number = parseInt(entry.delta.origin.slice(16), 16)
   const name = nodeName(node)
   const incarnations = { ...world.incarnations, [name]: Math.max(world.incarnations[name] ?? 0, number) }
@@ -315,7 +320,7 @@ function idOf(entry: Entry): number {
 
 const ascending = (a: number, b: number): number => a - b
 
-export function keyOfWorld(world: World): string {
+export function keyOfState(world: ModelState): string {
   const nodes = [...world.nodes.values()].map((node) => {
     const { name, origin, process, live, disk, backup, waiting, promised } = node
     const images = [live, disk, (world.left['restore'] ?? 0) > 0 ? backup : live].map(keyOf)

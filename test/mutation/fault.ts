@@ -1,4 +1,4 @@
-/** A planted fault: a small edit that an engineer could make by mistake, and the tests that must notice it. */
+/** An injected fault: a small edit that an engineer could make by mistake, and the tests that must detect it. */
 interface Edit {
   readonly name: string
   readonly file: string
@@ -7,18 +7,18 @@ interface Edit {
   readonly replace: string
 }
 
-/** Seeds of the simulator among which one must break a rule. */
+/** Simulator seeds, at least one of which must violate an invariant. */
 export interface Seeds {
   readonly seeds: number
   /** 1 by default. */
   readonly from?: number
-  /** In some of them, rows are damaged too. */
+  /** Also corrupts stored rows in some seeds. */
   readonly damage?: boolean
-  /** The only work of the agents, in place of the mix of all writes. */
+  /** Restricts the agents to this workload, instead of a mix of all writes. */
   readonly work?: 'tasks' | 'exclusive'
 }
 
-/** A run of `npm run test:suite -- crash` that must find it. */
+/** A run of `npm run test:suite -- crash` that must detect the fault. */
 export interface Crash {
   readonly job: string
   readonly case: string

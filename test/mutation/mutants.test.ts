@@ -5,8 +5,8 @@ import { faults } from './faults.ts'
 
 const root = join(import.meta.dirname, '../..')
 
-test('every planted fault still matches exactly one place in the source', () => {
-  const astray = faults.filter(({ file, find }) => readFileSync(join(root, file), 'utf8').split(find).length !== 2)
-  expect(astray.map(({ name }) => name)).toEqual([])
+test('every fault matches its source file exactly once, and has a unique name', () => {
+  const unmatched = faults.filter(({ file, find }) => readFileSync(join(root, file), 'utf8').split(find).length !== 2)
+  expect(unmatched.map(({ name }) => name)).toEqual([])
   expect(new Set(faults.map(({ name }) => name)).size).toBe(faults.length)
 })

@@ -4,12 +4,13 @@
  * killed only if a seed violates one of its rules, not if the process merely crashes.
  */
 import { spawn } from 'node:child_process'
-import { cpSync, globSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { cpSync, globSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, sep } from 'node:path'
 import { parseArgs } from 'node:util'
 import type { Crash, Fault, Seeds } from './fault.ts'
 import { faults } from './faults.ts'
+import { linkNodeModules } from '../support/link-modules.ts'
 
 const help = `npm run test:suite -- mutation [options] [TEXT...]
 
@@ -130,7 +131,7 @@ function scratchCopy(): Disposable & { readonly dir: string } {
   for (const path of [...copied, 'package.json', 'tsconfig.json', 'vitest.config.ts']) {
     cpSync(join(root, path), join(dir, path), { recursive: true })
   }
-  symlinkSync(join(root, 'node_modules'), join(dir, 'node_modules'))
+  linkNodeModules(dir)
   return { dir, [Symbol.dispose]: remove }
 }
 
@@ -140,7 +141,7 @@ async function runTests(dir: string, file: string, size: Size): Promise<'passed'
   return code === 0 ? 'passed' : code === null ? 'hung' : 'failed'
 }
 
-/** What the simulator finds, from the first seed on until one fails. */
+/** Runs simulator seeds until one fails, and returns the violation. */
 async function runSeeds(
   dir: string,
   { seeds, from = 1, damage = false, work }: Seeds,
@@ -161,7 +162,7 @@ async function runSeeds(
   return { found, isClean: code === 0 }
 }
 
-/** The rule that a process broke which was killed. */
+/** Runs a crash case, and returns the name of the rule that it violated, if any. */
 async function runCrash(dir: string, { job, case: id }: Crash): Promise<string | undefined> {
   const args = [join(dir, 'test/fault/crash/run.ts'), job, '--case', id, '--seed', '1']
   const { code, output } = await run(dir, args, crashTimeoutMs)

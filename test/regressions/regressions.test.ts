@@ -1,7 +1,7 @@
 /** Replays every run that once failed. */
 import { expect, test } from 'vitest'
 import { runSuite } from '../../scripts/test/suites.ts'
-import { runSeed, usualDamage, type Work } from '../simulation/campaign.test-kit.ts'
+import { runSeed, defaultCorruptionRate, type Work } from '../simulation/campaign.test-kit.ts'
 import { failedRuns, readRegressions } from './seeds.ts'
 
 const regressions = readRegressions()
@@ -28,6 +28,8 @@ test.for(regressions)('$run: $cause', { timeout: suiteTimeoutMs }, async ({ run 
     expect((await runSuite(suite, args)).code).toBe(0)
   } else {
     // Starting a process would take longer than most seeds.
-    expect(runSeed(Number(seed), damage === undefined ? 0 : usualDamage, work as Work).violation).toBeUndefined()
+    expect(
+      runSeed(Number(seed), damage === undefined ? 0 : defaultCorruptionRate, work as Work).violation,
+    ).toBeUndefined()
   }
 })

@@ -1,8 +1,8 @@
 /**
- * Plays the terminal sessions of a page as a reader would, and compares what is printed with what the page shows.
- *
- * `sh` blocks only start nodes here; the rest of them (installing, aliases) is left out. `console` blocks show commands with
- * their output. A `js`, `json` or `yaml` block is saved under the name in the sentence above it. All `ts` blocks until a `node FILE.ts` are that file.
+ * Replays the terminal sessions of a page, and compares the actual output with the output that the page shows.
+ * `sh` blocks only start nodes; their other commands (installation, aliases) are skipped. `console` blocks contain
+ * commands with their output. A `js`, `json` or `yaml` block is saved under the file name in the sentence above it. The
+ * `ts` blocks that precede a `node FILE.ts` are concatenated into that file.
  */
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -14,10 +14,10 @@ export interface Step {
   readonly printed: readonly string[]
 }
 
-/** A restarted node needs a moment to catch up. A guess, long enough for a machine under load. */
-const patienceMs = 60_000
-/** Nodes of a session are placed at free ports; these are the ports that a page writes. */
-const usualPlaces = { '--http': '127.0.0.1:7401', '--listen': '127.0.0.1:7400' }
+/** How long a restarted node may take to catch up. Untuned: long enough for a loaded machine. */
+const catchUpTimeoutMs = 60_000
+/** The default addresses that pages show. The session maps them to free ports. */
+const defaultAddresses = { '--http': '127.0.0.1:7401', '--listen': '127.0.0.1:7400' }
 
 export async function playSession(
   page: string,
@@ -27,33 +27,33 @@ export async function playSession(
   const steps: Step[] = []
   const nodes = new Map<string, Daemon>()
   let program = ''
-  const places = new Map<string, string>()
+  const addresses = new Map<string, string>()
 
-  const placed = (text: string): string =>
-    [...places].reduce((all, [written, real]) => all.replaceAll(written, real), text)
+  const withRealAddresses = (text: string): string =>
+    [...addresses].reduce((all, [written, real]) => all.replaceAll(written, real), text)
 
   const start = async (words: string[]): Promise<void> => {
-    const taken = (option: keyof typeof usualPlaces): string => {
+    const takeOption = (option: keyof typeof defaultAddresses): string => {
       const at = words.indexOf(option)
-      return at < 0 ? usualPlaces[option] : (words.splice(at, 2)[1] ?? '')
+      return at < 0 ? defaultAddresses[option] : (words.splice(at, 2)[1] ?? '')
     }
-    const [http, listen] = [taken('--http'), taken('--listen')]
+    const [http, listen] = [takeOption('--http'), takeOption('--listen')]
     const dir = words.includes('--dir') ? (words[words.indexOf('--dir') + 1] ?? '') : ''
-    const node = await daemon(words.map(placed), { cwd: folder })
+    const node = await daemon(words.map(withRealAddresses), { cwd: folder })
     nodes.set(dir, node)
-    places.set(`http://${http}`, node.ready.http).set(`ws://${listen}`, node.ready.listen[0] ?? '')
+    addresses.set(`http://${http}`, node.ready.http).set(`ws://${listen}`, node.ready.listen[0] ?? '')
   }
 
   const print = async (words: string[]): Promise<string> => {
-    // A page may leave out how its node was started.
+    // A page may omit the command that starts its node.
     if (nodes.size === 0 && words[0] === 'skein' && words[1] !== 'demo') await start([])
-    const environment = { SKEIN_NODE: placed('http://127.0.0.1:7401') }
+    const environment = { SKEIN_NODE: withRealAddresses('http://127.0.0.1:7401') }
     if (words[0] === 'node') {
       const file = join(folder, words[1] ?? '')
       if (file.endsWith('.ts')) await writeFile(file, program)
       return runProgram(file, environment.SKEIN_NODE)
     }
-    const { out, err } = await skein(words.slice(1).map(placed), { environment, cwd: folder })
+    const { out, err } = await skein(words.slice(1).map(withRealAddresses), { environment, cwd: folder })
     return out + err
   }
 
@@ -81,9 +81,9 @@ export async function playSession(
           continue
         }
         const shown = linesOf(output)
-        const deadline = performance.now() + patienceMs
+        const deadline = performance.now() + catchUpTimeoutMs
         let printed = linesOf(await print(words))
-        // Reading again changes nothing.
+        // These commands are read-only, so they can be retried.
         if (['get', 'ls', 'log', 'verify'].includes(words[1] ?? '')) {
           while (String(printed) !== String(shown) && performance.now() < deadline) {
             printed = linesOf(await print(words))
@@ -100,7 +100,7 @@ export async function playSession(
   return steps
 }
 
-/** Splits a line into words as a shell does, without a comment at its end. */
+/** Splits a line into words as a shell does, and drops a trailing comment. */
 export function wordsOf(command: string): string[] {
   const words = command.match(/(?:[^\s'"]|'[^']*'|"[^"]*")+/g) ?? []
   const end = words.findIndex((word) => /^[#>|<&;]/.test(word))
@@ -108,7 +108,8 @@ export function wordsOf(command: string): string[] {
 }
 
 /**
- * Makes both forms comparable: a terminal shows headings and columns, a pipe has tabs, and times and ids always differ.
+ * Normalizes output for comparison: a terminal shows headings and aligned columns where a pipe has tabs, and times and
+ * ids always differ.
  */
 export function linesOf(text: string): string[] {
   return text

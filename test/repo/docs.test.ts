@@ -1,8 +1,7 @@
 /**
- * The documents must match the code: each rule has a test, generated tables are up to date, code examples run, and
- * links lead somewhere.
- *
- * npm run docs writes the generated tables anew.
+ * Checks the documents against the code: each rule has a test, generated tables are up to date, code examples run, and
+ * links resolve.
+ * `npm run docs` regenerates the tables.
  */
 import { spawn, spawnSync } from 'node:child_process'
 import { mkdir, mkdtemp, readFile, readdir, rm, stat, symlink, writeFile } from 'node:fs/promises'
@@ -10,29 +9,34 @@ import { tmpdir } from 'node:os'
 import { dirname, join, relative } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { describe, expect, test } from 'vitest'
-import { agentSchema, planSchema } from '../../packages/agents/agent.ts'
+import { agentSchema, planSchema } from '../../packages/agents/manifest.ts'
 import { errorTable } from '../../src/base/errors.ts'
 import { s3Server } from '../../bench/tasks/effects/servers.ts'
 import { daemon, skein } from '../support/cli/cli.test-kit.ts'
 import { connect } from '../../packages/client/index.ts'
 import { commonOptions, nodeOptions, usageOf, type Options } from '../../packages/cli/command.ts'
 import { commands } from '../../packages/cli/commands/all-commands.ts'
-import { matchCommand, parse } from '../../packages/cli/parse.ts'
+import { matchCommand, parse } from '../../packages/cli/parse-arguments.ts'
 import { types } from '../../src/crdt/types/all-types.ts'
 import { ruleKinds } from '../../src/conflicts/rules/all-rules.ts'
 import { variableOf, flagOf, settingNames, settings, type Setting } from '../../packages/cli/config.ts'
-import { buckets, metricPrefix, metricTable, type MetricDefinition } from '../../packages/cli/observe/metrics.ts'
-import { statusOf } from '../../src/service/problem.ts'
-import { toolSets } from '../../src/service/mcp/server.ts'
+import { buckets, metricPrefix, metricTable, type MetricDefinition } from '../../packages/cli/telemetry/metrics.ts'
+import { statusOf } from '../../src/service/http/problem-details.ts'
+import { defaultPlugins } from '../../packages/cli/daemon/plugins.ts'
+import { availableToolSets } from '../../src/service/mcp/tool-sets.ts'
 import { openOptionsSchema } from '../../src/node/open/open.ts'
 import { rules } from '../simulation/rules.ts'
 import { startBucketServer } from '../support/bucket.test-kit.ts'
 import { playSession, wordsOf } from './docs-session.ts'
 import { routeRows, streamRows } from '../../scripts/docs/operations-reference.ts'
-import { worldSections } from '../../scripts/docs/worker-reference.ts'
+import { workerSections } from '../../scripts/docs/worker-reference.ts'
 import { renderLayerDiagram } from '../../scripts/docs/layer-diagram.ts'
 import { layers } from './architecture/layers.ts'
 import { isFullSize, sample } from '../support/random-runs.ts'
+
+const toolSets = await Promise.all(
+  Array.from(availableToolSets(defaultPlugins()), async ([name, set]) => [name, await set.list()] as const),
+)
 
 const root = join(import.meta.dirname, '../..')
 const regenerate = 'npm run docs'
@@ -55,18 +59,18 @@ async function filesUnder(folder: string, ending: string): Promise<string[]> {
 const pages = ['README.md', 'CHANGELOG.md', 'CONTRIBUTING.md', 'SECURITY.md', ...(await filesUnder('docs', '.md'))]
 const withCode = await Promise.all(pages.map(async (path) => ((await read(path)).includes('\n```ts\n') ? [path] : [])))
 const pagesWithCode = withCode.flat()
-/** Its programs run one by one. Those of `once.md` are played with its terminal sessions. */
+/** The programs of this page are run separately. Those of `effects.md` are run with its terminal sessions. */
 const frameworks = 'docs/reference/frameworks.md'
 
 describe('docs/internals/spec.md', () => {
-  // Put together here, or this file would find itself.
+  // Concatenated, so that the pattern does not match this file.
   const idAtStart = new RegExp(
     '(?:test|describe|it)[\\w.]*\\([\\s\\S]{0,200}?[\'"`]\\' + '[([A-Z]+\\d+(?:\\.\\d+)?)\\]',
     'g',
   )
   const rows = /^\| ([A-Z]+\d+(?:\.\d+)?) \| .+ \|$/gm
 
-  test('every rule has a test that CI runs, and every test that names a rule names one that is there', async () => {
+  test('every rule has a test that CI runs, and every rule that a test cites exists', async () => {
     const rules = [...(await read('docs/internals/spec.md')).matchAll(rows)].map(([, id = '']) => id)
     const tested = new Set<string>()
     for (const path of [
@@ -108,8 +112,8 @@ describe('generated tables', () => {
     ['docs/reference/http.md', 'routes', routeRows],
     ['docs/reference/stream.md', 'operations', streamRows],
     ['docs/reference/mcp.md', 'tools', toolRows],
-    ['docs/reference/agent-files.md', 'agent-fields', fieldRows],
-    ['docs/reference/world.md', 'world', () => worldSections(read)],
+    ['docs/reference/agent-manifests.md', 'agent-fields', fieldRows],
+    ['docs/reference/worker.md', 'worker', () => workerSections(read)],
   ]
 
   test.each(tables)('%s is up to date in its %s', async (path, name, make) => {
@@ -123,7 +127,7 @@ describe('generated tables', () => {
     else expect(text, `${path} is stale. Write it anew with: ${regenerate}`).toBe(fresh)
   })
 
-  /** The order is written by hand, and each line is the title and the first sentence of its page. */
+  /** The order is maintained by hand. Each line consists of the title and the first sentence of its page. */
   async function pageLines(): Promise<string> {
     const index = await read('docs/README.md')
     const listed = index.slice(
@@ -145,7 +149,7 @@ describe('generated tables', () => {
   }
 
   function layerRows(): string {
-    // Single files within a folder of the table are left out.
+    // Omit layers that are nested in another.
     const listed = layers.filter(
       ({ path }) => !layers.some((other) => other.path !== path && path.startsWith(other.path)),
     )
@@ -171,13 +175,13 @@ describe('generated tables', () => {
     }
     const rows = new Map<string, { readonly about: string; readonly files: string[] }>()
     const visit = ({ properties = {} }: Described, file: string, prefix: string): void => {
-      for (const [name, one] of Object.entries(properties)) {
-        const { description = '', enum: words = [] } = one
+      for (const [name, item] of Object.entries(properties)) {
+        const { description = '', enum: words = [] } = item
         const values = words.length === 0 ? '' : ` \`${words.join('`, `')}\``
         const row = rows.get(prefix + name) ?? { about: `${description}${values}`.replace(/\.$/, ''), files: [] }
         if (description !== '') rows.set(prefix + name, row)
         row.files.push(file)
-        visit(one, file, `${prefix}${name}.`)
+        visit(item, file, `${prefix}${name}.`)
       }
     }
     visit(agentSchema as unknown as Described, 'agent', '')
@@ -187,9 +191,10 @@ describe('generated tables', () => {
   }
 
   function toolRows(): string {
-    const rows = Object.entries(toolSets).flatMap(([set, { tools }]) =>
+    const rows = toolSets.flatMap(([set, tools]) =>
       tools.map(
-        ({ name, says }, at) => `| ${at === 0 ? `\`${set}\`` : ''} | \`${name}\` | ${says.replace(/\.$/, '')} |\n`,
+        ({ name, description }, at) =>
+          `| ${at === 0 ? `\`${set}\`` : ''} | \`${name}\` | ${description.replace(/\.$/, '')} |\n`,
       ),
     )
     return `| set | tool | its description |\n| --- | --- | --- |\n${rows.join('')}`
@@ -203,7 +208,7 @@ describe('generated tables', () => {
     return `| status | codes |\n| --- | --- |\n${rows.join('')}`
   }
 
-  /** Name, value and comment are all in the source. */
+  /** Parses the name, value and comment of each limit from the source. */
   async function limitRows(): Promise<string> {
     const source = await read('src/base/limits.ts')
     const table = source.slice(source.indexOf('export const limits'))
@@ -222,8 +227,8 @@ describe('generated tables', () => {
 
   function conflictRuleRows(): string {
     const rows = ruleKinds.map(
-      ({ name, says, settings, severity, safe, decides }) =>
-        `| \`${name}\` | ${says} | ${Object.keys(settings)
+      ({ name, description, settings, severity, safe, decides }) =>
+        `| \`${name}\` | ${description} | ${Object.keys(settings)
           .map((setting) => `\`${setting.replace('?', '')}\``)
           .join(' ')} | ${severity} | ${safe} | ${decides} |\n`,
     )
@@ -231,18 +236,18 @@ describe('generated tables', () => {
   }
 
   function optionRows(options: Options): string {
-    const rows = Object.entries(options).map(([name, { takes, help }]) => {
-      const shown = takes === undefined ? `--${name}` : `--${name} ${takes.replaceAll('|', '\\|')}`
+    const rows = Object.entries(options).map(([name, { placeholder, help }]) => {
+      const shown = placeholder === undefined ? `--${name}` : `--${name} ${placeholder.replaceAll('|', '\\|')}`
       return `| \`${shown}\` | ${help.replaceAll('|', '\\|')} |\n`
     })
     return `| option | does |\n| --- | --- |\n${rows.join('')}`
   }
 
-  /** `skein COMMAND --help` has the rest. */
+  /** The details are in `skein COMMAND --help`. */
   function commandRows(): string {
     const rows = commands.map((command) => {
       const usage = usageOf(command).replace(' [OPTIONS]', '').replaceAll('|', '\\|')
-      return `| \`${usage}\` | ${command.says.replaceAll('|', '\\|')} |\n`
+      return `| \`${usage}\` | ${command.summary.replaceAll('|', '\\|')} |\n`
     })
     return `| command | does |\n| --- | --- |\n${rows.join('')}`
   }
@@ -254,7 +259,7 @@ describe('generated tables', () => {
       const flag = flagOf(name)
       const cells = [
         `\`${name}\``,
-        flag === undefined ? '' : `\`--${flag} ${reader.takes.replaceAll('|', '\\|')}\``,
+        flag === undefined ? '' : `\`--${flag} ${reader.placeholder.replaceAll('|', '\\|')}\``,
         `\`${variableOf(name)}\``,
         shown === '' ? '' : `\`${String(shown)}\``,
         help,
@@ -305,7 +310,7 @@ describe('the documents', () => {
         ([, name = '']) => name,
       )
       for (const file of named) if (!(await exists(file))) dangling.push(`${path}: ${file}`)
-      for (const { link, target, heading } of linksIn(path, text)) {
+      for (const { link, target, heading } of inboundLinks(path, text)) {
         const isThere = await exists(target)
         if (!isThere || (heading !== '' && !headingsOf(await read(target)).includes(heading))) {
           dangling.push(`${path}: ${link}`)
@@ -315,19 +320,19 @@ describe('the documents', () => {
     expect(dangling).toEqual([])
   })
 
-  test('docs/README.md, from which the site takes its menu, lists every page', async () => {
-    const listed = linksIn('docs/README.md', await read('docs/README.md')).map(({ target }) => target)
+  test('docs/README.md, from which the site builds its menu, lists every page', async () => {
+    const listed = inboundLinks('docs/README.md', await read('docs/README.md')).map(({ target }) => target)
     const missing = pages.filter(
       (path) => /^docs\/(?!README|internals\/decisions\/)/.test(path) && !listed.includes(path),
     )
     expect(missing).toEqual([])
   })
 
-  test('the pages of the package link to no page outside of it', async () => {
+  test('published pages link only to published pages', async () => {
     const isPublished = (path: string): boolean => /^docs\/(guide|reference)\//.test(path)
     const leaving: string[] = []
     for (const path of pages.filter(isPublished)) {
-      for (const { link, target } of linksIn(path, await read(path))) {
+      for (const { link, target } of inboundLinks(path, await read(path))) {
         if (!isPublished(target)) leaving.push(`${path}: ${link}`)
       }
     }
@@ -335,7 +340,7 @@ describe('the documents', () => {
   })
 
   test.each(
-    sample(['docs/guide/start.md', 'docs/guide/once.md', 'docs/guide/data.md', 'docs/guide/agents-as-files.md'], 1),
+    sample(['docs/guide/start.md', 'docs/guide/effects.md', 'docs/guide/data.md', 'docs/guide/agent-manifests.md'], 1),
   )('the terminal sessions in %s print the output that it shows', async (path) => {
     const folder = await projectFolder()
     try {
@@ -352,8 +357,8 @@ describe('the documents', () => {
     }
   })
 
-  test.each(sample(['fleet', 'coding-agents', 'memory', 'trouble'], 1))(
-    'the commands in docs/guide/%s.md end well on one node',
+  test.each(sample(['fleet', 'coding-agents', 'memory', 'troubleshooting'], 1))(
+    'the commands in docs/guide/%s.md succeed on a single node',
     async (guide) => {
       const blocks = [...(await read(`docs/guide/${guide}.md`)).matchAll(/^```(?:sh|bash)\n([\s\S]*?)^```$/gm)]
       const lines = blocks.flatMap(([, block = '']) => block.replaceAll(/ \\\n/g, ' ').split('\n'))
@@ -372,7 +377,7 @@ describe('the documents', () => {
     },
   )
 
-  test('a folder beside the clone gets `skein` by the commands of docs/guide/start.md', async () => {
+  test('the commands in docs/guide/start.md install `skein` in a directory next to the clone', async () => {
     const commands = /^echo .*\nnpm install \.\.\/.*\n/m.exec(await read('docs/guide/start.md'))?.[0] ?? ''
     const folder = await mkdtemp(join(tmpdir(), 'skein-docs-'))
     try {
@@ -382,15 +387,15 @@ describe('the documents', () => {
       const env = { ...process.env, npm_config_offline: 'true' }
       const { stderr } = spawnSync('sh', ['-ec', commands], { cwd: project, encoding: 'utf8', env })
       await writeFile(join(project, 'page.ts'), "import { connect } from 'skein/client'\nconsole.log(typeof connect)")
-      const { output, complaints } = await run('page.ts', project)
-      expect({ stderr, output, complaints }).toEqual({ stderr: '', output: 'function\n', complaints: '' })
+      const { output, stderrText } = await run('page.ts', project)
+      expect({ stderr, output, stderrText }).toEqual({ stderr: '', output: 'function\n', stderrText: '' })
     } finally {
       await rm(folder, { recursive: true, force: true, maxRetries: 10, retryDelay: 200 })
     }
   })
 
   test('every command that a page shows exists', async () => {
-    const wrong: string[] = []
+    const invalid: string[] = []
     for (const path of pages) {
       const blocks = [...(await read(path)).matchAll(/^```(?:sh|console)\n([\s\S]*?)^```$/gm)]
       const lines = blocks.flatMap(([, block = '']) => block.replaceAll(/ \\\n/g, ' ').split(/\n| && /))
@@ -404,25 +409,25 @@ describe('the documents', () => {
           if (found === undefined) throw new Error('there is no such command')
           parse(found.command, found.rest)
         } catch (error) {
-          wrong.push(`${path}: ${line}: ${error instanceof Error ? error.message : String(error)}`)
+          invalid.push(`${path}: ${line}: ${error instanceof Error ? error.message : String(error)}`)
         }
       }
     }
-    expect(wrong).toEqual([])
+    expect(invalid).toEqual([])
   })
 
   test('every option of openNode is in the table of docs/reference/library.md', async () => {
-    const known = Object.keys(openOptionsSchema['properties'] as object)
+    const optionNames = Object.keys(openOptionsSchema['properties'] as object)
     const table = /^\| Option \|[\s\S]*?\n\n/m.exec(await read('docs/reference/library.md'))?.[0] ?? ''
     const named = [...table.matchAll(/^\| (.*?) \|/gm)].flatMap(([, cell = '']) => cell.match(/\w+/g) ?? [])
-    expect(known).toContain('memory')
-    expect(known.filter((option) => !named.includes(option))).toEqual([])
+    expect(optionNames).toContain('memory')
+    expect(optionNames.filter((option) => !named.includes(option))).toEqual([])
   })
 
-  test('the curl lines of docs/reference/http.md are answered', async ({ skip }) => {
+  test('the curl commands in docs/reference/http.md succeed', async ({ skip }) => {
     skip(spawnSync('curl', ['--version']).status !== 0, 'there is no curl here')
     const blocks = [...(await read('docs/reference/http.md')).matchAll(/^```sh\n([\s\S]*?)^```$/gm)]
-    // A name with dots is a placeholder for a thing that a reader has and this node does not.
+    // An ellipsis is a placeholder for something that exists on the reader's node but not on this one.
     const commands = blocks.flatMap(([, block = '']) => commandsIn(block)).filter((line) => !line.includes('...'))
     expect(commands.length).toBeGreaterThan(4)
     const folder = await mkdtemp(join(tmpdir(), 'skein-curl-'))
@@ -440,7 +445,7 @@ describe('the documents', () => {
     }
   })
 
-  test.runIf(isFullSize)('a reader can try one framework after the other in the same space', async () => {
+  test.runIf(isFullSize)('the examples of all frameworks run one after another in the same space', async () => {
     const [common = '', ...sections] = (await read(frameworks)).split(/^## (?=LangGraph|AI SDK|OpenAI|Claude)/m)
     const programOf = (text: string): string =>
       [...text.matchAll(/^```(?:ts|js)\n([\s\S]*?)^```$/gm)].map(([, block = '']) => block).join('\n')
@@ -455,15 +460,15 @@ describe('the documents', () => {
         const models = `import { agentWith, model, query, toolsWith } from '${script}'\n`
         const scripted = 'const [agent, tools] = [agentWith(refund), toolsWith(refund)]\n'
         const code = `${models}${programOf(common)}${scripted}${programOf(section)}`
-          // This SDK starts a program that needs an account.
+          // This SDK starts a process that requires an account.
           .replace("import { query } from '@anthropic-ai/claude-agent-sdk'\n", '')
         await writeFile(join(folder, 'page.ts'), `${connectedTo(node.ready.http, code)}\nprocess.exit()`)
         const ended = run('page.ts', folder)
         while ((await Promise.race([ended, sleep(100)])) === undefined) {
-          for (const { id } of (await tasks.list({ state: 'asking' })).tasks) await tasks.answer(id, 'yes')
+          for (const { id } of (await tasks.list({ state: 'escalated' })).tasks) await tasks.decide(id, 'yes')
         }
-        const { status, complaints } = await ended
-        expect({ framework, complaints, status }).toEqual({ framework, complaints: '', status: 0 })
+        const { status, stderrText } = await ended
+        expect({ framework, stderrText, status }).toEqual({ framework, stderrText: '', status: 0 })
       }
       const turns = (await tasks.list({ state: 'done' })).tasks.filter(({ id }) => id.startsWith('turn/'))
       expect(turns).toHaveLength(sections.length - 1)
@@ -472,10 +477,10 @@ describe('the documents', () => {
     }
   })
 
-  /** All `ts` blocks of a page together are one program, which must run as it would for a reader. */
+  /** The `ts` blocks of a page are concatenated into one program, which must run without errors. */
   test.for(
     sample(
-      pagesWithCode.filter((path) => path !== frameworks && path !== 'docs/guide/once.md'),
+      pagesWithCode.filter((path) => path !== frameworks && path !== 'docs/guide/effects.md'),
       4,
     ),
   )('the code in %s runs', async (path, { skip }) => {
@@ -488,8 +493,8 @@ describe('the documents', () => {
     try {
       await using node = code.includes("'skein/client'") ? await daemon(['--dir', join(folder, 'node')]) : undefined
       await writeFile(join(folder, 'page.ts'), connectedTo(node?.ready.http, code))
-      const { status, complaints } = await run('page.ts', folder)
-      expect(complaints).toBe('')
+      const { status, stderrText } = await run('page.ts', folder)
+      expect(stderrText).toBe('')
       expect(status).toBe(0)
     } finally {
       await rm(folder, { recursive: true, force: true, maxRetries: 10, retryDelay: 200 })
@@ -504,8 +509,8 @@ function exists(path: string): Promise<boolean> {
   )
 }
 
-/** Links to files of the repository, and to headings in them. */
-function linksIn(page: string, text: string): { link: string; target: string; heading: string }[] {
+/** Returns the links to files of the repository, and to headings in them. */
+function inboundLinks(page: string, text: string): { link: string; target: string; heading: string }[] {
   return [...text.matchAll(/\]\(([^)\s]+)\)/g)]
     .map(([, link = '']) => link)
     .filter((link) => !/^[a-z]+:/.test(link))
@@ -515,7 +520,7 @@ function linksIn(page: string, text: string): { link: string; target: string; he
     })
 }
 
-/** As GitHub names them in links. */
+/** Returns the anchors that GitHub generates for the headings. */
 function headingsOf(text: string): string[] {
   return [...text.matchAll(/^#+ (.*)$/gm)].map(([, heading = '']) =>
     heading
@@ -525,11 +530,11 @@ function headingsOf(text: string): string[] {
   )
 }
 
-/** A project in which `skein` is installed. */
+/** Creates a project in which `skein` is installed. */
 async function projectFolder(): Promise<string> {
   const folder = await mkdtemp(join(tmpdir(), 'skein-docs-'))
   await mkdir(join(folder, 'node_modules'))
-  await symlink(join(root, 'examples'), join(folder, 'node_modules', 'skein'), 'junction')
+  await symlink(root, join(folder, 'node_modules', 'skein'), 'junction')
   for (const name of ['ai', 'zod', 'yjs', '@automerge', '@langchain']) {
     await symlink(join(root, 'node_modules', name), join(folder, 'node_modules', name), 'junction')
   }
@@ -537,17 +542,17 @@ async function projectFolder(): Promise<string> {
   return folder
 }
 
-/** A reader has a node at the usual address. Here it is at a free port. */
+/** Redirects the code from the default address to the test's node. */
 function connectedTo(node: string | undefined, code: string): string {
   return code.replaceAll(' connect({', ` connect({ node: '${node}',`)
 }
 
-/** The commands of one `sh` block. An indented line continues the one above. */
+/** Splits an `sh` block into commands. An indented line is a continuation. */
 function commandsIn(block: string): string[] {
   return block.split(/\n(?! )/).filter((line) => line !== '' && !line.startsWith('#'))
 }
 
-/** Reads only the beginning, because a watch never ends by itself. Returns nothing if the command fails. */
+/** Returns the first chunk of output, because a watch never ends. Returns an empty string if the command fails. */
 function firstOutput(line: string): Promise<string> {
   return new Promise((resolve) => {
     const child = spawn('sh', ['-c', line], { stdio: ['ignore', 'pipe', 'ignore'] })
@@ -559,14 +564,14 @@ function firstOutput(line: string): Promise<string> {
   })
 }
 
-function run(file: string, cwd: string): Promise<{ status: number | null; output: string; complaints: string }> {
+function run(file: string, cwd: string): Promise<{ status: number | null; output: string; stderrText: string }> {
   return new Promise((resolve, reject) => {
     const env = { ...process.env, NO_COLOR: '1', NODE_OPTIONS: '' }
     const child = spawn(process.execPath, [file], { cwd, env, stdio: ['ignore', 'pipe', 'pipe'] })
-    let [output, complaints] = ['', '']
+    let [output, stderrText] = ['', '']
     child.stdout.setEncoding('utf8').on('data', (text: string) => (output += text))
-    child.stderr.setEncoding('utf8').on('data', (text: string) => (complaints += text))
+    child.stderr.setEncoding('utf8').on('data', (text: string) => (stderrText += text))
     child.on('error', reject)
-    child.on('close', (status) => resolve({ status, output, complaints }))
+    child.on('close', (status) => resolve({ status, output, stderrText }))
   })
 }

@@ -1,5 +1,6 @@
-/** Runs every example as a reader would, and compares the output with the comment at its end. */
+/** Runs every example, and compares its output with the comment at its end. */
 import { spawn, spawnSync } from 'node:child_process'
+import { globSync } from 'node:fs'
 import { mkdtemp, readFile, readdir, rm } from 'node:fs/promises'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -9,14 +10,13 @@ import { expect, test, vi } from 'vitest'
 import { daemon } from '../support/cli/cli.test-kit.ts'
 
 const folder = join(import.meta.dirname, '../../examples')
-// The test of the README runs `refund.ts`.
-const notExamples = /^(?:refund|skein|testing|.*-entry)\.ts$/
-const names = (await readdir(folder)).filter((name) => name.endsWith('.ts') && !notExamples.test(name))
+// readme.test.ts runs `refund.ts`.
+const names = globSync('{data,tasks,operations}/*.ts', { cwd: folder }).filter((name) => !name.endsWith('refund.ts'))
 const inPython = await readdir(join(folder, 'python'))
 const hasPython = spawnSync('python3', ['--version']).status === 0
 
-/** The comment lines after the last `// prints:`, or `# prints:`, which must end the file. */
-function promised(source: string): string {
+/** Returns the comment lines after the last `// prints:` or `# prints:`, which must end the file. */
+function expectedOutput(source: string): string {
   const [, , block = ''] = /\n(\/\/|#) prints:\n((?:\1.*\n)+)$/.exec(source) ?? []
   return block.replaceAll(/^(?:\/\/|#) ?/gm, '')
 }
@@ -25,16 +25,16 @@ function run(
   program: string,
   file: string,
   more: Readonly<Record<string, string>>,
-): Promise<{ code: number | null; output: string; complaints: string }> {
+): Promise<{ code: number | null; output: string; stderrText: string }> {
   return new Promise((resolve, reject) => {
     const env = { ...process.env, NO_COLOR: '1', NODE_OPTIONS: '', ...more }
     const child = spawn(program, [file], { env, stdio: ['ignore', 'pipe', 'pipe'] })
     let output = ''
-    let complaints = ''
+    let stderrText = ''
     child.stdout.setEncoding('utf8').on('data', (text: string) => (output += text))
-    child.stderr.setEncoding('utf8').on('data', (text: string) => (complaints += text))
+    child.stderr.setEncoding('utf8').on('data', (text: string) => (stderrText += text))
     child.on('error', reject)
-    child.on('close', (code) => resolve({ code, output, complaints }))
+    child.on('close', (code) => resolve({ code, output, stderrText }))
   })
 }
 
@@ -44,33 +44,33 @@ test('there are examples', () => {
 
 test.concurrent.each(names)('%s prints the output in its last comment, and leaves nothing behind', async (name) => {
   const file = join(folder, name)
-  const expected = promised(await readFile(file, 'utf8'))
+  const expected = expectedOutput(await readFile(file, 'utf8'))
   expect(expected, `${name} ends with a comment block "// prints:"`).not.toBe('')
   const temporary = await mkdtemp(join(tmpdir(), 'skein-example-'))
   try {
-    const { code, output, complaints } = await run(process.execPath, file, { TMPDIR: temporary, TEMP: temporary })
-    expect(complaints).toBe('')
+    const { code, output, stderrText } = await run(process.execPath, file, { TMPDIR: temporary, TEMP: temporary })
+    expect(stderrText).toBe('')
     expect(output).toBe(expected)
     expect(code).toBe(0)
-    // Node keeps compiled code there, for all programs.
-    expect((await readdir(temporary)).filter((one) => one !== 'node-compile-cache')).toEqual([])
+    // Node keeps its shared compile cache there.
+    expect((await readdir(temporary)).filter((item) => item !== 'node-compile-cache')).toEqual([])
   } finally {
-    // A node that the example has started may still write there.
+    // A node that the example started may still be writing there.
     await rm(temporary, { recursive: true, force: true, maxRetries: 10, retryDelay: 200 })
   }
 })
 
-test('agents/start.ts: three agents share their work, one is killed, and nothing is lost or done twice', async ({
+test('multi-framework/start.ts: three agents share their work, one is killed, and nothing is lost or done twice', async ({
   skip,
 }) => {
   skip(!hasPython, 'there is no python3 here')
   const temporary = await mkdtemp(join(tmpdir(), 'skein-example-'))
   const start = (more: Readonly<Record<string, string>>) =>
-    run(process.execPath, join(folder, 'agents', 'start.ts'), { TMPDIR: temporary, CHAT_URL: '', ...more })
+    run(process.execPath, join(folder, 'multi-framework', 'start.ts'), { TMPDIR: temporary, CHAT_URL: '', ...more })
   try {
-    const { code, output, complaints } = await start({})
-    // Two workers may begin at the same moment on a busy machine. Then one of them is told to stop.
-    expect(complaints.replaceAll(/^.* no longer holds .*\n?/gm, '')).toBe('')
+    const { code, output, stderrText } = await start({})
+    // On a busy machine, two workers may start the same task, and one of them is then told to stop.
+    expect(stderrText.replaceAll(/^.* no longer holds .*\n?/gm, '')).toBe('')
     const notes = [...output.matchAll(/^ {3}\| (.*)$/gm)].map(([, line]) => line)
     expect(new Set(notes)).toEqual(
       new Set([
@@ -87,12 +87,14 @@ test('agents/start.ts: three agents share their work, one is killed, and nothing
     expect(output).toContain('6 of 8 lines were spent')
     // The second reviewer continued the work of the first one.
     expect(output.match(/kill -9|has read the notes|continues the graph at "name"/g)).toHaveLength(3)
-    expect(output.match(/what a write was based on changed at the same time|settled by mcp-writer/g)).toHaveLength(2)
+    expect(output.match(/a write was based on an entry that changed concurrently|settled by mcp-writer/g)).toHaveLength(
+      2,
+    )
     expect(code).toBe(0)
     expect((await readdir(temporary)).filter((name) => name.startsWith('skein'))).toEqual([])
     expect(await start({ PYTHON: 'no-python' })).toMatchObject({
       code: 1,
-      complaints: expect.stringContaining('needs Python 3.10') as string,
+      stderrText: expect.stringContaining('needs Python 3.10') as string,
     })
   } finally {
     await rm(temporary, { recursive: true, force: true, maxRetries: 10, retryDelay: 200 })
@@ -100,23 +102,23 @@ test('agents/start.ts: three agents share their work, one is killed, and nothing
 })
 
 test('the agents use a real model if one is configured, and none of them gets its key', async () => {
-  const asked: unknown[] = []
+  const requests: unknown[] = []
   await using server = createServer((request, response) => {
     request
       .setEncoding('utf8')
-      .on('data', (body: string) => asked.push(request.headers.authorization, JSON.parse(body)))
+      .on('data', (body: string) => requests.push(request.headers.authorization, JSON.parse(body)))
     request.on('end', () => response.writeHead(429).end('too many'))
   })
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
   vi.stubEnv('CHAT_URL', `http://127.0.0.1:${(server.address() as AddressInfo).port}`)
   vi.stubEnv('CHAT_KEY', 'k1')
   vi.stubEnv('CHAT_MODEL', 'm1')
-  const { openModel } = await import('../../examples/agents/model.ts')
+  const { openModel } = await import('../../examples/multi-framework/model.ts')
   const questions: unknown[] = []
   await using model = await openModel(async (...question) => void questions.push(question))
   const answer = await fetch(`${model.url}/agent-7`, { method: 'POST', body: JSON.stringify({ messages: [] }) })
   expect([answer.status, await answer.text()]).toEqual([429, 'too many'])
-  expect(asked).toEqual(['Bearer k1', { messages: [], model: 'm1' }])
+  expect(requests).toEqual(['Bearer k1', { messages: [], model: 'm1' }])
   expect(questions).toEqual([['agent-7', 1]])
 })
 
@@ -126,9 +128,9 @@ test.for(inPython)('python/%s prints the output in its last comment', async (nam
   const temporary = await mkdtemp(join(tmpdir(), 'skein-example-'))
   try {
     await using node = await daemon(['--dir', join(temporary, 'data')])
-    const { code, output, complaints } = await run('python3', file, { SKEIN_NODE: node.ready.http, SKEIN_TOKEN: '' })
-    expect(complaints).toBe('')
-    expect(output).toBe(promised(await readFile(file, 'utf8')))
+    const { code, output, stderrText } = await run('python3', file, { SKEIN_NODE: node.ready.http, SKEIN_TOKEN: '' })
+    expect(stderrText).toBe('')
+    expect(output).toBe(expectedOutput(await readFile(file, 'utf8')))
     expect(code).toBe(0)
     await node.stop()
   } finally {

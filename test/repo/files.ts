@@ -9,11 +9,13 @@ export const root: string = join(import.meta.dirname, '../..')
 /** The files that git tracks or would track. Outside a git checkout, every file that is not generated. */
 export const tracked: readonly string[] = listTrackedFiles()
 
-/** The directories of the published packages, with a trailing slash. The root package is the empty string. */
-export const packageDirectories: readonly string[] = [
-  '',
-  ...tracked.flatMap((path) => /^packages\/[^/]+\/(?=package\.json$)/.exec(path) ?? []),
-]
+/** The directories of the workspaces in `src` and `packages`, with a trailing slash. */
+export const workspaceDirectories: readonly string[] = tracked.flatMap(
+  (path) => /^(?:src|packages\/[^/]+)\/(?=package\.json$)/.exec(path) ?? [],
+)
+
+/** The directories whose manifests the published ones are derived from. The root is the empty string. */
+export const packageDirectories: readonly string[] = ['', 'packages/libp2p/']
 
 export function read(path: string): string {
   return readFileSync(join(root, path), 'utf8')

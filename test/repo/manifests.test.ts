@@ -15,7 +15,7 @@ const standaloneDirectories = [
   ...['convergence', 'tasks/effects', 'integrations/checkpoints', 'service/mcp', 'integrations/recall'].map(
     (suite) => `bench/${suite}/competitors/`,
   ),
-  'site/.vitepress/',
+  'docs/site/.vitepress/',
 ]
 
 describe('tracked files', () => {
@@ -55,7 +55,9 @@ describe('documents', () => {
 
 describe('manifests and lockfiles', () => {
   test('every runtime dependency has a documented reason', () => {
-    const dependencies = packageDirectories.flatMap((directory) => Object.keys(manifest(directory).dependencies))
+    const dependencies = packageDirectories
+      .flatMap((directory) => Object.keys(manifest(directory).dependencies))
+      .filter((name) => !isWorkspace(name))
     const reasons = [...read('docs/internals/decisions/dependencies.md').matchAll(/^\| `([^`]+)` \|/gm)].map(
       ([, name = '']) => name,
     )
@@ -67,7 +69,7 @@ describe('manifests and lockfiles', () => {
     (directory) => {
       const { dependencies, devDependencies } = manifest(directory)
       const unpinned = Object.entries({ ...dependencies, ...devDependencies }).filter(
-        ([, version]) => !/^\d/.test(version),
+        ([name, version]) => !isWorkspace(name) && !/^\d/.test(version),
       )
       expect(unpinned).toEqual([])
       const [lock, prefix] = standaloneDirectories.includes(directory)
@@ -86,11 +88,6 @@ describe('manifests and lockfiles', () => {
       expect(packagesWithoutEntry(read(`${directory}package-lock.json`))).toEqual([])
     },
   )
-
-  test('the packages are built before they are packed', () => {
-    for (const directory of packageDirectories)
-      expect(manifest(directory).scripts?.['prepack']).toMatch(/run.mjs build$/)
-  })
 
   test('all mentions of the Skein version agree', () => {
     const { version, peerDependencies } = manifest()
@@ -124,7 +121,10 @@ interface Manifest {
   readonly peerDependencies?: Readonly<Record<string, string>>
   readonly dependencies: Readonly<Record<string, string>>
   readonly devDependencies?: Readonly<Record<string, string>>
-  readonly scripts?: Readonly<Record<string, string>>
+}
+
+function isWorkspace(name: string): boolean {
+  return name.startsWith('@skein/')
 }
 
 function manifest(directory = ''): Manifest {

@@ -1,4 +1,6 @@
-/** The alerts and the dashboard in deploy/monitoring/ fit the metrics of a node, and the guide explains every alert. */
+/**
+ * The alerts and the dashboard in deploy/monitoring/ match the metrics of a node, and the guide explains every alert.
+ */
 import { spawn, spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
@@ -6,9 +8,9 @@ import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
 import { parse } from 'yaml'
 import { workingFleet } from '../support/cli/fleet.test-kit.ts'
-import { defaultDueMs } from '../../src/conflicts/record/case-queue.ts'
-import { temporary } from '../support/service/http/server.test-kit.ts'
-import { metricPrefix, metricTable, type MetricDefinition } from '../../packages/cli/observe/metrics.ts'
+import { defaultDueMs } from '../../src/conflicts/record/case-triage.ts'
+import { temporaryDir } from '../support/service/http/server.test-kit.ts'
+import { metricPrefix, metricTable, type MetricDefinition } from '../../packages/cli/telemetry/metrics.ts'
 
 const folder = join(import.meta.dirname, '../../deploy/monitoring')
 const read = (path: string): string => readFileSync(join(folder, path), 'utf8')
@@ -35,12 +37,12 @@ describe('metrics', () => {
 
   test('every metric and label in alerts and panels exists', () => {
     const table: Readonly<Record<string, MetricDefinition>> = metricTable
-    const unknown = used.filter((one) => {
-      const [, name = '', labels = ''] = /^(\w+)(?:\{(.*)\})?$/.exec(one) ?? []
+    const unknown = used.filter((series) => {
+      const [, name = '', labels = ''] = /^(\w+)(?:\{(.*)\})?$/.exec(series) ?? []
       if (!name.startsWith(metricPrefix)) return false
-      const facts = table[name.slice(metricPrefix.length).replace(/_(?:bucket|sum)$/, '')]
+      const definition = table[name.slice(metricPrefix.length).replace(/_(?:bucket|sum)$/, '')]
       const named = [...labels.matchAll(/(\w+)=/g)].map(([, label = '']) => label)
-      return facts === undefined || named.some((label) => label !== 'job' && !facts.labels.includes(label))
+      return definition === undefined || named.some((label) => label !== 'job' && !definition.labels.includes(label))
     })
     expect(used.length).toBeGreaterThan(40)
     expect(unknown).toEqual([])
@@ -49,16 +51,16 @@ describe('metrics', () => {
 
 describe('alerts', () => {
   test('each has a section in the guide, and links to it', () => {
-    const guide = readFileSync(join(folder, '../../docs/guide/trouble.md'), 'utf8')
+    const guide = readFileSync(join(folder, '../../docs/guide/troubleshooting.md'), 'utf8')
     const sections = [...guide.matchAll(/^### (Skein\w+)$/gm)].map(([, name]) => name)
     expect(sections).toEqual(alerts.map(({ alert }) => alert))
     for (const { alert, annotations } of alerts) {
       expect(annotations['console_url']).toMatch(/^#\/\w+$/)
-      expect(annotations['runbook_url']).toBe(`docs/guide/trouble.md#${alert.toLowerCase()}`)
+      expect(annotations['runbook_url']).toBe(`docs/guide/troubleshooting.md#${alert.toLowerCase()}`)
     }
   })
 
-  test('a conflict is overdue after the usual time for its severity', () => {
+  test('a conflict is overdue after the default deadline for its severity', () => {
     const { expr = '' } = alerts.find(({ alert }) => alert === 'SkeinDecisionOverdue') ?? {}
     const limits = [...expr.matchAll(/severity="(\w+)"\} > (\d+)/g)].map(([, severity, s]) => [severity, Number(s)])
     const { low: _, ...due } = defaultDueMs
@@ -70,11 +72,11 @@ describe('alerts', () => {
       spawnSync('promtool', ['--version']).status !== 0,
       'promtool is not installed (Debian: apt-get install prometheus)',
     )
-    for (const words of [
+    for (const args of [
       ['check', 'rules', 'alerts.yaml'],
       ['test', 'rules', 'alerts.test.yaml'],
     ]) {
-      const { status, stdout, stderr } = spawnSync('promtool', words, { cwd: folder, encoding: 'utf8' })
+      const { status, stdout, stderr } = spawnSync('promtool', args, { cwd: folder, encoding: 'utf8' })
       expect(status, stdout + stderr).toBe(0)
     }
   })
@@ -87,30 +89,32 @@ test('Prometheus scrapes a real fleet: every panel has a value, alerts find thei
     spawnSync('prometheus', ['--version']).status !== 0,
     'Prometheus is not installed (Debian: apt-get install prometheus)',
   )
-  await using temp = await temporary()
+  await using temp = await temporaryDir()
   await using fleet = await workingFleet(temp.dir)
   const targets = [fleet.one, fleet.two].map(({ ready }) => new URL(ready.http).host)
-  await using prometheus = await scraping(temp.dir, targets)
+  await using prometheus = await startPrometheus(temp.dir, targets)
   const empty = async (all: readonly { readonly title: string; readonly expr: string }[]): Promise<string[]> => {
     const answers = await Promise.all(
       all.map(async ({ title, expr }) => ((await prometheus.values(expr)).some(Number.isFinite) ? [] : [title])),
     )
     return answers.flat()
   }
-  const ofAlerts = alerts.flatMap(({ expr }) => (expr.match(selector) ?? []).map((one) => ({ title: one, expr: one })))
-  const all = [...queries, ...ofAlerts]
-  const look = async (): Promise<string[]> => {
+  const alertSeries = alerts.flatMap(({ expr }) =>
+    (expr.match(selector) ?? []).map((series) => ({ title: series, expr: series })),
+  )
+  const all = [...queries, ...alertSeries]
+  const listEmpty = async (): Promise<string[]> => {
     await fleet.work()
     return empty(all)
   }
-  await expect.poll(look, { timeout: 150_000 }).toEqual([])
+  await expect.poll(listEmpty, { timeout: 150_000 }).toEqual([])
   await expect
-    // A difference remains in this fleet. Its alert would fire after some hours.
-    .poll(async () => (await prometheus.alerts()).map((one) => one.replace('pending', 'inactive')))
+    // This fleet has unrepaired drift, so one alert is pending and would fire after some hours.
+    .poll(async () => (await prometheus.alerts()).map((alert) => alert.replace('pending', 'inactive')))
     .toEqual(alerts.map(({ alert }) => `${alert}: ok, inactive`))
 })
 
-async function scraping(dir: string, targets: readonly string[]) {
+async function startPrometheus(dir: string, targets: readonly string[]) {
   const config = {
     global: { scrape_interval: '1s', evaluation_interval: '1s' },
     rule_files: [join(folder, 'alerts.yaml')],
@@ -118,8 +122,8 @@ async function scraping(dir: string, targets: readonly string[]) {
   }
   const file = join(dir, 'prometheus.json') // JSON is YAML
   await writeFile(file, JSON.stringify(config))
-  const words = [`--config.file=${file}`, `--storage.tsdb.path=${join(dir, 'samples')}`]
-  const child = spawn('prometheus', [...words, '--web.listen-address=127.0.0.1:0'], {
+  const args = [`--config.file=${file}`, `--storage.tsdb.path=${join(dir, 'samples')}`]
+  const child = spawn('prometheus', [...args, '--web.listen-address=127.0.0.1:0'], {
     stdio: ['ignore', 'ignore', 'pipe'],
   })
   const ended = new Promise((resolve) => child.on('close', resolve))
@@ -127,21 +131,21 @@ async function scraping(dir: string, targets: readonly string[]) {
     let log = ''
     child.stderr.setEncoding('utf8').on('data', (text: string) => {
       log += text
-      const found = /msg="Listening on" address=(\S+)/.exec(log)?.[1]
-      if (found !== undefined) resolve(found)
+      const listening = /msg="Listening on" address=(\S+)/.exec(log)?.[1]
+      if (listening !== undefined) resolve(listening)
     })
     void ended.then(() => reject(new Error(log)))
   })
-  const ask = async <Data>(path: string): Promise<Data> => {
-    const answer = await fetch(`http://${address}/api/v1/${path}`)
-    const { data, error } = (await answer.json()) as { readonly data: Data; readonly error?: string }
+  const get = async <Data>(path: string): Promise<Data> => {
+    const response = await fetch(`http://${address}/api/v1/${path}`)
+    const { data, error } = (await response.json()) as { readonly data: Data; readonly error?: string }
     if (error !== undefined) throw new Error(`${path}: ${error}`)
     return data
   }
   return {
     async values(query: string): Promise<number[]> {
       const filled = query.replaceAll('$job', 'skein').replaceAll('$__rate_interval', '30s')
-      const { result } = await ask<{ readonly result: readonly { readonly value: readonly [number, string] }[] }>(
+      const { result } = await get<{ readonly result: readonly { readonly value: readonly [number, string] }[] }>(
         `query?query=${encodeURIComponent(filled)}`,
       )
       return result.map(({ value }) => Number(value[1]))
@@ -152,8 +156,10 @@ async function scraping(dir: string, targets: readonly string[]) {
         readonly health: string
         readonly state: string
       }
-      const found = await ask<{ readonly groups: readonly { readonly rules: readonly Rule[] }[] }>('rules')
-      return found.groups.flatMap(({ rules }) => rules.map(({ name, health, state }) => `${name}: ${health}, ${state}`))
+      const response = await get<{ readonly groups: readonly { readonly rules: readonly Rule[] }[] }>('rules')
+      return response.groups.flatMap(({ rules }) =>
+        rules.map(({ name, health, state }) => `${name}: ${health}, ${state}`),
+      )
     },
     [Symbol.asyncDispose]: async () => {
       child.kill('SIGTERM')

@@ -1,4 +1,4 @@
-/** The packages as users get them: built, packed, and installed in empty folders. */
+/** Tests the packages as users receive them: built, packed, and installed in empty directories. */
 import { spawn } from 'node:child_process'
 import { cp, mkdtemp, readFile, readdir, rm, stat, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -9,11 +9,11 @@ import { Terminals } from '../support/terminals.test-kit.ts'
 
 const { version, engines } = manifest
 const home = await mkdtemp(join(tmpdir(), 'skein-package-'))
-/** `npm run release` has packed already. */
+/** Set by `npm run release`, which has already packed them. */
 const packed = process.env['SKEIN_PACKED'] ?? home
-/** Has the package `skein`. */
+/** A project with the package `skein`. */
 const project = join(home, 'project')
-/** Has only the package `skein-client`. */
+/** A project with only the package `skein-client`. */
 const clientOnly = join(home, 'client')
 
 const node = (cwd: string, script: string): Promise<string> =>
@@ -22,7 +22,7 @@ const node = (cwd: string, script: string): Promise<string> =>
 const tsc = (cwd: string, ...args: string[]): Promise<string> =>
   printed(cwd, process.execPath, join(root, 'node_modules', 'typescript', 'bin', 'tsc'), ...args)
 
-/** Type checks a program with the declarations of everything that it imports. */
+/** Options that type-check a program together with the declarations of everything that it imports. */
 const strictly = ['--strict', '--declaration', '--skipLibCheck', 'false', '--module', 'nodenext', '--target', 'es2022']
 
 async function megabytes(folder: string): Promise<number> {
@@ -49,12 +49,12 @@ test('a fresh install stays small', async () => {
 })
 
 test.each([project, clientOnly])('a package contains its README and its licence: %s', async (folder) => {
-  const [name = ''] = (await readdir(join(folder, 'node_modules'))).filter((one) => one.startsWith('skein'))
+  const [name = ''] = (await readdir(join(folder, 'node_modules'))).filter((item) => item.startsWith('skein'))
   const files = await readdir(join(folder, 'node_modules', name))
   expect(files).toEqual(expect.arrayContaining(['LICENSE', 'README.md', 'dist', 'package.json']))
 })
 
-test('the licence of every package whose code is included is there', async () => {
+test('the licence of every bundled package is included', async () => {
   const text = await readFile(join(project, 'node_modules', 'skein', 'dist', 'included', 'LICENSES'), 'utf8')
   const documents = ['@automerge/automerge']
   const mcp = ['@modelcontextprotocol/core', '@modelcontextprotocol/server', 'zod']
@@ -64,10 +64,10 @@ test('the licence of every package whose code is included is there', async () =>
   expect(new Set(names)).toEqual(new Set([...documents, ...mcp, ...metrics, ...console]))
 })
 
-test('the commands of the guide lead from the packed file to a node', async () => {
+test('the commands of the guide install the tarball and start a node', async () => {
   const page = await readFile(join(root, 'docs/guide/start.md'), 'utf8')
   const [toInstall = '', up = ''] = [...page.matchAll(/^(?:npm install \.\/|npx ).*$/gm)].map(([command]) => command)
-  // The usual ports and directory may belong to another node of this host.
+  // The default ports and directory may be in use by another node on this host.
   const env = { ...process.env, SKEIN_DIR: join(home, 'first'), SKEIN_LISTEN: '127.0.0.1:0', SKEIN_HTTP: '127.0.0.1:0' }
   await using terminals = new Terminals(project, env)
   await terminals.run(`${toInstall.replace('./', `${packed}/`)} --prefer-offline`)
@@ -106,7 +106,7 @@ test('a node writes and reads, also after a restart', async () => {
   expect(await node(project, script)).toBe('{"a":1,"b":1}\n')
 })
 
-test('agents that speak MCP can use a node', async () => {
+test('the MCP server responds', async () => {
   const params = { protocolVersion: '2025-06-18', capabilities: {}, clientInfo: { name: 'a', version: '1' } }
   const message = JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'initialize', params })
   const bin = join(project, 'node_modules', 'skein', 'bin', 'skein.js')
@@ -128,11 +128,11 @@ describe('Automerge', () => {
     if (edited) plan.change(Automerge.getLastLocalChange(edited))
     console.log(plan.get().value.name)`
 
-  test('the package has what its documents need', async () => {
+  test('documents work without a separate installation', async () => {
     expect(await node(project, script)).toBe('Launch\n')
   })
 
-  test('a node and its program share the copy that the program installs', async () => {
+  test('a node shares the copy that the application installs', async () => {
     const name = join('node_modules', '@automerge', 'automerge')
     await cp(join(root, name), join(project, name), { recursive: true })
     expect(await node(project, script)).toBe('Ship\n')
@@ -167,7 +167,7 @@ test('a library can return results of a node without naming their types', async 
     join(project, 'library.ts'),
     `
 import { defineSpace } from 'skein'
-import type { BranchEvidence, Conflict, EntryChanged, HistoryItem, MemberOfSpace, PeerStatus, SkeinNode } from 'skein'
+import type { BranchEvidence, Conflict, EntryChanged, HistoryItem, MemberComparison, PeerStatus, SkeinNode } from 'skein'
 import type { SkeinClient } from 'skein/client'
 import * as testing from 'skein/testing'
 import { z } from 'zod'
@@ -177,18 +177,18 @@ export const order = (node: SkeinNode) => node.space('orders', orders).record('o
 export const task = (node: SkeinNode) => node.space('orders', orders).tasks.next(['review'])
 export const tokens = (node: SkeinNode) => node.space('fleet').budget('tokens').get()
 export const scrub = (node: SkeinNode) => node.scrub()
-export const damages = async (node: SkeinNode) => (await node.scrub()).damages
+export const damages = async (node: SkeinNode) => (await node.scrub()).corruptions
 export const opening = (node: SkeinNode) => node.status().opening
-export const scrubbed = (node: SkeinNode) => node.status().scrubbed
+export const scrubbed = (node: SkeinNode) => node.status().lastScrub
 export const state = (peer: PeerStatus) => peer.state
-export const found = (member: MemberOfSpace) => member.found
+export const found = (member: MemberComparison) => member.result
 export const change = (event: EntryChanged) => event.dot
 export const replaced = ({ changes }: HistoryItem) => changes.flatMap(({ supersedes }) => supersedes)
 export const branch = ({ dot }: BranchEvidence) => dot
 export const handling = ({ severity, safe, decides }: Conflict) => ({ severity, safe, decides })
 export const peers = async (client: SkeinClient) => (await client.status()).peers
 export const health = async (client: SkeinClient) => (await client.status()).fleet
-export const story = testing.storyOf(1)
+export const story = testing.generateScenario(1)
 `,
   )
   for (const name of ['@types/node', 'undici-types', 'zod']) {
@@ -202,10 +202,10 @@ test('the types of the client need no other package', async () => {
     join(clientOnly, 'worker.ts'),
     `
 import { SkeinError, connect, type SkeinClient } from 'skein-client'
-import { openWorld } from 'skein-client/world'
+import { createWorker } from 'skein-client/worker'
 
 export async function work(client: SkeinClient) {
-  const review = openWorld(client.space('tasks')).task('review', { key: (pr: number) => String(pr) })
+  const review = createWorker(client.space('tasks')).task('review', { key: (pr: number) => String(pr) })
   return client.space('tasks').claim('deploy').hold(async () => (await review.next())?.input)
 }
 export const begin = () => connect({ agent: 'a' }).then(work)
@@ -231,14 +231,16 @@ test.each([
   const [major = '', minor = ''] = oldest.split('.')
   expect(await importUnder(`${oldest}.0`)).toBe('')
   for (const old of ['20.20.2', `${major}.${Number(minor) - 1}.0`]) {
-    expect(await importUnder(old)).toBe(`Skein needs Node ${oldest} or newer; this is Node ${old}.\n`)
+    expect(await importUnder(old)).toBe(`Skein requires Node ${oldest} or newer; this is Node ${old}.\n`)
   }
 })
 
 describe('libp2p', () => {
   const script = `
     import { openNode } from 'skein'
-    const open = (join) => openNode({ memory: true, listen: '/ip4/127.0.0.1/tcp/0', ...(join && { join }) })
+    const { libp2pPlugin } = await import('skein-libp2p').catch(() => ({}))
+    const plugins = libp2pPlugin === undefined ? [] : [libp2pPlugin]
+    const open = (join) => openNode({ memory: true, plugins, listen: '/ip4/127.0.0.1/tcp/0', ...(join && { join }) })
     try {
       await using first = await open()
       await using second = await open(first.status().addresses)
@@ -249,9 +251,14 @@ describe('libp2p', () => {
       console.log(error.message)
     }`
 
-  test('without its package a node says how to install it', async () => {
+  test('without its package, an embedded node and `skein up` say how to install it', async () => {
     expect(await node(project, script)).toBe(
-      `libp2p is not installed. Install the package skein-libp2p ${version} beside skein\n`,
+      'libp2p needs its plugin: install skein-libp2p, and pass its `libp2pPlugin` in `plugins`\n',
+    )
+    const bin = join(project, 'node_modules', 'skein', 'bin', 'skein.js')
+    const flags = ['--dir', join(home, 'libp2p'), '--listen', 'none', '--libp2p-listen', '/ip4/127.0.0.1/tcp/0']
+    expect(await printed(project, process.execPath, bin, 'up', ...flags)).toContain(
+      `libp2p is not installed. Install the package skein-libp2p ${version} beside skein`,
     )
   })
 

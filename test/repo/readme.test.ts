@@ -1,30 +1,33 @@
-/** All commands of the README, from its top to its bottom, as a new user would type them: in a fresh clone, with an empty home directory. */
+/** Runs all commands of the README in order, as a new user would: in a fresh clone, with an empty home directory. */
 import { execFileSync, spawnSync } from 'node:child_process'
 import { mkdir, readFile } from 'node:fs/promises'
 import { delimiter, join } from 'node:path'
 import { beforeAll, afterAll, expect, test } from 'vitest'
 import { linesOf } from './docs-session.ts'
-import { temporary } from '../support/service/http/server.test-kit.ts'
+import { temporaryDir } from '../support/service/http/server.test-kit.ts'
 import { isFullSize } from '../support/random-runs.ts'
-import { dockerEngine } from '../support/systems/real.test-kit.ts'
+import { dockerEngine } from '../support/adapters/real-services.test-kit.ts'
 import { Terminals } from '../support/terminals.test-kit.ts'
 
 const checkout = join(import.meta.dirname, '../..')
 const page = await readFile(join(checkout, 'README.md'), 'utf8')
 const agents = '## Agents for customers'
 
-const folder = await temporary()
+const folder = await temporaryDir()
 const clone = join(folder.dir, 'skein')
 const home = join(folder.dir, 'home')
 
-/** Nothing that is installed here, or that npm has set for this test, but the certificates of this machine. Its ports may belong to another node. */
+/**
+ * Returns an environment without the variables of this installation and of npm, except for the host's certificates. It
+ * uses free ports, because the default ones may be in use.
+ */
 function environment(more: Readonly<Record<string, string>> = {}): NodeJS.ProcessEnv {
   const own = Object.entries(process.env).filter(
     ([name]) => !/^(?:SKEIN_|npm_|INIT_CWD|NODE(?!_EXTRA_CA_CERTS)|VITEST)/.test(name),
   )
-  const path = (process.env['PATH'] ?? '').split(delimiter).filter((one) => !one.includes('node_modules'))
+  const path = (process.env['PATH'] ?? '').split(delimiter).filter((item) => !item.includes('node_modules'))
   const ports = { SKEIN_LISTEN: '127.0.0.1:0', SKEIN_HTTP: '127.0.0.1:0' }
-  // The packages that npm has fetched once are the same, and the test is faster.
+  // Share the npm cache, which makes the test faster.
   const cache = { npm_config_cache: execFileSync('npm', ['config', 'get', 'cache'], { encoding: 'utf8' }).trim() }
   return {
     ...Object.fromEntries(own),
@@ -45,7 +48,7 @@ const blocksOf = (section: string): readonly Block[] =>
 
 const startsNode = (command: string): boolean => /^(?:npm start|skein up\b)/.test(command)
 
-/** Returns all that the terminals show. */
+/** Returns the output of all terminals. */
 async function play(blocks: readonly Block[], env: NodeJS.ProcessEnv): Promise<string> {
   await using terminals = new Terminals(clone, env)
   const shown: string[] = []
@@ -61,15 +64,15 @@ async function play(blocks: readonly Block[], env: NodeJS.ProcessEnv): Promise<s
     return ready
   }
   for (const [kind, text] of blocks) {
-    if (kind === 'ts') expect(await readFile(join(clone, 'examples/refund.ts'), 'utf8')).toBe(text)
+    if (kind === 'ts') expect(await readFile(join(clone, 'examples/tasks/refund.ts'), 'utf8')).toBe(text)
     if (kind === 'sh' || kind === 'bash') {
       for (const line of text.trim().split('\n')) {
         const command = line.replace(/ +# .*/, '')
-        // All tests would take minutes, and this one would be among them.
+        // The full suite would take minutes, and would include this test.
         const isTests = command === 'npm test'
-        // CI itself begins with this command in a fresh clone.
+        // CI itself starts with this command in a fresh clone.
         if (isTests && !isFullSize) continue
-        const printed = await typed(isTests ? `${command} -- src/base/bytes.test.ts` : command)
+        const printed = await typed(isTests ? `${command} -- src/base/encoding/bytes.test.ts` : command)
         if (isTests) expect(printed).toMatch(/Tests .*passed/)
         shown.push(printed)
       }
@@ -97,30 +100,30 @@ beforeAll(async () => {
 
 afterAll(() => folder[Symbol.asyncDispose]())
 
-/** Agents go on when their keeper ends. */
-async function endAgent(): Promise<void> {
+/** Stops the agent, which outlives its controller. */
+async function stopAgent(): Promise<void> {
   const pid = await readFile(join(home, '.skein/agents/ada.pid'), 'utf8').catch(() => '')
   if (pid !== '') process.kill(Number(pid), 'SIGKILL')
 }
 
-test('the commands of the README work in a fresh clone, one after the other', async () => {
+test('the commands of the README work in sequence in a fresh clone', async () => {
   const sections = page.split(/^(?=## )/m).filter((section) => /^```(?:sh|console)$/m.test(section))
   expect(sections.length).toBeGreaterThan(3)
   try {
     for (const section of sections) {
-      // A program without a node of its user takes the one at the usual port, and that may be one of another test.
-      const own = section.includes('examples/refund.ts\n') ? { SKEIN_DIR: join(home, '.skein') } : {}
+      // Without a node of its own user, a program connects to the default port, which may belong to another test.
+      const own = section.includes('examples/tasks/refund.ts\n') ? { SKEIN_DIR: join(home, '.skein') } : {}
       await play(blocksOf(section), environment(own))
     }
   } finally {
-    await endAgent()
-    // The node of this user, which the last program has started.
+    await stopAgent()
+    // Stop the user's node, which the last program started.
     spawnSync(join(home, 'npm', 'bin', 'skein'), ['down'], { env: environment() })
   }
 }, 900_000)
 
-/** The program of this test with its libraries, under the name of the image that the README takes from a registry. */
-function importNode(env: NodeJS.ProcessEnv): void {
+/** Imports this Node binary and its libraries under the name of the image that the README pulls from a registry. */
+function importNodeImage(env: NodeJS.ProcessEnv): void {
   const libraries = `$(ldd '${process.execPath}' | grep -o '/[^ ]*')`
   const packed = `tar -ch --transform 's#.*/bin/node$#usr/local/bin/node#' '${process.execPath}' ${libraries} 2>/dev/null`
   const { status, stderr } = spawnSync('sh', ['-c', `${packed} | docker import - node:24-alpine`], { env })
@@ -128,15 +131,15 @@ function importNode(env: NodeJS.ProcessEnv): void {
 }
 
 test('the agent runs in Docker, too', async ({ skip }) => {
-  await using place = await temporary()
+  await using place = await temporaryDir()
   const engine = await dockerEngine(place.dir)
   if (typeof engine === 'string') return skip(engine)
   try {
     const env = environment({ DOCKER_HOST: `unix://${engine.call[0]}`, DOCKER_BUILDKIT: '0' })
-    importNode(env)
-    const guide = await readFile(join(checkout, 'docs/guide/agents-as-files.md'), 'utf8')
+    importNodeImage(env)
+    const guide = await readFile(join(checkout, 'docs/guide/agent-manifests.md'), 'utf8')
     const inDocker = blocksOf(guide).filter(([kind, text]) => kind === 'bash' && text.startsWith('docker build'))
-    const section = page.split(/^(?=## )/m).find((one) => one.startsWith(agents)) ?? ''
+    const section = page.split(/^(?=## )/m).find((item) => item.startsWith(agents)) ?? ''
     const commands = Array.from(section.matchAll(/^\$ (.*\n)/gm), ([, command = '']) => command)
     const shown = await play([['sh', 'cd examples/agent-cloud'], ...inDocker, ['sh', commands.join('')]], env)
     expect(shown).toContain('ada has read "Are you there?"')

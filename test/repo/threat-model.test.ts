@@ -1,11 +1,11 @@
-/** Each row of the table of callers in the threat model names the tests of what that caller cannot do. */
+/** Each row of the caller table in the threat model must cite the tests for what that caller cannot do. */
 import { readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
 
 const read = (path: string): string => readFileSync(new URL(`../../${path}`, import.meta.url), 'utf8')
 
 test('each "cannot" of the threat model has a test of that name', () => {
-  const [, section = ''] = read('docs/internals/threat-model.md').split('## Rights of each caller\n')
+  const [, section = ''] = read('docs/internals/threat-model.md').split('## Permissions of each caller\n')
   const rows = section
     .split('\n## ', 1)[0]!
     .split('\n')

@@ -1,12 +1,13 @@
 /**
- * The protocol of claims alone: nodes that always want the same tasks, cut off from the arbiter, frozen, and with clocks of different speeds.
- * The arbiter may lose its data, or fail over to a standby without the last writes. Nodes learn of the next one at different times.
- * `npm run test:suite -- mutation claims` plants faults, which it must find.
+ * Tests the lock protocol in isolation: nodes that contend for the same tasks, are partitioned from the arbiter or
+ * paused, and have clocks of different speeds. The arbiter may lose its data, or fail over to a standby without the
+ * last writes. Nodes learn of the next arbiter at different times. `npm run test:suite -- mutation claims` injects bugs
+ * that this test must detect.
  */
 import { expect, test } from 'vitest'
-import { Agenda } from '../../src/base/agenda.ts'
+import { EventQueue } from '../../src/base/collections/scheduled-event-heap.ts'
 import { prng } from '../../src/base/prng.ts'
-import type { LockHistory } from '../../src/tasks/claims.ts'
+import type { LockHistory } from '../../src/tasks/exclusive/locks.ts'
 import { SkeinError } from '../../src/base/errors.ts'
 import { Claimant, SimulatedArbiter } from './arbiter.ts'
 
@@ -17,7 +18,7 @@ const worldMs = 60_000
 /** Returns the first moment at which two nodes had one task, or at which a node did not know what was done. */
 function play(seed: number): { readonly wrong: string | undefined; readonly taken: number } {
   const chance = prng(seed)
-  const agenda = new Agenda()
+  const agenda = new EventQueue()
   const time = { now: 0, plan: (at: number, run: () => void) => agenda.plan(Math.max(at, time.now), run) }
   const arbiter = new SimulatedArbiter(chance.fork(1), time)
   const frozenUntil = Array.from({ length: nodes }, () => 0)
@@ -48,7 +49,7 @@ function play(seed: number): { readonly wrong: string | undefined; readonly take
         time.plan(time.now + 3_000, () => {
           const isTold = claimants.every((_, one) => arbiter.accepted.get(one)?.id === next.id)
           for (const ends of isTold ? known : []) for (const attempt of last.values()) ends.add(attempt)
-          reply(isTold || new SkeinError('not_reached', 'a member is away'))
+          reply(isTold || new SkeinError('replication_timeout', 'a member is away'))
         })
       },
     })
@@ -64,20 +65,20 @@ function play(seed: number): { readonly wrong: string | undefined; readonly take
     ;(known[host] as Set<string>).add(attempt)
     const isCut = chance.chance(0.5)
     for (const ends of known) time.plan(time.now + (isCut ? chance.below(9_000) : 0), () => ends.add(attempt))
-    claimant.perform(claimant.claims.free(task, attempt), () => undefined)
+    claimant.perform(claimant.locks.free(task, attempt), () => undefined)
   }
   const want = (host: number, task: string): void => {
     time.plan(time.now + 50 + chance.below(400), () => want(host, task))
     if (time.now < (frozenUntil[host] as number)) return
-    const { claims } = claimants[host] as Claimant
+    const { locks: claims } = claimants[host] as Claimant
     const held = claimants[host]?.has(task) === true ? claims.held(task) : undefined
     if (held !== undefined) return work(host, task, held.number)
     const has: LockHistory['has'] = (attempt) => known[host]?.has(attempt) === true
     claimants[host]?.perform(claims.take(task, { number: 0, has }), (answer) => {
-      if ('why' in answer) return
+      if ('kind' in answer) return
       taken++
       const before = last.get(task)
-      // After a takeover, the new owner knows that there may be something.
+      // After a takeover, the new owner knows that an effect may have happened.
       if (before !== undefined && !has(before) && !answer.isTakeover) wrong.push(`${task} is begun without ${before}`)
     })
   }

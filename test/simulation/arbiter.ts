@@ -1,40 +1,46 @@
 /**
- * Storage with conditional writes that decides which node does an exclusive task. Requests and answers get lost, or come very late. A node may
- * be cut off from it for a while.
+ * Storage with conditional writes that decides which node does an exclusive task. Requests and responses get lost, or come very late. A node may
+ * be partitioned from it for a while.
  */
-import type { Scene } from '../../packages/testing/sim/checker.ts'
+import type { CheckerContext } from '../../packages/testing/sim/checker-interface.ts'
 import type { Prng } from '../../src/base/prng.ts'
-import { TaskLocks } from '../../src/tasks/claims.ts'
-import { FleetArbiter, noAnswer } from '../../src/tasks/fleet-arbiter.ts'
+import { TaskLocks } from '../../src/tasks/exclusive/locks.ts'
+import { FleetArbiter, noResponse } from '../../src/tasks/exclusive/arbiter-identity.ts'
 import type { ArbiterId } from '../../src/replica/arbiter-record.ts'
-import type { Announcement, Pause, Reply, ArbiterRequest, Stored } from '../../src/tasks/fleet-arbiter.ts'
+import type {
+  Announcement,
+  Pause,
+  Reply,
+  ArbiterRequest,
+  ArbiterObject,
+} from '../../src/tasks/exclusive/arbiter-identity.ts'
 import type { Clocks } from '../../src/tasks/task-index.ts'
 import { drive, type Carry } from './drive.ts'
 
-/** Short, like the leases of the tasks, because a run is. */
+/** Short, like the task leases, because a run is short. */
 const sessionMs = 4_000
 const tickMs = 500
-/** How long a node waits for an answer. */
+/** How long a node waits for a response. */
 const timeoutMs = 1_500
 const operatorMs = 3_000
 /** The operator gives one command after another, and waits for its end. */
 const commandMs = 12_000
 
-type Timeline = Pick<Scene, 'now' | 'plan'>
+type Timeline = Pick<CheckerContext, 'now' | 'plan'>
 
 /** Objects with conditional writes, which never fail. */
 export class Storage {
-  readonly #objects: Map<string, Stored>
-  /** Tells its versions from those of other storage. */
+  readonly #objects: Map<string, ArbiterObject>
+  /** Distinguishes its versions from those of other storage. */
   readonly #server: string | undefined
   #versions = 0
 
-  constructor(server?: string, objects: ReadonlyMap<string, Stored> = new Map()) {
+  constructor(server?: string, objects: ReadonlyMap<string, ArbiterObject> = new Map()) {
     this.#server = server
     this.#objects = new Map(objects)
   }
 
-  get objects(): ReadonlyMap<string, Stored> {
+  get objects(): ReadonlyMap<string, ArbiterObject> {
     return this.#objects
   }
 
@@ -58,13 +64,13 @@ export class SimulatedArbiter {
   #storage = new Storage('a')
   #servers = 0
   #operatedMs = 0
-  /** What a standby has. It is some time behind. */
-  #standby: ReadonlyMap<string, Stored> = new Map()
+  /** The contents of a standby, which lags behind. */
+  #standby: ReadonlyMap<string, ArbiterObject> = new Map()
   readonly #chance: Prng
   readonly time: Timeline
   /** By node: the arbiter that its spaces remember. */
   readonly accepted: Map<number, ArbiterId> = new Map()
-  /** Until then, the node with this number gets no answer. */
+  /** Until then, the node with this number gets no response. */
   readonly #cutUntil = new Map<number, number>()
 
   constructor(chance: Prng, time: Timeline) {
@@ -86,7 +92,7 @@ export class SimulatedArbiter {
     })
   }
 
-  /** Whether the operator comes to this node now, if it says that the arbiter has to be accepted. */
+  /** Whether the operator now attends to this node, if it reports that the arbiter must be accepted. */
   operates(): boolean {
     const isFree = this.time.now > this.#operatedMs + commandMs
     if (isFree) this.#operatedMs = this.time.now
@@ -105,7 +111,7 @@ export class SimulatedArbiter {
       if (!isAnswered) answer(value)
       isAnswered = true
     }
-    this.time.plan(now + timeoutMs, () => reply(noAnswer))
+    this.time.plan(now + timeoutMs, () => reply(noResponse))
     const isCut = (this.#cutUntil.get(host) ?? 0) > now
     const fate = chance.below(40)
     if (isCut || fate === 0) return
@@ -125,13 +131,13 @@ export interface ClaimantOptions {
   readonly chance: Prng
   /** Continues when the process runs, unless it has ended. */
   readonly resume: (run: () => void) => void
-  /** All members remember this arbiter, and have what was done until now. `reply` gets an error if one is away. */
+  /** All members remember this arbiter, and have what was done until now. `reply` gets an error if one is unreachable. */
   readonly announce: (arbiter: ArbiterId, reply: (isCertain: boolean | Error) => void) => void
 }
 
-/** Drives the claims of one run of a node, as `src/node/tasks/exclusive-work.ts` does. */
+/** Drives the claims of one run of a node, as `src/node/arbiter/exclusive-tasks.ts` does. */
 export class Claimant {
-  readonly claims: TaskLocks
+  readonly locks: TaskLocks
   readonly fleet: FleetArbiter
   readonly #options: ClaimantOptions
   #names = 0
@@ -143,19 +149,19 @@ export class Claimant {
     const unique = (): string => `${run}.${this.#names++}`
     // Clocks run up to a twentieth faster or slower.
     const speed = 0.95 + chance.below(100) / 1_000
-    const steadyMs = (): number => arbiter.time.now * speed
+    const monotonicMs = (): number => arbiter.time.now * speed
     this.fleet = new FleetArbiter({
       node,
       name: 'it',
       isFleetBucket: false,
       sessionMs,
-      steadyMs,
+      monotonicMs,
       unique,
-      known: () => this.#known,
+      recordedIds: () => this.#known,
       isMember: () => true,
     })
-    const clocks = (): Clocks => ({ steadyMs: steadyMs(), wallMs: steadyMs() })
-    this.claims = new TaskLocks({ node, sessionMs, arbiter: this.fleet, clocks, unique })
+    const clocks = (): Clocks => ({ monotonicMs: monotonicMs(), wallMs: monotonicMs() })
+    this.locks = new TaskLocks({ node, sessionMs, arbiter: this.fleet, clocks, unique })
     this.#tick()
     this.#operate()
   }
@@ -167,20 +173,20 @@ export class Claimant {
 
   #look(): void {
     const { arbiter, host } = this.#options
-    this.fleet.look(this.#known, (one) => arbiter.accepted.set(host, one))
+    this.fleet.compare(this.#known, (one) => arbiter.accepted.set(host, one))
   }
 
   /** The claims, as far as this node may use them now. */
   use(): TaskLocks {
     this.#look()
-    if (this.fleet.refusal !== undefined) throw this.fleet.refusal
-    return this.claims
+    if (this.fleet.rejection !== undefined) throw this.fleet.rejection
+    return this.locks
   }
 
   /** The node may act for the task now. */
   has(task: string): boolean {
     this.#look()
-    return this.claims.held(task) !== undefined
+    return this.locks.held(task) !== undefined
   }
 
   #after(ms: number, run: () => void): void {
@@ -190,14 +196,14 @@ export class Claimant {
 
   #tick(): void {
     const again = (): void => this.#after(tickMs, () => this.#tick())
-    this.perform(this.claims.tick(), again, again)
+    this.perform(this.locks.tick(), again, again)
   }
 
   /** An operator sees that the arbiter has lost its data, and accepts it. */
   #operate(): void {
     this.#after(operatorMs, () => {
       const again = (): void => this.#operate()
-      if (this.fleet.refusal === undefined || !this.#options.arbiter.operates()) again()
+      if (this.fleet.rejection === undefined || !this.#options.arbiter.operates()) again()
       else this.perform(this.fleet.accept(false), again, again)
     })
   }

@@ -1,14 +1,14 @@
 /** The report of one seed, and the totals of a campaign over many. */
-import { storyOf, type SimOptions } from '../../packages/testing/sim/options.ts'
-import type { Violation } from '../../packages/testing/sim/checker.ts'
+import { generateScenario, type SimOptions } from '../../packages/testing/sim/random-options.ts'
+import type { Violation } from '../../packages/testing/sim/checker-interface.ts'
 import { rules } from './rules.ts'
 import { shrink } from '../../packages/testing/sim/shrink.ts'
-import { describe, type Story } from '../../packages/testing/sim/story.ts'
+import { describe, type Scenario } from '../../packages/testing/sim/scenario.ts'
 import { allCheckers } from './checkers/all-checkers.ts'
 import { simulatedEffects } from './effects.ts'
 import { program } from './jobs.ts'
 import { tickets, withCopies } from './tickets.ts'
-import { runStory, type RunSettings } from '../../packages/testing/sim/world.ts'
+import { runScenario, type RunSettings } from '../../packages/testing/sim/simulation.ts'
 
 export interface SeedReport {
   readonly seed: number
@@ -21,13 +21,13 @@ export interface SeedReport {
   readonly trace: number
 }
 
-/** The share of seeds with damaged rows, if damage is requested. */
-export const usualDamage: number = 0.12
+/** The share of seeds with corrupt rows, if corruption is requested. */
+export const defaultCorruptionRate: number = 0.12
 /** Every fiftieth seed runs twice and must behave the same. */
 const twiceEvery = 50
 
 /**
- * The work of the agents: a mix of all writes, tasks, or tasks that only one side of a cut may do. With `tickets`, nodes also stop in order and go on
+ * The work of the agents: a mix of all writes, tasks, or tasks that only one side of a partition may do. With `tickets`, nodes also shut down cleanly and continue
  * under their last origin.
  */
 export type Work = 'mixed' | 'tasks' | 'exclusive' | 'tickets'
@@ -39,9 +39,9 @@ export const settingsFor: Readonly<Record<Work, RunSettings>> = {
   tickets: { checkers: [...allCheckers, tickets] },
 }
 
-export function storyFor(work: Work, seed: number, damagedPart: number = 0): Story {
-  const story = storyOf(seed, damagedPart)
-  return work === 'tickets' ? withCopies(story) : story
+export function scenarioFor(work: Work, seed: number, corruptionRate: number = 0): Scenario {
+  const scenario = generateScenario(seed, corruptionRate)
+  return work === 'tickets' ? withCopies(scenario) : scenario
 }
 
 export function printOptions(options: SimOptions): string {
@@ -52,17 +52,17 @@ export function printOptions(options: SimOptions): string {
 
 export function runSeed(
   seed: number,
-  damagedPart: number = 0,
+  corruptionRate: number = 0,
   work: Work = 'mixed',
   isCheckedTwice: boolean = seed % twiceEvery === 0,
 ): SeedReport {
-  const story = storyFor(work, seed, damagedPart)
-  const { violations, counts, events, writes, tookMs, convergedMs, trace } = runStory(story, settingsFor[work])
+  const scenario = scenarioFor(work, seed, corruptionRate)
+  const { violations, counts, events, writes, tookMs, convergedMs, trace } = runScenario(scenario, settingsFor[work])
   let [violation] = violations
   if (isCheckedTwice && violation === undefined) {
-    const again = runStory(story, settingsFor[work])
+    const again = runScenario(scenario, settingsFor[work])
     if (again.trace !== trace) {
-      violation = { rule: 'determinism', what: `the trace was ${trace}, and then ${again.trace}`, at: again.tookMs }
+      violation = { rule: 'determinism', message: `the trace was ${trace}, and then ${again.trace}`, at: again.tookMs }
     }
   }
   return { seed, violation, counts: Object.fromEntries(counts), events, writes, tookMs, convergedMs, trace }
@@ -73,7 +73,7 @@ export class Totals {
   events: number = 0
   writes: number = 0
   virtualMs: number = 0
-  /** The longest time that a fleet took to become equal after healing. */
+  /** The longest time that a fleet took to converge after healing. */
   slowestMs: number = 0
   slowestSeed: number = 0
   readonly counts: Map<string, number> = new Map()
@@ -101,24 +101,24 @@ export class Totals {
   }
 }
 
-export function describeViolation({ rule, what, at }: Violation): string {
-  return `[${rule}] at ${at} ms: ${what}\n  the rule: ${rules[rule as keyof typeof rules]}`
+export function describeViolation({ rule, message, at }: Violation): string {
+  return `[${rule}] at ${at} ms: ${message}\n  the rule: ${rules[rule as keyof typeof rules]}`
 }
 
-/** The story of a failing seed, shrunk as far as possible, with its complete transcript. */
-export function describeFailure(seed: number, damagedPart: number = 0, work: Work = 'mixed'): string {
-  const story = storyFor(work, seed, damagedPart)
-  const [violation] = runStory(story, settingsFor[work]).violations
+/** The scenario of a failing seed, shrunk as far as possible, with its complete transcript. */
+export function describeFailure(seed: number, corruptionRate: number = 0, work: Work = 'mixed'): string {
+  const scenario = scenarioFor(work, seed, corruptionRate)
+  const [violation] = runScenario(scenario, settingsFor[work]).violations
   if (violation === undefined) return `seed ${seed}: no violation`
-  const { story: short, runs } = shrink(story, violation.rule, settingsFor[work])
-  const { transcript, violations } = runStory(short, { ...settingsFor[work], verbose: true })
+  const { scenario: short, runs } = shrink(scenario, violation.rule, settingsFor[work])
+  const { transcript, violations } = runScenario(short, { ...settingsFor[work], verbose: true })
   const shown = violations.find(({ rule }) => rule === violation.rule) ?? violation
   const { actions, options } = short
   return [
     `seed ${seed}: ${describeViolation(violation)}`,
-    `  again: npm run test:suite -- simulation --seed ${seed}${damagedPart > 0 ? ' --damage' : ''}${work === 'mixed' ? '' : ` --${work}`}`,
+    `  again: npm run test:suite -- simulation --seed ${seed}${corruptionRate > 0 ? ' --damage' : ''}${work === 'mixed' ? '' : ` --${work}`}`,
     '',
-    `the shortest story found in ${runs} runs: ${actions.length} of ${story.actions.length} actions, ${options.nodes} of ${story.options.nodes} nodes`,
+    `the shortest scenario found in ${runs} runs: ${actions.length} of ${scenario.actions.length} actions, ${options.nodes} of ${scenario.options.nodes} nodes`,
     ...actions.map((action) => `  ${String(action.at).padStart(8)}  ${describe(action)}`),
     '',
     'its circumstances:',
@@ -158,9 +158,9 @@ export const required: readonly string[] = [
   'check: acknowledged write',
   'disk: full, and then it took the batch',
   'session: deltas, done',
-  'session: adopting, done',
-  'session: adopting, lost',
-  'session: adopting, late',
+  'session: snapshot-receive, done',
+  'session: snapshot-receive, lost',
+  'session: snapshot-receive, timeout',
   'adoption: a sealed snapshot is folded in',
   'log: a part of it was pruned',
   'member: suspect',

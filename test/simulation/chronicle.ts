@@ -1,9 +1,9 @@
 /** The simulator's record of every delta that was ever written. It does not depend on any disk. */
-import { hash128, lanes } from '../../src/base/hash.ts'
+import { hash128, lanes } from '../../src/base/encoding/murmur-hash.ts'
 import { advanceChain, extendsChain, startChain, type Chain, type Delta } from '../../src/crdt/delta.ts'
-import type { Dot, OriginId, ReadonlyVector, Vector } from '../../src/crdt/dot.ts'
+import type { Dot, OriginId, ReadonlyVector, Vector } from '../../src/crdt/version-vector.ts'
 import type { Space } from '../../src/replica/space.ts'
-import type { Scene } from '../../packages/testing/sim/checker.ts'
+import type { CheckerContext } from '../../packages/testing/sim/checker-interface.ts'
 
 export interface KnownDelta {
   readonly delta: Delta
@@ -109,12 +109,12 @@ export class SpaceChronicle {
   }
 }
 
-const chronicles = new WeakMap<Scene, Map<string, SpaceChronicle>>()
+const chronicles = new WeakMap<CheckerContext, Map<string, SpaceChronicle>>()
 
 /** What was written to a space in this run, as its checkers have seen it. */
-export function chronicleOf(scene: Scene, space: Space): SpaceChronicle {
-  let ofScene = chronicles.get(scene)
-  if (ofScene === undefined) chronicles.set(scene, (ofScene = new Map<string, SpaceChronicle>()))
+export function chronicleOf(context: CheckerContext, space: Space): SpaceChronicle {
+  let ofScene = chronicles.get(context)
+  if (ofScene === undefined) chronicles.set(context, (ofScene = new Map<string, SpaceChronicle>()))
   let chronicle = ofScene.get(space.id)
   if (chronicle === undefined) ofScene.set(space.id, (chronicle = new SpaceChronicle(space)))
   return chronicle

@@ -1,42 +1,44 @@
 /**
- * Drives the task dispatcher of one space on a simulated node, as `src/node/tasks/space-tasks.ts` does on a real one. The dispatcher is the code that ships.
+ * Drives the task dispatcher of one space on a simulated node, as `src/node/tasks/dispatcher-driver.ts` does on a real one. The dispatcher is the code that ships.
  * Only the disk, the time, the network and the arbiter are simulated.
  */
 import { SkeinError } from '../../src/base/errors.ts'
-import { covers, type Dot, type ReadonlyVector } from '../../src/crdt/dot.ts'
-import { pathOf } from '../../src/crdt/merge-cell.ts'
+import { covers, type Dot, type ReadonlyVector } from '../../src/crdt/version-vector.ts'
+import { pathOf } from '../../src/crdt/cell-model-and-merge.ts'
 import { record } from '../../src/crdt/types/record.ts'
-import { rendezvousRank } from '../../src/tasks/rotation.ts'
+import { rendezvousRank } from '../../src/tasks/rendezvous.ts'
 import type { MachineEvent } from '../../src/node/machine/input-output.ts'
-import type { ReplicaMember } from '../../src/node/machine/holders.ts'
+import type { ReplicaMember } from '../../src/node/machine/replica-sets.ts'
 import type { Space } from '../../src/replica/space.ts'
-import { addTask } from '../../src/tasks/attempts.ts'
-import { lockHistoryOf } from '../../src/tasks/claims.ts'
+import { addTask } from '../../src/tasks/task-transitions.ts'
+import { lockHistoryOf } from '../../src/tasks/exclusive/locks.ts'
 import type {
   DispatcherOperation,
   DispatcherOutput,
   WritingSpace,
   AppliedTransaction,
-} from '../../src/tasks/dispatcher/dispatcher-host.ts'
+} from '../../src/tasks/dispatcher/input-output.ts'
 import { lockName } from '../../src/tasks/dispatcher/exclusive-tasks.ts'
 import { TaskDispatcher } from '../../src/tasks/dispatcher/task-dispatcher.ts'
-import { idOfTask } from '../../src/tasks/task.ts'
-import type { NodeId } from '../../src/wire/frame.ts'
+import { idOfTask } from '../../src/tasks/task-record.ts'
+import type { NodeId } from '../../src/wire/frame-types.ts'
 import { stage as staged, type Transaction } from '../../src/node/api/transaction.ts'
-import { spaceOf } from '../../packages/testing/program.ts'
+import { spaceOf } from '../../packages/testing/simulated-program.ts'
 import type { Claimant } from './arbiter.ts'
 import { drive, type Carry } from './drive.ts'
 import type { Effects } from './effects.ts'
 import { taskOf } from './entries.ts'
-import type { Host, NodeRun } from '../../packages/testing/sim/host.ts'
+import type { Host, NodeRun } from '../../packages/testing/sim/node-driver.ts'
 import { spend } from './provider.ts'
 
 /** As on a real node: `newsMs` in src/node/node.ts. */
 const newsMs = 3_000
 const askAgainMs = 300
-/** For so long a node leaves a task to others that it could not pay for. The dispatcher waits a little longer. */
+/**
+ * For this long, a node leaves a task that it could not pay for to other nodes. The dispatcher waits a little longer.
+ */
 const unpaidForMs = 9_000
-/** How often something is looked at that a real node would be told. */
+/** The polling interval for events of which a real node would be notified. */
 const lookMs = 20
 /** More than all tasks cost. */
 const plenty = 1_000_000
@@ -45,7 +47,7 @@ interface Applied<T = unknown> extends AppliedTransaction<T> {
   readonly batch: number
 }
 
-export type WordReport = Extract<MachineEvent, { readonly kind: 'word' }>['report']
+export type PeerReport = Extract<MachineEvent, { readonly kind: 'peer-report' }>['report']
 
 type Reply = (input?: unknown) => void
 
@@ -62,35 +64,36 @@ export class DispatcherDriver {
   readonly #unpaid = new Map<string, number>()
   /** The claim that this node took last. An attempt follows at once, or fails. */
   #taken: string | undefined
-  /** What members have said to be on their disks since this node last asked for news. */
+  /** What members have reported as durable since this node last requested a sync. */
   readonly #told = new Map<NodeId, ReadonlyVector>()
   #news: { readonly absence: number; isHere: boolean } | undefined
   #hasMoney: boolean
 
-  constructor(stage: Effects, host: Host, life: NodeRun, space: Space) {
-    const { scene } = stage
+  constructor(stage: Effects, host: Host, nodeRun: NodeRun, space: Space) {
+    const { context } = stage
     this.stage = stage
     this.host = host
-    this.#life = life
+    this.#life = nodeRun
     this.space = space
     this.#hasMoney = stage.isShort
     const node = host.node as string
     this.dispatcher = new TaskDispatcher({
       space: this.writing('worker'),
       generation: space.generation,
-      origin: life.machine.replica.origin,
-      run: life.machine.replica.origin,
-      clocks: () => ({ steadyMs: scene.now, wallMs: host.nowMs }),
+      origin: nodeRun.machine.replica.origin,
+      run: nodeRun.machine.replica.origin,
+      clocks: () => ({ monotonicMs: context.now, wallMs: host.nowMs }),
       read: (key) => taskOf(space, key),
-      place: (key) =>
+      rank: (key) =>
         rendezvousRank(
           node,
           this.#members.map((one) => one.node),
           key,
         ),
       isMember: () => true,
-      claims: () => this.#claimant.use(),
-      hasEverywhere: (dot) => scene.hosts.every((one) => one.node === node || this.#has(one.node as NodeId, [dot])),
+      locks: () => this.#claimant.use(),
+      isStoredEverywhere: (dot) =>
+        context.hosts.every((one) => one.node === node || this.#has(one.node as NodeId, [dot])),
       pauseOf: () => undefined,
       add: (entry, task) => addTask(entry, task),
       runsInMs: () => undefined,
@@ -98,8 +101,8 @@ export class DispatcherDriver {
       start: (operation) => this.after(0, () => this.perform(operation)),
       wake: (waiter) => this.#waits.get(waiter)?.(),
       seen: () => undefined,
-      ended: (_, end) => scene.count(`effect: an attempt ended: ${end}`),
-      taken: () => scene.count('effect: a worker got a task'),
+      ended: (_, end) => context.count(`effect: an attempt ended: ${end}`),
+      taken: () => context.count('effect: a worker got a task'),
     })
     this.dispatcher.load()
     for (const key of stage.keysIn(space)) this.dispatcher.loaded(key, taskOf(space, key))
@@ -112,22 +115,22 @@ export class DispatcherDriver {
 
   /** Members that hold the space and seem alive to this node. */
   get #members(): readonly ReplicaMember[] {
-    return this.#life.machine.holders?.of(this.space) ?? []
+    return this.#life.machine.replicaSets?.of(this.space) ?? []
   }
 
   /** Those that this node can ask. */
   get #within(): readonly NodeId[] {
-    const { holders } = this.#life.machine
+    const { replicaSets: holders } = this.#life.machine
     return this.#members.filter((member) => holders?.reaches(this.space, member)).map(({ node }) => node)
   }
 
-  /** The member has said that these are on its disk. */
+  /** The member has reported that these dots are on its disk. */
   #has(node: NodeId, dots: readonly Dot[]): boolean {
-    const { cut } = this.#life.machine.replica
-    return dots.every(({ origin, seq }) => cut.storedBy(this.space.id, node, origin) >= seq)
+    const { frontier } = this.#life.machine.replica
+    return dots.every(({ origin, seq }) => frontier.storedBy(this.space.id, node, origin) >= seq)
   }
 
-  /** The space in the name of an agent. */
+  /** The space, acting as an agent. */
   writing(agent: string): WritingSpace<Transaction> {
     const seen = spaceOf(this.host, this.space.name) as Transaction
     return {
@@ -143,9 +146,9 @@ export class DispatcherDriver {
   /** Throws if the node cannot write now. If a budget has too few rights here, others are asked for theirs. */
   transact<T>(agent: string, work: (tx: Transaction) => T): AppliedTransaction<T> {
     const { host, space } = this
-    const life = this.#life
-    if (host.current !== life) throw new SkeinError('closed', 'the node has ended')
-    if (this.stage.scene.now < host.disk.fullUntil) throw new SkeinError('store_full', 'the disk is full')
+    const nodeRun = this.#life
+    if (host.current !== nodeRun) throw new SkeinError('closed', 'the node has ended')
+    if (this.stage.context.now < host.disk.fullUntil) throw new SkeinError('store_full', 'the disk is full')
     const short = new Map<string, SkeinError>()
     const write = (tx: Transaction): T => {
       if (!this.#hasMoney) tx.budget(spend.budget).grant(plenty)
@@ -157,7 +160,17 @@ export class DispatcherDriver {
         const by = { nowMs, agent, reason: undefined }
         const { result, dot, batch } = replica.transact(space, by, (change) => staged(space, change, write, short))
         const chain = space.history.chainOf(replica.origin).slice()
-        this.stage.scene.ledger.wrote({ host, life, space, dot, batch, fences: [], summary: 'an effect', chain, at })
+        this.stage.context.ledger.wrote({
+          host,
+          nodeRun,
+          space,
+          dot,
+          batch,
+          fences: [],
+          summary: 'an effect',
+          chain,
+          at,
+        })
         return { result, dot, batch, changed: dot !== undefined }
       })
       if (made === undefined) throw new SkeinError('store_failed', 'the node cannot write')
@@ -168,9 +181,9 @@ export class DispatcherDriver {
       return made
     } finally {
       for (const [key, { details }] of short) {
-        this.stage.scene.count('effect: money was missing')
-        if (this.#taken !== undefined) this.#unpaid.set(this.#taken, this.stage.scene.now)
-        host.ask((machine, nowMs) => machine.askRights?.(space, key, Number(details['asked']), nowMs))
+        this.stage.context.count('effect: money was missing')
+        if (this.#taken !== undefined) this.#unpaid.set(this.#taken, this.stage.context.now)
+        host.ask((machine, nowMs) => machine.requestRights?.(space, key, Number(details['asked']), nowMs))
       }
     }
   }
@@ -185,7 +198,7 @@ export class DispatcherDriver {
     }
   }
 
-  /** A step of the machine changed this task. The dispatcher may write, so it is told after the step. */
+  /** A step of the machine changed this task. The dispatcher may write, so it is notified after the step. */
   changed(key: string): void {
     if (this.#changed.size === 0) this.after(0, () => this.#tell())
     this.#changed.add(key)
@@ -200,19 +213,19 @@ export class DispatcherDriver {
 
   /** Continues in this process after some time, unless it has ended by then. */
   after(ms: number, run: () => void): void {
-    this.stage.scene.plan(this.stage.scene.now + ms, () => this.resume(run))
+    this.stage.context.plan(this.stage.context.now + ms, () => this.resume(run))
   }
 
   resume(run: () => void): void {
     this.stage.resume(this.host, this.#life, () => (this.space.deleted ? undefined : run()))
   }
 
-  /** With `ask`, peers are asked again and again. */
-  #until(isTrue: () => boolean, mostMs: number, then: () => void, ask?: () => void): void {
-    const untilMs = this.stage.scene.now + mostMs
-    let askMs = this.stage.scene.now
+  /** With `ask`, the request to peers is repeated. */
+  #until(isTrue: () => boolean, timeoutMs: number, then: () => void, ask?: () => void): void {
+    const untilMs = this.stage.context.now + timeoutMs
+    let askMs = this.stage.context.now
     const look = (): void => {
-      const { now } = this.stage.scene
+      const { now } = this.stage.context
       if (ask !== undefined && now >= askMs && now < untilMs && !isTrue()) {
         askMs = now + askAgainMs
         ask()
@@ -239,23 +252,23 @@ export class DispatcherDriver {
         const { batch } = output.write as Applied
         return this.#until(() => this.#life.storedBatch >= batch, Infinity, reply)
       }
-      case 'reached': {
+      case 'replicated': {
         const { dot } = output.write
         if (dot === undefined) return reply()
         const isThere = (): boolean => this.#within.every((node) => this.#has(node, [dot]))
-        const ask = (): void => this.host.ask((machine, nowMs) => machine.askStored?.(this.space, [dot], nowMs))
-        return this.#until(isThere, output.mostMs, reply, ask)
+        const ask = (): void => this.host.ask((machine, nowMs) => machine.requestStored?.(this.space, [dot], nowMs))
+        return this.#until(isThere, output.timeoutMs, reply, ask)
       }
       case 'time':
         return this.after(output.ms, reply)
-      case 'news':
+      case 'catch-up':
         return this.#askForNews(output.absence, reply)
-      case 'turn': {
+      case 'wake': {
         const wake = (): void => {
           if (this.#waits.delete(output.waiter)) reply()
         }
         this.#waits.set(output.waiter, wake)
-        return this.after(output.mostMs, wake)
+        return this.after(output.timeoutMs, wake)
       }
       case 'read':
       case 'write':
@@ -269,11 +282,11 @@ export class DispatcherDriver {
 
   /** Each owner costs requests to the arbiter, so nodes that cannot pay for a task do not pass it back and forth. */
   #checkUse(claim: string): void {
-    const { now } = this.stage.scene
-    this.stage.scene.count('effect: a claim was taken')
+    const { now } = this.stage.context
+    this.stage.context.count('effect: a claim was taken')
     const unpaidMs = this.#unpaid.get(claim) ?? -Infinity
     if (now < unpaidMs + unpaidForMs) {
-      this.stage.scene.violate('effects', `a node takes a task that it could not pay for ${now - unpaidMs} ms ago`)
+      this.stage.context.violate('effects', `a node takes a task that it could not pay for ${now - unpaidMs} ms ago`)
     }
     this.#taken = claim
   }
@@ -300,7 +313,7 @@ export class DispatcherDriver {
     const ask = (): void => {
       const open = dots.filter((dot) => this.#within.some((node) => !this.#has(node, [dot])))
       for (const asked of open.length > 0 ? [open, []] : [[]]) {
-        this.host.ask((machine, nowMs) => machine.askStored?.(space, asked, nowMs))
+        this.host.ask((machine, nowMs) => machine.requestStored?.(space, asked, nowMs))
       }
       this.host.ask((machine, nowMs) => machine.compare?.(space, nowMs))
     }
@@ -312,7 +325,7 @@ export class DispatcherDriver {
     )
   }
 
-  told(report: WordReport): void {
+  told(report: PeerReport): void {
     if (report.kind === 'stored') this.#told.set(report.peer, new Map(report.vector))
     else if (report.found === 'equal' && report.durable) this.#told.set(report.peer, new Map(report.space.vector))
   }
@@ -325,8 +338,8 @@ export class DispatcherDriver {
       const space = replica?.find(this.space.name)
       return space !== undefined && lockHistoryOf(taskOf(space, key)).has(last)
     }
-    if (this.stage.scene.holders(this.space.name).some(knows)) return
-    const released = (): void => this.stage.scene.count('effect: a claim was released')
+    if (this.stage.context.holders(this.space.name).some(knows)) return
+    const released = (): void => this.stage.context.count('effect: a claim was released')
     this.perform(this.dispatcher.release(idOfTask(key), lastBy), released)
   }
 }

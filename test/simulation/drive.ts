@@ -1,8 +1,8 @@
-/** Carries out an operation in virtual time. */
+/** Executes an operation in virtual time. */
 import { SkeinError } from '../../src/base/errors.ts'
-import { noAnswer } from '../../src/tasks/fleet-arbiter.ts'
+import { noResponse } from '../../src/tasks/exclusive/arbiter-identity.ts'
 
-/** Answers an output of an operation later, or lets it fail. */
+/** Responds to an output of an operation later, or fails it. */
 export type Carry<Output> = (output: Output, reply: (input?: unknown) => void, fail: (error: unknown) => void) => void
 
 export function drive<Output, T>(
@@ -16,7 +16,7 @@ export function drive<Output, T>(
     try {
       step = next()
     } catch (error) {
-      if (error !== noAnswer && !(error instanceof SkeinError)) throw error
+      if (error !== noResponse && !(error instanceof SkeinError)) throw error
       return failed(error as SkeinError)
     }
     if (step.done === true) return then(step.value)

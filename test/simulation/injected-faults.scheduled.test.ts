@@ -1,53 +1,62 @@
 /**
- * Every checker must find the faults that it exists for. Each test plants one fault in correct code and names the
+ * Every checker must find the faults that it exists for. Each test injects one bug in correct code and names the
  * rule that must be reported.
  */
-import { ReplicaSets } from '../../src/node/machine/holders.ts'
+import { ReplicaSets } from '../../src/node/machine/replica-sets.ts'
 import { afterEach, expect, test, vi } from 'vitest'
-import { ChangeSet } from '../../src/crdt/change.ts'
+import { ChangeSet } from '../../src/crdt/change-set.ts'
 import { budget } from '../../src/crdt/types/budget.ts'
 import { claim } from '../../src/crdt/types/claim.ts'
-import type { TypeOperation } from '../../src/crdt/type.ts'
-import { caseType, type DecisionInput } from '../../src/conflicts/record/case-type.ts'
-import { dotName } from '../../src/conflicts/dots.ts'
+import type { TypeOperation } from '../../src/crdt/crdt-type-interface.ts'
+import { caseType, type DecisionInput } from '../../src/conflicts/record/case-crdt-type.ts'
+import { dotName } from '../../src/conflicts/dot-codec.ts'
 import type { Branch } from '../../src/conflicts/record/case.ts'
-import { ConflictDetector } from '../../src/conflicts/find/finder.ts'
+import { ConflictDetector } from '../../src/conflicts/detect/detector.ts'
 import { Machine } from '../../src/node/machine/machine.ts'
 import type { Input, MachineConfig, Output } from '../../src/node/machine/input-output.ts'
-import { Conflicts } from '../../src/conflicts/conflicts.ts'
-import { History } from '../../src/replica/history.ts'
-import { OriginLog } from '../../src/replica/log.ts'
+import { Conflicts } from '../../src/conflicts/replica-conflict-manager.ts'
+import { History } from '../../src/replica/space-causal-state.ts'
+import { OriginLog } from '../../src/replica/origin-delta-log.ts'
 import { Replica } from '../../src/replica/replica.ts'
 import { Space } from '../../src/replica/space.ts'
 import { decodePacket, encodePacket } from '../../src/wire/codec.ts'
-import type { Frame } from '../../src/wire/frame.ts'
+import type { Frame } from '../../src/wire/frame-types.ts'
 import { allCheckers } from './checkers/all-checkers.ts'
 import { runSeed } from './campaign.test-kit.ts'
-import { ClaimAges } from '../../src/replica/standing-claims.ts'
+import { ClaimAges } from '../../src/replica/claim-ages.ts'
 import { SpaceChronicle } from './chronicle.ts'
 import { SimDisk } from '../../packages/testing/sim/disk.ts'
-import type { DrivenMachine } from '../../packages/testing/sim/host.ts'
-import { storyOf, type SimOptions } from '../../packages/testing/sim/options.ts'
+import type { DrivenMachine } from '../../packages/testing/sim/node-driver.ts'
+import { generateScenario, type SimOptions } from '../../packages/testing/sim/random-options.ts'
 import type { Rule } from './rules.ts'
-import type { Action, Story } from '../../packages/testing/sim/story.ts'
-import { World, type RunSettings } from '../../packages/testing/sim/world.ts'
+import type { Action, Scenario } from '../../packages/testing/sim/scenario.ts'
+import { Simulation, type RunSettings } from '../../packages/testing/sim/simulation.ts'
 
 afterEach(() => vi.restoreAllMocks())
 
-/** The story of a seed with some circumstances changed. */
-function story(seed: number, change: Partial<SimOptions> = {}, keep: (action: Action) => boolean = () => true): Story {
-  const { options, actions } = storyOf(seed)
+/** The scenario of a seed, with some options changed. */
+function scenario(
+  seed: number,
+  change: Partial<SimOptions> = {},
+  keep: (action: Action) => boolean = () => true,
+): Scenario {
+  const { options, actions } = generateScenario(seed)
   return { options: { ...options, ...change }, actions: actions.filter(keep) }
 }
 
 const writesOnly = (action: Action): boolean => action.kind === 'write'
 
 /** The rules that were broken in the first seeds with a fault. Stops at the first seed that breaks the wanted rule. */
-function broken(wanted: Rule, seeds: number, make: (seed: number) => Story, settings: RunSettings = {}): Set<string> {
+function broken(
+  wanted: Rule,
+  seeds: number,
+  make: (seed: number) => Scenario,
+  settings: RunSettings = {},
+): Set<string> {
   const rules = new Set<string>()
   for (let seed = 1; seed <= seeds && !rules.has(wanted); seed++) {
-    const world = new World(make(seed), { checkers: allCheckers, ...settings })
-    for (const { rule } of world.run().violations) rules.add(rule)
+    const simulation = new Simulation(make(seed), { checkers: allCheckers, ...settings })
+    for (const { rule } of simulation.run().violations) rules.add(rule)
   }
   return rules
 }
@@ -69,14 +78,14 @@ function between(
   }
 }
 
-/** A machine that only puts out what `reports` selects. */
+/** A machine that emits only the outputs that `reports` selects. */
 function reporting(config: MachineConfig, reports: (output: Output) => boolean): DrivenMachine {
   const selected = (outputs: readonly Output[]): readonly Output[] => outputs.filter(reports)
   return between(config, (machine, input, nowMs) => selected(machine.handle(input, nowMs)), selected)
 }
 
-test('without a planted fault there are no violations', () => {
-  expect(broken('alive', 6, story)).toEqual(new Set())
+test('without an injected bug there are no violations', () => {
+  expect(broken('alive', 6, scenario)).toEqual(new Set())
 })
 
 test('alive: a machine that throws', () => {
@@ -86,7 +95,7 @@ test('alive: a machine that throws', () => {
       if (left-- === 0) throw new TypeError('planted')
       return machine.handle(input, nowMs)
     })
-  expect(broken('alive', 1, story, { makeMachine })).toContain('alive')
+  expect(broken('alive', 1, scenario, { makeMachine })).toContain('alive')
 })
 
 test('alive: a machine that requests the same timer forever', () => {
@@ -94,11 +103,12 @@ test('alive: a machine that requests the same timer forever', () => {
     const driven = between(config, (machine, input, nowMs) => machine.handle(input, nowMs))
     return { ...driven, wakeAt: 0 }
   }
-  expect(broken('alive', 1, story, { makeMachine })).toContain('alive')
+  expect(broken('alive', 1, scenario, { makeMachine })).toContain('alive')
 })
 
 test('a node that never sends requested cells does not prevent the others from converging', () => {
-  const isKept = ({ kind }: Frame): boolean => kind === 'tree-offer' || kind === 'tree-cells' || kind === 'tree-ack'
+  const isKept = ({ kind }: Frame): boolean =>
+    kind === 'snapshot-begin' || kind === 'snapshot-chunk' || kind === 'snapshot-ack'
   let kept = 0
   const makeMachine = (config: MachineConfig): DrivenMachine =>
     between(config, (machine, input, nowMs) => {
@@ -112,10 +122,10 @@ test('a node that never sends requested cells does not prevent the others from c
         return { ...output, bytes: encodePacket(frames.filter((frame) => !isKept(frame))) }
       })
     })
-  const make = (seed: number): Story => {
-    const { options, actions } = story(seed)
-    const retention = { keepMs: 86_400_000, keepBytes: 64 << 20 }
-    return { options: { ...options, retention, bounds: { newcomerSiblings: 0 }, lost: [] }, actions }
+  const make = (seed: number): Scenario => {
+    const { options, actions } = scenario(seed)
+    const retention = { retentionMs: 86_400_000, retentionBytes: 64 << 20 }
+    return { options: { ...options, retention, syncLimits: { bootstrapSiblings: 0 }, lost: [] }, actions }
   }
   expect(broken('alive', 25, make, { makeMachine })).toEqual(new Set())
   expect(kept).toBeGreaterThan(10)
@@ -127,7 +137,7 @@ test('contract: a machine that continues a scan which was never started', () => 
       const outputs = machine.handle(input, nowMs)
       return input.kind === 'stored' ? [...outputs, { kind: 'more', scan: 99 }] : outputs
     })
-  expect(broken('contract', 1, story, { makeMachine })).toContain('contract')
+  expect(broken('contract', 1, scenario, { makeMachine })).toContain('contract')
 })
 
 test('bounds: a machine that does not wait for a slow link', () => {
@@ -141,8 +151,8 @@ test('bounds: a machine that does not wait for a slow link', () => {
       return [...outputs, ...more]
     })
   const slow = { kind: 'slow-link', at: 0, chance: 0, forMs: 60_000, from: 1, bytesPerSecond: 5_000 } as const
-  const make = (seed: number): Story => {
-    const { options, actions } = story(seed, {}, writesOnly)
+  const make = (seed: number): Scenario => {
+    const { options, actions } = scenario(seed, {}, writesOnly)
     return { options, actions: [...Array.from({ length: options.nodes }, (_, to) => ({ ...slow, to })), ...actions] }
   }
   expect(broken('bounds', 1, make, { makeMachine })).toContain('bounds')
@@ -150,7 +160,7 @@ test('bounds: a machine that does not wait for a slow link', () => {
 
 test('acknowledged: a sync that does not sync', () => {
   vi.spyOn(SimDisk.prototype, 'sync').mockImplementation(() => {})
-  const make = (seed: number): Story => story(seed, { durability: Array.from({ length: 9 }, () => 'disk') })
+  const make = (seed: number): Scenario => scenario(seed, { durability: Array.from({ length: 9 }, () => 'disk') })
   expect(broken('acknowledged', 30, make)).toContain('acknowledged')
 })
 
@@ -162,7 +172,7 @@ test('equal vectors: a root that depends on the node', () => {
       root[0] = (root[0] as number) + (change.own ? 1 : 2)
       return true
     })
-  expect(broken('equal vectors', 1, story, { makeMachine })).toContain('equal vectors')
+  expect(broken('equal vectors', 1, scenario, { makeMachine })).toContain('equal vectors')
 })
 
 test('rebuild: a root that is equal on all nodes but not the sum of the cells', () => {
@@ -172,26 +182,25 @@ test('rebuild: a root that is equal on all nodes but not the sum of the cells', 
     root[0] = (root[0] as number) + delta.seq
     return apply.value?.call(this, delta, ...rest)
   })
-  expect(broken('rebuild', 3, story)).toContain('rebuild')
+  expect(broken('rebuild', 3, scenario)).toContain('rebuild')
 })
 
 test('one dot: a node that continues as the same origin after losing its last writes', () => {
-  const makeMachine = (config: MachineConfig): DrivenMachine =>
-    new Machine({ ...config, incarnation: '0000000000000001' })
-  expect(broken('one dot', 40, story, { makeMachine })).toContain('one dot')
+  const makeMachine = (config: MachineConfig): DrivenMachine => new Machine({ ...config, epoch: '0000000000000001' })
+  expect(broken('one dot', 40, scenario, { makeMachine })).toContain('one dot')
 })
 
 test('causal: a delta that is applied before what its writer had seen', () => {
   vi.spyOn(History.prototype, 'ready').mockImplementation(function (this: History, delta) {
     return delta.seq === (this.vector.get(delta.origin) ?? 0) + 1
   })
-  expect(broken('causal', 20, story)).toContain('causal')
+  expect(broken('causal', 20, scenario)).toContain('causal')
 })
 
 test('watchers: a delta that is not reported to watchers', () => {
   const makeMachine = (config: MachineConfig): DrivenMachine =>
     reporting(config, (change) => change.kind !== 'applied' || change.own || change.delta.seq % 5 !== 0)
-  const found = broken('watchers', 5, story, { makeMachine })
+  const found = broken('watchers', 5, scenario, { makeMachine })
   expect([...found].some((rule) => rule === 'watchers' || rule === 'causal')).toBe(true)
 })
 
@@ -204,7 +213,7 @@ test('watchers: a vector that changes by itself', () => {
       if (first !== undefined && input.kind === 'timer') space?.vector.set(first, 1_000)
       return outputs
     })
-  expect(broken('watchers', 1, story, { makeMachine })).toContain('watchers')
+  expect(broken('watchers', 1, scenario, { makeMachine })).toContain('watchers')
 })
 
 test('no resurrection and oracle: removed values that stay', () => {
@@ -213,7 +222,7 @@ test('no resurrection and oracle: removed values that stay', () => {
     const writes = delta.writes.filter(({ value }) => value !== undefined)
     return apply.value?.call(this, { ...delta, writes, clears: [] }, ...rest)
   })
-  const make = (seed: number): Story => story(seed, {}, writesOnly)
+  const make = (seed: number): Scenario => scenario(seed, {}, writesOnly)
   const found = broken('no resurrection', 20, make)
   expect(found).toContain('no resurrection')
   expect(found).toContain('oracle')
@@ -225,7 +234,7 @@ test('oracle: a delta that differs from the one that was applied', () => {
     const other = delta.seq === 2 ? { ...delta, writes: delta.writes.slice(1), clears: [] } : delta
     return write.value?.call(this, other, body, fault)
   })
-  expect(broken('oracle', 5, (seed) => story(seed, {}, writesOnly))).toContain('oracle')
+  expect(broken('oracle', 5, (seed) => scenario(seed, {}, writesOnly))).toContain('oracle')
 })
 
 test('budget: a reading that is overspent', () => {
@@ -234,7 +243,7 @@ test('budget: a reading that is overspent', () => {
     const { value, concurrent } = (read.value as typeof budget.read)(cells)
     return { value: { ...value, overspent: 1 }, concurrent }
   })
-  const make = (seed: number): Story => story(seed, { types: ['budget'] }, writesOnly)
+  const make = (seed: number): Scenario => scenario(seed, { types: ['budget'] }, writesOnly)
   expect(broken('budget', 2, make)).toContain('budget')
 })
 
@@ -247,7 +256,7 @@ test('fence: a claim that issues ever lower fences', () => {
     change.put('\xc0', { fence, owner: change.agent, until: 0 }, cells.get('\xc0'))
     return { fence, until: 0 }
   })
-  const make = (seed: number): Story => story(seed, { types: ['claim'], keysOfType: 1 }, writesOnly)
+  const make = (seed: number): Scenario => scenario(seed, { types: ['claim'], keysPerType: 1 }, writesOnly)
   expect(broken('fence', 3, make)).toContain('fence')
 })
 
@@ -255,19 +264,19 @@ test('disks: applied writes are reported as stored', () => {
   vi.spyOn(OriginLog.prototype, 'storedSeq', 'get').mockImplementation(function (this: OriginLog) {
     return this.seq
   })
-  expect(broken('disks', 40, story)).toContain('disks')
+  expect(broken('disks', 40, scenario)).toContain('disks')
 })
 
-test('alarms: a node that reports damage without any', () => {
+test('alarms: a node that reports corruption without any', () => {
   const makeMachine = (config: MachineConfig): DrivenMachine =>
     between(config, (machine, input, nowMs) => {
       const outputs = machine.handle(input, nowMs)
       const [space] = machine.replica.spaces
       if (space === undefined || input.kind !== 'local') return outputs
-      const event = { kind: 'integrity', space, peer: undefined, what: 'planted', keys: [] } as const
+      const event = { kind: 'integrity', space, peer: undefined, message: 'planted', keys: [] } as const
       return [...outputs, { kind: 'event', event: { kind: 'sync', event } }]
     })
-  expect(broken('alarms', 1, story, { makeMachine })).toContain('alarms')
+  expect(broken('alarms', 1, scenario, { makeMachine })).toContain('alarms')
 })
 
 test('alarms: a protocol error over a network without faults', () => {
@@ -275,7 +284,7 @@ test('alarms: a protocol error over a network without faults', () => {
     between(config, (machine, input, nowMs) =>
       machine.handle(input.kind === 'message' ? { ...input, bytes: input.bytes.subarray(1) } : input, nowMs),
     )
-  expect(broken('alarms', 1, (seed) => story(seed, {}, writesOnly), { makeMachine })).toContain('alarms')
+  expect(broken('alarms', 1, (seed) => scenario(seed, {}, writesOnly), { makeMachine })).toContain('alarms')
 })
 
 test('fence: a new holder with the previous fence', () => {
@@ -285,7 +294,7 @@ test('fence: a new holder with the previous fence', () => {
     change.put('\xc0', { fence: 1, owner: change.agent, until: 0 }, cells.get('\xc0'))
     return { fence: 1, until: 0 }
   })
-  const make = (seed: number): Story => story(seed, { types: ['claim'], keysOfType: 1 }, writesOnly)
+  const make = (seed: number): Scenario => scenario(seed, { types: ['claim'], keysPerType: 1 }, writesOnly)
   expect(broken('fence', 3, make)).toContain('fence')
 })
 
@@ -304,15 +313,15 @@ test('expiry: an expiry that removes the newer value', () => {
       for (const { key, name, dot } of due) change.expire(space.entry(key), name, dot)
     }).batch
   })
-  const make = (seed: number): Story => story(seed, { types: ['register', 'record'], keysOfType: 1 }, writesOnly)
+  const make = (seed: number): Scenario => scenario(seed, { types: ['register', 'record'], keysPerType: 1 }, writesOnly)
   expect(broken('expiry', 30, make)).toContain('expiry')
 })
 
 /** Rules in every space, conflicting values, and no lost disks. */
-const clashing = (seed: number): Story =>
-  story(
+const clashing = (seed: number): Scenario =>
+  scenario(
     seed,
-    { rules: true, moreRules: false, types: ['register', 'record'], keysOfType: 1, durability: [] },
+    { rules: true, extendedRules: false, types: ['register', 'record'], keysPerType: 1, durability: [] },
     writesOnly,
   )
 
@@ -338,53 +347,53 @@ test('conflicts: a case gets a branch that conflicts with no other', () => {
   expect(broken('conflicts', 6, clashing)).toContain('conflicts')
 })
 
-test('conflicts: a settled conflict comes back', () => {
+test('conflicts: a closed conflict comes back', () => {
   const decide = caseType.operations['decide'] as TypeOperation
   const run = decide.run.bind(decide)
   vi.spyOn(decide, 'run').mockImplementation((cells, change, args) => {
     const decision = args['decision'] as DecisionInput
-    return run(cells, change, { decision: { ...decision, settles: decision.settles.slice(1), seen: new Map() } })
+    return run(cells, change, { decision: { ...decision, resolves: decision.resolves.slice(1), seen: new Map() } })
   })
   expect(broken('conflicts', 12, clashing)).toContain('conflicts')
 })
 
-test('held: writes to held entries are not refused', () => {
+test('held: writes to held entries are not rejected', () => {
   vi.spyOn(Conflicts.prototype, 'admit').mockReturnValue()
-  const holding = (seed: number): Story => {
+  const holding = (seed: number): Scenario => {
     const { options, actions } = clashing(seed)
-    return { options: { ...options, moreRules: true }, actions }
+    return { options: { ...options, extendedRules: true }, actions }
   }
   expect(broken('held', 6, holding)).toContain('held')
 })
 
 /** A run without faults, in which nobody resolves conflicts soon. With many keys, some are not overwritten and stay open. */
-const telling = (seed: number): Story => {
-  const { options, actions } = story(
+const telling = (seed: number): Scenario => {
+  const { options, actions } = scenario(
     seed,
-    { rules: true, moreRules: false, types: ['register', 'record'], keysOfType: 8, durability: [] },
+    { rules: true, extendedRules: false, types: ['register', 'record'], keysPerType: 8, durability: [] },
     writesOnly,
   )
-  const calm = { tells: true, lost: [], restartAll: false, opensLate: false, skewMs: options.skewMs.map(() => 0) }
-  return { options: { ...options, ...calm, ambushes: 0 }, actions }
+  const calm = { notifies: true, lost: [], restartAll: false, opensLazily: false, skewMs: options.skewMs.map(() => 0) }
+  return { options: { ...options, ...calm, snapshotCrashes: 0 }, actions }
 }
 
-test('told: a node claims to have notified somebody but has not', () => {
-  const { notified } = Object.getOwnPropertyDescriptors(World.prototype)
-  vi.spyOn(World.prototype, 'notified').mockImplementation(function (this: World, host, job) {
+test('told: a node claims to have sent a notification but has not', () => {
+  const { notified } = Object.getOwnPropertyDescriptors(Simulation.prototype)
+  vi.spyOn(Simulation.prototype, 'notified').mockImplementation(function (this: Simulation, host, job) {
     if (job.id > 'e') notified.value?.call(this, host, job)
   })
   expect(broken('told', 12, telling)).toContain('told')
 })
 
-test('told: each node believes to be the only one', () => {
+test('told: each node believes that it is the only one', () => {
   vi.spyOn(ReplicaSets.prototype, 'of').mockReturnValue([])
   expect(broken('told', 12, telling)).toContain('told')
 })
 
 test('clocks: claims that only end by the wall clock', () => {
   vi.spyOn(ClaimAges.prototype, 'unchangedMs').mockReturnValue(-Infinity)
-  const make = (seed: number): Story => {
-    const { options, actions } = story(seed, { types: ['claim'], keysOfType: 2 }, writesOnly)
+  const make = (seed: number): Scenario => {
+    const { options, actions } = scenario(seed, { types: ['claim'], keysPerType: 2 }, writesOnly)
     return { options: { ...options, skewMs: options.skewMs.map((_, at) => (at === 0 ? 3_600_000 : 0)) }, actions }
   }
   expect(broken('clocks', 100, make)).toContain('clocks')
@@ -394,7 +403,7 @@ test('claims: a node that reports writes as durable while they are only in memor
   vi.spyOn(History.prototype, 'durable').mockImplementation(function (this: History) {
     for (const log of this.logs.values()) log.durableSeq = log.seq
   })
-  expect(broken('claims', 60, (seed) => story(4 * seed))).toContain('claims')
+  expect(broken('claims', 60, (seed) => scenario(4 * seed))).toContain('claims')
 })
 
 test('rest: a node that never stops sending', () => {
@@ -410,7 +419,7 @@ test('rest: a node that never stops sending', () => {
       return [...machine.handle(input, nowMs), ...(input.kind === 'timer' ? [...more, ...more, ...more, ...more] : [])]
     })
   }
-  expect(broken('rest', 3, (seed) => story(seed, {}, writesOnly), { makeMachine })).toContain('rest')
+  expect(broken('rest', 3, (seed) => scenario(seed, {}, writesOnly), { makeMachine })).toContain('rest')
 })
 
 test('converges: a node that ignores all messages', () => {
@@ -418,15 +427,15 @@ test('converges: a node that ignores all messages', () => {
     between(config, (machine, input, nowMs) =>
       config.address.endsWith('-1') && input.kind === 'message' ? [] : machine.handle(input, nowMs),
     )
-  expect(broken('converges', 1, story, { makeMachine })).toContain('converges')
+  expect(broken('converges', 1, scenario, { makeMachine })).toContain('converges')
 })
 
 test('determinism: a machine with its own random source', () => {
   let calls = 0
   const incarnationOf = (): string => (calls++ + Date.now()).toString(16).padStart(16, '0')
-  const makeMachine = (config: MachineConfig): DrivenMachine => new Machine({ ...config, incarnation: incarnationOf() })
-  const once = new World(story(3), { makeMachine }).run()
-  const twice = new World(story(3), { makeMachine }).run()
+  const makeMachine = (config: MachineConfig): DrivenMachine => new Machine({ ...config, epoch: incarnationOf() })
+  const once = new Simulation(scenario(3), { makeMachine }).run()
+  const twice = new Simulation(scenario(3), { makeMachine }).run()
   expect(once.trace).not.toBe(twice.trace)
   expect(runSeed(3, 0, 'mixed', true).violation).toBeUndefined()
 })

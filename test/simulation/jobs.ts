@@ -1,22 +1,22 @@
 /**
- * Ordinary tasks. Agents add them, sometimes with different inputs, and decide about their questions. Workers do them, and the finishing attempt
- * leaves a mark in the same transaction.
+ * Ordinary tasks. Agents add them, sometimes with different inputs, and decide their escalations. Workers execute them,
+ * and the finishing attempt writes a marker in the same transaction.
  */
-import type { ChangeSet } from '../../src/crdt/change.ts'
-import type { Conflicts } from '../../src/conflicts/conflicts.ts'
-import { taskEntry } from '../../src/conflicts/decide/questions.ts'
+import type { ChangeSet } from '../../src/crdt/change-set.ts'
+import type { Conflicts } from '../../src/conflicts/replica-conflict-manager.ts'
+import { taskEntry } from '../../src/conflicts/resolve/task-escalations.ts'
 import { keysOf } from '../../src/conflicts/record/case.ts'
-import { isDeletedSpace } from '../../src/conflicts/record/rescued.ts'
+import { isDeletedSpace } from '../../src/conflicts/record/deleted-space-writes.ts'
 import { record } from '../../src/crdt/types/record.ts'
 import type { Space } from '../../src/replica/space.ts'
-import { addTask } from '../../src/tasks/attempts.ts'
+import { addTask } from '../../src/tasks/task-transitions.ts'
 import { decideTask } from '../../src/tasks/decisions.ts'
-import { phaseOf } from '../../src/tasks/phase.ts'
-import type { Task } from '../../src/tasks/task.ts'
-import type { Scene } from '../../packages/testing/sim/checker.ts'
+import { phaseOf } from '../../src/tasks/task-state.ts'
+import type { Task } from '../../src/tasks/task-record.ts'
+import type { CheckerContext } from '../../packages/testing/sim/checker-interface.ts'
 import { openCases } from './checkers/notifications.ts'
-import type { Host } from '../../packages/testing/sim/host.ts'
-import type { Program, Writer } from '../../packages/testing/sim/program.ts'
+import type { Host } from '../../packages/testing/sim/node-driver.ts'
+import type { Program, Writer } from '../../packages/testing/sim/program-interface.ts'
 import { taskOf } from './entries.ts'
 import { leaseMs } from './provider.ts'
 
@@ -35,7 +35,7 @@ export const program: Program = {
   decide(conflicts: Conflicts, space: Space, { agent, nowMs, below }: Writer) {
     const key = jobs.find((one) => isAsking(taskOf(space, one)))
     const task = key === undefined ? undefined : taskOf(space, key)
-    const known = key === undefined ? undefined : conflicts.of(space).questionOf(key, nowMs)
+    const known = key === undefined ? undefined : conflicts.of(space).escalationOfTask(key, nowMs)
     if (below(2) === 0 || task === undefined || known?.state !== 'open') return undefined
     const { id, revision } = known
     const choice = { kind: 'write', value: answerTo(task, below) } as const
@@ -44,18 +44,18 @@ export const program: Program = {
 }
 
 function isAsking(task: Task | undefined): boolean {
-  return task !== undefined && phaseOf(task).kind === 'asking'
+  return task !== undefined && phaseOf(task).kind === 'escalated'
 }
 
 function answerTo(task: Task, below: Writer['below']): string {
   const phase = phaseOf(task)
-  const options = phase.kind === 'asking' ? phase.question.options : []
+  const options = phase.kind === 'escalated' ? phase.escalation.options : []
   const isDrop = below(4) === 0 && options.includes('drop')
   return isDrop ? 'drop' : (options.find((option) => option !== 'done') ?? 'retry')
 }
 
-/** Each task that asks has one open conflict, and no other task has any. */
-export function checkQuestions(scene: Scene, host: Host, name: string, keys: readonly string[]): void {
+/** Each escalated task has one open conflict, and no other task has any. */
+export function checkEscalations(context: CheckerContext, host: Host, name: string, keys: readonly string[]): void {
   const space = host.replica?.find(name)
   if (space === undefined) return
   const asking = keys.filter((key) => isAsking(taskOf(space, key)))
@@ -64,20 +64,20 @@ export function checkQuestions(scene: Scene, host: Host, name: string, keys: rea
     .filter((known) => !isDeletedSpace(known))
     .map((known) => keysOf(known).join())
     .filter((key) => keys.includes(key))
-  scene.count(`task: ${asking.length > 0 ? 'some ask' : 'none asks'} at the end`)
+  context.count(`task: ${asking.length > 0 ? 'some ask' : 'none asks'} at the end`)
   if (asking.toSorted().join() === open.toSorted().join()) return
   const what = `${asking.join(', ')} ask, and ${open.join(', ')} have open conflicts`
-  scene.violate('tasks', `node ${host.index}, ${name}: ${what}`)
+  context.violate('tasks', `node ${host.index}, ${name}: ${what}`)
 }
 
 /** Each finished attempt left its mark, and no other did. */
-export function checkMarks(scene: Scene, space: Space, key: string): void {
+export function checkMarks(context: CheckerContext, space: Space, key: string): void {
   const done = (taskOf(space, key)?.attempts ?? []).filter(({ end }) => end?.kind === 'done').map(({ id }) => id)
   const marks = Object.keys(record.read(space.entry(markOf(key)).cells(record.id)).value ?? {})
-  scene.count(`task: done ${done.length > 1 ? 'on both sides of a partition' : `${done.length} times`}`)
+  context.count(`task: done ${done.length > 1 ? 'on both sides of a partition' : `${done.length} times`}`)
   if (done.toSorted().join() === marks.toSorted().join()) return
   const what = `attempts ${done.join(', ')} are done, and ${marks.join(', ')} left marks`
-  scene.violate('tasks', `${space.name} ${key}: ${what}`)
+  context.violate('tasks', `${space.name} ${key}: ${what}`)
 }
 
 export function markOf(key: string): string {

@@ -1,12 +1,13 @@
 /**
- * Providers outside of all nodes, such as a bank. They never crash, and every worker reaches them. A provider keeps a book of what it did,
- * and has faults of its own: it refuses, acts and answers an error, never answers, or shows new things late.
+ * External providers, such as a bank. They never crash, and every worker can reach them. A provider keeps a ledger of
+ * what it did, and has faults of its own: it rejects a call, acts and then returns an error, never responds, or shows
+ * new resources late.
  */
 import type { Prng } from '../../src/base/prng.ts'
-import type { Value } from '../../src/base/value.ts'
-import type { Dot } from '../../src/crdt/dot.ts'
+import type { Value } from '../../src/base/encoding/value.ts'
+import type { Dot } from '../../src/crdt/version-vector.ts'
 import type { Outcome } from '../../src/tasks/task-operations.ts'
-import type { Effect } from '../../src/tasks/new-task.ts'
+import type { Effect } from '../../src/tasks/task-spec.ts'
 
 /** What a provider offers, and the effect as a task describes it. */
 export interface Kind {
@@ -16,15 +17,15 @@ export interface Kind {
   readonly canFind: boolean
 }
 
-/** A new thing can be found at the latest after this time, counted from when the call was sent. */
-export const findAfterMs = 1_500
+/** A new resource is visible at the latest this long after the call was sent. */
+export const visibilityDelayMs = 1_500
 
-/** Of a task. Short, like the times of a run. */
+/** The lease of a task. Short, like all durations in a run. */
 export const leaseMs = 3_000
 export const spend = { budget: 'money', amount: 10 } as const
 
-const keyed = { keyForMs: 86_400_000 }
-const found = { findAfterMs }
+const keyed = { idempotencyWindowMs: 86_400_000 }
+const found = { visibilityDelayMs }
 
 /** By the name of the task. */
 export const kinds: Readonly<Record<string, Kind>> = {
@@ -45,25 +46,28 @@ export interface Beginning {
 /** The attempt that calls. */
 export interface Caller extends Beginning {
   readonly kind: Kind
-  /** The thing that is to be made, by a name of the program's own. */
+  /** The resource to create, by the application's own name for it. */
   readonly order: string
   readonly idempotencyKey: string
   readonly host: number
 }
 
-export interface Thing extends Caller {
+export interface Resource extends Caller {
   readonly receipt: string
-  /** From then on, the provider names its receipt and shows it. Before, the thing is only accepted. */
+  /** From this time, the provider returns its receipt and lists it. Before, the resource is only accepted. */
   readonly readyMs: number
   readonly shownMs: number
-  /** The attempts that took it back. Under its key, the provider still answers as before, and makes no other one. */
+  /**
+   * The attempts that compensated it. For its idempotency key, the provider still responds as before, and creates no
+   * other.
+   */
   readonly removals: Beginning[]
 }
 
 type Plan = (afterMs: number, run: () => void) => void
 
 export class Provider {
-  readonly book: Thing[] = []
+  readonly book: Resource[] = []
   readonly #refused = new Set<string>()
   /** When an order was last called for. */
   readonly #calledMs = new Map<string, number>()
@@ -77,7 +81,7 @@ export class Provider {
     this.#plan = plan
   }
 
-  /** Makes the thing, or fails. The answer may never come. */
+  /** Creates the resource, or fails. The response may never arrive. */
   call(caller: Caller, answer: (outcome: Outcome) => void): void {
     const chance = this.#chance.fork(1)
     const sentMs = this.#now()
@@ -87,16 +91,16 @@ export class Provider {
     this.#plan(1 + chance.below(chance.pick([5, 100, 600])), () => {
       const { kind, idempotencyKey } = caller
       const fate = chance.below(20)
-      if (kind.isKeyed && this.#refused.has(idempotencyKey)) return reply({ error: 'refused again', isNotDone: true })
+      if (kind.isKeyed && this.#refused.has(idempotencyKey)) return reply({ error: 'refused again', isRejected: true })
       let thing = kind.isKeyed ? this.book.find((one) => one.idempotencyKey === idempotencyKey) : undefined
       if (thing === undefined) {
         if (fate === 0) return
         if (fate === 1) return reply({ error: 'out of order' })
         if (fate <= 3) {
           this.#refused.add(idempotencyKey)
-          return reply({ error: 'refused', isNotDone: true })
+          return reply({ error: 'refused', isRejected: true })
         }
-        const leftMs = sentMs + findAfterMs - this.#now()
+        const leftMs = sentMs + visibilityDelayMs - this.#now()
         const shownMs = this.#now() + (chance.chance(0.5) ? 0 : chance.below(leftMs))
         const readyMs = fate === 4 ? shownMs : this.#now()
         thing = { ...caller, receipt: `r-${this.book.length + 1}`, readyMs, shownMs, removals: [] }
@@ -108,22 +112,22 @@ export class Provider {
     })
   }
 
-  #answerFor({ receipt, readyMs }: Thing): Outcome {
+  #answerFor({ receipt, readyMs }: Resource): Outcome {
     if (readyMs > this.#now()) return { error: 'accepted', isAccepted: true }
     return { result: null, receipt }
   }
 
-  /** Something that was called may not show yet. */
+  /** A resource that was requested may not be visible yet. */
   isBusy(order: string): boolean {
-    return this.#now() < (this.#calledMs.get(order) ?? -Infinity) + findAfterMs
+    return this.#now() < (this.#calledMs.get(order) ?? -Infinity) + visibilityDelayMs
   }
 
-  /** What a person sees. */
-  shown(order: string): readonly Thing[] {
+  /** What an operator sees. */
+  shown(order: string): readonly Resource[] {
     return this.book.filter((one) => one.order === order && one.removals.length === 0 && one.shownMs <= this.#now())
   }
 
-  /** Takes back what an undo names. To do it twice changes nothing. */
+  /** Removes the resource that an undo names. Idempotent. */
   remove(undo: Value, by: Beginning, answer: (outcome: Outcome) => void): void {
     const { receipt } = Object(undo) as { readonly receipt?: string }
     this.#plan(1 + this.#chance.below(50), () => {
@@ -132,7 +136,10 @@ export class Provider {
     })
   }
 
-  /** Programs look for things of the space as it is now. One of a deleted space may still be taken back by a node that has not heard of it. */
+  /**
+   * Applications look up the resources of the space's current generation. One of a deleted space may still be
+   * compensated by a node that has not learned of the deletion.
+   */
   find({ order, space }: Caller, answer: (found: Outcome | undefined) => void): void {
     const chance = this.#chance.fork(2)
     this.#plan(1 + chance.below(50), () => {

@@ -1,6 +1,6 @@
 /**
  * npm run test:suite -- simulation: thousands of whole fleets in virtual time, each from a seed. It exits with 1 after any violation, and
- * prints its seed, the shortest story that causes it, and the command that repeats it.
+ * prints its seed, the shortest scenario that causes it, and the command that repeats it.
  */
 import { fork } from 'node:child_process'
 import { mkdirSync, writeFileSync } from 'node:fs'
@@ -12,15 +12,15 @@ import {
   describeFailure,
   describeViolation,
   settingsFor,
-  storyFor,
+  scenarioFor,
   missingMarks,
   printOptions,
   required,
-  usualDamage,
+  defaultCorruptionRate,
 } from './campaign.test-kit.ts'
 import type { Work } from './campaign.test-kit.ts'
-import { runStory } from '../../packages/testing/sim/world.ts'
-import type { LaneMessage } from './worker-process.ts'
+import { runScenario } from '../../packages/testing/sim/simulation.ts'
+import type { WorkerMessage } from './worker-process.ts'
 
 const help = `npm run test:suite -- simulation [options]
 
@@ -28,14 +28,14 @@ const help = `npm run test:suite -- simulation [options]
   --from N      the first (1)
   --quick       300 seeds
   --seed N      one seed, with its whole transcript
-  --shrink N    one seed that fails: the shortest story that still does
+  --shrink N    one seed that fails: the shortest scenario that still does
   --tasks       the agents share tasks and do effects, in place of the mix of all writes
-  --exclusive   they do effects that only one side of a cut may do
-  --tickets     nodes stop in order and go on as the same writer, while directories are copied and put back
-  --damage      rows rot too, in some of the seeds
-  --first       ends at the first seed that fails, and looks for no shorter story
+  --exclusive   they do effects that only one side of a partition may do
+  --tickets     nodes shut down cleanly and resume their origin, while directories are copied and restored
+  --damage      rows are also corrupted, in some of the seeds
+  --first       ends at the first seed that fails, and looks for no shorter scenario
   --workers N   processes side by side (2)
-  --keep DIR    where stories of failures go (skein-sim)
+  --keep DIR    where scenarios of failures go (skein-sim)
   --help
 
 Exit code 0: no violation. 1: at least one, or a rare path that never was taken. 2: usage.
@@ -50,7 +50,7 @@ const seedsAtOnce = 10
 interface Settings {
   readonly seeds: number
   readonly from: number
-  readonly damagedPart: number
+  readonly corruptionRate: number
   readonly work: Work
   readonly endsAtFirst: boolean
   readonly workers: number
@@ -98,16 +98,16 @@ async function main(args: readonly string[]): Promise<number> {
     return Number(given)
   }
   const work = (['exclusive', 'tasks', 'tickets'] as const).find((name) => values[name] === true) ?? 'mixed'
-  const damagedPart = values['damage'] === true ? usualDamage : 0
-  if (values['seed'] !== undefined) return one(whole('seed', 1), damagedPart, work)
+  const corruptionRate = values['damage'] === true ? defaultCorruptionRate : 0
+  if (values['seed'] !== undefined) return one(whole('seed', 1), corruptionRate, work)
   if (values['shrink'] !== undefined) {
-    process.stdout.write(`${describeFailure(whole('shrink', 1), damagedPart, work)}\n`)
+    process.stdout.write(`${describeFailure(whole('shrink', 1), corruptionRate, work)}\n`)
     return 1
   }
   return campaign({
     seeds: whole('seeds', values['quick'] === true ? 300 : 2000),
     from: whole('from', 1),
-    damagedPart,
+    corruptionRate,
     work,
     endsAtFirst: values['first'] === true,
     workers: Math.max(1, whole('workers', 2)),
@@ -115,10 +115,10 @@ async function main(args: readonly string[]): Promise<number> {
   })
 }
 
-function one(seed: number, damagedPart: number, work: Work): number {
-  const story = storyFor(work, seed, damagedPart)
-  process.stdout.write(`seed ${seed}\n${printOptions(story.options)}\n\n`)
-  const { transcript, violations, events, trace, tookMs, convergedMs } = runStory(story, {
+function one(seed: number, corruptionRate: number, work: Work): number {
+  const scenario = scenarioFor(work, seed, corruptionRate)
+  process.stdout.write(`seed ${seed}\n${printOptions(scenario.options)}\n\n`)
+  const { transcript, violations, events, trace, tookMs, convergedMs } = runScenario(scenario, {
     ...settingsFor[work],
     verbose: true,
   })
@@ -128,14 +128,14 @@ function one(seed: number, damagedPart: number, work: Work): number {
   )
   for (const violation of violations) process.stdout.write(`${describeViolation(violation)}\n`)
   if (violations.length === 0) {
-    const again = runSeed(seed, damagedPart, work, true)
+    const again = runSeed(seed, corruptionRate, work, true)
     process.stdout.write(again.violation === undefined ? 'no violation\n' : `${describeViolation(again.violation)}\n`)
     return again.violation === undefined ? 0 : 1
   }
   return 1
 }
 
-async function campaign({ seeds, from, damagedPart, work, endsAtFirst, workers, keep }: Settings): Promise<number> {
+async function campaign({ seeds, from, corruptionRate, work, endsAtFirst, workers, keep }: Settings): Promise<number> {
   const startedMs = performance.now()
   const totals = new Totals()
   const isLive = process.stdout.isTTY
@@ -154,10 +154,10 @@ async function campaign({ seeds, from, damagedPart, work, endsAtFirst, workers, 
       const give = (): void => {
         const first = next
         next = Math.min(next + seedsAtOnce, from + seeds)
-        if (first < next) child.send({ first, last: next - 1, damagedPart, work })
+        if (first < next) child.send({ first, last: next - 1, corruptionRate, work })
         else child.disconnect()
       }
-      child.on('message', (message: LaneMessage) => {
+      child.on('message', (message: WorkerMessage) => {
         if (message.kind === 'idle') give()
         else {
           totals.add(message.report)
@@ -191,9 +191,9 @@ async function campaign({ seeds, from, damagedPart, work, endsAtFirst, workers, 
     mkdirSync(keep, { recursive: true })
     for (const { seed } of failed.slice(0, mostTold)) {
       const path = join(keep, `seed-${seed}.txt`)
-      writeFileSync(path, `${describeFailure(seed, damagedPart, work)}\n`)
+      writeFileSync(path, `${describeFailure(seed, corruptionRate, work)}\n`)
       process.stdout.write(
-        `\nthe story of seed ${seed} is in ${path}; again: npm run test:suite -- simulation --seed ${seed}${damagedPart > 0 ? ' --damage' : ''}${work === 'mixed' ? '' : ` --${work}`}\n`,
+        `\nthe scenario of seed ${seed} is in ${path}; again: npm run test:suite -- simulation --seed ${seed}${corruptionRate > 0 ? ' --damage' : ''}${work === 'mixed' ? '' : ` --${work}`}\n`,
       )
     }
   }

@@ -1,20 +1,20 @@
 import { describe, expect, test } from 'vitest'
-import { utf8 } from '../../src/base/bytes.ts'
+import { utf8 } from '../../src/base/encoding/bytes.ts'
 import { prng } from '../../src/base/prng.ts'
 import type { Input } from '../../src/node/machine/input-output.ts'
 import { Totals, missingMarks, runSeed } from './campaign.test-kit.ts'
 import { SimBatch, SimDisk } from '../../packages/testing/sim/disk.ts'
-import { Agenda } from '../../src/base/agenda.ts'
+import { EventQueue } from '../../src/base/collections/scheduled-event-heap.ts'
 import { SimNetwork, type NetworkContext, type NetworkHost } from '../../packages/testing/sim/network.ts'
-import { drawOptions, faultClasses, storyOf } from '../../packages/testing/sim/options.ts'
+import { randomOptions, faultClasses, generateScenario } from '../../packages/testing/sim/random-options.ts'
 import { shrink } from '../../packages/testing/sim/shrink.ts'
-import { describe as describeAction, type Action, type ActionOf } from '../../packages/testing/sim/story.ts'
-import { convergenceMs, runStory } from '../../packages/testing/sim/world.ts'
+import { describe as describeAction, type Action, type ActionOf } from '../../packages/testing/sim/scenario.ts'
+import { convergenceMs, runScenario } from '../../packages/testing/sim/simulation.ts'
 import { seeds } from '../support/random-runs.ts'
 
-describe('the agenda', () => {
+describe('the event queue', () => {
   test('runs events in order of time, and events at the same time in order of planning', () => {
-    const agenda = new Agenda()
+    const agenda = new EventQueue()
     const chance = prng(1)
     const planned: { at: number; order: number }[] = []
     const seen: { at: number; order: number }[] = []
@@ -41,7 +41,7 @@ describe('the disk', () => {
     return value === undefined ? undefined : new TextDecoder().decode(value)
   }
 
-  test('keeps synced writes over a power cut, and a prefix of the others', () => {
+  test('keeps synced writes over a power failure, and a prefix of the others', () => {
     for (let seed = 0; seed < 20; seed++) {
       const disk = new SimDisk()
       written(disk, 'a', '1')
@@ -80,7 +80,7 @@ describe('the disk', () => {
     written(disk, 'a', '2')
     expect(read(disk, 'a')).toBe('2')
     disk.damage('vanish', ['a'.charCodeAt(0)], prng(1))
-    expect([read(disk, 'a'), disk.damaged]).toEqual([undefined, true])
+    expect([read(disk, 'a'), disk.corrupt]).toEqual([undefined, true])
   })
 })
 
@@ -91,13 +91,13 @@ class Wire implements NetworkContext {
   readonly heard: [to: number, input: Input][] = []
   readonly parties: NetworkHost[]
   readonly network: SimNetwork
-  readonly #agenda = new Agenda()
+  readonly #agenda = new EventQueue()
 
   constructor(latencyMs: readonly [number, number] = [2, 2]) {
     this.parties = [0, 1].map((index) => ({
       index,
       address: `sim://node-${index}`,
-      life: 1,
+      nodeRun: 1,
       silent: false,
       receive: (input) => this.heard.push([index, input]),
     }))
@@ -157,13 +157,13 @@ const partition: ActionOf<'partition'> = {
   chance: 0,
   forMs: 5_000,
   sides: [0, 1],
-  how: 'hole',
+  how: 'blackhole',
   oneWay: false,
   flapMs: 0,
 }
 
-const weather: ActionOf<'weather'> = {
-  kind: 'weather',
+const netem: ActionOf<'netem'> = {
+  kind: 'netem',
   at: 0,
   chance: 0,
   forMs: 60_000,
@@ -186,7 +186,7 @@ describe('the network', () => {
     expect(wire.kinds(0)).toEqual(['drained'])
   })
 
-  test('a closed link delivers messages that were sent before, and both ends are told', () => {
+  test('a closed link delivers messages that were sent before, and both ends are notified', () => {
     const wire = new Wire()
     wire.link()
     wire.send(Uint8Array.of(7))
@@ -237,10 +237,10 @@ describe('the network', () => {
   })
 
   test('loses, duplicates, reorders and corrupts messages at the given rates', () => {
-    const tried = (change: Partial<ActionOf<'weather'>>): number[] => {
+    const tried = (change: Partial<ActionOf<'netem'>>): number[] => {
       const wire = new Wire()
       wire.link()
-      wire.network.weather({ ...weather, ...change })
+      wire.network.netem({ ...netem, ...change })
       for (let i = 0; i < 100; i++) wire.send(Uint8Array.of(i, i))
       wire.until(10_000)
       return wire.messages()
@@ -267,9 +267,9 @@ describe('the network', () => {
   })
 })
 
-describe('a world', () => {
+describe('a simulation', () => {
   test('the same seed gives the same run, and another seed another one', () => {
-    const [one, again, other] = [5, 5, 6].map((seed) => runStory(storyOf(seed)))
+    const [one, again, other] = [5, 5, 6].map((seed) => runScenario(generateScenario(seed)))
     expect(again?.trace).toBe(one?.trace)
     expect(again?.events).toBe(one?.events)
     expect(again?.counts).toEqual(one?.counts)
@@ -277,8 +277,8 @@ describe('a world', () => {
   })
 
   test('recording a transcript does not change the run', () => {
-    const { trace, transcript } = runStory(storyOf(7), { verbose: true })
-    expect(runStory(storyOf(7)).trace).toBe(trace)
+    const { trace, transcript } = runScenario(generateScenario(7), { verbose: true })
+    expect(runScenario(generateScenario(7)).trace).toBe(trace)
     expect(transcript.length).toBeGreaterThan(100)
   })
 
@@ -300,12 +300,12 @@ describe('a world', () => {
   })
 })
 
-describe('stories', () => {
+describe('scenarios', () => {
   test('every class of faults is drawn by some seeds and left out by others', () => {
     const drawn = new Map(faultClasses.map((name) => [name, 0]))
     const left = new Map(faultClasses.map((name) => [name, 0]))
     for (let seed = 0; seed < 300; seed++) {
-      for (const [name, count] of Object.entries(drawOptions(seed, 0.12).faults)) {
+      for (const [name, count] of Object.entries(randomOptions(seed, 0.12).faults)) {
         const into = count > 0 ? drawn : left
         into.set(name as never, (into.get(name as never) ?? 0) + 1)
       }
@@ -319,7 +319,7 @@ describe('stories', () => {
   test('every kind of action has a description', () => {
     const kinds = new Set<string>()
     for (let seed = 0; seed < 300; seed++) {
-      for (const action of storyOf(seed, 0.12).actions) {
+      for (const action of generateScenario(seed, 0.12).actions) {
         kinds.add(action.kind)
         expect(describeAction(action)).not.toContain('undefined')
       }
@@ -328,18 +328,18 @@ describe('stories', () => {
   })
 
   test('a failure is shrunk to the few actions that cause it', () => {
-    // A planted fault: the fourth delta of any origin is reported as a violation.
+    // An injected bug: the fourth delta of any origin is reported as a violation.
     const settings = {
       checkers: [
-        (scene: { violate(rule: 'alive', what: string): void }) => ({
+        (context: { violate(rule: 'alive', what: string): void }) => ({
           applied: (_host: unknown, _life: unknown, { delta }: { delta: { seq: number } }) => {
-            if (delta.seq === 4) scene.violate('alive', 'planted')
+            if (delta.seq === 4) context.violate('alive', 'planted')
           },
         }),
       ],
     }
-    const story = storyOf(11)
-    const { story: short, runs } = shrink(story, 'alive', settings)
+    const scenario = generateScenario(11)
+    const { scenario: short, runs } = shrink(scenario, 'alive', settings)
     expect(short.actions.length).toBeLessThanOrEqual(4)
     expect(short.actions.every((action: Action) => action.kind === 'write')).toBe(true)
     expect(short.options.nodes).toBe(2)

@@ -1,12 +1,19 @@
 /** A whole space as a plain vector and cells in memory: the reference for everything faster (the replica's rows, the tree, the sync). */
 import { assert } from '../../src/base/assert.ts'
-import { compareUtf8, equalBytes } from '../../src/base/bytes.ts'
-import { Reader } from '../../src/base/msgpack.ts'
-import { cellKey } from '../../src/crdt/change.ts'
+import { compareUtf8, equalBytes } from '../../src/base/encoding/bytes.ts'
+import { Reader } from '../../src/base/encoding/msgpack.ts'
+import { cellKey } from '../../src/crdt/change-set.ts'
 import { voidReason, type Delta } from '../../src/crdt/delta.ts'
-import { covers, joinVector, type Dot, type OriginId, type Vector } from '../../src/crdt/dot.ts'
-import { hasDot, noSiblings, writeCell, type Path, type Siblings, type TypeId } from '../../src/crdt/merge-cell.ts'
-import { decodeSnapshot, encodeSnapshot } from '../../src/crdt/snapshot.ts'
+import { covers, joinVector, type Dot, type OriginId, type Vector } from '../../src/crdt/version-vector.ts'
+import {
+  hasDot,
+  noSiblings,
+  writeCell,
+  type Path,
+  type Siblings,
+  type TypeId,
+} from '../../src/crdt/cell-model-and-merge.ts'
+import { decodeSnapshot, encodeSnapshot } from '../../src/crdt/canonical-snapshot.ts'
 
 export class State {
   readonly vector: Vector = new Map()

@@ -1,11 +1,11 @@
 import { afterEach, expect, test, vi } from 'vitest'
-import { IssuedTickets } from '../../src/node/fleet/origin-ticket.ts'
+import { IssuedTickets } from '../../src/node/fleet/origin-resumption.ts'
 import { runSeed } from './campaign.test-kit.ts'
 import { seeds, sized } from '../support/random-runs.ts'
 
 afterEach(() => vi.restoreAllMocks())
 
-test('[R22] nodes go on while directories are copied and put back, and no sequence is written by two runs', () => {
+test('[R22] nodes continue while directories are copied and restored, and no sequence is written by two runs', () => {
   let continued = 0
   for (const seed of seeds(5, 15)) {
     const { violation, counts } = runSeed(seed, 0, 'tickets')
@@ -17,7 +17,7 @@ test('[R22] nodes go on while directories are copied and put back, and no sequen
 
 test('[R22] one dot: a peer that accepts a ticket twice is found', () => {
   const tickets = new Map<string, string>()
-  vi.spyOn(IssuedTickets.prototype, 'answer').mockImplementation((from, shown) => {
+  vi.spyOn(IssuedTickets.prototype, 'respond').mockImplementation((from, shown) => {
     if (shown !== '') return tickets.get(from) === shown ? 'yes' : undefined
     tickets.set(from, `ticket-${tickets.size}`)
     return tickets.get(from)

@@ -1,15 +1,21 @@
 /**
- * Nodes that stop in order and go on under their last origin, as `src/node/fleet/origin-ticket.ts` does on a real node. Meanwhile their directories are
- * copied and put back, and peers restart. The rule `one dot` reports a sequence that two runs wrote.
+ * Nodes that shut down cleanly and resume their last origin, as `src/node/fleet/origin-resumption.ts` does on a real node. Meanwhile their directories are
+ * copied and restored, and peers restart. The rule `one dot` reports a sequence that two runs wrote.
  */
 import { prng } from '../../src/base/prng.ts'
-import { IssuedTickets, decodeTicket, encodeTicket, goOn, ticketRow } from '../../src/node/fleet/origin-ticket.ts'
-import type { ArbiterResponseFrame, ArbiterRequestFrame, NodeId } from '../../src/wire/frame.ts'
-import type { Checker, Scene } from '../../packages/testing/sim/checker.ts'
+import {
+  IssuedTickets,
+  decodeTicket,
+  encodeTicket,
+  resumeOrigin,
+  ticketRow,
+} from '../../src/node/fleet/origin-resumption.ts'
+import type { ArbiterResponseFrame, ArbiterRequestFrame, NodeId } from '../../src/wire/frame-types.ts'
+import type { Checker, CheckerContext } from '../../packages/testing/sim/checker-interface.ts'
 import { SimBatch } from '../../packages/testing/sim/disk.ts'
-import type { Host, NodeRun } from '../../packages/testing/sim/host.ts'
-import type { SimOptions } from '../../packages/testing/sim/options.ts'
-import type { Action, Story } from '../../packages/testing/sim/story.ts'
+import type { Host, NodeRun } from '../../packages/testing/sim/node-driver.ts'
+import type { SimOptions } from '../../packages/testing/sim/random-options.ts'
+import type { Action, Scenario } from '../../packages/testing/sim/scenario.ts'
 
 const waitMs = 1_000
 const lookAgainMs = 20
@@ -31,8 +37,8 @@ function stopsOf({ seed, nodes, faultsMs }: SimOptions): readonly Stop[] {
   }))
 }
 
-/** While a node is stopped, its directory is copied to another host, or backed up and put back later. */
-export function withCopies({ options, actions }: Story): Story {
+/** While a node is stopped, its directory is copied to another host, or backed up and restored later. */
+export function withCopies({ options, actions }: Scenario): Scenario {
   const chance = prng(options.seed).fork(71)
   const copies = stopsOf(options).flatMap(({ at, node, downMs }): Action[] => {
     const then = { at: at + chance.below(downMs), chance: chance.uint32(), node }
@@ -53,8 +59,8 @@ export function withCopies({ options, actions }: Story): Story {
   return { options, actions: all.sort((a, b) => a.at - b.at) }
 }
 
-export function tickets(scene: Scene): Checker {
-  const chance = prng(scene.options.seed).fork(72)
+export function tickets(context: CheckerContext): Checker {
+  const chance = prng(context.options.seed).fork(72)
   /** Each process has those that it issued in memory only. */
   const issued = new WeakMap<NodeRun, IssuedTickets>()
   const waiting = new Map<number, (said: string | undefined) => void>()
@@ -65,54 +71,54 @@ export function tickets(scene: Scene): Checker {
 
   /** `then` is not called if the process has ended. */
   const ask = (host: Host, peer: NodeId, shown: string, then: (said: string | undefined) => void): void => {
-    const life = host.current
+    const nodeRun = host.current
     const seq = ++asked
     waiting.set(seq, (said) => {
       waiting.delete(seq)
-      if (host.current === life) then(scene.now < host.frozenUntil ? undefined : said)
+      if (host.current === nodeRun) then(context.now < host.frozenUntil ? undefined : said)
     })
-    send(host, peer, { kind: 'arbiter-ask', seq, isWrite: false, key: 'ticket', value: shown, version: '' })
-    scene.plan(scene.now + waitMs, () => waiting.get(seq)?.(undefined))
+    send(host, peer, { kind: 'arbiter-request', seq, isWrite: false, key: 'ticket', value: shown, version: '' })
+    context.plan(context.now + waitMs, () => waiting.get(seq)?.(undefined))
   }
 
   const answer = (host: Host, from: NodeId, { seq, value: shown }: ArbiterRequestFrame): void => {
-    const life = host.current
-    if (life === undefined) return
-    const own = issued.get(life) ?? new IssuedTickets()
-    issued.set(life, own)
-    const said = own.answer(from, shown, () => `ticket-${chance.uint32()}`)
-    const answered = { isDone: said !== undefined, value: said ?? '', version: '', refusal: '' }
-    send(host, from, { kind: 'arbiter-answer', seq, ...answered })
+    const nodeRun = host.current
+    if (nodeRun === undefined) return
+    const own = issued.get(nodeRun) ?? new IssuedTickets()
+    issued.set(nodeRun, own)
+    const said = own.respond(from, shown, () => `ticket-${chance.uint32()}`)
+    const answered = { ok: said !== undefined, value: said ?? '', version: '', rejection: '' }
+    send(host, from, { kind: 'arbiter-response', seq, ...answered })
   }
 
   const stop = (host: Host, downMs: number): void => {
-    const life = host.current
-    if (life === undefined || scene.now < host.frozenUntil) return
-    const { replica, links, giveRights } = life.machine
+    const nodeRun = host.current
+    if (nodeRun === undefined || context.now < host.frozenUntil) return
+    const { replica, links, handOverRights } = nodeRun.machine
     const wrote = (): number => replica.spaces.reduce((sum, { vector }) => sum + (vector.get(replica.origin) ?? 0), 0)
     const end = (): void => {
       host.crash('kill')
-      scene.plan(scene.now + downMs, () => host.start())
+      context.plan(context.now + downMs, () => host.start())
     }
-    giveRights?.call(life.machine, host.nowMs)
+    handOverRights?.call(nodeRun.machine, host.nowMs)
     host.wrote()
-    const untilMs = scene.now + settleMs
+    const untilMs = context.now + settleMs
     const look = (): void => {
-      if (host.current !== life) return
-      if (!host.settled && scene.now < untilMs) return scene.plan(scene.now + lookAgainMs, look)
+      if (host.current !== nodeRun) return
+      if (!host.settled && context.now < untilMs) return context.plan(context.now + lookAgainMs, look)
       const [peer] = links?.peers ?? []
       if (!host.settled || peer === undefined) return end()
       host.disk.sync()
       const [origin, before] = [replica.origin, wrote()]
       ask(host, peer.node, '', (ticket) => {
-        // A real node refuses writes by now.
+        // A real node rejects writes by now.
         if (ticket !== undefined && origin === replica.origin && wrote() === before) {
           const batch = new SimBatch()
           batch.reach = host.disk.reach
           batch.put(ticketRow, encodeTicket(replica, peer.node, ticket))
           host.disk.apply(batch)
           host.disk.sync()
-          scene.count('ticket: kept')
+          context.count('ticket: kept')
         }
         end()
       })
@@ -120,40 +126,40 @@ export function tickets(scene: Scene): Checker {
     look()
   }
 
-  const use = (host: Host, life: NodeRun): void => {
-    const kept = host.current === life ? host.disk.get(ticketRow) : undefined
+  const use = (host: Host, nodeRun: NodeRun): void => {
+    const kept = host.current === nodeRun ? host.disk.get(ticketRow) : undefined
     if (kept === undefined) return
-    const { replica, links } = life.machine
+    const { replica, links } = nodeRun.machine
     const found = decodeTicket(replica, kept)
-    replica.keep(ticketRow, undefined)
+    replica.putLocal(ticketRow, undefined)
     host.wrote()
     if (found === undefined) return
-    const untilMs = scene.now + waitMs
+    const untilMs = context.now + waitMs
     const look = (): void => {
-      if (host.current !== life) return
+      if (host.current !== nodeRun) return
       if (links?.peer(found.peer as NodeId) === undefined) {
-        if (scene.now < untilMs) scene.plan(scene.now + lookAgainMs, look)
+        if (context.now < untilMs) context.plan(context.now + lookAgainMs, look)
         return
       }
       ask(host, found.peer as NodeId, found.ticket, (said) => {
-        scene.count(`ticket: ${said ?? 'refused'}`)
-        if (said === 'yes') goOn(replica, found.incarnation, (input) => host.receive(input))
+        context.count(`ticket: ${said ?? 'refused'}`)
+        if (said === 'yes') resumeOrigin(replica, found.epoch, (input) => host.receive(input))
       })
     }
     look()
   }
 
-  for (const { at, node, downMs } of stopsOf(scene.options)) {
-    scene.plan(at, () => stop(scene.hosts[node] as Host, downMs))
+  for (const { at, node, downMs } of stopsOf(context.options)) {
+    context.plan(at, () => stop(context.hosts[node] as Host, downMs))
   }
   return {
-    opened: (host, life) => scene.plan(scene.now, () => use(host, life)),
+    opened: (host, nodeRun) => context.plan(context.now, () => use(host, nodeRun)),
     event(host, event) {
       if (event.kind !== 'arbiter') return
       const { from, frame } = event
-      scene.plan(scene.now, () => {
-        if (frame.kind === 'arbiter-ask') answer(host, from, frame)
-        else waiting.get(frame.seq)?.(frame.isDone ? frame.value : undefined)
+      context.plan(context.now, () => {
+        if (frame.kind === 'arbiter-request') answer(host, from, frame)
+        else waiting.get(frame.seq)?.(frame.ok ? frame.value : undefined)
       })
     },
   }

@@ -4,18 +4,18 @@ import { runSeed, type SeedReport, type Work } from './campaign.test-kit.ts'
 export interface Share {
   readonly first: number
   readonly last: number
-  readonly damagedPart: number
+  readonly corruptionRate: number
   readonly work: Work
 }
 
-export type LaneMessage = { readonly kind: 'idle' } | { readonly kind: 'report'; readonly report: SeedReport }
+export type WorkerMessage = { readonly kind: 'idle' } | { readonly kind: 'report'; readonly report: SeedReport }
 
-const say = (message: LaneMessage): void => {
+const say = (message: WorkerMessage): void => {
   process.send?.(message)
 }
 
-process.on('message', ({ first, last, damagedPart, work }: Share) => {
-  for (let seed = first; seed <= last; seed++) say({ kind: 'report', report: runSeed(seed, damagedPart, work) })
+process.on('message', ({ first, last, corruptionRate, work }: Share) => {
+  for (let seed = first; seed <= last; seed++) say({ kind: 'report', report: runSeed(seed, corruptionRate, work) })
   say({ kind: 'idle' })
 })
 process.on('disconnect', () => process.exit(0))

@@ -1,17 +1,17 @@
 /**
- * A worker in the process of a simulated node. It gets tasks from the dispatcher, and works on them as the library for workers does: only the
- * provider, the time and the ways between them are simulated.
+ * A worker in the process of a simulated node. It gets tasks from the dispatcher and runs them as the worker library
+ * does. Only the provider, the time and the network between them are simulated.
  */
-import { covers, type Dot } from '../../src/crdt/dot.ts'
+import { covers, type Dot } from '../../src/crdt/version-vector.ts'
 import type { Space } from '../../src/replica/space.ts'
-import { isUnbalanced } from '../../src/tasks/dispatcher/charges.ts'
-import type { WritingSpace } from '../../src/tasks/dispatcher/dispatcher-host.ts'
-import { workerRetryMs, AttemptProtocol, type WorkStep } from '../../packages/world/calls.ts'
-import { holderOf, phaseOf } from '../../src/tasks/phase.ts'
+import { isUnbalanced } from '../../src/tasks/dispatcher/budget-charges.ts'
+import type { WritingSpace } from '../../src/tasks/dispatcher/input-output.ts'
+import { workerRetryMs, AttemptProtocol, type WorkStep } from '../../packages/worker/attempt-machine.ts'
+import { holderOf, phaseOf } from '../../src/tasks/task-state.ts'
 import type { Outcome, TakenTask } from '../../src/tasks/task-operations.ts'
-import { keyOfTask, taskName } from '../../src/tasks/task.ts'
-import { meetsRequirements } from '../../packages/world/demands.ts'
-import type { Host, NodeRun } from '../../packages/testing/sim/host.ts'
+import { keyOfTask, taskName } from '../../src/tasks/task-record.ts'
+import { meetsRequirements } from '../../packages/worker/task-requirements.ts'
+import type { Host, NodeRun } from '../../packages/testing/sim/node-driver.ts'
 import type { Transaction } from '../../src/node/api/transaction.ts'
 import { beginningOf, DispatcherDriver } from './dispatcher-driver.ts'
 import type { Effects } from './effects.ts'
@@ -20,18 +20,18 @@ import { markOf } from './jobs.ts'
 import { kinds, type Beginning, type Caller, type Kind } from './provider.ts'
 import { taskOf } from './entries.ts'
 
-/** A call is given up after this time. */
+/** The timeout of a call. */
 const timeoutMs = 4_000
 /** How long a worker waits for a task, until it asks again. */
 const waitMs = 5_000
-/** To take something back a second time changes nothing. */
-const ofUndo = { effect: { keyForMs: Number.MAX_SAFE_INTEGER } }
+/** Compensation is idempotent. */
+const ofUndo = { effect: { idempotencyWindowMs: Number.MAX_SAFE_INTEGER } }
 
 export class Worker extends DispatcherDriver {
   readonly #writing: WritingSpace<Transaction>
 
-  constructor(stage: Effects, host: Host, life: NodeRun, space: Space) {
-    super(stage, host, life, space)
+  constructor(stage: Effects, host: Host, nodeRun: NodeRun, space: Space) {
+    super(stage, host, nodeRun, space)
     this.#writing = this.writing(`worker-${host.index}`)
     this.after(0, () => this.#next())
   }
@@ -45,15 +45,18 @@ export class Worker extends DispatcherDriver {
   }
 
   #begin(taken: TakenTask): void {
-    const { scene } = this.stage
+    const { context } = this.stage
     const key = keyOfTask(taken.id)
     const name = taskName(key)
     const task = taskOf(this.space, key)
     const holder = task && holderOf(task)?.id
     if (holder !== taken.attempt) {
-      scene.violate('tasks', `${key}: a worker gets attempt ${taken.attempt}, and its node knows that ${holder} has it`)
+      context.violate(
+        'tasks',
+        `${key}: a worker gets attempt ${taken.attempt}, and its node knows that ${holder} has it`,
+      )
     }
-    const working = new AttemptProtocol(taken, () => scene.now)
+    const working = new AttemptProtocol(taken, () => context.now)
     const over = (): void => {
       if (!working.isOver) this.after(0, () => this.#next())
       working.isOver = true
@@ -68,12 +71,12 @@ export class Worker extends DispatcherDriver {
     })
     const kind = kinds[name]
     if (kind !== undefined) {
-      const findAfterMs = taken.settings?.effect?.findAfterMs ?? 0
-      return drive(working.act({ ...kind, findAfterMs }), carryOut, end)
+      const visibilityDelayMs = taken.settings?.effect?.visibilityDelayMs ?? 0
+      return drive(working.act({ ...kind, visibilityDelayMs }), carryOut, end)
     }
     if (name.endsWith(':undo')) {
       if (!meetsRequirements(ofUndo, taken.settings ?? {})) return end({ laterMs: 0, settings: ofUndo })
-      return drive(working.act({ canFind: false, isKeyed: true, findAfterMs: 0 }), carryOut, end)
+      return drive(working.act({ canFind: false, isKeyed: true, visibilityDelayMs: 0 }), carryOut, end)
     }
     const { afterMs, outcome } = this.stage.outcomeOf(taken)
     this.after(afterMs, () => end(outcome))
@@ -89,9 +92,9 @@ export class Worker extends DispatcherDriver {
       switch (step.kind) {
         case 'time':
           return this.after(step.ms, reply)
-        case 'keep':
-          return this.perform(this.dispatcher.keep(this.#writing, id, attempt), reply, failed)
-        case 'look':
+        case 'heartbeat':
+          return this.perform(this.dispatcher.heartbeat(this.#writing, id, attempt), reply, failed)
+        case 'find':
           return this.stage.provider.find(this.#callerOf(taken), (found) => this.resume(() => reply(found)))
         case 'call':
           return this.#call(taken, (outcome) => this.resume(() => reply(outcome)))
@@ -107,11 +110,11 @@ export class Worker extends DispatcherDriver {
 
   #mark(tx: Transaction, { id, attempt, fence }: TakenTask): void {
     const key = keyOfTask(id)
-    const { scene } = this.stage
+    const { context } = this.stage
     // An independent check. In a fork, a dot may stand for two writes, so it proves nothing.
     const later = taskOf(this.space, key)?.attempts.find((one) => one.fence > fence)
-    if (later !== undefined && !scene.cloned) {
-      scene.violate('tasks', `${key}: attempt ${fence} wrote after attempt ${later.fence} was known`)
+    if (later !== undefined && !context.cloned) {
+      context.violate('tasks', `${key}: attempt ${fence} wrote after attempt ${later.fence} was known`)
     }
     tx.record(markOf(key)).set({ [attempt]: true })
   }
@@ -128,24 +131,24 @@ export class Worker extends DispatcherDriver {
   }
 
   #call(taken: TakenTask, answer: (outcome: Outcome) => void): void {
-    const { provider, scene } = this.stage
+    const { provider, context } = this.stage
     const key = keyOfTask(taken.id)
     if (taskName(key).endsWith(':undo'))
       return provider.remove(taken.input, this.#beginningOf(key, taken.attempt), answer)
     const caller = this.#callerOf(taken)
     // In a fork, a node may lose what it had on its disk.
-    if (!scene.cloned && !covers(this.host.disk.reach.get(caller.space) ?? new Map(), caller.dot)) {
-      scene.violate('effects', `${key}: a provider is called before the attempt is on the disk`)
+    if (!context.cloned && !covers(this.host.disk.reach.get(caller.space) ?? new Map(), caller.dot)) {
+      context.violate('effects', `${key}: a provider is called before the attempt is on the disk`)
     }
     if (taken.settings?.exclusive === true) this.stage.called(this.host, this.space, key, taken.fence)
     provider.call(caller, answer)
   }
 
-  /** Whether nothing is left to pay or to get back by this node. */
+  /** Whether this node has no charge or refund left to post. */
   isSettled(key: string): boolean {
     const task = taskOf(this.space, key)
     if (task === undefined) return true
-    const isLate = phaseOf(task).kind === 'done' && task.decision?.answer === 'undo'
+    const isLate = phaseOf(task).kind === 'done' && task.decision?.choice === 'undo'
     return !isLate && !isUnbalanced(task, this.host.node as string)
   }
 }

@@ -1,17 +1,19 @@
-/** Members with a bucket in virtual time: real machines and peers, and a store in memory whose requests fail. */
+/**
+ * Bucket members in virtual time: real state machines and bucket peers, and an in-memory store with injected faults.
+ */
 import type { Input, Output } from '../../src/node/machine/input-output.ts'
 import { SkeinError } from '../../src/base/errors.ts'
 import { prng, type Prng } from '../../src/base/prng.ts'
-import { Bench } from './machine/machine.test-kit.ts'
+import { TestCluster } from './machine/machine.test-kit.ts'
 import type { Machine } from '../../src/node/machine/machine.ts'
 import { decodePacket, encodePackets } from '../../src/wire/codec.ts'
-import type { NodeId } from '../../src/wire/frame.ts'
-import { bucketIdOf } from '../../src/wire/names.ts'
+import type { NodeId } from '../../src/wire/frame-types.ts'
+import { bucketIdOf } from '../../src/wire/short-ids.ts'
 import { BucketPeer } from '../../src/transport/bucket/peer/peer.ts'
 import type { BucketOutput, BucketPeerConfig } from '../../src/transport/bucket/peer/input-output.ts'
 import type { BucketResponse, BucketRequest } from '../../src/transport/bucket/peer/requests.ts'
-import type { ShortLivedMember } from '../../src/transport/bucket/peer/writer-names.ts'
-import type { ListedObject } from '../../src/transport/storage/storage.ts'
+import type { ShortLivedMember } from '../../src/transport/bucket/peer/writer-name-leases.ts'
+import type { ListedObject } from '../../src/object-store/conditional-storage-interface.ts'
 
 export const address = 's3://b/p'
 export const bucketId: NodeId = bucketIdOf(address)
@@ -21,9 +23,9 @@ export class MemoryBucket {
   /** The names that a versioned bucket remembers. */
   readonly deleted: Set<string> = new Set()
   requests = 0
-  /** No request is answered. */
+  /** Drops every request. */
   isAway = false
-  /** As a store that ignores conditions. */
+  /** Behaves like a store that ignores conditional-write headers. */
   overwrites = false
 
   answer(request: BucketRequest, nowMs: number): BucketResponse {
@@ -54,9 +56,9 @@ export class MemoryBucket {
   }
 }
 
-/** Chances of each request, in percent. */
+/** Fault probabilities per request, in percent. */
 export interface Faults {
-  /** It fails before it arrives, or afterwards. */
+  /** The request fails before it reaches the store, or after it took effect. */
   readonly fails: number
   readonly answerLost: number
 }
@@ -67,7 +69,10 @@ interface Pending {
   readonly dueMs: number
 }
 
-/** The other end of a member's links: one peer for each link, and its requests. For the bench it is a machine like any other. */
+/**
+ * The far end of a member's links: one bucket peer for each link, with its requests. The test cluster drives it like
+ * any other state machine.
+ */
 class Side {
   readonly #fleet: BucketFleet
   readonly #config: BucketPeerConfig
@@ -110,7 +115,12 @@ class Side {
       link.pending = link.pending.filter(({ dueMs }) => dueMs > nowMs)
       for (const { task, requests } of due) {
         const answers = requests.map((request) => this.#answer(request, nowMs))
-        this.#take(number, link.peer.handle({ kind: 'answers', task, answers, storeMs: nowMs }, nowMs), nowMs, out)
+        this.#take(
+          number,
+          link.peer.handle({ kind: 'responses', task, responses: answers, storeMs: nowMs }, nowMs),
+          nowMs,
+          out,
+        )
       }
       if (link.peer.wakeAt <= nowMs) this.#take(number, link.peer.handle({ kind: 'timer' }, nowMs), nowMs, out)
     }
@@ -128,7 +138,7 @@ class Side {
     if (bucket.isAway || dice < faults.fails / 2) return failed
     const answer = bucket.answer(request, nowMs)
     if (dice < faults.fails) return failed
-    // The driver repeats a request whose answer was lost.
+    // The driver repeats a request whose response was lost.
     return dice < faults.fails + faults.answerLost ? bucket.answer(request, nowMs) : answer
   }
 
@@ -152,60 +162,60 @@ class Side {
         if (output.error !== undefined) this.#fleet.errors.push(output.error.message)
         out.push({ kind: 'close', link })
       } else if (output.kind === 'purged') this.#fleet.purged++
-      else this.#fleet.skipped.push(`${output.name}: ${output.why}`)
+      else this.#fleet.skipped.push(`${output.name}: ${output.reason}`)
     }
   }
 }
 
 export class BucketFleet {
-  readonly bench: Bench = new Bench()
+  readonly cluster: TestCluster = new TestCluster()
   readonly bucket: MemoryBucket = new MemoryBucket()
   readonly errors: string[] = []
   readonly skipped: string[] = []
   purged = 0
-  roomBytes: number = Infinity
+  maxBytes: number = Infinity
   faults: Faults = { fails: 0, answerLost: 0 }
   readonly #random: Prng
   readonly #timing: BucketPeerConfig['timing']
-  /** Snapshots that some member found damaged. */
+  /** Snapshots that some member found corrupt. */
   readonly #damaged = new Set<string>()
 
   constructor(seed: number, timing: BucketPeerConfig['timing'] = {}) {
     this.#random = prng(seed)
     this.#timing = timing
-    // The other end stands right before its member.
-    this.bench.behind = (_, from) => from - 1
+    // The bucket's end has the index directly before that of its member.
+    this.cluster.resolveAddress = (_, from) => from - 1
   }
 
   /** Returns the number of the new member. */
   join(isHost: boolean, member?: ShortLivedMember): number {
-    const { bench } = this
-    const at = bench.machines.length
+    const { cluster } = this
+    const at = cluster.machines.length
     const config = {
       address,
       fleet: '00000000000000aa',
       random: this.#random.fork(at),
       isHost,
-      damaged: this.#damaged,
+      corrupt: this.#damaged,
       holds: () => true,
-      roomBytes: this.roomBytes,
+      maxBytes: this.maxBytes,
       ...(member && { member }),
     }
     const side = new Side(this, { ...config, ...(this.#timing && { timing: this.#timing }) })
-    // The bench keeps rows for each of its machines.
-    bench.add({ join: [] })
-    bench.machines[at] = side as unknown as Machine
-    bench.add({ address: '', join: [address] })
+    // The test cluster keeps rows for each of its state machines.
+    cluster.add({ join: [] })
+    cluster.machines[at] = side as unknown as Machine
+    cluster.add({ address: '', join: [address] })
     return at + 1
   }
 
   purge(at: number): void {
-    const side = this.bench.machines[at - 1] as unknown as Side
-    side.purge(this.bench.nowMs)
+    const side = this.cluster.machines[at - 1] as unknown as Side
+    side.purge(this.cluster.nowMs)
   }
 
   rootOf(at: number): string {
-    const space = this.bench.machines[at]?.replica.find('s')
+    const space = this.cluster.machines[at]?.replica.find('s')
     return `${String(space?.tree.root)} ${[...(space?.vector ?? [])].length}`
   }
 }

@@ -39,7 +39,7 @@ export function withBucketServer(): string | undefined {
   return missing
 }
 
-/** A way to the server that refuses requests as Amazon does when a session token has expired. */
+/** A proxy to the server that rejects requests as Amazon does when a session token has expired. */
 export async function expiringServer(): Promise<{ url: string; isExpired: boolean } & AsyncDisposable> {
   const server = createServer((request, response) => {
     if (way.isExpired) {

@@ -1,70 +1,79 @@
-/** A fleet with one node and real keepers, which tests may kill. */
-import type { System } from '../../packages/world/index.ts'
+/** A single-node fleet with real controllers, which tests can kill. */
+import type { ResourceAdapter } from '../../packages/worker/index.ts'
 import { connect, type SkeinClient } from '../../packages/client/index.ts'
-import { served, type Ask } from './service/http/server.test-kit.ts'
+import { serveNode, type Requester } from './service/http/server.test-kit.ts'
 import type { SpaceHandle } from '../../src/node/api/space-handle.ts'
 import type { SkeinNode } from '../../src/node/node.ts'
-import { openNode } from '../../src/node/open/open.ts'
-import { AgentController, keeperName, type KeeperOptions } from '../../packages/agents/keeper/keeper.ts'
-import type { AgentsSettings } from '../../packages/agents/keeper/settings.ts'
+import {
+  AgentController,
+  controllerAgentName,
+  type ControllerOptions,
+} from '../../packages/agents/controller/controller.ts'
+import type { AgentsSettings } from '../../packages/agents/controller/settings.ts'
+import { openNodeWithPlugins } from './node-with-plugins.ts'
 
 export const soon = { timeout: 60_000, interval: 50 }
 
-export interface Running {
+export interface RunningController {
   readonly client: SkeinClient
-  /** Fails if it cannot go on. */
+  /** Rejects if the controller fails. */
   readonly ended: Promise<void>
-  /** It ends in the middle of what it does, as after `kill -9`. */
+  /** Stops the controller in the middle of its work, like `kill -9`. */
   kill(): Promise<void>
 }
 
 export interface Fleet extends AsyncDisposable {
   readonly node: SkeinNode
   readonly space: SpaceHandle
-  readonly ask: Ask
+  readonly ask: Requester
   readonly url: string
   start(
     host: string,
-    systems: Readonly<Record<string, System>>,
+    adapters: Readonly<Record<string, ResourceAdapter>>,
     settings?: AgentsSettings,
-    more?: Partial<KeeperOptions>,
-  ): Promise<Running>
+    more?: Partial<ControllerOptions>,
+  ): Promise<RunningController>
 }
 
 export async function openFleet(): Promise<Fleet> {
-  const { node, server, ask, ...it } = await served(await openNode({ memory: true, agent: 'ann' }))
-  const running = new Set<Running>()
+  const {
+    node,
+    server,
+    request: ask,
+    ...it
+  } = await serveNode(await openNodeWithPlugins({ memory: true, agent: 'ann' }))
+  const running = new Set<RunningController>()
   return {
     node,
     space: node.space('cloud'),
     ask,
     url: server.url,
-    async start(host, systems, settings = { repair: 'now' }, more) {
-      const client = await connect({ node: server.url, agent: keeperName(host) })
+    async start(host, adapters, settings = { repair: 'now' }, more) {
+      const client = await connect({ node: server.url, agent: controllerAgentName(host) })
       const stop = new AbortController()
       const { signal } = stop
-      const usual = { client, node: server.url, settings, systems, host, startedMs: Date.now(), folder: '', signal }
-      const ended = new AgentController({ ...usual, tell: () => undefined, ...more }).run()
+      const defaults = { client, node: server.url, settings, adapters, host, startedMs: Date.now(), folder: '', signal }
+      const ended = new AgentController({ ...defaults, log: () => undefined, ...more }).run()
       ended.catch(() => undefined)
-      const one: Running = {
+      const controller: RunningController = {
         client,
         ended,
         async kill() {
-          running.delete(one)
+          running.delete(controller)
           await client.close({ timeoutMs: 0 })
           stop.abort()
-          // Its host shows no sign of life any more.
+          // Its host stops sending heartbeats.
           node
             .space('cloud')
-            .as({ agent: keeperName(host) })
+            .as({ agent: controllerAgentName(host) })
             .presence.clear()
         },
       }
-      running.add(one)
-      return one
+      running.add(controller)
+      return controller
     },
     async [Symbol.asyncDispose]() {
-      for (const one of running) await one.kill()
+      for (const controller of running) await controller.kill()
       await it[Symbol.asyncDispose]()
     },
   }

@@ -12,9 +12,9 @@ import { freePort } from '../cluster/ports.ts'
 export interface GitServer extends AsyncDisposable {
   /** The bare repository. */
   readonly dir: string
-  /** Makes a clone with the way to the server in its settings. */
+  /** Creates a clone that is configured to reach the server. */
   clone(to: string): Promise<string>
-  /** Bytes of all requests and answers since the start. Only over HTTP. */
+  /** Bytes of all requests and responses since the start. Only over HTTP. */
   readonly bytes: () => number
 }
 
@@ -33,8 +33,8 @@ function newRepository(lab: string): string {
 }
 
 async function cloneOf(url: string, to: string, settings: readonly string[] = []): Promise<string> {
-  await run('git', [...settings.flatMap((one) => ['-c', one]), 'clone', '-q', url, to])
-  for (const one of settings) await git(to, 'config', ...(one.split(/=(.*)/s, 2) as [string, string]))
+  await run('git', [...settings.flatMap((setting) => ['-c', setting]), 'clone', '-q', url, to])
+  for (const setting of settings) await git(to, 'config', ...(setting.split(/=(.*)/s, 2) as [string, string]))
   return to
 }
 
@@ -112,7 +112,7 @@ export async function sshGit(lab: string): Promise<GitServer> {
     PidFile: 'none',
     UsePAM: 'no',
     MaxSessions: 100,
-    // Above ten, it would refuse some.
+    // With more than ten concurrent connections, sshd would reject some.
     MaxStartups: 100,
   }
   const config = join(lab, 'sshd')
@@ -122,7 +122,7 @@ export async function sshGit(lab: string): Promise<GitServer> {
       .map(([name, value]) => `${name} ${value}\n`)
       .join(''),
   )
-  // The server of root wants this folder, which its service makes.
+  // When run as root, sshd needs this directory, which its service normally creates.
   if (process.getuid?.() === 0) mkdirSync('/run/sshd', { recursive: true, mode: 0o755 })
   const server = await running(sshd, ['-D', '-f', config], { host, port })
   const known = '-o StrictHostKeyChecking=no -o UserKnownHostsFile=/dev/null -o LogLevel=ERROR'

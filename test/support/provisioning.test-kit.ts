@@ -1,43 +1,43 @@
-/** A keeper that sells agents, with stand-ins for the payment provider and for letters. Its agents answer each task with its text. */
+/** A controller that provisions agents, with fake payment and mail providers. Its agents echo the text of each task. */
 import { createHmac } from 'node:crypto'
 import { writeFile } from 'node:fs/promises'
 import { setTimeout } from 'node:timers/promises'
 import { fakeStripe } from '../../packages/testing/index.ts'
-import type { Found, Letter, SendLetter, System } from '../../packages/world/index.ts'
-import { valueText } from '../../src/base/readable.ts'
+import type { ObservedResource, Email, SendEmail, ResourceAdapter } from '../../packages/worker/index.ts'
+import { valueText } from '../../src/base/text/format.ts'
 import type { SpaceHandle } from '../../src/node/api/space-handle.ts'
-import type { AgentsSettings } from '../../packages/agents/keeper/settings.ts'
+import type { AgentsSettings } from '../../packages/agents/controller/settings.ts'
 import { freePort } from '../cluster/ports.ts'
-import { openFleet, soon, type Fleet, type Running } from './controller.test-kit.ts'
-import { temporary } from './service/http/server.test-kit.ts'
+import { openFleet, soon, type Fleet, type RunningController } from './controller.test-kit.ts'
+import { temporaryDir } from './service/http/server.test-kit.ts'
 import { expect, vi } from 'vitest'
 
-/** Each agent is a loop that answers its tasks. */
-class Agents implements System {
-  readonly findAfterMs = 0
-  readonly running: Map<string, { readonly found: Found; readonly stop: AbortController }> = new Map()
+/** Each agent is a loop that completes its tasks. */
+class Agents implements ResourceAdapter {
+  readonly visibilityDelayMs = 0
+  readonly running: Map<string, { readonly found: ObservedResource; readonly stop: AbortController }> = new Map()
   readonly #space: SpaceHandle
 
   constructor(space: SpaceHandle) {
     this.#space = space
   }
 
-  async *list(): AsyncGenerator<Found> {
+  async *list(): AsyncGenerator<ObservedResource> {
     for (const { found } of this.running.values()) yield found
   }
 
-  async create(of: string, fields: Found['fields']): Promise<Found> {
-    const found = { id: `${of}-1`, of, fields }
+  async create(desiredId: string, fields: ObservedResource['fields']): Promise<ObservedResource> {
+    const found = { id: `${desiredId}-1`, desiredId, fields }
     const stop = new AbortController()
-    this.running.get(of)?.stop.abort()
-    this.running.set(of, { found, stop })
-    void this.#answer(of, stop.signal)
+    this.running.get(desiredId)?.stop.abort()
+    this.running.set(desiredId, { found, stop })
+    void this.#answer(desiredId, stop.signal)
     return found
   }
 
-  async remove({ of = '' }: Found): Promise<void> {
-    this.running.get(of)?.stop.abort()
-    this.running.delete(of)
+  async remove({ desiredId = '' }: ObservedResource): Promise<void> {
+    this.running.get(desiredId)?.stop.abort()
+    this.running.delete(desiredId)
   }
 
   async #answer(agent: string, signal: AbortSignal): Promise<void> {
@@ -57,30 +57,30 @@ export interface Shop extends AsyncDisposable {
   readonly space: SpaceHandle
   readonly stripe: Awaited<ReturnType<typeof fakeStripe>>
   readonly agents: Agents
-  /** Of the webhook, and of the chat. */
+  /** The address of the webhook. */
   readonly url: string
   /** In the order in which they were sent. */
-  readonly letters: Letter[]
-  /** The provider of e-mail, which recognises idempotency keys. */
-  readonly send: SendLetter
-  /** Pays on the page of the provider. Returns the subscription. */
+  readonly emails: Email[]
+  /** The mail provider, which honours idempotency keys. */
+  readonly send: SendEmail
+  /** Pays on the provider's checkout page, and returns the subscription id. */
   buy(email: string, more?: { readonly price?: string; readonly back?: string }): Promise<string>
   plan(fields?: object): void
-  /** The last one that was started. */
-  keeper?: Running
+  /** The most recently started controller. */
+  controller?: RunningController
   start(
-    settings?: Partial<NonNullable<AgentsSettings['systems']>['stripe']>,
-    tell?: (line: string) => void,
-  ): Promise<Running>
-  /** Sends the events that have come since, as the provider does. Returns the statuses of the answers. */
-  news(again?: 'again'): Promise<readonly number[]>
+    settings?: Partial<NonNullable<AgentsSettings['adapters']>['stripe']>,
+    log?: (line: string) => void,
+  ): Promise<RunningController>
+  /** Delivers the new events to the webhook, as the provider does, and returns the response statuses. */
+  deliverEvents(again?: 'again'): Promise<readonly number[]>
   customers(): Promise<readonly Readonly<Record<string, unknown>>[]>
 }
 
-export async function openShop(mail?: SendLetter): Promise<Shop> {
+export async function openShop(mail?: SendEmail): Promise<Shop> {
   const stack = new AsyncDisposableStack()
   const stripe = stack.use(await fakeStripe())
-  const folder = stack.use(await temporary())
+  const folder = stack.use(await temporaryDir())
   const fleet = stack.use(await openFleet())
   await writeFile(folder.path('read'), 'rk_test_1')
   await writeFile(folder.path('write'), 'sk_test_1')
@@ -89,11 +89,11 @@ export async function openShop(mail?: SendLetter): Promise<Shop> {
   const agents = new Agents(space)
   stack.defer(() => agents.running.forEach(({ stop }) => stop.abort()))
   const port = await freePort()
-  const told = new Set<string>()
-  const letters: Letter[] = []
+  const delivered = new Set<string>()
+  const emails: Email[] = []
   const sent = new Map<string, string>()
-  const send: SendLetter = async (letter, { idempotencyKey }) => {
-    if (!sent.has(idempotencyKey)) letters.push(letter)
+  const send: SendEmail = async (email, { idempotencyKey }) => {
+    if (!sent.has(idempotencyKey)) emails.push(email)
     sent.set(idempotencyKey, sent.get(idempotencyKey) ?? `mail_${sent.size}`)
     return { id: sent.get(idempotencyKey) ?? '' }
   }
@@ -104,7 +104,7 @@ export async function openShop(mail?: SendLetter): Promise<Shop> {
     stripe,
     agents,
     url: `http://127.0.0.1:${port}`,
-    letters,
+    emails,
     send,
     async buy(email, { price = 'price_pro', back = '' } = {}) {
       const body = new URLSearchParams({ email, name: 'Zoë' })
@@ -116,30 +116,30 @@ export async function openShop(mail?: SendLetter): Promise<Shop> {
       const plan = { plan: 'pro', price: 'price_pro', runtime: { command: ['agent'] }, hire, ...fields }
       space.record(`want/plan/${plan.plan}`).replace(JSON.parse(JSON.stringify(plan)) as typeof plan)
     },
-    async news(again) {
-      // A read makes events of all changes.
+    async deliverEvents(again) {
+      // The fake turns state changes into events when it is read.
       await fetch(`${stripe.url}/v1/events`, { headers: { authorization: 'Bearer rk_1' } })
-      const events = stripe.state.events.filter(({ id }) => again !== undefined || !told.has(id))
-      // Nothing depends on their order.
-      const answers = events.toReversed().map(async (event) => {
+      const events = stripe.state.events.filter(({ id }) => again !== undefined || !delivered.has(id))
+      // Their order must not matter.
+      const responses = events.toReversed().map(async (event) => {
         const body = JSON.stringify(event)
         const headers = { 'stripe-signature': signatureOf(body, 'whsec_1') }
         const { ok, status } = await fetch(`${shop.url}/stripe`, { method: 'POST', headers, body })
-        if (ok) told.add(event.id)
+        if (ok) delivered.add(event.id)
         return status
       })
-      return Promise.all(answers)
+      return Promise.all(responses)
     },
-    start: async (more, tell = (line) => void (process.env['TELL'] && console.log(line))) =>
-      (shop.keeper = await fleet.start(
+    start: async (more, log = (line) => void (process.env['TELL'] && console.log(line))) =>
+      (shop.controller = await fleet.start(
         'a',
         { runtime: agents },
         {
           repair: 'now',
           secrets: folder.dir,
-          systems: { stripe: { key: { secret: 'read' }, webhook, url: stripe.url, ...more } },
+          adapters: { stripe: { key: { secret: 'read' }, webhook, url: stripe.url, ...more } },
         },
-        { mail: mail ?? send, tell },
+        { mail: mail ?? send, log },
       )),
     async customers() {
       const { body } = await fleet.ask('GET', '/v1/customers/cloud')
@@ -154,15 +154,15 @@ export function signatureOf(body: string, secret: string, atS: number = Math.flo
   return `t=${atS},v1=${createHmac('sha256', secret).update(`${atS}.${body}`).digest('hex')}`
 }
 
-/** The letters that a customer has got, by their reasons. */
-export function lettersTo(shop: Shop, email: string): readonly string[] {
-  return shop.letters.filter(({ to }) => to === email).map(({ about }) => about)
+/** Returns the kinds of the emails that a customer has received. */
+export function emailsTo(shop: Shop, email: string): readonly string[] {
+  return shop.emails.filter(({ to }) => to === email).map(({ about }) => about)
 }
 
-export async function greeted(shop: Shop, email: string): Promise<void> {
-  const seen = async (): Promise<void> => {
-    await shop.news()
-    expect(lettersTo(shop, email)).toContain('hello')
+export async function welcomed(shop: Shop, email: string): Promise<void> {
+  const check = async (): Promise<void> => {
+    await shop.deliverEvents()
+    expect(emailsTo(shop, email)).toContain('hello')
   }
-  await vi.waitFor(seen, soon)
+  await vi.waitFor(check, soon)
 }

@@ -3,10 +3,10 @@ import { randomUUID } from 'node:crypto'
 import { expect, test } from 'vitest'
 import { openNode, type SkeinNode } from '../../src/index.ts'
 import { newFleetKey } from '../../src/node/security/fleet-key.ts'
-import type { Arbiter } from '../../src/node/arbiter/arbiter.ts'
-import type { ConditionalStorage } from '../../src/transport/storage/storage.ts'
+import type { Arbiter } from '../../src/node/arbiter/arbiter-interface.ts'
+import type { ConditionalStorage } from '../../src/object-store/conditional-storage-interface.ts'
 import { arbiterSuite } from './node/arbiter/arbiter.suite.ts'
-import { storageArbiter } from '../../src/node/arbiter/storage.ts'
+import { storageArbiter } from '../../src/node/arbiter/object-store-arbiter.ts'
 
 export interface StorageSuiteOptions {
   /** Why it cannot run here. */
@@ -27,11 +27,11 @@ export function storageSuite(name: string, { missing, open, bucket, rounds }: St
     const [ann, bob, eve] = [await open(), await open(), await open()]
     const [folder, bytes] = [randomUUID(), new TextEncoder().encode('x')]
     for (const object of ['a', 'b']) {
-      const tries = [ann, bob, eve].map((one) => one.put(`${folder}/${object}`, bytes, { isAwaited: true }))
+      const tries = [ann, bob, eve].map((member) => member.put(`${folder}/${object}`, bytes, { isAwaited: true }))
       expect((await Promise.all(tries)).filter((version) => version !== undefined)).toHaveLength(1)
     }
     expect((await bob.get(`${folder}/b`))?.bytes?.toString()).toBe('x')
-    expect((await eve.list(folder, `${folder}/a`, false)).map((one) => one.name)).toEqual([`${folder}/b`])
+    expect((await eve.list(folder, `${folder}/a`, false)).map((object) => object.name)).toEqual([`${folder}/b`])
     await ann.delete(`${folder}/b`)
     await expect.poll(() => eve.get(`${folder}/b`)).toBeUndefined()
   })

@@ -10,7 +10,7 @@ import type { Address, Place } from '../system.ts'
 
 export type Host = Libp2p<{ pubsub: GossipSub; identify: Identify }>
 
-/** How long to wait before dialling a lost member again. libp2p leaves this to programs. */
+/** The redial delay for a lost peer. libp2p leaves redialling to the application. */
 const redialMs = 200
 /** The default accepts five new connections a second from one host, and here all nodes are on one host. */
 const inboundConnectionThreshold = 10_000

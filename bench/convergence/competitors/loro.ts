@@ -1,7 +1,7 @@
 /**
- * Loro behind a plain relay that was written for this benchmark, because it has no network layer. Each process sends
- * its updates to a hub, which forwards them unchanged. The hub also keeps a document, from which it answers new
- * clients. When a socket opens, both ends send their version and receive what they lack.
+ * Loro has no network layer, so it runs behind a minimal relay written for this benchmark. Each process sends its
+ * updates to a hub, which forwards them unchanged and keeps a document to bootstrap new clients. When a socket opens,
+ * both ends send their version vector and receive the missing updates.
  */
 import type { LoroDoc, LoroMap } from 'loro-crdt'
 import type { WebSocket } from 'ws'
@@ -19,7 +19,7 @@ function message(kind: number, bytes: Uint8Array): Uint8Array {
   return whole
 }
 
-/** Runs at both ends of a socket: announces the own version, and sends what the other end lacks. */
+/** Runs at both ends of a socket: announces the local version, and sends the updates that the other end is missing. */
 function follow(
   doc: LoroDoc,
   socket: WebSocket,

@@ -28,7 +28,7 @@ async function openHub({ listen, dir, variant }: HubPlace): Promise<Hub> {
 }
 
 /** A request in flight is lost when the connection breaks. Reads can be repeated. */
-async function asked<Answer>(ask: () => Promise<Answer>): Promise<Answer> {
+async function asked<CommandResponse>(ask: () => Promise<CommandResponse>): Promise<CommandResponse> {
   const { TimeoutError } = await import('@nats-io/transport-node')
   for (;;) {
     try {
@@ -57,7 +57,7 @@ async function openNode({ hub }: Place): Promise<OpenNode> {
     }
   })()
   // The client drops requests while it has no connection, so wait until it has one.
-  const whenBack = <Answer>(ask: () => Promise<Answer>): Promise<Answer> =>
+  const whenBack = <CommandResponse>(ask: () => Promise<CommandResponse>): Promise<CommandResponse> =>
     asked(async () => {
       await back?.promise
       return ask()
@@ -100,7 +100,7 @@ export const system: System = {
     'It is a single server: no client can write while it is down or unreachable, and clients hold no state.',
     'A read is a round trip to the server. Replicas read within their process.',
     'Writers are notified of their own writes too.',
-    'The last write wins, unless the program makes its write conditional on a revision.',
+    'The last write wins, unless the application makes its write conditional on a revision.',
   ],
   available: () => (program === undefined ? 'nats-server is not installed' : packagesMissing()),
   openNode,

@@ -1,5 +1,5 @@
 /**
- * Servers that are installed programs, such as NATS and Redis. They are never installed from here, and end with the
+ * Servers that are system binaries, such as NATS and Redis. The benchmark never installs them, and they exit with the
  * hub that started them.
  */
 import { spawn, spawnSync } from 'node:child_process'

@@ -1,4 +1,4 @@
-/** Redis as the only place of the state, with pub/sub for notifications: a common alternative to replication. */
+/** Redis as the single source of truth, with pub/sub for notifications: a common alternative to replication. */
 import { packagesMissing, versions } from './packages.ts'
 import { programVersion, running } from './program.ts'
 import type { Hub, HubPlace, OpenNode, Place, System } from '../system.ts'
@@ -57,14 +57,14 @@ export const system: System = {
   says: 'One server. Each write is a SET and, in the same packet, a PUBLISH to a channel that every process subscribes to.',
   variants: [
     { name: 'memory', durability: 'memory', says: 'no snapshots, no log' },
-    { name: 'disk', durability: 'disk', says: 'appendonly with appendfsync always: synced before it answers' },
+    { name: 'disk', durability: 'disk', says: 'appendonly with appendfsync always: synced before it responds' },
   ],
   catchesUp: true,
   restarts: true,
   notComparable: [
     'It is a single server: no client can write while it is down or unreachable, and clients hold no state.',
     'A read is a round trip to the server. Replicas read within their process.',
-    'Messages that are published while a subscriber is cut off never reach it. It finds the state on the server, but is not notified.',
+    'Messages that are published while a subscriber is disconnected never reach it. It finds the state on the server, but is not notified.',
     'The last write wins, even if its writer had not seen the earlier one.',
   ],
   available: () => (program === undefined ? 'redis-server is not installed' : packagesMissing()),

@@ -21,8 +21,7 @@ async function openHub({ listen }: HubPlace): Promise<Hub> {
   const { createWsServer } = await import('tinybase/synchronizers/synchronizer-ws-server')
   const { hubOf, listening } = await import('./web-sockets.ts')
   const server = await listening(listen)
-  // With a persister, the server has a store of its own, from which it answers new clients. This persister writes
-  // nothing.
+  // With a persister, the server keeps its own store and bootstraps new clients from it. This persister writes nothing.
   createWsServer(server, () =>
     createCustomPersister(
       createMergeableStore(),

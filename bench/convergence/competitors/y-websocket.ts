@@ -2,7 +2,7 @@
 import { packagesMissing, versions } from './packages.ts'
 import type { HubPlace, Hub, OpenNode, Place, System } from '../system.ts'
 
-/** A documented option. With the default of 2.5 s, only this delay would be measured after a cut. */
+/** A documented option. With the default of 2.5 s, recovery from a partition would measure only this delay. */
 const maxBackoffTime = 200
 
 async function openHub({ listen }: HubPlace): Promise<Hub> {

@@ -78,7 +78,7 @@ function jsonOf(doc: Y.Doc): JsonDocument {
 }
 
 /** A new map is reported in one event with all its content, so this visits its leaves. */
-function leaves(path: readonly string[], value: unknown, told: (path: readonly string[], value: Leaf) => void): void {
-  if (value instanceof Y.Map) for (const [name, child] of value) leaves([...path, name], child, told)
-  else if (typeof value === 'string' || typeof value === 'number') told(path, value)
+function leaves(path: readonly string[], value: unknown, visit: (path: readonly string[], value: Leaf) => void): void {
+  if (value instanceof Y.Map) for (const [name, child] of value) leaves([...path, name], child, visit)
+  else if (typeof value === 'string' || typeof value === 'number') visit(path, value)
 }

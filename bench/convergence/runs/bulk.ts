@@ -1,7 +1,7 @@
 /**
- * Much state. For (e), two nodes are filled, cut off from each other, given a few differences and reconnected. For
- * (j), a third node then starts empty. Both use the same fleet, because filling it takes long. The cost of a
- * reconnection without differences is measured in the same fleet and subtracted.
+ * Large state. For (e), two nodes are filled, partitioned, given a few differences and reconnected. For (j), a third
+ * node then bootstraps from empty. Both use the same fleet, because filling it is slow. The cost of a reconnection
+ * without differences is measured in the same fleet and subtracted.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { spread } from '../../harness/measure.ts'
@@ -11,19 +11,21 @@ import { Fleet } from '../fleet.ts'
 import type { Member } from '../member.ts'
 import { sentBytes, type Figures } from '../sample.ts'
 import type { BulkRun, Course, Result } from '../scenario.ts'
-import type { Told } from '../system.ts'
-import { entryBytes, keysOf, writeRushed, soonUs, whenAll, whenEqual } from '../stage.ts'
+import type { NodeStats } from '../system.ts'
+import { entryBytes, keysOf, writeBurst, soonUs, whenAll, whenEqual } from '../stage.ts'
 
 const restMs = 1_000
 /** After both are equal, the time until their remaining messages have been sent. */
 const settleMs = 300
-/** Short enough that neither declares the other dead, because messages about that are not part of the differences. */
+/**
+ * Short enough that neither node declares the other dead, because the resulting gossip would distort the byte count.
+ */
 const awayMs = 100
 
 /** Empty for systems that do not report anything. */
-async function reportsOf(members: readonly Member[]): Promise<Told[]> {
-  const answers = await Promise.all(members.map((member) => member.ask('told', {})))
-  return answers.flatMap(({ told }) => told ?? [])
+async function reportsOf(members: readonly Member[]): Promise<NodeStats[]> {
+  const responses = await Promise.all(members.map((member) => member.ask('stats', {})))
+  return responses.flatMap(({ stats }) => stats ?? [])
 }
 
 function filledKeys(entries: number): Keys {
@@ -38,7 +40,7 @@ export async function bulk({ contestant, run, withinMs, progress }: Course<BulkR
   const keys = filledKeys(entries)
   const startUs = soonUs()
   const [, filledUs] = await Promise.all([
-    writeRushed(both, { phase: 1, keys, valueBytes, count: entries / 2, startUs, withinMs }),
+    writeBurst(both, { phase: 1, keys, valueBytes, count: entries / 2, startUs, withinMs }),
     whenAll(both, entries, withinMs),
   ])
   const fill = entries / ((filledUs - startUs) / 1e6)
@@ -72,18 +74,17 @@ export interface Relinked {
   readonly trips: readonly number[]
 }
 
-/** `way` is the number of links that an entry crosses. */
-export function relinkFigures(times: readonly Relinked[], way: number): Figures {
-  const median = (what: (one: Relinked) => number): number => spread(times.map(what)).median
-  // Take the median of each before subtracting: nodes also send other messages meanwhile, and not always equally
-  // many.
-  const bytes = median((one) => one.bytes) - median((one) => one.idleBytes)
-  const exchanged = bytes - way * median((one) => one.entryBytes)
-  const envelope = bytes - median((one) => one.encodedBytes)
-  const first = times.flatMap((one) => one.first ?? [])
-  const trips = times.flatMap((one) => one.trips)
+/** `hops` is the number of links that an entry crosses. */
+export function relinkFigures(times: readonly Relinked[], hops: number): Figures {
+  const median = (what: (item: Relinked) => number): number => spread(times.map(what)).median
+  // Take each median before subtracting, because the nodes also send a varying amount of background traffic.
+  const bytes = median((item) => item.bytes) - median((item) => item.idleBytes)
+  const exchanged = bytes - hops * median((item) => item.entryBytes)
+  const envelope = bytes - median((item) => item.encodedBytes)
+  const first = times.flatMap((item) => item.first ?? [])
+  const trips = times.flatMap((item) => item.trips)
   return {
-    equal: median((one) => one.equal),
+    equal: median((item) => item.equal),
     ...(first.length > 0 && { first: spread(first).median }),
     // A negative difference is not a measurement.
     ...(exchanged > 0 && { exchanged }),
@@ -92,8 +93,7 @@ export function relinkFigures(times: readonly Relinked[], way: number): Figures 
 }
 
 /**
- * Cuts off two nodes, lets them write a little, and reconnects them. Then it does the same without writes, for the
- * same time.
+ * Partitions two nodes, makes a few writes and reconnects them. Then repeats this for the same duration without writes.
  */
 async function relinkTwice(
   fleet: Fleet,
@@ -105,7 +105,7 @@ async function relinkTwice(
   const phase = 2 + time
   const keys: Keys = { of: 'own', name: `late${time}`, count: differing / 2 }
   await fleet.cut([1], 'reset')
-  await writeRushed(both, { phase, keys, valueBytes, count: differing / 2, startUs: soonUs(), withinMs })
+  await writeBurst(both, { phase, keys, valueBytes, count: differing / 2, startUs: soonUs(), withinMs })
   await sleep(awayMs)
   const knew = await reportsOf(both)
   const before = await fleet.taken()
@@ -114,7 +114,7 @@ async function relinkTwice(
   const equalUs = await whenAll(both, entries + (time + 1) * differing, withinMs)
   await sleep(settleMs)
   const after = await fleet.taken()
-  const lookedMs = (nowUs() - healUs) / 1000
+  const checkedMs = (nowUs() - healUs) / 1000
   const knows = await reportsOf(both)
   const { firstUs } = await fleet.member(0).ask('arrived', { phase })
 
@@ -122,14 +122,14 @@ async function relinkTwice(
   await sleep(awayMs)
   const start = await fleet.taken()
   await fleet.shaper?.heal()
-  await sleep(lookedMs)
+  await sleep(checkedMs)
   return {
     equal: (equalUs - healUs) / 1e6,
     first: firstUs > 0 ? (firstUs - healUs) / 1e6 : undefined,
     bytes: sentBytes(before, after),
     idleBytes: sentBytes(start, await fleet.taken()),
     entryBytes: differing * entryBytes(keys, valueBytes),
-    encodedBytes: knows.reduce((sum, told, at) => sum + told.encodedBytes - (knew[at]?.encodedBytes ?? 0), 0),
+    encodedBytes: knows.reduce((sum, stats, at) => sum + stats.encodedBytes - (knew[at]?.encodedBytes ?? 0), 0),
     trips: knows.flatMap(({ roundTrips }, at) => roundTrips.slice(knew[at]?.roundTrips.length)),
   }
 }

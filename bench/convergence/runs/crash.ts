@@ -56,7 +56,7 @@ export async function crash({ contestant, run, withinMs }: Course<CrashRun>): Pr
     {
       figures: {
         flows: (flowsUs - startedUs) / 1e6,
-        lost: acknowledged.length - Math.min(...found.map((one) => one.found)),
+        lost: acknowledged.length - Math.min(...found.map((item) => item.found)),
         equal: (backUs - startedUs) / 1e6,
       },
       timeline: timelineOf(arrived, startUs, [

@@ -1,6 +1,6 @@
 /**
- * Documents: one node types a recorded session while the others read. Then all take turns to set fields of one JSON
- * document.
+ * Documents: one node types a recorded session while the others read. Then all nodes set fields of one JSON document,
+ * round-robin.
  */
 import { createHash } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -28,7 +28,7 @@ export async function documents({ contestant, run, withinMs, progress }: Course<
   const before = await fleet.taken()
   const startUs = soonUs()
   await fleet.member(0).ask('type', { count, startUs }, withinMs)
-  // The nodes are not asked before the end, because reading a long text takes longer than typing a character.
+  // The nodes are polled only at the end, because reading a long text takes longer than typing a character.
   const thereUs = await Promise.all(fleet.members.map((member) => whenTyped(member, expected, withinMs)))
   const typedFigures = takenFigures(before, await fleet.taken(), count)
   results.push({

@@ -1,6 +1,7 @@
 /**
- * One write at a time, until every other node can read it. The nodes take turns. The fleets of all contestants exist
- * at the same time and take turns slice by slice, so that other load on the machine affects all of them.
+ * Measures the time until every other node can read a write, with one write at a time and the nodes writing
+ * round-robin. The fleets of all contestants run concurrently and are interleaved slice by slice, so that background
+ * load affects them equally.
  */
 import type { Turns } from '../campaign.ts'
 import type { Contestant } from '../contestant.ts'
@@ -17,9 +18,9 @@ const keepsUpMs = 20
 const keys: Keys = { of: 'own', name: 'lag', count: 100 }
 
 export async function lag(setting: Setting<LagRun>, turns: Turns): Promise<void> {
-  const groups = setting.run.isTogether ? [turns.among] : turns.among.map((one) => [one])
+  const groups = setting.run.isTogether ? [turns.among] : turns.among.map((item) => [item])
   for (const [at, group] of groups.entries()) {
-    if (at > 0 && !turns.hasTime()) for (const one of group) turns.say(one, 0, { figures: {}, failed: leftOut })
+    if (at > 0 && !turns.hasTime()) for (const item of group) turns.say(item, 0, { figures: {}, failed: leftOut })
     else await runSideBySide(setting, { ...turns, among: group })
   }
 }

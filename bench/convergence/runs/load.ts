@@ -4,24 +4,24 @@ import type { Keys } from '../control.ts'
 import { Fleet } from '../fleet.ts'
 import { takenFigures } from '../sample.ts'
 import type { Course, LoadRun, Result } from '../scenario.ts'
-import { lagAmong, writePaced, writeRushed, soonUs, warmUp, whenAll } from '../stage.ts'
+import { lagAmong, writePaced, writeBurst, soonUs, warmUp, whenAll } from '../stage.ts'
 
 const warmingWrites = 2_000
-/** Probing continues while each probe exceeds the best one so far by this factor, and ends after this time. Guesses. */
+/** Probing continues while each probe exceeds the best so far by this factor, up to this duration. Both are untuned. */
 const growth = 1.05
 const probingMs = 6_000
 
 /**
- * Returns the highest rate of several probes. A fleet gets faster while its code runs, so probing ends when there is
- * next to no more growth.
+ * Returns the highest rate of several probes. A fleet speeds up as V8 compiles its code, so probing ends when the rate
+ * plateaus.
  */
 export async function highestRate(probe: (at: number) => Promise<number>): Promise<number> {
   const endUs = nowUs() + 1000 * probingMs
-  let most = 0
+  let max = 0
   for (let at = 0; ; at++) {
     const rate = await probe(at)
-    if (rate < growth * most || nowUs() > endUs) return Math.max(rate, most)
-    most = rate
+    if (rate < growth * max || nowUs() > endUs) return Math.max(rate, max)
+    max = rate
   }
 }
 
@@ -29,12 +29,12 @@ export async function load({ contestant, run, withinMs, progress }: Course<LoadR
   const { nodes, valueBytes, probe, shares, seconds } = run
   await using fleet = await Fleet.open(contestant, { nodes })
   const warm = await warmUp(fleet, warmingWrites, valueBytes, withinMs)
-  const most = await highestRate(async (at) => {
+  const max = await highestRate(async (at) => {
     progress(`finding its maximum: probe ${at + 1}`)
     const probing: Keys = { of: 'own', name: `probe${at}`, count: probe }
     const startUs = soonUs()
     const [, thereUs] = await Promise.all([
-      writeRushed(fleet.members, { phase: 1, keys: probing, valueBytes, count: probe, startUs, withinMs }),
+      writeBurst(fleet.members, { phase: 1, keys: probing, valueBytes, count: probe, startUs, withinMs }),
       whenAll(fleet.members, warm + (at + 1) * nodes * probe, withinMs),
     ])
     return (nodes * probe) / ((thereUs - startUs) / 1e6)
@@ -43,7 +43,7 @@ export async function load({ contestant, run, withinMs, progress }: Course<LoadR
   const results: Result[] = []
   for (const [at, share] of shares.entries()) {
     const phase = 2 + at
-    const rate = share * most
+    const rate = share * max
     progress(`${Math.round(100 * share)} % of its own maximum`)
     const before = await fleet.taken()
     const load = { phase, keys, valueBytes, rate, writes: rate * seconds, exactly: false, withinMs }

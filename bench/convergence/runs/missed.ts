@@ -1,10 +1,10 @@
-/** Catch-up: one of three nodes is cut off while the others write, then its links heal. */
+/** Catch-up: one of three nodes is partitioned while the others write, then its links heal. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { nowUs } from '../clock.ts'
 import type { Keys } from '../control.ts'
 import { Fleet } from '../fleet.ts'
 import type { Course, MissedRun, Result } from '../scenario.ts'
-import { entryBytes, keysOf, writeRushed, soonUs, warmUp, whenAll, whenEqual } from '../stage.ts'
+import { entryBytes, keysOf, writeBurst, soonUs, warmUp, whenAll, whenEqual } from '../stage.ts'
 
 const phase = 1
 const away = 2
@@ -21,13 +21,13 @@ export async function missed({ contestant, run, withinMs }: Course<MissedRun>): 
   const keys: Keys = { of: 'own', name: 'missed', count }
   const total = count * others.length
   await Promise.all([
-    writeRushed(others, { phase, keys, valueBytes, count, startUs: soonUs(), withinMs }),
+    writeBurst(others, { phase, keys, valueBytes, count, startUs: soonUs(), withinMs }),
     whenAll(others, warm + total, withinMs),
   ])
   await sleep(restMs)
   const late = fleet.member(away)
   const before = await late.ask('wire', {})
-  const { told: knew } = await late.ask('told', {})
+  const { stats: knew } = await late.ask('stats', {})
   const cpuBefore = late.usage().cpuSeconds
   await fleet.taken()
   const healUs = nowUs()
@@ -35,7 +35,7 @@ export async function missed({ contestant, run, withinMs }: Course<MissedRun>): 
   const thereUs = await whenAll([late], warm + total, withinMs)
   const after = await late.ask('wire', {})
   await fleet.taken()
-  const { told: knows } = await late.ask('told', {})
+  const { stats: knows } = await late.ask('stats', {})
   const { firstUs, count: changes } = await late.ask('arrived', { phase })
   await whenEqual(fleet.members, keysOf({ ...keys, count: Math.min(count, 500) }, others.length), withinMs)
   const bytes = after.receivedBytes - before.receivedBytes

@@ -18,22 +18,22 @@ const lookMs = 100
  * Polls until the returned function is called, which returns the most bytes that one of these nodes held for its
  * peers. Undefined for systems that do not report it.
  */
-function mostHeld(members: readonly Member[]): () => Promise<number | undefined> {
-  let most: number | undefined
+function maxHeld(members: readonly Member[]): () => Promise<number | undefined> {
+  let max: number | undefined
   const over = new AbortController()
-  const looking = (async (): Promise<void> => {
+  const polling = (async (): Promise<void> => {
     while (!over.signal.aborted) {
-      const answers = await Promise.all(members.map((member) => member.ask('told', {})))
-      for (const { told } of answers) if (told !== undefined) most = Math.max(most ?? 0, told.heldBytes)
+      const responses = await Promise.all(members.map((member) => member.ask('stats', {})))
+      for (const { stats } of responses) if (stats !== undefined) max = Math.max(max ?? 0, stats.heldBytes)
       await sleep(lookMs)
     }
   })()
   // It is awaited at the end. If the run fails before, that failure is the one to report.
-  looking.catch(() => undefined)
+  polling.catch(() => undefined)
   return async () => {
     over.abort()
-    await looking
-    return most
+    await polling
+    return max
   }
 }
 
@@ -50,7 +50,7 @@ export async function slow({ contestant, run, withinMs }: Course<SlowRun>): Prom
     const done = await writePaced(quick, { ...load, phase, firstUs: soonUs() })
     return lagAmong(quick, { phase, withinMs, ...done })
   }
-  const held = mostHeld(quick)
+  const held = maxHeld(quick)
   const earlier = await lagIn(1)
   const before = await fleet.taken()
   const others = quick.map((_, index) => index)

@@ -8,8 +8,8 @@ import { lagAmong, writePaced, soonUs, warmUp } from '../stage.ts'
 
 const warmingWrites = 1_000
 /**
- * Recommended in docs/reference/operations.md for programs that run for long. Without it, V8 may double its space for
- * young objects at any time.
+ * Recommended in docs/reference/operations.md for long-running processes. Without it, V8 may double its young
+ * generation at any time.
  */
 const nodeOptions = ['--max-semi-space-size=16']
 const keys: Keys = { of: 'own', name: 'steady', count: 300 }

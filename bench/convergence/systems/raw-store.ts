@@ -1,10 +1,8 @@
 /**
- * The floor for systems that store what they replicate: a raw WebSocket mesh in which each process also writes the
- * same bytes to LevelDB in batches. It keeps a log per writer. When a link reconnects, both ends say how much they
- * have, and send the rest.
- *
- * Writes of one turn of the event loop go out as one frame. Writes that gather while a batch is being committed form
- * the next batch.
+ * The floor for systems that persist what they replicate: a raw WebSocket mesh in which each process also writes the
+ * same bytes to LevelDB in batches. It keeps a log per writer. When a link reconnects, both ends exchange their log
+ * lengths and send the missing entries. Writes of one event-loop tick go out as one frame, and writes that accumulate
+ * during a commit form the next batch.
  */
 import { Level } from 'level'
 import { WebSocket, WebSocketServer } from 'ws'
@@ -14,7 +12,7 @@ import type { OpenNode, Place, System } from '../system.ts'
 /** writer (2), seq (4), clock (4), key length (2), then key and value. */
 const headBytes = 12
 const frameBytes = 65_536
-/** The first byte of a frame: the lengths of the logs, entries, or the end of an answer. */
+/** The first byte of a frame: the log lengths, entries, or the end of a response. */
 const kinds = { counts: 0, entries: 1, end: 2 } as const
 const redialMs = 100
 

@@ -1,7 +1,8 @@
 /** Skein embedded in the writing process: registers in one space, read by a watcher. */
 import { versionOf } from '../../harness/host-info.ts'
-import { openNode, type SpaceHandle } from '../../../src/index.ts'
+import type { SpaceHandle } from '../../../src/index.ts'
 import type { Address, Durability, JsonDocument, OpenNode, Place, System, TextDocument } from '../system.ts'
+import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 
 async function follow(space: SpaceHandle, changed: (key: string, value: string) => void): Promise<void> {
   const read = (key: string): void => {
@@ -51,9 +52,9 @@ function jsonOf(space: SpaceHandle): JsonDocument {
     read: () => record.get().value,
     onChange(listener) {
       const shown = new Map<string, string | number>()
-      const told = (path: readonly string[], tree: Tree | string | number): void => {
+      const stats = (path: readonly string[], tree: Tree | string | number): void => {
         if (typeof tree === 'object') {
-          for (const [name, child] of Object.entries(tree)) told([...path, name], child)
+          for (const [name, child] of Object.entries(tree)) stats([...path, name], child)
           return
         }
         const name = path.join('\0')
@@ -61,7 +62,7 @@ function jsonOf(space: SpaceHandle): JsonDocument {
         shown.set(name, tree)
         listener(path, tree)
       }
-      void followEntry(space, 'a-record', () => told([], record.get().value ?? {}))
+      void followEntry(space, 'a-record', () => stats([], record.get().value ?? {}))
     },
   }
 }
@@ -76,7 +77,7 @@ async function open({ index, nodes, variant, dir, listen, advertise, members }: 
   const durability = isLibp2p ? 'os' : (variant as Durability)
   const roundTrips: number[] = []
   let encodedBytes = 0
-  const node = await openNode({
+  const node = await openNodeWithPlugins({
     ...(durability === 'memory' ? { memory: true as const } : { dir, durability }),
     listen: addressOf(listen, isLibp2p),
     advertise: addressOf(advertise, isLibp2p),
@@ -102,7 +103,7 @@ async function open({ index, nodes, variant, dir, listen, advertise, members }: 
     onChange: (listener) => void follow(space, listener),
     ready: () => node.peers.list().filter(({ linked }) => linked).length === nodes - 1,
     close: () => node.close(),
-    told: () => ({
+    stats: () => ({
       // The same value as in GET /readyz.
       heldBytes: node.fleet.health().queueBytes,
       encodedBytes,

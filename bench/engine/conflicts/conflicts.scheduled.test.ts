@@ -1,11 +1,11 @@
-/** The goals of `npm run bench -- conflicts`, and the judge that it uses. */
+/** The goals of `npm run bench -- conflicts`, and its scoring. */
 import { expect, test } from 'vitest'
 import { conflictReport, measureConflicts, missedGoals } from './run.ts'
 import { conflictScenarios } from './scenarios.ts'
-import { judgeScenario, type Judgement, type Observation } from './verdict.ts'
+import { judgeScenario, type Judgement, type Observation } from './scoring.ts'
 import { ruleKinds } from '../../../src/conflicts/rules/all-rules.ts'
 
-test('in all five ways to meet, invariants have full recall, precision is 95 %, and nothing is reported twice', async () => {
+test('in all five merge paths, invariants have full recall, precision is 95 %, and nothing is reported twice', async () => {
   const results = await measureConflicts()
   expect(results).toHaveLength(5)
   expect(missedGoals(results), conflictReport(results)).toEqual([])
@@ -37,7 +37,7 @@ function judge(name: string, observed: Partial<Observation>, isPartitioned = fal
 
 test.each<[title: string, scenario: string, observed: Partial<Observation>, outcome: Judgement['outcome']]>([
   ['one case on all nodes', contradiction, { openCases: [[a], [a]] }, 'raised'],
-  ['a case that one node lacks', contradiction, { openCases: [[a], []] }, 'missed'],
+  ['a case that is missing on one node', contradiction, { openCases: [[a], []] }, 'missed'],
   ['different ids on two nodes', contradiction, { openCases: [[a], [b]] }, 'duplicate'],
   ['only a generic case', contradiction, { openCases: [[generic], [generic]] }, 'missed'],
   ['two generic cases', harmless, { openCases: [[generic], [{ ...generic, id: 'h' }]] }, 'duplicate'],
@@ -54,13 +54,14 @@ test.each<[title: string, scenario: string, observed: Partial<Observation>, outc
   expect(judge(scenario, observed).outcome).toBe(outcome)
 })
 
-test('the judge: no write may be rejected during a partition', () => {
+test('scoring: no write may be rejected during a partition', () => {
   expect(judge(repaired, { errors: violation }, true).outcome).toBe('false alarm')
 })
 
 test('each goal can be missed', () => {
   const found = judge(contradiction, { errors: violation })
-  const goalsMissedBy = (...judgements: Judgement[]): readonly string[] => missedGoals([{ way: 'way', judgements }])
+  const goalsMissedBy = (...judgements: Judgement[]): readonly string[] =>
+    missedGoals([{ mergePath: 'way', judgements }])
   const falseAlarm = judge(harmless, { errors: violation })
   const foundTimes = (count: number): Judgement[] => Array.from({ length: count }, () => found)
   expect(goalsMissedBy(...foundTimes(19), falseAlarm)).toEqual([])

@@ -1,10 +1,10 @@
-/** `npm run bench -- conflicts`: recall and precision of conflict detection, for five ways in which two writes meet. */
+/** `npm run bench -- conflicts`: recall and precision of conflict detection, for five merge paths. */
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { inFolder } from '../../harness/temp-dir.ts'
-import { meet, waysToMeet } from './meetings.ts'
+import { meet, mergePaths } from './merge-paths.ts'
 import { conflictScenarios } from './scenarios.ts'
-import { isExpected, type Judgement } from './verdict.ts'
+import { isExpected, type Judgement } from './scoring.ts'
 
 const invariantRules = new Set(['unique', 'effect', 'reference', 'bound', 'schema'])
 const minPrecision = 0.95
@@ -18,8 +18,8 @@ at least ${100 * minPrecision} %, and nothing is reported twice.
   --only TEXT  only scenarios whose name contains the text, such as "unique:"
 `
 
-export interface MeetingResult {
-  readonly way: string
+export interface MergePathResult {
+  readonly mergePath: string
   readonly judgements: readonly Judgement[]
 }
 
@@ -48,12 +48,12 @@ function percent(share: number): string {
 }
 
 /** The five fleets run at the same time, because they spend most of it waiting to become quiet. */
-export async function measureConflicts(only: string = ''): Promise<readonly MeetingResult[]> {
+export async function measureConflicts(only: string = ''): Promise<readonly MergePathResult[]> {
   const scenarios = conflictScenarios.filter(({ name }) => name.includes(only))
   return inFolder(async (dir) => {
-    const runs = waysToMeet.map(async (way, index) => ({
-      way: way.name,
-      judgements: await meet(way, scenarios, join(dir, String(index))),
+    const runs = mergePaths.map(async (mergePath, index) => ({
+      mergePath: mergePath.name,
+      judgements: await meet(mergePath, scenarios, join(dir, String(index))),
     }))
     // All nodes must be closed before the directory is removed, also if a fleet fails.
     await Promise.allSettled(runs)
@@ -61,22 +61,24 @@ export async function measureConflicts(only: string = ''): Promise<readonly Meet
   })
 }
 
-export function missedGoals(results: readonly MeetingResult[]): readonly string[] {
-  return results.flatMap(({ way, judgements }) => {
+export function missedGoals(results: readonly MergePathResult[]): readonly string[] {
+  return results.flatMap(({ mergePath, judgements }) => {
     const { recall } = score(judgements.filter(isInvariant))
     const { precision, duplicates } = score(judgements)
     return [
-      ...(recall < 1 ? [`${way}: recall for invariants must be 100 %, and is ${percent(recall)}`] : []),
+      ...(recall < 1 ? [`${mergePath}: recall for invariants must be 100 %, and is ${percent(recall)}`] : []),
       ...(precision < minPrecision
-        ? [`${way}: precision must be at least ${percent(minPrecision)}, and is ${percent(precision)}`]
+        ? [`${mergePath}: precision must be at least ${percent(minPrecision)}, and is ${percent(precision)}`]
         : []),
-      ...(duplicates > 0 ? [`${way}: each scenario must be reported at most once, and ${duplicates} are not`] : []),
+      ...(duplicates > 0
+        ? [`${mergePath}: each scenario must be reported at most once, and ${duplicates} are not`]
+        : []),
     ]
   })
 }
 
 /** The table, followed by every scenario with an unexpected outcome, as Markdown. */
-export function conflictReport(results: readonly MeetingResult[]): string {
+export function conflictReport(results: readonly MergePathResult[]): string {
   const header = [
     'How the writes meet',
     'Recall: invariants',
@@ -91,22 +93,22 @@ export function conflictReport(results: readonly MeetingResult[]): string {
     const { recall, found, contradictions } = score(judgements)
     return `${percent(recall)} (${found} of ${contradictions})`
   }
-  const rows = results.map(({ way, judgements }) => {
+  const rows = results.map(({ mergePath, judgements }) => {
     const { precision, rejected, falseAlarms, harmless, duplicates, unchecked } = score(judgements)
     const recalls = [judgements.filter(isInvariant), judgements.filter((each) => !isInvariant(each))].map(recallOf)
-    return [way, ...recalls, percent(precision), rejected, `${falseAlarms} of ${harmless}`, duplicates, unchecked]
+    return [mergePath, ...recalls, percent(precision), rejected, `${falseAlarms} of ${harmless}`, duplicates, unchecked]
   })
   const table = [header, header.map(() => '---'), ...rows].map((cells) => `| ${cells.join(' | ')} |`)
-  const failures = results.flatMap(({ way, judgements }) =>
+  const failures = results.flatMap(({ mergePath, judgements }) =>
     judgements
       .filter((judgement) => !isExpected(judgement))
       .map(({ scenario, outcome, isUnchecked, detail }) => {
         const label = outcome === 'missed' && isUnchecked ? 'Only reported as unchecked' : labels[outcome]
-        return { way, line: `- ${label}: ${scenario.name}${detail === '' ? '' : ` [${detail}]`}` }
+        return { mergePath, line: `- ${label}: ${scenario.name}${detail === '' ? '' : ` [${detail}]`}` }
       }),
   )
   const list = [...Map.groupBy(failures, ({ line }) => line)]
-    .map(([line, group]) => `${line} (${group.map(({ way }) => way).join(', ')})`)
+    .map(([line, group]) => `${line} (${group.map(({ mergePath }) => mergePath).join(', ')})`)
     .toSorted()
   return [...table, ...(list.length > 0 ? ['', ...list] : []), ''].join('\n')
 }

@@ -1,5 +1,5 @@
 /** The writes of which the scenarios consist. Each step is one change to one key. */
-import type { Value } from '../../../src/base/value.ts'
+import type { Value } from '../../../src/base/encoding/value.ts'
 import type { SpaceHandle } from '../../../src/index.ts'
 
 /** What a step needs to know about the run of its scenario. */

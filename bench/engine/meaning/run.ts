@@ -1,6 +1,6 @@
 /** Measures the shipped detector on labelled pairs, with the model behind any OpenAI-compatible endpoint. */
 import { parseArgs } from 'node:util'
-import type { DetectorSide } from '../../../src/conflicts/meaning/candidates.ts'
+import type { DetectorSide } from '../../../src/conflicts/meaning/candidate-pairs.ts'
 import { defaultThreshold } from '../../../src/conflicts/rules/meaning.ts'
 import { ChatModel } from '../../../src/node/conflicts/chat-model.ts'
 import { contradictions, harmless, type Pair } from './labelled-pairs.ts'

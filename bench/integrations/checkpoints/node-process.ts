@@ -1,8 +1,8 @@
-/** A node in a process of its own. It tells its address, and closes when it is told to. */
-import { createHttp } from '../../../src/service/http/http.ts'
-import { openNode } from '../../../src/index.ts'
+/** Runs a node in a child process, which reports its address and closes on request. */
+import { createHttp } from '../../../src/service/http/create-http-api.ts'
+import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 
-const node = await openNode({ dir: process.argv[2] ?? '' })
+const node = await openNodeWithPlugins({ dir: process.argv[2] ?? '' })
 const server = await createHttp({ node, port: 0 })
 process.send?.(server.url)
 process.once('message', () => {

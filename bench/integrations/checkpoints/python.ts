@@ -1,4 +1,4 @@
-/** Checkpoints of LangGraph in Python: Skein beside LangGraph's own checkpointers for SQLite and for Postgres. */
+/** Benchmarks LangGraph checkpoints in Python: Skein against LangGraph's own SQLite and Postgres checkpointers. */
 import { fork } from 'node:child_process'
 import { once } from 'node:events'
 import { join } from 'node:path'
@@ -44,7 +44,7 @@ export async function startNode(dir: string): Promise<{ readonly url: string; re
   }
 }
 
-/** Milliseconds of each contender, by the case. */
+/** The milliseconds of each contender, by case. */
 type Times = Readonly<Record<string, Readonly<Record<string, readonly number[]>>>>
 
 async function timesIn(plan: Plan, dir: string, serverDir: string): Promise<Times> {
@@ -67,11 +67,11 @@ async function timesIn(plan: Plan, dir: string, serverDir: string): Promise<Time
 export const inPython: Scenario = {
   name: 'python',
   measures:
-    'A graph of three nodes without a model. A turn adds a question and three answers. The long thread has 2,000 messages, the history 30 checkpoints, and the attachment 2 MB. The checkpointers take turns within one program.',
+    'A graph of three nodes without a model. A turn adds a question and three answers. The long thread has 2,000 messages, the history 30 checkpoints, and the attachment 2 MB. The checkpointers are interleaved within one process.',
   async run(plan: Plan): Promise<Outcome> {
     const missing = postgres.missing()
     if (missing !== undefined) return { figures: [], notes: [`left out: ${missing}`] }
-    // Postgres runs as another user, who may only enter a folder of its own.
+    // Postgres runs as another user, which can access only its own directory.
     const times = await inFolder((dir) => inFolder((serverDir) => timesIn(plan, dir, serverDir)))
     const figures = Object.entries(times).flatMap(([name, { Postgres = [], SQLite = [], Skein = [], ...others }]) => {
       const ratio = (other: string, its: readonly number[], goal?: Goal): Figure => {

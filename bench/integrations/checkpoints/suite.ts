@@ -1,9 +1,9 @@
-/** Checkpoints of LangGraph.js: time and bytes on disk with Skein, beside LangGraph's own checkpointer for SQLite. */
+/** Benchmarks LangGraph.js checkpoints: time and bytes on disk, Skein against LangGraph's own SQLite checkpointer. */
 import { readdir, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Annotation, END, START, StateGraph } from '@langchain/langgraph'
 import type { BaseCheckpointSaver } from '@langchain/langgraph-checkpoint'
-import { SkeinSaver } from '../../../packages/frameworks/saver.ts'
+import { SkeinSaver } from '../../../packages/frameworks/langgraph-checkpointer.ts'
 import { prng } from '../../../src/base/prng.ts'
 import { connect } from '../../../packages/client/index.ts'
 import { installPackages, versionsIn } from '../../convergence/competitors/packages.ts'
@@ -45,15 +45,15 @@ async function openSqlite(dir: string, waitsForDisk: boolean): Promise<OpenSaver
   return open(join(dir, 'graphs.sqlite'), waitsForDisk)
 }
 
-/** Each pair waits for the disk, or does not. */
-const pairs: readonly { readonly ours: Contender; readonly theirs: Contender; readonly mostTime: number }[] = [
+/** Both contenders of a pair have the same durability: with or without fsync. */
+const pairs: readonly { readonly ours: Contender; readonly theirs: Contender; readonly maxTime: number }[] = [
   {
-    mostTime: 1,
+    maxTime: 1,
     ours: { name: 'Skein, disk', open: (dir) => openSkein(dir, 'disk') },
     theirs: { name: 'SQLite, synchronous=FULL', open: (dir) => openSqlite(dir, true) },
   },
   {
-    mostTime: 1.5,
+    maxTime: 1.5,
     ours: { name: 'Skein, os', open: (dir) => openSkein(dir, 'os') },
     theirs: { name: 'SQLite, synchronous=NORMAL', open: (dir) => openSqlite(dir, false) },
   },
@@ -120,15 +120,15 @@ const scenario = (name: string, full: Run, quick: Run): Scenario => ({
         if (round > 0) costs.get(contender)?.push(cost)
       }
     }
-    const ratio = (name: string, of: keyof Cost, goalOf: (mostTime: number) => Goal): Figure[] =>
-      (missing === undefined ? pairs : []).map(({ ours, theirs, mostTime }) => {
+    const ratio = (name: string, of: keyof Cost, goalOf: (maxTime: number) => Goal): Figure[] =>
+      (missing === undefined ? pairs : []).map(({ ours, theirs, maxTime }) => {
         const others = costs.get(theirs) ?? []
         const ratios = (costs.get(ours) ?? []).map((cost, at) => cost[of] / (others[at]?.[of] ?? NaN))
         return {
           name: `${name}, ${ours.name} / ${theirs.name}`,
           unit: 'x',
           value: spread(ratios),
-          goal: goalOf(mostTime),
+          goal: goalOf(maxTime),
         }
       })
     const each = contenders.flatMap((contender): Figure[] => {
@@ -151,7 +151,7 @@ const scenario = (name: string, full: Run, quick: Run): Scenario => ({
 
 export const checkpoints: Suite = {
   name: 'checkpoints',
-  says: 'checkpoints of LangGraph in both languages, beside its own checkpointers for SQLite and Postgres',
+  description: 'checkpoints of LangGraph in both languages, beside its own checkpointers for SQLite and Postgres',
   scenarios: [
     inPython,
     scenario('short notes', { steps: 500, noteCharacters: 64 }, { steps: 100, noteCharacters: 64 }),

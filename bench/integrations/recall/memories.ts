@@ -1,18 +1,18 @@
 /** The memories that are compared. Each is filled with texts and their vectors, and then asked for the ten best. */
-import { memoriesOf } from '../../../packages/memory/node/memories.ts'
+import { memoriesOf } from '../../../packages/memory/node/node-indexes.ts'
 import { existsSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
 import { createRequire } from 'node:module'
 import { DatabaseSync } from 'node:sqlite'
 import { fileURLToPath } from 'node:url'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { openNode } from '../../../src/index.ts'
-import { entryOf, toIndexedMemory, memoryRecord } from '../../../packages/memory/layout.ts'
-import { modelEntry, encodeEmbedding, vectorField } from '../../../packages/memory/stored-vector.ts'
-import { quantize } from '../../../packages/memory/vectors.ts'
+import { entryOf, toIndexedMemory, memoryRecord } from '../../../packages/memory/storage-layout.ts'
+import { modelEntry, encodeEmbedding, vectorField } from '../../../packages/memory/embedding-codec.ts'
+import { quantize } from '../../../packages/memory/embedding-search.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
 import { agent } from '../../service/mcp/suite.ts'
 import { heldMb } from '../../harness/measure.ts'
+import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 
 export const peers: URL = new URL('competitors/', import.meta.url)
 export const mcpPeers: URL = new URL('../../service/mcp/competitors/', import.meta.url)
@@ -47,7 +47,7 @@ export interface Memory {
   /** It runs in a process of its own, so only its wall time is known. */
   readonly isRemote?: true
   /** The goal for 95 % of the searches in 100,000 texts. */
-  readonly mostMs?: number
+  readonly maxMs?: number
   /** Several memories can share the folder. */
   open(texts: readonly Text[], folder: string, embed: Embed): Promise<OpenMemory>
 }
@@ -72,7 +72,7 @@ export function meaningOf({ about, text }: Omit<Text, 'vector'>): string {
 /** Writes the texts with their vectors, unless that was done for another search. */
 async function fill(texts: readonly Text[], dir: string): Promise<void> {
   if (existsSync(dir)) return
-  await using node = await openNode({ dir, durability: 'os' })
+  await using node = await openNodeWithPlugins({ dir, durability: 'os' })
   const space = node.space('memory')
   space.record(modelEntry).set({ model, dimensions: texts[0]?.vector.length ?? 0 })
   for (let from = 0; from < texts.length; from += 500) {
@@ -86,23 +86,23 @@ async function fill(texts: readonly Text[], dir: string): Promise<void> {
   }
 }
 
-function skein(name: string, hasVectors: boolean, mostMs: number): Memory {
+function skein(name: string, hasVectors: boolean, maxMs: number): Memory {
   return {
     name,
-    mostMs,
+    maxMs,
     async open(texts, folder, embed) {
       const dir = `${folder}/skein`
       await fill(texts, dir)
       const places = new Map(texts.map((text, at) => [entry(at, text), at]))
       const before = await held()
-      const node: SkeinNode = await openNode({ dir, ...(hasVectors && { embeddings: { model, embed } }) })
+      const node: SkeinNode = await openNodeWithPlugins({ dir, ...(hasVectors && { embeddings: { model, embed } }) })
       const space = node.replica.open('memory')
       await memoriesOf(node).search(space, '')
       return {
         heldMb: (await held()) - before,
         search: async ({ text }) => {
           const answer = await memoriesOf(node).search(space, text, { limit: found })
-          if (hasVectors !== answer.by.includes('meaning')) throw new Error(answer.why)
+          if (hasVectors !== answer.by.includes('semantic')) throw new Error(answer.fallbackReason)
           return answer.found.map(({ key }) => places.get(key)!)
         },
         [Symbol.asyncDispose]: () => node.close(),

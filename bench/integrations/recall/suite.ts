@@ -1,11 +1,12 @@
 /**
- * The search of the memory, compared with the official memory server, SQLite and a vector store. `LOCOMO=FOLDER` also measures recall on the conversations of LoCoMo: the
- * folder has the JSON files of `data/locomo10.zip` in the repository snap-research/locomo.
+ * Benchmarks memory search against the official memory server, SQLite and a vector store. `LOCOMO=FOLDER` also measures
+ * recall on the LoCoMo conversations; the folder must contain the JSON files of `data/locomo10.zip` in the repository
+ * snap-research/locomo.
  */
 import { readFileSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { prng } from '../../../src/base/prng.ts'
-import { quantize } from '../../../packages/memory/vectors.ts'
+import { quantize } from '../../../packages/memory/embedding-search.ts'
 import { LocalModel } from '../../../packages/memory/node/local-model.ts'
 import { installPackages, versionsIn } from '../../convergence/competitors/packages.ts'
 import { inFolder } from '../../harness/temp-dir.ts'
@@ -50,7 +51,7 @@ function locomo(folder: string): Conversation[] {
 
 const counts = [5, found]
 
-/** For each memory, the mean part of the answers that are among the first five and ten texts found, in percent. */
+/** The mean recall@5 and recall@10 of each memory, in percent. */
 async function recall(conversations: readonly Conversation[], embed: Embed): Promise<ReadonlyMap<string, number>> {
   const sums = new Map<string, number>()
   for (const { texts, questions } of conversations) {
@@ -58,7 +59,7 @@ async function recall(conversations: readonly Conversation[], embed: Embed): Pro
       const vectors = await embed(texts.map(meaningOf))
       const filled = texts.map((text, at) => ({ ...text, vector: vectors[at]! }))
       for (const memory of memories) {
-        // It finds only whole questions within a text, which there are none of.
+        // It matches only the whole question as a substring, which never occurs.
         if (memory.isRemote === true) continue
         await using open = await memory.open(filled, dir, embed)
         for (const { text, answers } of questions) {
@@ -84,17 +85,22 @@ async function install(progress: Plan['progress']): Promise<string> {
   return `${versionsIn(peers, ['sqlite-vec', '@huggingface/transformers'])}, ${versionsIn(mcpPeers, [official])}`
 }
 
-/** `leastLead`: the points by which Skein must be above both plain ways. */
-function recallOn(name: string, says: string, conversations: () => readonly Conversation[], leastLead = 1): Scenario {
+/** `minLead` is the number of percentage points by which Skein must beat both baselines. */
+function recallOn(
+  name: string,
+  description: string,
+  conversations: () => readonly Conversation[],
+  minLead = 1,
+): Scenario {
   return {
     name,
-    measures: `The part of the answers among the first texts found, for ${says}. No language model is asked. The lead is that of Skein over both plain ways.`,
+    measures: `The share of the answers among the top results, for ${description}. No language model is used. The lead is that of Skein over both baselines.`,
     async run({ progress }) {
       const notes = [await install(progress), `the vectors are of ${model}`]
       const local = new LocalModel(model, [new URL('package.json', peers).href])
       const vectors = new Map<string, Float32Array>()
       const embed: Embed = async (texts) => {
-        // Texts of like length need the least time.
+        // Batches of texts with similar lengths are embedded fastest.
         const missing = [...new Set(texts)]
           .filter((text) => !vectors.has(text))
           .sort((one, other) => one.length - other.length)
@@ -115,7 +121,7 @@ function recallOn(name: string, says: string, conversations: () => readonly Conv
         const lead = shares.get(`first ${count}: Skein, words and meaning`)! - Math.max(...plain)
         return [
           ...of.map(([name, share]): Figure => ({ name, unit: '%', value: exactly(share) })),
-          { name: `first ${count}: lead`, unit: '%', value: exactly(lead), goal: { atLeast: leastLead } },
+          { name: `first ${count}: lead`, unit: '%', value: exactly(lead), goal: { atLeast: minLead } },
         ]
       })
       return { figures, notes }
@@ -162,7 +168,7 @@ async function timesOf({ isRemote }: Memory, { search }: OpenMemory, queries: re
     const [startMs, usage] = [performance.now(), process.cpuUsage()]
     await search(query)
     const { user, system } = process.cpuUsage(usage)
-    // The first ones compile the code.
+    // The first searches warm up the compiler.
     if (at >= queries.length / 4) times.push(isRemote === true ? performance.now() - startMs : (user + system) / 1_000)
   }
   return times
@@ -191,7 +197,7 @@ const speed: Scenario = {
         const times = await timesOf(memory, open, queries)
         const name = `${memory.name}${memory.isRemote === true ? ' (wall time)' : ''}`
         const { heldMb } = open
-        const goal = memory.mostMs === undefined ? {} : { goal: { atMost: memory.mostMs } }
+        const goal = memory.maxMs === undefined ? {} : { goal: { atMost: memory.maxMs } }
         figures.push({ name: `${name}: median`, unit: 'ms', value: exactly(percentile(times, 0.5)) })
         figures.push({ name: `${name}: 95 %`, unit: 'ms', value: exactly(percentile(times, 0.95)), ...goal })
         if (heldMb !== undefined)
@@ -213,7 +219,8 @@ const folder = process.env['LOCOMO']
 export const recallSuite: Suite = {
   name: 'recall',
   isStrict: true,
-  says: 'the search of the memory, beside the official server, SQLite and a vector store (LOCOMO=FOLDER adds the questions of LoCoMo)',
+  description:
+    'memory search, compared with the official server, SQLite and a vector store (LOCOMO=FOLDER adds the questions of LoCoMo)',
   scenarios: [
     speed,
     recallOn('own questions', '50 questions, half of which share no word with their answer', () => [own], 0),

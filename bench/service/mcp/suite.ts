@@ -1,19 +1,19 @@
-/** Agents that speak MCP: a memory that several of them write at once, and the price of a call. */
+/** Benchmarks MCP agents: concurrent writes to a shared memory, and the overhead of a call. */
 import { execFileSync } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
 import { Client } from '@modelcontextprotocol/client'
 import { StdioClientTransport } from '@modelcontextprotocol/client/stdio'
-import { openNode } from '../../../src/index.ts'
 import { connect } from '../../../packages/client/index.ts'
-import { createHttp } from '../../../src/service/http/http.ts'
+import { createHttp } from '../../../src/service/http/create-http-api.ts'
 import { installPackages, versionsIn } from '../../convergence/competitors/packages.ts'
 import { inFolder } from '../../harness/temp-dir.ts'
 import { exactly, percentile, spread } from '../../harness/measure.ts'
 import type { Figure, Plan, Scenario, Suite } from '../../harness/scenario.ts'
+import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 
 const peers = new URL('competitors/', import.meta.url)
 const official = '@modelcontextprotocol/server-memory'
-const door = fileURLToPath(new URL('../../../bin/skein.js', import.meta.url))
+const cliPath = fileURLToPath(new URL('../../../bin/skein.js', import.meta.url))
 const callsAtOnce = 20
 
 export async function agent(words: readonly string[], env: Readonly<Record<string, string>> = {}): Promise<Client> {
@@ -28,7 +28,7 @@ export async function agent(words: readonly string[], env: Readonly<Record<strin
   return client
 }
 
-/** The number of entities that are there after so many processes have each created 20 at once. */
+/** The number of entities that survive after this many processes have each created 20 concurrently. */
 async function kept(processes: number, open: () => Promise<Client>): Promise<number> {
   const agents = await Promise.all(Array.from({ length: processes }, open))
   // The first call may open the memory, which is not measured here.
@@ -58,7 +58,7 @@ const lostWrites: Scenario = {
       const of = `of ${all} from ${processes} process${processes === 1 ? '' : 'es'}`
       progress(of)
       const ours = await inFolder((dir) =>
-        kept(processes, () => agent([door, 'mcp', '--tools', 'memory', '--dir', dir])),
+        kept(processes, () => agent([cliPath, 'mcp', '--tools', 'memory', '--dir', dir])),
       )
       figures.push({ name: `Skein: ${of}`, unit: 'entries', value: exactly(ours), goal: { atLeast: all } })
       if (missing !== undefined) continue
@@ -75,12 +75,12 @@ const lostWrites: Scenario = {
 const price: Scenario = {
   name: 'the price of MCP',
   measures:
-    'Adding a task by a tool over standard input and output, compared with the same call by skein/client. Both take turns.',
+    'Adding a task with a tool call over stdio, compared with the same call through skein/client. The two alternate.',
   async run({ quick }: Plan) {
-    await using node = await openNode({ memory: true, agent: 'bench' })
+    await using node = await openNodeWithPlugins({ memory: true, agent: 'bench' })
     await using http = await createHttp({ node, port: 0 })
     await using client = await connect({ node: http.url, agent: 'bench' })
-    const tools = await agent([door, 'mcp'], { SKEIN_NODE: http.url })
+    const tools = await agent([cliPath, 'mcp'], { SKEIN_NODE: http.url })
     const timed = async (work: () => Promise<unknown>): Promise<number> => {
       const startMs = performance.now()
       await work()
@@ -117,11 +117,11 @@ const size: Scenario = {
   measures:
     'Resident memory of a `skein mcp` beside a running node, after 100 calls. The first process compiles the sources, and is left out.',
   async run() {
-    await using node = await openNode({ memory: true, agent: 'bench' })
+    await using node = await openNodeWithPlugins({ memory: true, agent: 'bench' })
     await using http = await createHttp({ node, port: 0 })
     const sizes: number[] = []
     for (let round = 0; round <= 3; round++) {
-      const tools = await agent([door, 'mcp'], { SKEIN_NODE: http.url })
+      const tools = await agent([cliPath, 'mcp'], { SKEIN_NODE: http.url })
       for (let at = 0; at < 100; at++) {
         await tools.callTool({ name: 'add_task', arguments: { task: `size/${round}-${at}`, input: at } })
       }
@@ -136,6 +136,7 @@ const size: Scenario = {
 
 export const memoryServer: Suite = {
   name: 'memory-server',
-  says: 'agents that speak MCP: a shared memory beside the official server, the price of a call, and the size of a process',
+  description:
+    'MCP agents: a shared memory compared with the official server, the overhead of a call, and the size of a process',
   scenarios: [lostWrites, price, size],
 }

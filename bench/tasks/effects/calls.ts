@@ -1,10 +1,10 @@
-/** Calls from a process to one that it started. */
+/** RPC from a process to its child. */
 import { spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
-/** Hundreds of processes run the same code. Node keeps what it compiled in the same folder for all programs. */
+/** Hundreds of processes run the same code, so they share Node's compile cache. */
 const compiled = join(tmpdir(), 'node-compile-cache')
 
 type Handlers = Readonly<Record<string, (input: never) => Promise<unknown>>>
@@ -15,45 +15,45 @@ interface Call {
   readonly input: unknown
 }
 
-interface Answer {
+interface CallResponse {
   readonly id: number
   readonly value?: unknown
   readonly error?: string
 }
 
-/** Answers the calls of the parent. The process ends when its parent does. */
-export function answer(handlers: Handlers): void {
+/** Serves the parent's calls. The process exits when its parent does. */
+export function serveCalls(handlers: Handlers): void {
   process.on('message', ({ id, name, input }: Call) => {
     const handler = handlers[name] as (input: unknown) => Promise<unknown>
     handler(input).then(
-      (value) => process.send?.({ id, value } satisfies Answer),
-      (error: unknown) => process.send?.({ id, error: String(error) } satisfies Answer),
+      (value) => process.send?.({ id, value } satisfies CallResponse),
+      (error: unknown) => process.send?.({ id, error: String(error) } satisfies CallResponse),
     )
   })
   process.on('disconnect', () => process.exit())
 }
 
 /** `Calls` is the type of the handlers in the other process. */
-export class Called<Calls extends Handlers> {
+export class ChildRpc<Calls extends Handlers> {
   readonly #child: ChildProcess
   readonly #waiting = new Map<number, PromiseWithResolvers<unknown>>()
   #lastId = 0
 
-  /** `command` starts a program that passes its channel on to Node. */
+  /** `command` must start a program that passes its IPC channel on to Node. */
   constructor(command: readonly string[]) {
     const [program = '', ...args] = command
     this.#child = spawn(program, args, {
       env: { ...process.env, NODE_COMPILE_CACHE: compiled },
       stdio: ['ignore', 'ignore', 'inherit', 'ipc'],
     })
-    this.#child.on('message', ({ id, value, error }: Answer) => {
+    this.#child.on('message', ({ id, value, error }: CallResponse) => {
       const waiting = this.#waiting.get(id)
       this.#waiting.delete(id)
       if (error === undefined) waiting?.resolve(value)
       else waiting?.reject(new Error(error))
     })
     this.#child.once('exit', () => {
-      for (const { reject } of this.#waiting.values()) reject(new Error(`${command.join(' ')} has ended`))
+      for (const { reject } of this.#waiting.values()) reject(new Error(`${command.join(' ')} has exited`))
     })
   }
 

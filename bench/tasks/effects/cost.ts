@@ -1,22 +1,22 @@
-/** What an engine adds to a refund. It is measured within the worker, with a provider that answers at once. */
+/** An engine's overhead per refund, measured inside the worker against a provider that responds immediately. */
 import { percentile } from '../../harness/measure.ts'
 import type { Order, Worker } from './engine.ts'
 import type { Payments } from './payments.ts'
 
 export interface Sample {
-  /** Refunds that are made one after another, each beside a bare call to the provider. */
+  /** The number of sequential refunds, each paired with a direct call to the provider. */
   readonly refunds: number
-  /** For how long refunds are then made at the same time. */
+  /** The duration of the concurrent phase that follows. */
   readonly forMs: number
-  readonly atOnce: number
+  readonly concurrency: number
 }
 
 export interface Cost {
-  /** The median time of a refund with the engine, less that of a bare call. */
+  /** The median latency of a refund through the engine, minus that of a direct call. */
   readonly addedMs: number
-  /** Refunds in a second, many at once. */
+  /** Refunds per second in the concurrent phase. */
   readonly perSecond: number
-  /** Requests to the arbiter for each refund, where there is one. */
+  /** Arbiter requests per refund, if there is an arbiter. */
   readonly requests?: number
 }
 
@@ -45,11 +45,11 @@ export async function costOf(worker: Worker, payments: Payments, sample: Sample)
   const loop = async (): Promise<void> => {
     for (; performance.now() < endMs; refunds++) await worker.run(newOrder())
   }
-  const tookMs = await timed(() => Promise.all(Array.from({ length: sample.atOnce }, loop)))
-  const asked = before !== undefined && (worker.requests?.() ?? 0) - before
+  const tookMs = await timed(() => Promise.all(Array.from({ length: sample.concurrency }, loop)))
+  const requests = before !== undefined && (worker.requests?.() ?? 0) - before
   return {
     addedMs: percentile(engineMs, 0.5) - percentile(bareMs, 0.5),
     perSecond: (1_000 * refunds) / tookMs,
-    ...(asked !== false && { requests: asked / (refunds + sample.refunds) }),
+    ...(requests !== false && { requests: requests / (refunds + sample.refunds) }),
   }
 }

@@ -1,11 +1,11 @@
-/** What the bench of effects asks of an engine. */
+/** The interface that the effects benchmark requires of an engine. */
 import type { Payments } from './payments.ts'
 
 /**
- * How the provider treats the refunds of an order, and how the program uses it.
- * - `blind`: the provider ignores idempotency keys, and the program calls it.
- * - `keys`: the provider honours them, and the program sends the same key in every attempt.
- * - `asked`: the provider ignores them, and the program looks for an earlier refund before it calls.
+ * How the provider treats the refunds of an order, and how the application uses it.
+ * - `blind`: the provider ignores idempotency keys, and the application simply calls it.
+ * - `keys`: the provider honours them, and the application sends the same key in every attempt.
+ * - `asked`: the provider ignores them, and the application checks for an earlier refund before it calls.
  */
 export const accounts = ['blind', 'keys', 'asked'] as const
 export type Account = (typeof accounts)[number]
@@ -15,34 +15,34 @@ export interface Order {
   readonly account: Account
 }
 
-/** What an engine shows of the refund of one order. */
-export interface Shown {
+/** An engine's record of the refund of one order. */
+export interface OrderRecord {
   readonly id: string
-  /** The engine will do nothing more by itself. */
+  /** The engine will take no further action on its own. */
   readonly isOver: boolean
   readonly receipt?: string | undefined
-  /** The engine says that nobody knows whether the refund was made, or that it was made twice. */
-  readonly raised?: 'unknown' | 'twice'
+  /** The engine reports that the outcome of the refund is unknown, or that it was made twice. */
+  readonly escalated?: 'unknown' | 'twice'
 }
 
-export interface Place {
-  /** The URL of the server that the engine stands on, or the folder of one that needs no server. */
+export interface WorkerConfig {
+  /** The URL of the engine's server, or the data directory of an engine that needs none. */
   readonly store: string
-  /** How many refunds are made at the same time. */
-  readonly atOnce: number
+  /** The number of concurrent refunds. */
+  readonly concurrency: number
   readonly payments: Payments
 }
 
-/** Makes refunds until its process is killed. A later worker in the same place continues its work. */
+/** Makes refunds until its process is killed. A later worker on the same store continues its work. */
 export interface Worker {
-  /** Resolves when the orders are on the disk. Their refunds are made later. */
+  /** Resolves when the orders are durable. Their refunds are made later. */
   submit(orders: readonly Order[]): Promise<unknown>
   /** Submits one order, and resolves when its refund is made and recorded. */
   run(order: Order): Promise<unknown>
-  /** All orders that the engine remembers. */
-  shown(): Promise<readonly Shown[]>
-  /** To the arbiter, where there is one. */
+  /** Returns all orders that the engine has a record of. */
+  records(): Promise<readonly OrderRecord[]>
+  /** Returns the number of arbiter requests so far, if there is an arbiter. */
   requests?(): number
 }
 
-export type OpenWorker = (place: Place) => Promise<Worker>
+export type OpenWorker = (place: WorkerConfig) => Promise<Worker>

@@ -5,20 +5,22 @@ import { postgres, redis, restate, type Server } from './servers.ts'
 
 export interface Engine {
   readonly name: string
-  /** Absent if it runs within the worker. */
+  /** Absent if the engine runs inside the worker. */
   readonly server?: Server
-  /** The packages that the report names with their version. */
+  /** The packages whose versions the report lists. */
   readonly packages: readonly string[]
   readonly load: () => Promise<{ readonly openWorker: OpenWorker }>
 }
 
-/** The packages of a peer may not be installed, so the import path is computed, and the compiler does not follow it. */
-const peer = (file: string) => (): ReturnType<Engine['load']> =>
+/**
+ * A competitor's packages may not be installed, so the import path is computed to keep the compiler from following it.
+ */
+const competitor = (file: string) => (): ReturnType<Engine['load']> =>
   import(`./competitors/${file}.ts`) as ReturnType<Engine['load']>
 
 export const skein: Engine = { name: 'Skein', packages: [], load: () => import('./skein.ts') }
 
-/** For the cost of exclusive work, compared with ordinary work. */
+/** Measures the overhead of exclusive tasks relative to ordinary ones. */
 export const exclusive: Engine = {
   name: 'Skein, exclusive',
   server: postgres,
@@ -27,33 +29,33 @@ export const exclusive: Engine = {
 }
 
 export const others: readonly Engine[] = [
-  { name: 'DBOS', server: postgres, packages: ['@dbos-inc/dbos-sdk'], load: peer('dbos') },
+  { name: 'DBOS', server: postgres, packages: ['@dbos-inc/dbos-sdk'], load: competitor('dbos') },
   {
     name: 'Restate',
     server: restate,
     packages: ['@restatedev/restate-server', '@restatedev/restate-sdk'],
-    load: peer('restate'),
+    load: competitor('restate'),
   },
-  { name: 'Graphile Worker', server: postgres, packages: ['graphile-worker'], load: peer('graphile-worker') },
-  { name: 'pg-boss', server: postgres, packages: ['pg-boss'], load: peer('pg-boss') },
-  { name: 'BullMQ', server: redis, packages: ['bullmq'], load: peer('bullmq') },
+  { name: 'Graphile Worker', server: postgres, packages: ['graphile-worker'], load: competitor('graphile-worker') },
+  { name: 'pg-boss', server: postgres, packages: ['pg-boss'], load: competitor('pg-boss') },
+  { name: 'BullMQ', server: redis, packages: ['bullmq'], load: competitor('bullmq') },
 ]
 
 export function engineNamed(name: string | undefined): Engine {
-  const engine = [skein, exclusive, ...others].find((one) => one.name === name)
-  if (engine === undefined) throw new Error(`there is no engine ${name}`)
+  const engine = [skein, exclusive, ...others].find((candidate) => candidate.name === name)
+  if (engine === undefined) throw new Error(`unknown engine ${name}`)
   return engine
 }
 
-const peers = new URL('competitors/', import.meta.url)
+const competitorsDir = new URL('competitors/', import.meta.url)
 
 /** `bullmq 6.7.12`. Empty for Skein, which the report names anyway. */
 export function versionsOf({ packages }: Engine): string {
-  return versionsIn(peers, packages)
+  return versionsIn(competitorsDir, packages)
 }
 
-/** Why an engine on this server cannot run here. Undefined if it can. Packages that are missing are installed. */
+/** Returns why an engine on this server cannot run here, or undefined if it can. Installs missing packages. */
 export async function missing(server: Server): Promise<string | undefined> {
-  const say = (text: string): void => void process.stderr.write(text)
-  return (await installPackages(say, peers)) ?? server.missing()
+  const log = (text: string): void => void process.stderr.write(text)
+  return (await installPackages(log, competitorsDir)) ?? server.missing()
 }

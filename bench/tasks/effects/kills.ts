@@ -1,13 +1,16 @@
-/** Kills the workers of an engine in the middle of their refunds, and compares the engine's record with the provider's book. */
+/**
+ * Kills an engine's workers in the middle of their refunds, and compares the engine's records with the provider's
+ * ledger.
+ */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { accounts, type Account, type Order, type Shown } from './engine.ts'
+import { accounts, type Account, type Order, type OrderRecord } from './engine.ts'
 import type { Stage } from './stage.ts'
 
-/** New orders in each account, for each worker. */
+/** The number of new orders per account and worker. */
 export const ordersEach = 5
 /** A worker is killed at most this long after its first request. A refund takes 40 ms. */
-const lifeMs = 120
-/** A worker without work, since its engine waits before it repeats anything, is killed after this time. */
+const maxLifetimeMs = 120
+/** A worker that stays idle, because its engine waits before retrying, is killed after this time. */
 const idleMs = 15_000
 
 export interface Campaign {
@@ -16,7 +19,7 @@ export interface Campaign {
   readonly finishMs: number
 }
 
-/** How the orders end. One order can end in several of these ways. */
+/** The possible outcomes of an order. One order can have several. */
 export const endings = [
   'refunded twice, silently',
   'refunded twice, known',
@@ -26,7 +29,7 @@ export const endings = [
   'not finished in time',
 ] as const
 
-/** The number of orders that ended in each way. */
+/** The number of orders with each outcome. */
 export type Ends = Readonly<Record<(typeof endings)[number], number>>
 
 export async function kill(stage: Stage, { kills, finishMs }: Campaign): Promise<Readonly<Record<Account, Ends>>> {
@@ -44,41 +47,49 @@ export async function kill(stage: Stage, { kills, finishMs }: Campaign): Promise
     const working = new Promise<void>((resolve) => (provider.onRequest = resolve))
     await worker.call('submit', added)
     await Promise.race([working, sleep(idleMs)])
-    await sleep(Math.random() * lifeMs)
+    await sleep(Math.random() * maxLifetimeMs)
     await worker.kill()
   }
   await stage.open(next, accounts.length * ordersEach)
-  const shown = await finished(() => next.call('shown', undefined), finishMs)
+  const records = await finished(() => next.call('records', undefined), finishMs)
   await next.kill()
   const endsIn = (account: Account): Ends =>
     endsOf(
       orders.filter((order) => order.account === account),
-      shown,
+      records,
       (order) => provider.refundsOf(order),
     )
   return { blind: endsIn('blind'), keys: endsIn('keys'), asked: endsIn('asked') }
 }
 
-/** Resolves when everything is over or raised, or when the time has passed. */
-async function finished(look: () => Promise<readonly Shown[]>, withinMs: number): Promise<readonly Shown[]> {
+/** Resolves when every order is finished or escalated, or after `withinMs`. */
+async function finished(
+  poll: () => Promise<readonly OrderRecord[]>,
+  withinMs: number,
+): Promise<readonly OrderRecord[]> {
   const endMs = Date.now() + withinMs
   for (;;) {
-    const shown = await look()
-    if (shown.every(({ isOver, raised }) => isOver || raised !== undefined) || Date.now() > endMs) return shown
+    const records = await poll()
+    if (records.every(({ isOver, escalated }) => isOver || escalated !== undefined) || Date.now() > endMs)
+      return records
     await sleep(1_000)
   }
 }
 
-/** `refundsOf` says how often the provider refunded an order. */
-export function endsOf(orders: readonly Order[], shown: readonly Shown[], refundsOf: (order: string) => number): Ends {
-  const byId = new Map(shown.map((one) => [one.id, one]))
+/** `refundsOf` returns how many times the provider refunded an order. */
+export function endsOf(
+  orders: readonly Order[],
+  records: readonly OrderRecord[],
+  refundsOf: (order: string) => number,
+): Ends {
+  const byId = new Map(records.map((record) => [record.id, record]))
   const all = orders.map(({ id }) => {
-    // An engine that has forgotten an order will do nothing more.
-    const { isOver, receipt, raised } = byId.get(id) ?? { isOver: true }
-    const state = raised ?? (isOver ? 'over' : 'open')
+    // An engine that has no record of an order will take no further action.
+    const { isOver, receipt, escalated } = byId.get(id) ?? { isOver: true }
+    const state = escalated ?? (isOver ? 'over' : 'open')
     return { refunds: refundsOf(id), state, hasReceipt: receipt !== undefined }
   })
-  const count = (fits: (one: (typeof all)[number]) => boolean): number => all.filter(fits).length
+  const count = (matches: (item: (typeof all)[number]) => boolean): number => all.filter(matches).length
   return {
     'refunded twice, silently': count(({ refunds, state }) => refunds > 1 && state !== 'twice'),
     'refunded twice, known': count(({ refunds, state }) => refunds > 1 && state === 'twice'),

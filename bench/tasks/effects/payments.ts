@@ -1,4 +1,4 @@
-/** A stand-in for a payment provider, and its client. The provider's book says how often an order was refunded. */
+/** A fake payment provider and its client. The provider's ledger records how many times each order was refunded. */
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Account, Order } from './engine.ts'
@@ -7,10 +7,10 @@ interface Refund {
   readonly id: string
 }
 
-/** How long the provider takes until a refund is booked, and then until it answers. */
+/** The provider's delay until a refund is booked, and then until it responds. */
 export interface Delays {
   readonly bookMs: number
-  readonly answerMs: number
+  readonly responseMs: number
 }
 
 export class Provider {
@@ -26,7 +26,7 @@ export class Provider {
   }
 
   async listen(port: number): Promise<void> {
-    const server = createServer((request, response) => void this.#answer(request, response))
+    const server = createServer((request, response) => void this.#handle(request, response))
     server.keepAliveTimeout = 60_000
     await new Promise<void>((resolve) => server.listen(port, '127.0.0.1', resolve))
   }
@@ -36,15 +36,15 @@ export class Provider {
     return this.#byOrder.get(order)?.length ?? 0
   }
 
-  async #answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
+  async #handle(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const [, order = ''] = (request.url ?? '').split('?order=')
     if (request.method === 'GET') return void response.end(JSON.stringify(this.#byOrder.get(order) ?? []))
     const [account, key] = [request.headers['account'] as Account, request.headers['idempotency-key'] as string]
     this.onRequest()
-    const { bookMs, answerMs } = this.#delays
+    const { bookMs, responseMs } = this.#delays
     if (bookMs > 0) await sleep(bookMs)
     const refund = (account === 'keys' ? this.#byKey.get(key) : undefined) ?? this.#book(order, key)
-    if (answerMs > 0) await sleep(answerMs)
+    if (responseMs > 0) await sleep(responseMs)
     response.end(JSON.stringify(refund))
   }
 
@@ -66,18 +66,18 @@ export class Payments {
   /** Returns the receipt. */
   async refund({ id, account }: Order, idempotencyKey: string): Promise<string> {
     const headers = { account, 'idempotency-key': idempotencyKey }
-    const answer = await fetch(`${this.#url}?order=${id}`, { method: 'POST', headers })
-    if (!answer.ok) throw new Error(`refund: ${answer.status}`)
-    return ((await answer.json()) as Refund).id
+    const response = await fetch(`${this.#url}?order=${id}`, { method: 'POST', headers })
+    if (!response.ok) throw new Error(`refund: ${response.status}`)
+    return ((await response.json()) as Refund).id
   }
 
   /** Returns the receipt of an earlier refund. */
   async find({ id }: Order): Promise<string | undefined> {
-    const answer = await fetch(`${this.#url}?order=${id}`)
-    return ((await answer.json()) as Refund[])[0]?.id
+    const response = await fetch(`${this.#url}?order=${id}`)
+    return ((await response.json()) as Refund[])[0]?.id
   }
 
-  /** What a careful user writes by hand for an engine that has no effects. */
+  /** What a careful user would write by hand for an engine without support for effects. */
   async refundOnce(order: Order, idempotencyKey: string): Promise<string> {
     const found = order.account === 'asked' ? await this.find(order) : undefined
     return found ?? (await this.refund(order, idempotencyKey))

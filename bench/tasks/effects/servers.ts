@@ -1,28 +1,28 @@
 /**
- * The servers that engines stand on. Each listens on loopback, keeps its files in a new folder, and answers after its
- * data is on the disk.
+ * The servers that the engines need. Each listens on loopback, stores its files in a new directory, and responds only
+ * once its data is on disk.
  */
 import { execFileSync, spawnSync } from 'node:child_process'
 import { existsSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
-import { sendToBucket } from '../../../src/transport/storage/s3.ts'
+import { sendToBucket } from '../../../src/object-store/s3-client.ts'
 import { freePort } from '../../../test/cluster/ports.ts'
 import { programVersion, running } from '../../convergence/competitors/program.ts'
 import type { Hub } from '../../convergence/system.ts'
 
-/** Ends when it is disposed of. */
+/** Stops when it is disposed. */
 export interface RunningServer extends AsyncDisposable {
   readonly url: string
 }
 
 export interface Server {
-  /** Why it cannot be used here. Undefined if it can. */
+  /** Returns why the server cannot run here, or undefined if it can. */
   missing(): string | undefined
   /** `dir` is an empty folder. */
   start(dir: string): Promise<RunningServer>
-  /** A command that runs the command after it where this server may run. */
+  /** A command prefix that runs a command in the environment that this server needs. */
   readonly within?: readonly string[]
 }
 
@@ -32,7 +32,7 @@ function serverAt(url: string, hub: Hub): RunningServer {
   return { url, [Symbol.asyncDispose]: async () => hub.close() }
 }
 
-/** The folder with the programs of Postgres, as Debian installs them. Undefined if there is none. */
+/** Returns the directory in which Debian installs the Postgres binaries, or undefined if there is none. */
 function postgresPrograms(): string | undefined {
   const versions = '/usr/lib/postgresql'
   if (!existsSync(versions)) return undefined
@@ -52,9 +52,9 @@ function postgresCommand(dir: string, name: string, ...args: readonly string[]):
 async function startPostgres(dir: string): Promise<RunningServer> {
   const port = await freePort()
   const settings = ['max_connections=200', 'log_min_messages=panic'].flatMap((setting) => ['-c', setting])
-  const place = ['-D', dir, '-p', String(port), '-h', host, '-k', '']
-  const [program, args] = postgresCommand(dir, 'postgres', ...place, ...settings)
-  // This signal is the fast shutdown of Postgres.
+  const location = ['-D', dir, '-p', String(port), '-h', host, '-k', '']
+  const [program, args] = postgresCommand(dir, 'postgres', ...location, ...settings)
+  // SIGINT requests a fast shutdown of Postgres.
   const server = await running(program, args, { host, port }, { signal: 'INT', cwd: dir })
   const isReady = (): boolean =>
     spawnSync(join(postgresPrograms() ?? '', 'pg_isready'), ['-h', host, '-p', String(port)]).status === 0
@@ -72,11 +72,11 @@ export const postgres: Server = {
   },
 }
 
-/** What the server has now, without later writes. */
+/** A copy of the server's current data, which receives no later writes. */
 export interface PostgresCopy {
-  /** As a standby that becomes the primary server. */
+  /** Starts the copy as a standby, and promotes it to primary. */
   takeOver(): Promise<RunningServer>
-  /** As a backup of the disk, which does not know that there was more. */
+  /** Starts the copy as a restored disk backup, on the same timeline. */
   restore(): Promise<RunningServer>
 }
 
@@ -101,14 +101,14 @@ export const redis: Server = {
       : undefined,
   async start(dir) {
     const port = await freePort()
-    const place = ['--bind', host, '--port', String(port), '--dir', dir]
+    const location = ['--bind', host, '--port', String(port), '--dir', dir]
     const disk = ['--save', '', '--appendonly', 'yes', '--appendfsync', 'always', '--maxmemory-policy', 'noeviction']
-    const server = await running('redis-server', [...place, ...disk], { host, port })
+    const server = await running('redis-server', [...location, ...disk], { host, port })
     return serverAt(`redis://${host}:${port}`, server)
   },
 }
 
-/** The keys of a bucket server. */
+/** The credentials of the S3 servers. */
 export const bucketKeys = { id: 'skein', secret: 'skein-secret' } as const
 
 /** `command` starts an S3 server. `url` names an empty bucket, for `bucketKeys`. */
@@ -118,8 +118,8 @@ async function bucketServer(command: (address: string) => readonly string[]): Pr
   const server = await running(program, args, { host, port })
   const url = `http://${host}:${port}/skein`
   const bucket = { url, region: 'us-east-1', keys: () => bucketKeys }
-  const create = { method: 'PUT', key: '', timeoutMs: 60_000, mostBytes: 10_000 } as const
-  // MinIO answers for a moment that it is not ready.
+  const create = { method: 'PUT', key: '', timeoutMs: 60_000, maxBytes: 10_000 } as const
+  // MinIO responds with 503 for a moment after it starts.
   for (let tries = 0; tries < 100 && (await sendToBucket(bucket, create)).status === 503; tries++) await sleep(50)
   return serverAt(url, server)
 }
@@ -148,7 +148,7 @@ export const minio: Server = {
     }),
 }
 
-/** The launcher in its package would leave the server behind when it is killed. */
+/** The server binary itself, because the package's launcher would leave the server running when it is killed. */
 const restateProgram = fileURLToPath(
   new URL(
     `competitors/node_modules/@restatedev/restate-server-${process.platform}-${process.arch}/bin/restate-server`,
@@ -157,8 +157,8 @@ const restateProgram = fileURLToPath(
 )
 
 /**
- * At each start, Restate asks the internet for its latest release, and no setting prevents that. So it runs in a
- * network namespace that has only loopback, together with everything that talks to it.
+ * Restate checks online for its latest release at each start, and no setting prevents that. It therefore runs in a
+ * network namespace with only loopback, together with everything that connects to it.
  */
 const withoutNetwork = ['unshare', '--map-root-user', '--net', 'sh', '-c', 'ip link set lo up && exec "$@"', 'sh']
 

@@ -1,56 +1,59 @@
-/** Skein: a task with the option `once`, on a node within the worker. */
+/** Skein: a task with the option `once`, on a node embedded in the worker. */
 import { openNode, type OpenOptions, type Transaction } from '../../../src/index.ts'
-import { openWorld } from '../../../packages/world/index.ts'
-import type { Callable, Made, Once, TaskPage, TaskView } from '../../../packages/world/index.ts'
-import type { Account, OpenWorker, Order, Place, Shown, Worker } from './engine.ts'
+import { createWorker } from '../../../packages/worker/index.ts'
+import type { Callable, EffectResult, EffectPolicy, TaskPage, TaskView } from '../../../packages/worker/index.ts'
+import type { Account, OpenWorker, Order, WorkerConfig, OrderRecord, Worker } from './engine.ts'
 
 const space = 'shop'
 
-function shownOf({ input, state, receipt, question }: TaskView): Shown {
+function recordOf({ input, state, receipt, escalation }: TaskView): OrderRecord {
   return {
     id: (input as unknown as Order).id,
-    isOver: state === 'done' || state === 'dropped',
+    isOver: state === 'done' || state === 'cancelled',
     receipt,
-    // After its last attempt, a task asks too. Nobody knows then whether that attempt made a refund.
-    ...(question && { raised: question.why === 'twice' ? 'twice' : 'unknown' }),
+    // A task is also escalated when its attempts are exhausted. The outcome of the last attempt is then unknown.
+    ...(escalation && { escalated: escalation.reason === 'duplicate_effect' ? 'twice' : 'unknown' }),
   }
 }
 
-export const openWorker: OpenWorker = ({ store, ...place }) => openShop({ dir: store, agent: 'shop' }, place)
+export const openWorker: OpenWorker = ({ store, ...config }) => openShop({ dir: store, agent: 'shop' }, config)
 
 /** With an arbiter, its refunds are exclusive. */
-export async function openShop(options: OpenOptions, { atOnce, payments }: Omit<Place, 'store'>): Promise<Worker> {
+export async function openShop(
+  options: OpenOptions,
+  { concurrency, payments }: Omit<WorkerConfig, 'store'>,
+): Promise<Worker> {
   const node = await openNode(options)
   const { tasks } = node.space(space)
-  const world = openWorld(node.space(space))
+  const worker = createWorker(node.space(space))
   const define = (
     account: Account,
-    once: Omit<Once<Order, string, Transaction>, 'receipt'>,
-  ): Callable<Order, Made<string>> =>
-    world.task(`refund-${account}`, {
+    once: Omit<EffectPolicy<Order, string, Transaction>, 'receipt'>,
+  ): Callable<Order, EffectResult<string>> =>
+    worker.task(`refund-${account}`, {
       key: ({ id }: Order) => id,
       run: (order, { idempotencyKey }) => payments.refund(order, idempotencyKey),
       once: { receipt: (id) => id, ...once },
       ...(options.arbiter !== undefined && { exclusive: true }),
     })
-  const refunds: Readonly<Record<Account, Callable<Order, Made<string>>>> = {
+  const refunds: Readonly<Record<Account, Callable<Order, EffectResult<string>>>> = {
     blind: define('blind', {}),
-    keys: define('keys', { keyForMs: 24 * 3_600_000 }),
-    // A request that the killed worker sent may still be on its way when the next one looks.
-    asked: define('asked', { find: (order) => payments.find(order), findAfterMs: 1_000 }),
+    keys: define('keys', { idempotencyWindowMs: 24 * 3_600_000 }),
+    // A request from the killed worker may still be in flight when the next worker queries the provider.
+    asked: define('asked', { find: (order) => payments.find(order), visibilityDelayMs: 1_000 }),
   }
-  void world.work({ atOnce })
+  void worker.work({ concurrency: concurrency })
   return {
     submit: (orders) => Promise.all(orders.map((order) => refunds[order.account].add(order))),
     run: (order) => refunds[order.account](order),
-    async shown() {
-      const shown: Shown[] = []
+    async records() {
+      const records: OrderRecord[] = []
       let page: TaskPage | undefined
       do {
         page = await tasks.list(page?.next === undefined ? {} : { after: page.next })
-        shown.push(...page.tasks.map(shownOf))
+        records.push(...page.tasks.map(recordOf))
       } while (page.next !== undefined)
-      return shown
+      return records
     },
   }
 }

@@ -1,5 +1,5 @@
-/** The program of a stage: `node stage-process.ts ENGINE FOLDER`. It acts on calls of the benchmark. */
-import { answer, type Called } from './calls.ts'
+/** The entry point of a stage: `node stage-process.ts ENGINE FOLDER`. It serves the benchmark's calls. */
+import { serveCalls, type ChildRpc } from './calls.ts'
 import type { Cost, Sample } from './cost.ts'
 import type { Account } from './engine.ts'
 import { engineNamed } from './engines.ts'
@@ -10,7 +10,7 @@ import type { WorkerCalls } from './worker.ts'
 
 const [name, dir = ''] = process.argv.slice(2)
 let stage: Stage | undefined
-let worker: Called<WorkerCalls> | undefined
+let worker: ChildRpc<WorkerCalls> | undefined
 
 function opened(): Stage {
   if (stage === undefined) throw new Error('the stage is not open')
@@ -28,7 +28,7 @@ const handlers = {
   async cost(sample: Sample): Promise<Cost> {
     if (worker === undefined) {
       worker = opened().load()
-      await opened().open(worker, sample.atOnce)
+      await opened().open(worker, sample.concurrency)
     }
     return worker.call('cost', sample)
   },
@@ -39,4 +39,4 @@ const handlers = {
 }
 export type StageCalls = typeof handlers
 
-answer(handlers)
+serveCalls(handlers)

@@ -1,9 +1,9 @@
-/** Effects: what `kill -9` does to refunds and what a refund costs, with tasks of Skein and with other engines. */
+/** Effects: what `kill -9` does to refunds, and what a refund costs, with Skein and with other engines. */
 import { fileURLToPath } from 'node:url'
 import { inFolder } from '../../harness/temp-dir.ts'
 import { exactly, spread } from '../../harness/measure.ts'
 import type { Figure, Goal, Outcome, Plan, Scenario, Suite } from '../../harness/scenario.ts'
-import { Called } from './calls.ts'
+import { ChildRpc } from './calls.ts'
 import type { Cost } from './cost.ts'
 import { accounts } from './engine.ts'
 import { exclusive, missing, others, skein, versionsOf, type Engine } from './engines.ts'
@@ -16,10 +16,10 @@ const stageProgram = fileURLToPath(new URL('stage-process.ts', import.meta.url))
 async function onStage<T>(
   { name, server }: Engine,
   delays: Delays,
-  work: (stage: Called<StageCalls>) => Promise<T>,
+  work: (stage: ChildRpc<StageCalls>) => Promise<T>,
 ): Promise<T> {
   return inFolder(async (dir) => {
-    const stage = new Called<StageCalls>([...(server?.within ?? []), process.execPath, stageProgram, name, dir])
+    const stage = new ChildRpc<StageCalls>([...(server?.within ?? []), process.execPath, stageProgram, name, dir])
     try {
       await stage.call('open', delays)
       return await work(stage)
@@ -31,13 +31,13 @@ async function onStage<T>(
 }
 
 async function unlessMissing(engine: Engine, work: () => Promise<Outcome>): Promise<Outcome> {
-  const why = engine.server && (await missing(engine.server))
-  if (why !== undefined) return { figures: [], notes: [`left out: ${why}`] }
+  const reason = engine.server && (await missing(engine.server))
+  if (reason !== undefined) return { figures: [], notes: [`left out: ${reason}`] }
   const { figures, notes = [] } = await work()
   return { figures, notes: [versionsOf(engine), ...notes].filter((note) => note !== '') }
 }
 
-/** What Skein promises. */
+/** Skein's guarantees. */
 const killGoals: Partial<Record<keyof Ends, Goal>> = {
   'refunded twice, silently': { atMost: 0 },
   'never refunded': { atMost: 0 },
@@ -48,12 +48,12 @@ const killGoals: Partial<Record<keyof Ends, Goal>> = {
 const kills = (engine: Engine): Scenario => ({
   name: `kills, ${engine.name}`,
   measures:
-    'Refunds at a payment provider, while the worker is killed with `kill -9` again and again. The provider then says how often each order was refunded.',
+    'Refunds at a payment provider, while the worker is repeatedly killed with `kill -9`. The provider then reports how many times each order was refunded.',
   run: ({ quick, progress }: Plan) =>
     unlessMissing(engine, async () => {
       const campaign = quick ? { kills: 3, finishMs: 8_000 } : { kills: 200, finishMs: 120_000 }
       progress(`${engine.name}: ${campaign.kills} kills`)
-      const ends = await onStage(engine, { bookMs: 20, answerMs: 20 }, (stage) => stage.call('kill', campaign))
+      const ends = await onStage(engine, { bookMs: 20, responseMs: 20 }, (stage) => stage.call('kill', campaign))
       const figures = endings.map((name): Figure => {
         const count = accounts.reduce((sum, account) => sum + ends[account][name], 0)
         const goal = engine === skein ? killGoals[name] : undefined
@@ -70,7 +70,7 @@ const kills = (engine: Engine): Scenario => ({
     }),
 })
 
-const atOnce = 64
+const concurrency = 64
 
 /** Skein divided by the other engine. */
 const costGoals: Readonly<Record<string, { readonly added?: Goal; readonly rate?: Goal }>> = {
@@ -80,12 +80,12 @@ const costGoals: Readonly<Record<string, { readonly added?: Goal; readonly rate?
 
 const cost = (engine: Engine): Scenario => ({
   name: `cost, ${engine.name}`,
-  measures: `What Skein and ${engine.name} add to a call to the payment provider, and how many refunds they make with ${atOnce} at once. They take turns, and both wait for the disk.`,
+  measures: `The latency that Skein and ${engine.name} add to a call to the payment provider, and their throughput with ${concurrency} concurrent refunds. They run alternately, and both wait for the disk.`,
   run: ({ quick, progress }: Plan) =>
     unlessMissing(engine, async () => {
-      const sample = quick ? { refunds: 50, forMs: 500, atOnce } : { refunds: 300, forMs: 2_000, atOnce }
+      const sample = quick ? { refunds: 50, forMs: 500, concurrency } : { refunds: 300, forMs: 2_000, concurrency }
       const rounds = quick ? 1 : 5
-      const delays = { bookMs: 0, answerMs: 0 }
+      const delays = { bookMs: 0, responseMs: 0 }
       const [own, theirs]: [Cost[], Cost[]] = [[], []]
       await onStage(skein, delays, (first) =>
         onStage(engine, delays, async (second) => {
@@ -110,17 +110,22 @@ function costFigures({ name }: Engine, own: readonly Cost[], theirs: readonly Co
     spread(own.map((cost, at) => cost[of] / (theirs[at]?.[of] ?? NaN)))
   const valuesOf = (who: string, costs: readonly Cost[]): Figure[] => [
     { name: `${who}: added`, unit: 'ms', value: spread(costs.map(({ addedMs }) => addedMs)) },
-    { name: `${who}: ${atOnce} at once`, unit: 'ops/s', value: spread(costs.map(({ perSecond }) => perSecond)) },
+    { name: `${who}: ${concurrency} at once`, unit: 'ops/s', value: spread(costs.map(({ perSecond }) => perSecond)) },
   ]
-  const requests = theirs.flatMap((one) => one.requests ?? [])
-  const asked = (): Figure => {
-    const name = 'requests to the arbiter for each refund'
+  const requests = theirs.flatMap((cost) => cost.requests ?? [])
+  const requestsFigure = (): Figure => {
+    const name = 'arbiter requests per refund'
     return { name, unit: 'requests', value: spread(requests), goal: { atMost: 1.01 } }
   }
   return [
-    ...(requests.length > 0 ? [asked()] : []),
+    ...(requests.length > 0 ? [requestsFigure()] : []),
     { name: `added, Skein / ${name}`, unit: 'x', value: ratio('addedMs'), ...(added && { goal: added }) },
-    { name: `${atOnce} at once, Skein / ${name}`, unit: 'x', value: ratio('perSecond'), ...(rate && { goal: rate }) },
+    {
+      name: `${concurrency} at once, Skein / ${name}`,
+      unit: 'x',
+      value: ratio('perSecond'),
+      ...(rate && { goal: rate }),
+    },
     ...valuesOf('Skein', own),
     ...valuesOf(name, theirs),
   ]
@@ -128,6 +133,6 @@ function costFigures({ name }: Engine, own: readonly Cost[], theirs: readonly Co
 
 export const effects: Suite = {
   name: 'effects',
-  says: 'refunds whose workers are killed, and their cost, beside other engines',
+  description: 'refunds with killed workers, and their cost, compared with other engines',
   scenarios: [...[skein, ...others].map(kills), ...[exclusive, ...others].map(cost)],
 }

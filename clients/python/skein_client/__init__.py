@@ -1,4 +1,4 @@
-"""A client for Skein, the replicated store for fleets of agents. `connect` and `connect_async` are the ways in."""
+"""A client for Skein, the replicated store for fleets of agents. Start with `connect` or `connect_async`."""
 
 from .asynchronous import (
     AsyncBudget,
@@ -10,13 +10,13 @@ from .asynchronous import (
     AsyncTasks,
     connect_async,
 )
-from .client import Budget, Client, Conflicts, Entry, Event, Operation, Space, Written, connect
+from .client import Budget, Client, Conflicts, Entry, Event, Operation, Space, WriteResult, connect
 from .http import SkeinError, Stop, Stopped
-from .memory import Added, Memory, Remembered
-from .tasks import Later, NotDone, Task, Tasks, Unknown
+from .memory import AddedMemory, Memory, MemoryRecord
+from .tasks import Later, RejectedError, Task, Tasks, Unknown
 
 __all__ = [
-    "Added",
+    "AddedMemory",
     "AsyncBudget",
     "AsyncClient",
     "AsyncConflicts",
@@ -31,9 +31,9 @@ __all__ = [
     "Event",
     "Later",
     "Memory",
-    "NotDone",
-    "Remembered",
+    "MemoryRecord",
     "Operation",
+    "RejectedError",
     "SkeinError",
     "Space",
     "Stop",
@@ -41,7 +41,7 @@ __all__ = [
     "Task",
     "Tasks",
     "Unknown",
-    "Written",
+    "WriteResult",
     "connect",
     "connect_async",
 ]

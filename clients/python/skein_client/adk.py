@@ -1,4 +1,4 @@
-"""Google ADK: `SkeinSessionService` keeps sessions, their events and their state in a space."""
+"""Google ADK: `SkeinSessionService` stores sessions, their events and their state in a space."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 __all__ = ["SkeinSessionService", "take_turn"]
 
 CREATED = "createdAt"
-"""The first item of each log is no event, and has the time at which the session was created."""
+"""The only field of each log's first item, which is not an event: the session's creation time."""
 
 
 class SkeinSessionService(BaseSessionService):
@@ -50,7 +50,7 @@ class SkeinSessionService(BaseSessionService):
         return {prefix + key: json.loads(read_text(self._space, f"{path}parts/", text)) for key, text in fields.items()}
 
     def _changes(self, names: tuple[str, ...], state: Mapping[str, Any]) -> list[Mapping[str, JSON]]:
-        """The operations that store a change of the state."""
+        """Returns the operations that store a state change."""
         operations: list[Mapping[str, JSON]] = []
         for prefix, owner in ((State.APP_PREFIX, names[:1]), (State.USER_PREFIX, names[:2]), ("", names)):
             scopes = (State.APP_PREFIX, State.USER_PREFIX, State.TEMP_PREFIX)
@@ -87,13 +87,13 @@ class SkeinSessionService(BaseSessionService):
         return await awaited(SkeinSessionService._create)(self, (app_name, user_id, id), state or {})
 
     def _get(self, names: tuple[str, ...], config: GetSessionConfig | None) -> Session | None:
-        most, since = (config.num_recent_events, config.after_timestamp) if config else (None, None)
+        limit, since = (config.num_recent_events, config.after_timestamp) if config else (None, None)
         log = self._log(names)
-        items = log.last(most and most + 1) if most != 0 else log.last(1)
+        items = log.last(limit and limit + 1) if limit != 0 else log.last(1)
         if not items:
             return None
         session = self._session(names, items)
-        events = session.events if most is None else session.events[len(session.events) - most :]
+        events = session.events if limit is None else session.events[len(session.events) - limit :]
         session.events = [event for event in events if since is None or event.timestamp >= since]
         return session
 
@@ -103,9 +103,12 @@ class SkeinSessionService(BaseSessionService):
         return await awaited(SkeinSessionService._get)(self, (app_name, user_id, session_id.strip()), config)
 
     def _list(self, *names: str) -> ListSessionsResponse:
-        none = GetSessionConfig(num_recent_events=0)
-        found = [self._get(one, none) for one in logs(self._space, *names) if len(one) == 3]
-        sessions = sorted((one for one in found if one), key=lambda one: (one.last_update_time, one.user_id, one.id))
+        no_events = GetSessionConfig(num_recent_events=0)
+        loaded = [self._get(path, no_events) for path in logs(self._space, *names) if len(path) == 3]
+        sessions = sorted(
+            (session for session in loaded if session),
+            key=lambda session: (session.last_update_time, session.user_id, session.id),
+        )
         return ListSessionsResponse(sessions=sessions)
 
     async def list_sessions(self, *, app_name: str, user_id: str | None = None) -> ListSessionsResponse:

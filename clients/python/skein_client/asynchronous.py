@@ -1,6 +1,6 @@
 """
-The same client for asyncio. Each call runs in a thread while it waits for the node, so the event loop goes on. If the
-call is cancelled, its connection is closed, and a node hands no task to a worker that has gone.
+The asyncio client. Each call blocks a pool thread instead of the event loop. Cancelling a call closes its connection,
+so the node does not assign a task to a worker that is gone.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ S = TypeVar("S")
 
 
 def _make_threads() -> None:
-    """Threads are started when they are needed. Calls beyond this number wait for others."""
+    """Creates the pool, whose threads start on demand. Calls beyond `max_workers` are queued."""
     global _threads
     _threads = ThreadPoolExecutor(max_workers=1_000, thread_name_prefix="skein")
 
@@ -35,42 +35,42 @@ if hasattr(os, "register_at_fork"):  # not on Windows
 
 
 async def _run(stop: Stop, call: Callable[[], T]) -> T:
-    def covered() -> T:
-        with stop.covers():
+    def scoped() -> T:
+        with stop.scope():
             return call()
 
     try:
-        return await asyncio.get_running_loop().run_in_executor(_threads, covered)
+        return await asyncio.get_running_loop().run_in_executor(_threads, scoped)
     except asyncio.CancelledError:
         stop.set()
         raise
 
 
 def awaited(method: Callable[Concatenate[S, P], T]) -> Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]:
-    """Returns the method for asyncio. Its class may hold another object, `_blocking`, that has the method."""
+    """Wraps a blocking method as a coroutine. It is called on `self._blocking` if that exists, else on `self`."""
 
     @wraps(method)
-    async def call(self: Any, *args: P.args, **named: P.kwargs) -> T:
-        return await _run(Stop(), lambda: method(getattr(self, "_blocking", self), *args, **named))
+    async def call(self: Any, *args: P.args, **kwargs: P.kwargs) -> T:
+        return await _run(Stop(), lambda: method(getattr(self, "_blocking", self), *args, **kwargs))
 
     return call
 
 
 def blocking(function: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, T]:
-    """Returns the function for programs without an event loop."""
+    """Wraps a coroutine function for callers without an event loop."""
 
     @wraps(function)
-    def call(*args: P.args, **named: P.kwargs) -> T:
-        return asyncio.run(function(*args, **named))
+    def call(*args: P.args, **kwargs: P.kwargs) -> T:
+        return asyncio.run(function(*args, **kwargs))
 
     return call
 
 
 def iterated(method: Callable[Concatenate[S, P], Iterator[T]]) -> Callable[Concatenate[Any, P], AsyncIterator[T]]:
     @wraps(method)
-    async def call(self: Any, *args: P.args, **named: P.kwargs) -> AsyncIterator[T]:
+    async def call(self: Any, *args: P.args, **kwargs: P.kwargs) -> AsyncIterator[T]:
         stop = Stop()
-        items = method(getattr(self, "_blocking", self), *args, **named)
+        items = method(getattr(self, "_blocking", self), *args, **kwargs)
         end: Any = object()
         try:
             while (item := await _run(stop, lambda: next(items, end))) is not end:
@@ -157,7 +157,7 @@ class AsyncMemory:
 
 
 class AsyncTask(Attempt):
-    """A task that `AsyncTasks.work` has taken. Its function is cancelled when another worker has the task."""
+    """A task taken by `AsyncTasks.work`. Its handler is cancelled when another worker takes over the task."""
 
     def __init__(self, blocking: Task) -> None:
         super().__init__(blocking._taken)
@@ -176,7 +176,7 @@ class AsyncTasks:
     add = awaited(Tasks.add)
     get = awaited(Tasks.get)
     list = iterated(Tasks.list)
-    answer = awaited(Tasks.answer)
+    decide = awaited(Tasks.decide)
     ask = awaited(Tasks.ask)
 
     async def work(
@@ -185,10 +185,10 @@ class AsyncTasks:
         do: Callable[[AsyncTask], Coroutine[Any, Any, JSON]],
         *,
         find: Callable[[AsyncTask], Coroutine[Any, Any, object]] | None = None,
-        find_after_ms: int = 5_000,
+        visibility_delay_ms: int = 5_000,
         lease_ms: int = 30_000,
     ) -> None:
-        """Like `Tasks.work`, until it is cancelled. A function that runs is cancelled too, and its attempt fails."""
+        """Like `Tasks.work`, but runs until cancelled. A running handler is cancelled too, and its attempt fails."""
         loop = asyncio.get_running_loop()
         stop = Stop()
         running: set[Future[Any]] = set()
@@ -208,9 +208,9 @@ class AsyncTasks:
             return run
 
         def work() -> None:
-            look = None if find is None else blocking(find)
+            lookup = None if find is None else blocking(find)
             self._blocking.work(
-                name, blocking(do), find=look, find_after_ms=find_after_ms, lease_ms=lease_ms, stop=stop
+                name, blocking(do), find=lookup, visibility_delay_ms=visibility_delay_ms, lease_ms=lease_ms, stop=stop
             )
 
         working = loop.run_in_executor(_threads, work)
@@ -220,5 +220,5 @@ class AsyncTasks:
             stop.set()
             for future in list(running):
                 future.cancel()
-            await working  # until the end of the attempt is recorded
+            await working  # until the attempt's outcome is recorded
             raise

@@ -1,4 +1,4 @@
-"""Claude Agent SDK: `SkeinSessionStore` keeps transcripts in a space, so that every host can resume a session."""
+"""Claude Agent SDK: `SkeinSessionStore` stores transcripts in a space, so that any host can resume a session."""
 
 from __future__ import annotations
 
@@ -37,11 +37,11 @@ class SkeinSessionStore(SessionStore):
         self._log(key).append(entries)
 
     def _load(self, key: SessionKey) -> list[SessionStoreEntry] | None:
-        # The SDK sends entries again if it got no answer. Those with a `uuid` count once.
-        found: dict[object, SessionStoreEntry] = {}
-        for at, entry in enumerate(self._log(key).last()):
-            found.setdefault(entry.get("uuid", at), entry)
-        return [*found.values()] or None
+        # The SDK resends entries if it gets no response, so those with a `uuid` are deduplicated.
+        unique: dict[object, SessionStoreEntry] = {}
+        for index, entry in enumerate(self._log(key).last()):
+            unique.setdefault(entry.get("uuid", index), entry)
+        return [*unique.values()] or None
 
     def _list_sessions(self, project_key: str) -> list[SessionStoreListEntry]:
         sessions = [names[1] for names in logs(self._space, project_key) if len(names) == 2]

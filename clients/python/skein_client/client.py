@@ -13,7 +13,7 @@ from typing import Any, TypedDict
 from urllib.parse import quote
 from uuid import uuid4
 
-from .http import JSON, Http, Request, SkeinError, given, path, pause
+from .http import JSON, Http, Request, SkeinError, omit_none, path, pause
 from .memory import Memory
 from .tasks import Tasks
 
@@ -26,21 +26,21 @@ class _Entry(TypedDict):
 
 
 class Entry(_Entry, total=False):
-    """An entry as the node returns it. `concurrent` and `conflicts` are there only if there are any."""
+    """An entry as the node returns it. `concurrent` and `conflicts` are omitted if empty."""
 
     value: Any
     concurrent: list[dict[str, Any]]
     conflicts: list[str]
 
 
-class _Written(TypedDict):
+class _WriteResult(TypedDict):
     version: str
     durable: bool
     changed: bool
 
 
-class Written(_Written, total=False):
-    """What came of a write. If `durable` is False it is applied all the same: do not send it again."""
+class WriteResult(_WriteResult, total=False):
+    """The result of a write. If `durable` is False, the write was still applied: do not resend it."""
 
     result: Any
     results: list[Any]
@@ -53,9 +53,7 @@ class _Event(TypedDict):
 
 
 class Event(_Event, total=False):
-    """
-    The kind `change` says that an entry changed. The kind `gap` says that events are missing: read all entries once.
-    """
+    """A watch event. `kind` is `change` for a changed entry, or `gap` if events were lost: then reread all entries."""
 
     key: str
     value: Any
@@ -74,30 +72,30 @@ def connect(
     url: str | None = None, *, token: str | None = None, agent: str | None = None, retry_ms: int = 10_000
 ) -> Client:
     """
-    Returns a client of the node at `url`: by default SKEIN_NODE, or the node that the command `skein` uses here, which
-    starts it if none runs. `token` is by default SKEIN_TOKEN. Without one, `agent` is the name of the writer. Requests
-    without an answer are repeated for `retry_ms`.
+    Returns a client for the node at `url`, which defaults to SKEIN_NODE, or else to the node that the `skein` command
+    uses in this directory (and starts if necessary). `token` defaults to SKEIN_TOKEN. Without a token, `agent` names
+    the writer. Requests that get no response are retried for `retry_ms`.
     """
-    url = url or os.environ.get("SKEIN_NODE") or _here()
+    url = url or os.environ.get("SKEIN_NODE") or _discover_url()
     agent = agent or os.environ.get("SKEIN_AGENT")
     return Client(Http(url, token or os.environ.get("SKEIN_TOKEN") or None, agent, retry_ms))
 
 
-def _here() -> str:
-    """Without the command `skein`, only a node at the usual port is found."""
-    if program := which("skein"):
-        asked = run([program, "status", "--json"], capture_output=True, text=True, check=False)
+def _discover_url() -> str:
+    """Asks the `skein` command for the node's URL. Falls back to the default port."""
+    if command := which("skein"):
+        process = run([command, "status", "--json"], capture_output=True, text=True, check=False)
         with suppress(ValueError):
-            answer = json.loads(asked.stdout)
-            if "message" in answer:
-                raise ConnectionError(f"{answer['code']}: {answer['message']}")
-            if url := answer.get("process", {}).get("http"):
+            response = json.loads(process.stdout)
+            if "message" in response:
+                raise ConnectionError(f"{response['code']}: {response['message']}")
+            if url := response.get("process", {}).get("http"):
                 return str(url)
     return "http://127.0.0.1:7401"
 
 
 class Client:
-    """A node. Several threads may use it."""
+    """A client for one node. Thread-safe."""
 
     def __init__(self, http: Http) -> None:
         self._http = http
@@ -137,23 +135,23 @@ class Space:
         page_size: int | None = None,
     ) -> Iterator[Entry]:
         """
-        Yields entries in the order of their keys. `where={"status": "todo"}` selects records by their fields. Pages of
-        `page_size` entries are read when they are needed.
+        Yields entries in key order. `where={"status": "todo"}` filters records by their fields. Pages of `page_size`
+        entries are fetched lazily.
         """
         filters = [
             f"{field}:{value if isinstance(value, str) else json.dumps(value)}"
             for field, value in (where or {}).items()
         ]
-        query = {"prefix": prefix, "where": filters, **given(limit=page_size)}
+        query = {"prefix": prefix, "where": filters, **omit_none(limit=page_size)}
         return self._http.pages(path("spaces", self.name, "entries"), "entries", query)
 
     def history(self, key: str) -> Iterator[dict[str, Any]]:
-        """Yields who changed an entry, when and why, the oldest change first."""
+        """Yields who changed an entry, when and why, oldest change first."""
         return self._http.pages(path("spaces", self.name, "entries", key, "history"), "items", {})
 
     def set(
         self, key: str, fields: Mapping[str, JSON], *, reason: str | None = None, based_on: str | None = None
-    ) -> Written:
+    ) -> WriteResult:
         """Sets fields of a record."""
         return self.write(key, {"type": "record", "op": "set", "fields": fields}, reason=reason, based_on=based_on)
 
@@ -169,33 +167,33 @@ class Space:
         ttl_ms: int | None = None,
         wait: str | None = None,
         idempotency_key: str | None = None,
-    ) -> Written:
+    ) -> WriteResult:
         """
-        Does one operation. With `if_match`, only if the entry still has this version on this node. Give an
-        `idempotency_key` of your own to repeat the call in another process.
+        Applies one operation. With `if_match`, it applies only if the entry still has that version on this node. Pass
+        your own `idempotency_key` to retry the call from another process.
 
-        `based_on` is the `version` of the entry that you read, or "" if `get` returned None. What other agents changed
-        after that read counts as concurrent: it is not overwritten, and conflict rules apply.
+        `based_on` is the `version` of the entry that you read, or "" if `get` returned None. Changes by other agents
+        after that read count as concurrent: they are not overwritten, and conflict rules apply.
         """
-        headers = given(**{"if-match": if_match, "if-none-match": if_none_match})
+        headers = omit_none(**{"if-match": if_match, "if-none-match": if_none_match})
         target = path("spaces", self.name, "entries", key, "ops")
         options = {"ttlMs": ttl_ms, "wait": wait, "basedOn": based_on}
         return self._write("POST", target, operation, headers, reason, idempotency_key, **options)
 
     def delete(
         self, key: str, *, reason: str | None = None, based_on: str | None = None, if_match: str | None = None
-    ) -> Written:
-        headers = given(**{"if-match": if_match})
+    ) -> WriteResult:
+        headers = omit_none(**{"if-match": if_match})
         target = path("spaces", self.name, "entries", key)
         return self._write("DELETE", target, None, headers, reason, None, basedOn=based_on)
 
     def _barrier(self, timeout_ms: int) -> bool:
         """
-        Whether all members, absent ones included, have what the node has of this space, and the node has what they
-        wrote before that. False at a node of version 0.3, which does not have the operation.
+        Returns whether every member, reachable or not, has this node's state of the space, and this node has all their
+        earlier writes. Returns False on a 0.3 node, which lacks the operation.
         """
-        answer = self._http.find(path("barrier"), {"space": self.name, "timeout": timeout_ms}, wait_ms=timeout_ms)
-        return answer is not None and not answer["missing"]
+        response = self._http.find(path("barrier"), {"space": self.name, "timeout": timeout_ms}, wait_ms=timeout_ms)
+        return response is not None and not response["missing"]
 
     def transact(
         self,
@@ -206,12 +204,12 @@ class Space:
         wait: str | None = None,
         durability: str | None = None,
         idempotency_key: str | None = None,
-    ) -> Written:
+    ) -> WriteResult:
         """
-        Does several operations together, or none. Each has a `key`, and may have an `ifMatch`. `based_on` maps keys to
-        the versions that you read, as in `write`.
+        Applies several operations atomically. Each has a `key`, and may have an `ifMatch`. `based_on` maps keys to the
+        versions that you read, as in `write`.
         """
-        body = given(operations=list(operations), basedOn=None if based_on is None else dict(based_on))
+        body = omit_none(operations=list(operations), basedOn=None if based_on is None else dict(based_on))
         target = path("spaces", self.name, "transact")
         options = {"wait": wait, "durability": durability}
         return self._write("POST", target, body, {}, reason, idempotency_key, **options)
@@ -226,17 +224,17 @@ class Space:
         remote: bool = False,
     ) -> Iterator[Event]:
         """
-        Yields changes from now on, or after the event with the token `since`. Continues after a lost connection. An
-        event may come twice. With `values`, each has the `value` of its entry, if `get` can read it. With `remote`,
-        only changes that came from other nodes are yielded.
+        Yields changes from now on, or after the event whose token is `since`. Resumes after a lost connection, and may
+        deliver an event twice. With `values`, each event carries its entry's `value`, if `get` can read it. With
+        `remote`, only changes from other nodes are yielded.
         """
-        query = given(space=self.name, prefix=prefix or None, key=key, since=since)
-        options = {name: "true" for name, is_wanted in (("values", values), ("remote", remote)) if is_wanted}
+        query = omit_none(space=self.name, prefix=prefix or None, key=key, since=since)
+        options = {name: "true" for name, is_enabled in (("values", values), ("remote", remote)) if is_enabled}
         for event in self._http.events(path("watch"), query, options):
             if event["kind"] == "change":
                 if remote and event["local"]:
                     continue
-                # The node leaves out large values and documents, and an older node all of them.
+                # The node omits large values and documents; an older node omits all values.
                 if values and not event["deleted"] and "value" not in event:
                     with suppress(SkeinError):
                         entry = self.get(event["key"])
@@ -253,19 +251,20 @@ class Space:
         reason: str | None,
         idempotency_key: str | None,
         **query: Any,
-    ) -> Written:
-        sent = {**headers, "idempotency-key": uuid4().hex if idempotency_key is None else idempotency_key}
-        if idempotency_key == "":  # The write does the same if it is repeated.
-            del sent["idempotency-key"]
+    ) -> WriteResult:
+        request_headers = {**headers, "idempotency-key": uuid4().hex if idempotency_key is None else idempotency_key}
+        if idempotency_key == "":  # The write is idempotent by itself.
+            del request_headers["idempotency-key"]
         if reason is not None:
-            sent["skein-reason"] = quote(reason, safe="")
-        written: Written = self._http.ask(Request(method, target, body, given(**query), sent))
+            request_headers["skein-reason"] = quote(reason, safe="")
+        written: WriteResult = self._http.execute(Request(method, target, body, omit_none(**query), request_headers))
         return written
 
 
 class Budget:
     """
-    An amount that a fleet shares and cannot overspend. With `wait_ms`, a call waits for rights that other nodes hold.
+    An amount that a fleet shares and cannot overspend. With `wait_ms`, a call waits for escrow rights that other nodes
+    hold.
     """
 
     def __init__(self, space: Space, key: str) -> None:
@@ -284,48 +283,49 @@ class Budget:
         self._do("spend", amount, wait_ms)
 
     def reserve(self, amount: int, *, wait_ms: int = 0, ttl_ms: int | None = None) -> str:
-        """Sets an amount aside for a cost that is not known yet, and returns the id of the reservation."""
-        written = self._do("reserve", amount, wait_ms, **given(ttlMs=ttl_ms))
+        """Reserves an amount for a cost that is not yet known, and returns the reservation id."""
+        written = self._do("reserve", amount, wait_ms, **omit_none(ttlMs=ttl_ms))
         result: Any = written.get("result")
         return str(result["id"])
 
     def settle(self, id: str, amount: int) -> None:
-        """Spends the real cost of a reservation, and frees the rest."""
+        """Spends the actual cost of a reservation, and releases the rest."""
         self._do("settle", amount, id=id)
 
     def refund(self, id: str) -> None:
         self._space.write(self.key, {"type": "budget", "op": "refund", "id": id})
 
     def refill(self, amount: int, every: str, time_zone: str = "UTC") -> None:
-        """Gives the budget this amount at each time of a cron expression. What is left of the period before is gone."""
+        """Resets the budget to `amount` on the cron schedule `every`. Unspent amounts do not carry over."""
         self._do("refill", amount, every=every, timeZone=time_zone)
 
-    def _do(self, op: str, amount: int = 0, wait_ms: int = 0, **more: JSON) -> Written:
+    def _do(self, op: str, amount: int = 0, wait_ms: int = 0, **more: JSON) -> WriteResult:
         operation = {"type": "budget", "op": op, "amount": amount, **more}
         end = time.monotonic() + wait_ms / 1000
         while True:
             try:
                 return self._space.write(self.key, operation)
-            except SkeinError as refusal:
-                # A refusal makes the node ask others for rights. Without `inFleet` it knows no grant yet.
-                is_enough = refusal.details.get("inFleet", amount) >= amount
-                if refusal.code != "budget_exceeded" or not is_enough or time.monotonic() >= end:
+            except SkeinError as error:
+                # A rejection makes the node request rights from its peers. `inFleet` is absent until the node has seen
+                # a grant.
+                is_enough = error.details.get("inFleet", amount) >= amount
+                if error.code != "budget_exceeded" or not is_enough or time.monotonic() >= end:
                     raise
             pause(0.1)
 
 
 class Conflicts:
-    """What merging could not settle."""
+    """Semantic conflicts: concurrent changes that merged, but violate a rule."""
 
     def __init__(self, http: Http) -> None:
         self._http = http
 
     def list(self, space: str | None = None, *, state: str | None = None) -> Iterator[dict[str, Any]]:
-        """Yields the open conflicts, or those in the state `settled` or `all`."""
-        return self._http.pages(path("conflicts"), "conflicts", given(space=space, state=state))
+        """Yields conflicts: the open ones by default, or those selected by `state` (`closed` or `all`)."""
+        return self._http.pages(path("conflicts"), "conflicts", omit_none(space=space, state=state))
 
     def get(self, id: str) -> dict[str, Any]:
-        """Returns a conflict with the history around it."""
+        """Returns a conflict with the surrounding history."""
         conflict: dict[str, Any] = self._http.get(path("conflicts", id))
         return conflict
 
@@ -340,16 +340,16 @@ class Conflicts:
     ) -> dict[str, Any]:
         """
         Raises a conflict about entries that contradict each other, and returns it. Reporting the same writes again
-        makes no second conflict. Other clients call this `raise`, which is a keyword in Python.
+        returns the same conflict. Other clients call this `raise`, which is a keyword in Python.
         """
-        body = given(space=space, keys=keys, reason=reason, severity=severity, dots=dots)
+        body = omit_none(space=space, keys=keys, reason=reason, severity=severity, dots=dots)
         conflict: dict[str, Any] = self._http.post(path("conflicts"), body)["conflict"]
         return conflict
 
     def resolve(self, conflict: Mapping[str, Any], choice: Mapping[str, JSON], reason: str | None = None) -> None:
         """
-        Decides a conflict that you have read. Fails with `conflict_changed` if it has changed since, and with
-        `conflict_settled` if somebody has decided otherwise.
+        Resolves a conflict that you have read. Fails with `conflict_changed` if it has changed since, and with
+        `conflict_closed` if it was already resolved differently.
         """
-        body = given(revision=conflict["revision"], choice=choice, reason=reason)
+        body = omit_none(revision=conflict["revision"], choice=choice, reason=reason)
         self._http.post(path("conflicts", conflict["id"], "resolve"), body)

@@ -1,4 +1,4 @@
-"""`effect` makes the tool of an agent act once. See `docs/reference/python.md`."""
+"""`effect` makes an agent's tool take effect only once. See `docs/reference/python.md`."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from inspect import Parameter, iscoroutinefunction, signature
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from .asynchronous import awaited
-from .http import JSON, SkeinError, given
-from .tasks import NotDone, Task, attempt
+from .http import JSON, SkeinError, omit_none
+from .tasks import RejectedError, Task, attempt
 from .texts import json_of
 
 if TYPE_CHECKING:
@@ -25,7 +25,7 @@ _key: ContextVar[str] = ContextVar("skein_idempotency_key")
 
 
 def idempotency_key() -> str:
-    """Inside an effect: the key under which its provider acts once."""
+    """Returns the idempotency key of the current effect, to pass to its provider."""
     return _key.get()
 
 
@@ -34,25 +34,28 @@ def effect(
     *,
     key: Callable[..., object],
     find: Callable[..., JSON] | None = None,
-    find_after_ms: int = 5_000,
-    key_for_ms: int | None = None,
+    visibility_delay_ms: int = 5_000,
+    idempotency_window_ms: int | None = None,
     lease_ms: int = 30_000,
 ) -> Callable[[Tool], Tool]:
     """
-    Makes a tool act once for each `key` of its arguments. If its agent dies, and another one calls the tool again,
-    that one gets the stored result. The arguments of the first call count.
+    Makes a tool take effect once per `key` of its arguments. If the agent dies and another calls the tool again, that
+    agent receives the stored result. The arguments of the first call apply.
 
-    Say what the provider can do. With `key_for_ms`, it recognises `idempotency_key()` for so long. `find` asks it for
-    the thing, which shows there after `find_after_ms`, and returns None if there is none. Without both, a person
-    decides if nothing can tell whether a lost call has acted. Until then, the tool returns a sentence that says so.
+    The other options describe the provider. It deduplicates calls by `idempotency_key()` for `idempotency_window_ms`.
+    `find` queries it for the resource and returns None if there is none; a new resource must be visible after
+    `visibility_delay_ms`. With neither, a call with an unknown outcome is escalated to an operator, and until the
+    decision the tool returns a message that says so.
     """
-    settings = given(keyForMs=key_for_ms, findAfterMs=None if find is None else find_after_ms)
+    settings = omit_none(
+        idempotencyWindowMs=idempotency_window_ms, visibilityDelayMs=None if find is None else visibility_delay_ms
+    )
 
     def decorate(function: Tool) -> Tool:
         parameters = signature(function)
 
-        def perform(act: Callable[..., Any], *args: Any, **named: Any) -> Any:
-            arguments = parameters.bind(*args, **named).arguments
+        def run_once(act: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+            arguments = parameters.bind(*args, **kwargs).arguments
             id = f"{function.__name__}/{_call(key, arguments)}"
             input = {name: value for name, value in arguments.items() if _is_json(value)}
 
@@ -61,7 +64,7 @@ def effect(
                 result = act(**{**arguments, **task.input})
                 return result if _is_json(result) else str(result)
 
-            def look(task: Task) -> None:
+            def lookup(task: Task) -> None:
                 found = find and _call(find, {**arguments, **task.input})
                 if found is not None:
                     task.found(found)
@@ -69,41 +72,41 @@ def effect(
             while True:
                 try:
                     task = space.tasks.begin(id, input, lease_ms=lease_ms, effect=settings)
-                except SkeinError as refusal:
+                except SkeinError as error:
                     first = space.tasks.get(id)
-                    if refusal.code != "idempotency_conflict" or first is None or first["input"] == input:
+                    if error.code != "idempotency_conflict" or first is None or first["input"] == input:
                         raise
                     input = first["input"]
                     continue
                 try:
                     if task is not None:
                         with task:
-                            attempt(task, do, look if find else None, find_after_ms)
-                except NotDone:
+                            attempt(task, do, lookup if find else None, visibility_delay_ms)
+                except RejectedError:
                     raise
                 except Exception as failure:
                     log.warning("%s: %s: %s", id, type(failure).__name__, failure)
-                shown = space.tasks.get(id, wait_ms=1_000) or {}
-                if shown.get("state") == "done":
-                    return shown["result"] if shown.get("result") is not None else shown.get("receipt")
-                if shown.get("state") == "dropped":
-                    raise NotDone(shown["says"])
-                if shown.get("state") == "asking":
-                    return f"It is not known yet whether {id} was done. A person was asked. Do not try again."
+                view = space.tasks.get(id, wait_ms=1_000) or {}
+                if view.get("state") == "done":
+                    return view["result"] if view.get("result") is not None else view.get("receipt")
+                if view.get("state") == "cancelled":
+                    raise RejectedError(view["summary"])
+                if view.get("state") == "escalated":
+                    return f"The outcome of {id} is not known yet. It was escalated to an operator. Do not try again."
 
         @wraps(function)
-        def call(*args: Any, **named: Any) -> Any:
-            return perform(function, *args, **named)
+        def call(*args: Any, **kwargs: Any) -> Any:
+            return run_once(function, *args, **kwargs)
 
         @wraps(function)
-        async def call_async(*args: Any, **named: Any) -> Any:
+        async def call_async(*args: Any, **kwargs: Any) -> Any:
             loop, context = asyncio.get_running_loop(), copy_context()
 
             def act(**arguments: Any) -> Any:
                 context.run(_key.set, _key.get())
                 return context.run(asyncio.run_coroutine_threadsafe, function(**arguments), loop).result()
 
-            return await awaited(perform)(act, *args, **named)
+            return await awaited(run_once)(act, *args, **kwargs)
 
         return call_async if iscoroutinefunction(function) else call  # type: ignore[return-value]
 
@@ -111,7 +114,7 @@ def effect(
 
 
 def _call(function: Callable[..., Any], arguments: Mapping[str, Any]) -> Any:
-    """Calls a function with those of the arguments that it takes."""
+    """Calls a function with only those arguments that it accepts."""
     parameters = signature(function).parameters
     takes_all = any(parameter.kind == Parameter.VAR_KEYWORD for parameter in parameters.values())
     return function(**{name: value for name, value in arguments.items() if takes_all or name in parameters})

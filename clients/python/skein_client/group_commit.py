@@ -1,4 +1,4 @@
-"""Writes of several threads in one request. While it is under way, the next ones gather."""
+"""Group commit: writes that arrive while a request is in flight are sent together in the next one."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ from collections.abc import Mapping, Sequence
 from threading import Lock
 from typing import TYPE_CHECKING
 
-from .http import JSON, TEMPORARY, SkeinError, Stop
+from .http import JSON, TRANSIENT_CODES, SkeinError, Stop
 
 if TYPE_CHECKING:
     from .client import Space
 
 GROUP_CHARACTERS = 200_000
-"""Of the writes in one request. Each takes at most four bytes, so they stay below `limits.deltaBytes`."""
+"""Maximum characters of the writes in one request. At four bytes each, they stay below `limits.deltaBytes`."""
 
 
 class _Write:
@@ -27,7 +27,7 @@ class _Write:
 
 
 class GroupCommit:
-    """A space whose transactions travel together."""
+    """Wraps a space, and batches the transactions of concurrent threads."""
 
     def __init__(self, space: Space) -> None:
         self._space = space
@@ -43,15 +43,16 @@ class GroupCommit:
         otherwise: Sequence[Mapping[str, JSON]] = (),
     ) -> None:
         """
-        Does these operations together, or none. If a later write follows them in any case, the call may return while
-        another thread is about to send them. If they are refused then, the conditions of the later one fail too.
-        If a condition fails, the operations `otherwise` are tried in their place, before any later write.
+        Applies the operations atomically. `is_followed` declares that a later write is certain to follow, so the call
+        may return before another thread has sent the operations; if they are then rejected, the preconditions of the
+        later write fail too. If a precondition fails, the operations in `otherwise` are tried instead, before any later
+        write.
         """
         write = _Write(operations, wait, is_followed)
         write.otherwise = otherwise
         self._waiting.append(write)
-        # Another thread sends its own writes at the latest.
-        while not write.is_done or (self._waiting and all(one.is_followed for one in self._waiting)):
+        # A queued write that is not `is_followed` has a waiting thread, which will flush the queue.
+        while not write.is_done or (self._waiting and all(item.is_followed for item in self._waiting)):
             if not self._sending.acquire(blocking=not (write.is_done or is_followed)):
                 return
             try:
@@ -69,11 +70,12 @@ class GroupCommit:
         while self._waiting:
             operations = self._waiting[0].operations
             size += len(str(operations)) if len(self._waiting) > 1 or group else 0
-            # The node checks all conditions before it writes anything.
-            is_late = any(one["key"] in written and one.get("ifMatch", "*") != "*" for one in operations)
-            if group and (is_late or size > GROUP_CHARACTERS):
+            # The node checks all preconditions before it writes anything, so a version check cannot share a group with
+            # an earlier write to its key.
+            needs_new_group = any(item["key"] in written and item.get("ifMatch", "*") != "*" for item in operations)
+            if group and (needs_new_group or size > GROUP_CHARACTERS):
                 break
-            written.update(one["key"] for one in operations)
+            written.update(item["key"] for item in operations)
             group.append(self._waiting.pop(0))
         return group
 
@@ -81,25 +83,26 @@ class GroupCommit:
         operations: list[Mapping[str, JSON]] = []
         written: set[str] = set()
         for operation in (operation for write in group for operation in write.operations):
-            # An entry that an earlier write of the group makes will be there.
+            # Skip the existence check for an entry that an earlier write in the group creates.
             if operation.get("ifMatch") != "*" or operation["key"] not in written:
                 operations.append(operation)
                 written.add(operation["key"])
         failure: BaseException | None = None
         try:
-            # A call that is told to stop must not end those of other threads.
-            with Stop().covers():
+            # Stopping this thread's call must not abort the writes of other threads.
+            with Stop().scope():
                 options = {"wait": "none", "durability": "memory"}
-                # Only what is inserted into a list would be there twice after a repeated request.
+                # Only list insertions would be duplicated by a retry.
                 inserts = any(operation.get("values") for operation in operations)
-                is_needed = any(write.wait != "none" for write in group)
+                must_wait = any(write.wait != "none" for write in group)
                 self._space.transact(
-                    operations, **({} if is_needed else options), idempotency_key=None if inserts else ""
+                    operations, **({} if must_wait else options), idempotency_key=None if inserts else ""
                 )
-        except BaseException as refusal:
-            failure = refusal
-        # A busy node refuses all of them, and each attempt takes as long as the client waits for a node.
-        if isinstance(failure, SkeinError) and failure.code not in TEMPORARY and len(group) > 1:
+        except BaseException as error:
+            failure = error
+        # Resend the writes one by one to find the rejected one, unless the node is busy: it would reject each of them,
+        # and each only after the full retry period.
+        if isinstance(failure, SkeinError) and failure.code not in TRANSIENT_CODES and len(group) > 1:
             for write in group:
                 self._send([write])
             return

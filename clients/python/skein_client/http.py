@@ -1,4 +1,4 @@
-"""Requests to the HTTP API of a node. A request that gets no answer is repeated, and done once."""
+"""Requests to the HTTP API of a node. A request that gets no response is retried, and applied only once."""
 
 from __future__ import annotations
 
@@ -19,24 +19,24 @@ from urllib.parse import quote, urlencode, urlsplit
 JSON = Any
 """A value that `json.dumps` accepts."""
 
-SILENCE_S = 40.0
-"""A node that says nothing for so long is gone. A watch has a sign of life every 15 seconds."""
+READ_TIMEOUT_S = 40.0
+"""A node that sends nothing for this long is considered down. A watch receives a keepalive every 15 seconds."""
 
-LONGEST_PAUSE_S = 2.0
-"""Between two attempts at a request. A guess."""
+MAX_BACKOFF_S = 2.0
+"""Maximum delay between two attempts of a request. Untuned."""
 
-MOST_IDLE = 8
-"""Connections that are kept for later requests. A guess."""
+MAX_IDLE_CONNECTIONS = 8
+"""Maximum idle connections in the pool. Untuned."""
 
 IDLE_S = 50.0
-"""Proxies close connections that are idle for 60 seconds, and some of them say nothing."""
+"""Idle connections expire after this time, because proxies close them after 60 seconds, sometimes silently."""
 
-TEMPORARY = frozenset({"busy", "closed", "rate_limited"})
-"""Codes of refusals that pass by themselves. The request changed nothing."""
+TRANSIENT_CODES = frozenset({"busy", "closed", "rate_limited"})
+"""Codes of transient errors. The request changed nothing."""
 
 
 class SkeinError(Exception):
-    """The node refused a request. docs/reference/errors.md lists the codes."""
+    """The node rejected a request. docs/reference/errors.md lists the codes."""
 
     def __init__(self, status: int, problem: Mapping[str, Any]) -> None:
         super().__init__(str(problem.get("detail", f"HTTP status {status}")))
@@ -50,11 +50,11 @@ class SkeinError(Exception):
 
 
 class Stopped(Exception):
-    """The call was ended by `Stop.set`."""
+    """The call was aborted by `Stop.set`."""
 
 
 class Stop:
-    """Ends calls that wait for a node. `set` may be called from any thread."""
+    """Aborts calls that wait for a node. `set` may be called from any thread."""
 
     def __init__(self) -> None:
         self._event = threading.Event()
@@ -62,30 +62,30 @@ class Stop:
 
     def set(self) -> None:
         self._event.set()
-        for one in list(self._sockets):
+        for connection in list(self._sockets):
             with suppress(OSError):
-                one.shutdown(SHUT_RDWR)
+                connection.shutdown(SHUT_RDWR)
 
     def is_set(self) -> bool:
         return self._event.is_set()
 
     @contextmanager
-    def covers(self) -> Generator[None]:
-        """Calls of this thread inside the `with` block fail with `Stopped` after `set`."""
-        before = _stop.set(self)
+    def scope(self) -> Generator[None]:
+        """Within the `with` block, this thread's calls fail with `Stopped` once `set` is called."""
+        token = _stop.set(self)
         try:
             yield
         finally:
-            _stop.reset(before)
+            _stop.reset(token)
 
     def pause(self, seconds: float) -> None:
-        """Waits, and fails with `Stopped` after `set`."""
+        """Sleeps, and fails with `Stopped` once `set` is called."""
         if self._event.wait(seconds):
             raise Stopped
 
     @contextmanager
-    def cuts(self, connection: socket) -> Generator[None]:
-        """`set` ends this connection while the `with` block runs."""
+    def tracks(self, connection: socket) -> Generator[None]:
+        """Within the `with` block, `set` shuts down this connection."""
         self._sockets.add(connection)
         try:
             if self.is_set():
@@ -104,12 +104,12 @@ def path(*parts: str) -> str:
 
 
 def pause(seconds: float) -> None:
-    """Waits, and fails with `Stopped` if the call is ended."""
+    """Sleeps, and fails with `Stopped` if the current call is aborted."""
     _stop.get().pause(seconds)
 
 
-def given(**fields: Any) -> dict[str, Any]:
-    """Leaves out what is None."""
+def omit_none(**fields: Any) -> dict[str, Any]:
+    """Returns the fields that are not None."""
     return {name: value for name, value in fields.items() if value is not None}
 
 
@@ -120,22 +120,22 @@ class Request(NamedTuple):
     query: Mapping[str, Any] = {}
     headers: Mapping[str, str] = {}
     wait_ms: int = 0
-    """For so long the node may wait before it answers."""
-    is_repeatable: bool = True
+    """How long the node may wait before it responds."""
+    is_retryable: bool = True
 
 
 class Http:
-    """One node. Several threads may use it."""
+    """A connection pool for one node. Thread-safe."""
 
     def __init__(self, url: str, token: str | None, agent: str | None, retry_ms: int) -> None:
         self._idle: list[tuple[int, float, HTTPConnection]] = []
-        where = urlsplit(url)
-        if where.scheme not in ("http", "https") or where.hostname is None:
-            raise ValueError(f"{url} is not the address of a node, such as http://127.0.0.1:7401")
+        parts = urlsplit(url)
+        if parts.scheme not in ("http", "https") or parts.hostname is None:
+            raise ValueError(f"invalid node URL {url}: expected an address such as http://127.0.0.1:7401")
         self._url = url
-        self._host = where.hostname
-        self._port = where.port
-        self._kind = HTTPSConnection if where.scheme == "https" else HTTPConnection
+        self._host = parts.hostname
+        self._port = parts.port
+        self._kind = HTTPSConnection if parts.scheme == "https" else HTTPConnection
         self._retry_s = retry_ms / 1000
         self._headers: dict[str, str] = {}
         if token is not None:
@@ -144,22 +144,22 @@ class Http:
             self._headers["skein-agent"] = quote(agent, safe="")
 
     def get(self, target: str, query: Mapping[str, Any] = {}, *, wait_ms: int = 0) -> Any:
-        return self.ask(Request("GET", target, query=query, wait_ms=wait_ms))
+        return self.execute(Request("GET", target, query=query, wait_ms=wait_ms))
 
     def find(self, target: str, query: Mapping[str, Any] = {}, *, wait_ms: int = 0) -> Any:
-        """Returns None if there is no such thing."""
+        """Like `get`, but returns None on `not_found`."""
         try:
             return self.get(target, query, wait_ms=wait_ms)
-        except SkeinError as refusal:
-            if refusal.code != "not_found":
+        except SkeinError as rejection:
+            if rejection.code != "not_found":
                 raise
             return None
 
     def post(self, target: str, body: JSON, *, wait_ms: int = 0) -> Any:
-        return self.ask(Request("POST", target, body, wait_ms=wait_ms))
+        return self.execute(Request("POST", target, body, wait_ms=wait_ms))
 
     def pages(self, target: str, items: str, query: Mapping[str, Any]) -> Iterator[Any]:
-        """Yields the items of all pages. A space that nobody has written to has none."""
+        """Yields the items of all pages. A space that does not exist yields nothing."""
         cursor: dict[str, str] = {}
         while True:
             page = self.find(target, {**query, **cursor})
@@ -168,40 +168,40 @@ class Http:
                 return
             cursor = {"cursor": page["cursor"]}
 
-    def ask(self, request: Request) -> Any:
+    def execute(self, request: Request) -> Any:
         """
-        Returns the answer. Raises `SkeinError` if the node refuses, and `ConnectionError` if no answer came: then
-        nobody knows whether a write was done.
+        Returns the response body. Raises `SkeinError` if the node rejects the request, and `ConnectionError` if no
+        response arrives, in which case the outcome of a write is unknown.
         """
-        end = time.monotonic() + (self._retry_s if request.is_repeatable else 0)
+        end = time.monotonic() + (self._retry_s if request.is_retryable else 0)
         pause_s = 0.05
         while True:
             try:
-                with self._send(request) as answer:
-                    return json.loads(answer.read() or b"null")
+                with self._send(request) as response:
+                    return json.loads(response.read() or b"null")
             except (SkeinError, OSError, HTTPException) as failure:
                 self._check(failure, end)
             pause(pause_s * random.uniform(0.5, 1))
-            pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
+            pause_s = min(2 * pause_s, MAX_BACKOFF_S)
 
     def events(self, target: str, query: Mapping[str, Any], options: Mapping[str, str] = {}) -> Iterator[Any]:
         """
-        Yields server-sent events. Connects again after a lost connection, and continues after the last event. An older
-        node that does not know the `options` is asked without them.
+        Yields server-sent events. After a lost connection, reconnects and resumes after the last event. If an older
+        node rejects `options`, the request is repeated without them.
         """
         since: dict[str, str] = {}
         end = time.monotonic() + self._retry_s
         while True:
             try:
-                with self._send(Request("GET", target, query={**query, **options}, headers=since)) as answer:
-                    for token, name, event in _events(answer):
+                with self._send(Request("GET", target, query={**query, **options}, headers=since)) as response:
+                    for token, name, event in _events(response):
                         end = time.monotonic() + self._retry_s
                         if token is not None:
                             since = {"last-event-id": token}
                         if name == "end" and event["reason"] == "over":
                             return
                         if name == "end" or (name == "gap" and event["cause"] == "slow"):
-                            break  # The node still has what is missing, and sends it after the last token.
+                            break  # The node still has the missed events, and sends them after a reconnect.
                         if name is not None:
                             yield event
             except (SkeinError, OSError, HTTPException) as failure:
@@ -212,15 +212,15 @@ class Http:
             pause(random.uniform(0.1, 0.5))
 
     def _check(self, failure: Exception, end: float) -> None:
-        """Returns if the request should be sent again."""
-        is_late = time.monotonic() >= end
+        """Raises unless the request should be retried."""
+        is_expired = time.monotonic() >= end
         if isinstance(failure, SkeinError):
-            if failure.code not in TEMPORARY or is_late:
+            if failure.code not in TRANSIENT_CODES or is_expired:
                 raise failure
         elif _stop.get().is_set():
             raise Stopped from failure
-        elif is_late:
-            raise ConnectionError(f"no answer from {self._url}: {failure}") from failure
+        elif is_expired:
+            raise ConnectionError(f"no response from {self._url}: {failure}") from failure
 
     @contextmanager
     def _send(self, request: Request) -> Generator[HTTPResponse]:
@@ -231,37 +231,37 @@ class Http:
             headers["content-type"] = "application/json"
         query = urlencode(request.query, doseq=True)
         connection = self._connect(request)
-        is_free = False
+        is_reusable = False
         try:
-            with _stop.get().cuts(connection.sock):
+            with _stop.get().tracks(connection.sock):
                 connection.request(request.method, request.target + (query and f"?{query}"), body, headers)
-                answer = connection.getresponse()
-                refusal = None if answer.status < 400 else SkeinError(answer.status, _problem(answer.read()))
-                if refusal is None:
-                    yield answer
-                # A connection that ends with this answer has no socket any more.
-                is_free = answer.isclosed() and connection.sock is not None
-                if refusal is not None:
-                    raise refusal
+                response = connection.getresponse()
+                rejection = None if response.status < 400 else SkeinError(response.status, _problem(response.read()))
+                if rejection is None:
+                    yield response
+                # A connection that closes with this response has no socket.
+                is_reusable = response.isclosed() and connection.sock is not None
+                if rejection is not None:
+                    raise rejection
         finally:
-            if is_free and len(self._idle) < MOST_IDLE:
+            if is_reusable and len(self._idle) < MAX_IDLE_CONNECTIONS:
                 self._idle.append((os.getpid(), time.monotonic() + IDLE_S, connection))
             else:
                 connection.close()
 
     def _connect(self, request: Request) -> HTTPConnection:
         """
-        Returns an idle connection, or a new one. The node may close an idle one at any time, so a request that must not
-        be repeated gets a new one.
+        Returns an idle connection, or a new one. The node may close an idle connection at any time, so a request that
+        must not be retried always gets a new one.
         """
-        timeout = SILENCE_S + request.wait_ms / 1000
-        while request.is_repeatable:
+        timeout = READ_TIMEOUT_S + request.wait_ms / 1000
+        while request.is_retryable:
             try:
                 process, end, connection = self._idle.pop()
             except IndexError:
                 break
-            # A process that was forked has the same sockets.
-            if process == os.getpid() and time.monotonic() < end and _is_silent(connection.sock):
+            # A forked process must not reuse its parent's sockets.
+            if process == os.getpid() and time.monotonic() < end and _is_open(connection.sock):
                 connection.sock.settimeout(timeout)
                 return connection
             connection.close()
@@ -274,16 +274,16 @@ class Http:
             connection.close()
 
 
-def _is_silent(connection: socket) -> bool:
-    """An idle connection has something to read only if the other side has closed it."""
-    # The default on Linux, epoll, makes an object in the kernel for each call.
+def _is_open(connection: socket) -> bool:
+    """An idle connection is readable only if the peer has closed it."""
+    # The default selector on Linux, epoll, would allocate a kernel object for each call.
     with getattr(selectors, "PollSelector", selectors.SelectSelector)() as selector:
         selector.register(connection, selectors.EVENT_READ)
         return not selector.select(0)
 
 
 def _problem(body: bytes) -> Mapping[str, Any]:
-    """Returns nothing if the answer is not from a node, but for example from a proxy."""
+    """Parses an error body. The result is empty if the response came from a proxy, for example, and not a node."""
     try:
         problem: Any = json.loads(body)
         return dict(problem)
@@ -292,7 +292,7 @@ def _problem(body: bytes) -> Mapping[str, Any]:
 
 
 def _events(lines: HTTPResponse) -> Iterator[tuple[str | None, str | None, Any]]:
-    """Yields the id, the name and the content of each event."""
+    """Yields the id, name and data of each event."""
     fields: dict[str, str] = {}
     for line in lines:
         name, _, value = line.decode().rstrip("\r\n").partition(": ")

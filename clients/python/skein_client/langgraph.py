@@ -1,4 +1,4 @@
-"""LangGraph: `SkeinSaver` keeps the checkpoints of a graph in a space, and `SkeinStore` its memories."""
+"""LangGraph: `SkeinSaver` stores a graph's checkpoints in a space, and `SkeinStore` its memories."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from .asynchronous import awaited, iterated
 from .http import SkeinError
-from .snapshots import Place, Serialized, Snapshot, Snapshots
+from .snapshots import CheckpointRef, Serialized, Snapshot, Snapshots
 from .versions import check_framework
 
 check_framework("langgraph")
@@ -29,7 +29,7 @@ from .langgraph_store import SkeinStore  # noqa: E402
 from .langgraph_turns import atake_turn, take_turn  # noqa: E402
 
 _large = re.compile(rb"[\xc6\xdb](\x00[^\x00]..)", re.DOTALL)
-"""Bytes or a text of 65,536 bytes and more in msgpack: their type and length."""
+"""Matches the msgpack header (type and length) of a binary or string value of at least 65,536 bytes."""
 
 if TYPE_CHECKING:
     from langchain_core.runnables import RunnableConfig
@@ -38,14 +38,14 @@ if TYPE_CHECKING:
 
     from .client import Space
 
-HISTORY = 100
-"""Checkpoints that are read at once. A guess."""
+HISTORY_PAGE_SIZE = 100
+"""Checkpoints read per page. Untuned."""
 
 __all__ = ["SkeinSaver", "SkeinStore", "atake_turn", "take_turn"]
 
 
 class SkeinSaver(BaseCheckpointSaver[int]):
-    """With `keep`, old checkpoints are deleted. Each thread has at least so many, and usually at most twice as many."""
+    """With `keep`, old checkpoints are pruned: a thread retains at least `keep`, and usually at most twice that."""
 
     def __init__(self, space: Space, *, keep: int | None = None, serde: SerializerProtocol | None = None) -> None:
         super().__init__(serde=serde)
@@ -55,14 +55,14 @@ class SkeinSaver(BaseCheckpointSaver[int]):
     def get_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
         names = config["configurable"]
         path, id = (names["thread_id"], names.get("checkpoint_ns", "")), names.get("checkpoint_id")
-        # The newest one may be deleted while it is read. Then the next one counts.
+        # If the newest checkpoint is deleted during the read, fall back to the next one.
         found = [self.snapshots.get(*path, id)] if id else self.snapshots.list(*path, page_size=1)
-        return next((whole for one in found if one and (whole := self._tuple(one))), None)
+        return next((loaded for candidate in found if candidate and (loaded := self._tuple(candidate))), None)
 
     def get_delta_channel_history(self, *, config: RunnableConfig, channels: Sequence[str]) -> Mapping[str, Any]:
         """
-        LangGraph takes a missing ancestor for the beginning of the thread. This fails with `checkpoint_incomplete` if a
-        channel needs it.
+        LangGraph treats a missing ancestor as the start of the thread. This override instead fails with
+        `checkpoint_incomplete` if a channel needs the ancestor.
         """
         child: CheckpointTuple | None = None
         remaining = set(channels)
@@ -93,15 +93,15 @@ class SkeinSaver(BaseCheckpointSaver[int]):
         end = before["configurable"].get("checkpoint_id") if before else None
         path = [] if thread is None else [thread] if namespace is None else [thread, namespace]
 
-        def is_wanted(snapshot: Snapshot) -> bool:
-            found, metadata = snapshot.place.id, _metadata_of(snapshot)
+        def is_selected(snapshot: Snapshot) -> bool:
+            found, metadata = snapshot.ref.id, _metadata_of(snapshot)
             is_between = (not id or id == found) and (not end or found < end)
-            return is_between and all(metadata.get(name) == wanted for name, wanted in (filter or {}).items())
+            return is_between and all(metadata.get(name) == selected for name, selected in (filter or {}).items())
 
-        at_once = min(HISTORY, HISTORY if limit is None else limit)
-        wanted = (snapshot for snapshot in self.snapshots.list(*path, page_size=at_once) if is_wanted(snapshot))
-        whole = (self._tuple(*found) for found in self.snapshots.with_results(wanted, at_once))
-        yield from islice((one for one in whole if one is not None), limit)
+        batch_size = min(HISTORY_PAGE_SIZE, HISTORY_PAGE_SIZE if limit is None else limit)
+        selected = (snapshot for snapshot in self.snapshots.list(*path, page_size=batch_size) if is_selected(snapshot))
+        loaded = (self._tuple(*found) for found in self.snapshots.with_results(selected, batch_size))
+        yield from islice((candidate for candidate in loaded if candidate is not None), limit)
 
     def put(
         self,
@@ -111,25 +111,25 @@ class SkeinSaver(BaseCheckpointSaver[int]):
         new_versions: ChannelVersions,
     ) -> RunnableConfig:
         names = config["configurable"]
-        place = Place(names["thread_id"], names.get("checkpoint_ns", ""), checkpoint["id"])
+        ref = CheckpointRef(names["thread_id"], names.get("checkpoint_ns", ""), checkpoint["id"])
         rest = {name: value for name, value in checkpoint.items() if name != "channel_values"}
         values = {name: partial(self._dump, value) for name, value in checkpoint["channel_values"].items()}
-        about = ["json", json.dumps(get_checkpoint_metadata(config, metadata))]
-        state = {"checkpoint": self._dump(rest), "metadata": about}
-        # The first step follows its input.
+        metadata_json = ["json", json.dumps(get_checkpoint_metadata(config, metadata))]
+        state = {"checkpoint": self._dump(rest), "metadata": metadata_json}
+        # An input checkpoint is always followed by that of the first step.
         is_input = metadata.get("source") == "input"
-        self.snapshots.put(place, names.get("checkpoint_id"), state, values, new_versions, is_input)
+        self.snapshots.put(ref, names.get("checkpoint_id"), state, values, new_versions, is_input)
         if self._keep is not None and metadata.get("step", 0) % self._keep == 0:
-            self._prune(place.thread, self._keep)
-        return _config_of(place)
+            self._prune(ref.thread, self._keep)
+        return _config_of(ref)
 
     def put_writes(
         self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task_id: str, task_path: str = ""
     ) -> None:
         names = config["configurable"]
-        place = Place(names["thread_id"], names.get("checkpoint_ns", ""), names["checkpoint_id"])
+        ref = CheckpointRef(names["thread_id"], names.get("checkpoint_ns", ""), names["checkpoint_id"])
         results = [(WRITES_IDX_MAP.get(name, at), name, self._dump(value)) for at, (name, value) in enumerate(writes)]
-        self.snapshots.add_results(place, task_id, task_path, results)
+        self.snapshots.add_results(ref, task_id, task_path, results)
 
     def delete_thread(self, thread_id: str) -> None:
         self.snapshots.delete(thread_id)
@@ -139,23 +139,25 @@ class SkeinSaver(BaseCheckpointSaver[int]):
             self.snapshots.delete(thread) if strategy == "delete" else self._prune(thread, 1)
 
     def _prune(self, thread: str, keep: int) -> None:
-        # A delta channel is rebuilt from the checkpoints since its last whole value.
-        self.snapshots.prune(thread, keep, lambda one: _metadata_of(one).get("counters_since_delta_snapshot", ()))
+        # A delta channel is rebuilt from the checkpoints since its last full value.
+        self.snapshots.prune(
+            thread, keep, lambda snapshot: _metadata_of(snapshot).get("counters_since_delta_snapshot", ())
+        )
 
     def _tuple(self, snapshot: Snapshot, rows: Sequence[Any] | None = None) -> CheckpointTuple | None:
         try:
-            values, results = self.snapshots.load(snapshot), self.snapshots.results(snapshot.place, rows)
-        except SkeinError as refusal:
-            if refusal.code != "not_found":
+            values, results = self.snapshots.load(snapshot), self.snapshots.results(snapshot.ref, rows)
+        except SkeinError as error:
+            if error.code != "not_found":
                 raise
             self.snapshots.check_deleted(snapshot.row)
             return None
-        place, parent = snapshot.place, snapshot.parent
+        ref, parent = snapshot.ref, snapshot.parent
         checkpoint = self._load(snapshot.state["checkpoint"])
         checkpoint["channel_values"] = {name: self._load(value) for name, value in values.items()}
         writes = [(task, name, self._load(value)) for _, task, _, name, value in results]
-        before = _config_of(place._replace(id=parent)) if parent else None
-        return CheckpointTuple(_config_of(place), checkpoint, _metadata_of(snapshot), before, writes)
+        before = _config_of(ref._replace(id=parent)) if parent else None
+        return CheckpointTuple(_config_of(ref), checkpoint, _metadata_of(snapshot), before, writes)
 
     def _dump(self, value: Any) -> Serialized:
         kind, content = self.serde.dumps_typed(value)
@@ -175,24 +177,28 @@ class SkeinSaver(BaseCheckpointSaver[int]):
 
 def _base64_of(kind: str, content: bytes) -> str:
     """
-    Sets each large text or file in a value apart by spaces, which decoders skip, and begins its base64 anew. So it has
-    the same pieces as an input, as a result and in the state.
+    Encodes a value as base64, restarting the encoding at each large string or file, which is delimited by spaces
+    (decoders skip them). A file then splits into the same pieces in an input, a result and the state.
     """
     if kind == "msgpack" and content[0] >> 4 in (8, 9) and (found := _large.search(content)):
-        # Base64 takes groups of three bytes. The length of the outermost object or list may take 0, 2 or 4 bytes.
+        # Base64 encodes groups of three bytes. Align the file by widening the length of the outermost map or array,
+        # which may take 0, 2 or 4 bytes.
         size = -found.end() % 3 * 4 % 6
         if size > 0:
             code = 0xDC + (content[0] < 0x90) * 2 + size // 4
             content = bytes([code]) + (content[0] % 16).to_bytes(size, "big") + content[1:]
-    cuts = [0]
-    while kind == "msgpack" and (found := _large.search(content, cuts[-1])):
-        cuts += [found.end(), min(found.end() + int.from_bytes(found[1], "big"), len(content))]
-    cuts = [cut - cut % 3 for cut in ([0, 0, len(content)] if kind == "bytes" else cuts)]
-    return b" ".join(b64encode(content[start:end]) for start, end in pairwise([*cuts, len(content)])).decode()
+    offsets = [0]
+    while kind == "msgpack" and (found := _large.search(content, offsets[-1])):
+        offsets += [found.end(), min(found.end() + int.from_bytes(found[1], "big"), len(content))]
+    offsets = [offset - offset % 3 for offset in ([0, 0, len(content)] if kind == "bytes" else offsets)]
+    return b" ".join(b64encode(content[start:end]) for start, end in pairwise([*offsets, len(content)])).decode()
 
 
 def _check_not_rebuilt(child: CheckpointTuple, channels: set[str]) -> None:
-    """Fails if a channel is rebuilt from the parent of `child`, which is gone. One without a counter began after it."""
+    """
+    Fails if a channel is rebuilt from the deleted parent of `child`. A channel without a counter started after that
+    parent.
+    """
     channel = min(channels.intersection(child.metadata.get("counters_since_delta_snapshot", ())), default=None)
     if channel is None:
         return
@@ -207,6 +213,6 @@ def _metadata_of(snapshot: Snapshot) -> Any:
     return json.loads(snapshot.state["metadata"][1])
 
 
-def _config_of(place: Place) -> RunnableConfig:
-    names = {"thread_id": place.thread, "checkpoint_ns": place.namespace, "checkpoint_id": place.id}
+def _config_of(ref: CheckpointRef) -> RunnableConfig:
+    names = {"thread_id": ref.thread, "checkpoint_ns": ref.namespace, "checkpoint_id": ref.id}
     return {"configurable": names}

@@ -1,6 +1,6 @@
 """
-The store of LangGraph in the memory that all agents share. An item is a value that was set under a key, and its
-namespace is the subject. So a search here also finds the facts of agents that use no LangGraph.
+LangGraph's store, backed by the memory that all agents share. An item is a keyed memory whose subject is the namespace,
+so a search also finds facts from agents that do not use LangGraph.
 """
 
 from __future__ import annotations
@@ -29,18 +29,18 @@ from .asynchronous import awaited
 
 if TYPE_CHECKING:
     from .client import Space
-    from .memory import Remembered
+    from .memory import MemoryRecord
 
-MOST_FOUND = 1_000
-"""The most results that a node returns for one search. The filter is applied to them."""
+MAX_SEARCH_RESULTS = 1_000
+"""Maximum results of one search on the node. The filter is applied to these results."""
 
-_matches: Mapping[str, Callable[[Any, Any], bool]] = {
+_operators: Mapping[str, Callable[[Any, Any], bool]] = {
     "$eq": operator.eq,
     "$ne": operator.ne,
-    "$gt": lambda value, wanted: float(value) > float(wanted),
-    "$gte": lambda value, wanted: float(value) >= float(wanted),
-    "$lt": lambda value, wanted: float(value) < float(wanted),
-    "$lte": lambda value, wanted: float(value) <= float(wanted),
+    "$gt": lambda value, expected: float(value) > float(expected),
+    "$gte": lambda value, expected: float(value) >= float(expected),
+    "$lt": lambda value, expected: float(value) < float(expected),
+    "$lte": lambda value, expected: float(value) <= float(expected),
 }
 
 
@@ -49,7 +49,7 @@ class SkeinStore(BaseStore):
         self._memory = space.memory
 
     def batch(self, ops: Iterable[Op]) -> list[Result]:
-        """Reads see the state before the batch. Its writes are applied together, and the last one of an item counts."""
+        """Reads see the state before the batch. Writes are applied atomically, and an item's last write wins."""
         results: list[Result] = []
         puts: dict[tuple[str, str], PutOp] = {}
         for op in ops:
@@ -67,13 +67,13 @@ class SkeinStore(BaseStore):
                 for (about, key), op in puts.items()
                 if op.value is not None
             ]
-            gone = [
+            removed = [
                 memory["id"]
                 for (about, key), op in puts.items()
                 if op.value is None
                 for memory in self._memory.list(about, key=key, exact=True)
             ]
-            self._memory.change({"memories": memories, "remove": gone})
+            self._memory.change({"memories": memories, "remove": removed})
         return results
 
     abatch = awaited(batch)
@@ -83,18 +83,23 @@ class SkeinStore(BaseStore):
 
     def _search(self, op: SearchOp) -> list[SearchItem]:
         about = _name_of(op.namespace_prefix) if op.namespace_prefix else None
-        found = self._memory.search(op.query, about=about, limit=MOST_FOUND) if op.query else self._memory.list(about)
-        fitting = (memory for memory in found if _fits(memory["value"], op.filter or {}))
-        return [_item_of(memory) for memory in islice(fitting, op.offset, op.offset + op.limit)]
+        found = (
+            self._memory.search(op.query, about=about, limit=MAX_SEARCH_RESULTS)
+            if op.query
+            else self._memory.list(about)
+        )
+        matching = (memory for memory in found if _matches_filter(memory["value"], op.filter or {}))
+        return [_item_of(memory) for memory in islice(matching, op.offset, op.offset + op.limit)]
 
     def _namespaces(self, op: ListNamespacesOp) -> list[tuple[str, ...]]:
         names = {_labels_of(memory["about"]) for memory in self._memory.list()}
-        found = {name[: op.max_depth] for name in names if all(_is_at(name, one) for one in op.match_conditions or ())}
+        conditions = op.match_conditions or ()
+        found = {name[: op.max_depth] for name in names if all(_is_at(name, condition) for condition in conditions)}
         return sorted(found)[op.offset : op.offset + op.limit]
 
 
 def _name_of(labels: tuple[str, ...]) -> str:
-    """The name of `("a", "b/c")` is `a/b%2Fc`. A label that has `%2F` itself gets one more `25`."""
+    """Encodes `("a", "b/c")` as `a/b%2Fc`. A literal `%2F` in a label is escaped with one more `25`."""
     return "/".join(re.sub(r"%((?:25)*)2F", r"%25\g<1>2F", label).replace("/", "%2F") for label in labels)
 
 
@@ -105,7 +110,7 @@ def _labels_of(name: str) -> tuple[str, ...]:
     return tuple(re.sub(r"%((?:25)*)2F", decoded, label) for label in name.split("/"))
 
 
-def _item_of(memory: Remembered) -> SearchItem:
+def _item_of(memory: MemoryRecord) -> SearchItem:
     created, updated = (datetime.fromtimestamp(memory[at] / 1000, timezone.utc) for at in ("createdAt", "at"))
     return SearchItem(
         _labels_of(memory["about"]), memory["key"], memory["value"], created, updated, memory.get("score")
@@ -113,22 +118,24 @@ def _item_of(memory: Remembered) -> SearchItem:
 
 
 def _part(value: Any, name: str) -> Any:
-    """Dots lead into nested values."""
+    """Looks up a field. Dots in `name` descend into nested values."""
     if not isinstance(value, Mapping) or name in value:
         return value.get(name) if isinstance(value, Mapping) else None
     first, dot, rest = name.partition(".")
     return _part(value.get(first), rest) if dot else None
 
 
-def _fits(value: Any, wanted: Any) -> bool:
-    if not isinstance(wanted, Mapping):
-        return bool(value == wanted)
-    if not any(name.startswith("$") for name in wanted):
-        return isinstance(value, Mapping) and all(_fits(_part(value, name), part) for name, part in wanted.items())
-    unknown = wanted.keys() - _matches.keys()
+def _matches_filter(value: Any, expected: Any) -> bool:
+    if not isinstance(expected, Mapping):
+        return bool(value == expected)
+    if not any(name.startswith("$") for name in expected):
+        return isinstance(value, Mapping) and all(
+            _matches_filter(_part(value, name), part) for name, part in expected.items()
+        )
+    unknown = expected.keys() - _operators.keys()
     if unknown:
-        raise ValueError(f"a filter has no operator {min(unknown)}: there are {', '.join(_matches)}")
-    return all(_matches[name](value, operand) for name, operand in wanted.items())
+        raise ValueError(f"unknown filter operator {min(unknown)}: use one of {', '.join(_operators)}")
+    return all(_operators[name](value, operand) for name, operand in expected.items())
 
 
 def _is_at(namespace: tuple[str, ...], condition: MatchCondition) -> bool:

@@ -1,4 +1,4 @@
-"""A turn of a graph that outlives the host on which it began."""
+"""Durable turns for LangGraph: a turn survives the failure of the host that started it."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from langgraph.types import Command
 
 from .asynchronous import awaited, blocking
 from .texts import path_of
-from .turns import IfBusy, Listener, ask, begin, tell
+from .turns import IfBusy, Listener, ask, begin, notify
 
 if TYPE_CHECKING:
     from langchain_core.runnables import RunnableConfig
@@ -34,31 +34,31 @@ async def atake_turn(
     **settings: Any,
 ) -> Any:
     """
-    Runs a graph in a task, from where an earlier worker left it, and returns its state. An interrupt becomes a
-    question in the console. Until it is answered, the task holds no worker. The `config` and further settings are those
-    of `graph.astream`, and `on_event` gets what it yields.
+    Runs a graph within a task, resuming where an earlier worker stopped, and returns its state. An interrupt raises a
+    question in the console, and the task occupies no worker until it is answered. `config` and `settings` are passed to
+    `graph.astream`, and `on_event` receives what it yields.
     """
-    # What deletes the thread deletes this too.
+    # The key is under `parts/`, so it is deleted with the thread.
     await begin(space, task, f"parts/{path_of(thread_id)}~turn", if_busy)
-    own: Any = {"configurable": {"thread_id": thread_id}, "metadata": {"turn": task.id}}
-    whole = merge_configs(config, own)
+    turn_config: Any = {"configurable": {"thread_id": thread_id}, "metadata": {"turn": task.id}}
+    run_config = merge_configs(config, turn_config)
     while True:
-        state = await graph.aget_state(whole)
+        state = await graph.aget_state(run_config)
         next: Any = None
         if (state.metadata or {}).get("turn") != task.id:
             next = input
         elif state.interrupts:
-            saved: Any = await cast(BaseCheckpointSaver[Any], graph.checkpointer).aget_tuple(whole)
-            # All interrupts of a node have one id. They differ in the number of answers that the node has got before.
+            saved: Any = await cast(BaseCheckpointSaver[Any], graph.checkpointer).aget_tuple(run_config)
+            # All interrupts of a node share one id, and differ in how many answers the node has received.
             number = sum(len(value) for _, channel, value in saved.pending_writes if channel == "__resume__")
-            places = [(one.id, str(one.value)) for one in state.interrupts]
-            answers = {id: await awaited(ask)(space, task, [id, number], text) for id, text in places}
+            questions = [(interrupt.id, str(interrupt.value)) for interrupt in state.interrupts]
+            answers = {id: await awaited(ask)(space, task, [id, number], text) for id, text in questions}
             next = Command(resume=answers)
-        elif not state.tasks:  # `next` leaves out those whose results are stored already.
+        elif not state.tasks:  # `state.next` omits tasks whose results are already stored.
             return state.values
-        async for event in graph.astream(next, whole, **settings):
-            await tell(on_event, event)
+        async for event in graph.astream(next, run_config, **settings):
+            await notify(on_event, event)
 
 
 take_turn = blocking(atake_turn)
-"""Like `atake_turn`, for programs without an event loop. The nodes of the graph may be async all the same."""
+"""Like `atake_turn`, for callers without an event loop. The graph's nodes may still be async."""

@@ -1,6 +1,6 @@
 """
-A conversation, or anything else that grows at its end. Each call of `append` writes one entry, so the items of a call
-stay together, and its cost does not grow with the log. `docs/internals/conversations.md` describes the entries.
+An append-only log, such as a conversation. Each `append` writes one entry, so the items of a call stay together and its
+cost is independent of the log's length. `docs/internals/conversations.md` describes the entries.
 """
 
 from __future__ import annotations
@@ -12,22 +12,22 @@ from itertools import pairwise
 from typing import TYPE_CHECKING, Any, NamedTuple
 from uuid import uuid4
 
-from .http import JSON, SkeinError, given
+from .http import JSON, SkeinError, omit_none
 from .texts import MISSING, Texts, delete_all, digest_of, json_of, path_of, read_text
 
 if TYPE_CHECKING:
     from .client import Space
 
 LAST_MS = 9_999_999_999_999
-"""Entries are listed in ascending order, and the last one must come first. So keys hold the time until this one."""
-MOST_ENTRIES = 1_000
-"""In one page, as in `limits.pageItems`."""
-MOST_TRIES = 50
-"""Of a change to the last entry, while others change it too. A guess."""
+"""Keys contain this value minus the timestamp, so that an ascending listing returns the newest entry first."""
+MAX_PAGE_ENTRIES = 1_000
+"""Maximum entries per page, as in `limits.pageItems`."""
+MAX_ATTEMPTS = 50
+"""Maximum attempts to change the last entry under contention. Untuned."""
 
 
-class Appended(NamedTuple):
-    """What one call of `append` has written."""
+class LogBatch(NamedTuple):
+    """The items written by one call of `append`."""
 
     items: list[Any]
     agent: str | None
@@ -40,8 +40,8 @@ class Appended(NamedTuple):
 
 class Log:
     """
-    The log with these names. `Log(space, "a", "b")` is below `Log(space, "a")`, and is deleted with it. Several threads
-    may use it. With `framework`, the items are those of an agent framework, and no other one can continue the log.
+    The log with the path `names`. `Log(space, "a", "b")` is nested under `Log(space, "a")`, and is deleted with it.
+    Thread-safe. With `framework`, the log belongs to that agent framework, and no other framework can continue it.
     """
 
     def __init__(self, space: Space, *names: str, framework: str | None = None) -> None:
@@ -50,7 +50,7 @@ class Log:
         self._framework = framework
         self._path = path_of(*names)
         self.path = f"log/{self._path}@"
-        """What the keys of its entries begin with."""
+        """The key prefix of the log's entries."""
         self._items = f"{self.path}items/"
         self._parts = f"{self.path}parts/"
         self._seen: str | None = None
@@ -60,8 +60,8 @@ class Log:
         self, items: Sequence[JSON], *, once: str | None = None, also: Sequence[Mapping[str, JSON]] = ()
     ) -> bool:
         """
-        Returns False if something was appended under the same `once` before. Then nothing is written. The operations in
-        `also` are done together with the call.
+        Appends the items, atomically with the operations in `also`. Returns False and writes nothing if an earlier
+        append used the same `once`.
         """
         if not items:
             return True
@@ -70,35 +70,35 @@ class Log:
         if self._seen is None:
             next(self.read(1), None)
         seen = self._seen
-        # An answer follows its question, whatever the clocks of their writers say.
+        # Order an entry after the one it replies to, regardless of clock skew between their writers.
         earliest = 0 if seen is None else _time_of(seen) + 1
         id = uuid4().hex if once is None else digest_of(once)
         name = f"{LAST_MS - max(time.time_ns() // 1_000_000, earliest):013}-{id[:32]}"
-        operations = [*also, _set(self._items + name, given(items=stored, after=seen, framework=self._framework))]
+        operations = [*also, _set(self._items + name, omit_none(items=stored, after=seen, framework=self._framework))]
         if seen is None:
             operations.append(_set(f"logs/{self._path}", self._names))
         if once is not None:
             operations.append({**_set(f"{self.path}once/{id}", name), "ifMatch": MISSING})
         try:
             texts.write(operations)
-        except SkeinError as refusal:
-            if once is None or refusal.code != "version_mismatch":
+        except SkeinError as error:
+            if once is None or error.code != "version_mismatch":
                 raise
             return False
         self._seen = name
         return True
 
-    def read(self, page_size: int = MOST_ENTRIES) -> Iterator[Appended]:
-        """Yields what was appended, the last first."""
+    def read(self, page_size: int = MAX_PAGE_ENTRIES) -> Iterator[LogBatch]:
+        """Yields the appended batches, newest first."""
         ids: set[str] = set()
         for entry in self._space.list(self._items, page_size=page_size):
             name = entry["key"][len(self._items) :]
             id = name.partition("-")[2]
-            # Two nodes that got the same operation have both written it.
+            # An append that was sent to two nodes is stored twice.
             if id in ids:
                 continue
             value, by = entry["value"], entry["by"]
-            # Version 0.2 did not write it.
+            # Version 0.2 did not record the framework.
             framework = value.get("framework", self._framework)
             if framework != self._framework:
                 raise ValueError(
@@ -110,53 +110,53 @@ class Log:
                 self._seen = name
             ids.add(id)
             items = json.loads(read_text(self._space, self._parts, value["items"]))
-            yield Appended(items, by.get("agent"), _time_of(name), name, value.get("after"), entry["version"])
+            yield LogBatch(items, by.get("agent"), _time_of(name), name, value.get("after"), entry["version"])
 
-    def last(self, most: int | None = None) -> list[Any]:
-        """Returns all items, or the last ones, in the order in which they were appended."""
-        found: list[Any] = []
-        if most is None or most > 0:
-            for appended in self.read(min(most or MOST_ENTRIES, MOST_ENTRIES)):
-                found.extend(reversed(appended.items))
-                if most is not None and len(found) >= most:
+    def last(self, limit: int | None = None) -> list[Any]:
+        """Returns all items, or the last `limit`, in append order."""
+        items: list[Any] = []
+        if limit is None or limit > 0:
+            for batch in self.read(min(limit or MAX_PAGE_ENTRIES, MAX_PAGE_ENTRIES)):
+                items.extend(reversed(batch.items))
+                if limit is not None and len(items) >= limit:
                     break
-        return found[:most][::-1]
+        return items[:limit][::-1]
 
-    def forks(self) -> list[Appended]:
+    def forks(self) -> list[LogBatch]:
         """
-        Returns what was appended by agents that had not seen the entry before it. So two of them have continued the log
-        at the same time.
+        Returns the batches whose writer had not seen the preceding entry, that is, where two agents continued the log
+        concurrently.
         """
-        both = pairwise(self.read())
-        return [later for later, earlier in both if later.after is None or later.after > earlier.name]
+        pairs = pairwise(self.read())
+        return [later for later, earlier in pairs if later.after is None or later.after > earlier.name]
 
     def pop(self) -> Any:
         """Removes the last item, and returns it. Returns None if there is none."""
-        for _ in range(MOST_TRIES):
+        for _ in range(MAX_ATTEMPTS):
             last = next(self.read(1), None)
             if last is None:
                 return None
             *rest, item = last.items
             key = self._items + last.name
             texts = Texts(self._space, self._parts)
-            value = given(items=texts.add(json_of(rest)), after=last.after, framework=self._framework)
+            value = omit_none(items=texts.add(json_of(rest)), after=last.after, framework=self._framework)
             change = _set(key, value) if rest else {"key": key, "op": "delete"}
             try:
                 texts.write([{**change, "ifMatch": last.version}])
                 return item
-            except SkeinError as refusal:
-                if refusal.code != "version_mismatch":
+            except SkeinError as error:
+                if error.code != "version_mismatch":
                     raise
-        raise TimeoutError(f"others change the end of {self._path} all the time")
+        raise TimeoutError(f"cannot pop from {self._path}: other writers keep changing its last entry")
 
     def clear(self) -> None:
-        """Deletes the log and all below it."""
+        """Deletes the log and all logs nested under it."""
         self._seen = None
         delete_all(self._space, f"log/{self._path}", f"logs/{self._path}")
 
 
 def logs(space: Space, *names: str) -> Iterator[tuple[str, ...]]:
-    """Yields the names of the logs below these names."""
+    """Yields the paths of the logs under `names`."""
     for entry in space.list(f"logs/{path_of(*names)}"):
         yield tuple(entry["value"])
 

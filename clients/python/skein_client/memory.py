@@ -1,4 +1,4 @@
-"""What agents remember together, whatever they are built with."""
+"""Memory that all agents share, regardless of their framework."""
 
 from __future__ import annotations
 
@@ -8,24 +8,24 @@ from itertools import islice
 from typing import Any, TypedDict
 from uuid import uuid4
 
-from .http import JSON, Http, Request, given, path
+from .http import JSON, Http, Request, omit_none, path
 
-ADDED_AT_ONCE = 200
-"""Facts in one transaction. With 4,000 bytes each, it stays below `limits.deltaBytes`."""
+FACTS_PER_TRANSACTION = 200
+"""Maximum facts per transaction. At 4,000 bytes each, it stays below `limits.deltaBytes`."""
 
 
-class _Added(TypedDict):
+class _AddedMemory(TypedDict):
     id: str
     isNew: bool
-    """False if the memory was there already."""
+    """False if the memory already existed."""
 
 
-class Added(_Added, total=False):
+class AddedMemory(_AddedMemory, total=False):
     isFound: bool
-    """False if searches do not find it, because the index of the node has no room for more of this writer."""
+    """False if searches do not find the memory, because this writer's share of the node's index is full."""
 
 
-class _Remembered(TypedDict):
+class _MemoryRecord(TypedDict):
     id: str
     about: str
     key: str
@@ -35,7 +35,7 @@ class _Remembered(TypedDict):
     createdAt: int
 
 
-class Remembered(_Remembered, total=False):
+class MemoryRecord(_MemoryRecord, total=False):
     """A memory. `value` is `{"text": ...}` for a fact. A search adds a `score`."""
 
     reason: str
@@ -59,53 +59,54 @@ class Memory:
         replaces: str | None = None,
         reason: str | None = None,
         ttl_ms: int | None = None,
-    ) -> Added:
+    ) -> AddedMemory:
         """
-        Adds a fact about a subject, such as `customers/bob`. The same fact is one memory, whoever adds it. `to` names
-        another subject that the text relates to this one, and `replaces` the memory that was wrong.
+        Adds a fact about a subject, such as `customers/bob`. Identical facts are one memory, whichever agent adds them.
+        `to` names another subject that the text relates to this one, and `replaces` the memory that it corrects.
         """
-        return self._write(given(about=about, text=text, to=to, replaces=replaces), reason, ttl_ms)
+        return self._write(omit_none(about=about, text=text, to=to, replaces=replaces), reason, ttl_ms)
 
     def add_all(
         self, memories: Iterable[Mapping[str, JSON]], *, reason: str | None = None, ttl_ms: int | None = None
-    ) -> Sequence[Added]:
+    ) -> Sequence[AddedMemory]:
         """Adds any number of facts, such as `{"about": "customers/bob", "text": "prefers letters"}`."""
-        added: builtins.list[Added] = []
+        added: builtins.list[AddedMemory] = []
         rest = iter(memories)
-        while some := [*islice(rest, ADDED_AT_ONCE)]:
-            added += self.change(given(memories=some, reason=reason), ttl_ms)["memories"]
+        while batch := [*islice(rest, FACTS_PER_TRANSACTION)]:
+            added += self.change(omit_none(memories=batch, reason=reason), ttl_ms)["memories"]
         return added
 
     def set(
         self, about: str, key: str, value: Mapping[str, JSON], *, reason: str | None = None, ttl_ms: int | None = None
-    ) -> Added:
-        """Keeps one value under a name. Writers of different fields do not overwrite each other."""
+    ) -> AddedMemory:
+        """Stores a value under a key. Writers of different fields do not overwrite each other."""
         return self._write({"about": about, "key": key, "value": value}, reason, ttl_ms)
 
-    def search(self, query: str, *, about: str | None = None, limit: int = 10) -> Sequence[Remembered]:
-        """Returns the memories that fit a question best. `about` limits it to a subject and those below."""
-        found = self._http.post(self._path + "/search", given(query=query, about=about, limit=limit))
-        memories: Sequence[Remembered] = found["memories"]
+    def search(self, query: str, *, about: str | None = None, limit: int = 10) -> Sequence[MemoryRecord]:
+        """Returns the memories that best match `query`. `about` limits the search to a subject and its descendants."""
+        response = self._http.post(self._path + "/search", omit_none(query=query, about=about, limit=limit))
+        memories: Sequence[MemoryRecord] = response["memories"]
         return memories
 
-    def list(self, about: str | None = None, *, key: str | None = None, exact: bool = False) -> Iterator[Remembered]:
-        """Yields all memories, those about one subject together. With `exact`, subjects below `about` are left out."""
-        return self._http.pages(self._path, "memories", given(about=about, key=key, isExact="true" if exact else None))
+    def list(self, about: str | None = None, *, key: str | None = None, exact: bool = False) -> Iterator[MemoryRecord]:
+        """Yields all memories, grouped by subject. With `exact`, descendants of `about` are excluded."""
+        query = omit_none(about=about, key=key, isExact="true" if exact else None)
+        return self._http.pages(self._path, "memories", query)
 
     def remove(self, id: str, *, reason: str | None = None) -> bool:
-        """Returns whether the memory was there."""
-        result = self.change(given(remove=[id], reason=reason))
+        """Removes a memory, and returns whether it existed."""
+        result = self.change(omit_none(remove=[id], reason=reason))
         return bool(result["removed"][0]["wasThere"])
 
-    def _write(self, memory: Mapping[str, JSON], reason: str | None, ttl_ms: int | None) -> Added:
-        added: Added = self.change(given(memories=[memory], reason=reason), ttl_ms)["memories"][0]
+    def _write(self, memory: Mapping[str, JSON], reason: str | None, ttl_ms: int | None) -> AddedMemory:
+        added: AddedMemory = self.change(omit_none(memories=[memory], reason=reason), ttl_ms)["memories"][0]
         return added
 
     def change(self, body: Mapping[str, JSON], ttl_ms: int | None = None) -> Any:
-        """Adds `memories` and removes those with the ids in `remove`, together."""
-        request = Request("POST", self._path, body, given(ttlMs=ttl_ms), {"idempotency-key": uuid4().hex})
+        """Atomically adds `memories` and removes those whose ids are in `remove`."""
+        request = Request("POST", self._path, body, omit_none(ttlMs=ttl_ms), {"idempotency-key": uuid4().hex})
         while True:
-            answer = self._http.ask(request)
-            # Otherwise the disk takes long. The node knows the request, and waits again.
-            if answer["durable"]:
-                return answer["result"]
+            response = self._http.execute(request)
+            # If the disk is slow, resend: the node recognises the idempotency key and only waits again.
+            if response["durable"]:
+                return response["result"]

@@ -1,4 +1,4 @@
-"""OpenAI Agents SDK: `SkeinSession` keeps a conversation in a space."""
+"""OpenAI Agents SDK: `SkeinSession` stores a conversation in a space."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from .asynchronous import AsyncTask, awaited
 from .log import Log
 from .tasks import Task
-from .turns import IfBusy, Listener, begin, may_call, tell
+from .turns import IfBusy, Listener, begin, may_call, notify
 from .versions import check_framework
 
 check_framework("openai")
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class SkeinSession(SessionABC):
-    """Each call of `add_items` stays together, also if two agents write at the same time."""
+    """The items of each `add_items` call stay together, even if two agents write concurrently."""
 
     def __init__(
         self, space: Space, session_id: str, *, session_settings: SessionSettings | dict[str, Any] | None = None
@@ -57,13 +57,14 @@ class SkeinSession(SessionABC):
         **settings: Any,
     ) -> Any:
         """
-        Runs an agent in a task, from where an earlier worker left it, and returns its answer. A tool that needs
-        approval becomes a question in the console. Until it is answered, the task holds no worker. The conversation
-        gets the items when the turn is over, so one that was given up does no harm. Further settings are those of
-        `Runner.run`, such as `context` and `max_turns`. With `on_event`, the answers of the model are streamed.
+        Runs an agent within a task, resuming where an earlier worker stopped, and returns its answer. A tool that
+        requires approval raises a question in the console, and the task occupies no worker until it is answered. Items
+        are added to the conversation only when the turn completes, so an abandoned turn leaves it unchanged. `settings`
+        such as `context` and `max_turns` are passed to `Runner.run`. With `on_event`, the model's responses are
+        streamed.
         """
         await begin(self._space, task, f"{self.log.path}turn", if_busy)
-        # Beside the conversation, the turn has a log of its own. It ends with the answer, or the state at a question.
+        # The turn has its own log, whose last item is the final answer or the run state at a pending approval.
         turn = Log(self._space, self.session_id, task.id, framework="openai-agents")
         while True:
             last = await awaited(Log.last)(turn, 1)
@@ -75,21 +76,21 @@ class SkeinSession(SessionABC):
                 earlier = step["earlier"]
                 state = await RunState.from_json(agent, step["state"], context_deserializer=lambda _: None)
                 for item in state.get_interruptions():
-                    is_agreed = may_call(self._space, task, [step, item.call_id], item.name, item.arguments)
-                    state.approve(item) if await is_agreed else state.reject(item)
-                given: Any = state
+                    is_approved = may_call(self._space, task, [step, item.call_id], item.name, item.arguments)
+                    state.approve(item) if await is_approved else state.reject(item)
+                run_input: Any = state
             else:
                 before = await self.get_items()
                 new = [{"role": "user", "content": input}] if isinstance(input, str) else input
-                earlier, given = len(before), [*before, *new]
+                earlier, run_input = len(before), [*before, *new]
             if on_event is None:
-                result: Any = await Runner.run(agent, given, **settings)
+                result: Any = await Runner.run(agent, run_input, **settings)
             else:
-                result = Runner.run_streamed(agent, given, **settings)
+                result = Runner.run_streamed(agent, run_input, **settings)
                 async for event in result.stream_events():
-                    await tell(on_event, event)
+                    await notify(on_event, event)
             if result.interruptions:
-                # A context may hold functions and connections. The next run gets the one of its own program.
+                # A context may hold functions and connections, so it is not saved. The next run supplies its own.
                 saved = result.to_state().to_json(context_serializer=lambda _: {})
                 step = {"state": saved, "earlier": earlier}
             else:

@@ -1,4 +1,4 @@
-"""Pydantic AI: `SkeinHistory` keeps the messages of a conversation in a space."""
+"""Pydantic AI: `SkeinHistory` stores the messages of a conversation in a space."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 from .asynchronous import AsyncTask, awaited
 from .log import Log
 from .tasks import Task
-from .turns import IfBusy, Listener, begin, may_call, tell
+from .turns import IfBusy, Listener, begin, may_call, notify
 from .versions import check_framework
 
 check_framework("pydantic-ai")
@@ -24,9 +24,9 @@ class SkeinHistory:
         self.log = Log(space, conversation, framework="pydantic-ai")
         self._space = space
 
-    async def messages(self, most: int | None = None) -> list[ModelMessage]:
-        """Returns the messages for `message_history`: all, or the last ones."""
-        return _messages(await awaited(Log.last)(self.log, most), "")
+    async def messages(self, limit: int | None = None) -> list[ModelMessage]:
+        """Returns the messages for `message_history`: all, or the last `limit`."""
+        return _messages(await awaited(Log.last)(self.log, limit), "")
 
     async def add(self, messages: list[ModelMessage], turn: str = "") -> None:
         """Adds messages, such as `result.new_messages()`."""
@@ -44,13 +44,13 @@ class SkeinHistory:
         **settings: Any,
     ) -> Any:
         """
-        Runs an agent in a task, from where an earlier worker left it, and returns its output. Each message is stored
-        before the next step, so the model is not asked again. A tool that needs approval becomes a question in the
-        console. Until it is answered, the task holds no worker. Further settings are those of `agent.iter`, such as
-        `deps` and `usage_limits`. With `on_event`, the answers of the model are streamed.
+        Runs an agent within a task, resuming where an earlier worker stopped, and returns its output. Each message is
+        stored before the next step, so the model is not called again for it. A tool that requires approval raises a
+        question in the console, and the task occupies no worker until it is answered. `settings` such as `deps` and
+        `usage_limits` are passed to `agent.iter`. With `on_event`, the model's responses are streamed.
         """
         await begin(self._space, task, f"{self.log.path}turn", if_busy)
-        # Another turn may have gone on meanwhile. This one continues its own messages.
+        # Another turn may have appended in the meantime. Sort this turn's messages last, to continue from them.
         items = sorted(await awaited(Log.last)(self.log), key=lambda item: bool(item["turn"] == task.id))
         history = _messages(items, task.id)
         has_begun = any(item["turn"] == task.id for item in items)
@@ -65,7 +65,7 @@ class SkeinHistory:
                     if on_event and (Agent.is_model_request_node(node) or Agent.is_call_tools_node(node)):
                         async with node.stream(run.ctx) as events:
                             async for event in events:
-                                await tell(on_event, event)
+                                await notify(on_event, event)
                     new = run.all_messages()[len(history) :]
                     await self.add(new, task.id)
                     history = [*history, *new]
@@ -73,16 +73,16 @@ class SkeinHistory:
             if not isinstance(output, DeferredToolRequests):
                 return output
             has_begun, answers = True, DeferredToolResults()
-            # A run ends when tools need approval, so it asks for each call once.
-            asking = [message.run_id for message in history if isinstance(message, ModelResponse)][-1]
+            # A run ends when tools require approval, so a run id and a call id identify one question.
+            run_id = [message.run_id for message in history if isinstance(message, ModelResponse)][-1]
             for call in output.approvals:
-                place = [asking, call.tool_call_id]
-                is_agreed = may_call(self._space, task, place, call.tool_name, call.args_as_json_str())
-                answers.approvals[call.tool_call_id] = await is_agreed
+                position = [run_id, call.tool_call_id]
+                is_approved = may_call(self._space, task, position, call.tool_name, call.args_as_json_str())
+                answers.approvals[call.tool_call_id] = await is_approved
 
 
 def _messages(items: list[Any], turn: str) -> list[ModelMessage]:
-    """Leaves out calls of tools that other turns began and gave up, because models refuse calls without a result."""
+    """Omits the pending tool calls of other, abandoned turns, because models reject calls without a result."""
     if any("message" not in item for item in items):
         raise ValueError("version 0.2 stored items of another framework here. Use a new name for this conversation.")
     messages = ModelMessagesTypeAdapter.validate_python([item["message"] for item in items])

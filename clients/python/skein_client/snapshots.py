@@ -1,6 +1,6 @@
 """
-States of threads, each of which follows from its parent. Values that have not changed are not stored again, and of a
-text that grew only the end is stored. `docs/internals/conversations.md` describes the entries.
+Snapshots of a thread's state, each derived from its parent. Unchanged values are not stored again, and for a text that
+grew only the tail is stored. `docs/internals/conversations.md` describes the entries.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ from os.path import commonprefix
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .group_commit import GroupCommit
-from .http import JSON, SkeinError, given
+from .http import JSON, SkeinError, omit_none
 from .texts import (
     MISSING,
-    PIECES_AT_ONCE,
+    PIECES_PER_TRANSACTION,
     UNUSED,
     StoredText,
     Texts,
@@ -34,53 +34,53 @@ Serialized = Sequence[str]
 """The type of a value, and its text."""
 
 REPEATED_CHARACTERS = 4_000
-"""Longer values are not repeated in later snapshots, which refer to them. A guess."""
-REMEMBERED_THREADS = 100
-"""Threads whose last snapshot is remembered, because the next one is based on it. A guess."""
+"""Longer values are stored once, and later snapshots refer to them. Untuned."""
+MAX_CACHED_THREADS = 100
+"""Maximum threads whose last snapshot is cached as the base of the next one. Untuned."""
 BARRIER_MS = 2_000
-"""How long a pruning waits for members that seem alive. It does not wait for absent ones. Untuned."""
-MOST_TRIES = 3
-"""Of a snapshot whose thread is deleted again and again meanwhile. A guess."""
+"""How long pruning waits for members that appear alive. It does not wait for unreachable ones. Untuned."""
+MAX_ATTEMPTS = 3
+"""Maximum attempts to store a snapshot while its thread keeps being deleted. Untuned."""
 
 _inverse = str.maketrans("0123456789abcdef", "fedcba9876543210")
 
 
-class Place(NamedTuple):
+class CheckpointRef(NamedTuple):
     thread: str
     namespace: str
     id: str
 
     @property
     def key(self) -> str:
-        """Ids begin with the time. Entries are listed in ascending order, and the newest one must come first."""
+        """Ids start with a timestamp. They are inverted so that an ascending listing returns the newest first."""
         return f"checkpoints/{path_of(self.thread, self.namespace, self.id.translate(_inverse))}"[:-1]
 
 
 class Snapshot(NamedTuple):
-    place: Place
+    ref: CheckpointRef
     parent: str | None
     row: Mapping[str, Any]
-    """The entry. Its `base` is the snapshot with which the shared pieces begin."""
+    """The stored entry. Its `base` is the first snapshot of the chain that shares pieces."""
     state: Mapping[str, Any]
-    """What was stored beside the values."""
+    """Everything that was stored besides the values."""
     values: Mapping[str, tuple[str, StoredText]]
     """The type of each value and its text. `Snapshots.load` reads them."""
     pieces: frozenset[str]
 
 
 class Result(NamedTuple):
-    """Something that a task has written after a snapshot, and before the next one."""
+    """A write that a task made between one snapshot and the next."""
 
     path: str
     task: str
     number: int
-    """Ordinary results are numbered from 0. Special ones have a negative number for each kind."""
+    """Ordinary results are numbered from 0. Each kind of special result has its own negative number."""
     name: str
     value: Serialized
 
 
 class Snapshots:
-    """The snapshots in a space. Several threads may use it."""
+    """The snapshots in a space. Thread-safe."""
 
     def __init__(self, space: Space) -> None:
         self._space = space
@@ -88,18 +88,18 @@ class Snapshots:
         self._last: dict[tuple[str, str], Snapshot] = {}
         self._reached: dict[tuple[str, str], tuple[str, bool]] = {}
         """
-        The newest snapshot of each thread and namespace for which a program had results, and whether all are ordinary.
-        A special one, such as a question or an error, can end the run.
+        For each thread and namespace, the newest snapshot for which the graph has reported results, and whether all of
+        them are ordinary. A special result, such as an interrupt or an error, can end the run.
         """
 
     @property
     def _group(self) -> GroupCommit:
-        # A process that was forked would wait for a thread that it does not have.
+        # One per process: a forked child would wait for a lock held by a thread that it does not have.
         return self._groups.setdefault(os.getpid(), GroupCommit(self._space))
 
     def put(
         self,
-        place: Place,
+        ref: CheckpointRef,
         parent: str | None,
         state: Mapping[str, JSON],
         values: Mapping[str, Callable[[], Serialized]],
@@ -107,26 +107,26 @@ class Snapshots:
         is_followed: bool = False,
     ) -> None:
         """
-        Stores the values that have `changed` since the parent, and refers to the others. If another snapshot follows in
-        any case, this one does not wait for the disk.
+        Stores the values that have `changed` since the parent, and refers to the others. `is_followed` declares that
+        another snapshot is certain to follow, so this one does not wait for the disk.
         """
-        before = self._last.get(place[:2])
-        if parent is not None and (before is None or before.place.id != parent):
-            entry = self._space.get(place._replace(id=parent).key)
+        before = self._last.get(ref[:2])
+        if parent is not None and (before is None or before.ref.id != parent):
+            entry = self._space.get(ref._replace(id=parent).key)
             before = None if entry is None else self._read(entry["value"])
-        for tries in range(1, MOST_TRIES + 1):
+        for attempt in range(1, MAX_ATTEMPTS + 1):
             try:
-                return self._put(place, parent, before if parent else None, (state, values, changed, is_followed))
-            except SkeinError as refusal:
-                if refusal.code != "version_mismatch" or tries == MOST_TRIES:
+                return self._put(ref, parent, before if parent else None, (state, values, changed, is_followed))
+            except SkeinError as error:
+                if error.code != "version_mismatch" or attempt == MAX_ATTEMPTS:
                     raise
-                before = None  # Somebody deleted the pieces that this snapshot refers to.
+                before = None  # The pieces that this snapshot refers to were deleted.
 
-    def _put(self, place: Place, parent: str | None, before: Snapshot | None, content: tuple[Any, ...]) -> None:
+    def _put(self, ref: CheckpointRef, parent: str | None, before: Snapshot | None, content: tuple[Any, ...]) -> None:
         state, values, changed, is_followed = content
         base = before and before.row.get("base")
         earlier = before.values if before and base else {}
-        texts = Texts(self._group, _parts(place), _pieces(*(text for _, text in earlier.values())))
+        texts = Texts(self._group, _parts(ref), _pieces(*(text for _, text in earlier.values())))
         stored: dict[str, tuple[str, StoredText]] = {}
         for name, serialize in values.items():
             if name in earlier and name not in changed:
@@ -134,36 +134,36 @@ class Snapshots:
             else:
                 kind, text = serialize()
                 stored[name] = (kind, texts.add(text, REPEATED_CHARACTERS))
-        whole = texts.add(json_of({**state, "values": list(stored.items())}))
-        row = given(**place._asdict(), parent=parent, base=base or place.id, state=whole)
-        # This entry is there as long as nobody deletes the thread. Inserting nothing writes nothing.
-        mark = {"key": f"{_parts(place)}~{row['base']}", "type": "list", "op": "insert", "at": 0}
+        stored_state = texts.add(json_of({**state, "values": list(stored.items())}))
+        row = omit_none(**ref._asdict(), parent=parent, base=base or ref.id, state=stored_state)
+        # The marker entry exists until the thread is deleted. An empty insertion checks that without writing.
+        mark = {"key": f"{_parts(ref)}~{row['base']}", "type": "list", "op": "insert", "at": 0}
         check = [{**mark, "values": [], "ifMatch": "*"}]
-        first = [{**mark, "values": [place.id]}]
+        first = [{**mark, "values": [ref.id]}]
         if before and base:
-            # Another host may have pruned the thread since. If not, this writes nothing either.
-            first = [*check, {**_set(before.place.key, before.row), "ifMatch": "*"}]
-        # If the program has gone on, a later snapshot follows. When that one is on the disk, this one is there too.
-        reached = self._reached.get(place[:2], ("", False))
-        is_followed = (is_followed and place.id != reached[0]) or (place.id, False) < reached
-        texts.write([_set(place.key, row)], chain([first], repeat(check)), is_followed=is_followed)
-        pieces = _pieces(whole, *(text for _, text in stored.values()))
-        self._remember(Snapshot(place, parent, row, state, stored, pieces))
+            # Another host may have pruned the parent. If it has not, this sets an equal value and writes nothing.
+            first = [*check, {**_set(before.ref.key, before.row), "ifMatch": "*"}]
+        # If the graph has already advanced, a later snapshot follows, and persisting that one persists this one too.
+        reached = self._reached.get(ref[:2], ("", False))
+        is_followed = (is_followed and ref.id != reached[0]) or (ref.id, False) < reached
+        texts.write([_set(ref.key, row)], chain([first], repeat(check)), is_followed=is_followed)
+        pieces = _pieces(stored_state, *(text for _, text in stored.values()))
+        self._cache(Snapshot(ref, parent, row, state, stored, pieces))
 
-    def _remember(self, snapshot: Snapshot) -> None:
-        self._last.pop(snapshot.place[:2], None)
-        self._last[snapshot.place[:2]] = snapshot
+    def _cache(self, snapshot: Snapshot) -> None:
+        self._last.pop(snapshot.ref[:2], None)
+        self._last[snapshot.ref[:2]] = snapshot
         _drop_oldest(self._last)
 
     def get(self, thread: str, namespace: str = "", id: str | None = None) -> Snapshot | None:
         """Returns the newest snapshot, or the one with this id."""
         if id is None:
             return next(self.list(thread, namespace, page_size=1), None)
-        entry = self._space.get(Place(thread, namespace, id).key)
+        entry = self._space.get(CheckpointRef(thread, namespace, id).key)
         return None if entry is None else self._snapshot(entry["value"])
 
     def list(self, *names: str, page_size: int | None = None) -> Iterator[Snapshot]:
-        """Yields the snapshots of a thread, of a thread and a namespace, or all; in each namespace the newest first."""
+        """Yields the snapshots of a thread, of one of its namespaces, or of all threads; newest first per namespace."""
         for entry in self._space.list(f"checkpoints/{path_of(*names)}", page_size=page_size):
             snapshot = self._snapshot(entry["value"])
             if snapshot is not None:
@@ -178,53 +178,55 @@ class Snapshots:
 
     def check_deleted(self, row: Mapping[str, Any]) -> None:
         """Call this if pieces of a snapshot are missing. Fails with `checkpoint_incomplete` if it still exists."""
-        place = Place(row["thread"], row["namespace"], row["id"])
-        if self._space.get(place.key) is not None:
-            detail = f"checkpoint {place.id} of thread {place.thread} refers to pieces that were deleted"
-            details = given(**place._asdict(), parent=row.get("parent"))
+        ref = CheckpointRef(row["thread"], row["namespace"], row["id"])
+        if self._space.get(ref.key) is not None:
+            detail = f"checkpoint {ref.id} of thread {ref.thread} refers to pieces that were deleted"
+            details = omit_none(**ref._asdict(), parent=row.get("parent"))
             raise SkeinError(410, {"code": "checkpoint_incomplete", "detail": detail, "details": details})
 
     def _read(self, row: Mapping[str, Any]) -> Snapshot | None:
         """Returns None if pieces of the state are missing."""
-        place = Place(row["thread"], row["namespace"], row["id"])
+        ref = CheckpointRef(row["thread"], row["namespace"], row["id"])
         try:
-            state = json.loads(read_text(self._space, _parts(place), row["state"]))
-        except SkeinError as refusal:
-            if refusal.code != "not_found":
+            state = json.loads(read_text(self._space, _parts(ref), row["state"]))
+        except SkeinError as error:
+            if error.code != "not_found":
                 raise
             return None
         values = dict(state.pop("values"))
         pieces = _pieces(row["state"], *(text for _, text in values.values()))
-        return Snapshot(place, row.get("parent"), row, state, values, pieces)
+        return Snapshot(ref, row.get("parent"), row, state, values, pieces)
 
     def load(self, snapshot: Snapshot) -> dict[str, Serialized]:
         """Reads the values. Fails with `not_found` if pieces are missing: see `check_deleted`."""
-        self._remember(snapshot)
-        parts = _parts(snapshot.place)
+        self._cache(snapshot)
+        parts = _parts(snapshot.ref)
         return {name: (kind, read_text(self._space, parts, text)) for name, (kind, text) in snapshot.values.items()}
 
     def heads(self, thread: str, namespace: str = "") -> Sequence[Snapshot]:
         """
-        Returns the last snapshot of each branch, the newest first. More than one means that the thread was forked: on
-        purpose, or by two agents that continued it at the same time.
+        Returns the last snapshot of each branch, newest first. More than one means that the thread was forked, either
+        deliberately or by two agents that continued it concurrently.
         """
         found = list(self.list(thread, namespace))
         parents = {snapshot.parent for snapshot in found}
-        return [snapshot for snapshot in found if snapshot.place.id not in parents]
+        return [snapshot for snapshot in found if snapshot.ref.id not in parents]
 
-    def add_results(self, place: Place, task: str, path: str, results: Sequence[tuple[int, str, Serialized]]) -> None:
-        """Keeps ordinary results of a task as they were written first, and replaces special ones."""
+    def add_results(
+        self, ref: CheckpointRef, task: str, path: str, results: Sequence[tuple[int, str, Serialized]]
+    ) -> None:
+        """Stores a task's results. For ordinary results the first write wins, and for special ones the last."""
         special = [[result] for result in results if result[0] < 0]
-        before = self._reached.pop(place[:2], ("", True))
-        is_ordinary = not special and (before[1] or before[0] != place.id)
-        self._reached[place[:2]] = before if before[0] > place.id else (place.id, is_ordinary)
+        before = self._reached.pop(ref[:2], ("", True))
+        is_ordinary = not special and (before[1] or before[0] != ref.id)
+        self._reached[ref[:2]] = before if before[0] > ref.id else (ref.id, is_ordinary)
         _drop_oldest(self._reached)
-        prefix = f"writes/{path_of(*place, task)}"
+        prefix = f"writes/{path_of(*ref, task)}"
         end = 0
         while True:
             # All ordinary results are one entry, so that a reader never sees half of them.
             ordinary = [result for result in results if result[0] >= end]
-            texts = Texts(self._group, _parts(place))
+            texts = Texts(self._group, _parts(ref))
             operations = []
             for group in [*special, ordinary] if ordinary else special:
                 first = min(group[0][0], end)
@@ -233,77 +235,79 @@ class Snapshots:
                 row = {"task": task, "path": path, "end": end_of_group, "writes": texts.add(text)}
                 operations.append({**_set(f"{prefix}{first}", row), **({"ifMatch": MISSING} if first >= 0 else {})})
             try:
-                # The next snapshot waits for the disk. If these are lost before, the task is done again.
+                # The next snapshot waits for the disk. If ordinary results are lost before then, the task reruns.
                 return texts.write(operations, wait=None if special else "none")
-            except SkeinError as refusal:
-                if refusal.code != "version_mismatch":
+            except SkeinError as error:
+                if error.code != "version_mismatch":
                     raise
             end = max(entry["value"]["end"] for entry in self._space.list(prefix))
 
-    def with_results(self, snapshots: Iterable[Snapshot], at_once: int) -> Iterator[tuple[Snapshot, Sequence[Any]]]:
-        """Yields each snapshot with the rows of its results, which are read for several at once."""
-        for _, group in groupby(snapshots, key=lambda snapshot: snapshot.place[:2]):
-            while some := list(islice(group, at_once)):
-                rows: dict[str, list[Any]] = {f"writes/{path_of(*snapshot.place)}": [] for snapshot in some}
-                # Ids begin with the time, so those of neighbours have a common beginning, and few others have it too.
+    def with_results(self, snapshots: Iterable[Snapshot], batch_size: int) -> Iterator[tuple[Snapshot, Sequence[Any]]]:
+        """Yields each snapshot with the rows of its results, which are read in batches of `batch_size` snapshots."""
+        for _, group in groupby(snapshots, key=lambda snapshot: snapshot.ref[:2]):
+            while batch := list(islice(group, batch_size)):
+                rows: dict[str, list[Any]] = {f"writes/{path_of(*snapshot.ref)}": [] for snapshot in batch}
+                # Ids start with a timestamp, so the common prefix of neighbours matches few other snapshots.
                 for entry in self._space.list(commonprefix(list(rows))):
                     rows.get(entry["key"].rsplit("/", 2)[0] + "/", []).append(entry["value"])
-                yield from zip(some, rows.values(), strict=True)
+                yield from zip(batch, rows.values(), strict=True)
 
-    def results(self, place: Place, rows: Iterable[Any] | None = None) -> Sequence[Result]:
+    def results(self, ref: CheckpointRef, rows: Iterable[Any] | None = None) -> Sequence[Result]:
         """Returns the results in the order in which their tasks were planned."""
         found = []
         if rows is None:
-            rows = (entry["value"] for entry in self._space.list(f"writes/{path_of(*place)}"))
+            rows = (entry["value"] for entry in self._space.list(f"writes/{path_of(*ref)}"))
         for row in rows:
-            for index, name, *value in json.loads(read_text(self._space, _parts(place), row["writes"])):
+            for index, name, *value in json.loads(read_text(self._space, _parts(ref), row["writes"])):
                 found.append(Result(row["path"], row["task"], index, name, value))
         return sorted(found)
 
     def prune(self, thread: str, keep: int, rebuilt: Callable[[Snapshot], Iterable[str]] = lambda _: ()) -> None:
         """
-        Deletes all but the last snapshots of each namespace, and what only they needed. `rebuilt` names the values of a
-        snapshot that its program rebuilds from earlier ones: those stay too, back to one that has the whole value.
-        A host that has not seen this pruning may continue from a deleted snapshot, and refer to its pieces. So they are
-        only marked, and a later pruning deletes them once no such host can be left.
+        Deletes all but the last `keep` snapshots of each namespace, and the data that only the deleted ones need.
+        `rebuilt` names the values of a snapshot that the graph rebuilds from its ancestors, which are retained back to
+        one that has the full value.
+
+        A host that has not seen this pruning may continue from a deleted snapshot and refer to its pieces. Pieces are
+        therefore only marked, and a later pruning deletes them once no such host can remain.
         """
         parts = f"parts/{path_of(thread)}"
         # Read the marks first: a mark that changes from here on protects its piece.
         marks = list(self._space.list(f"{parts}~unused"))
         found, results = self._thread(thread)
-        by_place = {snapshot.place: snapshot for snapshot in found}
-        main = [snapshot.place.id for snapshot in found if snapshot.place.namespace == ""][:keep]
-        kept: set[Place] = set()
-        for namespace, group in groupby(found, key=lambda snapshot: snapshot.place.namespace):
+        by_ref = {snapshot.ref: snapshot for snapshot in found}
+        main = [snapshot.ref.id for snapshot in found if snapshot.ref.namespace == ""][:keep]
+        kept: set[CheckpointRef] = set()
+        for namespace, group in groupby(found, key=lambda snapshot: snapshot.ref.namespace):
             for snapshot in islice(group, keep):
-                # A namespace with a colon belongs to one step of the main one, which is over.
-                if ":" in namespace and main and snapshot.place.id < main[-1]:
+                # A namespace with a colon belongs to one step of the main namespace. Skip it if that step is old.
+                if ":" in namespace and main and snapshot.ref.id < main[-1]:
                     continue
-                kept.add(snapshot.place)
+                kept.add(snapshot.ref)
                 missing = set(rebuilt(snapshot) if snapshot.state else ())
                 earlier: Snapshot | None = snapshot
                 while earlier is not None and (missing := missing - earlier.values.keys()):
-                    earlier = by_place.get(earlier.place._replace(id=earlier.parent or ""))
-                    kept.update([] if earlier is None else [earlier.place])
-        dropped = [snapshot for snapshot in found if snapshot.place not in kept]
-        paths = tuple(f"writes/{path_of(*snapshot.place)}" for snapshot in dropped)
-        named = {**{snapshot.place.key: snapshot.pieces for snapshot in found}, **results}
-        keys = [*(snapshot.place.key for snapshot in dropped), *(key for key in results if key.startswith(paths))]
+                    earlier = by_ref.get(earlier.ref._replace(id=earlier.parent or ""))
+                    kept.update([] if earlier is None else [earlier.ref])
+        dropped = [snapshot for snapshot in found if snapshot.ref not in kept]
+        paths = tuple(f"writes/{path_of(*snapshot.ref)}" for snapshot in dropped)
+        references = {**{snapshot.ref.key: snapshot.pieces for snapshot in found}, **results}
+        keys = [*(snapshot.ref.key for snapshot in dropped), *(key for key in results if key.startswith(paths))]
         # Version 0.3 listed unused pieces in entries `~unused/ID`.
         lists = {mark["key"]: mark["value"] for mark in marks if mark["key"].startswith(f"{parts}~unused/")}
-        unused: set[str] = set().union(*(named[key] for key in keys), *lists.values())
-        unused = unused.difference(*(named[key] for key in named.keys() - keys))
+        unused: set[str] = set().union(*(references[key] for key in keys), *lists.values())
+        unused = unused.difference(*(references[key] for key in references.keys() - keys))
         for batch in _batches(unused):
             self._space.transact(
                 [{"key": parts + UNUSED + piece, "type": "counter", "op": "incr", "by": 1} for piece in batch]
             )
         delete_keys(self._space, [*keys, *lists])
-        protected = unused.union(*named.values())
+        protected = unused.union(*references.values())
         marked = {mark["key"].removeprefix(parts + UNUSED): mark for mark in marks if mark["key"] not in lists}
         self._sweep(thread, {piece: mark["version"] for piece, mark in marked.items() if piece not in protected})
 
     def _sweep(self, thread: str, due: Mapping[str, str]) -> None:
-        """Deletes marked pieces that no snapshot names. `due` has the version of each mark."""
+        """Deletes marked pieces that no snapshot refers to. `due` has the version of each mark."""
         if not due or not self._space._barrier(BARRIER_MS):
             return
         # No host can start to refer to these pieces without writing them again, and all earlier references are here.
@@ -313,9 +317,9 @@ class Snapshots:
             marks = [{"key": parts + UNUSED + piece, "op": "delete", "ifMatch": due[piece]} for piece in batch]
             try:
                 self._space.transact([*marks, *({"key": parts + piece, "op": "delete"} for piece in batch)])
-            except SkeinError as refusal:
+            except SkeinError as error:
                 # A piece was written or marked again. The next pruning deletes the others.
-                if refusal.code != "version_mismatch":
+                if error.code != "version_mismatch":
                     raise
 
     def _thread(self, thread: str) -> tuple[Sequence[Snapshot], Mapping[str, frozenset[str]]]:
@@ -323,8 +327,8 @@ class Snapshots:
         found = []
         for entry in self._space.list(f"checkpoints/{path_of(thread)}"):
             row = entry["value"]
-            place = Place(thread, row["namespace"], row["id"])
-            found.append(self._read(row) or Snapshot(place, row.get("parent"), row, {}, {}, _pieces(row["state"])))
+            ref = CheckpointRef(thread, row["namespace"], row["id"])
+            found.append(self._read(row) or Snapshot(ref, row.get("parent"), row, {}, {}, _pieces(row["state"])))
         rows = self._space.list(f"writes/{path_of(thread)}")
         return found, {entry["key"]: _pieces(entry["value"]["writes"]) for entry in rows}
 
@@ -336,17 +340,17 @@ class Snapshots:
 
 def _batches(pieces: Iterable[str]) -> Iterator[Sequence[str]]:
     remaining = iter(pieces)
-    while batch := list(islice(remaining, PIECES_AT_ONCE)):
+    while batch := list(islice(remaining, PIECES_PER_TRANSACTION)):
         yield batch
 
 
 def _drop_oldest(threads: dict[Any, Any]) -> None:
-    if len(threads) > REMEMBERED_THREADS:
+    if len(threads) > MAX_CACHED_THREADS:
         threads.pop(list(threads)[0], None)  # noqa: RUF015 - one step, whatever other threads do
 
 
-def _parts(place: Place) -> str:
-    return f"parts/{path_of(place.thread)}"
+def _parts(ref: CheckpointRef) -> str:
+    return f"parts/{path_of(ref.thread)}"
 
 
 def _pieces(*texts: StoredText) -> frozenset[str]:

@@ -1,4 +1,4 @@
-"""Tasks: work that goes to one worker after another until it is done."""
+"""Durable tasks, which are reassigned to another worker until they are done."""
 
 from __future__ import annotations
 
@@ -11,52 +11,52 @@ from types import TracebackType
 from typing import Any
 from uuid import uuid4
 
-from .http import JSON, Http, Request, SkeinError, Stop, Stopped, given, path
+from .http import JSON, Http, Request, SkeinError, Stop, Stopped, omit_none, path
 
 log = logging.getLogger("skein_client")
 
-# After so long, a task that found its budget empty tries again. A guess: somebody may have granted more.
+# Delay before a task retries after finding its budget exhausted, in case more has been granted. Untuned.
 EMPTY_BUDGET_MS = 60_000
 
 
-class NotDone(Exception):
+class RejectedError(Exception):
     """
-    Raise it in an effect that has certainly not happened, for example because the provider refused it. With `for_good`,
-    another attempt would be refused as well: the task is dropped, and nobody is asked.
+    Raise this in an effect that certainly did not happen, for example because the provider rejected the call. With
+    `non_retryable`, a retry would be rejected too, so the task is cancelled without being escalated.
     """
 
-    def __init__(self, *args: object, for_good: bool = False) -> None:
+    def __init__(self, *args: object, non_retryable: bool = False) -> None:
         super().__init__(*args)
-        self.for_good = for_good
+        self.non_retryable = non_retryable
 
 
 class Unknown(Exception):
-    """Raise it in an effect if nothing can tell whether it happened. Somebody then looks, and decides."""
+    """Raise this in an effect whose outcome cannot be determined. The task is escalated to an operator."""
 
 
 class Later(Exception):
-    """Raise it if nothing was done, and the task should be taken again after some time."""
+    """Raise this to postpone a task for which nothing was done. The attempt is not counted."""
 
     def __init__(
         self,
         ms: int,
         *,
-        behind: str | None = None,
-        has_looked: bool = False,
+        blocked_by: str | None = None,
+        was_not_found: bool = False,
         settings: Mapping[str, Any] | None = None,
     ) -> None:
-        super().__init__(f"again in {ms} ms")
+        super().__init__(f"retry in {ms} ms")
         self.ms = ms
-        self.behind = behind
-        """The task is not taken again before this one is over."""
+        self.blocked_by = blocked_by
+        """The task does not become ready until the task with this id has finished."""
         self.settings = settings
-        """What this program demands of the task, if `task.settings` says something else."""
-        self.has_looked = has_looked
-        """The provider was asked, and did not have the thing."""
+        """The worker's requirements, if they differ from `task.settings`."""
+        self.was_not_found = was_not_found
+        """A lookup at the provider did not find the resource."""
 
 
 class Attempt:
-    """What a worker knows of its task."""
+    """One attempt at a task, as assigned to a worker."""
 
     def __init__(self, taken: Mapping[str, Any]) -> None:
         self._taken = taken
@@ -64,71 +64,72 @@ class Attempt:
         self.attempt: str = taken["attempt"]
         self.input: Any = taken["input"]
         self.fence: int = taken["fence"]
-        """Grows with each attempt. Hand it to systems that can refuse an older one."""
+        """The fencing token, which increases with each attempt. Pass it to systems that can reject a stale one."""
         self.lease_ms: int = taken["leaseMs"]
-        self.before: list[dict[str, Any]] = taken["before"]
+        self.previous_attempts: list[dict[str, Any]] = taken["previousAttempts"]
         """Earlier attempts, with their errors and notes."""
         self.idempotency_key: str = taken["idempotencyKey"]
-        """For calls that change something outside: the provider then acts once."""
+        """The key to pass with every mutating call, so that the provider can deduplicate it."""
         self.settings: dict[str, Any] = taken.get("settings", {})
-        """What is known of the task: `effect`, `approve`, `spend` and `undo`."""
+        """The settings in the task's record: `effect`, `approve`, `spend` and `undo`."""
         self.is_doubtful: bool = taken.get("isDoubtful", False)
-        """An earlier attempt may have acted, and the key no longer protects. Look before you act."""
+        """An earlier attempt may have taken effect, and the key does not protect against that. Check before acting."""
         self.is_accepted: bool = taken.get("isAccepted", False)
-        """The provider has accepted an earlier call. Only look."""
+        """The provider has accepted an earlier call. Check for its result, and do not call again."""
         self.has_waited: bool = taken.get("hasWaited", False)
-        """The provider did not have the thing before, and the time until it shows has passed since."""
+        """The last check did not find the resource at the provider, and the visibility delay has passed since."""
 
 
 class Task(Attempt):
     """
-    A task that this program has taken. Inside `with task:` its lease is renewed. An exception ends the attempt with an
-    error; without one, and without `finish`, the task is done with the result None.
+    A task that this worker has taken. Inside `with task:`, heartbeats renew its lease. An exception fails the attempt.
+    If the block ends without an exception or a call of `finish`, the task is done with the result None.
     """
 
     def __init__(self, http: Http, space: str, taken: Mapping[str, Any]) -> None:
         super().__init__(taken)
         self._http = http
         self._space = space
-        self._left = threading.Event()
+        self._exited = threading.Event()
         self.is_over = False
-        """The attempt has ended, or another worker has the task. Stop working then."""
+        """The attempt has ended, or another worker has taken over the task. The worker should stop."""
         self.on_lost: Callable[[], object] = lambda: None
-        """Called from another thread when another worker has the task."""
+        """Called from another thread when another worker has taken over the task."""
 
     def note(self, note: JSON) -> None:
         """Leaves a note for the next worker, should this one die."""
-        self._ask("keep", note=note)
+        self._post("heartbeat", note=note)
 
     def write(self, operations: Sequence[Mapping[str, Any]]) -> None:
-        """Writes in one transaction, unless another worker has the task: then it fails with `stale_fence`."""
-        self._ask("write", operations=list(operations), request=uuid4().hex)
+        """Writes in one transaction, which fails with `stale_fence` if another worker has taken over the task."""
+        self._post("write", operations=list(operations), request=uuid4().hex)
 
     def finish(
         self, result: JSON = None, *, receipt: str | None = None, operations: Sequence[Mapping[str, Any]] = ()
     ) -> None:
-        """The task is done. An effect has a receipt: the name that the provider gave to the thing."""
-        self._end(result=result, **given(receipt=receipt, operations=list(operations) or None))
+        """Completes the task. For an effect, `receipt` is the provider's id for the created resource."""
+        self._end(result=result, **omit_none(receipt=receipt, operations=list(operations) or None))
 
     def found(self, result: JSON = None, *, receipt: str | None = None) -> None:
-        """Like `finish`, for a thing that the provider had already, from an earlier attempt."""
-        self._end(result=result, isFound=True, **given(receipt=receipt))
+        """Like `finish`, for a resource that an earlier attempt had already created at the provider."""
+        self._end(result=result, isFound=True, **omit_none(receipt=receipt))
 
     def fail(self, error: BaseException) -> None:
-        """Ends the attempt. Of an effect, only `NotDone` proves that nothing happened."""
-        says = str(error) or type(error).__name__
+        """Ends the attempt with an error. For an effect, only `RejectedError` proves that nothing happened."""
+        message = str(error) or type(error).__name__
         if isinstance(error, Later):
-            has_looked = error.has_looked or None
-            self._end(laterMs=error.ms, **given(behind=error.behind, hasLooked=has_looked, settings=error.settings))
+            was_not_found = error.was_not_found or None
+            fields = omit_none(blockedBy=error.blocked_by, wasNotFound=was_not_found, settings=error.settings)
+            self._end(laterMs=error.ms, **fields)
         elif isinstance(error, Unknown):
-            self._end(error=says, isUnknown=True)
-        elif isinstance(error, NotDone):
-            self._end(error=says, isNotDone=True, **given(isForGood=error.for_good or None))
+            self._end(error=message, isUnknown=True)
+        elif isinstance(error, RejectedError):
+            self._end(error=message, isRejected=True, **omit_none(isNonRetryable=error.non_retryable or None))
         elif isinstance(error, SkeinError) and error.code == "budget_exceeded" and "effect" not in self.settings:
             # The task is not at fault, so it waits without using up an attempt.
-            self._end(error=says, laterMs=EMPTY_BUDGET_MS)
+            self._end(error=message, laterMs=EMPTY_BUDGET_MS)
         else:
-            self._end(error=says)
+            self._end(error=message)
 
     def __enter__(self) -> Task:
         threading.Thread(target=self._renew, name=f"lease of {self.id}", daemon=True).start()
@@ -141,34 +142,34 @@ class Task(Attempt):
             if not self.is_over:
                 self.finish() if error is None else self.fail(error)
         finally:
-            self._left.set()
+            self._exited.set()
 
     def _renew(self) -> None:
-        while not self._left.wait(self.lease_ms / 3000):
+        while not self._exited.wait(self.lease_ms / 3000):
             try:
-                self._ask("keep")
+                self._post("heartbeat")
             except (SkeinError, ConnectionError) as failure:
                 log.warning("%s: the lease was not renewed: %s", self.id, failure)
                 if self.is_over:
                     return
 
     def _end(self, **outcome: Any) -> None:
-        self._ask("finish", **outcome)
+        self._post("finish", **outcome)
         self.is_over = True
 
-    def _ask(self, what: str, **body: Any) -> None:
-        asked = {"task": self.id, "attempt": self.attempt, **body}
+    def _post(self, operation: str, **body: Any) -> None:
+        request = {"task": self.id, "attempt": self.attempt, **body}
         try:
-            self._http.post(path("tasks", self._space, what), asked)
-        except SkeinError as refusal:
-            if refusal.code == "stale_fence" and not self.is_over:
+            self._http.post(path("tasks", self._space, operation), request)
+        except SkeinError as error:
+            if error.code == "stale_fence" and not self.is_over:
                 self.is_over = True
                 self.on_lost()
             raise
 
 
 class Tasks:
-    """The tasks of a space."""
+    """The task queue of a space."""
 
     def __init__(self, http: Http, space: str) -> None:
         self._http = http
@@ -186,29 +187,29 @@ class Tasks:
         **more: JSON,
     ) -> None:
         """
-        Adds a task called `NAME/KEY`. Adding it again with the same input changes nothing. `effect` says what the
-        provider can do: `{"keyForMs": 86_400_000}`. `more` has other fields of docs/reference/http.md, such as
-        `approve=True`.
+        Adds a task with the id `NAME/KEY`. Adding it again with the same input has no effect. `effect` describes the
+        provider's capabilities: `{"idempotencyWindowMs": 86_400_000}`. `more` takes the other fields of
+        docs/reference/http.md, such as `approve=True`.
         """
-        fields = given(effect=effect, after=after, priority=priority, attempts=attempts)
+        fields = omit_none(effect=effect, after=after, priority=priority, attempts=attempts)
         body = {"task": task, "input": input, **fields, **more}
         self._http.post(path("tasks", self._space), body)
 
     def get(self, task: str, *, wait_ms: int = 0) -> dict[str, Any] | None:
-        """Returns a task, or None. With `wait_ms` it waits until the task is done, is dropped or asks."""
-        shown: dict[str, Any] | None
-        shown = self._http.find(path("tasks", self._space, task), {"waitMs": wait_ms}, wait_ms=wait_ms)
-        return shown
+        """Returns a task, or None. With `wait_ms`, waits until the task is done, cancelled or escalated."""
+        view: dict[str, Any] | None
+        view = self._http.find(path("tasks", self._space, task), {"waitMs": wait_ms}, wait_ms=wait_ms)
+        return view
 
     def list(self, *, name: str | None = None, state: str | None = None) -> Iterator[dict[str, Any]]:
-        """Yields tasks, for example those in the state `asking`."""
-        return self._http.pages(path("tasks", self._space), "tasks", given(name=name, state=state))
+        """Yields tasks, for example those in the state `escalated`."""
+        return self._http.pages(path("tasks", self._space), "tasks", omit_none(name=name, state=state))
 
-    def answer(self, task: str, answer: str, reason: str | None = None) -> None:
-        """Decides about a task that asks: `retry`, `drop`, or another option of its question."""
-        body = given(task=task, answer=answer, reason=reason)
-        # An answer is not repeated: by then, the task may ask something else.
-        self._http.ask(Request("POST", path("tasks", self._space, "answer"), body, is_repeatable=False))
+    def decide(self, task: str, choice: str, reason: str | None = None) -> None:
+        """Decides an escalated task: `retry`, `drop`, or another option of its escalation."""
+        body = omit_none(task=task, choice=choice, reason=reason)
+        # A decision is not retried, because the task may have been escalated for another reason by then.
+        self._http.execute(Request("POST", path("tasks", self._space, "decide"), body, is_retryable=False))
 
     def begin(self, task: str, input: JSON = None, *, lease_ms: int = 30_000, **more: JSON) -> Task | None:
         """Adds a task like `add`, and takes it. Returns None if that is not possible now."""
@@ -218,20 +219,20 @@ class Tasks:
 
     def ask(self, question: str, text: str, options: Sequence[str] = ()) -> str:
         """
-        Returns the answer of a person, for whom the question stands in the console. Call it in a task: until there is
-        an answer, it raises `Later`, so the task holds no worker, and is done again from the top after the answer. A
-        question has one text: another one is refused with `idempotency_conflict`.
+        Asks an operator a question, which appears in the console, and returns the answer. Call it within a task: until
+        there is an answer it raises `Later`, so the task occupies no worker and is replayed from the start afterwards.
+        Asking under the same id with a different text fails with `idempotency_conflict`.
         """
-        self.add(question, ask=given(question=text, options=list(options) or None))
-        shown = self.get(question) or {}
-        if shown.get("state") == "dropped":
-            raise NotDone(shown["says"], for_good=True)
-        if shown.get("state") != "done":
-            raise Later(0, behind=question)
-        return str(shown["result"])
+        self.add(question, ask=omit_none(question=text, options=list(options) or None))
+        view = self.get(question) or {}
+        if view.get("state") == "cancelled":
+            raise RejectedError(view["summary"], non_retryable=True)
+        if view.get("state") != "done":
+            raise Later(0, blocked_by=question)
+        return str(view["result"])
 
     def next(self, *names: str, wait_ms: int = 0, lease_ms: int = 30_000) -> Task | None:
-        """Takes the next task with one of these names. Returns None if there is none within the time."""
+        """Takes the next task with one of these names. Returns None if there is none within `wait_ms`."""
         body = {"names": names, "waitMs": wait_ms, "leaseMs": lease_ms, "request": uuid4().hex}
         taken = self._http.post(path("tasks", self._space, "next"), body, wait_ms=wait_ms).get("task")
         return taken and Task(self._http, self._space, taken)
@@ -242,22 +243,22 @@ class Tasks:
         do: Callable[[Task], JSON],
         *,
         find: Callable[[Task], object] | None = None,
-        find_after_ms: int = 5_000,
+        visibility_delay_ms: int = 5_000,
         effect: Mapping[str, Any] | None = None,
         lease_ms: int = 30_000,
         stop: Stop | None = None,
     ) -> None:
         """
-        Does tasks with this name, one after another, until `stop` is set. A task has the result that `do` returns,
-        unless `do` has called `task.finish`. Before an effect, `find` asks the provider, and calls `task.found` if the
-        thing is there. Things show there after `find_after_ms` at the latest. Without `find`, somebody has to decide if
-        an earlier attempt may have acted. `effect` holds, whatever was said when the task was added: for the task
-        `NAME:undo`, `{"keyForMs": 2**53 - 1}` says that a second call changes nothing.
+        Runs tasks with this name, one at a time, until `stop` is set. The result is what `do` returns, unless `do` has
+        called `task.finish`. Before an effect, `find` queries the provider and calls `task.found` if the resource
+        exists; a new resource must be visible after `visibility_delay_ms`. Without `find`, a task whose earlier attempt
+        may have taken effect is escalated. `effect` overrides the settings with which the task was added: for the task
+        `NAME:undo`, `{"idempotencyWindowMs": 2**53 - 1}` declares the call idempotent.
         """
         stop = stop or Stop()
         while not stop.is_set():
             try:
-                with stop.covers():
+                with stop.scope():
                     task = self.next(name, wait_ms=20_000, lease_ms=lease_ms)
             except Stopped:
                 return
@@ -273,7 +274,7 @@ class Tasks:
                 with task:
                     if effect is not None and task.settings.get("effect") != effect:
                         raise Later(0, settings={"effect": effect})
-                    attempt(task, do, find, find_after_ms)
+                    attempt(task, do, find, visibility_delay_ms)
             except (Later, CancelledError):
                 pass
             except Exception as failure:
@@ -281,14 +282,14 @@ class Tasks:
 
 
 def attempt(
-    task: Task, do: Callable[[Task], JSON], find: Callable[[Task], object] | None, find_after_ms: int
+    task: Task, do: Callable[[Task], JSON], find: Callable[[Task], object] | None, visibility_delay_ms: int
 ) -> None:
     if find is not None:
         find(task)
         if not task.is_over and (task.is_accepted or (task.is_doubtful and not task.has_waited)):
-            raise Later(find_after_ms, has_looked=True)
+            raise Later(visibility_delay_ms, was_not_found=True)
     elif task.is_doubtful or task.is_accepted:
-        raise Unknown("an earlier attempt may have acted, and this program cannot ask the provider")
+        raise Unknown("an earlier attempt may have taken effect, and this worker cannot query the provider")
     if not task.is_over:
         result = do(task)
         if not task.is_over:

@@ -1,6 +1,6 @@
 """
-Texts of any size in a space. A longer text is split into pieces: entries that are named by their digest and never
-change. So a text that only grew, such as a list of messages, shares all pieces but the last with the one before.
+Stores texts of any size in a space. A long text is split into pieces: immutable, content-addressed entries. A text that
+only grew, such as a list of messages, shares all pieces but the last with its previous version.
 `docs/internals/conversations.md` describes the keys.
 """
 
@@ -27,21 +27,21 @@ StoredText = str | list[str]
 """The text itself, or the digests of its pieces."""
 
 INLINE_CHARACTERS = 50_000
-"""Of texts that stand in one entry. Each takes at most four bytes, and `limits.valueBytes` holds 65,000 of those."""
+"""Maximum characters stored inline in one entry. `limits.valueBytes` holds 65,000 characters of four bytes."""
 FILE_CHARACTERS = 230_000
-"""Of a piece in base64, in which each takes one byte. Three of them fit into a transaction."""
+"""Size of a piece of a base64 file, at one byte per character. Three pieces fit in a transaction."""
 TRANSACTION_BYTES = 700_000
-"""Of the pieces in one transaction. With the entry that needs them, it stays below `limits.deltaBytes`."""
-PIECES_AT_ONCE = 250
-"""In one transaction. Each takes up to three of its `limits.transactOperations`."""
+"""Maximum bytes of pieces per transaction. With the entry that refers to them, it stays below `limits.deltaBytes`."""
+PIECES_PER_TRANSACTION = 250
+"""Maximum pieces per transaction. Each takes up to three of its `limits.transactOperations`."""
 UNUSED = "~unused-"
-"""Stands before a digest in the key that marks a piece for deletion."""
-REMEMBERED_CHARACTERS = 50_000_000
-"""Of pieces that this program need not read again. A guess."""
-DELETED_AT_ONCE = 500
-"""A guess."""
+"""Precedes the digest in the key that marks a piece for deletion."""
+CACHE_CHARACTERS = 50_000_000
+"""Capacity of this process's cache of pieces. Untuned."""
+DELETIONS_PER_TRANSACTION = 500
+"""Maximum deletions per transaction. Untuned."""
 NAME_CHARACTERS = 80
-"""Of an encoded name in a key. With five names, a key stays below `limits.keyBytes`."""
+"""Maximum length of an encoded name in a key. With five names, a key stays below `limits.keyBytes`."""
 MISSING = "~00000000000000"
 """The version of every entry that does not exist."""
 
@@ -49,7 +49,7 @@ MISSING = "~00000000000000"
 _file = re.compile(r" ([A-Za-z0-9+/]{65536,})")
 _lock = Lock()
 _recent: dict[str, str] = {}
-"""Pieces that were written or read last, by their digests. A piece never changes."""
+"""Recently written or read pieces, by digest. Pieces are immutable, so the cache is never stale."""
 
 
 def digest_of(text: str) -> str:
@@ -58,7 +58,7 @@ def digest_of(text: str) -> str:
 
 @lru_cache
 def path_of(*names: str) -> str:
-    """Joins names to a part of a key. A long name is replaced by its digest, which no other name can look like."""
+    """Joins names into a key path. A long name is replaced by `#` and its digest, which no encoded name can match."""
     encoded = [quote(name, safe="!~*'()") for name in names]
     parts = zip(names, encoded, strict=True)
     return "".join(f"{part if len(part) <= NAME_CHARACTERS else '#' + digest_of(name)}/" for name, part in parts)
@@ -68,12 +68,12 @@ def json_of(value: JSON) -> str:
     try:
         text = json.dumps(value, allow_nan=False, ensure_ascii=False, separators=(",", ":"))
     except (TypeError, ValueError) as error:
-        raise TypeError(f"Skein stores JSON, and this is none: {error}") from error
-    # Half of a character outside of the basic plane has no bytes of its own, only an escape.
-    return text if _is_whole(text) else json.dumps(value, separators=(",", ":"))
+        raise TypeError(f"Skein stores JSON, and this value is not JSON: {error}") from error
+    # A lone surrogate has no UTF-8 encoding, so it must be escaped.
+    return text if _is_well_formed(text) else json.dumps(value, separators=(",", ":"))
 
 
-def _is_whole(text: str) -> bool:
+def _is_well_formed(text: str) -> bool:
     try:
         return bool(text.encode()) or True
     except UnicodeEncodeError:
@@ -90,9 +90,9 @@ class Texts:
         """Digests of pieces that need not be written again."""
         self._pieces: dict[str, str] = {}
 
-    def add(self, text: str, most: int = INLINE_CHARACTERS) -> StoredText:
-        """Returns what to store in the place of the text. If it has more than `most` characters, it is split."""
-        if len(text) <= most:
+    def add(self, text: str, max_inline: int = INLINE_CHARACTERS) -> StoredText:
+        """Returns what to store in place of the text, which is split if it is longer than `max_inline`."""
+        if len(text) <= max_inline:
             return text
         pieces = _pieces_of(text)
         digests = [digest_of(piece) for piece in pieces]
@@ -108,19 +108,19 @@ class Texts:
         **options: Any,
     ) -> None:
         """
-        Writes the pieces, and at last the entries that need them. So a reader finds either the whole text or nothing.
-        Each transaction begins with the next operations of `checks`, which can make it fail.
+        Writes the pieces, then the entries that refer to them, so a reader finds either the whole text or nothing. Each
+        transaction starts with the next preconditions from `checks`.
         """
         batch: list[str] = []
         size = 0
         for digest, piece in self._pieces.items():
-            _remember(digest, piece)
+            _cache(digest, piece)
             size += len(piece.encode())
-            if size > TRANSACTION_BYTES or len(batch) == PIECES_AT_ONCE:
-                # If this did not wait for the disk, a node that restarts before the last transaction could lose it.
+            if size > TRANSACTION_BYTES or len(batch) == PIECES_PER_TRANSACTION:
+                # Wait for the disk, or a node that restarts before the last transaction could lose these pieces.
                 self._transact(next(checks), batch, (), {})
                 batch, size = [], len(piece.encode())
-                options = {}  # Meanwhile the program may have stopped, and nothing follows this write.
+                options = {}  # The graph may have stopped in the meantime, so no later write can be assumed.
             batch.append(digest)
         if batch or operations:
             self._transact(next(checks), batch, operations, options)
@@ -144,15 +144,15 @@ class Texts:
         marks = [{"key": self._prefix + UNUSED + digest, "op": "delete"} for digest in digests]
         unmarked = [{**mark, "ifMatch": MISSING} for mark in marks]
         deletions = [{"key": self._prefix + digest, "op": "delete"} for digest in digests]
-        anew = [*checks, *marks, *deletions, *pieces, *operations]
-        self._space.transact([*checks, *unmarked, *pieces, *operations], otherwise=anew, **options)
+        rewrite = [*checks, *marks, *deletions, *pieces, *operations]
+        self._space.transact([*checks, *unmarked, *pieces, *operations], otherwise=rewrite, **options)
 
 
 def _pieces_of(text: str) -> list[str]:
     """
-    Pieces grow with the square root of their distance from the start. A change at the end stores half a piece again and
-    the digests of all, and this makes the sum of both small for texts of any length. A file in base64 after a space has
-    the same pieces wherever it stands.
+    Splits a text into pieces whose size grows with the square root of their offset. An append rewrites half a piece on
+    average and the list of all digests, and this size keeps their sum small at any length. A base64 file that follows a
+    space splits into the same pieces wherever it occurs.
     """
     pieces: list[str] = []
     start = 0
@@ -178,24 +178,24 @@ def _piece(space: Space, prefix: str, digest: str) -> str:
     entry = space.get(prefix + digest)
     if entry is None:
         raise SkeinError(404, {"code": "not_found", "detail": f"{prefix}{digest} was deleted"})
-    _remember(digest, str(entry["value"]))
+    _cache(digest, str(entry["value"]))
     return str(entry["value"])
 
 
-def _remember(digest: str, piece: str) -> None:
+def _cache(digest: str, piece: str) -> None:
     with _lock:
         _recent[digest] = piece
         if len(_recent) % 100 == 0:
             size = sum(map(len, _recent.values()))
-            while size > REMEMBERED_CHARACTERS:
+            while size > CACHE_CHARACTERS:
                 size -= len(_recent.pop(next(iter(_recent))))
 
 
 def delete_keys(space: Space, keys: Iterable[str]) -> None:
     remaining = list(keys)
     while remaining:
-        some, remaining = remaining[:DELETED_AT_ONCE], remaining[DELETED_AT_ONCE:]
-        space.transact([{"key": key, "op": "delete"} for key in some])
+        batch, remaining = remaining[:DELETIONS_PER_TRANSACTION], remaining[DELETIONS_PER_TRANSACTION:]
+        space.transact([{"key": key, "op": "delete"} for key in batch])
 
 
 def delete_all(space: Space, *prefixes: str) -> None:

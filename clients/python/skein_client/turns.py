@@ -1,4 +1,4 @@
-"""What turns of all agent frameworks have in common."""
+"""Turn handling that the adapters of all agent frameworks share."""
 
 from __future__ import annotations
 
@@ -10,20 +10,20 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from .asynchronous import awaited
 from .http import JSON, SkeinError
-from .tasks import Attempt, Later, NotDone, Task
+from .tasks import Attempt, Later, RejectedError, Task
 from .texts import MISSING, digest_of, json_of
 
 if TYPE_CHECKING:
     from .client import Space
 
 IfBusy = Literal["wait", "refuse", "interrupt"]
-"""What a turn does while another one of its conversation is not over: it waits for it, is dropped, or drops it."""
+"""What a turn does while another turn of its conversation is unfinished: wait, be cancelled, or cancel the other."""
 Listener = Callable[[Any], object]
-"""Gets each event of a run, as the framework streams it. It may be async."""
+"""Receives each event of a run as the framework streams it. It may be async."""
 
 
 async def begin(space: Space, turn: Attempt, key: str, if_busy: IfBusy) -> None:
-    """Gives the conversation to this turn until it is over, also while it waits for a person."""
+    """Locks the conversation for this turn until the turn finishes, including while it waits for an operator."""
     current = asyncio.current_task()
     if isinstance(turn, Task) and current is not None:
         turn.on_lost = partial(asyncio.get_running_loop().call_soon_threadsafe, current.cancel)
@@ -37,42 +37,42 @@ def _take(space: Space, turn: Attempt, key: str, if_busy: IfBusy) -> None:
         if holder == turn.id:
             return
         other = (holder and space.tasks.get(holder)) or {"state": "done"}
-        if other["state"] not in ("done", "dropped"):
+        if other["state"] not in ("done", "cancelled"):
             if if_busy == "wait":
-                raise Later(0, behind=holder)
+                raise Later(0, blocked_by=holder)
             if if_busy == "refuse":
-                raise NotDone(f"{holder} of this conversation is not over", for_good=True)
-            space.tasks.answer(holder, "drop", f"{turn.id} interrupts it")
+                raise RejectedError(f"{holder} of this conversation is not over", non_retryable=True)
+            space.tasks.decide(holder, "drop", f"{turn.id} interrupts it")
             for question in other.get("after", ()):
-                if (space.tasks.get(question) or {}).get("state") == "asking":
-                    space.tasks.answer(question, "drop")
+                if (space.tasks.get(question) or {}).get("state") == "escalated":
+                    space.tasks.decide(question, "drop")
             if other["state"] == "running":
-                # Its worker hears of it when it renews the lease.
+                # The other worker learns of the cancellation at its next heartbeat.
                 raise Later(turn.lease_ms // 3)
         try:
             operation = {"type": "register", "op": "set", "value": turn.id}
             space.write(key, operation, if_match=entry["version"] if entry else MISSING, wait="none")
             return
-        except SkeinError as refusal:
-            if refusal.code != "version_mismatch":
+        except SkeinError as error:
+            if error.code != "version_mismatch":
                 raise
 
 
-async def tell(listener: Listener | None, event: object) -> None:
+async def notify(listener: Listener | None, event: object) -> None:
     answer = listener and listener(event)
     if isawaitable(answer):
         await answer
 
 
-def ask(space: Space, turn: Attempt, place: JSON, question: str, *options: str) -> str:
+def ask(space: Space, turn: Attempt, position: JSON, question: str, *options: str) -> str:
     """
-    Asks a person. The answer belongs to this question at this place of this turn: models repeat the ids of their
-    calls, and also make the same call twice.
+    Asks an operator. The answer is bound to the turn, the position within it and the text of the question, because
+    models reuse call ids and also repeat identical calls.
     """
-    name = digest_of(json_of([turn.id, place, question]))
+    name = digest_of(json_of([turn.id, position, question]))
     return space.tasks.ask(f"question/{name[:32]}", question, options)
 
 
-async def may_call(space: Space, turn: Attempt, place: JSON, tool: str, arguments: str) -> bool:
-    """Returns whether a person agrees to the call of a tool."""
-    return await awaited(ask)(space, turn, place, f"{tool}({arguments})?", "yes", "no") == "yes"
+async def may_call(space: Space, turn: Attempt, position: JSON, tool: str, arguments: str) -> bool:
+    """Returns whether an operator approves a tool call."""
+    return await awaited(ask)(space, turn, position, f"{tool}({arguments})?", "yes", "no") == "yes"

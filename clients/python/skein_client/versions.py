@@ -1,28 +1,28 @@
-"""The versions of other packages that this one works with. They stand in its own metadata, as its extras."""
+"""Checks framework versions against the supported ranges, which are the extras in this package's metadata."""
 
 import re
 from importlib.metadata import PackageNotFoundError, requires, version
 
 
 def check_framework(extra: str) -> None:
-    """Fails with a sentence if a framework is missing, or if this package was not tested with its version."""
+    """Raises `ImportError` if the framework is missing, or its version is outside the supported range."""
     try:
         requirements = requires("skein-client") or []
     except PackageNotFoundError:
-        return  # This is a checkout.
+        return  # Running from a checkout.
     for requirement in requirements:
         match = re.fullmatch(r"(\S+)>=([\d.]+),<([\d.]+); extra == \"(.+)\"", requirement)
         if match is None or match[4] != extra:
             continue
-        name, least, end = match[1], match[2], match[3]
+        name, minimum, end = match[1], match[2], match[3]
         advice = f"Run: pip install 'skein-client[{extra}]'"
         try:
             installed = version(name)
         except PackageNotFoundError:
             raise ImportError(f"{name} is not installed. {advice}") from None
-        if not _numbers(least) <= _numbers(installed) < _numbers(end):
+        if not _numbers(minimum) <= _numbers(installed) < _numbers(end):
             raise ImportError(
-                f"{name} {installed} is installed, and skein-client needs {least} or newer, below {end}. {advice}"
+                f"{name} {installed} is installed, and skein-client needs {minimum} or newer, below {end}. {advice}"
             )
 
 

@@ -10,7 +10,7 @@ import unittest
 import warnings
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
-from skein_client import NotDone, SkeinError, Stop, Stopped, Unknown, connect, connect_async
+from skein_client import RejectedError, SkeinError, Stop, Stopped, Unknown, connect, connect_async
 
 client = connect(agent="agent-py")
 space = client.space("fleet")
@@ -24,13 +24,13 @@ class Entries(unittest.TestCase):
         space.transact([{"key": "t/2", "type": "record", "op": "set", "fields": {"status": "done"}}])
         self.assertEqual([entry["key"] for entry in space.list("t/", where={"status": "todo", "size": 1})], ["t/1"])
         self.assertEqual([change["reason"] for change in space.history("t/1")], ["für Ada"])
-        with self.assertRaises(SkeinError) as refused:
+        with self.assertRaises(SkeinError) as rejected:
             space.write("t/1", {"type": "counter", "op": "incr", "by": 1})
-        self.assertEqual((refused.exception.code, refused.exception.status), ("type_mismatch", 409))
+        self.assertEqual((rejected.exception.code, rejected.exception.status), ("type_mismatch", 409))
         space.set("t/1", {"status": "doing"})
-        with self.assertRaises(SkeinError) as refused:
+        with self.assertRaises(SkeinError) as rejected:
             space.delete("t/1", if_match=first["version"])
-        self.assertEqual(refused.exception.code, "version_mismatch")
+        self.assertEqual(rejected.exception.code, "version_mismatch")
         space.delete("t/1")
         self.assertIsNone(space.get("t/1"))
 
@@ -50,7 +50,7 @@ class Entries(unittest.TestCase):
             self.assertEqual([other["agent"] for other in mine.get(key)["concurrent"]], ["other"], key)
         self.assertEqual(mine.get("d")["value"], {"status": "done"})
 
-    def test_a_repeated_write_is_done_once(self) -> None:
+    def test_a_retried_write_is_applied_once(self) -> None:
         for _ in range(2):
             written = space.write("runs", {"type": "counter", "op": "incr", "by": 1}, idempotency_key="run-1")
         self.assertTrue(written["replayed"])
@@ -67,22 +67,22 @@ class Entries(unittest.TestCase):
         memory.set("customers/bob", "profile", {"language": "en"})
         [best] = memory.search("how do we write letters?", about="customers", limit=1)
         self.assertEqual((best["value"], best["by"]), ({"text": "prefers letters"}, "agent-py"))
-        self.assertEqual([one["value"] for one in memory.list("customers", key="profile")], [{"language": "en"}])
+        self.assertEqual([item["value"] for item in memory.list("customers", key="profile")], [{"language": "en"}])
         self.assertTrue(memory.remove(best["id"], reason="he asked us to"))
         self.assertEqual(len(list(memory.list("customers"))), 1)
         facts = [{"about": f"orders/{at}", "text": "is paid"} for at in range(1_000)]
-        self.assertEqual(sum(one["isNew"] for one in memory.add_all(facts)), 1_000)
+        self.assertEqual(sum(item["isNew"] for item in memory.add_all(facts)), 1_000)
 
-    def test_a_call_ends_when_it_is_stopped_or_nobody_answers(self) -> None:
+    def test_a_call_fails_when_it_is_stopped_or_the_node_is_unreachable(self) -> None:
         stop = Stop()
         threading.Timer(0.2, stop.set).start()
-        with self.assertRaises(Stopped), stop.covers():
+        with self.assertRaises(Stopped), stop.scope():
             space.tasks.next("nothing", wait_ms=20_000)
         with self.assertRaises(ConnectionError):
             connect("http://127.0.0.1:1", retry_ms=0).status()
 
     @unittest.skipUnless(hasattr(os, "fork"), "Windows has no fork")
-    def test_a_forked_process_has_threads_and_connections_of_its_own(self) -> None:
+    def test_a_forked_process_has_its_own_threads_and_connections(self) -> None:
         forked = connect_async()
         asyncio.run(forked.status())
         with warnings.catch_warnings():
@@ -104,18 +104,18 @@ class Entries(unittest.TestCase):
         reserved = tokens.reserve(50, ttl_ms=60_000)
         tokens.settle(reserved, 30)
         tokens.refund(tokens.reserve(20))
-        for refused, code in (
+        for rejected, code in (
             (lambda: tokens.spend(61, wait_ms=60_000), "budget_exceeded"),
             (lambda: tokens.refund(reserved), "unknown_reservation"),
         ):
-            with self.assertRaises(SkeinError) as refusal:
-                refused()
-            self.assertEqual(refusal.exception.code, code)
+            with self.assertRaises(SkeinError) as rejection:
+                rejected()
+            self.assertEqual(rejection.exception.code, code)
         self.assertEqual(tokens.get()["available"], 60)
 
 
 class Watching(unittest.TestCase):
-    def test_a_watch_with_values_has_those_of_documents_too(self) -> None:
+    def test_a_watch_with_values_includes_the_values_of_documents(self) -> None:
         space.set("w/0", {})
         with_token = space.watch("w/")
         threading.Timer(0.3, space.set, ["w/1", {"size": 1}]).start()
@@ -129,21 +129,21 @@ class Watching(unittest.TestCase):
         space.set("w/1", {"size": 2})
         self.assertEqual(next(events)["value"], {"size": 2})
 
-    def test_an_older_node_needs_no_options(self) -> None:
+    def test_a_watch_emulates_options_that_an_older_node_rejects(self) -> None:
         def event(token, **data) -> str:
             return f"id: {token}\nevent: change\ndata: {json.dumps({'kind': 'change', 'deleted': False, **data})}\n\n"
 
         class Node(BaseHTTPRequestHandler):
             def do_GET(self) -> None:
                 is_watch = self.path.startswith("/v1/watch?")
-                is_refused = "values" in self.path or "remote" in self.path
-                self.send_response(400 if is_refused else 200)
+                is_rejected = "values" in self.path or "remote" in self.path
+                self.send_response(400 if is_rejected else 200)
                 self.end_headers()
-                refusal = {"code": "invalid_argument", "details": {"argument": "values"}}
+                rejection = {"code": "invalid_argument", "details": {"argument": "values"}}
                 events = event("t1", key="a", local=True) + event("t2", key="b", local=False)
                 end = "event: end\ndata: {\"kind\": \"end\", \"reason\": \"over\"}\n\n"
-                answer = json.dumps(refusal if is_refused else {"value": "read"})
-                self.wfile.write((events + end if is_watch and not is_refused else answer).encode())
+                response = json.dumps(rejection if is_rejected else {"value": "read"})
+                self.wfile.write((events + end if is_watch and not is_rejected else response).encode())
 
             def log_message(self, *_) -> None:
                 pass
@@ -155,11 +155,11 @@ class Watching(unittest.TestCase):
             server.shutdown()
         self.assertEqual(seen, [("b", "read")])
 
-    def test_a_watch_continues_after_the_last_event(self) -> None:
+    def test_a_watch_resumes_after_the_last_event(self) -> None:
         def event(token, name, **data) -> str:
             return f"id: {token}\nevent: {name}\ndata: {json.dumps({'kind': name, **data})}\n\n"
 
-        answers = {
+        responses = {
             None: ": open\n\nid: t1\n\n",
             "t1": event("t2", "change", key="a") + event("t3", "gap", cause="slow") + event("t9", "change", key="late"),
             "t3": event("t4", "gap", cause="pruned") + "event: end\ndata: {\"reason\": \"closing\"}\n\n",
@@ -170,7 +170,7 @@ class Watching(unittest.TestCase):
             def do_GET(self) -> None:
                 self.send_response(200)
                 self.end_headers()
-                self.wfile.write(answers[self.headers["last-event-id"]].encode())
+                self.wfile.write(responses[self.headers["last-event-id"]].encode())
 
             def log_message(self, *_) -> None:
                 pass
@@ -200,16 +200,16 @@ class Work(unittest.TestCase):
 
         space.tasks.add("review/40", {"pr": 40})
         space.tasks.add("review/40", {"pr": 40})
-        with self.assertRaises(SkeinError) as refused:
+        with self.assertRaises(SkeinError) as rejected:
             space.tasks.add("review/40", {"pr": 41})
-        self.assertEqual(refused.exception.code, "idempotency_conflict")
+        self.assertEqual(rejected.exception.code, "idempotency_conflict")
         self.work("review", review, lease_ms=1_000)
         self.work("review", review, lease_ms=1_000)
         self.assertEqual(space.tasks.get("review/40", wait_ms=10_000)["result"], {"pr": 40, "fence": 1})
         self.assertEqual(space.get("pr/40")["value"], {"state": "approved"})
         self.assertEqual([task["id"] for task in space.tasks.list(name="review", state="done")], ["review/40"])
 
-    def test_an_effect_has_one_key_until_it_is_certain_that_nothing_happened(self) -> None:
+    def test_an_effect_keeps_its_key_until_it_is_certain_that_nothing_happened(self) -> None:
         keys = []
 
         def refund(task):
@@ -220,23 +220,23 @@ class Work(unittest.TestCase):
                 order = {"key": "order/9", "type": "record", "op": "set", "fields": {"state": "refunded"}}
                 task.finish({"paid": 9}, receipt="re_1", operations=[order])
 
-        space.tasks.add("refund/9", 9, effect={"keyForMs": 86_400_000})
+        space.tasks.add("refund/9", 9, effect={"idempotencyWindowMs": 86_400_000})
         self.work("refund", refund)
         self.assertEqual(space.tasks.get("refund/9", wait_ms=10_000)["receipt"], "re_1")
         self.assertEqual(keys[0], keys[1])
         self.assertEqual(space.get("order/9")["value"], {"state": "refunded"})
 
-    def test_a_doubtful_effect_is_not_repeated_blindly(self) -> None:
+    def test_an_in_doubt_effect_is_not_retried_blindly(self) -> None:
         calls = []
         space.tasks.add("mail/1", "ada", effect={})
         self.assertFalse(space.tasks.next("mail", lease_ms=100).is_doubtful)  # and this worker dies
         self.work("mail", calls.append)
-        self.assertEqual(space.tasks.get("mail/1", wait_ms=10_000)["question"]["why"], "unknown")
-        [conflict] = [one for one in client.conflicts.list("fleet") if one["keys"] == ["task/mail/1"]]
+        self.assertEqual(space.tasks.get("mail/1", wait_ms=10_000)["escalation"]["reason"], "unknown")
+        [conflict] = [item for item in client.conflicts.list("fleet") if item["keys"] == ["task/mail/1"]]
         choice = {"kind": "write", "value": "done mail-7"}
-        with self.assertRaises(SkeinError) as refused:
+        with self.assertRaises(SkeinError) as rejected:
             client.conflicts.resolve({**conflict, "revision": "old"}, choice)
-        self.assertEqual(refused.exception.code, "conflict_changed")
+        self.assertEqual(rejected.exception.code, "conflict_changed")
         client.conflicts.resolve(client.conflicts.get(conflict["id"]), choice, "ada has it")
         self.assertEqual(space.tasks.get("mail/1")["receipt"], "mail-7")
         self.assertEqual(calls, [])
@@ -250,29 +250,29 @@ class Work(unittest.TestCase):
         self.assertEqual(client.conflicts.report("fleet", keys, "again")["id"], conflict["id"])
         client.conflicts.resolve(conflict, {"kind": "keep-both"})
 
-    def test_a_provider_that_can_be_asked_is_asked_first(self) -> None:
+    def test_the_provider_is_queried_before_an_effect_is_retried(self) -> None:
         calls = []
-        space.tasks.add("vm/1", "a", effect={"findAfterMs": 0})
-        space.tasks.next("vm", lease_ms=100)  # It made the machine, and died.
+        space.tasks.add("vm/1", "a", effect={"visibilityDelayMs": 0})
+        space.tasks.next("vm", lease_ms=100)  # This worker creates the machine, and dies.
         self.work("vm", calls.append, find=lambda task: task.found("a", receipt="vm-1"))
         self.assertEqual(space.tasks.get("vm/1", wait_ms=10_000)["receipt"], "vm-1")
         self.assertEqual(calls, [])
 
-    def test_the_ends_of_an_attempt(self) -> None:
-        for error, why in ((NotDone("refused"), "spent"), (Unknown("lost"), "unknown")):
-            space.tasks.add(f"end/{why}", why, effect={}, attempts=1)
+    def test_the_outcomes_of_an_attempt(self) -> None:
+        for error, reason in ((RejectedError("refused"), "attempts_exhausted"), (Unknown("lost"), "unknown")):
+            space.tasks.add(f"end/{reason}", reason, effect={}, attempts=1)
             with self.assertRaises(type(error)), space.tasks.next("end"):
                 raise error
-            self.assertEqual(space.tasks.get(f"end/{why}")["question"]["why"], why)
-            space.tasks.answer(f"end/{why}", "drop", "a test")
-            self.assertEqual(space.tasks.get(f"end/{why}")["state"], "dropped")
-        space.tasks.add("end/refused", 1, effect={"keyForMs": 86_400_000})
-        with self.assertRaises(NotDone), space.tasks.next("end"):
-            raise NotDone("the card is closed", for_good=True)
-        shown = space.tasks.get("end/refused")
-        self.assertEqual((shown["state"], "the card is closed" in shown["says"]), ("dropped", True))
+            self.assertEqual(space.tasks.get(f"end/{reason}")["escalation"]["reason"], reason)
+            space.tasks.decide(f"end/{reason}", "drop", "a test")
+            self.assertEqual(space.tasks.get(f"end/{reason}")["state"], "cancelled")
+        space.tasks.add("end/refused", 1, effect={"idempotencyWindowMs": 86_400_000})
+        with self.assertRaises(RejectedError), space.tasks.next("end"):
+            raise RejectedError("the card is closed", non_retryable=True)
+        view = space.tasks.get("end/refused")
+        self.assertEqual((view["state"], "the card is closed" in view["summary"]), ("cancelled", True))
 
-    def test_a_program_says_what_its_provider_can_do(self) -> None:
+    def test_a_worker_declares_the_capabilities_of_its_provider(self) -> None:
         calls = []
 
         def remove(task):
@@ -281,7 +281,7 @@ class Work(unittest.TestCase):
                 raise OSError("the connection was lost")
 
         space.tasks.add("remove/1", "a", effect={})
-        self.work("remove", remove, effect={"keyForMs": 2**53 - 1})
+        self.work("remove", remove, effect={"idempotencyWindowMs": 2**53 - 1})
         self.assertEqual(space.tasks.get("remove/1", wait_ms=10_000)["state"], "done")
         self.assertEqual(calls, ["a", "a"])
 
@@ -303,7 +303,7 @@ class Asynchronous(unittest.IsolatedAsyncioTestCase):
         with self.assertRaises(asyncio.CancelledError):
             await working
 
-    async def test_a_cancelled_worker_gives_its_task_back(self) -> None:
+    async def test_a_cancelled_worker_releases_its_task(self) -> None:
         fleet = connect_async(agent="agent-async").space("fleet")
         begun = asyncio.Event()
 
@@ -325,7 +325,7 @@ class Asynchronous(unittest.IsolatedAsyncioTestCase):
 
         async def sleep(task):
             try:
-                await fleet.tasks.answer(task.id, "drop")
+                await fleet.tasks.decide(task.id, "drop")
                 await asyncio.sleep(60)
             except asyncio.CancelledError:
                 await ends.put(task.id)
@@ -342,7 +342,7 @@ class Asynchronous(unittest.IsolatedAsyncioTestCase):
         fleet = connect_async(agent="agent-async").space("fleet")
 
         async def never(task):
-            self.fail("nobody works here any more")
+            self.fail("a cancelled worker was given a task")
 
         working = asyncio.create_task(fleet.tasks.work("late", never))
         await asyncio.sleep(0.3)

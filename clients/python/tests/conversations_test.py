@@ -14,7 +14,7 @@ from uuid import uuid4
 from skein_client import SkeinError, connect
 from skein_client.group_commit import GroupCommit
 from skein_client.log import Log, logs
-from skein_client.snapshots import Place, Snapshots
+from skein_client.snapshots import CheckpointRef, Snapshots
 from skein_client.texts import path_of
 
 examples = json.loads((Path(__file__).parents[3] / "docs/internals/conversations.json").read_text())
@@ -49,7 +49,7 @@ class Logs(unittest.TestCase):
             items = [item for call in example["appended"] for item in call["items"]]
             self.assertEqual(Log(read, *example["names"]).last(), items)
 
-    def test_the_last_items_come_in_their_order(self) -> None:
+    def test_the_last_items_are_returned_in_append_order(self) -> None:
         self.assertEqual((self.log.last(), self.log.pop()), ([], None))
         for at in range(5):
             self.log.append([{"n": at}, {"n": at + 0.5}])
@@ -57,13 +57,13 @@ class Logs(unittest.TestCase):
         self.assertEqual([item["n"] for item in self.log.last(3)], [3.5, 4, 4.5])
         self.assertEqual((len(self.log.last()), self.log.last(0)), (10, []))
 
-    def test_an_answer_follows_its_question_although_its_clock_is_late(self) -> None:
+    def test_an_answer_follows_its_question_despite_clock_skew(self) -> None:
         self.log.append(["question"])
         with patch("time.time_ns", lambda: 0):
             Log(self.space, "order/9").append(["answer"])
         self.assertEqual(self.log.last(), ["question", "answer"])
 
-    def test_a_log_belongs_to_the_framework_that_began_it(self) -> None:
+    def test_a_log_belongs_to_the_framework_that_created_it(self) -> None:
         mine, other = (Log(self.space, "ada", framework=name) for name in ("openai-agents", "pydantic-ai"))
         mine.append(["a", "b"])
         mine.pop()
@@ -81,7 +81,7 @@ class Logs(unittest.TestCase):
         self.assertFalse(Log(self.space, "order/9").append(["a"], once="turn 1"))
         self.assertEqual(self.log.last(), ["a", "b"])
 
-    def test_two_writers_at_once_lose_nothing_and_leave_a_fork(self) -> None:
+    def test_two_concurrent_writers_lose_nothing_and_leave_a_fork(self) -> None:
         self.log.append(["question"])
         other = Log(self.space, "order/9")
         other.last()
@@ -116,7 +116,7 @@ class Logs(unittest.TestCase):
                 self.log.append([wrong])
         self.assertEqual(len(self.log.last()), 4)
 
-    def test_a_log_is_deleted_with_those_below_it(self) -> None:
+    def test_a_log_is_deleted_with_its_nested_logs(self) -> None:
         for names in (["a"], ["a", "b"], ["a", "x" * 100], ["ab"]):
             Log(self.space, *names).append([1], once="x")
         self.assertEqual(set(logs(self.space, "a")), {("a",), ("a", "b"), ("a", "x" * 100)})
@@ -126,16 +126,16 @@ class Logs(unittest.TestCase):
 
 
 class States(unittest.TestCase):
-    """Snapshots are numbered here. Longer values are shared."""
+    """Snapshot ids are small numbers in these tests. Long values are shared between snapshots."""
 
     def setUp(self) -> None:
         self.space = new_space()
         self.snapshots = Snapshots(self.space)
 
     def put(self, id, parent=None, changed=("text",), snapshots=None, namespace="", **values) -> None:
-        place = Place("t/1", namespace, id)
+        ref = CheckpointRef("t/1", namespace, id)
         dumps = {name: lambda value=value: ("json", json.dumps(value)) for name, value in values.items()}
-        (snapshots or self.snapshots).put(place, parent, {"id": id}, dumps, changed)
+        (snapshots or self.snapshots).put(ref, parent, {"id": id}, dumps, changed)
 
     def values(self, id=None):
         found = self.snapshots.get("t/1", "", id)
@@ -148,7 +148,7 @@ class States(unittest.TestCase):
             self.assertEqual(self.values(id), values)
         self.assertEqual(entries_of(self.space, ""), example["entries"])
 
-    def test_the_end_of_a_text_that_grew_is_stored(self) -> None:
+    def test_only_the_tail_of_a_text_that_grew_is_stored(self) -> None:
         self.assertIsNone(self.values())
         text = "".join(f"{at} " for at in range(20_000))
         self.put("1", text=text, other=text)
@@ -165,10 +165,10 @@ class States(unittest.TestCase):
         self.put("2", "1", text="b")
         self.put("3", "1", snapshots=other, text="c")
         self.put("4", "2", (), text="")
-        self.assertEqual([head.place.id for head in self.snapshots.heads("t/1")], ["4", "3"])
+        self.assertEqual([head.ref.id for head in self.snapshots.heads("t/1")], ["4", "3"])
         self.assertEqual((self.values("3")["text"], self.values("4")["text"]), ("c", "b"))
 
-    def test_a_thread_that_is_deleted_meanwhile_goes_on_with_all_values(self) -> None:
+    def test_a_thread_that_is_deleted_concurrently_continues_with_all_values(self) -> None:
         text = "x" * 10_000
         self.put("1", text=text)
         Snapshots(self.space).delete("t/1")
@@ -176,35 +176,36 @@ class States(unittest.TestCase):
         self.put("2", "1", (), text=text)
         self.assertEqual(self.values(), {"text": text})
 
-    def test_ordinary_results_stay_and_special_ones_are_replaced(self) -> None:
-        place = Place("t/1", "", "1")
+    def test_ordinary_results_are_kept_and_special_ones_are_replaced(self) -> None:
+        ref = CheckpointRef("t/1", "", "1")
         for value in ("a", "b"):
-            self.snapshots.add_results(place, "task", "", [(0, "x", ("json", value)), (-3, "stop", ("json", value))])
-        self.snapshots.add_results(place, "task", "", [(at, "x", ("json", "c")) for at in range(2)])
-        self.snapshots.add_results(place, "other", "", [(0, "x", ("json", "d" * 60_000))])
-        found = [(result.task, result.number, result.value[1][:1]) for result in self.snapshots.results(place)]
+            self.snapshots.add_results(ref, "task", "", [(0, "x", ("json", value)), (-3, "stop", ("json", value))])
+        self.snapshots.add_results(ref, "task", "", [(at, "x", ("json", "c")) for at in range(2)])
+        self.snapshots.add_results(ref, "other", "", [(0, "x", ("json", "d" * 60_000))])
+        found = [(result.task, result.number, result.value[1][:1]) for result in self.snapshots.results(ref)]
         self.assertEqual(found, [("other", 0, "d"), ("task", -3, "b"), ("task", 0, "a"), ("task", 1, "c")])
 
     def test_old_snapshots_are_pruned_with_what_only_they_needed(self) -> None:
         shared = "s" * 10_000
         for at in range(1, 7):
             self.put(f"{at}", f"{at - 1}" if at > 1 else None, text=f"{at}" * 10_000, shared=shared)
-            self.snapshots.add_results(Place("t/1", "", f"{at}"), "task", "", [(0, "x", ("json", f"{at}" * 60_000))])
+            ref = CheckpointRef("t/1", "", f"{at}")
+            self.snapshots.add_results(ref, "task", "", [(0, "x", ("json", f"{at}" * 60_000))])
         self.put("15", namespace="step:1", text="over")
         self.put("65", namespace="step:6", text="runs")
         self.snapshots.prune("t/1", 3)
         self.snapshots.prune("t/1", 2)
-        self.assertEqual([one.place.id for one in self.snapshots.list("t/1")], ["6", "5", "65"])
+        self.assertEqual([item.ref.id for item in self.snapshots.list("t/1")], ["6", "5", "65"])
         self.assertEqual(self.values("5"), {"text": "5" * 10_000, "shared": shared})
-        self.assertEqual(len(self.snapshots.results(Place("t/1", "", "6"))), 1)
+        self.assertEqual(len(self.snapshots.results(CheckpointRef("t/1", "", "6"))), 1)
         held = "".join(map(str, entries_of(self.space, "").values()))
         self.assertFalse(any(f"{at}" * 1_000 in held for at in range(1, 4)))
-        self.snapshots.prune("t/1", 1, lambda one: ["whole"] if one.place.id == "6" else [])
-        self.assertEqual([one.place.id for one in self.snapshots.list("t/1", "")], ["6", "5"])
+        self.snapshots.prune("t/1", 1, lambda item: ["whole"] if item.ref.id == "6" else [])
+        self.assertEqual([item.ref.id for item in self.snapshots.list("t/1", "")], ["6", "5"])
 
     def test_a_snapshot_that_lacks_pieces_fails_until_it_is_pruned(self) -> None:
         self.put("1", text="a")
-        self.snapshots.put(Place("t/1", "", "2"), "1", {"long": "x" * 60_000}, {}, ())
+        self.snapshots.put(CheckpointRef("t/1", "", "2"), "1", {"long": "x" * 60_000}, {}, ())
         for key in entries_of(self.space, "parts/"):
             if "~" not in key:
                 self.space.delete(key)
@@ -215,9 +216,9 @@ class States(unittest.TestCase):
             self.assertEqual(raised.exception.details["parent"], "1")
             self.put("3", "1", text="b")
             self.snapshots.prune("t/1", 1)
-            self.assertEqual([snapshot.place.id for snapshot in self.snapshots.list("t/1")], ["3"])
+            self.assertEqual([snapshot.ref.id for snapshot in self.snapshots.list("t/1")], ["3"])
 
-    def test_a_host_that_goes_on_while_another_one_prunes_keeps_its_branch(self) -> None:
+    def test_a_host_that_continues_while_another_prunes_keeps_its_branch(self) -> None:
         slow = Snapshots(new_client_space := connect(agent="bob").space(self.space.name))
         text = "x" * 10_000
         self.put("1", snapshots=slow, text=text)
@@ -227,9 +228,10 @@ class States(unittest.TestCase):
         transact = new_client_space.transact
 
         def without_condition(operations, **options):
-            return transact([one for one in operations if (one["key"][0], one.get("ifMatch")) != ("c", "*")], **options)
+            unconditional = [item for item in operations if (item["key"][0], item.get("ifMatch")) != ("c", "*")]
+            return transact(unconditional, **options)
 
-        # It has not heard of the pruning, as if it were connected to another node.
+        # The host has not seen the pruning, as if it were connected to another node.
         with patch.object(new_client_space, "transact", without_condition):
             self.put("3", "1", (), snapshots=slow, text=text)
         self.snapshots.prune("t/1", 1)
@@ -240,14 +242,14 @@ class States(unittest.TestCase):
         self.put("7", "3", (), snapshots=slow, text=text)
         self.assertEqual(self.values(), {"text": text})
 
-    def test_a_node_that_restarts_loses_no_snapshot_that_nothing_follows(self) -> None:
+    def test_a_node_restart_does_not_lose_a_final_snapshot(self) -> None:
         transact = self.space.transact
 
         def forgets(operations, **options):
             return None if options.get("wait") == "none" else transact(operations, **options)
 
         text = "".join(map(str, range(300_000)))
-        asking, large = Place("t/1", "", "1"), Place("t/1", "", "2")
+        asking, large = CheckpointRef("t/1", "", "1"), CheckpointRef("t/1", "", "2")
         with patch.object(self.space, "transact", forgets):
             self.snapshots.add_results(asking, "task", "", [(-3, "stop", ("json", "?"))])
             self.snapshots.put(asking, None, {}, {}, (), is_followed=True)
@@ -255,7 +257,7 @@ class States(unittest.TestCase):
         with patch.dict("skein_client.texts._recent", clear=True):
             self.assertEqual((self.values("1"), self.values("2")), ({}, {"text": text}))
 
-    def test_writes_of_several_threads_travel_together(self) -> None:
+    def test_writes_of_several_threads_are_batched(self) -> None:
         is_free, requests = threading.Event(), []
         transact = self.space.transact
 
@@ -269,11 +271,11 @@ class States(unittest.TestCase):
             first.start()
             while not requests:
                 time.sleep(0.01)
-            # The program has results of the third snapshot already, so the second one need not be waited for.
+            # The graph already has results for the third snapshot, so the second does not wait.
             writes = [(id, f"task {at}") for id in "23" for at in range(5)]
             add = self.snapshots.add_results
             others = [
-                threading.Thread(target=add, args=(Place("t/1", "", id), name, "", [(0, "x", ("json", id))]))
+                threading.Thread(target=add, args=(CheckpointRef("t/1", "", id), name, "", [(0, "x", ("json", id))]))
                 for id, name in writes
             ]
             for other in others:
@@ -287,7 +289,7 @@ class States(unittest.TestCase):
         self.assertEqual(len(requests), 2)
         self.put("3", "2", text="c")
         self.assertEqual([self.values(id)["text"] for id in "123"], ["a", "b", "c"])
-        self.assertEqual([len(self.snapshots.results(Place("t/1", "", id))) for id in "123"], [0, 5, 5])
+        self.assertEqual([len(self.snapshots.results(CheckpointRef("t/1", "", id))) for id in "123"], [0, 5, 5])
 
     def test_a_busy_node_gets_the_writes_of_several_threads_once(self) -> None:
         group = GroupCommit(self.space)
@@ -298,7 +300,7 @@ class States(unittest.TestCase):
                 group.transact([{"key": "b"}])
         self.assertEqual([len(call.args[0]) for call in transact.call_args_list], [2])
 
-    def test_a_forked_process_does_not_wait_for_a_thread_of_the_other_one(self) -> None:
+    def test_a_forked_process_does_not_wait_for_a_thread_of_its_parent(self) -> None:
         with self.snapshots._group._sending:
             child = os.fork()
             if child == 0:
@@ -313,9 +315,9 @@ class States(unittest.TestCase):
 
     def test_a_list_of_all_threads_reads_only_the_results_of_those_it_yields(self) -> None:
         for thread in "abc":
-            place = Place(thread, "", "1")
-            self.snapshots.put(place, None, {}, {}, ())
-            self.snapshots.add_results(place, "task", "", [(0, "x", ("json", thread))])
+            ref = CheckpointRef(thread, "", "1")
+            self.snapshots.put(ref, None, {}, {}, ())
+            self.snapshots.add_results(ref, "task", "", [(0, "x", ("json", thread))])
         with patch.object(self.space, "list", wraps=self.space.list) as listed:
             found = list(self.snapshots.with_results(islice(self.snapshots.list(), 2), 100))
         self.assertEqual([len(rows) for _, rows in found], [1, 1])

@@ -1,4 +1,4 @@
-"""Tools that act once, and the versions of frameworks. Run by src/service/http/python.test.ts, against the node in SKEIN_NODE."""
+"""Tools that take effect once, and framework versions. Run by src/service/http/python.test.ts against SKEIN_NODE."""
 
 import asyncio
 import sys
@@ -9,7 +9,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from uuid import uuid4
 
-from skein_client import NotDone, SkeinError, Stop, connect
+from skein_client import RejectedError, SkeinError, Stop, connect
 from skein_client.effects import effect, idempotency_key
 from skein_client.versions import check_framework
 
@@ -17,10 +17,10 @@ space = connect(agent="ada").space(f"s-{uuid4().hex}")
 
 
 class Effects(unittest.TestCase):
-    def test_a_tool_acts_once_for_each_key_and_its_first_arguments_count(self) -> None:
+    def test_a_tool_runs_once_per_key_with_the_arguments_of_the_first_call(self) -> None:
         amounts = []
 
-        @effect(space, key=lambda order: order, key_for_ms=60_000)
+        @effect(space, key=lambda order: order, idempotency_window_ms=60_000)
         def refund(order: str, amount: int, context: object = None) -> dict:
             amounts.append((amount, len(idempotency_key()) > 9))
             return {"amount": amount}
@@ -29,7 +29,7 @@ class Effects(unittest.TestCase):
         self.assertEqual((refund("2", 7), amounts), ({"amount": 7}, [(5, True), (7, True)]))
         self.assertEqual(refund.__name__, "refund")
 
-    def test_an_async_tool_is_called_at_once_by_two_agents_and_acts_once(self) -> None:
+    def test_an_async_tool_that_two_agents_call_concurrently_runs_once(self) -> None:
         calls = []
 
         @effect(space, key=lambda to: to)
@@ -43,29 +43,29 @@ class Effects(unittest.TestCase):
 
         self.assertEqual((asyncio.run(both()), calls), (["sent to ada"] * 2, ["ada"]))
 
-    def test_a_lost_call_is_looked_for_and_otherwise_a_person_decides(self) -> None:
+    def test_a_lost_call_is_looked_up_or_else_escalated(self) -> None:
         for name, find in (("found", lambda id: f"vm-{id}"), ("asked", None)):
-            settings = {} if find is None else {"findAfterMs": 0}
+            settings = {} if find is None else {"visibilityDelayMs": 0}
             space.tasks.begin(f"{name}/1", {"id": "1"}, effect=settings, lease_ms=100)  # and this worker dies
 
             def make(id: str) -> str:
                 raise AssertionError("it must not act again")
 
             make.__name__ = name
-            answer = effect(space, key=lambda id: id, find=find, find_after_ms=0)(make)("1")
-            self.assertIn("vm-1" if find else "A person was asked", answer)
-        space.tasks.answer("asked/1", "done vm-9")
+            response = effect(space, key=lambda id: id, find=find, visibility_delay_ms=0)(make)("1")
+            self.assertIn("vm-1" if find else "It was escalated to an operator", response)
+        space.tasks.decide("asked/1", "done vm-9")
         self.assertEqual(effect(space, key=lambda id: id)(make)("1"), "vm-9")
 
-    def test_a_refusal_reaches_the_agent(self) -> None:
+    def test_a_rejection_reaches_the_agent(self) -> None:
         @effect(space, key=lambda: "card")
         def pay() -> None:
-            raise NotDone("the card is closed")
+            raise RejectedError("the card is closed")
 
-        with self.assertRaisesRegex(NotDone, "the card is closed"):
+        with self.assertRaisesRegex(RejectedError, "the card is closed"):
             pay()
 
-    def test_a_question_holds_no_worker(self) -> None:
+    def test_a_question_occupies_no_worker(self) -> None:
         def turn(task) -> str:
             return space.tasks.ask("question/1", "Refund it?", ["yes", "no"])
 
@@ -73,18 +73,18 @@ class Effects(unittest.TestCase):
         worker = threading.Thread(target=space.tasks.work, args=("turn", turn), kwargs={"stop": stop})
         worker.start()
         space.tasks.add("turn/1")
-        while (space.tasks.get("question/1") or {}).get("state") != "asking":
+        while (space.tasks.get("question/1") or {}).get("state") != "escalated":
             time.sleep(0.01)
-        space.tasks.answer("question/1", "yes")
+        space.tasks.decide("question/1", "yes")
         self.assertEqual(space.tasks.get("turn/1", wait_ms=20_000)["result"], "yes")
         stop.set()
         worker.join()
-        with self.assertRaisesRegex(SkeinError, "exists with another question"):
+        with self.assertRaisesRegex(SkeinError, "already exists with a different question"):
             space.tasks.ask("question/1", "Refund 90000?", ["yes", "no"])
 
 
 class Versions(unittest.TestCase):
-    def test_another_version_of_a_framework_is_refused_in_a_sentence(self) -> None:
+    def test_an_unsupported_framework_version_is_rejected(self) -> None:
         with TemporaryDirectory() as folder:
             sys.path.insert(0, folder)
             self.addCleanup(sys.path.remove, folder)

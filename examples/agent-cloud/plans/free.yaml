@@ -2,4 +2,4 @@ plan: free
 runtime:
   command: [node, agent.mjs]
   image: agent # for hosts with Docker
-checks: { takesTaskWithin: 1m } # it is not ready if it leaves a question alone for longer
+checks: { takesTaskWithin: 1m } # not ready if a task waits longer than this

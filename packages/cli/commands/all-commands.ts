@@ -1,31 +1,33 @@
-/** Every command, in the order of the help page. To add one, add an entry to a file in this folder and a line below. */
+/**
+ * Every command, in the order of the help page. To add a command, define it in a file in this folder and list it below.
+ */
 import type { Command } from '../command.ts'
-import { agentsCommand, paidAgentCommands } from '../../agents/commands.ts'
+import { agentsCommand, managedAgentCommands } from './agents/commands.ts'
 import { arbiterCommands } from './arbiter.ts'
-import { budgetCommands } from '../../budgets/commands.ts'
-import { configCheckCommand } from '../serve/config-command.ts'
+import { budgetCommands } from './budgets.ts'
+import { configCheckCommand } from '../daemon/config-command.ts'
 import { conflictCommands } from './conflicts.ts'
-import { customerCommands } from '../../agents/customer-commands.ts'
-import { demoCommands } from '../../../examples/demo/commands.ts'
-import { doctorCommand } from '../../health/doctor.ts'
-import { driftCommands } from '../../world/commands.ts'
+import { customerCommands } from './agents/customer-commands.ts'
+import { demoCommands } from '../demo/commands.ts'
+import { doctorCommand } from './doctor.ts'
+import { driftCommands } from './drift.ts'
 import { entryCommands } from './entries.ts'
 import { backupCommands } from './backup.ts'
-import { fleetCommands } from './fleet.ts'
-import { keeperCommands } from '../../agents/keeper-commands.ts'
-import { keyCommands } from './keys.ts'
-import { lineCommands } from './lines.ts'
-import { mcpCommand } from '../serve/mcp-command.ts'
-import { memoryCommands } from '../../memory/commands.ts'
-import { repositoryCommands } from '../../repository/commands.ts'
+import { fleetCommands } from './fleet-status.ts'
+import { controllerCommands } from './agents/controller-commands.ts'
+import { keyCommands } from './fleet-keys.ts'
+import { exportImportCommands } from './export-import.ts'
+import { mcpCommand } from '../daemon/mcp-command.ts'
+import { memoryCommands } from './memory.ts'
+import { repositoryCommands } from './coding-agents/commands.ts'
 import { rulesCommand } from './rules.ts'
 import { purgeCommand } from './purge.ts'
 import { taskCommands } from './tasks.ts'
 import { tokenCommands } from './tokens.ts'
 import { findCommand } from './find.ts'
-import { tonightCommand } from '../../health/commands.ts'
-import { uiCommand } from './ui.ts'
-import { downCommand, runCommand, upCommand } from '../serve/commands.ts'
+import { healthCommand } from './health.ts'
+import { uiCommand } from './open-console.ts'
+import { downCommand, runCommand, upCommand } from '../daemon/commands.ts'
 import { watchCommand } from './watch.ts'
 
 export const commands: readonly Command[] = [
@@ -33,7 +35,7 @@ export const commands: readonly Command[] = [
   downCommand,
   runCommand,
   uiCommand,
-  tonightCommand,
+  healthCommand,
   findCommand,
   ...repositoryCommands,
   mcpCommand,
@@ -43,8 +45,8 @@ export const commands: readonly Command[] = [
   ...memoryCommands,
   ...budgetCommands,
   agentsCommand,
-  ...keeperCommands,
-  ...paidAgentCommands,
+  ...controllerCommands,
+  ...managedAgentCommands,
   ...customerCommands,
   ...driftCommands,
   ...conflictCommands,
@@ -53,7 +55,7 @@ export const commands: readonly Command[] = [
   ...arbiterCommands,
   rulesCommand,
   ...backupCommands,
-  ...lineCommands,
+  ...exportImportCommands,
   ...keyCommands,
   ...tokenCommands,
   ...demoCommands,

@@ -1,13 +1,12 @@
 /** Reads, exports and verifies the node's audit log, for `log --audit` and `verify --audit`. */
 import { open, type FileHandle } from 'node:fs/promises'
-import { countText } from '../../../src/base/readable.ts'
-import { asFields, tryParseJson } from '../../../src/base/value.ts'
-import { findChainBreak, type AuditLine, type AuditReport } from '../../../src/conflicts/record/audit.ts'
-import type { RenderedAuditLine } from '../../../src/service/conflict-service.ts'
-import type { ResponseOf } from '../../../src/service/calls.ts'
-import { longRequestTimeoutMs } from '../client.ts'
+import { asFields, countText, tryParseJson } from '@skein/core/common'
+import { findChainBreak } from '@skein/core/records'
+import type { AuditLine, AuditReport } from '@skein/core'
+import type { RenderedAuditLine, ResponseOf } from '@skein/core/plugin'
+import { longRequestTimeoutMs } from '../http-client.ts'
 import { UsageError, countOption, type CommandResult, type Call } from '../command.ts'
-import { short } from '../screen.ts'
+import { short } from '../terminal.ts'
 
 const linePrefix = '{"number":'
 /** Number of hash characters displayed; enough for a visual comparison. */
@@ -17,7 +16,7 @@ export async function auditLog(call: Call): Promise<CommandResult> {
   const [space] = call.args
   const lines = (await Array.fromAsync(auditPagesAfter(call, 0, space))).flat()
   const recent = lines.slice(-countOption(call, 'limit'))
-  const rows = recent.map(({ number, at, what, space: where, id, rule, agent, reason = '', hash, says }) => [
+  const rows = recent.map(({ number, at, what, space: where, id, rule, agent, reason = '', hash, summary }) => [
     String(number),
     new Date(at).toISOString(),
     what,
@@ -27,10 +26,10 @@ export async function auditLog(call: Call): Promise<CommandResult> {
     agent,
     reason,
     hash.slice(0, displayedHashLength),
-    `${agent} ${says}`,
+    `${agent} ${summary}`,
   ])
   const columns = ['line', 'at', 'what', 'space', 'about', 'rule', 'agent', 'reason', 'hash', 'in words']
-  return { data: recent, text: { columns, rows, none: 'the record is empty' } }
+  return { data: recent, text: { columns, rows, none: 'the audit log is empty' } }
 }
 
 export async function* auditPagesAfter(
@@ -47,13 +46,14 @@ export async function* auditPagesAfter(
 }
 
 /**
- * Appends the audit lines that the file does not contain yet. The file holds the log of one node, so it covers all
- * spaces.
+ * Appends to the export file the audit lines that it does not contain yet. The file is a copy of one node's whole audit
+ * log, so the export cannot be limited to a space.
  */
 export async function exportToFile(call: Call): Promise<CommandResult> {
   const path = call.text('export') ?? ''
-  if (call.args.length > 0) throw new UsageError('--export takes the whole audit, not one space')
-  // The record of agent activity must be readable only by its owner.
+  if (call.args.length > 0)
+    throw new UsageError('--export must not be combined with a space: it exports the whole audit log')
+  // The file records what agents did, so create it readable only by its owner.
   await using file = await open(path, 'a+', 0o600)
   const before = await recoverLastLine(file)
   let last = before
@@ -61,23 +61,24 @@ export async function exportToFile(call: Call): Promise<CommandResult> {
   let gap: string | undefined
   for await (const lines of auditPagesAfter(call, Math.max(0, (before?.number ?? 0) - 1))) {
     const [first] = lines
-    // The request overlaps the file by one line. If that line differs, the two logs must not be mixed.
+    // Check that the file is a copy of this node's audit log before appending to it. The first page overlaps the file
+    // by one line, so the hash of that line must match the hash of the file's last line.
     const isSame = before === undefined || last !== before || [first?.hash, first?.previous].includes(before.hash)
     if (!isSame && (first === undefined || first.number <= before.number + 1)) {
-      const text = `${path} ends with line ${before.number}, which this node does not have in that form: the file is from another node, or the log was cut or replaced. Nothing was added`
+      const text = `${path} ends with line ${before.number}, which does not match this node's audit log: the file is from another node, or the log was truncated or replaced. Nothing was appended`
       return {
         data: { file: path, written, last: before.number, isComplete: false, isIntact: false },
         text,
-        yes: false,
+        ok: false,
       }
     }
     const fresh = lines.filter(({ number }) => number > (before?.number ?? 0))
     const next = fresh[0]?.number ?? 0
     if (last !== undefined && next > last.number + 1)
-      gap = `lines ${last.number + 1} to ${next - 1} were deleted before`
+      gap = `lines ${last.number + 1} to ${next - 1} expired before they were exported`
     if (fresh.length > 0)
       await file.appendFile(
-        fresh.map(({ subject: _subject, says: _says, ...line }) => `${JSON.stringify(line)}\n`).join(''),
+        fresh.map(({ subject: _subject, summary: _summary, ...line }) => `${JSON.stringify(line)}\n`).join(''),
       )
     written += fresh.length
     last = fresh.at(-1) ?? last
@@ -92,10 +93,13 @@ export async function exportToFile(call: Call): Promise<CommandResult> {
     isComplete: gap === undefined,
     isIntact: report.isIntact,
   }
-  return { data, text: text.filter(Boolean).join('; '), yes: data.isComplete && data.isIntact }
+  return { data, text: text.filter(Boolean).join('; '), ok: data.isComplete && data.isIntact }
 }
 
-/** Returns the last complete line, and truncates a partial line left by a crash. */
+/**
+ * Returns the last complete audit line of an export file. If a crash left a partial line after it, truncates the file
+ * to remove the partial line.
+ */
 async function recoverLastLine(file: FileHandle): Promise<AuditLine | undefined> {
   const { size } = await file.stat()
   for (let length = Math.min(size, 65_536); length > 0; length = Math.min(size, 2 * length)) {
@@ -105,8 +109,8 @@ async function recoverLastLine(file: FileHandle): Promise<AuditLine | undefined>
     if (begin === -1 && length < size) continue
     const last = end === -1 ? undefined : parseAuditLine(buffer.subarray(begin + 1, end).toString())
     const rest = buffer.subarray(end + 1).toString()
-    // Trailing text that is not the start of an audit line means that this is some other file: throw rather than
-    // truncate it.
+    // If the trailing text does not start like an audit line, the file is not an audit export. Throw in that case,
+    // rather than truncate an unrelated file.
     if (!linePrefix.startsWith(rest.slice(0, linePrefix.length))) parseAuditLine(rest)
     await file.truncate(size - length + end + 1)
     return last
@@ -117,7 +121,7 @@ async function recoverLastLine(file: FileHandle): Promise<AuditLine | undefined>
 function parseAuditLine(text: string): AuditLine {
   const line = asFields(tryParseJson(text)) as Partial<AuditLine>
   if (typeof line.number === 'number' && typeof line.hash === 'string') return line as AuditLine
-  throw new UsageError(`this is no line of an audit: ${text.slice(0, 60)}`)
+  throw new UsageError(`invalid audit line: ${text.slice(0, 60)}`)
 }
 
 export async function verifyAuditFile(path: string): Promise<CommandResult> {
@@ -125,10 +129,10 @@ export async function verifyAuditFile(path: string): Promise<CommandResult> {
   let [before, lines, first]: [AuditLine | undefined, number, number] = [undefined, 0, 0]
   for await (const text of file.readLines({ autoClose: false })) {
     const line = parseAuditLine(text)
-    const why = findChainBreak(line, before)
-    if (why !== undefined) {
-      const data = { isIntact: false, lines, broken: { number: line.number, why } }
-      return { data, text: brokenText(data) ?? '', yes: false }
+    const reason = findChainBreak(line, before)
+    if (reason !== undefined) {
+      const data = { isIntact: false, lines, broken: { number: line.number, reason } }
+      return { data, text: brokenText(data) ?? '', ok: false }
     }
     before = line
     if (lines++ === 0) first = line.number
@@ -139,7 +143,7 @@ export async function verifyAuditFile(path: string): Promise<CommandResult> {
 }
 
 function brokenText({ isIntact, broken }: Pick<AuditReport, 'isIntact' | 'broken'>): string | undefined {
-  return isIntact ? undefined : `line ${broken?.number ?? '?'} is not as it was written: ${broken?.why ?? ''}`
+  return isIntact ? undefined : `line ${broken?.number ?? '?'} fails verification: ${broken?.reason ?? ''}`
 }
 
 export async function verifyNodeAudit(call: Call): Promise<CommandResult> {
@@ -147,6 +151,6 @@ export async function verifyNodeAudit(call: Call): Promise<CommandResult> {
   const { isIntact, lines, first, last } = report
   const text =
     brokenText(report) ??
-    `${countText(lines, 'line')} since line ${first}; none was changed, removed or added; the last hash is ${last}`
-  return { data: report, text, yes: isIntact }
+    `${countText(lines, 'line')} since line ${first}; the hash chain is intact; the last hash is ${last}`
+  return { data: report, text, ok: isIntact }
 }

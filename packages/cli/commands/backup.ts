@@ -1,21 +1,22 @@
 /** Backs up a running node to one file, and restores it. */
-import { countText } from '../../../src/base/readable.ts'
-import { longRequestTimeoutMs } from '../client.ts'
+import { countText } from '@skein/core/common'
+import { longRequestTimeoutMs } from '../http-client.ts'
 import { UnreachableError, CommandRejectedError, dirOption, type Call, type Command } from '../command.ts'
-import { sizeText } from '../screen.ts'
-import { dirOf } from '../reach-node.ts'
+import { sizeText } from '../terminal.ts'
+import { dirOf } from '@skein/client/discovery'
 
 export const backupCommands: readonly Command[] = [
   {
     name: 'backup',
-    says: 'write everything to one file, while the node runs',
-    more: 'Includes history and budgets. The file appears when it is complete. Nothing is overwritten.',
+    summary: 'back up a running node to a single file',
+    description:
+      'Includes history and budgets. The file appears only when it is complete. An existing file is never overwritten.',
     args: [{ name: 'FILE' }],
     examples: ['skein backup before-upgrade.skein'],
     async run(call) {
       const [file = ''] = call.args
       // Loaded on demand, because it imports the store implementations.
-      const { saveBackup } = await import('../../../src/node/open/backup.ts')
+      const { saveBackup } = await import('@skein/core/store')
       const report = await saveBackup(downloadBackup(call), file).catch((error: unknown) => {
         throw call.stop.aborted ? new CommandRejectedError('stopped', 'no file was written', '') : error
       })
@@ -27,19 +28,20 @@ export const backupCommands: readonly Command[] = [
   },
   {
     name: 'restore',
-    says: 'create a data directory from a backup',
-    more: 'The directory must not exist. It is a new node, and may run beside the original. To replace a node that is gone, with its budget rights, pass its `identity.key`.',
+    summary: 'create a data directory from a backup',
+    description:
+      'The directory must not exist. The restored node has a new identity, and can run alongside the original. To replace a lost node and take over its escrow rights, pass its `identity.key`.',
     args: [{ name: 'FILE' }],
     options: {
       ...dirOption,
-      identity: { takes: 'FILE', help: 'The identity.key of the node that made the backup.' },
+      identity: { placeholder: 'FILE', help: 'The identity.key of the node that was backed up.' },
     },
     examples: ['skein restore before-upgrade.skein --dir restored'],
     local: true,
     async run(call) {
       const [file = ''] = call.args
       const dir = dirOf(call)
-      const { restore } = await import('../../../src/node/open/backup.ts')
+      const { restore } = await import('@skein/core/store')
       const identity = call.text('identity')
       const report = await restore(file, dir, {
         ...(identity !== undefined && { identity }),
@@ -55,7 +57,8 @@ export const backupCommands: readonly Command[] = [
 
 async function* downloadBackup(call: Call): AsyncGenerator<Uint8Array, void, void> {
   const client = call.client()
-  // Not an operation: operations respond in JSON, and a backup can be of any size.
+  // The backup has its own HTTP route instead of using `client.call`, because those calls respond in JSON, and a backup
+  // can be of any size.
   const response = await client.open('GET', '/v1/backup', { signal: call.stop, timeoutMs: longRequestTimeoutMs })
   let sizeBytes = 0
   let reportedBytes = 0

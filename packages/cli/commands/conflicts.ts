@@ -1,24 +1,19 @@
 /** Commands that list, show and resolve conflicts: concurrent changes that merging alone cannot reconcile. */
-import { oneLine, sentence, durationText, valueText } from '../../../src/base/readable.ts'
-import type { Dot } from '../../../src/crdt/dot.ts'
-import type { Choice } from '../../../src/conflicts/record/choice.ts'
-import type { Conflict } from '../../../src/conflicts/decide/evidence.ts'
-import { dotOf } from '../../../src/conflicts/dots.ts'
-import { severities } from '../../../src/conflicts/rules/rule.ts'
-import { choiceText, currentText, deciderLabels, verdictText } from '../../../src/conflicts/words.ts'
-import type { ConflictView } from '../../../src/node/conflicts/node-conflicts.ts'
-import { historyTexts } from '../../../src/crdt/handles/history-text.ts'
-import type { ArgumentsOf } from '../../../src/service/calls.ts'
-import type { ActionResponse } from '../../../src/service/conflict-service.ts'
-import { pagesOf, type Client, type AsTyped } from '../client.ts'
+import { durationText, oneLine, sentence, valueText } from '@skein/core/common'
+import type { Choice, Conflict, Dot } from '@skein/core'
+import { dotOf, severities } from '@skein/core/records'
+import { choiceText, currentText, deciderLabels, verdictText } from '@skein/core/views'
+import type { ActionResponse, ArgumentsOf, ConflictView } from '@skein/core/plugin'
+import { historyTexts } from '@skein/core/history-text'
+import { pagesOf, type Client, type AsTyped } from '../http-client.ts'
 import { CommandRejectedError, UsageError, countOption, parseOperations, reasonOption, parseValue } from '../command.ts'
 import type { CommandResult, Call, Cell, Command, Options, Tone } from '../command.ts'
-import { programName } from '../program.ts'
-import { agoText, short } from '../screen.ts'
+import { programName } from '../program-name.ts'
+import { agoText, short } from '../terminal.ts'
 import { unmetWriteConcernText, parseDurationArgument, waitOption } from './entries.ts'
 
 const id = { name: 'ID' } as const
-const spaceOption: Options = { space: { takes: 'SPACE', help: 'Look only in this space.' } }
+const spaceOption: Options = { space: { placeholder: 'SPACE', help: 'Search only this space.' } }
 
 const actionOptions: Options = {
   ...spaceOption,
@@ -28,39 +23,39 @@ const actionOptions: Options = {
 
 const choiceOptions: Options = {
   revision: {
-    takes: 'REVISION',
-    help: 'The revision that you looked at, from `conflicts show`. Its first characters are enough.',
+    placeholder: 'REVISION',
+    help: 'The revision that you reviewed, from `conflicts show`. A prefix is enough.',
   },
-  pick: { takes: 'SIDE', help: 'Keep this side: its number in `conflicts show`, or ORIGIN-SEQ.' },
-  value: { takes: 'VALUE', help: 'Write another value.' },
+  pick: { placeholder: 'SIDE', help: 'Keep this side: its number in `conflicts show`, or ORIGIN-SEQ.' },
+  value: { placeholder: 'VALUE', help: 'Write this value instead.' },
   write: {
-    takes: 'OPERATIONS',
-    help: 'Apply an operation to its entries (JSON), or a list of operations.',
+    placeholder: 'OPERATIONS',
+    help: 'Apply one operation or a list of operations (JSON) to the entries involved.',
   },
   'keep-both': { help: 'Keep both sides.' },
-  compensate: { takes: 'ACTION', help: 'Run ACTION, which undoes an effect outside of Skein.' },
-  undo: { takes: 'SIDE', help: 'With --compensate: the side whose effect is undone.' },
-  dismiss: { help: 'It was no conflict. Say why with --reason.' },
+  compensate: { placeholder: 'ACTION', help: 'Run ACTION to compensate for an external effect.' },
+  undo: { placeholder: 'SIDE', help: 'With --compensate: the side whose effect to undo.' },
+  dismiss: { help: 'Dismiss it as not a conflict. Requires --reason.' },
 }
 
 const listOptions: Options = {
-  prefix: { takes: 'PREFIX', help: 'Only conflicts about keys that begin with PREFIX.' },
-  rule: { takes: 'RULE', help: 'Only conflicts of this rule.' },
-  state: { takes: 'STATE', help: '`open` (the default), `settled` or `all`.' },
+  prefix: { placeholder: 'PREFIX', help: 'Only conflicts involving a key that starts with PREFIX.' },
+  rule: { placeholder: 'RULE', help: 'Only conflicts detected by this rule.' },
+  state: { placeholder: 'STATE', help: '`open` (the default), `closed` or `all`.' },
   stage: {
-    takes: 'STAGE',
+    placeholder: 'STAGE',
     help: '`open`, `acknowledged`, `assigned`, `proposed`, `snoozed`, `resolved` or `dismissed`.',
   },
-  severity: { takes: 'SEVERITY', help: '`low`, `medium`, `high` or `critical`.' },
-  owner: { takes: 'AGENT', help: 'Only conflicts of this owner.' },
-  overdue: { help: 'Only overdue ones.' },
-  limit: { takes: 'N', help: 'At most N (default 100).' },
+  severity: { placeholder: 'SEVERITY', help: '`low`, `medium`, `high` or `critical`.' },
+  owner: { placeholder: 'AGENT', help: 'Only conflicts assigned to this agent.' },
+  overdue: { help: 'Only overdue conflicts.' },
+  limit: { placeholder: 'N', help: 'List at most N conflicts (default 100).' },
 }
 
 export const conflictCommands: readonly Command[] = [
   {
     name: 'conflicts',
-    says: 'list open conflicts (`conflicts ls`)',
+    summary: 'list open conflicts (`conflicts ls`)',
     args: [{ name: 'SPACE', optional: true }],
     options: listOptions,
     examples: ['skein conflicts'],
@@ -68,7 +63,7 @@ export const conflictCommands: readonly Command[] = [
   },
   {
     name: 'conflicts ls',
-    says: 'list conflicts, by default open ones',
+    summary: 'list conflicts (open ones by default)',
     args: [{ name: 'SPACE', optional: true }],
     options: listOptions,
     examples: ['skein conflicts ls', 'skein conflicts ls orders --severity critical --overdue --json'],
@@ -76,26 +71,28 @@ export const conflictCommands: readonly Command[] = [
   },
   {
     name: 'conflicts stats',
-    says: 'count the conflicts of each space, and list rules that this node cannot run',
-    more: 'PENDING: found here, but not raised yet. MISSED: not compared, because one side had left the log.',
+    summary: 'count the conflicts in each space, and list the rules that this node cannot evaluate',
+    description:
+      'PENDING: detected on this node, but not yet replicated as a case. MISSED: comparisons skipped, for example because one side had been pruned from the log.',
     args: [{ name: 'SPACE', optional: true }],
     options: {},
     examples: ['skein conflicts stats', 'skein conflicts stats orders --json'],
     async run(call) {
       const { spaces } = await call.client().call('conflictStats', { space: call.args[0] })
-      const rows = spaces.map(({ space, open, settled, pending, missed, rules, notEvaluated }): Cell[] => [
+      const rows = spaces.map(({ space, open, closed, pending, missed, rules, notEvaluated }): Cell[] => [
         space,
-        ...[open, settled, pending, missed, rules.length].map(String),
+        ...[open, closed, pending, missed, rules.length].map(String),
         { text: notEvaluated.join(', '), tone: 'bad' },
       ])
-      const columns = ['space', 'open', 'settled', 'pending', 'missed', 'rules', 'not evaluated']
+      const columns = ['space', 'open', 'closed', 'pending', 'missed', 'rules', 'not evaluated']
       return { data: spaces, text: { columns, rows, none: 'no spaces' } }
     },
   },
   {
     name: 'conflicts show',
-    says: 'show a conflict with everything that is needed to decide it',
-    more: 'The first characters of the id are enough. `skein ui` shows more: what each side had seen, the values before, and the changes around it. So does --json.',
+    summary: 'show a conflict and the evidence needed to decide it',
+    description:
+      'A prefix of the id is enough. --json and `skein ui` also show what each side had seen, the previous values, and the surrounding changes.',
     args: [id],
     options: spaceOption,
     examples: ['skein conflicts show 7d2f03aa', 'skein conflicts show 7d2f03aa --json'],
@@ -106,16 +103,17 @@ export const conflictCommands: readonly Command[] = [
   },
   {
     name: 'conflicts raise',
-    says: 'report entries that contradict each other',
-    more: 'Reporting the same writes again makes no second conflict. The entries stay as they are, and writes to them go on.',
-    args: [{ name: 'SPACE' }, { name: 'KEY', many: true }],
+    summary: 'report entries that contradict each other',
+    description:
+      'Reporting the same writes again does not create a second conflict. The entries are neither changed nor blocked.',
+    args: [{ name: 'SPACE' }, { name: 'KEY', repeatable: true }],
     options: {
-      reason: { takes: 'TEXT', help: 'Why they contradict each other. Required.' },
-      severity: { takes: 'SEVERITY', help: '`low`, `medium` (the default), `high` or `critical`.' },
+      reason: { placeholder: 'TEXT', help: 'Why they contradict each other. Required.' },
+      severity: { placeholder: 'SEVERITY', help: '`low`, `medium` (the default), `high` or `critical`.' },
       dot: {
-        takes: 'ORIGIN-SEQ',
-        many: true,
-        help: 'A write that is involved. By default, the newest live writes of each entry.',
+        placeholder: 'ORIGIN-SEQ',
+        repeatable: true,
+        help: 'A write involved in the contradiction. The default is the newest live writes of each entry.',
       },
       ...waitOption,
     },
@@ -125,15 +123,16 @@ export const conflictCommands: readonly Command[] = [
       const [reason, severity, wait] = ['reason', 'severity', 'wait'].map((option) => call.text(option))
       if (reason === undefined) throw new UsageError('--reason must say why the entries contradict each other')
       const dots = call.has('dot') ? call.texts('dot').map(parseDot) : undefined
-      const answer = await call.client().call('raise', { space, keys, dots, reason, severity, wait })
+      const result = await call.client().call('raise', { space, keys, dots, reason, severity, wait })
       // Print the conflict's id and stage even if the report changed nothing.
-      return { ...actionResult({ ...answer, changed: true }, stageSummary), data: answer }
+      return { ...actionResult({ ...result, changed: true }, stageSummary), data: result }
     },
   },
   {
     name: 'conflicts resolve',
-    says: 'decide a conflict',
-    more: 'Give one of --pick, --value, --write, --keep-both, --compensate and --dismiss. If the conflict has changed since the revision that you looked at, nothing is decided. The web console shows the conflict and its options on one page: `skein ui` opens it.',
+    summary: 'decide a conflict',
+    description:
+      'Specify exactly one of --pick, --value, --write, --keep-both, --compensate and --dismiss. The command fails if the conflict has changed since the given revision. You can also decide in the web console: run `skein ui`.',
     args: [id],
     options: { ...choiceOptions, ...actionOptions },
     examples: [
@@ -150,15 +149,15 @@ export const conflictCommands: readonly Command[] = [
           choice,
         }),
         (updated) =>
-          updated.state === 'settled'
+          updated.state === 'closed'
             ? `decided: ${choiceText(choice, updated.branches)}`
-            : 'decided, but another change has reopened it: look at it again',
+            : 'decided, but a concurrent change has reopened the conflict: review it again',
       )
     },
   },
   {
     name: 'conflicts ack',
-    says: 'mark a conflict as seen',
+    summary: 'acknowledge a conflict',
     args: [id],
     options: actionOptions,
     examples: ['skein conflicts ack 7d2f03aa --agent ada'],
@@ -166,7 +165,7 @@ export const conflictCommands: readonly Command[] = [
   },
   {
     name: 'conflicts assign',
-    says: 'set the owner of a conflict, or remove it',
+    summary: 'assign a conflict to an owner, or unassign it',
     args: [id, { name: 'AGENT', optional: true }],
     options: actionOptions,
     examples: ['skein conflicts assign 7d2f03aa ada', 'skein conflicts assign 7d2f03aa'],
@@ -178,7 +177,7 @@ export const conflictCommands: readonly Command[] = [
   },
   {
     name: 'conflicts snooze',
-    says: 'postpone a conflict; 0 ends that',
+    summary: 'snooze a conflict; a TIME of 0 ends the snooze',
     args: [id, { name: 'TIME' }],
     options: actionOptions,
     examples: ['skein conflicts snooze 7d2f03aa 4h'],
@@ -189,11 +188,11 @@ export const conflictCommands: readonly Command[] = [
   },
   {
     name: 'conflicts propose',
-    says: 'propose a decision',
+    summary: 'propose a decision',
     args: [id],
     options: {
       ...choiceOptions,
-      confidence: { takes: 'SHARE', help: 'How sure you are, from 0 to 1.' },
+      confidence: { placeholder: 'FRACTION', help: 'Your confidence, from 0 to 1.' },
       ...actionOptions,
     },
     examples: [
@@ -215,7 +214,7 @@ export const conflictCommands: readonly Command[] = [
 
 const severityTones: Readonly<Record<Conflict['severity'], Tone>> = {
   low: 'dim',
-  medium: 'doubtful',
+  medium: 'warning',
   high: 'bad',
   critical: 'bad',
 }
@@ -224,8 +223,8 @@ const severityTones: Readonly<Record<Conflict['severity'], Tone>> = {
 function stageText({ stage, owner, snoozed, overdue, dueAt }: Conflict, nowMs: number): string {
   if (stage === 'resolved' || stage === 'dismissed') return stage
   const phrases = [
-    stage === 'snoozed' && snoozed !== undefined ? `put off for ${durationText(snoozed.untilMs - nowMs)}` : stage,
-    ...(owner === undefined || stage === 'snoozed' ? [] : [`with ${owner}`]),
+    stage === 'snoozed' && snoozed !== undefined ? `snoozed for ${durationText(snoozed.untilMs - nowMs)}` : stage,
+    ...(owner === undefined || stage === 'snoozed' ? [] : [`owned by ${owner}`]),
     overdue ? `overdue for ${durationText(nowMs - dueAt)}` : `due in ${durationText(dueAt - nowMs)}`,
   ]
   return oneLine(phrases.join(', '))
@@ -235,18 +234,17 @@ function stageText({ stage, owner, snoozed, overdue, dueAt }: Conflict, nowMs: n
 export function conflictLines(conflict: Conflict, nowMs: number): string[] {
   const { id, revision, space, severity, rule, summary, branches, proposals, decisions, task, verdicts = [] } = conflict
   const because = (reason: string | undefined): string => (reason === undefined ? '' : ` (${reason})`)
-  const sides = branches.map(({ agent, at, reason, did, beside }, index) => {
-    const changes = [...did, ...beside].map(({ over, ...part }) => ({ ...part, supersedes: over }))
-    const [description] = historyTexts([{ cleared: false, changes }])
+  const sides = branches.map(({ agent, at, reason, changes, otherChanges }, index) => {
+    const [description] = historyTexts([{ cleared: false, changes: [...changes, ...otherChanges] }])
     return `side ${index + 1}, ${agent} at ${new Date(at).toISOString()}: ${description}${because(reason)}`
   })
   const current = task === undefined ? currentText(conflict) : ''
   const decide =
-    task?.question === undefined
-      ? `conflicts resolve ${short(id)} --revision ${short(revision)} ${conflict.takesPick ? '--pick 1' : '--keep-both'}`
-      : `tasks answer ${space} ${task.id} ${task.question.options.join('|') || 'ANSWER'}`
+    task?.escalation === undefined
+      ? `conflicts resolve ${short(id)} --revision ${short(revision)} ${conflict.canPick ? '--pick 1' : '--keep-both'}`
+      : `tasks decide ${space} ${task.id} ${task.escalation.options.join('|') || 'CHOICE'}`
   return [
-    `conflict ${short(id)} in ${space}, ${severity}, ${stageText(conflict, nowMs)}, found by rule ${rule}`,
+    `conflict ${short(id)} in ${space}, ${severity}, ${stageText(conflict, nowMs)}, detected by rule ${rule}`,
     summary,
     ...(task === undefined ? sides : [`input: ${valueText(task.input)}`]),
     ...(current === '' ? [] : [`now: ${current}`]),
@@ -276,8 +274,8 @@ async function list(call: Call): Promise<CommandResult> {
   }
   const conflicts: Conflict[] = []
   let hasMore = false
-  // The node lists conflicts in id order. Query one severity at a time, so that the limit never excludes the most
-  // severe.
+  // The node lists conflicts in id order. Query one severity at a time, highest first, so that `--limit` never cuts off
+  // the most severe conflicts.
   for (const severity of query.severity === undefined ? severities.toReversed() : [query.severity]) {
     for await (const conflict of listConflicts(call.client(), { ...query, severity })) {
       hasMore = conflicts.length >= limit
@@ -303,7 +301,7 @@ async function list(call: Call): Promise<CommandResult> {
     ]
   })
   const columns = ['id', 'severity', 'space', 'entries', 'rule', 'agents', 'raised', 'state']
-  const more = hasMore ? ' There are more: use --limit N.' : ''
+  const more = hasMore ? ' More conflicts exist: raise --limit.' : ''
   return {
     data: conflicts,
     text: { columns, rows, none: 'no conflicts' },
@@ -332,7 +330,7 @@ async function resolveId(call: Call): Promise<string> {
   const prefix = call.args[0] ?? ''
   if (prefix.length === 32) return prefix
   if (!/^[0-9a-f]{4,31}$/.test(prefix))
-    throw new UsageError(`ID is the first four or more digits of an id, not ${prefix}`)
+    throw new UsageError(`ID must be at least the first four hexadecimal digits of a conflict id, not ${prefix}`)
   const matches: string[] = []
   const query = { space: call.text('space'), state: 'all', conflict: prefix }
   for await (const conflict of listConflicts(call.client(), query)) matches.push(conflict.id)
@@ -340,10 +338,11 @@ async function resolveId(call: Call): Promise<string> {
   if (only === undefined)
     throw new CommandRejectedError(
       'unknown_conflict',
-      `no conflict begins with ${prefix}`,
+      `no conflict id starts with ${prefix}`,
       `List them with \`${programName} conflicts ls\`.`,
     )
-  if (another !== undefined) throw new UsageError(`${matches.length} conflicts begin with ${prefix}: give more digits`)
+  if (another !== undefined)
+    throw new UsageError(`${matches.length} conflict ids start with ${prefix}: give more digits`)
   return only
 }
 
@@ -365,7 +364,7 @@ async function actionArgs(call: Call, conflict?: string) {
 function actionResult(response: ActionResponse, describe: (conflict: Conflict) => string): CommandResult {
   const { changed, reached, conflict } = response
   const text = !changed ? 'nothing to change' : conflict === undefined ? 'done' : describe(conflict)
-  return { data: response, text, note: unmetWriteConcernText(response), yes: reached?.met !== false }
+  return { data: response, text, note: unmetWriteConcernText(response), ok: reached?.met !== false }
 }
 
 function stageSummary(conflict: Conflict): string {
@@ -377,10 +376,11 @@ const choices = ['pick', 'value', 'write', 'keep-both', 'compensate', 'dismiss']
 function parseChoice(call: Call, { branches }: Conflict): Choice {
   const selected = choices.filter((name) => call.has(name))
   const [kind] = selected
-  if (selected.length !== 1) throw new UsageError(`give one of ${choices.map((name) => `--${name}`).join(', ')}`)
+  if (selected.length !== 1)
+    throw new UsageError(`specify exactly one of ${choices.map((name) => `--${name}`).join(', ')}`)
   const text = call.text(kind ?? '') ?? ''
   const undone = call.text('undo')
-  if (undone !== undefined && kind !== 'compensate') throw new UsageError('--undo goes with --compensate')
+  if (undone !== undefined && kind !== 'compensate') throw new UsageError('--undo requires --compensate')
   switch (kind) {
     case 'pick':
       return { kind, branch: parseSide('pick', text, branches) }
@@ -407,23 +407,30 @@ function parseDot(text: string): Dot {
 function parseSide(option: string, text: string, branches: Conflict['branches']): Dot {
   const byName = branches.find(({ dot: { origin, seq } }) => text === `${origin}-${seq}`)
   const side = byName ?? (/^\d+$/.test(text) ? branches[Number(text) - 1] : undefined)
-  if (side === undefined) throw new UsageError(`--${option} is a side from 1 to ${branches.length}, not ${text}`)
+  if (side === undefined) throw new UsageError(`--${option} must be a side from 1 to ${branches.length}, not ${text}`)
   return side.dot
 }
 
-/** Expands `--revision`. The option is required, because the conflict may have changed since the user reviewed it. */
+/**
+ * Expands the abbreviated `--revision` to the full revision. The option is required, because the conflict may have
+ * changed since the user reviewed it.
+ */
 function resolveRevision(call: Call, { revision, decisions }: Conflict): string {
   const prefix = call.text('revision')
   if (prefix === undefined || prefix.length < 4) {
-    throw new UsageError('--revision is missing: `conflicts show` prints it, and its first four digits are enough')
+    throw new UsageError(
+      '--revision is required: pass at least the first four digits of the revision that `conflicts show` prints',
+    )
   }
-  // A retried decision may name the revision on which it was first made.
+  // Also match the revisions of earlier decisions. A user who retries a decision passes the revision from the first
+  // try, which may no longer be current.
   const revisions = [revision, ...decisions.map((decision) => decision.revision)]
   return revisions.find((candidate) => candidate.startsWith(prefix)) ?? prefix
 }
 
 function parseFraction(text: string): number {
   const fraction = Number(text)
-  if (text.trim() === '' || !(fraction >= 0 && fraction <= 1)) throw new UsageError(`SHARE is from 0 to 1, not ${text}`)
+  if (text.trim() === '' || !(fraction >= 0 && fraction <= 1))
+    throw new UsageError(`--confidence must be a number from 0 to 1, not ${text}`)
   return fraction
 }

@@ -1,7 +1,7 @@
 /** Commands that read and write entries. */
-import { valueText } from '../../../src/base/readable.ts'
-import type { ArgumentsOf } from '../../../src/service/calls.ts'
-import { responseTimeoutMs, ifFound, pagesOf, type Client, type AsTyped } from '../client.ts'
+import { valueText } from '@skein/core/common'
+import type { ArgumentsOf, EntryResponse as Entry, TypedOperation, WriteOutcome } from '@skein/core/plugin'
+import { responseTimeoutMs, ifFound, pagesOf, type Client, type AsTyped } from '../http-client.ts'
 import {
   CommandRejectedError,
   UsageError,
@@ -13,41 +13,39 @@ import {
   parseIntegerArgument,
 } from '../command.ts'
 import type { CommandResult, Call, Command, Options, Table } from '../command.ts'
-import { duration } from '../config-values.ts'
-import type { EntryResponse as Entry } from '../../../src/service/service.ts'
-import type { TypedOperation, WriteOutcome } from '../../../src/service/writes.ts'
-import { short } from '../screen.ts'
-import { historyTexts } from '../../../src/crdt/handles/history-text.ts'
-import { programName } from '../program.ts'
+import { duration } from '../parse-sizes-and-durations.ts'
+import { short } from '../terminal.ts'
+import { historyTexts } from '@skein/core/history-text'
+import { programName } from '../program-name.ts'
 
 const space = { name: 'SPACE' } as const
 const key = { name: 'KEY' } as const
-const values = { name: 'VALUE', many: true } as const
+const values = { name: 'VALUE', repeatable: true } as const
 
 export const waitOption: Options = {
   wait: {
-    takes: 'WHAT',
-    help: 'When to return: `durable` (default), `none`, `peers:2` (two peers have it on disk), or `all`.',
+    placeholder: 'CONCERN',
+    help: 'The write concern: `durable` (default), `none`, `peers:2` (on the disks of two peers), or `all`.',
   },
 }
 
 const writeOptions: Options = {
-  reason: { takes: 'TEXT', help: 'The reason, for the history.' },
+  reason: { placeholder: 'TEXT', help: 'The reason, which is shown in the history.' },
   ...waitOption,
-  timeout: { takes: 'TIME', help: 'How long to wait: 10s by default, at most 60s.' },
+  timeout: { placeholder: 'TIME', help: 'How long to wait: 10s by default, at most 60s.' },
   durability: {
-    takes: 'LEVEL',
-    help: 'What durable means: `memory`, `os` or `disk`.',
+    placeholder: 'LEVEL',
+    help: 'The durability level: `memory`, `os` or `disk`.',
   },
-  ttl: { takes: 'TIME', help: 'Delete the value after this time, unless it was overwritten.' },
-  'if-version': { takes: 'VERSION', help: 'Write only if the entry has this version, as `get --json` shows it.' },
+  ttl: { placeholder: 'TIME', help: 'Delete the value after this time, unless it was overwritten.' },
+  'if-version': { placeholder: 'VERSION', help: 'Write only if the entry has this version, as shown by `get --json`.' },
 }
-/** For writes that cannot expire: deletions, counters and claims. */
+/** The write options without `--ttl`, for writes that cannot expire: deletions, counters and claims. */
 const { ttl: _ttl, ...nonExpiringOptions } = writeOptions
 
 const basedOnOption: Options = {
   'based-on': {
-    takes: 'VERSION',
+    placeholder: 'VERSION',
     help: 'The version that you read with `get --json`, or "" if there was no entry. Later changes count as concurrent.',
   },
 }
@@ -55,10 +53,10 @@ const basedOnOption: Options = {
 /** Maximum number of entries that a node returns in one response. */
 const pageSize = 1000
 
-function valuesCommand(op: string, type: string, says: string, example: string): Command {
+function valuesCommand(op: string, type: string, summary: string, example: string): Command {
   return {
     name: op,
-    says,
+    summary,
     args: [space, key, values],
     options: writeOptions,
     examples: [example],
@@ -69,13 +67,13 @@ function valuesCommand(op: string, type: string, says: string, example: string):
 export const entryCommands: readonly Command[] = [
   {
     name: 'get',
-    says: 'print an entry',
+    summary: 'print an entry',
     args: [space, key],
     options: {
-      type: { takes: 'TYPE', help: 'Read it as this type, if the key has several.' },
-      siblings: { help: 'Include every stored value (JSON).' },
-      newest: { takes: 'COUNT', help: 'Read only the last items of a log.' },
-      after: { takes: 'VERSION', help: 'Wait until this node has that version.' },
+      type: { placeholder: 'TYPE', help: 'Read the entry as this type, if the key has several.' },
+      siblings: { help: 'Include all siblings (with --json).' },
+      newest: { placeholder: 'COUNT', help: 'Read only the newest items of a log.' },
+      after: { placeholder: 'VERSION', help: 'Wait until this node has that version.' },
     },
     examples: ['skein get tasks t-42', 'skein get tasks t-42 --json', 'skein get runs notes --newest 20'],
     async run(call) {
@@ -85,7 +83,7 @@ export const entryCommands: readonly Command[] = [
       const entry = await ifFound(
         request.catch((error: unknown) => {
           const needsPaging =
-            error instanceof CommandRejectedError && error.code === 'answer_too_large' && !siblings && !newest
+            error instanceof CommandRejectedError && error.code === 'response_too_large' && !siblings && !newest
           if (!needsPaging) throw error
           return getPaged(call.client(), query)
         }),
@@ -100,16 +98,21 @@ export const entryCommands: readonly Command[] = [
   },
   {
     name: 'set',
-    says: 'set fields of a record, or the value of a register',
-    more: `FIELD=VALUE sets fields of a record and leaves the others. --value sets a register. Values are read as JSON if possible, otherwise as text: 5 is a number, five is a text. For a nested field, write owner='{"name": "ada"}': the other fields of owner stay.`,
-    args: [space, key, { name: 'FIELD=VALUE', many: true, optional: true }],
-    options: { value: { takes: 'VALUE', help: 'Set a register to this value.' }, ...writeOptions, ...basedOnOption },
+    summary: 'set fields of a record, or the value of a register',
+    description:
+      'FIELD=VALUE sets fields of a record and leaves its other fields unchanged. --value sets a register. Values are parsed as JSON if possible, otherwise as strings: 5 is a number, five is a string. For a nested field, write owner=\'{"name": "ada"}\'; the other fields of owner are kept.',
+    args: [space, key, { name: 'FIELD=VALUE', repeatable: true, optional: true }],
+    options: {
+      value: { placeholder: 'VALUE', help: 'Set a register to this value.' },
+      ...writeOptions,
+      ...basedOnOption,
+    },
     examples: ['skein set tasks t-42 status=doing priority=2', 'skein set config region --value eu-1'],
     async run(call) {
       const value = call.text('value')
       const pairs = call.args.slice(2)
       if ((value === undefined) === (pairs.length === 0))
-        throw new UsageError('give fields as FIELD=VALUE, or one --value')
+        throw new UsageError('pass either FIELD=VALUE pairs or --value')
       const operation =
         value === undefined
           ? { type: 'record', op: 'set', fields: fieldsOf(pairs) }
@@ -119,7 +122,7 @@ export const entryCommands: readonly Command[] = [
   },
   {
     name: 'del',
-    says: 'delete an entry',
+    summary: 'delete an entry',
     args: [space, key],
     options: { ...nonExpiringOptions, ...basedOnOption },
     examples: ['skein del tasks t-42'],
@@ -133,7 +136,7 @@ export const entryCommands: readonly Command[] = [
   },
   {
     name: 'incr',
-    says: 'add BY to a counter, or 1',
+    summary: 'increment a counter by BY (default 1)',
     args: [space, key, { name: 'BY', optional: true }],
     options: nonExpiringOptions,
     examples: ['skein incr stats runs', 'skein incr stats runs -5'],
@@ -157,11 +160,12 @@ export const entryCommands: readonly Command[] = [
   valuesCommand('append', 'log', 'append items to a log', `skein append audit today '{"did":"refund","order":9}'`),
   {
     name: 'claim',
-    says: 'acquire or renew a claim',
-    more: 'Prints the fence, a number that grows with each new holder. A claim alone is not a lock: what you change should refuse a lower fence than it has seen. TIME is 60s by default.',
+    summary: 'acquire or renew a claim',
+    description:
+      'Prints the fence, a number that increases with each new holder. A claim alone is not a lock: the protected resource should reject any fence lower than the highest it has seen. TIME is 60s by default.',
     args: [space, key, { name: 'TIME', optional: true }],
     options: {
-      fence: { takes: 'FENCE', help: 'Renew the claim that you hold with this fence.' },
+      fence: { placeholder: 'FENCE', help: 'Renew the claim that you hold with this fence.' },
       ...nonExpiringOptions,
     },
     examples: [
@@ -184,7 +188,7 @@ export const entryCommands: readonly Command[] = [
   },
   {
     name: 'release',
-    says: 'release a claim',
+    summary: 'release a claim',
     args: [space, key, { name: 'FENCE' }],
     options: nonExpiringOptions,
     examples: ['skein release tasks t-42/claim 1 --agent agent-7'],
@@ -196,17 +200,21 @@ export const entryCommands: readonly Command[] = [
   },
   {
     name: 'ls',
-    says: 'list entries',
+    summary: 'list entries',
     args: [space, { name: 'PREFIX', optional: true }],
     options: {
-      where: { takes: 'FIELD:VALUE', many: true, help: 'Only records with that value. Repeat it for further fields.' },
-      limit: { takes: 'N', help: 'At most N.' },
-      after: { takes: 'VERSION', help: 'Wait until this node has that version.' },
+      where: {
+        placeholder: 'FIELD:VALUE',
+        repeatable: true,
+        help: 'Only records with this value. Repeat it to filter on more fields.',
+      },
+      limit: { placeholder: 'N', help: 'List at most N entries.' },
+      after: { placeholder: 'VERSION', help: 'Wait until this node has that version.' },
     },
     examples: ['skein ls tasks', 'skein ls tasks t- --where status:todo --limit 10'],
     async run(call) {
       const [inSpace = '', prefix] = call.args
-      const most = countOption(call, 'limit')
+      const maxEntries = countOption(call, 'limit')
       const none = prefix === undefined ? `${inSpace} has no entries` : `${inSpace} has no entries under ${prefix}`
       const tableOf = (page: readonly Entry[]): Table => ({
         columns: ['key', 'type', 'value'],
@@ -218,12 +226,12 @@ export const entryCommands: readonly Command[] = [
         prefix,
         where: call.texts('where'),
         after: call.text('after'),
-        most,
+        maxEntries,
       })) {
         // Print tables page by page, so that the first entries appear at once. JSON output is a single value.
         if (!call.json && entries.length === pageSize) {
           call.screen.table(tableOf(entries.splice(0)))
-          await call.screen.hasRoom()
+          await call.screen.drained()
         }
         entries.push(entry)
       }
@@ -232,16 +240,17 @@ export const entryCommands: readonly Command[] = [
   },
   {
     name: 'log',
-    says: 'show the history of an entry; with --audit, the record of conflicts and of things outside',
-    more: 'The audit lists what this node found, decided and did, in SPACE or everywhere. `verify --audit` checks that it is complete. An export begins where the last one to the same file ended, and exits with 1 if lines were changed or are missing.',
+    summary: 'show the history of an entry; with --audit, the audit log of conflicts and external actions',
+    description:
+      'The audit log lists what this node detected, decided and did, in SPACE or in all spaces. `verify --audit` checks that it is complete. An export resumes after the previous export to the same file, and exits with 1 if lines were altered or are missing.',
     args: [
       { name: 'SPACE', optional: true },
       { name: 'KEY', optional: true },
     ],
     options: {
-      limit: { takes: 'N', help: 'Only the last N changes.' },
-      audit: { help: 'Show the audit.' },
-      export: { takes: 'FILE', help: 'With --audit: append what is new to this file, as JSON lines.' },
+      limit: { placeholder: 'N', help: 'Only the last N changes.' },
+      audit: { help: 'Show the audit log.' },
+      export: { placeholder: 'FILE', help: 'With --audit: append new lines to this file, as JSON Lines.' },
     },
     examples: [
       'skein log tasks t-42',
@@ -259,7 +268,9 @@ export const entryCommands: readonly Command[] = [
       if (call.args.length < 2) {
         const lists =
           space === undefined ? '`skein spaces` lists the spaces' : `\`skein ls ${space}\` lists the entries`
-        throw new UsageError(`say whose history: ${lists}, and \`skein log SPACE KEY\` shows one`)
+        throw new UsageError(
+          `SPACE and KEY are required: ${lists}, and \`skein log SPACE KEY\` shows the history of one`,
+        )
       }
       const pages = pagesOf(call.client(), 'history', { ...entryOf(call), limit: 1000 })
       const items = ((await ifFound(Array.fromAsync(pages))) ?? []).flatMap((page) => page.items)
@@ -273,14 +284,14 @@ export const entryCommands: readonly Command[] = [
       return {
         data: recent,
         text: { columns: ['at', 'agent', 'change', 'reason'], rows, none },
-        yes: recent.length > 0,
+        ok: recent.length > 0,
       }
     },
   },
 ]
 
 function row({ key: name, type, value, concurrent, failure }: Entry): readonly string[] {
-  const text = failure === undefined ? valueText(value) : `cannot be shown: ${failure}`
+  const text = failure === undefined ? valueText(value) : `unreadable: ${failure}`
   return [name, type, concurrent === undefined ? text : `${text}  (and ${concurrent.length} concurrent)`]
 }
 
@@ -298,16 +309,16 @@ export async function* listEntriesPaged(
     prefix,
     where = [],
     after,
-    most = Infinity,
+    maxEntries = Infinity,
   }: {
     readonly prefix?: string | undefined
     readonly where?: readonly string[]
     readonly after?: string | undefined
-    readonly most?: number
+    readonly maxEntries?: number
   },
 ): AsyncGenerator<Entry, void, void> {
-  let remaining = most
-  const query = { space: inSpace, prefix, where, after, limit: Math.min(pageSize, most) }
+  let remaining = maxEntries
+  const query = { space: inSpace, prefix, where, after, limit: Math.min(pageSize, maxEntries) }
   for await (const { entries } of pagesOf(client, 'list', query)) {
     for (const entry of entries) {
       const { key, type, isLarge } = entry
@@ -324,7 +335,7 @@ function entryOf({ args: [inSpace = '', name = ''] }: Call) {
 
 function entryNotFound(call: Call): CommandResult {
   const { space: inSpace, key: name } = entryOf(call)
-  return { data: null, text: `${inSpace} has no entry ${name}`, yes: false }
+  return { data: null, text: `${inSpace} has no entry ${name}`, ok: false }
 }
 
 function valuesOf({ args }: Call): unknown[] {
@@ -367,11 +378,14 @@ function requestTimeoutFor({ timeoutMs = 0 }: ReturnType<typeof parseWriteOption
   return { timeoutMs: responseTimeoutMs + timeoutMs }
 }
 
-/** Describes the disks that an applied write has not reached. Returns an empty string if the write concern was met. */
+/**
+ * Returns a note for a write that was applied but is not yet on the local disk, or not yet on the required peers.
+ * Returns an empty string if the write concern was met.
+ */
 export function unmetWriteConcernText({ durable, reached }: Pick<WriteOutcome, 'durable' | 'reached'>): string {
   if (durable && reached?.met !== false) return ''
-  const missing = durable ? `not yet at ${reached?.missing.join(', ') || 'enough peers'}` : 'not yet on the disk'
-  return `${missing}: the write is applied here, and the node continues to save and send it`
+  const missing = durable ? `not yet replicated to ${reached?.missing.join(', ') || 'enough peers'}` : 'not yet on disk'
+  return `${missing}: the write is applied locally, and the node continues to persist and replicate it`
 }
 
 /** Formats the result of a write. The exit code is 1 if the write concern was not met in time. */
@@ -379,5 +393,5 @@ function writeResult(response: WriteOutcome, call: Call): CommandResult {
   const text = response.changed ? 'written' : 'nothing to change'
   if (call.text('wait') === 'none') return { data: response, text: `${text}, without waiting for the disk` }
   const note = unmetWriteConcernText(response)
-  return { data: response, text, note, yes: note === '' }
+  return { data: response, text, note, ok: note === '' }
 }

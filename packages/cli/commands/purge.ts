@@ -1,6 +1,6 @@
 /** Purges a value from all nodes. */
-import type { ResponseOf, ArgumentsOf } from '../../../src/service/calls.ts'
-import { longRequestTimeoutMs, type Client } from '../client.ts'
+import type { ArgumentsOf, ResponseOf } from '@skein/core/plugin'
+import { longRequestTimeoutMs, type Client } from '../http-client.ts'
 import { CommandRejectedError, toErrorReport, type Command } from '../command.ts'
 import { parseDurationArgument } from './entries.ts'
 
@@ -9,7 +9,10 @@ type Entry = ArgumentsOf<'purged'>
 
 const pollIntervalMs = 500
 
-/** Reports whether the entry exists or has history. Assumes that it does if the user may purge but not read. */
+/**
+ * Reports whether the entry exists or has history. Also returns true if the check fails, for example because the user
+ * may purge the entry but not read it.
+ */
 async function mayExist(client: Client, entry: Entry): Promise<boolean> {
   try {
     const { items } = await client.call('history', { ...entry, limit: 1 })
@@ -36,12 +39,13 @@ async function unreachableMembers(client: Client, { done, waiting }: Report): Pr
 
 export const purgeCommand: Command = {
   name: 'purge',
-  says: 'remove a leaked value from all nodes, with its history',
-  more: 'Deletes the entry, and every node removes what was written to it from its history and files. Waits for the other nodes, and names those that have not finished. It does not reach backups, exports, programs that have read the value, nodes that are away until they return, and writes that this node has not seen. So change the secret as well.',
+  summary: 'remove a leaked value from all nodes, with its history',
+  description:
+    'Deletes the entry, and makes every node remove its values from history and files. Waits for the other nodes, and lists those that have not finished. A purge does not affect backups, exports, applications that have read the value, unreachable nodes until they return, or writes that this node has not seen. Rotate the secret as well.',
   args: [{ name: 'SPACE' }, { name: 'KEY' }],
   options: {
-    reason: { takes: 'WHY', help: 'The reason, for the record.' },
-    timeout: { takes: 'TIME', help: 'How long to wait for other nodes (60s).' },
+    reason: { placeholder: 'TEXT', help: 'The reason, which is recorded.' },
+    timeout: { placeholder: 'TIME', help: 'How long to wait for other nodes (60s).' },
     status: { help: 'Only show which nodes have finished earlier purges of the entry.' },
   },
   examples: ['skein purge tasks t-42 --reason "an API key in the notes"', 'skein purge tasks t-42 --status'],
@@ -54,9 +58,9 @@ export const purgeCommand: Command = {
     let note = ''
     if (call.has('status')) report = await client.call('purged', entry)
     else {
-      // Purge it anyway: other nodes may have the entry.
+      // If this node does not have the entry, warn but purge it anyway, because other nodes may have it.
       if (!(await mayExist(client, entry)))
-        note = `this node has no entry ${key} and no history of it: is the key right?`
+        note = `this node has no entry ${key} and no history of it: is the key correct?`
       const request = { ...entry, timeoutMs: 0, reason: call.text('reason') }
       report = await client.call('purge', request, { timeoutMs: longRequestTimeoutMs })
       const untilMs = performance.now() + timeoutMs
@@ -66,17 +70,18 @@ export const purgeCommand: Command = {
         try {
           report = await client.call('purged', entry)
         } catch (error) {
-          // The local purge succeeded, even if the node cannot report on its peers right now.
+          // Ignore a failed progress query and keep polling. The purge has already succeeded on the node that was
+          // called.
           if (toErrorReport(error) === undefined) throw error
         }
       }
     }
     const { done, waiting } = report
-    const text = `purged at ${done.join(', ') || 'no node'}`
-    const late =
-      waiting.length === 0 ? '' : `not yet at ${waiting.join(', ')}: these nodes will do it without another command`
+    const text = `purged on ${done.join(', ') || 'no node'}`
+    const late = waiting.length === 0 ? '' : `pending on ${waiting.join(', ')}: these nodes will purge it automatically`
     const unreachable = await unreachableMembers(client, report)
-    const absent = unreachable.length === 0 ? '' : `away, and purged only when they return: ${unreachable.join(', ')}`
-    return { data: report, text, note: [note, late, absent].filter(Boolean).join('\n'), yes: late === '' }
+    const absent =
+      unreachable.length === 0 ? '' : `unreachable, and purged only when they return: ${unreachable.join(', ')}`
+    return { data: report, text, note: [note, late, absent].filter(Boolean).join('\n'), ok: late === '' }
   },
 }

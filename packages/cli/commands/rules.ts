@@ -1,16 +1,17 @@
 /** Shows and declares the rules of a space, which define what raises a conflict. */
-import { countText } from '../../../src/base/readable.ts'
-import type { ArgumentsOf } from '../../../src/service/calls.ts'
-import { ifFound } from '../client.ts'
+import { countText } from '@skein/core/common'
+import type { ArgumentsOf } from '@skein/core/plugin'
+import { ifFound } from '../http-client.ts'
 import { UsageError, parseIntegerArgument, type Command } from '../command.ts'
-import { inputText } from '../files.ts'
+import { inputText } from '../read-files.ts'
 
 export const rulesCommand: Command = {
   name: 'spaces rules',
-  says: 'show the rules of a space; with FILE, declare them',
-  more: 'FILE holds a JSON array of rules, `[{"rule": "effect", "prefix": "refund-", "receipt": "receipt"}]`, or `{"version", "rules", "people", "due", "policies"}` as --json prints them; `-` is standard input. The highest version holds on all nodes. By default it is one more than the present version.',
+  summary: 'show the rules of a space, or declare them from FILE',
+  description:
+    'FILE contains a JSON array of rules, `[{"rule": "effect", "prefix": "refund-", "receipt": "receipt"}]`, or `{"version", "rules", "approvers", "due", "policies"}` as printed by --json; `-` reads standard input. The highest version wins on all nodes. The default version is the current one plus 1.',
   args: [{ name: 'SPACE' }, { name: 'FILE', optional: true }],
-  options: { version: { takes: 'N', help: 'The version of these rules.' } },
+  options: { version: { placeholder: 'N', help: 'The version of these rules.' } },
   examples: ['skein spaces rules orders', 'skein spaces rules orders rules.json --version 2'],
   async run(call) {
     const [space = '', file] = call.args
@@ -36,12 +37,12 @@ export const rulesCommand: Command = {
       decides ?? '',
       JSON.stringify(settings),
     ])
-    const columns = ['name', 'rule', 'prefix', 'severity', 'meanwhile', 'decides', 'settings']
+    const columns = ['name', 'rule', 'prefix', 'severity', 'safe', 'decides', 'settings']
     const unknown = rules.notEvaluated.join(', ')
     return {
       data: rules,
       text: { columns, rows, none: 'no rules' },
-      ...(unknown !== '' && { note: `this version of Skein cannot run these rules: ${unknown}` }),
+      ...(unknown !== '' && { note: `this version of Skein cannot evaluate these rules: ${unknown}` }),
     }
   },
 }
@@ -58,10 +59,10 @@ function parseDeclaration(text: string, file: string): RuleDeclaration {
   }
   if (Array.isArray(value)) return { rules: value }
   if (typeof value === 'object' && value !== null && 'rules' in value) {
-    // Accept the output of --json, but omit its `notEvaluated` list of the rules that this version cannot run, which is
-    // not part of a declaration.
+    // The file may be the output of `skein spaces rules --json`. Drop that output's `notEvaluated` field (the rules
+    // that this version cannot run), because the field is not part of a declaration.
     const { notEvaluated: _others, ...rest } = value as RuleDeclaration & { readonly notEvaluated?: unknown }
     return rest
   }
-  throw new UsageError(`${file} holds neither an array of rules nor {"version", "rules", ...}`)
+  throw new UsageError(`${file} must contain an array of rules or {"version", "rules", ...}`)
 }

@@ -1,18 +1,21 @@
 /** Task commands, for operators and for agents that work from a shell. */
-import type { TaskView } from '../../../src/tasks/view.ts'
-import { attemptRow, taskPage, taskRow, type PartialTask } from '../../../src/service/words/tasks.ts'
-import { countText, oneLine, valueText } from '../../../src/base/readable.ts'
-import { responseTimeoutMs, type Client } from '../client.ts'
+import type { TaskView } from '@skein/core'
+import { attemptRow, taskPage, taskRow, type PartialTask } from '@skein/core/views'
+import { countText, oneLine, valueText } from '@skein/core/common'
+import { responseTimeoutMs, type Client } from '../http-client.ts'
 import { CommandRejectedError, UsageError, integerOption, reasonOption, parseValue } from '../command.ts'
 import type { CommandResult, Call, Command } from '../command.ts'
-import { factLines, renderResultPage } from '../told.ts'
+import { factLines, renderResultPage } from '../render-result-page.ts'
 import { parseDurationArgument } from './entries.ts'
 
 const space = { name: 'SPACE' } as const
 const id = { name: 'ID' } as const
 const attempt = { name: 'ATTEMPT' } as const
 
-/** Housekeeping tasks that reconcilers add by the thousand; hidden by default. */
+/**
+ * Matches the ids of the housekeeping tasks that reconcilers add by the thousand. `skein tasks` hides these tasks by
+ * default.
+ */
 const housekeepingTaskIds = /^[^/]*:(?:look|sweep|logs)\//
 
 /** Maximum wait of a single long-poll request. */
@@ -21,16 +24,16 @@ const maxWaitMs = 20_000
 export const taskCommands: readonly Command[] = [
   {
     name: 'tasks',
-    says: 'list tasks and their states',
+    summary: 'list tasks and their states',
     args: [space, { name: 'NAME', optional: true }],
     options: {
-      state: { takes: 'STATE', help: 'Only tasks in this state.' },
-      kind: { takes: 'KIND', help: 'Only effects, or only workflows.' },
-      by: { takes: 'AGENT', help: 'Only tasks at which this agent made an attempt.' },
-      limit: { takes: 'COUNT', help: 'How many to list (100).' },
-      all: { help: 'Also the looks and sweeps of reconcilers.' },
+      state: { placeholder: 'STATE', help: 'Only tasks in this state.' },
+      kind: { placeholder: 'KIND', help: 'Only effects, or only workflows.' },
+      by: { placeholder: 'AGENT', help: 'Only tasks that this agent has attempted.' },
+      limit: { placeholder: 'COUNT', help: 'Maximum number of tasks to list (100).' },
+      all: { help: 'Include the checks and sweeps of reconcilers.' },
     },
-    examples: ['skein tasks fleet', 'skein tasks fleet review --state asking'],
+    examples: ['skein tasks fleet', 'skein tasks fleet review --state escalated'],
     async run(call) {
       const [inSpace = '', name] = call.args
       const [state, kind, by] = ['state', 'kind', 'by'].map((option) => call.text(option))
@@ -40,26 +43,27 @@ export const taskCommands: readonly Command[] = [
         ...(response.breakers ?? []).map(({ name: taskName, agent: by, state: breakerState, leftMs = 0 }) => {
           const until =
             breakerState === 'open'
-              ? `gets no ${taskName} for ${Math.ceil(leftMs / 1_000)} s`
-              : `is tried again with ${taskName}`
-          return oneLine(`${by} ${until}: its last ones failed`)
+              ? `is paused for ${taskName} for another ${Math.ceil(leftMs / 1_000)} s`
+              : `is on trial for ${taskName}`
+          return oneLine(`${by} ${until}: its recent attempts failed`)
         }),
-        ...(response.cursor === undefined ? [] : ['there are more: --limit']),
+        ...(response.cursor === undefined ? [] : ['more tasks exist: raise --limit']),
       ]
       const showAll = call.has('all') || name !== undefined || state !== undefined
       const visible = response.tasks.filter(
-        (task) => showAll || task.state === 'asking' || !housekeepingTaskIds.test(task.id),
+        (task) => showAll || task.state === 'escalated' || !housekeepingTaskIds.test(task.id),
       )
       const hidden = response.tasks.length - visible.length
-      if (hidden > 0) notes.push(`${countText(hidden, 'look')} at things outside: --all`)
+      if (hidden > 0) notes.push(`${countText(hidden, 'reconciler check')} hidden: use --all`)
       const page = { title: [], lists: [{ rows: visible.map((task) => taskRow(inSpace, task)) }] }
       return { ...renderResultPage(call, response, page), note: notes.join('\n') }
     },
   },
   {
     name: 'tasks show',
-    says: 'show why a task is in its state, and what its attempts did',
-    more: 'Of an effect it prints the promise: what holds after a crash and while the network is cut, and why. Of a question it prints what is there now, and the commands that answer it, the recommended one first.',
+    summary: 'show why a task is in its state, and its attempts',
+    description:
+      'For an effect, prints the guarantee that holds after a crash and during a partition. For an escalated task, prints the current state at the provider and the commands that decide it, the recommended one first.',
     args: [space, id],
     examples: ['skein tasks show fleet review/43'],
     async run(call) {
@@ -67,7 +71,7 @@ export const taskCommands: readonly Command[] = [
       const client = call.client()
       const record = await client.call('task', { space: inSpace, task })
       const view =
-        record.question === undefined ? record : { ...record, ...(await fetchEscalation(client, inSpace, task)) }
+        record.escalation === undefined ? record : { ...record, ...(await fetchEscalation(client, inSpace, task)) }
       const dependencies = await Promise.all(
         (view.after ?? []).map((dependency) => fetchDependency(client, inSpace, dependency)),
       )
@@ -76,40 +80,51 @@ export const taskCommands: readonly Command[] = [
   },
   {
     name: 'tasks add',
-    says: 'add a task',
-    more: 'ID is the name of the task and a key, such as review/40. INPUT is read as JSON if possible, otherwise as text. Adding a task again with the same input changes nothing.',
+    summary: 'add a task',
+    description:
+      'ID is the task name and a key, such as review/40. INPUT is parsed as JSON if possible, otherwise as text. Adding a task again with the same input has no effect.',
     args: [space, id, { name: 'INPUT', optional: true }],
     options: {
-      priority: { takes: 'NUMBER', help: '0 comes first, 4 last (2).' },
-      in: { takes: 'TIME', help: 'Not before this time has passed.' },
-      after: { takes: 'ID', many: true, help: 'Only after this task is done.' },
-      attempts: { takes: 'COUNT', help: 'Ask somebody after so many failed attempts (5).' },
-      lease: { takes: 'TIME', help: 'An attempt is lost after this time without a sign of life (30s).' },
-      effect: { help: 'It changes something outside, so a lost attempt is not repeated blindly.' },
-      'key-for': {
-        takes: 'TIME',
-        help: 'An effect whose provider recognises a repeated call by its idempotency key, for this time.',
+      priority: { placeholder: 'NUMBER', help: 'From 0 (first) to 4 (last) (2).' },
+      in: { placeholder: 'TIME', help: 'Delay the start by this time.' },
+      after: { placeholder: 'ID', repeatable: true, help: 'Start only after this task is done.' },
+      attempts: { placeholder: 'COUNT', help: 'Escalate after this many failed attempts (5).' },
+      lease: { placeholder: 'TIME', help: 'An attempt is lost after this long without a heartbeat (30s).' },
+      effect: { help: 'The task is an external effect, so a lost attempt is not retried blindly.' },
+      'idempotency-window': {
+        placeholder: 'TIME',
+        help: 'The task is an effect, and its provider deduplicates calls by idempotency key for this long.',
       },
-      'find-after': {
-        takes: 'TIME',
-        help: 'An effect whose provider can be asked for what was made, which shows after this time at the latest.',
+      'visibility-delay': {
+        placeholder: 'TIME',
+        help: 'The task is an effect, and its provider can be queried for a new resource after at most this delay.',
       },
-      exclusive: { help: 'One node at a time works on it, also while the network is cut. The fleet needs an arbiter.' },
-      approve: { help: 'Somebody must agree before the first attempt.' },
-      spend: { takes: 'BUDGET=AMOUNT', help: 'Reserved when it begins, and spent when it is done.' },
-      ask: { takes: 'QUESTION', help: 'Nobody works on it: its result is the answer to this question.' },
-      option: { takes: 'ANSWER', many: true, help: 'A possible answer. Without any, every text is one.' },
-      undo: { help: 'The result can be taken back, by the task NAME:undo.' },
-      every: { takes: 'CRON', help: 'Repeat it: each run is a task of its own, ID/TIME. `tasks drop` ends that.' },
-      zone: { takes: 'NAME', help: 'The time zone of --every, such as Europe/Berlin (UTC).' },
-      missed: { takes: 'WHICH', help: 'Which missed runs of --every are made up for: last, all or none (last).' },
-      wait: { takes: 'TIME', help: 'Wait for the result, and print it.' },
+      exclusive: { help: 'Only one node at a time works on the task, even during a partition. Requires an arbiter.' },
+      approve: { help: 'Require approval before the first attempt.' },
+      spend: { placeholder: 'BUDGET=AMOUNT', help: 'Reserved when the task starts, and spent when it is done.' },
+      ask: {
+        placeholder: 'QUESTION',
+        help: 'Make the task a question. No worker runs it, and its result is the answer.',
+      },
+      option: {
+        placeholder: 'ANSWER',
+        repeatable: true,
+        help: 'A valid answer. Without options, any text is accepted.',
+      },
+      undo: { help: 'The result can be compensated by the task NAME:undo.' },
+      every: {
+        placeholder: 'CRON',
+        help: 'Run on a schedule. Each run is a separate task, ID/TIME. `tasks cancel` stops the schedule.',
+      },
+      zone: { placeholder: 'NAME', help: 'The time zone of --every, such as Europe/Berlin (UTC).' },
+      missed: { placeholder: 'WHICH', help: 'Which missed runs of --every to make up for: last, all or none (last).' },
+      wait: { placeholder: 'TIME', help: 'Wait for the result, and print it.' },
     },
     examples: [
       'skein tasks add fleet report/daily --every "0 9 * * 1-5" --zone Europe/Berlin',
       'skein tasks add fleet review/40 \'{"pr": 40}\'',
       'skein tasks add fleet report/7 --in 2h --after review/40',
-      'skein tasks add shop refund/o-9 \'{"amount": 40}\' --key-for 24h --approve --spend refunds=40',
+      'skein tasks add shop refund/o-9 \'{"amount": 40}\' --idempotency-window 24h --approve --spend refunds=40',
       'skein tasks add shop close/7 --ask "Close the account of acme?" --option yes --option no',
     ],
     async run(call) {
@@ -127,17 +142,18 @@ export const taskCommands: readonly Command[] = [
       })
       const wait = call.text('wait')
       if (wait !== undefined) return awaitTaskResult(client, inSpace, task, parseDurationArgument(wait, 's'))
-      return { data: response, text: response.added ? 'added' : 'it existed already, with the same input' }
+      return { data: response, text: response.added ? 'added' : 'already exists with the same input' }
     },
   },
   {
     name: 'tasks next',
-    says: 'take the next task',
-    more: 'Prints the task and its attempt. Call `tasks keep` before the lease is over, and end with `tasks finish`. Exits with 1 if there is no task. Of an effect it prints the idempotency key for the provider, and whether an earlier attempt may have acted. Then look at the provider first, or end with `--unknown`.',
-    args: [space, { name: 'NAME', many: true }],
+    summary: 'take the next task',
+    description:
+      'Prints the task and its attempt id. Run `tasks heartbeat` before the lease expires, and end with `tasks finish`. Exits with 1 if there is no task. For an effect, also prints the idempotency key and whether an earlier attempt may have taken effect. In that case, check the provider first, or finish with `--unknown`.',
+    args: [space, { name: 'NAME', repeatable: true }],
     options: {
-      wait: { takes: 'TIME', help: 'Wait for a task (0s).' },
-      lease: { takes: 'TIME', help: 'The next worker gets the task after this time without a sign of life (30s).' },
+      wait: { placeholder: 'TIME', help: 'Wait for a task (0s).' },
+      lease: { placeholder: 'TIME', help: 'The task is reassigned after this long without a heartbeat (30s).' },
     },
     examples: ['skein tasks next fleet review --wait 20s --lease 10m --json'],
     async run(call) {
@@ -147,47 +163,50 @@ export const taskCommands: readonly Command[] = [
       const leaseMs = lease === undefined ? undefined : parseDurationArgument(lease, 's')
       const requestOptions = { timeoutMs: responseTimeoutMs + waitMs, signal: call.stop }
       const { task } = await call.client().call('nextTask', { space: inSpace, names, waitMs, leaseMs }, requestOptions)
-      if (task === undefined) return { data: null, text: 'no task can be taken now', yes: false }
+      if (task === undefined) return { data: null, text: 'no task is ready', ok: false }
       const lines = [
         `${task.id}  ${task.attempt}`,
         valueText(task.input),
         ...(task.isDoubtful === undefined ? [] : [`idempotency key  ${task.idempotencyKey}`]),
-        ...(task.isDoubtful === true ? ['An earlier attempt may have acted: look at the provider first.'] : []),
-        ...(task.isAccepted === true ? ['The provider has accepted an earlier call: only look for the result.'] : []),
-        ...factLines(task.before.map(attemptRow)),
+        ...(task.isDoubtful === true ? ['An earlier attempt may have taken effect: check the provider first.'] : []),
+        ...(task.isAccepted === true
+          ? ['The provider has accepted an earlier call: check for its result, and do not call again.']
+          : []),
+        ...factLines(task.previousAttempts.map(attemptRow)),
       ]
       return { data: task, text: lines.map(oneLine).join('\n') }
     },
   },
   {
-    name: 'tasks keep',
-    says: 'show that an attempt is alive',
+    name: 'tasks heartbeat',
+    summary: 'renew the lease of an attempt',
     args: [space, id, attempt],
-    options: { note: { takes: 'VALUE', help: 'For the next attempt, should this one fail.' } },
-    examples: ['skein tasks keep fleet review/40 1-3f2a0c0 --note "read 3 files"'],
+    options: { note: { placeholder: 'VALUE', help: 'A note for the next attempt, should this one fail.' } },
+    examples: ['skein tasks heartbeat fleet review/40 1-3f2a0c0 --note "read 3 files"'],
     run: async (call) => {
       const note = call.text('note')
       const heartbeat = { ...attemptArgs(call), ...(note !== undefined && { note: parseValue(note) }) }
-      return { data: await call.client().call('keepTask', heartbeat), text: 'kept' }
+      return { data: await call.client().call('heartbeatTask', heartbeat), text: 'lease renewed' }
     },
   },
   {
     name: 'tasks finish',
-    says: 'end an attempt with a result or an error',
-    more: 'An error of an effect proves nothing: the provider may have acted. Say --not-done if it certainly has not.',
+    summary: 'end an attempt with a result or an error',
+    description:
+      'For an effect, an error does not prove that the provider did nothing. Pass --rejected if it certainly did nothing.',
     args: [space, id, attempt, { name: 'RESULT', optional: true }],
     options: {
-      receipt: { takes: 'TEXT', help: "The provider's name for what the effect made." },
-      error: { takes: 'TEXT', help: 'The attempt failed.' },
-      'not-done': { help: 'With --error: the effect has certainly not happened.' },
-      'for-good': { help: 'With --error: it was refused, and would be again. The task is dropped.' },
-      unknown: { help: 'Nothing can tell whether the effect happened, so somebody has to decide.' },
-      later: { takes: 'TIME', help: 'Nothing was done: the task can be taken again after this time.' },
+      receipt: { placeholder: 'TEXT', help: "The provider's id for the resource that the effect created." },
+      error: { placeholder: 'TEXT', help: 'The attempt failed.' },
+      rejected: { help: 'With --error: the effect certainly did not happen.' },
+      'non-retryable': { help: 'With --error: the call was rejected, and a retry would be too. Cancels the task.' },
+      unknown: { help: 'The outcome of the effect cannot be determined. Escalates the task.' },
+      later: { placeholder: 'TIME', help: 'Nothing was done. Postpones the task by this time.' },
     },
     examples: [
       'skein tasks finish fleet review/40 1-3f2a0c0 merge',
       'skein tasks finish shop refund/o-9 1-3f2a0c0 --receipt re_51',
-      'skein tasks finish shop refund/o-9 1-3f2a0c0 --error "no such order" --not-done',
+      'skein tasks finish shop refund/o-9 1-3f2a0c0 --error "no such order" --rejected',
     ],
     run: async (call) => {
       const outcome = { ...attemptArgs(call), ...parseOutcome(call) }
@@ -195,34 +214,35 @@ export const taskCommands: readonly Command[] = [
     },
   },
   {
-    name: 'tasks answer',
-    says: 'decide about a task that asks',
-    more: '`tasks show` prints the question and the possible answers.',
-    args: [space, id, { name: 'ANSWER', many: true }],
+    name: 'tasks decide',
+    summary: 'decide an escalated task',
+    description: '`tasks show` prints the reason for the escalation and the available choices.',
+    args: [space, id, { name: 'CHOICE', repeatable: true }],
     options: reasonOption,
-    examples: ['skein tasks answer fleet review/43 retry', 'skein tasks answer shop refund/o-9 done re_51'],
+    examples: ['skein tasks decide fleet review/43 retry', 'skein tasks decide shop refund/o-9 done re_51'],
     run: (call) => decideEscalation(call, call.args.slice(2).join(' ')),
   },
   {
     name: 'tasks retry',
-    says: 'let a task be tried again',
+    summary: 'retry a task',
     args: [space, id],
     options: reasonOption,
     examples: ['skein tasks retry fleet review/43 --reason "the token is renewed"'],
     run: (call) => decideEscalation(call, 'retry'),
   },
   {
-    name: 'tasks drop',
-    says: 'decide that a task is not to be done',
+    name: 'tasks cancel',
+    summary: 'cancel a task, by deciding `drop`',
     args: [space, id],
     options: reasonOption,
-    examples: ['skein tasks drop fleet review/43 --reason "the pull request was closed"'],
+    examples: ['skein tasks cancel fleet review/43 --reason "the pull request was closed"'],
     run: (call) => decideEscalation(call, 'drop'),
   },
   {
     name: 'tasks undo',
-    says: 'have a finished task taken back',
-    more: 'Only of tasks that were added with an undo, and of workflows, whose steps are taken back in reverse.',
+    summary: 'compensate a completed task',
+    description:
+      'Applies only to tasks that were added with an undo, and to workflows, whose steps are compensated in reverse order.',
     args: [space, id],
     options: reasonOption,
     examples: ['skein tasks undo shop refund/o-9 --reason "the wrong customer"'],
@@ -230,20 +250,21 @@ export const taskCommands: readonly Command[] = [
   },
   {
     name: 'tasks release',
-    says: 'take a task from the only node that may do it, if its disk is lost',
-    more: 'Without --yes it only says what may happen. A node that is away for a while needs no release: others get its tasks after a minute.',
+    summary: 'force-release an exclusive task from a node whose disk is lost',
+    description:
+      'Without --yes, only prints the risk. A node that is temporarily unreachable needs no release: other nodes take over its tasks after a minute.',
     args: [space, id],
     options: {
-      from: { takes: 'NODE', help: 'The node that has the task, as `tasks show` names it.' },
-      yes: { help: 'Release it.' },
+      from: { placeholder: 'NODE', help: 'The node that holds the task, as printed by `tasks show`.' },
+      yes: { help: 'Release the task.' },
       ...reasonOption,
     },
     examples: ['skein tasks release shop refund/9 --from 6dedb4efc6684685 --yes'],
     run: async (call) => {
       const [[inSpace = '', task = ''], from] = [call.args, call.text('from')]
-      if (from === undefined) throw new UsageError('--from NODE is missing')
+      if (from === undefined) throw new UsageError('--from NODE is required')
       if (!call.has('yes')) {
-        const text = `--yes would let other nodes go on with ${task}. If node ${from} is still at work, it may then happen twice.`
+        const text = `--yes would let other nodes continue ${task}. If node ${from} is still running it, it may happen twice.`
         return { data: { released: false }, text }
       }
       const request = { space: inSpace, task, from, reason: call.text('reason') }
@@ -258,18 +279,20 @@ function parseTaskSettings(call: Call) {
     const text = call.text(option)
     return text === undefined ? undefined : parseDurationArgument(text, 's')
   }
-  const [keyForMs, findAfterMs] = [time('key-for'), time('find-after')]
-  const isEffect = call.has('effect') || (keyForMs ?? findAfterMs) !== undefined
+  const [idempotencyWindowMs, visibilityDelayMs] = [time('idempotency-window'), time('visibility-delay')]
+  const isEffect = call.has('effect') || (idempotencyWindowMs ?? visibilityDelayMs) !== undefined
   const [, budget, amount] = /^(.+)=(\d+)$/.exec(call.text('spend') ?? '') ?? []
-  if (call.has('spend') && budget === undefined) throw new UsageError('--spend is BUDGET=AMOUNT, such as refunds=40')
+  if (call.has('spend') && budget === undefined)
+    throw new UsageError('--spend must be BUDGET=AMOUNT, such as refunds=40')
   const [question, options] = [call.text('ask'), call.texts('option')]
   const [cron, timeZone, missed] = [call.text('every'), call.text('zone'), call.text('missed')]
-  if (cron === undefined && (timeZone ?? missed) !== undefined) throw new UsageError('--zone and --missed need --every')
-  if (question === undefined && options.length > 0) throw new UsageError('--option needs --ask')
+  if (cron === undefined && (timeZone ?? missed) !== undefined)
+    throw new UsageError('--zone and --missed require --every')
+  if (question === undefined && options.length > 0) throw new UsageError('--option requires --ask')
   return {
     attempts: integerOption(call, 'attempts'),
     leaseMs: time('lease'),
-    ...(isEffect && { effect: { keyForMs, findAfterMs } }),
+    ...(isEffect && { effect: { idempotencyWindowMs, visibilityDelayMs } }),
     ...(call.has('exclusive') && { exclusive: true }),
     ...(call.has('approve') && { approve: true }),
     ...(budget !== undefined && { spend: { budget, amount: Number(amount) } }),
@@ -294,46 +317,53 @@ export async function awaitTaskResult(
       { timeoutMs: responseTimeoutMs + leftMs },
     )
     if (task.state === 'done') return { data: task, text: valueText(task.result) }
-    const isBlocked = task.state === 'asking' || task.state === 'dropped'
-    if (isBlocked || leftMs === 0) return { data: task, text: oneLine(`${id} is not done: ${task.says}`), yes: false }
+    const isBlocked = task.state === 'escalated' || task.state === 'cancelled'
+    if (isBlocked || leftMs === 0) return { data: task, text: oneLine(`${id} is not done: ${task.summary}`), ok: false }
   }
 }
 
 /** Parses the outcome of an attempt from RESULT and the options. */
 function parseOutcome(call: Call) {
   const [error, later, receipt, result] = [call.text('error'), call.text('later'), call.text('receipt'), call.args[3]]
-  const [isUnknown, isForGood] = [call.has('unknown'), call.has('for-good')]
-  const isNotDone = isForGood || call.has('not-done')
+  const [isUnknown, isNonRetryable] = [call.has('unknown'), call.has('non-retryable')]
+  const isRejected = isNonRetryable || call.has('rejected')
   const isDone = result !== undefined || receipt !== undefined
   if ([isDone, error !== undefined && !isUnknown, isUnknown, later !== undefined].filter(Boolean).length > 1) {
-    throw new UsageError('give one of RESULT (perhaps with --receipt), --error, --unknown and --later')
+    throw new UsageError('pass only one of RESULT (optionally with --receipt), --error, --unknown and --later')
   }
-  const rejectionFlag = isForGood ? '--for-good' : '--not-done'
-  if (isNotDone && error === undefined) throw new UsageError(`${rejectionFlag} needs --error TEXT: say why`)
-  if (isNotDone && isUnknown) throw new UsageError(`give one of ${rejectionFlag} and --unknown`)
+  const rejectionFlag = isNonRetryable ? '--non-retryable' : '--rejected'
+  if (isRejected && error === undefined) throw new UsageError(`${rejectionFlag} requires --error TEXT`)
+  if (isRejected && isUnknown) throw new UsageError(`pass only one of ${rejectionFlag} and --unknown`)
   if (isUnknown) return { isUnknown, error }
-  if (error !== undefined) return { error, ...(isNotDone && { isNotDone }), ...(isForGood && { isForGood }) }
+  if (error !== undefined)
+    return { error, ...(isRejected && { isRejected }), ...(isNonRetryable && { isNonRetryable }) }
   if (later !== undefined) return { laterMs: parseDurationArgument(later, 's') }
   return { result: parseValue(result ?? 'null'), receipt }
 }
 
-/** Fetches the task's escalation with a fresh observation. Returns no fields if the token may not decide it. */
-async function fetchEscalation(client: Client, space: string, task: string): Promise<Pick<TaskView, 'question'>> {
+/**
+ * Asks the node to verify an escalated task, and returns the escalation with the fresh observation. Returns an empty
+ * object if the node rejects the request, as it does if the caller's token may not decide the task.
+ */
+async function fetchEscalation(client: Client, space: string, task: string): Promise<Pick<TaskView, 'escalation'>> {
   try {
-    const { question } = await client.call('lookAtTask', { space, task })
-    return question === undefined ? {} : { question }
+    const { escalation } = await client.call('verifyTask', { space, task })
+    return escalation === undefined ? {} : { escalation }
   } catch (error) {
     if (error instanceof CommandRejectedError) return {}
     throw error
   }
 }
 
-/** Fetches a dependency of a task, or a placeholder if the token may not read it. */
+/**
+ * Fetches a task that another task depends on. If the node rejects the request, for example because the token may not
+ * read the task, returns only the task's id and the error message.
+ */
 async function fetchDependency(client: Client, space: string, task: string): Promise<PartialTask> {
   try {
     return await client.call('task', { space, task })
   } catch (error) {
-    if (error instanceof CommandRejectedError) return { id: task, says: error.message }
+    if (error instanceof CommandRejectedError) return { id: task, summary: error.message }
     throw error
   }
 }
@@ -346,10 +376,10 @@ function attemptArgs({ args: [inSpace = '', task = '', attemptId = ''] }: Call) 
 /** Decides an escalated task, by default the one named on the command line. */
 export async function decideEscalation(
   call: Call,
-  answer: string,
+  choice: string,
   task: string = call.args[1] ?? '',
 ): Promise<CommandResult> {
-  const request = { space: call.args[0] ?? '', task, answer, reason: call.text('reason') }
-  const data = await call.client().call('answerTask', request)
+  const request = { space: call.args[0] ?? '', task, choice, reason: call.text('reason') }
+  const data = await call.client().call('decideTask', request)
   return { data, text: data.effect === undefined ? 'decided' : `decided. ${data.effect}` }
 }

@@ -3,26 +3,31 @@
  * running node picks up changes to it.
  */
 import { existsSync } from 'node:fs'
-import { parseGrant, rights, type Grant } from '../../../src/service/rights.ts'
-import type { TokenStore } from '../../../src/service/tokens.ts'
-import { countText } from '../../../src/base/readable.ts'
+import { allPermissions, parseGrant, type Grant } from '@skein/core/permissions'
+import type { TokenStore } from '@skein/core/auth'
+import { countText } from '@skein/core/common'
 import { UnreachableError, UsageError, dirOption, type Call, type Command } from '../command.ts'
-import { programName } from '../program.ts'
-import { tokensPath } from '../../../src/node/storage/data-dir.ts'
-import { renderResultPage } from '../told.ts'
+import { programName } from '../program-name.ts'
+import { tokensPath } from '@skein/core/data-dir'
+import { renderResultPage } from '../render-result-page.ts'
 import { parseDurationArgument } from './entries.ts'
-import { dirOf } from '../reach-node.ts'
+import { dirOf } from '@skein/client/discovery'
 
 export const tokenCommands: readonly Command[] = [
   {
     name: 'key agent new',
-    says: 'create a token for an agent',
-    more: 'The token is shown once. As soon as a node has one, every HTTP request to it needs a token. The socket in the data directory needs none. Rights are read, write, work (on tasks), spend (from budgets), resolve, run (programs on hosts, by the records of agents and plans) and admin, for all spaces, for one SPACE, or for keys that begin with PREFIX.',
+    summary: 'create a token for an agent',
+    description:
+      'The token is shown only once. As soon as a node has a token, every HTTP request to it needs one, except on the socket in the data directory. The permissions are read, write, work (on tasks), spend (from budgets), resolve, run (processes on hosts, through agent and plan records) and admin. A grant covers all spaces, one SPACE, or the keys that begin with PREFIX.',
     args: [{ name: 'AGENT' }],
     options: {
       ...dirOption,
-      grant: { takes: 'RIGHTS[:SPACE[/PREFIX]]', many: true, help: 'Its rights (default: read,write for all spaces).' },
-      expires: { takes: 'TIME', help: 'The token expires after this time, such as `30d`.' },
+      grant: {
+        placeholder: 'PERMISSIONS[:SPACE[/PREFIX]]',
+        repeatable: true,
+        help: 'Its permissions (default: read,write for all spaces).',
+      },
+      expires: { placeholder: 'TIME', help: 'The token expires after this time, such as `30d`.' },
     },
     examples: ['skein key agent new agent-7', 'skein key agent new reader --grant read:tasks --expires 30d'],
     local: true,
@@ -35,12 +40,16 @@ export const tokenCommands: readonly Command[] = [
         ...(grants.length > 0 && { grants }),
         ...(expires !== undefined && { expiresMs: Date.now() + parseDurationArgument(expires, 'ms') }),
       })
-      return { data: created, text: created.token, note: `token ${created.id} of ${agent}: it is not shown again` }
+      return {
+        data: created,
+        text: created.token,
+        note: `token ${created.id} for ${agent}: it will not be shown again`,
+      }
     },
   },
   {
     name: 'key agent list',
-    says: 'list the tokens of agents',
+    summary: 'list the tokens of agents',
     options: dirOption,
     examples: ['skein key agent list'],
     local: true,
@@ -50,20 +59,20 @@ export const tokenCommands: readonly Command[] = [
       const rows = all.map(({ id, agent, grants, createdMs, expiresMs }) => ({
         id,
         agent,
-        may: grants.map(grantText).join(' '),
-        made: { time: createdMs },
+        grants: grants.map(grantText).join(' '),
+        created: { time: createdMs },
         expires: expiresMs === undefined ? 'never' : { time: expiresMs },
       }))
-      const says = store.everMade
-        ? 'No tokens are left, but requests still need one'
-        : 'There are no tokens: every program on this host may do everything'
-      const none = { says, does: 'make one', command: 'key agent new', args: ['AGENT'] }
-      return renderResultPage(call, all, { title: [countText(all.length, 'token')], lists: [{ rows, none }] })
+      const message = store.isEnforced
+        ? 'No tokens remain, but requests still require one'
+        : 'There are no tokens: every process on this host has all permissions'
+      const empty = { message, label: 'make one', command: 'key agent new', args: ['AGENT'] }
+      return renderResultPage(call, all, { title: [countText(all.length, 'token')], lists: [{ rows, empty }] })
     },
   },
   {
     name: 'key agent revoke',
-    says: 'revoke a token; nodes refuse it within a second',
+    summary: 'revoke a token; the node rejects it within a second',
     args: [{ name: 'ID' }],
     options: dirOption,
     examples: ['skein key agent revoke 1f2e3d4c5b6a'],
@@ -71,23 +80,25 @@ export const tokenCommands: readonly Command[] = [
     async run(call) {
       const [id = ''] = call.args
       const revoked = (await openTokenStore(call)).revoke(id)
-      return { data: { id, revoked }, text: revoked ? `${id} is revoked` : `there is no token ${id}`, yes: revoked }
+      return { data: { id, revoked }, text: revoked ? `${id} is revoked` : `there is no token ${id}`, ok: revoked }
     },
   },
 ]
 
-const grantText = ({ rights: permissions, space, prefix }: Grant): string =>
+const grantText = ({ permissions, space, prefix }: Grant): string =>
   `${permissions.join(',')}:${space}${prefix === '' ? '' : `/${prefix}`}`
 
-function parseGrantOption(text: string): Partial<Grant> & Pick<Grant, 'rights'> {
+function parseGrantOption(text: string): Partial<Grant> & Pick<Grant, 'permissions'> {
   const grant = parseGrant(text)
   if (grant === undefined)
-    throw new UsageError(`${text} is not RIGHTS[:SPACE[/PREFIX]]; rights are ${rights.join(', ')}`)
+    throw new UsageError(
+      `invalid grant ${text}: must be PERMISSIONS[:SPACE[/PREFIX]], with permissions from ${allPermissions.join(', ')}`,
+    )
   const { space = '' } = grant
   const [name = '', ...others] = space.split(',')
   if (others.some((word) => parseGrant(word) !== undefined)) {
-    const suggestion = `--grant ${grant.rights.join(',')}:${name} --grant ${others.join(',')}`
-    throw new UsageError(`${space} is not the name of a space. Give --grant once for each: ${suggestion}`)
+    const suggestion = `--grant ${grant.permissions.join(',')}:${name} --grant ${others.join(',')}`
+    throw new UsageError(`${space} is not a space name. Pass --grant once per grant: ${suggestion}`)
   }
   return grant
 }
@@ -98,10 +109,10 @@ async function openTokenStore(call: Call): Promise<TokenStore> {
     throw new UnreachableError(
       'store_foreign',
       `there is no data directory ${dir}`,
-      `Name it with --dir, or create one with \`${programName} up\`.`,
+      `Set it with --dir, or create one with \`${programName} up\`.`,
     )
   }
   // Loaded on demand, because it validates agent names and so imports all CRDT types.
-  const { TokenStore } = await import('../../../src/service/tokens.ts')
+  const { TokenStore } = await import('@skein/core/auth')
   return new TokenStore(tokensPath(dir))
 }

@@ -1,17 +1,18 @@
 /** Prints changes as they happen. The client resumes a broken connection, and reports any gap. */
-import { oneLine } from '../../../src/base/readable.ts'
-import type { WatchEvent } from '../../../src/node/watch/watch.ts'
+import { oneLine } from '@skein/core/common'
+import type { WatchEvent } from '@skein/core'
 import { countOption, type Call, type Command } from '../command.ts'
 
 export const watchCommand: Command = {
   name: 'watch',
-  says: 'print changes of a space as they happen, until Ctrl-C',
-  more: 'With --json it prints one object a line, each with a token for --since. A gap says that changes are missing, and why.',
+  summary: 'print changes of a space as they happen, until Ctrl-C',
+  description:
+    'With --json, prints one object per line, each with a token for --since. A gap reports that changes were missed, and why.',
   args: [{ name: 'SPACE' }, { name: 'PREFIX', optional: true }],
   options: {
-    key: { takes: 'KEY', help: 'Only this entry.' },
-    since: { takes: 'TOKEN', help: 'Begin after this token instead of now.' },
-    count: { takes: 'N', help: 'Stop after N changes.' },
+    key: { placeholder: 'KEY', help: 'Only this entry.' },
+    since: { placeholder: 'TOKEN', help: 'Start after this token instead of now.' },
+    count: { placeholder: 'N', help: 'Stop after N changes.' },
   },
   examples: ['skein watch tasks', 'skein watch tasks t- --json | while read -r change; do …; done'],
   async run(call) {
@@ -28,7 +29,7 @@ export const watchCommand: Command = {
       : watched.watchKey(key, options)) {
       printEvent(call, event)
       if (++eventCount >= maxEvents) return undefined
-      await call.screen.hasRoom()
+      await call.screen.drained()
     }
     return undefined
   },
@@ -36,14 +37,14 @@ export const watchCommand: Command = {
 
 function printEvent({ json, screen }: Call, event: WatchEvent): void {
   if (json) return screen.line(JSON.stringify(event))
-  if (event.kind === 'gap') return screen.line(screen.paint('doubtful', `changes are missing: ${event.cause}`))
+  if (event.kind === 'gap') return screen.line(screen.paint('warning', `changes were missed: ${event.cause}`))
   const { key, type = '', deleted, agent, reason, at, local, conflict } = event
   const notes = [
     deleted ? 'deleted' : type,
-    local ? `by ${agent}` : `by ${agent}, at another node`,
+    local ? `by ${agent}` : `by ${agent}, on another node`,
     ...(reason === undefined ? [] : [reason]),
   ]
-  const conflictMarker = conflict ? [screen.paint('doubtful', 'concurrent writes')] : []
+  const conflictMarker = conflict ? [screen.paint('warning', 'concurrent writes')] : []
   // Print each change on one line, so that a newline in a key or reason cannot forge another change.
   const line = oneLine([new Date(at).toISOString(), key, notes.join(', ')].join('  '))
   screen.line([line, ...conflictMarker].join('  '))

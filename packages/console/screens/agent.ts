@@ -1,24 +1,24 @@
 /**
  * The screen of one agent: why it is stuck, and what happens next without intervention. An agent with a manifest has
- * its own page, `paid-agent.ts`.
+ * its own page, `managed-agent.ts`.
  */
 import type { VNode } from 'preact'
-import { sentence } from '../../../src/base/readable.ts'
-import type { AgentPage, AgentView } from '../../agents/agent-view.ts'
-import type { ResponseOf } from '../../../src/service/calls.ts'
-import { taskRow } from '../../../src/service/words/tasks.ts'
-import { agentStateMarks } from '../agents.ts'
+import { sentence } from '@skein/core/common'
+import type { AgentPage, AgentView } from '@skein/agents'
+import type { ResponseOf } from '@skein/core/plugin'
+import { taskRow } from '@skein/core/views'
+import { agentStateMarks } from '../agent-state-icons.ts'
 import { html } from '../html.ts'
-import { useKeys } from '../keys.ts'
-import { useQuery } from '../loaded.ts'
-import { isUserPermitted } from '../name.ts'
-import { QueryResult, TerminalCommand, Empty, Heading, StateLabel } from '../parts.ts'
+import { useKeys } from '../shortcuts.ts'
+import { useQuery } from '../use-query.ts'
+import { isUserPermitted } from '../user-name.ts'
+import { QueryResult, TerminalCommand, Empty, Heading, StateLabel } from '../components.ts'
 import { go, route, to } from '../route.ts'
-import { useRowKeys } from '../rows.ts'
-import { FactTable } from '../told.ts'
-import { Choices, pauseChange } from './choices.ts'
-import { PaidAgent } from './paid-agent.ts'
-import { ResourceScreen } from './world-thing.ts'
+import { useRowKeys } from '../pagination.ts'
+import { FactTable } from '../render-result-page.ts'
+import { ActionPanel, pauseAction } from './action-panel.ts'
+import { ManagedAgentPage } from './managed-agent.ts'
+import { ResourceScreen } from './drift-resource.ts'
 
 const everyMs = 2_000
 const maxTasks = 20
@@ -27,7 +27,7 @@ export function AgentScreen(): VNode {
   const name = route.value.path.join('/')
   const rows = useQuery('agents', { name }, { everyMs })
   useRowKeys()
-  useKeys({ Escape: { says: 'back to all agents', press: () => go(to(['fleet'])) } })
+  useKeys({ Escape: { label: 'back to all agents', press: () => go(to(['fleet'])) } })
   return html`<nav class="crumb" aria-label="Path">
       <a href=${to(['fleet'])}>Fleet</a> <span class="faint">/</span> ${name}
     </nav>
@@ -38,7 +38,7 @@ export function AgentScreen(): VNode {
         if (agent === undefined) return html`<${Unknown} name=${name} />`
         return html`<${AgentInSpace}
           key=${agent.space}
-          of=${agent}
+          data=${agent}
           others=${agents.filter((view) => view !== agent)}
         />`
       }}
@@ -46,18 +46,24 @@ export function AgentScreen(): VNode {
 }
 
 function Unknown({ name }: { readonly name: string }): VNode {
-  return html`<${Heading} title=${`${name} is not known`} />
-    <${Empty} title="No space knows this agent now">
-      <p>An agent is known while it is present, works on a task, or is wanted by a reconciler.</p>
-      <${TerminalCommand} words=${['skein', 'agents']} />
+  return html`<${Heading} title=${`${name} was not found`} />
+    <${Empty} title="This agent is not in any space">
+      <p>An agent is listed while it reports presence, works on a task, or is in a reconciler's desired state.</p>
+      <${TerminalCommand} argv=${['skein', 'agents']} />
     <//>`
 }
 
-function AgentInSpace({ of: agent, others }: { readonly of: AgentView; readonly others: readonly AgentView[] }): VNode {
+function AgentInSpace({
+  data: agent,
+  others,
+}: {
+  readonly data: AgentView
+  readonly others: readonly AgentView[]
+}): VNode {
   const { space, agent: name, cause, task } = agent
-  const drift = useQuery('drift', { space, thing: name }, { everyMs }).value
-  const resource = drift?.things.find((candidate) => candidate.id === name && candidate.kind.startsWith('agent'))
-  const { shape, says } = agentStateMarks.find(({ state }) => state === agent.state) ?? agentStateMarks[3]
+  const drift = useQuery('drift', { space, resource: name }, { everyMs }).value
+  const resource = drift?.resources.find((candidate) => candidate.id === name && candidate.kind.startsWith('agent'))
+  const { shape, label } = agentStateMarks.find(({ state }) => state === agent.state) ?? agentStateMarks[3]
   const taskName = task?.id.replace(/\/.*/s, '')
   const key = `pause/${taskName}`
   const flags = useQuery(
@@ -69,18 +75,18 @@ function AgentInSpace({ of: agent, others }: { readonly of: AgentView; readonly 
   const sections = html`<${TasksOf}
       space=${space}
       name=${name}
-    />${resource && html`<${ResourceScreen} space=${space} thing=${resource} />`} <${Others} of=${others} />`
-  if (agent.phase !== undefined) return html`<${PaidAgent} agent=${agent}>${sections}<//>`
+    />${resource && html`<${ResourceScreen} space=${space} resource=${resource} />`} <${Others} data=${others} />`
+  if (agent.phase !== undefined) return html`<${ManagedAgentPage} agent=${agent}>${sections}<//>`
   return html`<${Heading}
       mark=${shape}
-      title=${agent.state === 'working' ? `${name} works on ${task?.id}` : `${name} is ${says.toLowerCase()}`}
-      says=${cause && sentence(cause)}
+      title=${agent.state === 'working' ? `${name} is working on ${task?.id}` : `${name} is ${label.toLowerCase()}`}
+      subtitle=${cause && sentence(cause)}
     />
     <div class="split wide">
       <div>${sections}</div>
       <aside>
-        ${flags && isUserPermitted('write') && html`<${Choices} of=${[pauseChange(space, key, isPaused, `${taskName} tasks`)]} />`}
-        <p class="acts"><${TerminalCommand} words=${['skein', 'drift', 'show', space, name]} /></p>
+        ${flags && isUserPermitted('write') && html`<${ActionPanel} data=${[pauseAction(space, key, isPaused, `${taskName} tasks`)]} />`}
+        <p class="actions"><${TerminalCommand} argv=${['skein', 'drift', 'show', space, name]} /></p>
       </aside>
     </div>`
 }
@@ -91,25 +97,26 @@ function TasksOf({ space, name }: { readonly space: string; readonly name: strin
     { space, by: name, limit: maxTasks },
     { after: [{ do: 'watch', space, prefix: 'task/' }] },
   )
-  return html`<div class="section"><h2>Its tasks</h2></div>
+  return html`<div class="section"><h2>Tasks</h2></div>
     <${QueryResult} from=${tasks}>
       ${({ tasks: all, cursor }: ResponseOf<'listTasks'>) =>
-        html`${all.length > 0 && html`<${FactTable} of=${{ rows: all.map((task) => taskRow(space, task)) }} hasHead=${false} />`}
-        ${all.length === 0 && html`<p class="soft small">It has begun no task in ${space}.</p>`}
-        ${cursor && html`<p class="more"><${TerminalCommand} words=${['skein', 'tasks', space, '--by', name]} /></p>`}`}
+        html`${all.length > 0 && html`<${FactTable} data=${{ rows: all.map((task) => taskRow(space, task)) }} hasHead=${false} />`}
+        ${all.length === 0 && html`<p class="soft small">It has started no tasks in ${space}.</p>`}
+        ${cursor && html`<p class="more"><${TerminalCommand} argv=${['skein', 'tasks', space, '--by', name]} /></p>`}`}
     <//>`
 }
 
-function Others({ of: others }: { readonly of: readonly AgentView[] }): VNode | null {
+function Others({ data: others }: { readonly data: readonly AgentView[] }): VNode | null {
   if (others.length === 0) return null
   return html`<div class="rail below">
     <section>
       <h2>In other spaces</h2>
       <ul>
         ${others.map(({ agent, space, state }) => {
-          const { shape, says } = agentStateMarks.find((mark) => mark.state === state) ?? agentStateMarks[3]
+          const { shape, label } = agentStateMarks.find((mark) => mark.state === state) ?? agentStateMarks[3]
           return html`<li class="line" key=${space}>
-            <a class="strong" href=${to(['agent', agent], { space })}>${space}</a><${StateLabel} is=${shape}>${says}<//>
+            <a class="strong" href=${to(['agent', agent], { space })}>${space}</a
+            ><${StateLabel} is=${shape}>${label}<//>
           </li>`
         })}
       </ul>

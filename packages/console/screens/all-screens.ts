@@ -1,23 +1,23 @@
 /**
- * The registry of screens. To add one, add a file and a line here. The start screen is bundled with the page; the
- * others load on demand.
+ * The registry of screens. To add a screen, create a file for it and list it here. The overview screen is bundled with
+ * the page, and the others load on demand.
  */
 import type { ComponentType } from 'preact'
-import { NowScreen } from './now.ts'
+import { OverviewScreen } from './overview.ts'
 
 export const screens: Readonly<Record<string, () => Promise<ComponentType>>> = {
   conflict: async () => (await import('./conflict.ts')).ConflictScreen,
-  alike: async () => (await import('./alike.ts')).AlikeScreen,
+  similar: async () => (await import('./bulk-resolve.ts')).BulkResolveScreen,
   node: async () => (await import('./node.ts')).NodeScreen,
-  now: () => Promise.resolve(NowScreen),
-  night: async () => (await import('./night.ts')).NightScreen,
+  overview: () => Promise.resolve(OverviewScreen),
+  timeline: async () => (await import('./timeline-screen.ts')).TimelineScreen,
   inbox: async () => (await import('./inbox.ts')).InboxScreen,
-  world: async () => (await import('./world.ts')).WorldScreen,
+  drift: async () => (await import('./drift.ts')).DriftScreen,
   audit: async () => (await import('./audit.ts')).AuditScreen,
   data: async () => (await import('./data.ts')).DataScreen,
   memory: async () => (await import('./memory.ts')).MemoryScreen,
   budgets: async () => (await import('./budgets.ts')).BudgetsScreen,
   fleet: async () => (await import('./fleet.ts')).FleetScreen,
   agent: async () => (await import('./agent.ts')).AgentScreen,
-  work: async () => (await import('./work.ts')).WorkScreen,
+  tasks: async () => (await import('./tasks.ts')).TasksScreen,
 }

@@ -1,13 +1,13 @@
 /** Lists budgets, showing which are exhausted or soon will be. Each links to its own page. */
 import type { VNode } from 'preact'
-import type { ResponseOf } from '../../../src/service/calls.ts'
-import { budgetsPage } from '../../../src/service/words/budgets.ts'
+import type { ResponseOf } from '@skein/core/plugin'
+import { budgetsPage } from '@skein/core/views'
 import { html } from '../html.ts'
-import { useQuery } from '../loaded.ts'
-import { QueryResult } from '../parts.ts'
+import { useQuery } from '../use-query.ts'
+import { QueryResult } from '../components.ts'
 import { route } from '../route.ts'
-import { useRowKeys } from '../rows.ts'
-import { PageView } from '../told.ts'
+import { useRowKeys } from '../pagination.ts'
+import { PageView } from '../render-result-page.ts'
 import { BudgetScreen } from './budget.ts'
 
 export function BudgetsScreen(): VNode {
@@ -21,6 +21,6 @@ function List(): VNode {
   const all = useQuery('budgets', {}, { everyMs: 10_000 })
   useRowKeys()
   return html`<${QueryResult} from=${all}>
-    ${(response: ResponseOf<'budgets'>) => html`<${PageView} of=${budgetsPage(response)} command=${['skein', 'budget']} />`}
+    ${(response: ResponseOf<'budgets'>) => html`<${PageView} data=${budgetsPage(response)} command=${['skein', 'budget']} />`}
   <//>`
 }

@@ -2,19 +2,19 @@
 import { useSignal } from '@preact/signals'
 import type { VNode } from 'preact'
 import { useState } from 'preact/hooks'
-import type { Conflict } from '../../../src/conflicts/decide/evidence.ts'
-import { deciderLabels, safeOutcomeLabels } from '../../../src/conflicts/words.ts'
-import { withUserName } from '../ask-name.ts'
-import { useChange } from '../change.ts'
-import { detailOf, isUrgent, markOf, titleOf, useInboxConflicts } from '../conflict.ts'
+import type { Conflict } from '@skein/core'
+import { deciderLabels, safeOutcomeLabels } from '@skein/core/views'
+import { withUserName } from '../name-prompt.ts'
+import { useWrite } from '../use-write.ts'
+import { detailOf, isUrgent, markOf, titleOf, useInboxConflicts } from '../conflict-summary.ts'
 import { html } from '../html.ts'
-import { useKeys } from '../keys.ts'
-import { nodeNow } from '../live.ts'
-import { useQuery } from '../loaded.ts'
-import { isUserPermitted, myName } from '../name.ts'
-import { QueryResult, TerminalCommand, Failure, Heading, StateLabel, Time, count } from '../parts.ts'
+import { useKeys } from '../shortcuts.ts'
+import { nodeNow } from '../connection.ts'
+import { useQuery } from '../use-query.ts'
+import { isUserPermitted, myName } from '../user-name.ts'
+import { QueryResult, TerminalCommand, Failure, Heading, StateLabel, Time, count } from '../components.ts'
 import { go, route, to } from '../route.ts'
-import { Decide, takeDecided } from './decide.ts'
+import { Decide, takeDecided } from './decision-form.ts'
 import { SurroundingHistory, ConflictEvidence } from './evidence.ts'
 import { Snooze } from './inbox.ts'
 
@@ -44,10 +44,10 @@ export function ConflictScreen(): VNode {
 }
 
 function ConflictDetails({ conflict: stored }: { readonly conflict: Conflict }): VNode {
-  const { conflict, isLooking } = useFreshObservation(stored)
-  const { place, previous, next } = useNeighbours(conflict)
+  const { conflict, isObserving } = useFreshObservation(stored)
+  const { position, previous, next } = useNeighbours(conflict)
   const isSnoozing = useSignal(false)
-  const { run, problem } = useChange()
+  const { run, problem } = useWrite()
   const { id, space, owner, dueAt, state, decides, safe, task } = conflict
   const isOpen = state === 'open'
   const assign = (): void => withUserName(() => void run('assign', { conflict: id, space, to: myName() }))
@@ -57,22 +57,22 @@ function ConflictDetails({ conflict: stored }: { readonly conflict: Conflict }):
   }
   const canAct = isOpen && isUserPermitted('resolve')
   useKeys({
-    j: { says: 'next', press: follow(next) },
-    k: { says: 'previous', press: follow(previous) },
-    Escape: { says: 'back to the inbox', press: back },
+    j: { label: 'next', press: follow(next) },
+    k: { label: 'previous', press: follow(previous) },
+    Escape: { label: 'back to the inbox', press: back },
     ...(canAct && {
-      a: { says: 'assign to me', press: assign },
-      s: { says: 'snooze', press: () => (isSnoozing.value = true) },
+      a: { label: 'assign to me', press: assign },
+      s: { label: 'snooze', press: () => (isSnoozing.value = true) },
     }),
   })
   return html`
     <div class="crumb">
-      <a href=${to(['inbox'])}>Inbox</a> <span class="faint">/</span> ${place}
-      <span class="far"
-        ><span><kbd>k</kbd> <kbd>j</kbd> others</span><span><kbd>esc</kbd> back</span></span
+      <a href=${to(['inbox'])}>Inbox</a> <span class="faint">/</span> ${position}
+      <span class="trailing"
+        ><span><kbd>k</kbd> <kbd>j</kbd> previous, next</span><span><kbd>esc</kbd> back</span></span
       >
     </div>
-    <${Heading} title=${titleOf(conflict)} mark=${markOf(conflict, nodeNow())} says=${detailOf(conflict)}>
+    <${Heading} title=${titleOf(conflict)} mark=${markOf(conflict, nodeNow())} subtitle=${detailOf(conflict)}>
       ${
         canAct &&
         html`<button class="btn" type="button" onClick=${assign} disabled=${owner !== undefined && owner === myName()}>
@@ -83,11 +83,11 @@ function ConflictDetails({ conflict: stored }: { readonly conflict: Conflict }):
     <//>
     ${
       isOpen &&
-      html`<div class="facts">
-        <span class=${isUrgent(conflict, nodeNow()) ? 'danger strong' : ''}>due <${Time} far at=${dueAt} /></span
+      html`<div class="conflict-meta">
+        <span class=${isUrgent(conflict, nodeNow()) ? 'danger strong' : ''}>due <${Time} relative at=${dueAt} /></span
         ><span>${deciderLabels[conflict.isEscalated ? 'person' : decides]}</span
         >${task === undefined && html`<span>${safeOutcomeLabels[safe]}</span>`}<span
-          >${owner === undefined ? 'assigned to nobody' : `assigned to ${owner}`}</span
+          >${owner === undefined ? 'unassigned' : `assigned to ${owner}`}</span
         >
       </div>`
     }
@@ -95,10 +95,10 @@ function ConflictDetails({ conflict: stored }: { readonly conflict: Conflict }):
     <div class="split wide">
       <${ConflictEvidence} conflict=${conflict} />
       ${
-        isLooking
+        isObserving
           ? html`<div class="panel" aria-busy="true">
-              <h2>What is the answer?</h2>
-              <p class="soft">Looking at what is there now…</p>
+              <h2>What is the decision?</h2>
+              <p class="soft">Fetching the current state…</p>
             </div>`
           : html`<${Decide}
               key=${id}
@@ -111,7 +111,7 @@ function ConflictDetails({ conflict: stored }: { readonly conflict: Conflict }):
     </div>
     <footer>
       <${TerminalCommand}
-        words=${task === undefined ? ['skein', 'conflicts', 'show', id.slice(0, 8)] : ['skein', 'tasks', 'show', space, task.id]}
+        argv=${task === undefined ? ['skein', 'conflicts', 'show', id.slice(0, 8)] : ['skein', 'tasks', 'show', space, task.id]}
       />
     </footer>
     ${isSnoozing.value && html`<${Snooze} conflict=${conflict} close=${() => (isSnoozing.value = false)} />`}
@@ -119,22 +119,25 @@ function ConflictDetails({ conflict: stored }: { readonly conflict: Conflict }):
 }
 
 /**
- * Returns the conflict with a fresh observation from its task's provider or adapters, which determines the order of the
- * options.
+ * For an escalated task, fetches the current state from the task's provider or adapters, and returns the conflict with
+ * that observation. The observation determines the order of the decision options.
  */
-function useFreshObservation(conflict: Conflict): { readonly conflict: Conflict; readonly isLooking: boolean } {
+function useFreshObservation(conflict: Conflict): { readonly conflict: Conflict; readonly isObserving: boolean } {
   const { task, space, state } = conflict
   const shouldObserve = task !== undefined && state === 'open' && isUserPermitted('resolve')
-  const { value, problem } = useQuery(shouldObserve ? 'lookAtTask' : undefined, { space, task: task?.id ?? '' })
-  const question = value?.question
+  const { value, problem } = useQuery(shouldObserve ? 'verifyTask' : undefined, { space, task: task?.id ?? '' })
+  const question = value?.escalation
   return {
-    conflict: task === undefined || question === undefined ? conflict : { ...conflict, task: { ...task, question } },
-    isLooking: shouldObserve && value === undefined && problem === undefined,
+    conflict:
+      task === undefined || question === undefined
+        ? conflict
+        : { ...conflict, task: { ...task, escalation: question } },
+    isObserving: shouldObserve && value === undefined && problem === undefined,
   }
 }
 
 interface Neighbours {
-  readonly place: string
+  readonly position: string
   readonly previous: Conflict | undefined
   readonly next: Conflict | undefined
 }
@@ -144,11 +147,11 @@ function useNeighbours({ id }: Conflict): Neighbours {
   const waiting = useInboxConflicts()
   const open = waiting ?? []
   const index = open.findIndex((conflict) => conflict.id === id)
-  const place =
+  const position =
     waiting === undefined
       ? ''
       : index < 0
-        ? 'not waiting for a person'
+        ? 'not awaiting an approver'
         : `${index + 1} of ${count(open.length, 'decision')}`
-  return { place, previous: open[index - 1], next: open[index + 1] }
+  return { position, previous: open[index - 1], next: open[index + 1] }
 }

@@ -1,13 +1,12 @@
 /** Edits an entry. The page shows the operations before it sends them. */
 import type { VNode } from 'preact'
 import { useState } from 'preact/hooks'
-import type { EntryResponse } from '../../../src/service/service.ts'
-import { Confirm } from '../confirm.ts'
+import type { EntryResponse, TypedOperation } from '@skein/core/plugin'
+import { Confirm } from '../confirm-footer.ts'
 import { Dialog } from '../dialog.ts'
 import { html } from '../html.ts'
-import { Mark, ValueBlock, count } from '../parts.ts'
-import { operationsFor } from './data-operations.ts'
-import type { TypedOperation } from '../../../src/service/writes.ts'
+import { StatusIcon, ValueBlock, count } from '../components.ts'
+import { operationsFor } from './data-edit-operations.ts'
 
 export function Edit({
   space,
@@ -19,8 +18,8 @@ export function Edit({
   readonly close: () => void
 }): VNode {
   const [{ key, type, value }] = useState(latest)
-  // The entry may change during editing. The node then rejects the write until the user has acknowledged the new
-  // version.
+  // The version on which the edit is based. If the entry changes during editing, the node rejects the write until the
+  // user has acknowledged the new version.
   const [version, setVersion] = useState(latest.version)
   const hasChanged = latest.version !== version
   const [text, setText] = useState(() => JSON.stringify(value, undefined, 2))
@@ -31,7 +30,7 @@ export function Edit({
     ...(index === 0 && { ifMatch: version }),
   }))
   return html`<${Dialog} title=${`Edit ${key}`} close=${close}>
-    <label class="over" for="value">Its value, as JSON</label>
+    <label class="field-label" for="value">Value (JSON)</label>
     <textarea
       id="value"
       class="field code"
@@ -41,16 +40,16 @@ export function Edit({
       value=${text}
       onInput=${(event: Event) => setText((event.target as HTMLTextAreaElement).value)}
     />
-    <div class="says" aria-live="polite">
-      ${error ?? (operations.length === 0 ? 'Nothing is changed yet.' : operations.map(operationText))}
+    <div class="note" aria-live="polite">
+      ${error ?? (operations.length === 0 ? 'No changes yet.' : operations.map(operationText))}
     </div>
     ${
       hasChanged &&
       html`<div class="banner" role="status">
-        <${Mark} is="warn" />
+        <${StatusIcon} is="warn" />
         <div>
-          <b>The entry has changed meanwhile. It is now:</b>
-          <${ValueBlock} of=${latest.value} />
+          <b>The entry was modified concurrently. Its current value is:</b>
+          <${ValueBlock} data=${latest.value} />
           <button type="button" class="link" onClick=${() => setVersion(latest.version)}>
             Apply my changes to this value
           </button>
@@ -58,9 +57,9 @@ export function Edit({
       </div>`
     }
     <${Confirm}
-      does=${operations.length === 0 ? 'Write' : `Write ${count(operations.length, 'operation')}`}
+      submitLabel=${operations.length === 0 ? 'Write' : `Write ${count(operations.length, 'operation')}`}
       isReady=${operations.length > 0 && !hasChanged}
-      what="transact"
+      operation="transact"
       args=${{ space, operations: keyedOperations }}
       done=${close}
     />

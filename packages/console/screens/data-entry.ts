@@ -1,22 +1,25 @@
 /** The screen of one entry: its value now or at a point in time, concurrent values, open conflicts and history. */
 import type { VNode } from 'preact'
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
-import type { HistoryItem } from '../../../src/crdt/handles/access.ts'
-import type { EntryResponse } from '../../../src/service/service.ts'
+import type { HistoryItem } from '@skein/core'
+import type { EntryResponse } from '@skein/core/plugin'
 import { html } from '../html.ts'
-import { useKeys } from '../keys.ts'
-import { connection } from '../live.ts'
-import { useQuery, type Loaded } from '../loaded.ts'
-import { isUserPermitted } from '../name.ts'
-import { QueryResult, TerminalCommand, Failure, Mark, Time, ValueBlock, valueText } from '../parts.ts'
-import { moment, replaceQuery, route, to } from '../route.ts'
+import { useKeys } from '../shortcuts.ts'
+import { connection } from '../connection.ts'
+import { useQuery, type Loaded } from '../use-query.ts'
+import { isUserPermitted } from '../user-name.ts'
+import { QueryResult, TerminalCommand, Failure, StatusIcon, Time, ValueBlock, valueText } from '../components.ts'
+import { pointInTime, replaceQuery, route, to } from '../route.ts'
 import { Edit } from './data-edit.ts'
 import { Restore } from './data-restore.ts'
-import { isEditable } from './data-operations.ts'
-import { HistoryList, TimeLine, useHistory } from './data-history.ts'
+import { isEditable } from './data-edit-operations.ts'
+import { HistoryList, HistorySlider, useHistory } from './data-history.ts'
 
 const previewItems = 100
-/** Keys of tasks and recorded resource state. Only workers and decisions change them, so they are not editable here. */
+/**
+ * Matches the keys of tasks and of the observed state of resources. Only workers and decisions may change these
+ * entries, so the console does not offer to edit them.
+ */
 const managedKeys = /^(task|seen)\//
 
 const mayEdit = (entry: EntryResponse | undefined): boolean =>
@@ -27,30 +30,30 @@ export function EntryScreen({ space, name }: { readonly space: string; readonly 
   const [isEditing, setEditing] = useState(false)
   const after = [{ do: 'watch', space, key: name }]
   const current = useQuery('get', { space, key: name }, { after })
-  const isLarge = current.problem?.code === 'answer_too_large'
+  const isLarge = current.problem?.code === 'response_too_large'
   const preview = useQuery(isLarge ? 'get' : undefined, { space, key: name, limit: previewItems }, { after })
-  const at = moment()
+  const at = pointInTime()
   const past = useQuery(at === undefined ? undefined : 'get', { space, key: name, at })
   const shown = at === undefined ? (isLarge ? preview : current) : past
   const history = useHistory(space, name, current.problem?.code ?? current.value?.version)
   const canEdit = current.problem === undefined && at === undefined && mayEdit(current.value)
   const restoreAt = Number(route.value.query['restore'] ?? 0)
   const edit = (): void => setEditing(canEdit && connection.value.kind === 'live')
-  useKeys({ e: { says: 'edit this entry', press: edit } })
+  useKeys({ e: { label: 'edit this entry', press: edit } })
   useLayoutEffect(() => heading.current?.focus({ preventScroll: true }), [])
   return html`<div class="section">
       <h2 ref=${heading} tabindex="-1" class="name">${name}</h2>
       ${
         canEdit &&
-        html`<button type="button" class="btn far" disabled=${connection.value.kind !== 'live'} onClick=${edit}>
+        html`<button type="button" class="btn trailing" disabled=${connection.value.kind !== 'live'} onClick=${edit}>
           Edit <kbd>e</kbd>
         </button>`
       }
     </div>
     <${Conflicts} space=${space} ids=${current.value?.conflicts ?? []} />
-    ${history.value && history.value.length > 0 && html`<${TimeLine} changes=${history.value} />`}
+    ${history.value && history.value.length > 0 && html`<${HistorySlider} changes=${history.value} />`}
     <${Contents} shown=${shown} changes=${history.value} />
-    ${isLarge && at === undefined && html`<p class="small soft">These are its first ${previewItems} items.</p>`}
+    ${isLarge && at === undefined && html`<p class="small soft">Showing the first ${previewItems} items.</p>`}
     ${history.problem && history.problem.code !== 'not_found' && html`<${Failure} problem=${history.problem} />`}
     ${history.value && html`<${HistoryList} changes=${history.value} />`}
     ${
@@ -64,7 +67,7 @@ export function EntryScreen({ space, name }: { readonly space: string; readonly 
         >
       </p>`
     }
-    <${TerminalCommand} words=${['skein', 'get', space, name]} />
+    <${TerminalCommand} argv=${['skein', 'get', space, name]} />
     ${isEditing && current.value && html`<${Edit} space=${space} entry=${current.value} close=${() => setEditing(false)} />`}
     ${
       canEdit &&
@@ -88,7 +91,7 @@ function Contents({
   readonly shown: Loaded<EntryResponse>
   readonly changes: readonly HistoryItem[] | undefined
 }): VNode {
-  const at = moment()
+  const at = pointInTime()
   const absence = absenceText(shown.problem?.code, at)
   if (absence !== undefined) return html`<p class="soft">${absence}</p>`
   return html`<${QueryResult} from=${shown}>
@@ -96,18 +99,22 @@ function Contents({
   <//>`
 }
 
-/** Explains why there is no value, if that is not an error. */
+/**
+ * Returns a message for the read errors that only mean that there is no value to show. Returns undefined for real
+ * errors.
+ */
 function absenceText(code: string | undefined, at: number | undefined): string | undefined {
-  if (code === 'not_found') return at === undefined ? 'This entry does not exist.' : 'The entry did not exist then.'
+  if (code === 'not_found')
+    return at === undefined ? 'This entry does not exist.' : 'The entry did not exist at that time.'
   if (code === 'invalid_argument' && at !== undefined) {
-    return 'Entries of this type have no earlier values. The history tells what was done.'
+    return 'This type does not support point-in-time reads. The history lists its operations.'
   }
   return undefined
 }
 
 /**
- * Returns the fields to highlight: those written by the change at time `at` or, in the present, those with concurrent
- * values.
+ * Returns the record fields to highlight. When viewing the past time `at`, these are the fields written by the last
+ * change up to that time. When viewing the present, they are the fields that have concurrent values.
  */
 function highlightedFields(
   { concurrent = [] }: EntryResponse,
@@ -133,15 +140,15 @@ function EntryValue({
   return html`${
       type === 'record' && typeof value === 'object' && value !== null
         ? html`<${Fields} value=${value} marked=${marked} />`
-        : html`<${ValueBlock} of=${value} />`
+        : html`<${ValueBlock} data=${value} />`
     }
-    <p class="small soft under">A ${type}, written by ${by.agent} <${Time} far at=${by.at} />.</p>
-    ${concurrent.map((sibling) => html`<p class="small soft under"><${ConcurrentValue} one=${sibling} /></p>`)}`
+    <p class="small soft footnote">A ${type}, written by ${by.agent} <${Time} relative at=${by.at} />.</p>
+    ${concurrent.map((sibling) => html`<p class="small soft footnote"><${ConcurrentValue} sibling=${sibling} /></p>`)}`
 }
 
 function Fields({ value, marked }: { readonly value: object; readonly marked: ReadonlySet<unknown> }): VNode {
   const fields = Object.entries(value).toSorted(([a], [b]) => (a < b ? -1 : 1))
-  return html`<dl class="val">
+  return html`<dl class="record-fields">
     ${fields.map(
       ([name, fieldValue]) =>
         html`<div>
@@ -154,13 +161,13 @@ function Fields({ value, marked }: { readonly value: object; readonly marked: Re
 
 /** Renders a concurrent value. For a record it includes the field's path; other types have only the value. */
 function ConcurrentValue({
-  one: { value, agent, at },
+  sibling: { value, agent, at },
 }: {
-  readonly one: NonNullable<EntryResponse['concurrent']>[number]
+  readonly sibling: NonNullable<EntryResponse['concurrent']>[number]
 }): VNode {
   const { path, value: fieldValue } = (value ?? {}) as { readonly path?: readonly string[]; readonly value?: unknown }
   const text = Array.isArray(path) ? `${path.join('.')} = ${valueText(fieldValue)}` : valueText(value)
-  return html`${agent} wrote <code>${text}</code> <${Time} far at=${at} />, without knowing of the value above.`
+  return html`${agent} wrote <code>${text}</code> <${Time} relative at=${at} />, concurrently with the value above.`
 }
 
 function Conflicts({ space, ids }: { readonly space: string; readonly ids: readonly string[] }): VNode {
@@ -170,6 +177,6 @@ function Conflicts({ space, ids }: { readonly space: string; readonly ids: reado
 function ConflictLink({ space, id }: { readonly space: string; readonly id: string }): VNode {
   const { value } = useQuery('conflict', { space, conflict: id })
   return html`<p class="small conflict">
-    <${Mark} is="ask" /><a class="link" href=${to(['conflict', id])}>${value?.summary ?? 'An open conflict'}</a>
+    <${StatusIcon} is="ask" /><a class="link" href=${to(['conflict', id])}>${value?.summary ?? 'An open conflict'}</a>
   </p>`
 }

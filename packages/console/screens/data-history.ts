@@ -1,20 +1,21 @@
 /** The history of an entry: a timeline slider that steps through its changes, and a list of what each did. */
 import type { VNode } from 'preact'
 import { useEffect, useRef, useState } from 'preact/hooks'
-import type { HistoryItem } from '../../../src/crdt/handles/access.ts'
-import { historyTexts } from '../../../src/crdt/handles/history-text.ts'
+import type { HistoryItem } from '@skein/core'
+import { historyTexts } from '@skein/core/history-text'
 import { html } from '../html.ts'
-import { useKeys } from '../keys.ts'
-import { queryNode, type Problem } from '../live.ts'
-import type { Loaded } from '../loaded.ts'
-import { Time, timeText } from '../parts.ts'
-import { moment, replaceQuery, route, to } from '../route.ts'
+import { useKeys } from '../shortcuts.ts'
+import { queryNode, type Problem } from '../connection.ts'
+import type { Loaded } from '../use-query.ts'
+import { Time, timeText } from '../components.ts'
+import { pointInTime, replaceQuery, route, to } from '../route.ts'
 
 const pageSize = 1_000
 const initialCount = 50
 
 /**
- * Loads all changes that the node retains, oldest first. When the entry gets a new version, resumes from the last page.
+ * Loads all changes to an entry that the node retains, oldest first. When `version` changes, only the last page and any
+ * later pages are fetched again.
  */
 export function useHistory(space: string, key: string, version: string | undefined): Loaded<readonly HistoryItem[]> {
   const [state, setState] = useState<Loaded<readonly HistoryItem[]>>({})
@@ -40,9 +41,9 @@ export function useHistory(space: string, key: string, version: string | undefin
 const showTime = (at: number | undefined): void => replaceQuery({ at: at === undefined ? undefined : String(at) })
 
 /** The timeline slider. Changes in the same millisecond form one step. */
-export function TimeLine({ changes }: { readonly changes: readonly HistoryItem[] }): VNode {
+export function HistorySlider({ changes }: { readonly changes: readonly HistoryItem[] }): VNode {
   const times = [...new Set(changes.map(({ at }) => at))].toSorted((a, b) => a - b)
-  const at = moment()
+  const at = pointInTime()
   const last = times.length
   const step =
     at === undefined
@@ -53,8 +54,8 @@ export function TimeLine({ changes }: { readonly changes: readonly HistoryItem[]
         )
   const go = (to: number): void => showTime(times[Math.max(0, to)])
   useKeys({
-    ArrowLeft: { says: 'one change back', press: () => go(step === last ? last - 2 : step - 1) },
-    ArrowRight: { says: 'one change on', press: () => go(step + 1) },
+    ArrowLeft: { label: 'previous change', press: () => go(step === last ? last - 2 : step - 1) },
+    ArrowRight: { label: 'next change', press: () => go(step + 1) },
   })
   const text = at === undefined ? 'now' : `${timeText(at)}, change ${step + 1} of ${last}`
   return html`<div class="timeline">
@@ -77,29 +78,29 @@ export function TimeLine({ changes }: { readonly changes: readonly HistoryItem[]
 
 export function HistoryList({ changes }: { readonly changes: readonly HistoryItem[] }): VNode {
   const [limit, setLimit] = useState(initialCount)
-  const { place, path, query } = route.value
-  const at = moment()
+  const { screen, path, query } = route.value
+  const at = pointInTime()
   const selectedAt = changes.findLast((change) => at !== undefined && change.at <= at)?.at
   const texts = historyTexts(changes)
   const newest = changes
-    .map((change, index) => ({ ...change, did: texts[index] }))
+    .map((change, index) => ({ ...change, description: texts[index] }))
     .slice(-limit)
     .reverse()
   return html`<div class="section">
       <h2>History</h2>
-      <span class="far small faint lo"><kbd>←</kbd> <kbd>→</kbd> through time</span>
+      <span class="trailing small faint optional"><kbd>←</kbd> <kbd>→</kbd> through time</span>
     </div>
-    ${changes.length === 0 && html`<p class="small soft">The log of this node has no changes of this entry any more.</p>`}
-    <ol class="hist">
+    ${changes.length === 0 && html`<p class="small soft">This entry's changes have been pruned from this node's log.</p>`}
+    <ol class="history">
       ${newest.map(
         (change) =>
           html`<li>
             <a
-              href=${to([place, ...path], { ...query, at: String(change.at) })}
+              href=${to([screen, ...path], { ...query, at: String(change.at) })}
               aria-current=${change.at === selectedAt ? 'true' : undefined}
             >
               <span class="l"><b class="strong">${change.agent}</b><${Time} at=${change.at} /></span>
-              <code>${change.did}</code>
+              <code>${change.description}</code>
               ${change.reason && html`<span class="soft">“${change.reason}”</span>`}
             </a>
           </li>`,

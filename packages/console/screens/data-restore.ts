@@ -1,14 +1,14 @@
 /** Restores an entry to its value at an earlier time. For a record, the user selects the fields to restore. */
 import type { VNode } from 'preact'
 import { useState } from 'preact/hooks'
-import type { HistoryItem } from '../../../src/crdt/handles/access.ts'
-import type { EntryResponse } from '../../../src/service/service.ts'
-import { Confirm } from '../confirm.ts'
+import type { HistoryItem } from '@skein/core'
+import type { EntryResponse } from '@skein/core/plugin'
+import { Confirm } from '../confirm-footer.ts'
 import { Dialog } from '../dialog.ts'
 import { html } from '../html.ts'
-import { useQuery } from '../loaded.ts'
-import { QueryResult, Mark, count, thead, timeText, valueText } from '../parts.ts'
-import { operationsFor } from './data-operations.ts'
+import { useQuery } from '../use-query.ts'
+import { QueryResult, StatusIcon, count, thead, timeText, valueText } from '../components.ts'
+import { operationsFor } from './data-edit-operations.ts'
 
 interface Props {
   readonly space: string
@@ -50,7 +50,8 @@ function FieldPicker({
   changes,
   close,
 }: Omit<Props, 'now'> & { readonly old: EntryResponse; readonly latest: EntryResponse }): VNode {
-  // The node rejects the write if the entry has changed since it was displayed.
+  // The state of the entry as it was first displayed. The restore is conditional on this version, so the node rejects
+  // the write if the entry has changed since.
   const [now, setNow] = useState(latest)
   const [chosen, setChosen] = useState<readonly string[]>([])
   const [before, after] = [fieldsOf(old), fieldsOf(now)]
@@ -70,7 +71,7 @@ function FieldPicker({
   }))
   const toggle = (name: string) => (): void =>
     setChosen(chosen.includes(name) ? chosen.filter((field) => field !== name) : [...chosen, name])
-  if (names.length === 0) return html`<p>It has this value now.</p>`
+  if (names.length === 0) return html`<p>The entry already has this value.</p>`
   return html`<table class="list">
       ${thead('Restore', 'Then', 'Now')}
       <tbody>
@@ -92,9 +93,9 @@ function FieldPicker({
     ${
       latest.version !== now.version &&
       html`<div class="banner" role="status">
-        <${Mark} is="warn" />
+        <${StatusIcon} is="warn" />
         <div>
-          <b>The entry has changed meanwhile.</b>
+          <b>The entry was modified concurrently.</b>
           <button
             type="button"
             class="link"
@@ -103,15 +104,15 @@ function FieldPicker({
               setChosen([])
             }}
           >
-            Show it
+            Reload it
           </button>
         </div>
       </div>`
     }
     <${Confirm}
-      does=${chosen.length === 0 ? 'Restore' : now.type === 'record' ? `Restore ${count(chosen.length, 'field')}` : 'Restore the value'}
+      submitLabel=${chosen.length === 0 ? 'Restore' : now.type === 'record' ? `Restore ${count(chosen.length, 'field')}` : 'Restore the value'}
       isReady=${operations.length > 0 && latest.version === now.version}
-      what="transact"
+      operation="transact"
       args=${{ space, operations: keyedOperations }}
       done=${close}
     />`

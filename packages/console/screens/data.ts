@@ -1,13 +1,13 @@
 /** The data browser: spaces, their entries, and one entry with its history. */
 import type { VNode } from 'preact'
-import type { SpaceStatus } from '../../../src/node/api/space-handle.ts'
-import type { ResponseOf } from '../../../src/service/calls.ts'
+import type { SpaceStatus } from '@skein/core'
+import type { ResponseOf } from '@skein/core/plugin'
 import { html } from '../html.ts'
-import { useQuery } from '../loaded.ts'
-import { QueryResult, Empty, Heading, TerminalCommand, count, thead } from '../parts.ts'
+import { useQuery } from '../use-query.ts'
+import { QueryResult, Empty, Heading, TerminalCommand, count, thead } from '../components.ts'
 import { SearchField } from '../search-field.ts'
 import { replaceQuery, route, to } from '../route.ts'
-import { Pager, usePages, useRowKeys } from '../rows.ts'
+import { Pager, usePages, useRowKeys } from '../pagination.ts'
 import { EntryList, entryLink } from './data-list.ts'
 import { EntryScreen } from './data-entry.ts'
 
@@ -34,13 +34,13 @@ function AllSpaces({ all }: { readonly all: readonly SpaceStatus[] }): VNode {
   const title = `${count(all.length, 'space')} ${all.length === 1 ? 'holds' : 'hold'} ${entriesText(entries)}`
   return html`<${Heading}
       title=${all.length === 0 ? 'There is no data yet' : title}
-      says=${all.length > 0 && 'Counted with what Skein keeps there itself, such as tasks and conflicts.'}
+      subtitle=${all.length > 0 && 'The counts include system entries, such as tasks and conflicts.'}
     />
     ${
       all.length === 0
-        ? html`<${Empty} title="The first write makes a space">
-            <p>Write an entry from a program, or from a terminal:</p>
-            <${TerminalCommand} words=${['skein', 'set', 'tasks', 't-1', 'status=todo']} />
+        ? html`<${Empty} title="The first write creates a space">
+            <p>Write an entry from an application, or from a terminal:</p>
+            <${TerminalCommand} argv=${['skein', 'set', 'tasks', 't-1', 'status=todo']} />
           <//>`
         : html`<table class="list">
             ${thead('Space', ['Entries', 'r'])}
@@ -72,7 +72,7 @@ function SpaceBrowser({ all, space }: { readonly all: readonly SpaceStatus[]; re
   const matchCount = page.back === undefined && page.next === undefined ? page.value?.entries.length : undefined
   const totalCount = all.find(({ name }) => name === space)?.entries
   return html`<${Heading} title=${titleOf(space, matchCount, totalCount)} />
-    <div class=${key === undefined ? 'three' : 'three chosen'}>
+    <div class=${key === undefined ? 'browser' : 'browser chosen'}>
       <${Tree} all=${all} space=${space} />
       <div>
         <div class="filter"><${Filter} /></div>
@@ -82,14 +82,14 @@ function SpaceBrowser({ all, space }: { readonly all: readonly SpaceStatus[]; re
               ? html`<${NoEntries} space=${space} />`
               : html`<${EntryList} space=${space} entries=${entries} />`}
         <//>
-        <${Pager} of=${page} />
+        <${Pager} data=${page} />
         <${TerminalCommand}
-          words=${['skein', 'ls', space, ...(prefix ? [prefix] : []), ...(where ? ['--where', where] : [])]}
+          argv=${['skein', 'ls', space, ...(prefix ? [prefix] : []), ...(where ? ['--where', where] : [])]}
         />
       </div>
       ${
         key !== undefined &&
-        html`<section class="sel" aria-label="Entry">
+        html`<section class="entry-panel" aria-label="Entry">
           <a class="back link" href=${entryLink(space)}>All entries</a>
           <${EntryScreen} key=${key} space=${space} name=${key} />
         </section>`
@@ -98,8 +98,9 @@ function SpaceBrowser({ all, space }: { readonly all: readonly SpaceStatus[]; re
 }
 
 /**
- * `matchCount` is defined only if all matching entries fit on one page. `totalCount` includes Skein's own entries in
- * the space, such as conflict cases.
+ * Returns the heading for a space's entry list. `matchCount` is the number of matching entries, and is defined only if
+ * they all fit on one page. `totalCount` is the number of all entries in the space, including Skein's own, such as
+ * conflict cases.
  */
 function titleOf(space: string, matchCount: number | undefined, totalCount: number | undefined): string {
   const { prefix, where } = route.value.query
@@ -120,8 +121,8 @@ function Filter(): VNode {
   }
   return html`<${SearchField}
     value=${where ? where.replace(':', ' = ') : prefix}
-    label="Only keys that begin with this, or field = value"
-    placeholder="Beginning of a key, or field = value"
+    label="Filter by key prefix, or by field = value"
+    placeholder="Key prefix, or field = value"
     search=${filter}
   />`
 }
@@ -142,7 +143,7 @@ function Tree({ all, space }: { readonly all: readonly SpaceStatus[]; readonly s
               name === space &&
               html`${
                 base !== '' &&
-                html`<li class="in">
+                html`<li class="nested">
                   <a href=${to(['data', space], { prefix: parentOf(base) })} aria-current="true"
                     >${base}<span>up</span></a
                   >
@@ -150,10 +151,10 @@ function Tree({ all, space }: { readonly all: readonly SpaceStatus[]; readonly s
               }
               ${folders.map(
                 (folder) =>
-                  html`<li class="in">
+                  html`<li class="nested">
                     <a href=${to(['data', space], { prefix: folder.prefix })}
                       >${folder.prefix.slice(base.length)}<span
-                        >${number.format(folder.entries)}${folder.isMore === true ? '+' : ''}</span
+                        >${number.format(folder.entries)}${folder.hasMore === true ? '+' : ''}</span
                       ></a
                     >
                   </li>`,

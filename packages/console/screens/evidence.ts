@@ -1,15 +1,16 @@
-/** The evidence for a decision: the sides next to each other, or the escalated task, and the surrounding history. */
+/**
+ * The evidence for a decision. Shows either the conflict's sides (its concurrent writes) next to each other, or the
+ * escalated task, followed by the surrounding history.
+ */
 import type { VNode } from 'preact'
-import type { BranchEvidence, Conflict, Difference } from '../../../src/conflicts/decide/evidence.ts'
-import { currentText, isSameDot } from '../../../src/conflicts/words.ts'
-import type { ConflictHistoryItem } from '../../../src/node/conflicts/node-conflicts.ts'
-import { historyTexts } from '../../../src/crdt/handles/history-text.ts'
-import { attemptRow } from '../../../src/service/words/tasks.ts'
+import type { BranchEvidence, Conflict, ConflictHistoryItem, Difference } from '@skein/core'
+import { attemptRow, currentText, isSameDot } from '@skein/core/views'
+import { historyTexts } from '@skein/core/history-text'
 import { html } from '../html.ts'
-import { useQuery } from '../loaded.ts'
-import { Time, ValueBlock, count, valueText } from '../parts.ts'
+import { useQuery } from '../use-query.ts'
+import { Time, ValueBlock, count, valueText } from '../components.ts'
 import { to } from '../route.ts'
-import { FactTable } from '../told.ts'
+import { FactTable } from '../render-result-page.ts'
 
 const useHistory = ({ id, space }: Conflict): readonly ConflictHistoryItem[] | undefined =>
   useQuery('conflictHistory', { conflict: id, space }, { after: [{ do: 'watchConflicts' }] }).value?.items
@@ -19,8 +20,8 @@ export function ConflictEvidence({ conflict }: { readonly conflict: Conflict }):
   if (conflict.kind === 'question') return html`<${EscalationEvidence} conflict=${conflict} />`
   return html`<div>
     <${Sides} conflict=${conflict} items=${items ?? []} />
-    ${conflict.more && html`<p class="soft small">There were more sides than are kept.</p>`}
-    ${conflict.duplicateRisk === 'high' && html`<p class="says"><b>Each side may have acted outside.</b> ${conflict.advice}</p>`}
+    ${conflict.isTruncated && html`<p class="soft small">Further sides were not retained.</p>`}
+    ${conflict.duplicateRisk === 'high' && html`<p class="note"><b>Each side may have had external effects.</b> ${conflict.advice}</p>`}
   </div>`
 }
 
@@ -37,9 +38,9 @@ function fieldLabel({ key, path }: Difference, { keys }: Conflict): string {
   return keys.length > 1 ? `${key} ${field}` : field
 }
 
-/** The numbered badge of a side. The first is filled, the others are outlined. */
+/** The numbered badge of one side of a conflict. The badge of side 1 is filled, and the others are outlined. */
 function Side({ number }: { readonly number: number }): VNode {
-  return html`<span class=${`no ${number === 1 ? '' : 'two'}`}>${number}</span>`
+  return html`<span class=${`side-badge ${number === 1 ? '' : 'outlined'}`}>${number}</span>`
 }
 
 function Sides({
@@ -53,7 +54,7 @@ function Sides({
   const differing = differences.filter(({ agreed }) => !agreed)
   const equal = differences.filter(({ agreed }) => agreed)
   const row = (name: string, cell: (branch: BranchEvidence) => unknown, isDiffering = false): VNode =>
-    html`<tr class=${isDiffering ? 'apart' : ''}>
+    html`<tr class=${isDiffering ? 'differs' : ''}>
       <th scope="row">${name}</th>
       ${branches.map((branch) => html`<td>${cell(branch)}</td>`)}
     </tr>`
@@ -67,8 +68,8 @@ function Sides({
       </thead>
       <tbody>
         ${differing.map((difference) => row(fieldLabel(difference, conflict), (branch) => html`<code>${writtenText(difference, branch)}</code>`, true))}
-        ${branches.some(({ reason }) => reason !== undefined) && row('why', ({ reason }) => reason ?? 'not said')}
-        ${row('when', ({ at }) => html`<${Time} at=${at} />`)}
+        ${branches.some(({ reason }) => reason !== undefined) && row('reason', ({ reason }) => reason ?? 'not given')}
+        ${row('time', ({ at }) => html`<${Time} at=${at} />`)}
         ${row('had seen', (branch) => seenText(branch, conflict, items))}
         ${
           conflict.state === 'open' &&
@@ -92,7 +93,10 @@ function Sides({
   </div>`
 }
 
-/** Describes which earlier changes and other sides a writer had seen. */
+/**
+ * Describes what the writer of one side of a conflict had seen when writing: how many earlier changes, and which of the
+ * other sides.
+ */
 function seenText(branch: BranchEvidence, { branches }: Conflict, items: readonly ConflictHistoryItem[]): string {
   const seen = (item: ConflictHistoryItem): boolean => item.seenBy.some((dot) => isSameDot(dot, branch.dot))
   const seenItems = items.filter(seen)
@@ -102,14 +106,14 @@ function seenText(branch: BranchEvidence, { branches }: Conflict, items: readonl
   const others = branches.flatMap(({ dot }, index) =>
     isSameDot(dot, branch.dot) || sides.includes(index + 1) ? [] : [index + 1],
   )
-  if (items.length === 0) return 'unknown: the history has left the log'
+  if (items.length === 0) return 'unknown: the history has been pruned'
   const before = seenItems.length - sides.length
   const phrases = [
     before > 0 ? count(before, 'earlier change') : '',
     sides.length > 0 ? `side ${sides.join(', ')}` : '',
   ]
   const text = phrases.filter((phrase) => phrase !== '').join(' and ')
-  if (text === '') return 'nothing of the others'
+  if (text === '') return 'no other changes'
   return others.length === 0 ? text : `${text}, not side ${others.join(', ')}`
 }
 
@@ -118,28 +122,28 @@ function EscalationEvidence({ conflict }: { readonly conflict: Conflict }): VNod
   if (task === undefined) {
     return html`<div>
       <p class="soft">
-        The task does not ask any more. It was raised after a change of
+        The task is no longer escalated. The escalation followed a change by
         ${branches.map(({ agent }) => agent).join(', ')}.
       </p>
     </div>`
   }
-  const { look, duplicateRisk, why } = task.question ?? {}
-  // The input of an escalation about a resource only repeats its text, so it is omitted.
-  const hidesInput = why === 'ask' && look?.shows !== undefined
+  const { observation, duplicateRisk, reason } = task.escalation ?? {}
+  // If a question is about a resource, the task's input only repeats the question's text, so do not show the input.
+  const hidesInput = reason === 'ask' && observation?.state !== undefined
   return html`<div>
-    ${duplicateRisk === 'high' && why === 'unknown' && html`<p class="says"><b>It may have happened already.</b> A wrong answer does it twice.</p>`}
-    <dl class="facts2">
+    ${duplicateRisk === 'high' && reason === 'unknown' && html`<p class="note"><b>It may have happened already.</b> A wrong decision would duplicate it.</p>`}
+    <dl class="details">
       ${
-        look &&
+        observation &&
         html`<dt>now</dt>
           <dd>
-            <b>${look.says}</b> <span class="faint"><${Time} at=${look.at} /></span>
+            <b>${observation.summary}</b> <span class="faint"><${Time} at=${observation.at} /></span>
           </dd>`
       }
       ${
-        look?.shows !== undefined &&
-        html`<dt>shown there</dt>
-          <dd><${ValueBlock} of=${look.shows} /></dd>`
+        observation?.state !== undefined &&
+        html`<dt>observed</dt>
+          <dd><${ValueBlock} data=${observation.state} /></dd>`
       }
       ${task.links?.map(
         ({ receipt, url }) =>
@@ -147,35 +151,38 @@ function EscalationEvidence({ conflict }: { readonly conflict: Conflict }): VNod
             <dd><a class="link" href=${url} target="_blank" rel="noreferrer">${receipt}</a></dd>`,
       )}
       <dt>task</dt>
-      <dd><a class="link" href=${to(['work', space, task.id])}>${task.id}</a> in ${space}</dd>
-      ${(hidesInput ? [] : (task.question?.inputs ?? [task.input])).map(
+      <dd><a class="link" href=${to(['tasks', space, task.id])}>${task.id}</a> in ${space}</dd>
+      ${(hidesInput ? [] : (task.escalation?.inputs ?? [task.input])).map(
         (input, index, all) =>
           html`<dt>input${all.length > 1 && ` ${index + 1}`}</dt>
-            <dd><${ValueBlock} of=${input} /></dd>`,
+            <dd><${ValueBlock} data=${input} /></dd>`,
       )}
       ${
-        task.promise !== undefined &&
-        html`<dt>promise</dt>
-          <dd>${task.promise}</dd>`
+        task.guarantee !== undefined &&
+        html`<dt>guarantee</dt>
+          <dd>${task.guarantee}</dd>`
       }
     </dl>
-    <div class="after"><${FactTable} of=${{ name: 'Attempts', rows: task.attempts.map(attemptRow) }} /></div>
+    <div class="secondary"><${FactTable} data=${{ name: 'Attempts', rows: task.attempts.map(attemptRow) }} /></div>
   </div>`
 }
 
 const maxItems = 20
 
-/** Shows the changes to the conflict's entries before and after its sides, and how often similar conflicts occurred. */
+/**
+ * Shows the changes to the conflict's entries before and after the conflicting writes, and how often similar conflicts
+ * occurred.
+ */
 export function SurroundingHistory({ conflict }: { readonly conflict: Conflict }): VNode | null {
   const items = useHistory(conflict)
-  const { keys, space, alike, kind } = conflict
+  const { keys, space, similar, kind } = conflict
   if (kind === 'question' || items === undefined) return null
   const texts = historyTexts(items)
   const recent = items.map((item, index) => ({ item, text: texts[index] })).slice(-maxItems)
-  return html`<section class="after">
+  return html`<section class="secondary">
     <div class="section">
-      <h2>What happened around it</h2>
-      <span class="far small"><a class="link" href=${to(['data', space, keys[0] ?? ''])}>whole history</a></span>
+      <h2>Surrounding history</h2>
+      <span class="trailing small"><a class="link" href=${to(['data', space, keys[0] ?? ''])}>full history</a></span>
     </div>
     <table class="stack">
       <tbody>
@@ -185,20 +192,20 @@ export function SurroundingHistory({ conflict }: { readonly conflict: Conflict }
               <td class="faint"><${Time} at=${item.at} /></td>
               <td>${item.agent}</td>
               <td class="full">${keys.length > 1 && `${item.key}: `}${text}</td>
-              <td class="soft lo">${knownTo(item, conflict)}</td>
+              <td class="soft optional">${seenByText(item, conflict)}</td>
             </tr>`,
         )}
       </tbody>
     </table>
-    ${alike > 0 && html`<p class="says"><b>${count(alike, 'conflict')} like this ${alike === 1 ? 'was' : 'were'} settled in the day before.</b> A decision does not repair what causes them.</p>`}
+    ${similar > 0 && html`<p class="note"><b>${count(similar, 'similar conflict')} ${similar === 1 ? 'was' : 'were'} closed in the preceding day.</b> A decision does not fix their root cause.</p>`}
   </section>`
 }
 
-function knownTo({ dot, seenBy, isBranch }: ConflictHistoryItem, { branches }: Conflict): string {
+function seenByText({ dot, seenBy, isBranch }: ConflictHistoryItem, { branches }: Conflict): string {
   if (isBranch) return `side ${branches.findIndex((branch) => isSameDot(branch.dot, dot)) + 1}`
   const sides = branches.flatMap((branch, index) =>
     seenBy.some((seenDot) => isSameDot(seenDot, branch.dot)) ? [index + 1] : [],
   )
-  if (sides.length === branches.length) return 'known to all sides'
-  return sides.length === 0 ? 'known to no side' : `known to side ${sides.join(', ')}`
+  if (sides.length === branches.length) return 'seen by all sides'
+  return sides.length === 0 ? 'seen by no side' : `seen by side ${sides.join(', ')}`
 }

@@ -1,12 +1,12 @@
 /** The fleet screen: all agents with their states, and all nodes with their replication lag. */
 import { useSignal } from '@preact/signals'
 import type { VNode } from 'preact'
-import type { AgentPage, AgentState, AgentView } from '../../agents/agent-view.ts'
-import type { NodeView } from '../../../src/service/service.ts'
-import { agentStateMarks } from '../agents.ts'
+import type { AgentPage, AgentState, AgentView } from '@skein/agents'
+import type { NodeView } from '@skein/core/plugin'
+import { agentStateMarks } from '../agent-state-icons.ts'
 import { html } from '../html.ts'
-import { useKeys } from '../keys.ts'
-import { useQuery } from '../loaded.ts'
+import { useKeys } from '../shortcuts.ts'
+import { useQuery } from '../use-query.ts'
 import {
   QueryResult,
   Empty,
@@ -17,11 +17,11 @@ import {
   count,
   thead,
   spanText,
-} from '../parts.ts'
-import { moment, replaceQuery, route, to } from '../route.ts'
-import { Pager, usePages, useRowKeys } from '../rows.ts'
-import { nodeNow } from '../live.ts'
-import { Nodes, Verify, WriteStatus, nodeDisplayName } from './nodes.ts'
+} from '../components.ts'
+import { pointInTime, replaceQuery, route, to } from '../route.ts'
+import { Pager, usePages, useRowKeys } from '../pagination.ts'
+import { nodeNow } from '../connection.ts'
+import { Nodes, Verify, WriteStatus, nodeDisplayName } from './fleet-nodes-panel.ts'
 
 const everyMs = 2_000
 const pageSize = 50
@@ -31,14 +31,14 @@ export function FleetScreen(): VNode {
   const agents = usePages('agents', { state, limit: pageSize }, { everyMs })
   const status = useQuery('status', {}, { everyMs })
   const isVerifying = useSignal(false)
-  const verify = (): void => void (isVerifying.value = moment() === undefined)
+  const verify = (): void => void (isVerifying.value = pointInTime() === undefined)
   const filter = (): void => {
     const counts = agents.value?.counts
     const populated = agentStateMarks.filter(({ state }) => (counts?.[state] ?? 0) > 0)
     replaceQuery({ state: populated[populated.findIndex((mark) => mark.state === state) + 1]?.state })
   }
   useRowKeys()
-  useKeys({ v: { says: 'compare all nodes', press: verify }, f: { says: 'next filter', press: filter } })
+  useKeys({ v: { label: 'compare all nodes', press: verify }, f: { label: 'next filter', press: filter } })
   return html`<${QueryResult} from=${agents}>
       ${({ agents: rows, counts }: AgentPage) =>
         html`<${Heading}
@@ -50,15 +50,15 @@ export function FleetScreen(): VNode {
                 sum(counts) === 0
                   ? html`<${NoAgents} />`
                   : html`<${Filter} counts=${counts} chosen=${state} />
-                      <${AgentTable} agents=${rows} status=${status.value} /><${Pager} of=${agents} />`
+                      <${AgentTable} agents=${rows} status=${status.value} /><${Pager} data=${agents} />`
               }
             </div>
             <aside class="rail">
               <${QueryResult} from=${status}>
-                ${(view: NodeView) => html`<${Nodes} of=${view} /><${WriteStatus} of=${view} verify=${verify} />`}
+                ${(view: NodeView) => html`<${Nodes} data=${view} /><${WriteStatus} data=${view} verify=${verify} />`}
               <//>
               <section>
-                <${TerminalCommand} words=${['skein', 'agents', ...(state === undefined ? [] : ['--state', state])]} />
+                <${TerminalCommand} argv=${['skein', 'agents', ...(state === undefined ? [] : ['--state', state])]} />
               </section>
             </aside>
           </div>`}
@@ -89,7 +89,7 @@ function Filter({
     ${chip(undefined, sum(counts), 'All')}
     ${agentStateMarks
       .filter(({ state }) => counts[state] > 0 || state === chosen)
-      .map(({ state, shape, says }) => chip(state, counts[state], html`<${StateLabel} is=${shape}>${says}<//>`))}
+      .map(({ state, shape, label }) => chip(state, counts[state], html`<${StateLabel} is=${shape}>${label}<//>`))}
   </div>`
 }
 
@@ -101,36 +101,38 @@ export function AgentTable({
   readonly agents: readonly AgentView[]
   readonly status: NodeView | undefined
 }): VNode {
-  if (agents.length === 0) return html`<p class="more">No agent is in this state now.</p>`
+  if (agents.length === 0) return html`<p class="more">No agents are in this state.</p>`
   return html`<table class="list stack">
-    ${thead('Agent', 'State', 'Doing', ['For', 'r'], 'Node')}
+    ${thead('Agent', 'State', 'Activity', ['Duration', 'r'], 'Node')}
     <tbody>
-      ${agents.map((agent) => html`<${Row} key=${`${agent.space}/${agent.agent}`} of=${agent} status=${status} />`)}
+      ${agents.map((agent) => html`<${Row} key=${`${agent.space}/${agent.agent}`} data=${agent} status=${status} />`)}
     </tbody>
   </table>`
 }
 
 function Row({
-  of: { agent, space, state, phase, cause, since, task, tasks = 1, node },
+  data: { agent, space, state, phase, cause, since, task, tasks = 1, node },
   status,
 }: {
-  readonly of: AgentView
+  readonly data: AgentView
   readonly status: NodeView | undefined
 }): VNode {
-  const { shape, says } = agentStateMarks.find((mark) => mark.state === state) ?? { shape: 'away', says: state }
+  const { shape, label } = agentStateMarks.find((mark) => mark.state === state) ?? { shape: 'away', label: state }
   const sinceMs = since ?? task?.since
   return html`<tr>
     <td>
       <a class="strong row-link" href=${to(['agent', agent], { space })}>${agent}</a><span class="sub">${space}</span>
     </td>
-    <td><${StateLabel} is=${shape}>${says}<//>${phase && html`<span class="sub">${phase.replace('_', ' ')}</span>`}</td>
+    <td>
+      <${StateLabel} is=${shape}>${label}<//>${phase && html`<span class="sub">${phase.replace('_', ' ')}</span>`}
+    </td>
     <td class="full">
-      ${task === undefined ? html`<span class="faint">no task</span>` : html`<a class="link" href=${to(['work', space, task.id])}>${task.id}</a>`}
+      ${task === undefined ? html`<span class="faint">no task</span>` : html`<a class="link" href=${to(['tasks', space, task.id])}>${task.id}</a>`}
       ${tasks > 1 && html` <span class="soft">and ${tasks - 1} more</span>`}
       ${cause && html`<span class="sub">${cause}</span>`}
     </td>
-    <td class="r num lo">${sinceMs === undefined ? '' : spanText(nodeNow() - sinceMs)}</td>
-    <td class="soft num lo">
+    <td class="r num optional">${sinceMs === undefined ? '' : spanText(nodeNow() - sinceMs)}</td>
+    <td class="soft num optional">
       ${node === undefined ? 'unknown' : html`<a class="link" href=${to(['node', node])}>${nodeDisplayName(status, node)}</a>`}
     </td>
   </tr>`
@@ -142,7 +144,7 @@ await presence.keep({ doing: 'invoices' }, { signal })`
 
 function NoAgents(): VNode {
   return html`<${Empty} title="How agents report">
-    <p>An agent is listed while it is present in a space, or works on a task:</p>
-    <${ValueBlock} of=${presenceExample} />
+    <p>An agent is listed while it reports presence in a space, or works on a task:</p>
+    <${ValueBlock} data=${presenceExample} />
   <//>`
 }

@@ -1,86 +1,86 @@
 /** The memory screen: search the agents' shared memory, and add, correct or remove a memory. */
 import type { VNode } from 'preact'
 import { useState } from 'preact/hooks'
-import { memoryText } from '../../memory/names.ts'
-import type { ArgumentsOf } from '../../../src/service/calls.ts'
-import type { ShownMemory } from '../../client/memory.ts'
-import { Confirm } from '../confirm.ts'
+import { memoryText } from '@skein/memory/names'
+import type { ArgumentsOf } from '@skein/core/plugin'
+import type { MemoryView } from '@skein/memory/client'
+import { Confirm } from '../confirm-footer.ts'
 import { Dialog } from '../dialog.ts'
 import { TextField } from '../form.ts'
 import { html } from '../html.ts'
-import { useKeys } from '../keys.ts'
-import { isUserPermitted } from '../name.ts'
-import { QueryResult, TerminalCommand, Empty, Heading, Time } from '../parts.ts'
+import { useKeys } from '../shortcuts.ts'
+import { isUserPermitted } from '../user-name.ts'
+import { QueryResult, TerminalCommand, Empty, Heading, Time } from '../components.ts'
 import { replaceQuery, route, to } from '../route.ts'
-import { Pager, usePages } from '../rows.ts'
+import { Pager, usePages } from '../pagination.ts'
 import { SearchField } from '../search-field.ts'
 
 interface Page {
-  readonly memories: readonly ShownMemory[]
+  readonly memories: readonly MemoryView[]
   readonly cursor?: string
   /** The reason why semantic search was not used. */
-  readonly why?: string
+  readonly fallbackReason?: string
 }
 
-type MemoryAction = { readonly does: 'write' } | { readonly does: 'correct' | 'remove'; readonly memory: ShownMemory }
+type MemoryAction = { readonly kind: 'write' } | { readonly kind: 'correct' | 'remove'; readonly memory: MemoryView }
 
 export function MemoryScreen(): VNode {
   const { q = '', about, space = 'memory' } = route.value.query
-  const [doing, setDoing] = useState<MemoryAction | undefined>(undefined)
+  const [action, setAction] = useState<MemoryAction | undefined>(undefined)
   const operation = q === '' ? 'memories' : 'searchMemories'
   const after = [{ do: 'watch', space, prefix: 'memory/' }]
   const args = { space, about, ...(q !== '' && { query: q }), limit: 50 } as ArgumentsOf<typeof operation>
   const page = usePages(operation, args, { after })
-  const write = (): void => setDoing({ does: 'write' })
-  useKeys({ n: { says: 'remember something', press: write } })
+  const write = (): void => setAction({ kind: 'write' })
+  useKeys({ n: { label: 'add a memory', press: write } })
   const done = (): void => {
-    setDoing(undefined)
-    page.again()
+    setAction(undefined)
+    page.refresh()
   }
   return html`<${Heading}
-      title=${about === undefined ? 'What agents remember' : `What agents remember about ${about}`}
-      says="All agents find this, whatever they are built with."
+      title=${about === undefined ? 'Shared memory' : `Memories about ${about}`}
+      subtitle="All agents can search these memories, whichever framework they use."
     >
       ${
         isUserPermitted('write') &&
-        html`<div class="ends">
-          <button type="button" class="btn" onClick=${write}>Remember something <kbd>n</kbd></button>
+        html`<div class="buttons">
+          <button type="button" class="btn" onClick=${write}>Add a memory <kbd>n</kbd></button>
         </div>`
       }
     <//>
     <div class="filter">
       <${SearchField}
         value=${q}
-        label="Words or a question"
-        placeholder="Words or a question"
+        label="Keywords or a question"
+        placeholder="Keywords or a question"
         search=${(text: string) => replaceQuery({ q: text })}
       />
       ${about !== undefined && html`<a class="link" href=${to(['memory'], { q, space: route.value.query['space'] })}>All subjects</a>`}
     </div>
     <${QueryResult} from=${page}>
-      ${({ memories, why }: Page) =>
+      ${({ memories, fallbackReason }: Page) =>
         memories.length === 0
-          ? html`<${Empty} title=${q === '' ? 'Nothing is remembered yet' : 'Nothing fits'} />`
+          ? html`<${Empty} title=${q === '' ? 'No memories yet' : 'No matches'} />`
           : html`<${Rows}
                 rows=${memories}
-                open=${setDoing}
-              />${why !== undefined && html`<p class="small soft">Only words were compared: ${why}.</p>`}`}
+                open=${setAction}
+              />${fallbackReason !== undefined && html`<p class="small soft">Keyword search only: ${fallbackReason}.</p>`}`}
     <//>
-    <${Pager} of=${page} />
-    <p class="under">
+    <${Pager} data=${page} />
+    <p class="footnote">
       <${TerminalCommand}
-        words=${q === '' ? ['skein', 'memory', 'list', ...(about === undefined ? [] : [about])] : ['skein', 'memory', 'search', q]}
+        argv=${q === '' ? ['skein', 'memory', 'list', ...(about === undefined ? [] : [about])] : ['skein', 'memory', 'search', q]}
       />
     </p>
-    ${doing !== undefined && html`<${MemoryDialog} space=${space} about=${about} doing=${doing} close=${() => setDoing(undefined)} done=${done} />`}`
+    ${action !== undefined && html`<${MemoryDialog} space=${space} about=${about} action=${action} close=${() => setAction(undefined)} done=${done} />`}`
 }
 
 function Rows({
   rows,
   open,
 }: {
-  readonly rows: readonly ShownMemory[]
-  readonly open: (doing: MemoryAction) => void
+  readonly rows: readonly MemoryView[]
+  readonly open: (action: MemoryAction) => void
 }): VNode {
   const { space } = route.value.query
   return html`<table class="list stack memories">
@@ -90,7 +90,7 @@ function Rows({
         <th>Memory</th>
         <th>By</th>
         <th>When</th>
-        <th><span class="sr">Change it</span></th>
+        <th><span class="sr">Actions</span></th>
       </tr>
     </thead>
     <tbody>
@@ -107,10 +107,10 @@ function Rows({
               ${
                 memory.id.startsWith('memory/') &&
                 isUserPermitted('write') &&
-                html`<button type="button" class="link" onClick=${() => open({ does: 'correct', memory })}>
+                html`<button type="button" class="link" onClick=${() => open({ kind: 'correct', memory })}>
                     Correct</button
                   >${' '}
-                  <button type="button" class="link" onClick=${() => open({ does: 'remove', memory })}>Remove</button>`
+                  <button type="button" class="link" onClick=${() => open({ kind: 'remove', memory })}>Remove</button>`
               }
             </td>
           </tr>`,
@@ -119,30 +119,30 @@ function Rows({
   </table>`
 }
 
-const titles = { write: 'Remember something', correct: 'Correct a memory', remove: 'Remove a memory' }
+const titles = { write: 'Add a memory', correct: 'Correct a memory', remove: 'Remove a memory' }
 
 function MemoryDialog({
   space,
   about,
-  doing,
+  action,
   close,
   done,
 }: {
   readonly space: string
   readonly about: string | undefined
-  readonly doing: MemoryAction
+  readonly action: MemoryAction
   readonly close: () => void
   readonly done: () => void
 }): VNode {
-  const memory = 'memory' in doing ? doing.memory : undefined
+  const memory = 'memory' in action ? action.memory : undefined
   const { text: factText, to: _to, ...others } = memory?.value ?? { text: '' }
   const isFact = typeof factText === 'string' && Object.keys(others).length === 0
   const before = isFact ? factText : JSON.stringify(memory?.value, undefined, 2)
   const [subject, setSubject] = useState(memory?.about ?? about ?? '')
   const [text, setText] = useState(before)
   const changes =
-    doing.does === 'remove' ? { remove: [memory?.id] } : changesOf(memory, isFact, subject.trim(), text.trim())
-  return html`<${Dialog} title=${titles[doing.does]} close=${close}>
+    action.kind === 'remove' ? { remove: [memory?.id] } : changesOf(memory, isFact, subject.trim(), text.trim())
+  return html`<${Dialog} title=${titles[action.kind]} close=${close}>
     <${TextField}
       id="about"
       label="About"
@@ -151,19 +151,19 @@ function MemoryDialog({
       value=${subject}
       set=${setSubject}
     />
-    <label class="over" for="text">${isFact ? 'What is true' : 'Its value, as JSON'}</label>
+    <label class="field-label" for="text">${isFact ? 'Fact' : 'Value (JSON)'}</label>
     <textarea
       id="text"
       class="field"
       rows="4"
-      disabled=${doing.does === 'remove'}
+      disabled=${action.kind === 'remove'}
       value=${text}
       onInput=${(event: Event) => setText((event.target as HTMLTextAreaElement).value)}
     />
     <${Confirm}
-      does=${{ write: 'Remember', correct: 'Correct', remove: 'Remove' }[doing.does]}
-      isReady=${changes !== undefined && (doing.does === 'remove' || text !== before)}
-      what="changeMemories"
+      submitLabel=${{ write: 'Add', correct: 'Correct', remove: 'Remove' }[action.kind]}
+      isReady=${changes !== undefined && (action.kind === 'remove' || text !== before)}
+      operation="changeMemories"
       args=${{ space, ...changes }}
       done=${done}
     />
@@ -171,7 +171,7 @@ function MemoryDialog({
 }
 
 /** Returns the changes to send, or undefined while the input is not a valid memory. */
-function changesOf(memory: ShownMemory | undefined, isFact: boolean, about: string, text: string): object | undefined {
+function changesOf(memory: MemoryView | undefined, isFact: boolean, about: string, text: string): object | undefined {
   if (about === '' || text === '') return undefined
   if (isFact) return { memories: [{ ...memory?.value, about, text, ...(memory && { replaces: memory.id }) }] }
   try {

@@ -1,15 +1,15 @@
 /** The screen of one node: its connection, replication lag, agents and their tasks, and escrow rights. */
 import type { VNode } from 'preact'
-import type { AgentPage } from '../../agents/agent-view.ts'
-import type { NodeView } from '../../../src/service/service.ts'
+import type { AgentPage } from '@skein/agents'
+import type { NodeView } from '@skein/core/plugin'
 import { html } from '../html.ts'
-import { useKeys } from '../keys.ts'
-import { useQuery } from '../loaded.ts'
-import { QueryResult, TerminalCommand, Empty, Heading, count } from '../parts.ts'
+import { useKeys } from '../shortcuts.ts'
+import { useQuery } from '../use-query.ts'
+import { QueryResult, TerminalCommand, Empty, Heading, count } from '../components.ts'
 import { go, route, to } from '../route.ts'
 import { AgentTable } from './fleet.ts'
-import { InlineCode, useWorstProblem } from './now.ts'
-import { PeerLine, nodeDisplayName } from './nodes.ts'
+import { InlineCode, useWorstProblem } from './overview.ts'
+import { PeerLine, nodeDisplayName } from './fleet-nodes-panel.ts'
 
 const everyMs = 5_000
 const maxAgents = 1_000
@@ -18,7 +18,7 @@ export function NodeScreen(): VNode {
   const node = route.value.path[0] ?? ''
   const status = useQuery('status', {}, { everyMs })
   const problem = useWorstProblem(['node', node])
-  useKeys({ Escape: { says: 'back to all nodes', press: () => go(to(['fleet'])) } })
+  useKeys({ Escape: { label: 'back to all nodes', press: () => go(to(['fleet'])) } })
   return html`<nav class="crumb" aria-label="Path">
       <a href=${to(['fleet'])}>Fleet</a> <span class="faint">/</span> <span class="num">${node}</span>
     </nav>
@@ -27,8 +27,8 @@ export function NodeScreen(): VNode {
         const peer = view.peers.find((candidate) => candidate.node === node)
         if (peer === undefined && view.node !== node) return html`<${Unknown} node=${node} />`
         return html`<${Heading}
-            title=${problem?.says ?? nodeDisplayName(view, node)}
-            says=${problem && html`<${InlineCode} text=${`${problem.more} ${problem.does}`} />`}
+            title=${problem?.summary ?? nodeDisplayName(view, node)}
+            subtitle=${problem && html`<${InlineCode} text=${`${problem.detail} ${problem.remedy}`} />`}
           />
           <div class="split wide">
             <div><${AgentsOf} node=${node} status=${view} /></div>
@@ -38,12 +38,12 @@ export function NodeScreen(): VNode {
                 html`<section>
                   <h2>State</h2>
                   <ul>
-                    <${PeerLine} of=${peer} />
+                    <${PeerLine} data=${peer} />
                   </ul>
                 </section>`
               }
               <${Rights} node=${node} />
-              <section><${TerminalCommand} words=${['skein', peer === undefined ? 'status' : 'peers']} /></section>
+              <section><${TerminalCommand} argv=${['skein', peer === undefined ? 'status' : 'peers']} /></section>
             </aside>
           </div>`
       }}
@@ -51,8 +51,8 @@ export function NodeScreen(): VNode {
 }
 
 function Unknown({ node }: { readonly node: string }): VNode {
-  return html`<${Heading} title="This node is not known" />
-    <${Empty} title=${`No node here has the id ${node}`}>
+  return html`<${Heading} title="Unknown node" />
+    <${Empty} title=${`No known node has the id ${node}`}>
       <a class="link" href=${to(['fleet'])}>All nodes</a>
     <//>`
 }
@@ -80,7 +80,7 @@ function Rights({ node }: { readonly node: string }): VNode | null {
   })
   if (shares.length === 0) return null
   return html`<section>
-    <h2>Only it may spend</h2>
+    <h2>Escrow rights</h2>
     <ul>
       ${shares.map(
         ({ space, key, sum }) =>

@@ -1,14 +1,12 @@
 /** Computes embeddings through an HTTP endpoint, a function supplied by the application, or a local model. */
-import { SkeinError } from '../../../src/base/errors.ts'
-import { limits } from '../../../src/base/limits.ts'
-import { checkOptions } from '../../../src/base/options.ts'
-import { quantize } from '../vectors.ts'
-import { EndpointCaller, defaultCallLimits } from '../../../src/node/outgoing/caller.ts'
-import type { Endpoint } from '../../../src/node/outgoing/endpoint.ts'
+import { limits, SkeinError } from '@skein/core/common'
+import { checkOptions } from '@skein/core/util'
+import { quantize } from '../embedding-search.ts'
+import { defaultCallLimits, EndpointCaller, type Endpoint } from '@skein/core/plugin'
 import { LocalModel } from './local-model.ts'
 
 export interface EmbeddingsOptions {
-  /** The name of the model. All nodes that embed the texts of a space use the same model. */
+  /** The name of the embedding model. All nodes that compute embeddings for a space must use the same model. */
   readonly model: string
   /**
    * An `/embeddings` endpoint, as provided by OpenAI, Ollama, llama.cpp and vLLM. Without `url` and `embed`, the model
@@ -22,7 +20,9 @@ export interface EmbeddingsOptions {
 }
 
 /**
- * The input prefixes that models expect, and the shortest useful length of their embeddings. From their model cards.
+ * Conventions of known models, from their model cards. `query` and `fact` are the prefixes that the model expects
+ * before a search query and before a stored text. `dimensions` is the shortest useful length to which its embeddings
+ * can be truncated.
  */
 const modelConventions: readonly {
   readonly model: RegExp
@@ -37,8 +37,8 @@ const modelConventions: readonly {
 ]
 
 /**
- * A search falls back to words if embedding its query takes longer than this. Untuned: an acceptable wait for users and
- * agents.
+ * If embedding a query takes longer than this, the search uses keywords only. This is an acceptable wait for users and
+ * agents. Untuned.
  */
 const queryTimeoutMs = 1_000
 const factTimeoutMs = 60_000
@@ -53,12 +53,12 @@ export class Embeddings {
   constructor(options: EmbeddingsOptions, now: () => number) {
     const { model, url, key, embed } = checkOptions(options, ['model', 'url', 'key', 'embed'])
     if (typeof model !== 'string' || model === '' || model.length > limits.ruleNameLength)
-      throw invalid('model is the name of a model')
-    if (url !== undefined && embed !== undefined) throw invalid('give a url or a function, not both')
-    if (embed !== undefined && typeof embed !== 'function') throw invalid('embed is a function')
+      throw invalid('model must be the name of a model')
+    if (url !== undefined && embed !== undefined) throw invalid('specify either url or embed, not both')
+    if (embed !== undefined && typeof embed !== 'function') throw invalid('embed must be a function')
     if (url !== undefined && (typeof url !== 'string' || !/^https?:\/\//.test(url) || !URL.canParse(url)))
-      throw invalid('url is https://…')
-    if (key !== undefined && typeof key !== 'string') throw invalid('key is a text')
+      throw invalid('url must be an http:// or https:// URL')
+    if (key !== undefined && typeof key !== 'string') throw invalid('key must be a string')
     this.model = model
     if (url === undefined && embed === undefined) this.#local = new LocalModel(model)
     this.#endpoint =
@@ -76,7 +76,7 @@ export class Embeddings {
     return parseEmbeddings(
       response,
       texts.length,
-      Math.min(convention?.dimensions ?? Infinity, limits.vectorDimensions),
+      Math.min(convention?.dimensions ?? Infinity, limits.embeddingDimensions),
     )
   }
 
@@ -103,9 +103,10 @@ function httpEndpoint(url: string, key: string | undefined): Endpoint {
   return {
     kind: 'webhook',
     url: target.href,
-    // Only the operator configures this address, and models usually run on the same host.
+    // Allow private and loopback addresses. Only the operator configures this URL, and models usually run on the same
+    // host.
     allowPrivate: true,
-    answerBytes: limits.embeddingsBytes,
+    maxResponseBytes: limits.embeddingsBytes,
     ...(key !== undefined && { headers: { authorization: `Bearer ${key}` } }),
   }
 }
@@ -113,7 +114,7 @@ function httpEndpoint(url: string, key: string | undefined): Endpoint {
 /** Parses a response of the form `{ data: [{ index, embedding }] }`. */
 function parseEmbeddings(response: unknown, count: number, dimensions: number): Int8Array[] {
   const { data } = Object(response) as { readonly data?: unknown }
-  if (!Array.isArray(data) || data.length !== count) throw new Error(`the answer does not have ${count} embeddings`)
+  if (!Array.isArray(data) || data.length !== count) throw new Error(`the response must contain ${count} embeddings`)
   const vectors: Int8Array[] = []
   for (const [position, item] of data.entries()) {
     const { embedding, index = position } = Object(item) as {
@@ -121,9 +122,10 @@ function parseEmbeddings(response: unknown, count: number, dimensions: number): 
       readonly index?: unknown
     }
     const numbers = typeof embedding === 'object' && embedding !== null ? Array.from(embedding) : []
-    if (numbers.length < 2 || !numbers.every(Number.isFinite)) throw new Error('an embedding is no list of numbers')
+    if (numbers.length < 2 || !numbers.every(Number.isFinite))
+      throw new Error('an embedding must be an array of finite numbers')
     if (!Number.isInteger(index) || (index as number) < 0 || (index as number) >= count)
-      throw new Error('an embedding has no place')
+      throw new Error('an embedding has an invalid index')
     vectors[index as number] = quantize((numbers as number[]).slice(0, dimensions))
   }
   const [first] = vectors

@@ -9,7 +9,10 @@ import { Worker } from 'node:worker_threads'
 
 const transformers = '@huggingface/transformers'
 
-/** Texts per batch, kept small so that a query waits behind few others. Untuned: about 50 ms. */
+/**
+ * Texts per batch. Batches are small, so that a query does not wait long behind a batch in progress. Untuned: a batch
+ * takes about 50 ms.
+ */
 const batchSize = 8
 
 const workerSource = `
@@ -24,7 +27,7 @@ parentPort.on('message', async ({ id, texts }) => {
     const vectors = (await extract(texts, { pooling: 'mean', normalize: true })).tolist()
     parentPort.postMessage({ id, vectors })
   } catch (error) {
-    parentPort.postMessage({ id, why: String(error?.message ?? error) })
+    parentPort.postMessage({ id, reason: String(error?.message ?? error) })
   }
 })
 `
@@ -32,7 +35,7 @@ parentPort.on('message', async ({ id, texts }) => {
 interface WorkerResponse {
   readonly id: number
   readonly vectors?: readonly number[][]
-  readonly why?: string
+  readonly reason?: string
 }
 
 export class LocalModel {
@@ -43,8 +46,8 @@ export class LocalModel {
   #nextId = 0
 
   /**
-   * `from` lists the files relative to which the package is resolved: by default Skein itself and the working
-   * directory.
+   * `from` lists the files from which the `@huggingface/transformers` package is looked up. By default, it is looked up
+   * next to Skein itself, and then in the working directory.
    */
   constructor(model: string, from: readonly string[] = [import.meta.url, join(process.cwd(), 'package.json')]) {
     this.#model = model
@@ -75,10 +78,10 @@ export class LocalModel {
       workerData: { model: this.#model, from: resolveTransformers(this.#from), cacheDir },
     })
     worker.unref()
-    worker.on('message', ({ id, vectors, why }: WorkerResponse) => {
+    worker.on('message', ({ id, vectors, reason }: WorkerResponse) => {
       const response = this.#pending.get(id)
       this.#pending.delete(id)
-      if (vectors === undefined) response?.reject(new Error(`${this.#model}: ${why ?? ''}`))
+      if (vectors === undefined) response?.reject(new Error(`${this.#model}: ${reason ?? ''}`))
       else response?.resolve(vectors)
     })
     const failAll = (error: Error): void => {
@@ -87,7 +90,7 @@ export class LocalModel {
       this.#pending.clear()
     }
     worker.on('error', failAll)
-    worker.on('exit', () => failAll(new Error('the thread of the model ended')))
+    worker.on('exit', () => failAll(new Error('the worker thread of the model exited')))
     return worker
   }
 
@@ -105,6 +108,6 @@ function resolveTransformers(from: readonly string[]): string {
     }
   }
   throw new Error(
-    `a model on this host needs the package ${transformers}: install it beside Skein, or name an endpoint`,
+    `a local model requires the package ${transformers}: install it next to Skein, or configure an endpoint`,
   )
 }

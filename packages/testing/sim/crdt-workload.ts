@@ -6,9 +6,8 @@
  *
  * An operation may be rejected (a stale fence, a position that another writer removed). Callers must expect that.
  */
-import type { Prng } from '../../../src/base/prng.ts'
-import type { Value } from '../../../src/base/value.ts'
-import type { TypeName } from '../../../src/crdt/types/all-types.ts'
+import type { Prng, TypeName } from '@skein/core/internal'
+import type { Value } from '@skein/core/common'
 
 type Step = readonly [operation: string, args: Readonly<Record<string, unknown>>]
 
@@ -37,7 +36,10 @@ function repeatAtLeastOnce<T>(chance: Prng, max: number, make: () => T): T[] {
   return [make(), ...repeat(chance, max - 1, make)]
 }
 
-/** Nested fields with few names, so that scalars and objects collide at one path. */
+/**
+ * Generates nested record fields. It uses few field names, so that writers put both scalars and objects at the same
+ * path.
+ */
 function someFields(chance: Prng, depth: number): Record<string, unknown> {
   return Object.fromEntries(
     repeatAtLeastOnce(chance, 2, () => {
@@ -90,7 +92,8 @@ export const workload: Readonly<Record<string, Generator>> = {
     const origins = Object.keys(rights)
     const amount = chance.pick([1, 2, 5, 30])
     if (origins.length === 0 || chance.chance(0.2)) return ['grant', { amount: 10 * amount }]
-    // Reservation ids have this form. Most of these guesses belong to other origins, or are already settled.
+    // Guess an id in the format of real reservation ids. Most guesses name a reservation of another origin, or one that
+    // is already settled.
     const id = `${chance.pick(origins).slice(16)}-${1 + chance.below(3)}`
     return chance.pick<Step>([
       ['spend', { amount }],

@@ -1,14 +1,12 @@
 /**
- * A simulated disk with the store's guarantees and faults: batches are atomic and ordered, a power failure loses an
- * unsynced tail, a full disk rejects writes, and corrupt rows are unreadable or missing. `#base` holds the rows that
- * survive a power failure.
+ * A simulated disk with the store's guarantees and faults. Batches are atomic and ordered. A power failure loses the
+ * latest unsynced batches, a full disk rejects writes, and corrupt rows are unreadable or missing. `#base` holds the
+ * rows that survive a power failure.
  */
-import { binaryString } from '../../../src/base/bytes.ts'
-import { SkeinError } from '../../../src/base/errors.ts'
-import type { Prng } from '../../../src/base/prng.ts'
-import type { Row, RowRange, RowReader, RowSink } from '../../../src/base/rows.ts'
-import type { OriginId } from '../../../src/crdt/dot.ts'
-import { SortedRows } from '../../../src/base/sorted-rows.ts'
+import { binaryString } from '@skein/core/bytes'
+import { SkeinError } from '@skein/core/common'
+import { SortedRows, type Prng, type Row, type RowRange, type RowReader, type RowSink } from '@skein/core/internal'
+import type { OriginId } from '@skein/core'
 
 /** With `os`, a batch is acknowledged once the operating system has it, and a power failure may lose it. */
 export type DiskDurability = 'os' | 'disk'
@@ -20,7 +18,7 @@ interface DiskImage {
   readonly rows: SortedRows
   reach: StoredVectors
   /** Whether some rows are corrupt. */
-  damaged: boolean
+  corrupt: boolean
 }
 
 const allRows: RowRange = { gte: Uint8Array.of(), lt: Uint8Array.of(0xff) }
@@ -48,7 +46,10 @@ export class SimDisk implements RowReader {
   slowUntil = 0
   slowMs = 0
   version = 0
-  /** Identifies the data directory. Writes in flight to an earlier directory are discarded. */
+  /**
+   * A number that changes whenever the data directory is replaced (wiped, restored or overwritten by a copy). Writes
+   * that were in flight to the previous directory are discarded.
+   */
   directory = 1
   #current: DiskImage = emptyImage()
   #base: DiskImage = emptyImage()
@@ -58,7 +59,7 @@ export class SimDisk implements RowReader {
 
   get(key: Uint8Array): Uint8Array | undefined {
     if (this.#unreadable.size > 0 && this.#unreadable.has(binaryString(key))) {
-      throw new SkeinError('store_damaged', 'A row does not have the checksum that was written with it.')
+      throw new SkeinError('store_corrupt', 'Row checksum mismatch.')
     }
     return this.#current.rows.get(key)
   }
@@ -69,12 +70,12 @@ export class SimDisk implements RowReader {
   }
 
   /** The version vectors of the rows that survive a power failure. */
-  get surelyReach(): StoredVectors {
+  get durableReach(): StoredVectors {
     return this.#base.reach
   }
 
-  get damaged(): boolean {
-    return this.#current.damaged
+  get corrupt(): boolean {
+    return this.#current.corrupt
   }
 
   get size(): number {
@@ -115,7 +116,7 @@ export class SimDisk implements RowReader {
   list(range: RowRange): readonly Row[] {
     const rows = this.#current.rows.list(range)
     if (this.#unreadable.size > 0 && rows.some(([key]) => this.#unreadable.has(binaryString(key)))) {
-      throw new SkeinError('store_damaged', 'A row cannot be read.')
+      throw new SkeinError('store_corrupt', 'A row cannot be read.')
     }
     return rows
   }
@@ -156,8 +157,8 @@ export class SimDisk implements RowReader {
     if (rows.length === 0) return false
     const [key] = chance.pick(rows)
     this.version++
-    this.#current.damaged = true
-    this.#base.damaged = true
+    this.#current.corrupt = true
+    this.#base.corrupt = true
     if (how === 'unreadable') this.#unreadable.add(binaryString(key))
     else for (const { rows } of [this.#current, this.#base]) rows.del(key)
     return true
@@ -175,11 +176,11 @@ export class SimDisk implements RowReader {
 }
 
 function emptyImage(): DiskImage {
-  return { rows: new SortedRows(), reach: new Map(), damaged: false }
+  return { rows: new SortedRows(), reach: new Map(), corrupt: false }
 }
 
-function copy({ rows, reach, damaged }: DiskImage): DiskImage {
-  return { rows: rows.copy(), reach, damaged }
+function copy({ rows, reach, corrupt }: DiskImage): DiskImage {
+  return { rows: rows.copy(), reach, corrupt }
 }
 
 function applyBatch(image: DiskImage, { operations, reach }: SimBatch): void {

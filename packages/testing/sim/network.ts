@@ -4,19 +4,18 @@
  * may be lost, duplicated, delayed, reordered or corrupted. No real stream does that, but a protocol that survives it
  * depends less on its transport.
  */
-import { prng, type Prng } from '../../../src/base/prng.ts'
-import type { Input } from '../../../src/node/machine/input-output.ts'
-import { describePacket } from './packets.ts'
-import type { ActionOf } from './story.ts'
+import { prng, type Input, type Prng } from '@skein/core/internal'
+import { describePacket } from './describe-packets.ts'
+import type { ActionOf } from './scenario.ts'
 
 type LinkId = Extract<Input, { readonly kind: 'opened' }>['link']
 
 export interface NetworkHost {
   readonly index: number
   readonly address: string
-  /** The number of the current run, or 0 while the node is down. */
-  readonly life: number
-  /** The host has no power, so the other ends of its links are not notified that it is gone. */
+  /** Counts the node's process starts: the number of the current run of the process, or 0 while the node is down. */
+  readonly nodeRun: number
+  /** True while the host has no power. The other ends of its links are then not notified that it is gone. */
   readonly silent: boolean
   receive(input: Input): void
 }
@@ -24,21 +23,27 @@ export interface NetworkHost {
 export interface NetworkContext {
   readonly now: number
   plan(at: number, run: () => void): void
-  count(what: string): void
-  log(what: () => string): void
-  violate(rule: 'bounds' | 'contract', what: string): void
+  count(message: string): void
+  log(message: () => string): void
+  violate(rule: 'bounds' | 'contract', message: string): void
 }
 
-/** The most that a machine may leave unsent on a link under its contract, plus one frame. */
+/**
+ * The maximum number of bytes that a node's state machine may leave unsent on a link: the amount that its flow-control
+ * contract allows, plus one frame.
+ */
 const maxUnsentBytes = 2 * 1024 * 1024
-/** Timeouts for dialling an unresponsive host and for missing acknowledgements. As in Linux, but shorter. */
+/**
+ * How long a dial to an unresponsive host takes to fail, and how long unacknowledged data takes to close a link. These
+ * model the TCP timeouts of Linux, but are shorter.
+ */
 const dialTimeoutMs = 3_000
 const ackTimeoutMs = 15_000
 class LinkEnd {
   readonly party: NetworkHost
-  readonly life: number
+  readonly nodeRun: number
   readonly link: LinkId
-  /** Set once both ends exist. */
+  /** The opposite end of the link. It refers to this end itself until the dial has created the other end. */
   other: LinkEnd
   open = false
   closed = false
@@ -54,13 +59,13 @@ class LinkEnd {
 
   constructor(party: NetworkHost, link: LinkId) {
     this.party = party
-    this.life = party.life
+    this.nodeRun = party.nodeRun
     this.link = link
     this.other = this
   }
 
   get alive(): boolean {
-    return this.open && !this.closed && this.party.life === this.life
+    return this.open && !this.closed && this.party.nodeRun === this.nodeRun
   }
 }
 
@@ -72,11 +77,14 @@ export class SimNetwork {
   readonly #chances = new Map<number, Prng>()
   readonly #byAddress: ReadonlyMap<string, NetworkHost>
   readonly #links: Map<LinkId, LinkEnd>[]
-  readonly #messageFaults: { readonly action: ActionOf<'weather'>; readonly until: number }[] = []
+  readonly #messageFaults: { readonly action: ActionOf<'netem'>; readonly until: number }[] = []
   readonly #slow: { readonly action: ActionOf<'slow-link'>; readonly until: number }[] = []
   readonly #partitions: { readonly action: ActionOf<'partition'>; readonly since: number; readonly until: number }[] =
     []
-  /** Incoming links have odd numbers, because the machine's own are even. */
+  /**
+   * The id of the most recent incoming link. Incoming links get odd ids, because a node's state machine gives even ids
+   * to the links that it dials.
+   */
   #incoming = 1
   sentBytes = 0
 
@@ -109,8 +117,8 @@ export class SimNetwork {
     if (to.silent || this.#blocked(from.index, to.index) || this.#blocked(to.index, from.index))
       return fail(dialTimeoutMs)
     this.#context.plan(this.#context.now + latency, () => {
-      if (near.closed || near.party.life !== near.life) return
-      if (to.life === 0 || to.silent) return fail(latency)
+      if (near.closed || near.party.nodeRun !== near.nodeRun) return
+      if (to.nodeRun === 0 || to.silent) return fail(latency)
       const far = new LinkEnd(to, (this.#incoming += 2))
       this.#linksOf(to).set(far.link, far)
       near.other = far
@@ -119,7 +127,7 @@ export class SimNetwork {
       const openAt = this.#context.now + latency
       far.arrivesAt = openAt
       this.#context.plan(openAt, () => {
-        if (near.party.life !== near.life) return this.#closeOtherEnd(far)
+        if (near.party.nodeRun !== near.nodeRun) return this.#closeOtherEnd(far)
         if (near.closed || far.closed) return
         near.open = true
         near.party.receive({ kind: 'opened', link: near.link, outgoing: true })
@@ -136,7 +144,10 @@ export class SimNetwork {
     return Math.max(0, ...ends.filter(({ alive, cut }) => alive && !cut).map(({ arrivesAt }) => arrivesAt))
   }
 
-  /** Sending on a closed link is not a violation, because the machine may not have been notified of the close yet. */
+  /**
+   * Sends a message over a link. Sending on a closed link is ignored rather than reported as a violation, because the
+   * node's state machine may not have been notified of the close yet.
+   */
   send(from: NetworkHost, link: LinkId, bytes: Uint8Array): void {
     const end = this.#linksOf(from).get(link)
     if (end === undefined || !end.alive) return
@@ -209,7 +220,7 @@ export class SimNetwork {
     links.clear()
   }
 
-  weather(action: ActionOf<'weather'>): void {
+  netem(action: ActionOf<'netem'>): void {
     this.#messageFaults.push({ action, until: action.at + action.forMs })
   }
 
@@ -253,8 +264,8 @@ export class SimNetwork {
   }
 
   /**
-   * Returns the random stream of one direction. Each has its own, so that removing one fault does not affect the
-   * others.
+   * Returns the random number generator for messages from one node to another. Each direction has its own generator, so
+   * that removing a fault from a scenario does not change the random choices for other node pairs.
    */
   #chanceOf(from: NetworkHost, to: NetworkHost): Prng {
     const direction = from.index * this.#hosts.length + to.index
@@ -273,7 +284,7 @@ export class SimNetwork {
   #deliver(end: LinkEnd, bytes: Uint8Array): void {
     if (end.closed || end.cut || end.party.silent) return
     if (!end.open) return this.#context.plan(this.#context.now + 1, () => this.#deliver(end, bytes))
-    if (end.party.life !== end.life) return this.#closeOtherEnd(end.other)
+    if (end.party.nodeRun !== end.nodeRun) return this.#closeOtherEnd(end.other)
     this.#context.log(
       () => `node ${end.other.party.index} -> ${end.party.index} (${end.link}): ${describePacket(bytes)}`,
     )
@@ -308,7 +319,10 @@ export class SimNetwork {
     if (other !== end) this.#closeOtherEnd(other)
   }
 
-  /** Notifies `end` that its peer has closed: after the latency, or after a timeout if nothing gets through. */
+  /**
+   * Notifies `end` that the other end has closed the link. The notification arrives after the network latency or, if
+   * traffic in that direction is blocked, after the acknowledgement timeout.
+   */
   #closeOtherEnd(end: LinkEnd): void {
     const { party, other } = end
     if (end.closed) return
@@ -319,7 +333,7 @@ export class SimNetwork {
   }
 
   #notifyClosed(end: LinkEnd): void {
-    if (end.closed || end.party.life !== end.life) return
+    if (end.closed || end.party.nodeRun !== end.nodeRun) return
     end.closed = true
     this.#linksOf(end.party).delete(end.link)
     end.party.receive({ kind: 'closed', link: end.link })
@@ -348,7 +362,7 @@ export class SimNetwork {
   #faultRates(
     from: number,
     to: number,
-  ): Pick<ActionOf<'weather'>, 'loss' | 'duplicate' | 'reorder' | 'garble' | 'delayMs'> {
+  ): Pick<ActionOf<'netem'>, 'loss' | 'duplicate' | 'reorder' | 'garble' | 'delayMs'> {
     for (const { action, until } of this.#messageFaults) {
       if (this.#context.now >= until) continue
       if ((action.from ?? from) === from && (action.to ?? to) === to) return action

@@ -1,11 +1,17 @@
 /** The presence of simulated agents: the values that they publish, and a check that two nodes agree on them. */
-import { binaryString } from '../../../src/base/bytes.ts'
-import { decodeValue, encodeValue } from '../../../src/base/msgpack.ts'
-import type { Host } from './host.ts'
+import { binaryString } from '@skein/core/bytes'
+import { decodeValue, encodeValue } from '@skein/core/msgpack'
+import type { Host } from './node-driver.ts'
 
-/** Prefix of every presence value, so that a checker can detect one on a disk. */
+/**
+ * The prefix of every simulated presence value. Presence must never be stored, and the prefix lets a checker detect
+ * such a value on a disk.
+ */
 export const presenceMarker = 'shown-and-not-kept/'
-/** Presence that expires within this time may have expired on one node but not yet on the other. */
+/**
+ * Presence values that expire within this time are not compared, because they may have expired on one node but not yet
+ * on the other.
+ */
 const expiryMarginMs = 20_000
 
 export function presenceValue(chance: number): Uint8Array {

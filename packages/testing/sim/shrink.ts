@@ -3,26 +3,26 @@
  * violated (delta debugging; Zeller and Hildebrandt, 2002). Its limits count runs and events rather than time, so the
  * result is the same on every machine.
  */
-import type { SimOptions } from './options.ts'
-import type { Violation } from './checker.ts'
-import type { Action, Story } from './story.ts'
-import { runStory, type Outcome, type RunSettings } from './world.ts'
+import type { SimOptions } from './random-options.ts'
+import type { Violation } from './checker-interface.ts'
+import type { Action, Scenario } from './scenario.ts'
+import { runScenario, type Outcome, type RunSettings } from './simulation.ts'
 
-export interface Shrunk {
-  readonly story: Story
+export interface ShrinkResult {
+  readonly scenario: Scenario
   readonly runs: number
 }
 
-/** Enough for a scenario of a few hundred actions: a minute or two of work. */
+/** Limits on the work of one shrink. They suffice for a scenario of a few hundred actions, and take a minute or two. */
 const maxRuns = 600
 const maxEvents = 20_000_000
 
-export function shrink(story: Story, rule: string, settings: RunSettings = {}): Shrunk {
+export function shrink(scenario: Scenario, rule: string, settings: RunSettings = {}): ShrinkResult {
   let runs = 0
   let events = 0
-  let best = story
+  let best = scenario
   let kind = ''
-  const fails = (candidate: Story): boolean => {
+  const fails = (candidate: Scenario): boolean => {
     if (runs >= maxRuns || events >= maxEvents) return false
     runs++
     const outcome = tryRun(candidate, settings)
@@ -32,10 +32,10 @@ export function shrink(story: Story, rule: string, settings: RunSettings = {}): 
     if (isSame) best = candidate
     return isSame
   }
-  const first = tryRun(story, settings)?.violations.find((violation) => violation.rule === rule)
-  if (first === undefined) return { story, runs: 1 }
+  const first = tryRun(scenario, settings)?.violations.find((violation) => violation.rule === rule)
+  if (first === undefined) return { scenario, runs: 1 }
   kind = kindOf(first)
-  // Actions after the violation did not cause it.
+  // First drop all actions after the time of the violation, because they cannot have caused it.
   fails({ ...best, actions: best.actions.filter(({ at }) => at <= first.at) })
   for (let before = Infinity; best.actions.length < before;) {
     before = best.actions.length
@@ -50,33 +50,33 @@ export function shrink(story: Story, rule: string, settings: RunSettings = {}): 
     fails({ ...best, options })
   }
   removeActions(() => best, fails)
-  return { story: best, runs }
+  return { scenario: best, runs }
 }
 
 /**
- * Classifies a violation. Replicas can fail to converge in several ways, and shrinking must not slip from one to
- * another.
+ * Classifies a violation. Replicas can fail to converge in several ways, and a shrunk scenario must fail in the same
+ * way as the original.
  */
-function kindOf({ rule, what }: Violation): string {
+function kindOf({ rule, message }: Violation): string {
   if (rule !== 'converges') return rule
   return (
     ['catching up', 'roots', 'generation', 'has no', 'is down', 'wait for the disk'].find((kind) =>
-      what.includes(kind),
+      message.includes(kind),
     ) ?? rule
   )
 }
 
-/** Runs a candidate. One that throws does not count as a failure. */
-function tryRun(story: Story, settings: RunSettings): Outcome | undefined {
+/** Runs a candidate scenario. Returns undefined if the run throws, which does not count as reproducing the failure. */
+function tryRun(scenario: Scenario, settings: RunSettings): Outcome | undefined {
   try {
-    return runStory(story, settings)
+    return runScenario(scenario, settings)
   } catch {
     return undefined
   }
 }
 
 /** Tries removing ranges of actions, starting with half of them and halving the size in each round. */
-function removeActions(best: () => Story, fails: (candidate: Story) => boolean): void {
+function removeActions(best: () => Scenario, fails: (candidate: Scenario) => boolean): void {
   for (let size = Math.ceil(best().actions.length / 2); size >= 1; size = size === 1 ? 0 : Math.ceil(size / 2)) {
     for (let at = 0; at < best().actions.length;) {
       const { options, actions } = best()
@@ -86,7 +86,7 @@ function removeActions(best: () => Story, fails: (candidate: Story) => boolean):
 }
 
 /** Returns the scenario without one node, or undefined if a space would be left with fewer than two replicas. */
-function withoutNode({ options, actions }: Story, removed: number): Story | undefined {
+function withoutNode({ options, actions }: Scenario, removed: number): Scenario | undefined {
   const renumbered = (node: number): number => (node > removed ? node - 1 : node)
   const omitRemoved = <T>(list: readonly T[]): T[] => list.filter((_, node) => node !== removed)
   const holders = options.holders.map((nodes) => nodes.filter((node) => node !== removed).map(renumbered))
@@ -121,12 +121,12 @@ const simplifications: readonly ((options: SimOptions) => Partial<SimOptions>)[]
   () => ({ latencyMs: [1, 1], syncMs: [1, 1] }),
   ({ durability }) => ({ durability: durability.map(() => 'disk') }),
   () => ({ restartAll: false }),
-  () => ({ retention: { keepMs: 86_400_000, keepBytes: 64 << 20 } }),
+  () => ({ retention: { retentionMs: 86_400_000, retentionBytes: 64 << 20 } }),
   () => ({ cacheBytes: 1_000_000 }),
-  () => ({ bounds: {} }),
-  () => ({ opensLate: false }),
+  () => ({ syncLimits: {} }),
+  () => ({ opensLazily: false }),
   () => ({ upgrades: false }),
   () => ({ lost: [] }),
-  () => ({ ambushes: 0 }),
+  () => ({ snapshotCrashes: 0 }),
   ({ holders }) => ({ holders: holders.slice(0, 1) }),
 ]

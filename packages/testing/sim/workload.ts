@@ -3,54 +3,64 @@
  * Each write is recorded with the durability at which it is acknowledged. Rejections are normal, for example for a
  * claim that another agent holds or for missing escrow rights.
  */
-import { SkeinError } from '../../../src/base/errors.ts'
-import { prng, type Prng } from '../../../src/base/prng.ts'
-import type { ChangeSet } from '../../../src/crdt/change.ts'
-import type { Chain } from '../../../src/crdt/delta.ts'
-import type { Dot } from '../../../src/crdt/dot.ts'
-import type { CrdtType } from '../../../src/crdt/type.ts'
-import type { ClaimState } from '../../../src/crdt/types/claim.ts'
-import { typeNamed, typeOf, types } from '../../../src/crdt/types/all-types.ts'
+import { SkeinError } from '@skein/core/common'
+import {
+  canPick,
+  canWriteValue,
+  caseIdOf,
+  declareRules,
+  entryKeyOf,
+  prng,
+  spaceRange,
+  table,
+  typeNamed,
+  typeOf,
+  types,
+  type Chain,
+  type ChangeSet,
+  type Committed,
+  type CrdtType,
+  type CustomFunctions,
+  type Prng,
+  type Space,
+} from '@skein/core/internal'
+import type { ClaimState, Dot } from '@skein/core'
 import { workload } from './crdt-workload.ts'
-import type { Space } from '../../../src/replica/space.ts'
-import { takesPick, takesValue } from '../../../src/conflicts/decide/resolve.ts'
-import { declareRules } from '../../../src/conflicts/rule-set.ts'
-import type { CustomFunctions } from '../../../src/conflicts/rules/custom.ts'
-import { caseIdOf } from '../../../src/conflicts/keys.ts'
-import type { Committed } from '../../../src/replica/replica.ts'
-import { entryKeyOf, spaceRange, table } from '../../../src/replica/row-keys.ts'
-import type { Host, NodeRun } from './host.ts'
-import type { SimOptions } from './options.ts'
-import type { Program } from './program.ts'
-import type { ActionOf } from './story.ts'
+import type { Host, NodeRun } from './node-driver.ts'
+import type { SimOptions } from './random-options.ts'
+import type { Program } from './program-interface.ts'
+import type { ActionOf } from './scenario.ts'
 
-/** A fence that a claim operation returned. */
+/** A fencing token that acquiring a claim returned. */
 interface IssuedFence {
   readonly key: string
   readonly fence: number
-  /** The fence must exceed this value: the previous holder's fence, if that was another agent. */
+  /**
+   * The value that `fence` must exceed. If another agent held the claim before, this is that agent's fencing token. If
+   * the same agent held it, this is one less than its token, because an agent may keep its token.
+   */
   readonly above: number
 }
 
 export interface IssuedWrite {
   readonly host: Host
-  readonly life: NodeRun
+  readonly nodeRun: NodeRun
   readonly space: Space
-  /** Undefined if nothing changed. */
+  /** The dot of the write's delta, or undefined if the write changed nothing. */
   readonly dot: Dot | undefined
   readonly batch: number
   readonly fences: readonly IssuedFence[]
   readonly summary: string
-  /** The origin's chain hash after this write. */
+  /** The hash chain over all deltas of the writing origin, up to and including this write. */
   readonly chain: Chain
-  /** In virtual time. */
+  /** When the write was made, in virtual time. */
   readonly at: number
 }
 
 type WriteOutcome = IssuedWrite | { readonly refused: string; readonly key: unknown }
 
 export const agents: readonly string[] = ['ann', 'bob', 'cyd']
-/** Rejections that a correct caller may receive. Any other error is a finding. */
+/** The error codes with which a correct caller's write may be rejected. Any other error indicates a bug. */
 const expectedRejections: ReadonlySet<string> = new Set([
   'space_deleted',
   'type_mismatch',
@@ -58,7 +68,7 @@ const expectedRejections: ReadonlySet<string> = new Set([
   'budget_exceeded',
   'budget_not_deletable',
   'unknown_reservation',
-  'reservation_waits',
+  'reservation_pending',
   'claim_held',
   'stale_fence',
   'out_of_range',
@@ -84,17 +94,17 @@ export function makeWrite(
   const fences: IssuedFence[] = []
   let exhaustedBudget: string | undefined
   try {
-    return host.transact((life) => {
-      const { replica } = life.machine
+    return host.transact((nodeRun) => {
+      const { replica } = nodeRun.machine
       const space = replica.open(name)
-      if (program?.rules !== undefined) life.machine.conflicts?.of(space).declare(program.rules, host.nowMs, agent)
+      if (program?.rules !== undefined) nodeRun.machine.conflicts?.of(space).declare(program.rules, host.nowMs, agent)
       const reason = chance.chance(0.2) ? 'because' : undefined
       const below = (count: number): number => chance.below(count)
-      const writer = { agent, node: host.index, space: name, nowMs: host.nowMs, steadyMs: host.at, below }
-      const { conflicts } = life.machine
+      const writer = { agent, node: host.index, space: name, nowMs: host.nowMs, monotonicMs: host.at, below }
+      const { conflicts } = nodeRun.machine
       const decided =
         program === undefined
-          ? decide(life, space, host, prng(action.chance).fork(1), agent, options, summary)
+          ? decide(nodeRun, space, host, prng(action.chance).fork(1), agent, options, summary)
           : conflicts && program.decide?.(conflicts, space, writer)
       const write = (change: ChangeSet): void => {
         if (program !== undefined) {
@@ -105,15 +115,16 @@ export function makeWrite(
             operate(change, space, chance, options, agent, summary, fences)
           }
         }
-        if (options.moreRules) conflicts?.admit(space, change)
+        if (options.extendedRules) conflicts?.admit(space, change)
       }
       const { dot, batch } = decided ?? replica.transact(space, { nowMs: host.nowMs, agent, reason }, write)
       const issuedFences = dot === undefined ? [] : fences
       const chain = space.history.chainOf(replica.origin).slice()
-      return { host, life, space, dot, batch, fences: issuedFences, summary: summary.join('; '), chain, at: host.at }
+      return { host, nodeRun, space, dot, batch, fences: issuedFences, summary: summary.join('; '), chain, at: host.at }
     })
   } catch (error) {
-    // The default workload deliberately tries invalid arguments. In a user's program they must be reported.
+    // `invalid_argument` is expected from the default workload, which deliberately tries invalid arguments. From a
+    // user's program it is a bug, and must be reported.
     const isProgramError = program !== undefined && error instanceof SkeinError && error.code === 'invalid_argument'
     if (error instanceof SkeinError && expectedRejections.has(error.code) && !isProgramError)
       return { refused: error.code, key: exhaustedBudget ?? summary.at(-1)?.split(' ')[0] }
@@ -122,7 +133,7 @@ export function makeWrite(
 }
 
 const rules = declareRules([{ rule: 'field' }, { rule: 'delete' }, { rule: 'claim' }, { rule: 'types' }])
-const moreRules = declareRules([
+const extendedRules = declareRules([
   { rule: 'field', safe: 'hold' },
   { rule: 'delete' },
   { rule: 'schema', schema: { not: { required: ['a', 'b'] } } },
@@ -132,14 +143,20 @@ const moreRules = declareRules([
   { rule: 'custom', function: 'one x', functionVersion: 1 },
 ])
 
-/** A custom rule under which two concurrent writes of 'x' conflict. A real node runs such functions in a worker. */
+/**
+ * The function of the workload's custom rule, under which two concurrent writes of the value 'x' conflict. The
+ * simulation calls it directly, whereas a real node runs such functions in a worker.
+ */
 export const workloadFunctions: CustomFunctions = {
   has: (name, version) => name === 'one x' && version === 1,
   run: (_, __, candidates) =>
     candidates.map(({ changes }) => changes.every(({ writes }) => writes.some(({ value }) => value === 'x'))),
 }
 
-/** Declares the rules if there are none, and sometimes resolves a conflict known to this node. */
+/**
+ * Declares the workload's conflict rules if the space has none. With a probability of 25 %, then resolves a random open
+ * conflict that the writing node knows.
+ */
 function decide(
   { machine: { conflicts } }: NodeRun,
   space: Space,
@@ -151,7 +168,7 @@ function decide(
 ): Committed<unknown> | undefined {
   if (!options.rules || conflicts === undefined) return undefined
   const { nowMs } = host
-  conflicts.of(space).declare(options.moreRules ? moreRules : rules, nowMs, agent)
+  conflicts.of(space).declare(options.extendedRules ? extendedRules : rules, nowMs, agent)
   if (!chance.chance(0.25)) return undefined
   const ids = new Set(conflicts.cases(space).pending)
   for (const [key] of host.disk.list(spaceRange(table.entry, space.number))) {
@@ -163,8 +180,8 @@ function decide(
   const conflict = chance.pick(open)
   const { id, revision, branches } = conflict
   const drawn = chance.pick(['pick', 'pick', 'write', 'keep-both', 'dismiss'] as const)
-  const isWritable = takesValue(conflict) && conflicts.cases(space).endedBecause(conflict) === undefined
-  const kind = (drawn === 'pick' && !takesPick(conflict)) || (drawn === 'write' && !isWritable) ? 'keep-both' : drawn
+  const isWritable = canWriteValue(conflict) && conflicts.cases(space).closeReason(conflict) === undefined
+  const kind = (drawn === 'pick' && !canPick(conflict)) || (drawn === 'write' && !isWritable) ? 'keep-both' : drawn
   const choice = {
     kind,
     ...(kind === 'pick' && { branch: chance.pick(branches) }),
@@ -185,9 +202,9 @@ function operate(
 ): void {
   const typeName = chance.pick(options.types)
   const type = typeNamed(typeName) as CrdtType
-  // Sometimes use a key that entries of another type have.
+  // Occasionally use a key of another CRDT type, so that one key gets values of several types.
   const keyPrefix = chance.chance(0.02) ? types[chance.below(types.length)]?.name : typeName
-  const key = `${keyPrefix}/${chance.below(options.keysOfType)}`
+  const key = `${keyPrefix}/${chance.below(options.keysPerType)}`
   const entry = space.entry(key)
   if (chance.chance(0.06)) {
     summary.push(`delete ${key}`)

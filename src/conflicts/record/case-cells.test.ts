@@ -1,10 +1,10 @@
 import { expect, test } from 'vitest'
-import { encodeValue } from '../../base/msgpack.ts'
-import { pathOf, type Path } from '../../crdt/merge-cell.ts'
-import { originId } from '../../crdt/dot.ts'
-import type { Cells } from '../../crdt/type.ts'
-import { dotPath } from './case-cells.ts'
-import { readDecisionHistory } from './thread.ts'
+import { encodeValue } from '../../base/encoding/msgpack.ts'
+import { pathOf, type Path } from '../../crdt/cell-model-and-merge.ts'
+import { originId } from '../../crdt/version-vector.ts'
+import type { Cells } from '../../crdt/crdt-type-interface.ts'
+import { dotPath } from './case-paths.ts'
+import { readDecisionHistory } from './decision-history.ts'
 
 const origin = originId('0123456789abcdef'.repeat(2))
 
@@ -29,7 +29,7 @@ test('the path of a dot is canonical and can be decoded', () => {
   }
 })
 
-test('a path that is not canonical names no cell', () => {
+test('a non-canonical path is not decoded as a cell', () => {
   const before = pathOf(['d', origin, 1]).slice(0, -1)
   for (const end of [
     '\u00cc\u0001',

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { record } from '../../crdt/types/record.ts'
-import { dotName } from '../dots.ts'
-import { auditLines, auditPages, type AuditLine } from './audit.ts'
+import { dotName } from '../dot-codec.ts'
+import { auditLines, auditPages, type AuditLine } from './audit-log.ts'
 import { History, begin, fieldRule, set, type Site } from '../../../test/support/conflicts/conflicts.test-kit.ts'
 
 function opened(site: Site): AuditLine[] {
@@ -19,10 +19,10 @@ test('[M4] the event and the audit line of a new case match the case', () => {
     { rule: 'exclusive', field: 'status', values: [['done', 'cancelled']], safe: 'hold' },
   ])
   history.heal()
-  for (const [place, site] of [left, right].entries()) {
-    for (let at = 0; at < 20; at++) set(`k-${at}`, { a: `${place}` })(site)
-    site.transact('someone', [[`of-${place}`, record, 'set', { fields: { invoice: 7, b: 1 } }]])
-    set('held', { status: place === 0 ? 'done' : 'cancelled' })(site)
+  for (const [index, site] of [left, right].entries()) {
+    for (let at = 0; at < 20; at++) set(`k-${at}`, { a: `${index}` })(site)
+    site.transact('someone', [[`of-${index}`, record, 'set', { fields: { invoice: 7, b: 1 } }]])
+    set('held', { status: index === 0 ? 'done' : 'cancelled' })(site)
   }
   history.heal()
   for (const site of history.sites) {
@@ -41,13 +41,13 @@ test('[M4] the event and the audit line of a new case match the case', () => {
 
 test('[M4] a finding stays pending if another node writes the case without one of its branches', () => {
   const [history, left, right, third] = begin(fieldRule)
-  for (const [place, site] of history.sites.entries()) set('k', { a: place })(site)
-  left.takeAll(right)
-  third.takeAll(right)
-  third.takeFrom(left, left.replica.origin, 1)
+  for (const [index, site] of history.sites.entries()) set('k', { a: index })(site)
+  left.pullAll(right)
+  third.pullAll(right)
+  third.pullFrom(left, left.replica.origin, 1)
   history.nowMs += 60_000
   left.due()
-  third.takeAll(left)
+  third.pullAll(left)
   expect(third.conflicts.cases(third.space).pending).toHaveLength(1)
   third.due()
   expect(third.all().map(({ branches }) => branches.length)).toEqual([3])

@@ -1,44 +1,47 @@
 /** Determines what a delta changed in cases, and describes it for watchers and the audit log. */
-import type { Value } from '../../base/value.ts'
+import type { Value } from '../../base/encoding/value.ts'
 import type { CellWrite } from '../../crdt/delta.ts'
 import type { Space } from '../../replica/space.ts'
 import type { Case } from './case.ts'
-import { dotCellAt, headPath, type CellKind } from './case-cells.ts'
-import { caseType } from './case-type.ts'
+import { dotCellAt, headPath, type CellKind } from './case-paths.ts'
+import { caseType } from './case-crdt-type.ts'
 import { choiceValue } from './choice.ts'
-import { dotName } from '../dots.ts'
-import { caseIdOf, queueIdOf } from '../keys.ts'
-import { queueCell, queueCells, queueType, type Handling, type QueueCell } from './case-queue.ts'
-import { question } from '../rules/question.ts'
-import { idOfTask } from '../../tasks/task.ts'
+import { dotName } from '../dot-codec.ts'
+import { caseIdOf, queueIdOf } from '../system-keys.ts'
+import { queueCell, queueCells, queueType, type TriageState, type QueueCell } from './case-triage.ts'
+import { question } from '../rules/task-escalation.ts'
+import { idOfTask } from '../../tasks/task-record.ts'
 
 export interface ConflictEvent extends Pick<Case, 'id' | 'rule' | 'severity'> {
   readonly space: string
   readonly keys: readonly string[]
   /**
-   * `opened`: the conflict is new on this node. `grown`: it has gained a branch. `reopened`: it was closed and is open
-   * again. The other values name what an operator, agent or policy did about it.
+   * `opened`: the conflict is new on this node. `extended`: it has gained a branch. `reopened`: it was closed and is
+   * open again. The other values name what an operator, agent or policy did about the conflict.
    */
-  readonly change: 'opened' | 'grown' | 'reopened' | 'settled' | QueueCell
+  readonly change: 'opened' | 'extended' | 'reopened' | 'closed' | QueueCell
   /** For a task escalation: the reason for it. */
-  readonly why?: string
+  readonly escalationReason?: string
   /** True if the change was written on this node rather than received. */
   readonly local: boolean
-  /** For `settled`: the kind of agent that decided. */
+  /** For `closed`: the kind of agent that decided. */
   readonly by?: 'policy' | 'person' | 'agent'
-  /** For `settled`, on a task escalation: how long the task waited. */
+  /** For `closed`, on a task escalation: how long the task waited. */
   readonly waitedMs?: number
   /**
-   * For `opened`: how often the subject was decided before, and how many similar conflicts were resolved in the
-   * preceding day.
+   * Set when `change` is `opened`. `repeats` counts the earlier decisions on the same subject. `similar` counts the
+   * conflicts with the same rule and key prefix that were resolved in the preceding day.
    */
   readonly repeats?: number
-  readonly alike?: number
+  readonly similar?: number
 }
 
 type ChangedCell = 'head' | CellKind | QueueCell
 
-/** What these writes changed in each case, and in its queue entry. */
+/**
+ * Returns, by case id, the kinds of cell that these writes changed in the case or in its triage record (the queue
+ * entry).
+ */
 export function changedCells(
   space: Space,
   writes: readonly CellWrite[],
@@ -56,7 +59,8 @@ export function changedCells(
       .get(path)
     let cell: ChangedCell | undefined
     if (queueId !== undefined) cell = value && queueCell(path, siblings)
-    // More than one sibling means that another node has already written the same cell.
+    // Report only the first write of a cell in a case. Several nodes may write the same cell, and a repeated write
+    // shows up as a further sibling.
     else if (siblings.length === 1) cell = path === headPath ? 'head' : dotCellAt(path)?.kind
     if (cell !== undefined) changed.add(cell)
   }
@@ -69,25 +73,33 @@ export function changesOf(
 ): readonly ConflictEvent['change'][] {
   const changes: ConflictEvent['change'][] = queueCells.filter((cell) => cells.has(cell))
   if (cells.has('head')) changes.unshift('opened')
-  if (cells.has('decision')) changes.push(state === 'settled' ? 'settled' : 'reopened')
+  if (cells.has('decision')) changes.push(state === 'closed' ? 'closed' : 'reopened')
   else if (!cells.has('head') && cells.has('branch') && state === 'open') {
-    changes.push(decisions.length > 0 ? 'reopened' : 'grown')
+    changes.push(decisions.length > 0 ? 'reopened' : 'extended')
   }
   return changes
 }
 
+/**
+ * Returns the name of a change in the audit log. Audit lines are hashed, so `closed` and `extended` keep the names
+ * under which version 0.3 recorded them.
+ */
+export function auditEventName(change: ConflictEvent['change']): string {
+  return change === 'closed' ? 'settled' : change === 'extended' ? 'grown' : change
+}
+
 /** Returns what the audit log records about a change, besides its agent and reason. */
-export function auditDetails(conflict: Case, change: ConflictEvent['change'], handling: () => Handling): Value {
-  if (change === 'opened' || change === 'grown') return conflict.branches.map(dotName)
+export function auditDetails(conflict: Case, change: ConflictEvent['change'], triage: () => TriageState): Value {
+  if (change === 'opened' || change === 'extended') return conflict.branches.map(dotName)
   const decision = conflict.decisions.at(-1)
-  if (change === 'settled' || change === 'reopened') {
+  if (change === 'closed' || change === 'reopened') {
     // The subject of a task escalation begins with the task's key.
     const [key] = conflict.subject
     const task: Readonly<Record<string, string>> =
       conflict.kind === question.name && typeof key === 'string' ? { task: idOfTask(key) } : {}
-    return decision ? { ...choiceValue(decision.choice), settles: decision.settles.map(dotName), ...task } : null
+    return decision ? { ...choiceValue(decision.choice), settles: decision.resolves.map(dotName), ...task } : null
   }
-  const { owner = null, snoozed, proposals, notices, compensations, missing } = handling()
+  const { owner = null, snoozed, proposals, notifications, compensations, missing } = triage()
   const proposal = proposals.at(-1)
   switch (change) {
     case 'acknowledged':
@@ -99,10 +111,10 @@ export function auditDetails(conflict: Case, change: ConflictEvent['change'], ha
     case 'proposed':
       return proposal ? { ...choiceValue(proposal.choice), confidence: proposal.confidence ?? null } : null
     case 'notified':
-      return notices.map(({ level, node, state }) => [level, node, state])
+      return notifications.map(({ level, node, state }) => [level, node, state])
     case 'compensated':
       return compensations.map(({ key, node, state, receipt = null }) => [key, node, state, receipt])
     case 'missing':
-      return missing.map(({ what, name }) => [what, name])
+      return missing.map(({ kind, name }) => [kind, name])
   }
 }

@@ -3,46 +3,50 @@
  * while it has a branch that no decision had seen, or while two concurrent decisions differ. A closed case therefore
  * reopens only when a branch or decision arrives later.
  */
-import { digestOf } from '../../base/digest.ts'
-import { sortShortList, none } from '../../base/short-lists.ts'
-import type { Value } from '../../base/value.ts'
-import { hasDot, type Path } from '../../crdt/merge-cell.ts'
-import { compareDots, covers, type Dot, type ReadonlyVector } from '../../crdt/dot.ts'
-import type { Cells } from '../../crdt/type.ts'
+import { digestOf } from '../../base/encoding/value-digest.ts'
+import { sortShortList, none } from '../../base/collections/short-lists.ts'
+import type { Value } from '../../base/encoding/value.ts'
+import { hasDot, type Path } from '../../crdt/cell-model-and-merge.ts'
+import { compareDots, covers, type Dot, type ReadonlyVector } from '../../crdt/version-vector.ts'
+import type { Cells } from '../../crdt/crdt-type-interface.ts'
 import { typeNamed } from '../../crdt/types/all-types.ts'
-import { branchIn, decisionIn, dotCellAt, headIn, headPath, morePath, valueOfCell } from './case-cells.ts'
+import { parseBranch, parseCaseDecision, parseCaseHead, valueOfCell } from './case-cells.ts'
+import { dotCellAt, headPath, morePath } from './case-paths.ts'
 import { choiceDigest, type Choice } from './choice.ts'
-import { dotName, dotValue } from '../dots.ts'
-import { evidenceAgent } from '../keys.ts'
+import { dotName, dotValue } from '../dot-codec.ts'
+import { evidenceAgent } from '../system-keys.ts'
 import type { Finding } from './finding.ts'
-import { byTime, type ConflictRule, type Disputed, type RuleVerdict, type Timed } from '../rules/rule.ts'
-import { latestDecisions } from './thread.ts'
+import { byTime, type ConflictRule, type DisputeTarget, type RuleVerdict, type Timed } from '../rules/rule-interface.ts'
+import { latestDecisions } from './decision-history.ts'
 
-/** What the case is about. */
+/**
+ * The header of a case: the rule that detected the conflict, and the subject in dispute, such as a field or a unique
+ * value.
+ */
 export interface CaseHead extends Pick<ConflictRule, 'severity' | 'safe' | 'decides'> {
   readonly rule: string
   readonly kind: string
   readonly subject: readonly Value[]
-  readonly target: Disputed | undefined
+  readonly target: DisputeTarget | undefined
   /**
-   * The last decisions on the subject that both sides had seen. A conflict that follows later decisions is another
-   * case.
+   * The latest decisions on the subject that the writers on both sides of the conflict had seen. These dots are part of
+   * the case id. If the subject is decided and later conflicts again, the new conflict therefore gets a new case.
    */
   readonly after: readonly Dot[]
 }
 
-/** One change that a delta made to the subject. */
+/** One change, to a cell or a whole entry, that a delta in a conflict made. */
 export interface BranchPart {
   readonly key: string
   readonly type: number
   readonly path: Path
   readonly act: string
-  /** Canonical bytes. Undefined for a removed value, or one that is too long to keep. */
+  /** The encoded value. Undefined if the value was removed or is too long to record. */
   readonly value: Uint8Array | undefined
-  /** The length of a value that is too long to keep. */
-  readonly cutBytes: number
+  /** The length of a value that is too long to record, otherwise 0. */
+  readonly omittedBytes: number
   /** The writes that the change superseded. */
-  readonly over: readonly Dot[]
+  readonly supersedes: readonly Dot[]
 }
 
 export interface Branch extends Timed {
@@ -50,12 +54,15 @@ export interface Branch extends Timed {
   readonly reason: string | undefined
   readonly parts: readonly BranchPart[]
   /** Other changes that the same delta made to the entries involved. */
-  readonly beside: readonly BranchPart[]
-  /** What the writer had newly seen since its previous delta: the last such delta of each other origin. */
-  readonly news: readonly Dot[]
+  readonly otherChanges: readonly BranchPart[]
+  /**
+   * The deltas that the writer had received since its own previous delta. Only the latest delta from each other origin
+   * is listed.
+   */
+  readonly newlySeen: readonly Dot[]
 }
 
-/** An earlier value of the subject. */
+/** An earlier value of the disputed data, which one of the conflicting deltas superseded or deleted. */
 export type Ancestor = Timed & Pick<Branch, 'agent' | 'parts'>
 
 export interface CaseDecision extends Timed {
@@ -63,19 +70,19 @@ export interface CaseDecision extends Timed {
   readonly agent: string
   readonly reason: string | undefined
   /** The branches that the decision resolves. */
-  readonly settles: readonly Dot[]
-  /** The author's version vector, restricted to the most recent writers. */
+  readonly resolves: readonly Dot[]
+  /** The version vector of the decision's author, restricted to the origins that wrote most recently. */
   readonly seen: ReadonlyVector
   /** Earlier decisions on the case that the author of this one had seen. */
-  readonly over: readonly Dot[]
+  readonly supersedes: readonly Dot[]
   /** The revision of the case on which the decision was based. */
   readonly revision: string
 }
 
 interface CaseState<Of extends Dot> {
-  readonly state: 'open' | 'settled'
-  /** Branches that the decisions had not seen. */
-  readonly unsettled: readonly Of[]
+  readonly state: 'open' | 'closed'
+  /** The branches that the authors of the decisions had not seen, and that therefore keep the case open. */
+  readonly unresolved: readonly Of[]
   /** True if two concurrent decisions differ. */
   readonly contradictory: boolean
 }
@@ -87,15 +94,18 @@ export interface Case extends CaseHead, CaseState<Branch> {
    * `revisionWithEntries`.
    */
   readonly revision: string
-  /** Oldest first, like the ancestors and the decisions. */
+  /**
+   * The conflicting deltas, oldest first. `ancestors` and `decisions` are also ordered oldest first, but the decisions
+   * in force come after all other decisions.
+   */
   readonly branches: readonly Branch[]
   readonly ancestors: readonly Ancestor[]
   readonly decisions: readonly CaseDecision[]
   /** True if there were more branches than are recorded. */
-  readonly more: boolean
+  readonly isTruncated: boolean
 }
 
-/** The sorted keys of the entries that are involved. */
+/** Returns the sorted keys of the entries involved in a case. */
 export function keysOf({ branches }: Pick<Case, 'branches'>): readonly string[] {
   return [...new Set(branches.flatMap(({ parts }) => parts.map(({ key }) => key)))].sort()
 }
@@ -127,17 +137,17 @@ export function readCase(id: string, cells: Cells, pending?: Finding): Case | un
     const { kind, dot } = cell
     const value = valueOfCell(siblings)
     if (kind === 'decision') {
-      const decision = decisionIn(dot, value)
+      const decision = parseCaseDecision(dot, value)
       if (decision !== undefined) decisions.push(decision)
       continue
     }
-    const branch = branchIn(dot, value)
+    const branch = parseBranch(dot, value)
     if (branch === undefined) continue
     const name = dotName(dot)
     if (kind === 'branch') branches.set(name, branch)
     else if (branch.parts.length >= (ancestors.get(name)?.parts.length ?? 0)) ancestors.set(name, branch)
   }
-  const head = headIn(valueOfCell(cells.get(headPath))) ?? pending?.head
+  const head = parseCaseHead(valueOfCell(cells.get(headPath))) ?? pending?.head
   if (head === undefined) return undefined
   const all = [...branches.values()].sort(byTime)
   return {
@@ -148,13 +158,13 @@ export function readCase(id: string, cells: Cells, pending?: Finding): Case | un
     branches: all,
     ancestors: [...ancestors.values()].sort(byTime),
     decisions: inEffectOrder(decisions),
-    more: cells.get(morePath).length > 0,
+    isTruncated: cells.get(morePath).length > 0,
   }
 }
 
 /**
- * Returns the decisions that no other decision follows. An automatic closure yields to any decision that is concurrent
- * with it.
+ * Returns the decisions in force: those that no other decision supersedes. If an automatic closure is concurrent with a
+ * decision by an agent or policy, the automatic closure is left out.
  */
 export function standingDecisions(decisions: readonly CaseDecision[]): readonly CaseDecision[] {
   const last = latestDecisions(decisions)
@@ -162,7 +172,7 @@ export function standingDecisions(decisions: readonly CaseDecision[]): readonly 
   return deliberate.length > 0 ? deliberate : last
 }
 
-/** Orders decisions by time, except that the standing ones come last. */
+/** Orders decisions by time, except that the decisions in force (see `standingDecisions`) come last. */
 function inEffectOrder(decisions: readonly CaseDecision[]): readonly CaseDecision[] {
   if (decisions.length < 2) return decisions
   const standing = standingDecisions(decisions)
@@ -175,24 +185,27 @@ function isNonIdempotent({ choice: { operations = none } }: CaseDecision): boole
 }
 
 function stateOf<Of extends Dot>(branches: readonly Of[], decisions: readonly CaseDecision[]): CaseState<Of> {
-  if (decisions.length === 0) return { state: 'open', unsettled: branches, contradictory: false }
+  if (decisions.length === 0) return { state: 'open', unresolved: branches, contradictory: false }
   const last = latestDecisions(decisions)
   const standing = standingDecisions(decisions)
   const differ = new Set(standing.map(({ choice }) => choiceDigest(choice))).size > 1
   const contradictory = standing.length > 1 && (differ || standing.some(isNonIdempotent))
-  const unsettled = unresolvedBranches(last, branches)
-  const isOpen = last.length === 0 || unsettled.length > 0 || contradictory
-  return { state: isOpen ? 'open' : 'settled', unsettled, contradictory }
+  const unresolved = unresolvedBranches(last, branches)
+  const isOpen = last.length === 0 || unresolved.length > 0 || contradictory
+  return { state: isOpen ? 'open' : 'closed', unresolved, contradictory }
 }
 
-/** Reads only the cells that determine the state, because most cases are closed and are kept forever. */
+/**
+ * Reads a case's state without decoding its branches. This must be cheap, because closed cases are kept forever and
+ * make up most of the cases read.
+ */
 function readState(cells: Cells): Pick<Case, 'state' | 'decisions'> {
   const branches: Dot[] = []
   const decisions: CaseDecision[] = []
   for (const [path, siblings] of cells.all()) {
     const cell = dotCellAt(path)
     if (cell?.kind === 'branch') branches.push(cell.dot)
-    const decision = cell?.kind === 'decision' ? decisionIn(cell.dot, valueOfCell(siblings)) : undefined
+    const decision = cell?.kind === 'decision' ? parseCaseDecision(cell.dot, valueOfCell(siblings)) : undefined
     if (decision !== undefined) decisions.push(decision)
   }
   return { state: stateOf(branches, decisions).state, decisions }
@@ -201,41 +214,46 @@ function readState(cells: Cells): Pick<Case, 'state' | 'decisions'> {
 /** Reports whether a case is closed and needs no further action. */
 export function isCaseFinished(cells: Cells): boolean {
   const { state, decisions } = readState(cells)
-  return state === 'settled' && !decisions.some(({ choice }) => choice.kind === 'compensate')
+  return state === 'closed' && !decisions.some(({ choice }) => choice.kind === 'compensate')
 }
 
 /** Returns the decision that closed a case, or undefined while it is open. */
 export function closingDecision(cells: Cells): CaseDecision | undefined {
   const { state, decisions } = readState(cells)
-  return state === 'settled' ? inEffectOrder(decisions).at(-1) : undefined
+  return state === 'closed' ? inEffectOrder(decisions).at(-1) : undefined
 }
 
 /**
- * Reports whether an open case has more branches than are recorded. Any decision frees capacity, even one made without
- * knowing that the case was full.
+ * Reports whether a case is open and has reached its limit on branches, so that it records no more. A closed case is
+ * never full. It can accept new branches even if its overflow marker (the `more` cell) remains, as happens when the
+ * decision's author had not seen the marker.
  */
 export function isFull(cells: Cells): boolean {
   return cells.get(morePath).length > 0 && readState(cells).state === 'open'
 }
 
 /**
- * Reports whether the author of a decision had seen this delta. If so, the decision resolves the delta even without
- * naming it. A decision does not name a delta that was pruned from the author's log before it was compared, but a node
- * that has not received the decision may still add that delta to the case.
+ * Reports whether the author of a decision had seen the delta `dot`. If so, the decision resolves that delta even if
+ * `resolves` does not list it. A delta can be missing from `resolves` if the author's node pruned it from the log
+ * before comparing it. Another node, which had not yet received the decision, may then add the delta to the case.
  */
-export function decisionHadSeen({ origin, seq, settles, seen }: CaseDecision, dot: Dot): boolean {
-  return (dot.origin === origin ? dot.seq < seq : covers(seen, dot)) || hasDot(settles, dot)
+export function decisionHadSeen({ origin, seq, resolves, seen }: CaseDecision, dot: Dot): boolean {
+  return (dot.origin === origin ? dot.seq < seq : covers(seen, dot)) || hasDot(resolves, dot)
 }
 
-/** Reports whether the author of any one decision had seen all branches of a finding. */
+/**
+ * Reports whether a detected conflict is already resolved, because the author of a single decision had seen all of its
+ * branches.
+ */
 export function isResolvedBy(decisions: readonly CaseDecision[], { branches, others }: Finding): boolean {
   const dots = [...branches.values(), ...others.values()]
   return decisions.some((decision) => dots.every((dot) => decisionHadSeen(decision, dot)))
 }
 
 /**
- * Returns the branches that the decisions leave open. A decision that had seen all branches resolves them. Two
- * concurrent decisions that each missed one do not, because no author has seen the branches together.
+ * Returns the branches that still need a decision. A case is fully resolved only if the author of a single decision had
+ * seen all its branches. Otherwise every branch that some decision missed is returned, even if another decision had
+ * seen it.
  */
 function unresolvedBranches<Of extends Dot>(
   decisions: readonly CaseDecision[],

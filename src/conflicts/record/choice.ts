@@ -1,6 +1,6 @@
 /** The choice that a decision or proposal makes about a case, and its encoding in a cell. */
-import { digestOf } from '../../base/digest.ts'
-import { isObject, type Value } from '../../base/value.ts'
+import { digestOf } from '../../base/encoding/value-digest.ts'
+import { isObject, type Value } from '../../base/encoding/value.ts'
 import { limits } from '../../base/limits.ts'
 import {
   jsonValue,
@@ -12,15 +12,18 @@ import {
   type Serializable,
   type ValueOf,
 } from '../../base/schema.ts'
-import type { Dot, OriginId } from '../../crdt/dot.ts'
-import { parseDot, dotName, dotValue } from '../dots.ts'
+import type { Dot, OriginId } from '../../crdt/version-vector.ts'
+import { parseDot, dotName, dotValue } from '../dot-codec.ts'
 
 export const dot: Schema<Dot> = object({ origin: string as Schema<OriginId>, seq: integer })
 
 export const decisionKinds = ['pick', 'write', 'keep-both', 'compensate', 'dismiss'] as const
 export type DecisionKind = (typeof decisionKinds)[number]
 
-/** An operation on an entry, with its arguments beside it. `{ key, op: 'delete' }` without a type deletes the entry. */
+/**
+ * An operation on an entry, with its arguments as further fields. `{ key, op: 'delete' }` without a type deletes the
+ * entry.
+ */
 type OperationInput = { readonly key: string; readonly type?: string; readonly op: string } & {
   readonly [argument: string]: Value
 }
@@ -40,7 +43,7 @@ export const conflictChoice = object(
     } as Schema<readonly OperationInput[]>,
     'action?': string,
   },
-  '`pick` takes a branch. `write` sets a value, or does operations on the entries. `compensate` names an action that runs elsewhere, and perhaps the branch that it undoes. `dismiss` needs a reason.',
+  '`pick` keeps one branch. `write` sets a value or applies operations to the entries. `compensate` names an external action and, optionally, the branch that it undoes. `dismiss` requires a reason.',
 )
 export interface Choice extends Serializable<ValueOf<typeof conflictChoice>> {}
 
@@ -57,8 +60,9 @@ export function choiceValue(choice: Choice): Readonly<Record<string, Value>> {
 }
 
 /**
- * Older versions ignore operations, so their digest is stored as the action. That lets those versions tell different
- * decisions apart and reject such proposals.
+ * Returns the value to store in a choice's `action` field. Older versions of Skein ignore `operations`, so a choice
+ * with operations stores their digest in `action`. The digest lets an older version tell two such decisions apart, and
+ * makes it reject a proposal with operations.
  */
 function actionOf({ action, operations }: Choice): string | undefined {
   return operations === undefined ? action : digestOf(operations)

@@ -1,7 +1,10 @@
 /** An index of conflicts by the entries that they involve. */
-import { none } from '../../base/short-lists.ts'
+import { none } from '../../base/collections/short-lists.ts'
 
-/** Nearly always a single string. An array for each would take more memory than the rest of the index. */
+/**
+ * A list of strings that nearly always has one element. A single element is stored as a plain string, because wrapping
+ * each one in an array would take more memory than the rest of the index.
+ */
 type OneOrMore = string | readonly string[]
 
 export class ConflictsByKey {
@@ -32,7 +35,7 @@ export class ConflictsByKey {
     return toList(this.#ids.get(key))
   }
 
-  /** A conflict without keys is removed. */
+  /** Sets the entries that a conflict involves. An empty list removes the conflict. */
   set(id: string, keys: readonly string[]): void {
     const before = this.keysOf(id)
     for (const key of before) {

@@ -2,14 +2,14 @@
  * A finding is a conflict that this node has detected but not yet written into a case. This file defines it and its row
  * encoding.
  */
-import { encodeValue, tryDecodeValue } from '../../base/msgpack.ts'
-import { asList, type Value } from '../../base/value.ts'
-import type { Dot } from '../../crdt/dot.ts'
+import { encodeValue, tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import { asList, type Value } from '../../base/encoding/value.ts'
+import type { Dot } from '../../crdt/version-vector.ts'
 import type { Ancestor, Branch, CaseHead } from './case.ts'
-import { branchIn, encodeBranch, encodeHead, headIn } from './case-cells.ts'
-import { parseDot, dotName, dotValue, parseDots } from '../dots.ts'
+import { parseBranch, encodeBranch, encodeHead, parseCaseHead } from './case-cells.ts'
+import { parseDot, dotName, dotValue, parseDots } from '../dot-codec.ts'
 
-/** The keys of the maps are names of dots: see `dotName`. */
+/** A conflict that this node has detected but not yet written into a case. The maps are keyed by `dotName`. */
 export interface Finding {
   readonly id: string
   readonly head: CaseHead
@@ -19,7 +19,10 @@ export interface Finding {
   readonly others: ReadonlyMap<string, Dot>
 }
 
-/** A finding without an id. The id depends on decisions, which cannot be read while entries are merged. */
+/**
+ * A detected conflict that has no case id yet. The id depends on earlier decisions, which cannot be read during a
+ * snapshot merge.
+ */
 export type UnnamedFinding = Pick<Finding, 'head' | 'branches'>
 
 export function encodeFinding({ id, head, branches, ancestors, others }: Finding): Uint8Array {
@@ -34,10 +37,10 @@ export function encodeFinding({ id, head, branches, ancestors, others }: Finding
   ])
 }
 
-/** Undefined for invalid bytes. */
+/** Returns undefined if the bytes are invalid. */
 export function decodeFinding(bytes: Uint8Array): Finding | undefined {
   const [id, encodedHead, branches, ancestors, others] = asList(tryDecodeValue(bytes))
-  const head = encodedHead instanceof Uint8Array ? headIn(tryDecodeValue(encodedHead)) : undefined
+  const head = encodedHead instanceof Uint8Array ? parseCaseHead(tryDecodeValue(encodedHead)) : undefined
   if (typeof id !== 'string' || head === undefined) return undefined
   return {
     id,
@@ -53,7 +56,7 @@ function parseBranches(value: Value | undefined): Map<string, Branch> {
   for (const item of asList(value)) {
     const [at, encoded] = asList(item)
     const dot = parseDot(at)
-    const branch = dot && encoded instanceof Uint8Array ? branchIn(dot, tryDecodeValue(encoded)) : undefined
+    const branch = dot && encoded instanceof Uint8Array ? parseBranch(dot, tryDecodeValue(encoded)) : undefined
     if (branch !== undefined) branches.set(dotName(branch), branch)
   }
   return branches

@@ -1,10 +1,12 @@
 /**
- * An index of held entries: those involved in an open conflict whose safe outcome is `hold`. Local writes to them are
- * rejected until the conflict is resolved, while remote writes are applied as usual. The index is derived from the
- * cases and stored in local rows. The case itself is read before a write is rejected.
+ * Tracks the entries to which an open conflict blocks writes, which it does if its rule has `safe: 'hold'`. Local
+ * writes to these entries are rejected until the conflict is resolved, while remote writes are applied as usual.
+ *
+ * This index is derived from the cases and stored in local rows. Before a write is rejected, the case itself is read to
+ * confirm that it still blocks the entry.
  */
-import { Writer, type Reader } from '../../base/msgpack.ts'
-import { none } from '../../base/short-lists.ts'
+import { Writer, type Reader } from '../../base/encoding/msgpack.ts'
+import { none } from '../../base/collections/short-lists.ts'
 import type { Replica } from '../../replica/replica.ts'
 import { localKey } from '../../replica/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
@@ -18,7 +20,7 @@ export class HeldEntries extends ConflictsByKey {
   readonly #space: Space
   readonly #replica: Replica
   readonly #read: (id: string) => Case | undefined
-  /** Cases that a snapshot changed, and that must be read again. They cannot be read while it is merged. */
+  /** Cases that a snapshot changed. They must be reread once the merge is complete. */
   readonly #stale = new Set<string>()
 
   constructor(space: Space, replica: Replica, read: (id: string) => Case | undefined) {
@@ -28,7 +30,10 @@ export class HeldEntries extends ConflictsByKey {
     this.#read = read
   }
 
-  /** Returns the id of an open case that holds an entry, ignoring exempt cases. */
+  /**
+   * Returns the id of an open case that blocks writes to an entry, if any. Cases for which `isExempt` returns true are
+   * ignored.
+   */
   holderOf(key: string, isExempt: (conflict: Case) => boolean = () => false): string | undefined {
     return this.idsOn(key).find((id) => {
       const conflict = this.#read(id)
@@ -36,7 +41,7 @@ export class HeldEntries extends ConflictsByKey {
     })
   }
 
-  /** Derives from a case which entries it holds, and returns them. */
+  /** Recomputes the entries to which a case blocks writes, and returns their keys. */
   update(id: string, conflict: Case | undefined = this.#read(id)): readonly string[] {
     const keys = heldBy(conflict)
     const isChanged = keys.join('\u0000') !== this.keysOf(id).join('\u0000')
@@ -46,8 +51,9 @@ export class HeldEntries extends ConflictsByKey {
   }
 
   /**
-   * Call this when a snapshot has changed a case. The row without keys makes sure that the case is read again, even
-   * after a restart.
+   * Call this when a snapshot has changed a case. Which entries the case now blocks is unknown until the case is
+   * reread, so this stores a row with an empty list of entry keys. If the node restarts first, `load` treats that row
+   * as a request to reread the case.
    */
   changed(id: string): void {
     this.#persist(id, none)
@@ -79,13 +85,16 @@ export class HeldEntries extends ConflictsByKey {
     row.string(id)
     row.array(keys?.length ?? 0)
     for (const key of keys ?? none) row.string(key)
-    this.#replica.keep(localKey(`${rowsName}${number}/${id}`), keys && row.finish())
+    this.#replica.putLocal(localKey(`${rowsName}${number}/${id}`), keys && row.finish())
   }
 }
 
-/** While a case is open, it holds every entry that is involved. */
+/**
+ * Returns the keys of the entries to which a case blocks writes. An open case whose safe outcome is `hold` blocks every
+ * entry involved. Other cases block none.
+ */
 function heldBy(conflict: Case | undefined): readonly string[] {
-  if (conflict?.safe !== 'hold' || conflict.state === 'settled') return none
+  if (conflict?.safe !== 'hold' || conflict.state === 'closed') return none
   const keys = keysOf(conflict)
   if (conflict.target === undefined || keys.includes(conflict.target.key)) return keys
   return [...keys, conflict.target.key].sort()

@@ -1,22 +1,22 @@
-/** The table of rules. To add one, write its file and add a line here. */
-import type { RuleKind } from './rule.ts'
-import { bound } from './bound.ts'
+/** The registry of rule kinds. To add a kind, write its file and list it here. */
+import type { RuleKind } from './rule-interface.ts'
+import { bound } from './bounded-sum.ts'
 import { custom } from './custom.ts'
 import { deletion } from './deletion.ts'
 import { documentOverlap } from './document.ts'
 import { doubleClaim } from './double-claim.ts'
-import { doubleEffect } from './effect.ts'
-import { exclusive } from './exclusive.ts'
+import { doubleEffect } from './duplicate-effect.ts'
+import { exclusive } from './incompatible-values.ts'
 import { fence } from './fence.ts'
 import { field } from './field.ts'
 import { meaning } from './meaning.ts'
-import { question } from './question.ts'
+import { question } from './task-escalation.ts'
 import { reference } from './reference.ts'
 import { schema } from './schema.ts'
-import { stale } from './stale.ts'
+import { stale } from './stale-read.ts'
 import { textOverlap } from './text.ts'
 import { transition } from './transition.ts'
-import { typesUnderOneKey } from './types.ts'
+import { typesUnderOneKey } from './type-mismatch.ts'
 import { unique } from './unique.ts'
 
 export const ruleKinds: readonly RuleKind[] = [
@@ -42,7 +42,7 @@ export const ruleKinds: readonly RuleKind[] = [
 
 const byName = new Map(ruleKinds.map((kind) => [kind.name, kind]))
 
-/** Undefined for a kind that only a newer version knows. */
+/** Returns undefined for a kind that only a newer version knows. */
 export function ruleKind(name: string): RuleKind | undefined {
   return byName.get(name)
 }

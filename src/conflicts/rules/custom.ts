@@ -3,25 +3,25 @@
  * by name and version, and nodes that do not have it list the rule as not evaluated. The function receives only data:
  * the current values of the entries that the rule names, and the two changes, older first.
  */
-import { encodeValue, tryDecodeValue } from '../../base/msgpack.ts'
+import { encodeValue, tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { limits } from '../../base/limits.ts'
-import type { Value } from '../../base/value.ts'
-import { timeToMs } from '../../crdt/clock.ts'
-import { rootPath } from '../../crdt/merge-cell.ts'
-import { valueOfPath } from '../../crdt/types/reading.ts'
+import type { Value } from '../../base/encoding/value.ts'
+import { timeToMs } from '../../crdt/hybrid-clock.ts'
+import { rootPath } from '../../crdt/cell-model-and-merge.ts'
+import { valueOfPath } from '../../crdt/types/cell-helpers.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
-import { touchesOfEntries, type Edits } from './edits.ts'
-import { byTime, defineRule } from './rule.ts'
-import type { ConflictRule, ConcurrentWrite, RuleKind, RuleVerdict, Touch, Values } from './rule.ts'
+import { touchesOfEntries, type Edits } from './delta-edits.ts'
+import { byTime, defineRule } from './rule-interface.ts'
+import type { ConflictRule, ConcurrentWrite, RuleKind, RuleVerdict, Touch, Values } from './rule-interface.ts'
 import { integer } from '../../base/schema.ts'
-import { nonEmptyString, nonEmptyStringList } from './settings.ts'
+import { nonEmptyString, nonEmptyStringList } from './common-setting-schemas.ts'
 
 /** What one writer did to the entries that the rule names. */
-export interface MeetingChange {
+export interface ConcurrentChange {
   readonly agent: string
   /** Wall-clock milliseconds. */
   readonly at: number
-  /** A write without a value removed one. The path is that of a record's field, or what the type uses instead. */
+  /** A write without a value is a removal. `path` is the field path for a record, and the cell path for other types. */
   readonly writes: readonly {
     readonly key: string
     readonly type: string
@@ -32,26 +32,26 @@ export interface MeetingChange {
 }
 
 /** The argument of a custom rule function: two concurrent changes that may conflict. */
-export interface Meeting {
+export interface ConflictCandidate {
   /** The value of each entry by its key, as a plain read shows it, or null if there is none. */
   readonly entries: { readonly [key: string]: Value }
-  readonly changes: readonly [MeetingChange, MeetingChange]
+  readonly changes: readonly [ConcurrentChange, ConcurrentChange]
 }
 
 /** The custom functions that are registered on a node. */
 export interface CustomFunctions {
   has(name: string, version: number): boolean
   /** Returns one result per candidate. Throws if the function does not produce one. */
-  run(name: string, version: number, meetings: readonly Meeting[]): readonly boolean[]
+  run(name: string, version: number, candidates: readonly ConflictCandidate[]): readonly boolean[]
 }
 
 export const custom: RuleKind = defineRule({
   name: 'custom',
-  says: "a function of the owner's own found two changes that cannot both stand",
+  description: 'a custom function found two incompatible changes',
   severity: 'medium',
-  advice: 'See what the rule is for. Its name says which function found this.',
-  looksAtValues: true,
-  lastsWhile: 'sides-live',
+  advice: 'Check the purpose of the rule. Its name identifies the function that detected the conflict.',
+  readsCurrentValues: true,
+  openWhile: 'sides-live',
   settings: {
     function: nonEmptyString,
     functionVersion: { ...integer, minimum: 1 },
@@ -60,20 +60,25 @@ export const custom: RuleKind = defineRule({
   touches: (edits, rule) => {
     const bucketOf = (key: string): string => (rule.settings['keys'] === undefined ? key : '')
     const touches = touchesOfEntries(edits, rule, bucketOf)
-    // The first touch in each bucket represents everything that the delta did there.
+    // Call the custom function once per pair of deltas, not once per pair of changes. To that end, the first change in
+    // each bucket carries in its `note` everything that the delta did to the bucket's entries. Changes without a note
+    // are never compared, and serve only as evidence.
     return [...Map.groupBy(touches, ({ bucket }) => bucket).values()].flatMap((all) => {
       const [first, ...others] = all as [Touch, ...Touch[]]
       return [{ ...first, note: changeOf(edits, new Set(all.map(({ key }) => key))) }, ...others]
     })
   },
-  sort: ({ note }) => (note === undefined ? undefined : 0),
-  judge: (a, b, rule, values) =>
-    a.touch.note === undefined || b.touch.note === undefined ? undefined : judgeAll([a], b, rule, values)[0],
-  judgeAll,
+  classify: ({ note }) => (note === undefined ? undefined : 0),
+  evaluate: (a, b, rule, values) =>
+    a.touch.note === undefined || b.touch.note === undefined ? undefined : evaluateAll([a], b, rule, values)[0],
+  evaluateAll,
 })
 
-/** Evaluates all candidates in one call. After a partition, hundreds of writes may be concurrent with a single one. */
-function judgeAll(
+/**
+ * Compares one write with all its concurrent writes in a single call to the sandbox. After a partition, hundreds of
+ * writes may be concurrent with a single one.
+ */
+function evaluateAll(
   others: readonly ConcurrentWrite[],
   own: ConcurrentWrite,
   rule: ConflictRule,
@@ -91,7 +96,7 @@ export function customFunctionOf({ settings }: ConflictRule): readonly [name: st
   return [settings['function'] as string, settings['functionVersion'] as number]
 }
 
-/** Null if the change is too large for a function. */
+/** Describes a delta's changes to these entries. Returns null if the result is too large to pass to a function. */
 function changeOf({ puts, drops, deletions }: Edits, keys: ReadonlySet<string>): Value {
   const writes = [...puts, ...drops]
     .filter(({ key }) => keys.has(key))
@@ -105,7 +110,7 @@ function changeOf({ puts, drops, deletions }: Edits, keys: ReadonlySet<string>):
 }
 
 /** Whether a value can be passed to a function: it is not too large, and not nested too deeply. */
-function fits(value: Value | Meeting, maxBytes: number): boolean {
+function fits(value: Value | ConflictCandidate, maxBytes: number): boolean {
   try {
     return encodeValue(value).length <= maxBytes
   } catch {
@@ -113,7 +118,7 @@ function fits(value: Value | Meeting, maxBytes: number): boolean {
   }
 }
 
-function readEntries(keys: readonly string[], values: Values): Meeting['entries'] {
+function readEntries(keys: readonly string[], values: Values): ConflictCandidate['entries'] {
   const entries: Record<string, Value> = {}
   for (const key of keys) {
     const entry = values.entry(key)
@@ -124,11 +129,15 @@ function readEntries(keys: readonly string[], values: Values): Meeting['entries'
 }
 
 /** Builds the function's argument, or returns undefined if it would be too large. */
-function buildCandidate(a: ConcurrentWrite, b: ConcurrentWrite, entries: Meeting['entries']): Meeting | undefined {
+function buildCandidate(
+  a: ConcurrentWrite,
+  b: ConcurrentWrite,
+  entries: ConflictCandidate['entries'],
+): ConflictCandidate | undefined {
   if (a.touch.note === null || b.touch.note === null) return undefined
   const changes = [a, b].sort(byTime).map(({ agent, time, touch: { note } }) => {
-    return { agent, at: timeToMs(time), ...(note as unknown as Pick<MeetingChange, 'writes' | 'deleted'>) }
+    return { agent, at: timeToMs(time), ...(note as unknown as Pick<ConcurrentChange, 'writes' | 'deleted'>) }
   })
-  const candidate = { entries, changes: changes as [MeetingChange, MeetingChange] }
+  const candidate = { entries, changes: changes as [ConcurrentChange, ConcurrentChange] }
   return fits(candidate, limits.customBytes) ? candidate : undefined
 }

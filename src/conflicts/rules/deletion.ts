@@ -1,15 +1,15 @@
 /** The `delete` rule: one writer deleted an entry, or a field of a record, while another concurrently updated it. */
 import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
-import { deletionOf, fieldNamesOf, touchOf, withKeyPrefix } from './edits.ts'
-import { defineRule, type ConcurrentWrite, type RuleKind, type RuleVerdict } from './rule.ts'
+import { deletionOf, fieldNamesOf, touchOf, withKeyPrefix } from './delta-edits.ts'
+import { defineRule, type ConcurrentWrite, type RuleKind, type RuleVerdict } from './rule-interface.ts'
 import { isWithin } from './field.ts'
 
 export const deletion: RuleKind = defineRule({
   name: 'delete',
-  says: 'one writer deleted what another updated at the same time',
+  description: 'one writer deleted what another concurrently updated',
   severity: 'medium',
-  advice: 'Decide whether it should be gone. Until then the update is shown.',
+  advice: 'Decide whether it should stay deleted. Until then the update is visible.',
   isPerEntry: true,
   touches: ({ written, drops, deletions }, { prefix }) => {
     if (drops.length === 0 && deletions.length === 0) return withKeyPrefix(prefix, written)
@@ -21,11 +21,14 @@ export const deletion: RuleKind = defineRule({
       ...withKeyPrefix(prefix, deletions).map(({ key, type }) => deletionOf(key, type, key)),
     ]
   },
-  sort: ({ act }) => (act === 'put' ? 1 : 2),
-  judge: (a, b) => verdict(a, b) ?? verdict(b, a),
+  classify: ({ act }) => (act === 'put' ? 1 : 2),
+  evaluate: (a, b) => verdict(a, b) ?? verdict(b, a),
 })
 
-/** Whether removing a value can be disputed. In a set or a list, a concurrent addition simply wins. */
+/**
+ * Reports whether a type is a record or a register. Only in these types can the removal of a value conflict with an
+ * update. In a set or list, a concurrent addition simply wins.
+ */
 export function hasFields(type: number): boolean {
   return type === record.id || type === register.id
 }

@@ -2,25 +2,25 @@
  * The `claim` rule: two agents hold one claim. Each acquired it on its own side of a partition, while the other's claim
  * had not expired. Taking an expired claim is not a conflict.
  */
-import { tryDecodeValue } from '../../base/msgpack.ts'
-import { isObject } from '../../base/value.ts'
-import { rootPath } from '../../crdt/merge-cell.ts'
-import { timeToMs } from '../../crdt/clock.ts'
+import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import { isObject } from '../../base/encoding/value.ts'
+import { rootPath } from '../../crdt/cell-model-and-merge.ts'
+import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { claim } from '../../crdt/types/claim.ts'
-import { withKeyPrefix } from './edits.ts'
-import { defineRule, type ConcurrentWrite, type RuleKind } from './rule.ts'
+import { withKeyPrefix } from './delta-edits.ts'
+import { defineRule, type ConcurrentWrite, type RuleKind } from './rule-interface.ts'
 
 export const doubleClaim: RuleKind = defineRule({
   name: 'claim',
   version: 2,
-  says: 'two agents hold one claim',
+  description: 'two agents hold the same claim',
   severity: 'high',
-  advice: 'Decide whose work counts. The other agent stops; review its work before you discard it.',
+  advice: 'Decide whose work counts. The other agent stops; review its work before discarding it.',
   isPerEntry: true,
-  actsOutside: true,
+  hasExternalEffects: true,
   touches: ({ written }, { prefix }) =>
     withKeyPrefix(prefix, written).filter(({ type, path }) => type === claim.id && path === rootPath),
-  judge: (a, b) => {
+  evaluate: (a, b) => {
     const first = tenureOf(a)
     const second = tenureOf(b)
     if (first === undefined || second === undefined || first.owner === second.owner) return undefined
@@ -28,7 +28,7 @@ export const doubleClaim: RuleKind = defineRule({
     const { key } = a.touch
     return { subject: [key], target: { key, type: claim.id, path: rootPath } }
   },
-  /** One agent had released the claim before the other took it. */
+  /** There is no conflict if each agent released the claim before the next one acquired it. */
   agree: (values) => {
     if (values.some((write) => write.earlier() === undefined)) return false
     const tenures = values.map((write) => {
@@ -42,7 +42,7 @@ export const doubleClaim: RuleKind = defineRule({
   },
 })
 
-/** The claim that a write made. Undefined if the write released the claim. */
+/** Returns the owner and period of the claim that a write acquired, or undefined if the write released it. */
 function tenureOf({
   time,
   touch: { value },

@@ -1,35 +1,37 @@
 /**
  * The `fence` rule: work was done under a stale fencing token, after another agent had taken the claim. A record
- * states, per claim, the fence under which it was written: `{ under: { 'task-1': 3 } }`. An agent that was suspended
- * for a minute continues as if it still held the claim, even if its node knows otherwise.
+ * states, for each claim, the fencing token under which it was written: `{ under: { 'task-1': 3 } }`. The rule is
+ * needed even without a partition. An agent that was suspended for a minute continues as if it still held the claim,
+ * although its node knows otherwise.
  */
-import { tryDecodeValue } from '../../base/msgpack.ts'
-import { isObject, type Value } from '../../base/value.ts'
-import { rootPath } from '../../crdt/merge-cell.ts'
+import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import { isObject, type Value } from '../../base/encoding/value.ts'
+import { rootPath } from '../../crdt/cell-model-and-merge.ts'
 import { claim } from '../../crdt/types/claim.ts'
-import { putsInMap, touchOf, type Edits } from './edits.ts'
-import { byTime, defineRule } from './rule.ts'
-import type { ConflictRule, ConcurrentWrite, RuleKind, RuleVerdict, Touch } from './rule.ts'
-import { nonEmptyString } from './settings.ts'
+import { putsInMap, touchOf, type Edits } from './delta-edits.ts'
+import { byTime, defineRule } from './rule-interface.ts'
+import type { ConflictRule, ConcurrentWrite, RuleKind, RuleVerdict, Touch } from './rule-interface.ts'
+import { nonEmptyString } from './common-setting-schemas.ts'
 
 export const fence: RuleKind = defineRule({
   name: 'fence',
-  says: 'work was done under a fence that was out of date',
+  description: 'work was done under a stale fencing token',
   severity: 'high',
-  advice: 'See what was done after another agent had taken the claim, and whether both results can stand.',
-  actsOutside: true,
+  advice: 'Review what was done after another agent had acquired the claim, and whether both results are valid.',
+  hasExternalEffects: true,
   settings: { field: nonEmptyString },
   touches: (edits, rule) => [...grantedFences(edits), ...usedFences(edits, rule)],
-  readings: (edits, rule) => usedFences(edits, rule).map((touch) => ({ touch, key: touch.bucket, saw: new Map() })),
-  sort: ({ note }) => ((note as readonly Value[])[0] === 'given' ? 1 : 2),
-  judge: (a, b) => verdict(a, b) ?? verdict(b, a),
+  declaredReads: (edits, rule) =>
+    usedFences(edits, rule).map((touch) => ({ touch, key: touch.bucket, saw: new Map() })),
+  classify: ({ note }) => ((note as readonly Value[])[0] === 'granted' ? 1 : 2),
+  evaluate: (a, b) => verdict(a, b) ?? verdict(b, a),
 })
 
 function grantedFences({ puts }: Edits): Touch[] {
   return puts.flatMap((put) => {
     const state = put.type === claim.id && put.path === rootPath ? tryDecodeValue(put.value) : undefined
     const granted = isObject(state) ? state['fence'] : undefined
-    return typeof granted === 'number' ? [{ ...touchOf(put, put.key), note: ['given', granted] }] : []
+    return typeof granted === 'number' ? [{ ...touchOf(put, put.key), note: ['granted', granted] }] : []
   })
 }
 
@@ -43,6 +45,6 @@ function usedFences(edits: Edits, rule: ConflictRule): Touch[] {
 function verdict(work: ConcurrentWrite, holder: ConcurrentWrite): RuleVerdict | undefined {
   const [workKind, used] = work.touch.note as readonly [string, number]
   const [holderKind, granted] = holder.touch.note as readonly [string, number]
-  if (workKind !== 'used' || holderKind !== 'given' || used >= granted || byTime(holder, work) > 0) return undefined
+  if (workKind !== 'used' || holderKind !== 'granted' || used >= granted || byTime(holder, work) > 0) return undefined
   return { subject: [work.touch.bucket, work.touch.key] }
 }

@@ -1,24 +1,24 @@
 /** The `field` rule: two concurrent writers set one field to different values. */
-import { equalBytes } from '../../base/bytes.ts'
-import { none } from '../../base/short-lists.ts'
-import type { Value } from '../../base/value.ts'
-import { rootPath } from '../../crdt/merge-cell.ts'
+import { equalBytes } from '../../base/encoding/bytes.ts'
+import { none } from '../../base/collections/short-lists.ts'
+import type { Value } from '../../base/encoding/value.ts'
+import { rootPath } from '../../crdt/cell-model-and-merge.ts'
 import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
-import { bucketOf, fieldNamesOf, touchOf, withKeyPrefix } from './edits.ts'
-import { defineRule, type ConcurrentWrite, type RuleKind, type RuleVerdict, type Touch } from './rule.ts'
-import { areValuesEqual } from './rival-values.ts'
-import { nonEmptyStringList } from './settings.ts'
+import { bucketOf, fieldNamesOf, touchOf, withKeyPrefix } from './delta-edits.ts'
+import { defineRule, type ConcurrentWrite, type RuleKind, type RuleVerdict, type Touch } from './rule-interface.ts'
+import { areValuesEqual } from './compare-concurrent-values.ts'
+import { nonEmptyStringList } from './common-setting-schemas.ts'
 
 export const field: RuleKind = defineRule({
   name: 'field',
-  says: 'two concurrent writes gave one field different values',
+  description: 'concurrent writes set one field to different values',
   severity: 'medium',
   safe: 'keep-last',
   advice:
-    'Pick a side, which undoes the whole change of the others, or write a merged value. Until then the newer value is shown.',
+    'Pick a side, which rolls back the whole change of the others, or write a merged value. Until then the newer value is visible.',
   isPerEntry: true,
-  lastsWhile: 'values-conflict',
+  openWhile: 'values-conflict',
   settings: { 'fields?': nonEmptyStringList },
   touches: ({ puts }, { prefix, settings }) => {
     const fields = settings['fields'] as readonly string[] | undefined
@@ -31,7 +31,7 @@ export const field: RuleKind = defineRule({
     }
     return touches
   },
-  judge: (a, b) => {
+  evaluate: (a, b) => {
     const { touch: first } = a
     const { touch: second } = b
     if (first.type !== second.type) return undefined
@@ -45,7 +45,7 @@ export const field: RuleKind = defineRule({
   agree: areValuesEqual,
 })
 
-/** Whether the path `inner` leads to something inside of `outer`. */
+/** Reports whether the field path `inner` lies strictly inside `outer`. */
 export function isWithin(outer: readonly string[], inner: readonly string[]): boolean {
   return outer.length > 0 && outer.length < inner.length && outer.every((name, at) => name === inner[at])
 }
@@ -54,17 +54,26 @@ export function sameValue({ touch: a }: ConcurrentWrite, { touch: b }: Concurren
   return a.value !== undefined && b.value !== undefined && equalBytes(a.value, b.value)
 }
 
-/** An object is written as `{}` and its fields, so `{}` contradicts none of them. */
+/**
+ * Reports whether a write put the empty object. A record stores a nested object as the marker `{}` plus one cell per
+ * field, so the marker does not conflict with those fields.
+ */
 function isEmptyObject({ touch: { value } }: ConcurrentWrite): boolean {
   return value?.length === 1 && value[0] === 0x80
 }
 
-/** All fields of an entry share one case, so fields that were written together are decided together. */
+/**
+ * Returns a verdict whose subject is the whole entry rather than the field. All fields of an entry thus share one case,
+ * so fields that were written together are decided together.
+ */
 function verdictOnEntry({ touch: { key, type, path } }: ConcurrentWrite): RuleVerdict {
   return { subject: [key, type, none], target: { key, type, path } }
 }
 
-/** Returns a verdict whose subject, and whose target for a decision, is the touched field. */
+/**
+ * Returns a verdict about the single field that the write changed. Each field gets its own case, and a decision writes
+ * only that field.
+ */
 export function verdictOnField({ touch: { key, type, path } }: ConcurrentWrite): RuleVerdict {
   const names: Value = type === record.id ? fieldNamesOf(path) : []
   return { subject: [key, type, names], target: { key, type, path } }

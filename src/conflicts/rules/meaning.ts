@@ -1,25 +1,26 @@
 /**
  * The `meaning` rule: two writes contradict each other semantically. Comparing deltas cannot detect this. Instead a
- * detector evaluates candidate pairs asynchronously (`../meaning/candidates.ts`), or an agent raises the case itself
- * (`../meaning/raise.ts`).
+ * detector evaluates candidate pairs asynchronously (`../meaning/candidate-pairs.ts`), or an agent raises the case
+ * itself (`../meaning/raise-case.ts`).
  *
- * Such a case is an opinion, so it must not affect writes. It never holds entries, and it requires a human decision,
- * which excludes every policy that does not name its rule, including on nodes of earlier versions.
+ * Such a case is only an opinion, so it must not affect writes. It never blocks writes to its entries. It is also
+ * marked as requiring a human decision, so a policy can decide it only by naming its rule explicitly. Nodes of earlier
+ * versions respect that mark too.
  */
 import { limits } from '../../base/limits.ts'
 import { number, integer } from '../../base/schema.ts'
-import { none } from '../../base/short-lists.ts'
-import { defineRule, type ConflictRule, type RuleKind } from './rule.ts'
-import { invalidSetting, nonEmptyString, nonEmptyStringList } from './settings.ts'
+import { none } from '../../base/collections/short-lists.ts'
+import { defineRule, type ConflictRule, type RuleKind } from './rule-interface.ts'
+import { invalidSetting, nonEmptyString, nonEmptyStringList } from './common-setting-schemas.ts'
 
 export const meaning: RuleKind = defineRule({
   name: 'meaning',
-  says: 'a detector judged that two writes contradict each other',
+  description: 'a detector found that two writes contradict each other',
   severity: 'low',
   decides: 'person',
   advice: 'Read both sides, because the detector may be wrong. Correct the entries, or dismiss the conflict.',
   isPerEntry: true,
-  lastsWhile: 'sides-live',
+  openWhile: 'sides-live',
   settings: {
     detector: { ...nonEmptyString, maxLength: limits.detectorNameLength },
     'threshold?': { ...number, minimum: 0, maximum: 1 },
@@ -31,20 +32,20 @@ export const meaning: RuleKind = defineRule({
     if (safe !== 'keep-both') throw invalidSetting('safe', 'keep-both, because a detector must not block writes')
   },
   touches: () => none,
-  judge: () => undefined,
+  evaluate: () => undefined,
 })
 
 /** The pseudo-rule for cases that agents raise. It cannot be declared, but a policy can name it. */
-export const agentRaisedRule: Pick<RuleKind, 'name' | 'says' | 'severity' | 'safe' | 'decides' | 'advice'> = {
+export const agentRaisedRule: Pick<RuleKind, 'name' | 'description' | 'severity' | 'safe' | 'decides' | 'advice'> = {
   name: 'raised',
-  says: 'an agent reported a contradiction',
+  description: 'an agent reported a contradiction',
   severity: 'medium',
   safe: 'keep-both',
   decides: 'person',
   advice: 'Check the reason against the entries. Correct them, or dismiss the conflict.',
 }
 
-/** Both untuned. */
+/** Defaults for `threshold` and `window`. Untuned. */
 export const defaultThreshold = 0.7
 const defaultWindow = 16
 
@@ -54,9 +55,13 @@ export interface MeaningSettings {
   readonly threshold: number
   /** The record fields that are compared, or undefined for all. */
   readonly fields: readonly string[] | undefined
-  /** Keys that are equal up to the first occurrence of this string are about one subject. */
+  /**
+   * Groups entries for comparison. A key is cut at the first occurrence of this string after the rule's prefix, and
+   * entries whose cut keys are equal form a group. With the prefix `notes/` and the separator `/`, `notes/ada/1` is
+   * compared with `notes/ada/2` but not with `notes/ben/1`.
+   */
   readonly separator: string | undefined
-  /** How many of the newest writes of an entry or subject are compared. */
+  /** How many of the newest writes are compared, per entry or per group of entries that `separator` defines. */
   readonly window: number
 }
 

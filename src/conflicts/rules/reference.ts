@@ -1,24 +1,31 @@
 /** The `reference` rule: an entry refers to another that does not exist. */
 import { limits } from '../../base/limits.ts'
 import { string } from '../../base/schema.ts'
-import { none } from '../../base/short-lists.ts'
-import type { Value } from '../../base/value.ts'
-import { fieldValues, isUserKey, partWithFields, partsWithValue, valueExcerpt, witnessOf } from './invariant.ts'
-import { defineInvariant, type RuleKind } from './rule.ts'
-import { nonEmptyString } from './settings.ts'
+import { none } from '../../base/collections/short-lists.ts'
+import type { Value } from '../../base/encoding/value.ts'
+import {
+  fieldValues,
+  isUserKey,
+  partWithFields,
+  partsWithValue,
+  valueExcerpt,
+  witnessOf,
+} from './invariant-interface.ts'
+import { defineInvariant, type RuleKind } from './rule-interface.ts'
+import { nonEmptyString } from './common-setting-schemas.ts'
 
 export const reference: RuleKind = defineInvariant({
   name: 'reference',
-  says: 'an entry refers to one that does not exist',
+  description: 'an entry refers to another that does not exist',
   severity: 'high',
   advice: 'Restore the parent, move the child, or delete the child too.',
   settings: {
     field: nonEmptyString,
-    to: { ...string, description: 'The prefix of the keys that are referred to.' },
+    to: { ...string, description: 'The key prefix of the referenced entries.' },
   },
   invariant: ({ prefix, settings }) => {
     const { field, to } = settings as { readonly field: string; readonly to: string }
-    // A truncated name is still too long to be a valid key.
+    // Truncate a long name to one character beyond the key limit, so that it still cannot match an existing key.
     const parentOf = (name: Value): string | undefined =>
       typeof name === 'string' ? (to + name).slice(0, limits.keyBytes + 1).toWellFormed() : undefined
     return {

@@ -3,20 +3,20 @@
  * as done and the other removes the receipt. The index lists only the invalid records.
  */
 import { jsonValue } from '../../base/schema.ts'
-import { none } from '../../base/short-lists.ts'
-import { isObject, type Value } from '../../base/value.ts'
-import type { Entry } from '../../crdt/change.ts'
+import { none } from '../../base/collections/short-lists.ts'
+import { isObject, type Value } from '../../base/encoding/value.ts'
+import type { Entry } from '../../crdt/change-set.ts'
 import { record } from '../../crdt/types/record.ts'
-import { fieldNamesOf } from './edits.ts'
-import { isUserKey } from './invariant.ts'
-import { defineInvariant, type RuleKind } from './rule.ts'
-import { checkShape, matchesShape, type KnownField } from './shape.ts'
+import { fieldNamesOf } from './delta-edits.ts'
+import { isUserKey } from './invariant-interface.ts'
+import { defineInvariant, type RuleKind } from './rule-interface.ts'
+import { checkShape, matchesShape, type KnownField } from './json-schema-subset.ts'
 
 export const schema: RuleKind = defineInvariant({
   name: 'schema',
-  says: 'a record breaks its schema',
+  description: 'a record violates its schema',
   severity: 'high',
-  advice: 'Write the fields so that they fit together, or take one of the two back.',
+  advice: 'Write a valid combination of fields, or revert one of the two changes.',
   settings: { schema: jsonValue },
   check: (settings) => void checkShape(settings['schema']),
   invariant: ({ prefix, settings }) => {
@@ -29,7 +29,7 @@ export const schema: RuleKind = defineInvariant({
     }
     return {
       prefix,
-      // Any field counts: it makes the record exist, and then `required` applies.
+      // Watch every field, not only those in the schema: any field makes the record exist, and then `required` applies.
       partOf: (cell) => (cell.charCodeAt(0) === record.id ? '' : undefined),
       terms: (entry) => (isInvalid(entry) ? [{ value: entry.key }] : none),
       subjects: (key) => [[key]],
@@ -53,7 +53,7 @@ export const schema: RuleKind = defineInvariant({
   },
 })
 
-/** A name with dots is the name of a field, or else the path to a nested one. */
+/** Looks up a field. A name with dots is tried as a literal field name first, then as a path to a nested field. */
 function fieldAt(fields: Value, name: string): KnownField {
   let value: Value | undefined = fields
   for (const step of isObject(fields) && Object.hasOwn(fields, name) ? [name] : name.split('.')) {

@@ -1,18 +1,24 @@
 /** The read-only view of a space that conflict detection uses: current values, and the deltas in its logs. */
 import { decodeDelta, type Delta } from '../../crdt/delta.ts'
-import { covers, type Dot, type OriginId, type Seen } from '../../crdt/dot.ts'
+import { covers, type Dot, type OriginId, type Seen } from '../../crdt/version-vector.ts'
 import type { Space } from '../../replica/space.ts'
-import type { Values } from './rule.ts'
+import type { Values } from './rule-interface.ts'
 
-/** The part of an origin's log that a writer had not seen: everything from this sequence on. */
+/** The part of an origin's log that a writer had not seen: every delta from this sequence number on. */
 export type Unseen = readonly [origin: OriginId, from: number]
 
 export interface SpaceView extends Values {
   /** The id of the space, the same on every node. */
   readonly id: string
-  /** Returns the causal context of an origin at its last delta. `unseen` returns what that context does not cover. */
+  /**
+   * Returns an origin's causal context as of its last delta. `unseen` returns the ranges of the logs that this causal
+   * context does not cover.
+   */
   seen(origin: OriginId): Seen
-  /** What an origin had seen of another one at its first delta, or later. */
+  /**
+   * Approximates how much of `other` the origin `origin` had seen at the start of its log. Returns the highest sequence
+   * number of `other` that `origin` had seen at its first delta, or possibly at a later one.
+   */
   seenEarly(origin: OriginId, other: OriginId): number
   unseen(origin: OriginId): readonly Unseen[]
   /** `head` is the last sequence number applied here, and `floor` the first that the log still contains. */
@@ -23,7 +29,7 @@ export interface SpaceView extends Values {
   /** The origins that wrote most recently, the latest first. */
   recentOrigins(count: number): readonly OriginId[]
   /** Returns a delta's position in this node's apply order, or undefined if it has been pruned from the log. */
-  place(dot: Dot): number | undefined
+  localSeq(dot: Dot): number | undefined
 }
 
 export function ruleView(space: Space): SpaceView {
@@ -42,7 +48,7 @@ export function ruleView(space: Space): SpaceView {
         .sort((a, b) => b.time - a.time)
         .slice(0, count)
         .map(({ origin }) => origin),
-    place: ({ origin, seq }) => space.logs.get(origin)?.remains(seq)?.place,
+    localSeq: ({ origin, seq }) => space.logs.get(origin)?.entryOrRemainder(seq)?.localSeq,
   }
 }
 
@@ -52,24 +58,33 @@ export function deltaAt(space: Space, dot: Dot): Delta | undefined {
 }
 
 /**
- * Returns the encoded delta with all its writes, or undefined if it was purged, which shows as a clear in what remains
- * of it. Other trimmed deltas may only be missing part of their context.
+ * Returns the encoded delta with all its writes, or undefined if its values were purged.
+ *
+ * The log's `isPurged` flag alone does not show this. The flag is also set on a delta that has only lost part of its
+ * causal context, and such a delta is still usable. The two are told apart by the clear operation that purging leaves
+ * in a delta.
  */
 function bodyAt(space: Space, { origin, seq }: Dot): Uint8Array | undefined {
-  const row = space.logs.get(origin)?.remains(seq)
+  const row = space.logs.get(origin)?.entryOrRemainder(seq)
   return row?.isPurged === true && decodeDelta(origin, seq, row.body).clears.length > 0 ? undefined : row?.body
 }
 
-/** Whether the writer of a delta had seen another one. `context` is what it had seen of other origins. */
+/**
+ * Reports whether the writer of the delta `writer` had seen the delta `dot`. `context` is that writer's causal context:
+ * what it had seen from other origins.
+ */
 export function hadSeen(writer: Dot, context: Seen, dot: Dot): boolean {
   return dot.origin === writer.origin ? dot.seq < writer.seq : covers(context, dot)
 }
 
 /**
- * Returns the highest sequence number of another origin that the writer of a delta had seen. A delta names only what is
- * new to its writer, so the log is read backwards to the last mention of that origin. If the log has no mention before
- * or after the delta, the writer had seen as much as it has now. If there is one only after it, the writer had seen as
- * much as at its first delta.
+ * Returns the highest sequence number of the origin `other` that the writer of the delta `dot` had seen.
+ *
+ * A delta's causal context lists only what its writer has seen since its previous delta. This function therefore scans
+ * the writer's log backwards from `dot` for the last mention of `other`. If it finds none, there are two fallbacks:
+ *
+ * - If no later delta mentions `other` either, the writer's current causal context is used.
+ * - If a later delta does, the causal context of the writer's first delta is used.
  */
 export function sawUpTo(space: SpaceView, dot: Dot, other: OriginId): number {
   if (other === dot.origin) return dot.seq - 1
@@ -84,8 +99,8 @@ export function sawUpTo(space: SpaceView, dot: Dot, other: OriginId): number {
 }
 
 /**
- * Consecutive deltas of one origin whose writer had seen the same prefix of another origin. All deltas written during a
- * partition form one run.
+ * A range of consecutive deltas from one origin, during which its writer had seen another origin up to the same
+ * sequence number, `saw`. All deltas written during a partition form one such run.
  */
 interface KnowledgeRun {
   readonly from: number
@@ -93,7 +108,10 @@ interface KnowledgeRun {
   readonly saw: number
 }
 
-/** The last run that was read for each pair of origins, so that many cases after a partition read the log once. */
+/**
+ * Caches the last `KnowledgeRun` for each pair of origins, so that the many cases that follow a partition need only one
+ * scan of the log.
+ */
 const runsByView = new WeakMap<SpaceView, Map<string, KnowledgeRun>>()
 const maxCachedRuns = 1024
 
@@ -118,7 +136,8 @@ function sawBeforeMention(space: SpaceView, { origin, seq }: Dot, other: OriginI
   const now = space.seen(origin).get(other) ?? 0
   if (now === 0) return 0
   for (let at = seq + 1; at <= space.head(origin); at++) {
-    // A delta that cannot be read may have mentioned it first.
+    // The log can no longer return this delta, which may have been the first to mention `other`. Assume that the writer
+    // had seen nothing from `other`.
     if (space.delta({ origin, seq: at }) === undefined) return 0
     const next = space.delta({ origin, seq: at })?.context.find((dot) => dot.origin === other)
     if (next === undefined) continue

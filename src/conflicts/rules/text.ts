@@ -1,25 +1,31 @@
 /**
- * The `text` rule: two writers edited the same passage of a text. Either both inserted at the same position, one
- * inserted into what the other deleted, or they deleted overlapping but different ranges. Merging keeps every
- * character, but the sentence may no longer make sense.
+ * The `text` rule: two writers edited the same passage of a text. Merging keeps every character, but the sentence may
+ * no longer make sense. Two edits conflict if:
  *
- * Characters in a Yjs text have permanent ids, so the two edits alone suffice: the rule compares the characters between
- * which each inserted, and those that each deleted. Values under keys are left to the `document` rule.
+ * - both inserted at the same position,
+ * - one inserted into a range that the other deleted, or
+ * - they deleted overlapping but different ranges.
+ *
+ * The rule needs only the two edits, not the text, because characters in a Yjs text have permanent ids. An edit names
+ * the ids that it deleted, and the ids on either side of each insertion. Writes to the keys of Yjs maps are left to the
+ * `document` rule.
  */
 import { limits } from '../../base/limits.ts'
-import { encodeValue } from '../../base/msgpack.ts'
-import type { Value } from '../../base/value.ts'
+import { encodeValue } from '../../base/encoding/msgpack.ts'
+import type { Value } from '../../base/encoding/value.ts'
 import { text } from '../../crdt/types/text.ts'
 import { structKind, type Struct, type UnitId, type Update } from '../../crdt/types/yjs-check.ts'
-import { bucketOf, withKeyPrefix, type Edits, type Put } from './edits.ts'
-import { defineRule, type RuleKind, type Touch } from './rule.ts'
-import { UnitRanges, rangesOf, unitName, type UnitRange } from './unit-ranges.ts'
+import { bucketOf, withKeyPrefix, type Edits, type Put } from './delta-edits.ts'
+import { defineRule, type RuleKind, type Touch } from './rule-interface.ts'
+import { UnitRanges, rangesOf, unitName, type UnitRange } from './yjs-id-ranges.ts'
 import { isEdit, parseYjsUpdates } from './document.ts'
 
 /** The two characters between which something was inserted. */
 type Gap = readonly [left: UnitId, right: UnitId]
 
-/** What an edit did in one block of characters. */
+/**
+ * What an edit did within one block, which is a range of `blockUnits` consecutive character ids from one Yjs client.
+ */
 interface BlockEdit {
   readonly gaps: Gap[]
   readonly deleted: UnitRange[]
@@ -29,17 +35,17 @@ interface BlockEdit {
 }
 
 /**
- * Deletions are indexed by blocks of this many characters. Adjacent characters were usually typed consecutively.
- * Untuned.
+ * Deletions are indexed by blocks of this many consecutive character ids. Adjacent characters were usually typed one
+ * after another, so a deletion usually spans few blocks. Untuned.
  */
 const blockUnits = 1024
 
 export const textOverlap: RuleKind = defineRule({
   name: 'text',
   version: 3,
-  says: 'two concurrent edits changed one passage of a text',
+  description: 'concurrent edits changed the same passage of a text',
   severity: 'low',
-  advice: 'Read the passage as it is now, and write it as it should be.',
+  advice: 'Review the merged passage, and correct it if necessary.',
   isPerEntry: true,
   touches: ({ puts }, { prefix }) => {
     const edits = withKeyPrefix(prefix, puts).filter((put) => put.type === text.id && isEdit(put))
@@ -47,18 +53,21 @@ export const textOverlap: RuleKind = defineRule({
       touchesOf(entryPuts as [Put, ...Put[]]),
     )
   },
-  // Insert-only edits conflict only if both inserted at the same position, which has its own bucket.
-  sort: ({ note }) => ((note as BlockEdit | undefined)?.deleted.length === 0 ? 1 : 0),
-  judge: ({ touch: a }, { touch: b }) => {
+  // Within a block of characters, two edits can overlap only if at least one of them deleted something. Skip the other
+  // pairs by putting insert-only edits in class 1, whose members are never compared with each other. Two insertions at
+  // the same position are still detected, because `touchesOf` also lists each insertion position as an item of class 0.
+  classify: ({ note }) => ((note as BlockEdit | undefined)?.deleted.length === 0 ? 1 : 0),
+  evaluate: ({ touch: a }, { touch: b }) => {
     const [first, second] = [a.note, b.note] as unknown as readonly (BlockEdit | undefined)[]
     return first === undefined || second === undefined || overlap(first, second) ? { subject: [a.key] } : undefined
   },
-  judgeSuccessive: (earlier, later, key) => (editsOver(earlier, later, key) ? { subject: [key] } : undefined),
+  evaluateSuccessive: (earlier, later, key) => (editsOver(earlier, later, key) ? { subject: [key] } : undefined),
 })
 
 /**
- * Reports whether the later edit deleted characters that the earlier one had inserted, inserted between two of them, or
- * deleted the characters on both sides of what the earlier one had deleted.
+ * Reports whether the later edit modified the earlier edit's work. That is the case if it deleted characters that the
+ * earlier edit inserted, or inserted between two such characters. It is also the case if it deleted the characters on
+ * both sides of a range that the earlier edit deleted.
  */
 function editsOver(earlier: Edits, later: Edits, key: string): boolean {
   const updatesOf = ({ puts }: Edits): Update[] =>
@@ -78,9 +87,12 @@ function editsOver(earlier: Edits, later: Edits, key: string): boolean {
 }
 
 /**
- * Returns one touch for each position where the edit inserted, and one for each block that it affected. Two edits that
- * share a position conflict outright, and two that share a block are compared if one of them deleted characters there.
- * Edits elsewhere in the text are not compared.
+ * Lists the places that a text edit changed, so that only edits to the same place are compared. There are two kinds of
+ * place:
+ *
+ * - A position at which the edit inserted. Two edits that share a position always conflict.
+ * - A block of `blockUnits` characters that the edit affected. Two edits that share a block are compared if one of them
+ *   deleted characters there.
  */
 function touchesOf(puts: readonly [Put, ...Put[]]): Touch[] {
   const [{ key, type, path }] = puts
@@ -88,7 +100,8 @@ function touchesOf(puts: readonly [Put, ...Put[]]): Touch[] {
   const all = updates.flatMap(({ sections }) => sections.flatMap((section) => section.structs))
   const structs = all.filter(({ keyed }) => !keyed)
   const { inserted, removed } = rangesOf(updates)
-  // A write to a key removes the value that the key had.
+  // In Yjs, a write to a map key deletes the key's previous value. Exclude those deletions, because they are not text
+  // edits.
   const replaced = new UnitRanges(
     all.flatMap(({ keyed, left }): UnitRange[] => (keyed && left ? [[left.client, left.clock, left.clock + 1]] : [])),
   )
@@ -102,10 +115,10 @@ function touchesOf(puts: readonly [Put, ...Put[]]): Touch[] {
       .toWellFormed(),
     deleted: deleted.reduce((sum, [, from, to]) => sum + to - from, 0),
   }
-  const touch = { act: 'put', key, type, path, value: encodeValue(evidence), over: [] } as const
-  const { places, gaps } = insertionPoints(structs, inserted, deleted.length > 0)
+  const touch = { act: 'put', key, type, path, value: encodeValue(evidence), supersedes: [] } as const
+  const { positions, gaps } = insertionPoints(structs, inserted, deleted.length > 0)
   return [
-    ...Array.from(places, (place) => ({ ...touch, bucket: bucketOf(key, place) })),
+    ...Array.from(positions, (position) => ({ ...touch, bucket: bucketOf(key, position) })),
     ...Array.from(blocksOf(gaps, deleted.slice(0, limits.textPieces)), ([block, edit]) => {
       return { ...touch, bucket: bucketOf(key, block), note: edit as unknown as Value }
     }),
@@ -113,28 +126,29 @@ function touchesOf(puts: readonly [Put, ...Put[]]): Touch[] {
 }
 
 /**
- * Returns the positions at which the edit inserted, except directly after its own insertions. Appending to the text
- * changes no passage, unless the edit `isReplacing` characters.
+ * Returns the positions at which an edit inserted, ignoring insertions that directly follow the edit's own characters.
+ * Appending to the end of the text changes no passage, so it is ignored too, unless the edit also deleted characters
+ * (`isReplacing`).
  */
 function insertionPoints(
   structs: readonly Struct[],
   own: UnitRanges,
   isReplacing: boolean,
-): { readonly places: ReadonlySet<string>; readonly gaps: readonly Gap[] } {
-  const places = new Set<string>()
+): { readonly positions: ReadonlySet<string>; readonly gaps: readonly Gap[] } {
+  const positions = new Set<string>()
   const gaps: Gap[] = []
-  const isPlace = ({ kind, left }: Struct): boolean =>
+  const isInsertion = ({ kind, left }: Struct): boolean =>
     kind !== structKind.gc && kind !== structKind.skip && (left === undefined || !own.has(left))
-  for (const { left, right, parent } of structs.filter(isPlace).slice(0, limits.textPieces)) {
+  for (const { left, right, parent } of structs.filter(isInsertion).slice(0, limits.textPieces)) {
     if (right === undefined && left !== undefined && !isReplacing) continue
-    if (left !== undefined) places.add(`behind ${unitName(left)}`)
-    // A document has several texts. Only a struct without neighbours names the one that it begins.
-    else if (parent !== undefined) places.add(`in ${typeof parent === 'object' ? unitName(parent) : parent}`)
+    if (left !== undefined) positions.add(`behind ${unitName(left)}`)
+    // A document may contain several texts. Only a struct with no neighbours, which starts a text, names its parent.
+    else if (parent !== undefined) positions.add(`in ${typeof parent === 'object' ? unitName(parent) : parent}`)
     if (right === undefined || own.has(right)) continue
-    places.add(`before ${unitName(right)}`)
+    positions.add(`before ${unitName(right)}`)
     if (left !== undefined) gaps.push([left, right])
   }
-  return { places, gaps }
+  return { positions, gaps }
 }
 
 function blocksOf(gaps: readonly Gap[], deleted: readonly UnitRange[]): ReadonlyMap<string, BlockEdit> {

@@ -1,24 +1,25 @@
 /**
  * The `unique` rule: two entries have the same value in a field that must be unique, such as an external id or a name.
  */
-import { digestOf } from '../../base/digest.ts'
-import { nestable } from './edits.ts'
-import { fieldValues, partWithFields, valueExcerpt, witnessOf } from './invariant.ts'
-import { defineInvariant, type RuleKind } from './rule.ts'
-import { nonEmptyString } from './settings.ts'
+import { digestOf } from '../../base/encoding/value-digest.ts'
+import { nestable } from './delta-edits.ts'
+import { fieldValues, partWithFields, valueExcerpt, witnessOf } from './invariant-interface.ts'
+import { defineInvariant, type RuleKind } from './rule-interface.ts'
+import { nonEmptyString } from './common-setting-schemas.ts'
 
 export const unique: RuleKind = defineInvariant({
   name: 'unique',
-  says: 'two entries have one value that only one may have',
+  description: 'two entries have the same value in a unique field',
   severity: 'high',
-  advice: 'Merge the two entries if they mean the same thing. Otherwise give one of them another value.',
+  advice: 'Merge the two entries if they are duplicates. Otherwise give one of them a different value.',
   settings: { field: nonEmptyString },
   invariant: ({ prefix, settings }) => {
     const field = settings['field'] as string
     return {
       prefix,
       partOf: partWithFields(field),
-      // Only equality matters, and a digest bounds the length of the row key.
+      // Index the digest of each value rather than the value. Only equality matters, and a digest bounds the length of
+      // the index's row key.
       terms: (entry, part) =>
         fieldValues(entry, part, field, 'shown').map(({ value }) => {
           const data = nestable(value)

@@ -4,14 +4,14 @@ import type { ClientClaim, ClientCounter, ClientRecord } from '../../../packages
 import type { ClientReceipt } from '../../../packages/client/receipt.ts'
 import type { ClaimHandle, CounterHandle, RecordHandle } from '../../node/api/embedded-handles.ts'
 import type { Receipt } from '../../node/api/receipt.ts'
-import type { Read } from './access.ts'
-import type { Held } from './hold.ts'
+import type { Read } from './access-interface.ts'
+import type { Held } from './with-claim.ts'
 
 interface Task {
   readonly status: string
 }
 
-test('an embedded node and a client share the operations, and each answers in its own way', () => {
+test('an embedded node and a client share the operations, each with its own result types', () => {
   expectTypeOf<RecordHandle<Task>['set']>().toEqualTypeOf<
     (fields: { readonly status?: string | undefined }) => Receipt
   >()

@@ -1,22 +1,32 @@
 /**
- * Handles: one small class for each CRDT type. A handle is a reference, not a copy. It reads and writes the current
- * entry, and is cheap to create. `Kind` says whether it belongs to an embedded node or to a client. Applications do not
- * see these class names: they get a `RecordHandle<T>` or a `ClientRecord<T>`, which are these classes with `Kind`
- * filled in.
+ * Handles are the objects through which applications read and write entries, such as `space.counter('visits')`. There
+ * is one small class for each CRDT type. A handle is cheap to create, and holds no copy of the entry: every call acts
+ * on the current state.
+ *
+ * The type parameter `Kind` says whether a handle belongs to an embedded node or to a client. Applications see these
+ * classes only under aliases with `Kind` filled in, such as `RecordHandle<T>` and `ClientRecord<T>`.
  */
-import type { Arguments } from '../types/arguments.ts'
-import { checkOptions } from '../../base/options.ts'
-import type { Value } from '../../base/value.ts'
+import type { Arguments } from '../types/argument-validators.ts'
+import { checkOptions } from '../../base/check-options.ts'
+import type { Value } from '../../base/encoding/value.ts'
 import type { BudgetState } from '../types/budget.ts'
 import type { ClaimState } from '../types/claim.ts'
 import type { TypeName } from '../types/all-types.ts'
-import { hold, type Held, type HoldOptions, type Work } from './hold.ts'
-import { withRights } from './with-rights.ts'
-import type { Access, HandleAnswer, HandleAnswers, CellSibling, HistoryItem, Read, WatchOptions } from './access.ts'
-import { checkKey } from './settings.ts'
-import type { SpaceSchemas, SchemaValue } from './schemas.ts'
+import { hold, type Held, type HoldOptions, type Work } from './with-claim.ts'
+import { withRights } from './await-escrow-rights.ts'
+import type {
+  Access,
+  HandleResult,
+  HandleResults,
+  CellSibling,
+  HistoryItem,
+  Read,
+  WatchOptions,
+} from './access-interface.ts'
+import { checkKey } from './write-settings.ts'
+import type { SpaceSchemas, SchemaValue } from './space-schema-types.ts'
 
-abstract class AnyHandle<Kind extends HandleAnswers, T, Other = unknown> {
+abstract class AnyHandle<Kind extends HandleResults, T, Other = unknown> {
   readonly key: string
   protected readonly access: Access<Kind>
   protected abstract readonly type: TypeName
@@ -26,12 +36,12 @@ abstract class AnyHandle<Kind extends HandleAnswers, T, Other = unknown> {
     this.key = key
   }
 
-  get(...options: Kind['readOptions']): HandleAnswer<Kind, 'read', Read<T, Other>> {
-    return this.access.read(this.key, this.type, ...options) as HandleAnswer<Kind, 'read', Read<T, Other>>
+  get(...options: Kind['readOptions']): HandleResult<Kind, 'read', Read<T, Other>> {
+    return this.access.read(this.key, this.type, ...options) as HandleResult<Kind, 'read', Read<T, Other>>
   }
 
   /** Every live sibling of every cell, as written. */
-  siblings(...options: Kind['readOptions']): HandleAnswer<Kind, 'read', CellSibling[]> {
+  siblings(...options: Kind['readOptions']): HandleResult<Kind, 'read', CellSibling[]> {
     return this.access.siblings(this.key, this.type, ...options)
   }
 
@@ -45,19 +55,19 @@ abstract class AnyHandle<Kind extends HandleAnswers, T, Other = unknown> {
   }
 
   /** Deletes the entry, with the values of all types under its key. */
-  delete(): HandleAnswer<Kind, 'receipt'> {
+  delete(): HandleResult<Kind, 'receipt'> {
     return this.access.remove(this.key)
   }
 
-  protected run<Result = undefined>(operation: string, args: Arguments): HandleAnswer<Kind, 'receipt', Result> {
-    return this.access.run(this.key, this.type, operation, args) as HandleAnswer<Kind, 'receipt', Result>
+  protected run<Result = undefined>(operation: string, args: Arguments): HandleResult<Kind, 'receipt', Result> {
+    return this.access.run(this.key, this.type, operation, args) as HandleResult<Kind, 'receipt', Result>
   }
 }
 
-export class AnyRegister<Kind extends HandleAnswers, T> extends AnyHandle<Kind, T | undefined, T> {
+export class AnyRegister<Kind extends HandleResults, T> extends AnyHandle<Kind, T | undefined, T> {
   protected readonly type = 'register'
 
-  set(value: T): HandleAnswer<Kind, 'receipt'> {
+  set(value: T): HandleResult<Kind, 'receipt'> {
     return this.run('set', { value })
   }
 }
@@ -69,124 +79,130 @@ type Fields<T> = T extends readonly unknown[] | Uint8Array
     ? { readonly [Name in keyof T]?: Fields<T[Name]> | undefined }
     : T
 
-/** A record without fields does not exist: its value is undefined. */
-export class AnyRecord<Kind extends HandleAnswers, T> extends AnyHandle<Kind, T | undefined> {
+/** The handle of a record. A record that has no fields does not exist, and reads as undefined. */
+export class AnyRecord<Kind extends HandleResults, T> extends AnyHandle<Kind, T | undefined> {
   protected readonly type = 'record'
 
   /** Writes the given fields and leaves the others unchanged. */
-  set(fields: Fields<T>): HandleAnswer<Kind, 'receipt'> {
+  set(fields: Fields<T>): HandleResult<Kind, 'receipt'> {
     return this.run('set', { fields })
   }
 
   /** Writes the given fields and removes all others. Concurrent writes to other fields are kept. */
-  replace(fields: T): HandleAnswer<Kind, 'receipt'> {
+  replace(fields: T): HandleResult<Kind, 'receipt'> {
     return this.run('replace', { fields })
   }
 
   /** Removes fields. Each is given by its name, or by the path of names to a nested field. */
-  unset(...paths: readonly (string | readonly string[])[]): HandleAnswer<Kind, 'receipt'> {
+  unset(...paths: readonly (string | readonly string[])[]): HandleResult<Kind, 'receipt'> {
     return this.run('unset', { paths })
   }
 }
 
-export class AnyCounter<Kind extends HandleAnswers> extends AnyHandle<Kind, number> {
+export class AnyCounter<Kind extends HandleResults> extends AnyHandle<Kind, number> {
   protected readonly type = 'counter'
 
-  incr(by: number = 1): HandleAnswer<Kind, 'receipt'> {
+  incr(by: number = 1): HandleResult<Kind, 'receipt'> {
     return this.run('incr', { by })
   }
 }
 
-export class AnySet<Kind extends HandleAnswers, T> extends AnyHandle<Kind, readonly T[]> {
+export class AnySet<Kind extends HandleResults, T> extends AnyHandle<Kind, readonly T[]> {
   protected readonly type = 'set'
 
-  add(...values: readonly T[]): HandleAnswer<Kind, 'receipt'> {
+  add(...values: readonly T[]): HandleResult<Kind, 'receipt'> {
     return this.run('add', { values })
   }
 
-  /** A concurrent add of the same element wins. */
-  remove(...values: readonly T[]): HandleAnswer<Kind, 'receipt'> {
+  /** Removes elements. A concurrent add of the same element wins over the removal. */
+  remove(...values: readonly T[]): HandleResult<Kind, 'receipt'> {
     return this.run('remove', { values })
   }
 
   /** Removes elements. The removal wins over concurrent adds. */
-  removeForGood(...values: readonly T[]): HandleAnswer<Kind, 'receipt'> {
+  removePermanently(...values: readonly T[]): HandleResult<Kind, 'receipt'> {
     return this.run('remove', { values, wins: 'remove' })
   }
 }
 
-export class AnyFlag<Kind extends HandleAnswers> extends AnyHandle<Kind, boolean> {
+export class AnyFlag<Kind extends HandleResults> extends AnyHandle<Kind, boolean> {
   protected readonly type = 'flag'
 
-  enable(): HandleAnswer<Kind, 'receipt'> {
+  enable(): HandleResult<Kind, 'receipt'> {
     return this.run('enable', {})
   }
 
-  /** A concurrent enable wins, unless `wins` says otherwise. */
-  disable(options: { readonly wins?: 'disable' } = {}): HandleAnswer<Kind, 'receipt'> {
+  /** Disables the flag. A concurrent enable wins, unless `wins` is `'disable'`. */
+  disable(options: { readonly wins?: 'disable' } = {}): HandleResult<Kind, 'receipt'> {
     return this.run('disable', checkOptions({ ...options }, ['wins']))
   }
 }
 
-export class AnyLog<Kind extends HandleAnswers, T> extends AnyHandle<Kind, readonly T[]> {
+export class AnyLog<Kind extends HandleResults, T> extends AnyHandle<Kind, readonly T[]> {
   protected readonly type = 'log'
 
-  append(...values: readonly T[]): HandleAnswer<Kind, 'receipt'> {
+  append(...values: readonly T[]): HandleResult<Kind, 'receipt'> {
     return this.run('append', { values })
   }
 
   /** Appends and keeps only the newest `keep` items. */
-  appendKeeping(keep: number, ...values: readonly T[]): HandleAnswer<Kind, 'receipt'> {
+  appendKeeping(keep: number, ...values: readonly T[]): HandleResult<Kind, 'receipt'> {
     return this.run('append', { values, keep })
   }
 
-  /** The last `count` items in their order. The rest of a long log is not read. */
-  newest(count: number, ...options: Kind['readOptions']): HandleAnswer<Kind, 'read', readonly T[]> {
-    return this.access.newest(this.key, count, ...options) as HandleAnswer<Kind, 'read', readonly T[]>
+  /** Reads the last `count` items, oldest first, without reading the rest of the log. */
+  newest(count: number, ...options: Kind['readOptions']): HandleResult<Kind, 'read', readonly T[]> {
+    return this.access.newest(this.key, count, ...options) as HandleResult<Kind, 'read', readonly T[]>
   }
 }
 
-export class AnyList<Kind extends HandleAnswers, T> extends AnyHandle<Kind, readonly T[]> {
+export class AnyList<Kind extends HandleResults, T> extends AnyHandle<Kind, readonly T[]> {
   protected readonly type = 'list'
 
-  insert(at: number, ...values: readonly T[]): HandleAnswer<Kind, 'receipt'> {
+  insert(at: number, ...values: readonly T[]): HandleResult<Kind, 'receipt'> {
     return this.run('insert', { at, values })
   }
 
-  remove(at: number, count: number = 1): HandleAnswer<Kind, 'receipt'> {
+  remove(at: number, count: number = 1): HandleResult<Kind, 'receipt'> {
     return this.run('remove', { at, count })
   }
 
   /** `to` is the index of the item after the move. */
-  move(from: number, to: number): HandleAnswer<Kind, 'receipt'> {
+  move(from: number, to: number): HandleResult<Kind, 'receipt'> {
     return this.run('move', { from, to })
   }
 }
 
-export class AnyClaim<Kind extends HandleAnswers> extends AnyHandle<Kind, ClaimState> {
+export class AnyClaim<Kind extends HandleResults> extends AnyHandle<Kind, ClaimState> {
   protected readonly type = 'claim'
 
   /** Fails with `claim_held` while another agent holds the claim. */
-  acquire(ttlMs: number): HandleAnswer<Kind, 'receipt', Held> {
+  acquire(ttlMs: number): HandleResult<Kind, 'receipt', Held> {
     return this.run('acquire', { ttlMs })
   }
 
   /** Extends the claim. Fails with `stale_fence` if it was lost. */
-  renew(fence: number, ttlMs: number): HandleAnswer<Kind, 'receipt', Held> {
+  renew(fence: number, ttlMs: number): HandleResult<Kind, 'receipt', Held> {
     return this.run('renew', { fence, ttlMs })
   }
 
-  release(fence: number): HandleAnswer<Kind, 'receipt'> {
+  release(fence: number): HandleResult<Kind, 'receipt'> {
     return this.run('release', { fence })
   }
 
-  /** In a transaction: fails with `stale_fence`, and writes nothing, unless this agent holds the claim under that fence. */
-  check(fence: number): HandleAnswer<Kind, 'receipt'> {
+  /**
+   * Guards a transaction. Unless this agent holds the claim with the fencing token `fence`, the transaction fails with
+   * `stale_fence` and writes nothing.
+   */
+  check(fence: number): HandleResult<Kind, 'receipt'> {
     return this.run('check', { fence })
   }
 
-  /** Removes the entry together with its fence, which `delete` keeps. Fails with `claim_held` while the claim is held. */
-  forget(): HandleAnswer<Kind, 'receipt'> {
+  /**
+   * Removes the entry, including its fencing token, which `delete` would keep. Fails with `claim_held` while the claim
+   * is held.
+   */
+  forget(): HandleResult<Kind, 'receipt'> {
     return this.run('forget', {})
   }
 
@@ -200,7 +216,7 @@ export class AnyClaim<Kind extends HandleAnswers> extends AnyHandle<Kind, ClaimS
     access.checkWaiting('hold')
     const claim = {
       key,
-      nowMs: () => access.steadyMs(),
+      nowMs: () => access.monotonicMs(),
       acquire: async (ttlMs: number) => durableResult<Held>(this.acquire(ttlMs)),
       renew: async (fence: number, ttlMs: number, signal: AbortSignal) =>
         durableResult<Held>(new AnyClaim(access.until(signal), key).renew(fence, ttlMs)),
@@ -213,7 +229,7 @@ export class AnyClaim<Kind extends HandleAnswers> extends AnyHandle<Kind, ClaimS
 }
 
 /** Resolves with the result of a write once the write is durable. */
-async function durableResult<Result>(receipt: HandleAnswers['receipt']): Promise<Result> {
+async function durableResult<Result>(receipt: HandleResults['receipt']): Promise<Result> {
   await receipt.durable
   return (await receipt.result) as Result
 }
@@ -223,7 +239,7 @@ interface Reservation {
 }
 
 interface WaitForRights {
-  /** How long to wait for rights from other nodes, provided that the fleet as a whole has enough. */
+  /** How long to wait for escrow rights from other nodes, provided that the fleet as a whole has enough. */
   readonly waitMs: number
 }
 
@@ -235,30 +251,30 @@ interface ReserveOptions {
   readonly ttlMs?: number
 }
 
-export class AnyBudget<Kind extends HandleAnswers> extends AnyHandle<Kind, BudgetState> {
+export class AnyBudget<Kind extends HandleResults> extends AnyHandle<Kind, BudgetState> {
   protected readonly type = 'budget'
 
-  grant(amount: number): HandleAnswer<Kind, 'receipt'> {
+  grant(amount: number): HandleResult<Kind, 'receipt'> {
     return this.run('grant', { amount })
   }
 
   /**
-   * Fails with `budget_exceeded` if the node has too few rights. With `waitMs` it waits for them, and resolves once the spending
-   * is durable.
+   * Spends from the budget. Fails with `budget_exceeded` if the node has too few escrow rights. With `waitMs`, waits
+   * for rights from other nodes, and resolves once the spending is durable.
    */
   spend(amount: number, options: WaitForRights): Promise<undefined>
-  spend(amount: number): HandleAnswer<Kind, 'receipt'>
+  spend(amount: number): HandleResult<Kind, 'receipt'>
   spend(amount: number, options: Partial<WaitForRights> = {}): unknown {
     const { waitMs } = checkOptions<Partial<WaitForRights>>(options, ['waitMs'])
     return waitMs === undefined ? this.run('spend', { amount }) : this.#runWithRights('spend', { amount }, waitMs)
   }
 
   /**
-   * Reserves rights for a cost that is not known yet. With `waitMs` it waits for them, and resolves once the
-   * reservation is durable.
+   * Reserves escrow rights for a cost that is not known yet. With `waitMs`, waits for rights from other nodes, and
+   * resolves once the reservation is durable.
    */
   reserve(amount: number, options: ReserveOptions & WaitForRights): Promise<Reservation>
-  reserve(amount: number, options?: ReserveOptions): HandleAnswer<Kind, 'receipt', Reservation>
+  reserve(amount: number, options?: ReserveOptions): HandleResult<Kind, 'receipt', Reservation>
   reserve(amount: number, options: ReserveOptions & Partial<WaitForRights> = {}): unknown {
     const { waitMs, ttlMs } = checkOptions(options, ['waitMs', 'ttlMs'])
     const args = { amount, ...(ttlMs !== undefined && { ttlMs }) }
@@ -270,13 +286,16 @@ export class AnyBudget<Kind extends HandleAnswers> extends AnyHandle<Kind, Budge
     return withRights(async () => durableResult<Result>(this.run(operation, args)), waitMs)
   }
 
-  /** Spends from a reservation and frees the rest of it. An amount beyond the reservation is taken from free rights. */
-  settle(id: string, amount: number): HandleAnswer<Kind, 'receipt'> {
+  /**
+   * Spends `amount` from a reservation and releases the remainder. If `amount` exceeds the reservation, the excess is
+   * taken from the node's unreserved escrow rights.
+   */
+  settle(id: string, amount: number): HandleResult<Kind, 'receipt'> {
     return this.run('settle', { id, amount })
   }
 
   /** Cancels a reservation without spending. */
-  refund(id: string): HandleAnswer<Kind, 'receipt'> {
+  refund(id: string): HandleResult<Kind, 'receipt'> {
     return this.run('refund', { id })
   }
 
@@ -289,136 +308,142 @@ export class AnyBudget<Kind extends HandleAnswers> extends AnyHandle<Kind, Budge
     readonly amount: number
     readonly every: string
     readonly timeZone?: string
-  }): HandleAnswer<Kind, 'receipt'> {
+  }): HandleResult<Kind, 'receipt'> {
     const { amount, every, timeZone = 'UTC' } = checkOptions(options, ['amount', 'every', 'timeZone'])
     return this.run('refill', { amount, every, timeZone })
   }
 
-  /** Returns a spent amount to the budget, because what it paid for was undone. This node can spend it again. */
-  reimburse(amount: number): HandleAnswer<Kind, 'receipt'> {
+  /**
+   * Returns a spent amount to the budget, for example after a purchase was undone. The local node can spend the amount
+   * again.
+   */
+  reimburse(amount: number): HandleResult<Kind, 'receipt'> {
     return this.run('reimburse', { amount })
   }
 
-  /** Removes rights from the node. */
-  revoke(amount: number): HandleAnswer<Kind, 'receipt'> {
+  /** Reduces the budget by `amount`, which is taken from the local node's escrow rights. */
+  revoke(amount: number): HandleResult<Kind, 'receipt'> {
     return this.run('revoke', { amount })
   }
 
-  /** Gives rights to another node. `to` is the `origin` in that node's status. */
-  transfer(to: string, amount: number): HandleAnswer<Kind, 'receipt'> {
+  /** Gives escrow rights to another node. `to` is the `origin` field of that node's status. */
+  transfer(to: string, amount: number): HandleResult<Kind, 'receipt'> {
     return this.run('transfer', { to, amount })
   }
 }
 
-export class AnyText<Kind extends HandleAnswers> extends AnyHandle<Kind, string> {
+export class AnyText<Kind extends HandleResults> extends AnyHandle<Kind, string> {
   protected readonly type = 'text'
 
-  insert(at: number, text: string): HandleAnswer<Kind, 'receipt'> {
+  insert(at: number, text: string): HandleResult<Kind, 'receipt'> {
     return this.run('insert', { at, text })
   }
 
-  override delete(): HandleAnswer<Kind, 'receipt'>
-  override delete(at: number, count: number): HandleAnswer<Kind, 'receipt'>
-  override delete(...range: readonly [at?: number, count?: number]): HandleAnswer<Kind, 'receipt'> {
+  override delete(): HandleResult<Kind, 'receipt'>
+  override delete(at: number, count: number): HandleResult<Kind, 'receipt'>
+  override delete(...range: readonly [at?: number, count?: number]): HandleResult<Kind, 'receipt'> {
     // An index that is undefined by mistake must not delete the whole document.
     return range.length === 0 ? super.delete() : this.run('delete', { at: range[0], count: range[1] })
   }
 
   /**
-   * Replaces a passage that occurs exactly once, including in a text that an editor keeps under another root name. An
-   * empty `find` matches the end.
+   * Replaces the passage `find`, which must occur exactly once. This also works in a text that an editor keeps under
+   * another Yjs root name. An empty `find` matches the end of the text.
    */
-  replace(find: string, text: string): HandleAnswer<Kind, 'receipt'> {
+  replace(find: string, text: string): HandleResult<Kind, 'receipt'> {
     return this.run('replace', { find, text })
   }
 
   /** Applies an update from a Yjs client, in format V1. */
-  update(update: Uint8Array): HandleAnswer<Kind, 'receipt'> {
+  update(update: Uint8Array): HandleResult<Kind, 'receipt'> {
     return this.run('update', { update: this.access.bytes(update) })
   }
 }
 
-export class AnyDoc<Kind extends HandleAnswers, T> extends AnyHandle<Kind, T> {
+export class AnyDoc<Kind extends HandleResults, T> extends AnyHandle<Kind, T> {
   protected readonly type = 'doc'
 
-  set(path: readonly (string | number)[], value: Value): HandleAnswer<Kind, 'receipt'> {
+  set(path: readonly (string | number)[], value: Value): HandleResult<Kind, 'receipt'> {
     return this.run('set', { path, value })
   }
 
-  unset(path: readonly (string | number)[]): HandleAnswer<Kind, 'receipt'> {
+  unset(path: readonly (string | number)[]): HandleResult<Kind, 'receipt'> {
     return this.run('unset', { path })
   }
 
   /** Applies a change from an Automerge client. */
-  change(change: Uint8Array): HandleAnswer<Kind, 'receipt'> {
+  change(change: Uint8Array): HandleResult<Kind, 'receipt'> {
     return this.run('change', { change: this.access.bytes(change) })
   }
 }
 
 export type AnyFields = { readonly [name: string]: Value }
 
-/** Makes it a compile error for a type to have no method. */
+/** `Handles` implements this type, so that a CRDT type without a handle method is a compile error. */
 type Methods = Readonly<Record<TypeName, (key: string) => unknown>>
 
-/** The part that spaces and transactions have in common, in this process and in a client: a method for each type. */
-export class Handles<Schemas extends SpaceSchemas, Kind extends HandleAnswers> implements Methods {
+/**
+ * The base class of spaces and transactions, both embedded and in clients. It has one method per CRDT type, which
+ * returns a handle.
+ */
+export class Handles<Schemas extends SpaceSchemas, Kind extends HandleResults> implements Methods {
   protected readonly access: Access<Kind>
 
   constructor(access: Access<Kind>) {
     this.access = access
   }
 
-  register<T = SchemaValue<Schemas, 'register', Value>>(key: string): HandleAnswer<Kind, 'register', T> {
+  register<T = SchemaValue<Schemas, 'register', Value>>(key: string): HandleResult<Kind, 'register', T> {
     return new AnyRegister<Kind, T>(this.access, checkKey(key))
   }
 
-  record<T = SchemaValue<Schemas, 'record', AnyFields>>(key: string): HandleAnswer<Kind, 'record', T> {
+  record<T = SchemaValue<Schemas, 'record', AnyFields>>(key: string): HandleResult<Kind, 'record', T> {
     return new AnyRecord<Kind, T>(this.access, checkKey(key))
   }
 
-  counter(key: string): HandleAnswer<Kind, 'counter'> {
+  counter(key: string): HandleResult<Kind, 'counter'> {
     return new AnyCounter(this.access, checkKey(key))
   }
 
-  set<T = SchemaValue<Schemas, 'set', Value>>(key: string): HandleAnswer<Kind, 'set', T> {
+  set<T = SchemaValue<Schemas, 'set', Value>>(key: string): HandleResult<Kind, 'set', T> {
     return new AnySet<Kind, T>(this.access, checkKey(key))
   }
 
-  flag(key: string): HandleAnswer<Kind, 'flag'> {
+  flag(key: string): HandleResult<Kind, 'flag'> {
     return new AnyFlag(this.access, checkKey(key))
   }
 
-  log<T = SchemaValue<Schemas, 'log', Value>>(key: string): HandleAnswer<Kind, 'log', T> {
+  log<T = SchemaValue<Schemas, 'log', Value>>(key: string): HandleResult<Kind, 'log', T> {
     return new AnyLog<Kind, T>(this.access, checkKey(key))
   }
 
-  list<T = SchemaValue<Schemas, 'list', Value>>(key: string): HandleAnswer<Kind, 'list', T> {
+  list<T = SchemaValue<Schemas, 'list', Value>>(key: string): HandleResult<Kind, 'list', T> {
     return new AnyList<Kind, T>(this.access, checkKey(key))
   }
 
-  claim(key: string): HandleAnswer<Kind, 'claim'> {
+  claim(key: string): HandleResult<Kind, 'claim'> {
     return new AnyClaim(this.access, checkKey(key))
   }
 
-  budget(key: string): HandleAnswer<Kind, 'budget'> {
+  budget(key: string): HandleResult<Kind, 'budget'> {
     return new AnyBudget(this.access, checkKey(key))
   }
 
-  text(key: string): HandleAnswer<Kind, 'text'> {
+  text(key: string): HandleResult<Kind, 'text'> {
     return new AnyText(this.access, checkKey(key))
   }
 
-  doc<T = Value>(key: string): HandleAnswer<Kind, 'doc', T> {
+  doc<T = Value>(key: string): HandleResult<Kind, 'doc', T> {
     return new AnyDoc<Kind, T>(this.access, checkKey(key))
   }
 
   /** Deletes an entry, with the values of all types under its key. */
-  delete(key: string): HandleAnswer<Kind, 'receipt'> {
+  delete(key: string): HandleResult<Kind, 'receipt'> {
     return this.access.remove(checkKey(key))
   }
 
   /** Runs an operation given by name, with named arguments. HTTP and the command line write this way. */
-  run(key: string, type: string, operation: string, args: Arguments): HandleAnswer<Kind, 'receipt', unknown> {
+  run(key: string, type: string, operation: string, args: Arguments): HandleResult<Kind, 'receipt', unknown> {
     return this.access.run(checkKey(key), type, operation, args)
   }
 }

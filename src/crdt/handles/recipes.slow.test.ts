@@ -1,27 +1,27 @@
 /** Claims, filters, and export and import of lines, each with an embedded node and with a client. */
 import { describe, expect, onTestFinished, test, vi } from 'vitest'
-import { connect } from '../../../packages/client/node.ts'
+import { connect } from '../../../packages/client/connect-from-node.ts'
 import type { SkeinClient } from '../../../packages/client/client.ts'
 import { errorCode } from '../../../test/support/client/client.test-kit.ts'
-import { served, type Served } from '../../../test/support/service/http/server.test-kit.ts'
+import { serveNode, type ServedNode } from '../../../test/support/service/http/server.test-kit.ts'
 import type { SkeinNode } from '../../node/node.ts'
-import { openNode } from '../../node/open/open.ts'
-import { exportLines, importLines } from './lines.ts'
-import { monotonicClock } from '../../base/waiting/steady-clock.ts'
+import { exportLines, importLines } from './jsonl-export-import.ts'
+import { monotonicClock } from '../../base/async/monotonic-clock.ts'
+import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 
 interface Both extends AsyncDisposable {
-  readonly it: Served
+  readonly it: ServedNode
   /** The space as its caller sees it: of a node or of a client. */
   readonly api: SkeinNode | SkeinClient
 }
 
 const open = {
   async 'in the process'(): Promise<Both> {
-    const it = await served(await openNode({ memory: true, agent: 'agent-7' }))
+    const it = await serveNode(await openNodeWithPlugins({ memory: true, agent: 'agent-7' }))
     return { it, api: it.node, [Symbol.asyncDispose]: () => it[Symbol.asyncDispose]() }
   },
   async 'over a client'(): Promise<Both> {
-    const it = await served(await openNode({ memory: true }))
+    const it = await serveNode(await openNodeWithPlugins({ memory: true }))
     const api = await connect({ node: it.server.url, agent: 'agent-7' })
     return {
       it,
@@ -81,7 +81,7 @@ describe.each(Object.entries(open))('%s', (_, begin) => {
     expect(both.it.node.space('s').claim('c').get().value.holder).toBe(null)
   })
 
-  test('an unknown option is refused before anything begins', async () => {
+  test('an unknown option is rejected before anything begins', async () => {
     await using both = await begin()
     const space = both.api.space('s')
     const typo: object = { ttl: 1000, signal: AbortSignal.abort() }
@@ -144,7 +144,7 @@ describe.each(Object.entries(open))('%s', (_, begin) => {
     expect(space.record('t').get().value).toEqual({ done: 1 })
   })
 
-  test('a claim is lost if the process stood still for longer than the claim lasts', async () => {
+  test('a claim is lost if the process was paused for longer than the claim lasts', async () => {
     await using both = await begin()
     const claim = both.api.space('s').claim('c')
     const stopped = claim.hold(() => void Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 250), {
@@ -159,9 +159,9 @@ describe.each(Object.entries(open))('%s', (_, begin) => {
       .space('s')
       .claim('c')
       .hold(async (signal) => {
-        const told = aborted(signal)
+        const whenAborted = aborted(signal)
         await both.api.close()
-        await told
+        await whenAborted
       })
     expect(await errorCode(held)).toBe('stale_fence')
   })
@@ -252,7 +252,7 @@ describe.each(Object.entries(open))('%s', (_, begin) => {
 })
 
 test('lines are grouped by size, and long entries are split', async () => {
-  await using it = await served(await openNode({ memory: true }))
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   await using client = await connect({ node: it.server.url })
   const fields = Object.fromEntries(Array.from({ length: 21 }, (_, i) => [`field-${i}`, i]))
   const numbers = Array.from({ length: 10_500 }, (_, i) => i)
@@ -276,7 +276,7 @@ test('lines are grouped by size, and long entries are split', async () => {
 })
 
 test('a second line of an entry sees the first, and a long entry is skipped as a whole', async () => {
-  await using node = await openNode({ memory: true })
+  await using node = await openNodeWithPlugins({ memory: true })
   const space = node.space('s')
   const line = (key: string, value: unknown): string => JSON.stringify({ space: 's', key, type: 'log', value })
   const long = Array.from({ length: 10_000 }, (_, i) => i)
@@ -290,17 +290,17 @@ test('a second line of an entry sees the first, and a long entry is skipped as a
   expect(space.log('short').get().value).toEqual([2])
 })
 
-test('if two agents acquire a claim at the same moment, the one that loses it is told once their nodes connect', async () => {
+test('if two agents acquire a claim concurrently, the loser is notified once their nodes connect', async () => {
   const listen = 'ws://127.0.0.1:0'
-  await using a = await openNode({ memory: true, agent: 'a', listen })
-  await using b = await openNode({ memory: true, agent: 'b', listen })
+  await using a = await openNodeWithPlugins({ memory: true, agent: 'a', listen })
+  await using b = await openNodeWithPlugins({ memory: true, agent: 'b', listen })
   const stop = new AbortController()
   const held = [a, b].map(async (node) => {
     const claim = node.space('s').claim('c')
     return errorCode(claim.hold(aborted, { signal: stop.signal, ttlMs: 600_000 }))
   })
   const join = [a, b].flatMap((node) => node.status().addresses)
-  await using _ = await openNode({ memory: true, listen, join })
+  await using _ = await openNodeWithPlugins({ memory: true, listen, join })
   // Both have fence 1, and neither is renewed for minutes.
   expect(await Promise.race(held)).toBe('stale_fence')
   const { holder } = a.space('s').claim('c').get().value
@@ -309,8 +309,8 @@ test('if two agents acquire a claim at the same moment, the one that loses it is
   expect(await Promise.all(held)).toEqual(holder === 'a' ? [kept, 'stale_fence'] : ['stale_fence', kept])
 })
 
-test('a claim is lost if its node is away for longer than `ttlMs`', async () => {
-  const it = await served(await openNode({ memory: true }))
+test('a claim is lost if its node is unreachable for longer than `ttlMs`', async () => {
+  const it = await serveNode(await openNodeWithPlugins({ memory: true }))
   await using client = await connect({ node: it.server.url, agent: 'agent-7' })
   const held = client
     .space('s')
@@ -326,11 +326,11 @@ test('a claim is lost if its node is away for longer than `ttlMs`', async () => 
   await client.close({ timeoutMs: 0 })
 })
 
-test('a claim that was requested while the node was away is held for its full time', async () => {
-  const before = await served(await openNode({ memory: true }))
+test('a claim that was requested while the node was unreachable is held for its full time', async () => {
+  const before = await serveNode(await openNodeWithPlugins({ memory: true }))
   const { port } = before.server
   await before[Symbol.asyncDispose]()
-  await using client = await connect({ node: `http://127.0.0.1:${port}`, timeoutMs: 0, tell: () => undefined })
+  await using client = await connect({ node: `http://127.0.0.1:${port}`, timeoutMs: 0, onEvent: () => undefined })
   const ttlMs = 60_000
   const held = client
     .space('s')
@@ -345,31 +345,31 @@ test('a claim that was requested while the node was away is held for its full ti
   const clock = performance.now.bind(performance)
   const later = vi.spyOn(performance, 'now').mockImplementation(() => clock() + 1.5 * ttlMs)
   onTestFinished(() => later.mockRestore())
-  await using _it = await served(await openNode({ memory: true }), { port })
+  await using _it = await serveNode(await openNodeWithPlugins({ memory: true }), { port })
   expect(await held).toBe('held')
 })
 
-test('aborting while the node is away does not wait for it, and leaves no claim behind', async () => {
-  const before = await served(await openNode({ memory: true }))
+test('aborting while the node is unreachable does not wait for it, and leaves no claim behind', async () => {
+  const before = await serveNode(await openNodeWithPlugins({ memory: true }))
   const { port } = before.server
-  await using client = await connect({ node: before.server.url, agent: 'agent-7', tell: () => undefined })
+  await using client = await connect({ node: before.server.url, agent: 'agent-7', onEvent: () => undefined })
   await before[Symbol.asyncDispose]()
   const stop = new AbortController()
   const claim = client.space('s').claim('c')
   const held = claim.hold(() => expect.fail('it worked'), { signal: stop.signal })
   stop.abort('enough')
   await expect(held).rejects.toBe('enough')
-  await using it = await served(await openNode({ memory: true }), { port })
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }), { port })
   await client.flush()
   await expect.poll(() => it.node.space('s').claim('c').get().value).toMatchObject({ holder: null, fence: 1 })
 })
 
-test('a steady clock does not take a pause of its process for sleep', () => {
+test('the monotonic clock does not mistake a pause of its process for a host suspend', () => {
   let nowMs = 0
   let readings = 0
   const read = (): number => (readings-- === 0 ? (nowMs += 5_000) : nowMs)
-  const clocks = [vi.spyOn(performance, 'now'), vi.spyOn(Date, 'now')].map((one) => one.mockImplementation(read))
-  onTestFinished(() => clocks.forEach((one) => one.mockRestore()))
+  const clocks = [vi.spyOn(performance, 'now'), vi.spyOn(Date, 'now')].map((clock) => clock.mockImplementation(read))
+  onTestFinished(() => clocks.forEach((clock) => clock.mockRestore()))
   for (let pauseAt = 0; pauseAt < 12; pauseAt++) {
     readings = pauseAt
     const clock = monotonicClock(read)
@@ -378,7 +378,7 @@ test('a steady clock does not take a pause of its process for sleep', () => {
   }
 })
 
-test('a steady clock counts the time in which the host slept, and ignores the wall clock', () => {
+test('the monotonic clock counts the time in which the host was suspended, and ignores the wall clock', () => {
   using _monotonic = vi.spyOn(performance, 'now').mockReturnValue(performance.now())
   let outsideMs = 1_000
   const clock = monotonicClock(() => outsideMs)

@@ -5,8 +5,8 @@
  */
 import { assert } from '../../base/assert.ts'
 import { SkeinError } from '../../base/errors.ts'
-import { newest, type Sibling, type Siblings, type TypeId } from '../merge-cell.ts'
-import type { CrdtType, TypeOperation } from '../type.ts'
+import { newest, type Sibling, type Siblings, type TypeId } from '../cell-model-and-merge.ts'
+import type { CrdtType, TypeOperation } from '../crdt-type-interface.ts'
 import { budget } from './budget.ts'
 import { claim } from './claim.ts'
 import { counter } from './counter.ts'
@@ -39,16 +39,19 @@ export const types: readonly CrdtType[] = Object.values(table)
 
 const byId = new Map<TypeId, CrdtType>(types.map((type) => [type.id, type]))
 const byName = new Map<string, CrdtType>(types.map((type) => [type.name, type]))
-assert(byId.size === types.length && byName.size === types.length, 'types have numbers and names of their own')
+assert(byId.size === types.length && byName.size === types.length, 'type ids and names are unique')
 
-/** Undefined for types that a newer version wrote. Their cells are kept unchanged. */
+/**
+ * Returns the CRDT type with this numeric id, or undefined for a type that only a newer release of Skein knows. Cells
+ * of unknown types are kept unchanged.
+ */
 export function typeOf(id: TypeId): CrdtType | undefined {
   return byId.get(id)
 }
 
-/** Returns the sibling that represents a cell of this type. */
+/** Returns the sibling that wins in a cell: the one that the CRDT type's `winner` picks, or else the newest. */
 export function winningSibling(id: TypeId, siblings: Siblings): Sibling | undefined {
-  return typeOf(id)?.foremost?.(siblings) ?? newest(siblings)
+  return typeOf(id)?.winner?.(siblings) ?? newest(siblings)
 }
 
 export function typeNamed(name: string): CrdtType | undefined {
@@ -59,7 +62,7 @@ export function typeNamed(name: string): CrdtType | undefined {
 export function requireType(name: unknown): CrdtType {
   const type = typeof name === 'string' ? typeNamed(name) : undefined
   if (type !== undefined) return type
-  throw unknownTypeError(`there is no type ${String(name)}`, [...byName.keys()])
+  throw unknownTypeError(`unknown type ${String(name)}`, [...byName.keys()])
 }
 
 export function requireOperation({ name, operations }: CrdtType, operationName: string): TypeOperation {
@@ -69,13 +72,13 @@ export function requireOperation({ name, operations }: CrdtType, operationName: 
 }
 
 function unknownTypeError(problem: string, known: readonly string[]): SkeinError {
-  return new SkeinError('unknown_type', `${problem}; there are ${known.join(', ')}`, { known })
+  return new SkeinError('unknown_type', `${problem}; use one of ${known.join(', ')}`, { known })
 }
 
 /**
- * Reports whether any write concerns an account or a fence, so that its delta must be durable before it leaves the
- * node.
+ * Reports whether any write belongs to a type, such as a budget or claim, whose deltas must be durable before they are
+ * sent to peers.
  */
-export function leavesFromDisk(writes: readonly { readonly type: TypeId }[]): boolean {
-  return writes.some(({ type }) => typeOf(type)?.leavesFromDisk === true)
+export function sendsAfterDurable(writes: readonly { readonly type: TypeId }[]): boolean {
+  return writes.some(({ type }) => typeOf(type)?.sendsAfterDurable === true)
 }

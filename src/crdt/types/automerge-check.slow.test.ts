@@ -2,7 +2,7 @@ import * as A from '@automerge/automerge'
 import { createHash } from 'node:crypto'
 import { deflateRawSync, inflateRawSync } from 'node:zlib'
 import { describe, expect, test } from 'vitest'
-import { utf8 } from '../../base/bytes.ts'
+import { utf8 } from '../../base/encoding/bytes.ts'
 import { limits } from '../../base/limits.ts'
 import { prng, type Prng } from '../../base/prng.ts'
 import { checkChunks, maxObjectDepth, type ChangeChunk } from './automerge-check.ts'
@@ -51,9 +51,9 @@ function change(columns: readonly (readonly [spec: number, data: Bytes])[], { se
   ])
 }
 
-const why = (bytes: Uint8Array): string => {
+const rejectionOf = (bytes: Uint8Array): string => {
   const chunks = checkChunks(bytes)
-  return 'refused' in chunks ? chunks.refused : 'accepted'
+  return 'rejection' in chunks ? chunks.rejection : 'accepted'
 }
 
 /**
@@ -61,14 +61,14 @@ const why = (bytes: Uint8Array): string => {
  * busy.
  */
 function cost(enough: number, run: () => void): number {
-  let least = Infinity
-  for (let tries = 0; tries < 5 && least > enough; tries++) {
+  let min = Infinity
+  for (let tries = 0; tries < 5 && min > enough; tries++) {
     const before = process.cpuUsage()
     run()
     const { user, system } = process.cpuUsage(before)
-    least = Math.min(least, (user + system) / 1000)
+    min = Math.min(min, (user + system) / 1000)
   }
-  return least
+  return min
 }
 
 function spliced(bytes: Uint8Array, at: number, gone: number, added: Uint8Array = new Uint8Array()): Uint8Array {
@@ -96,7 +96,7 @@ function mutant(body: Uint8Array, chance: Prng, from: number): Uint8Array {
   return bytes
 }
 
-describe('the check', () => {
+describe('validation', () => {
   test('accepts changes of real editing, and reads the same facts from them as Automerge', () => {
     const chance = prng(1)
     let seen = 0
@@ -104,12 +104,12 @@ describe('the check', () => {
       const { changes, doc: all } = editing(chance, 1 + (run % 3), 60)
       for (const bytes of [...changes, ...A.getAllChanges(all), A.save(all), A.saveSince(all, [])]) {
         const chunks = checkChunks(bytes)
-        expect(chunks).not.toHaveProperty('refused')
-        for (const one of 'refused' in chunks ? [] : chunks) {
+        expect(chunks).not.toHaveProperty('rejection')
+        for (const parsed of 'rejection' in chunks ? [] : chunks) {
           seen++
-          if (one.kind === 'document') {
-            expect(one.heads.toSorted()).toEqual(A.getHeads(all).toSorted())
-            for (const { name, keyed, depth } of one.objects) {
+          if (parsed.kind === 'document') {
+            expect(parsed.heads.toSorted()).toEqual(A.getHeads(all).toSorted())
+            for (const { name, keyed, depth } of parsed.objects) {
               const info = A.getBackend(all).objInfo(name)
               expect(keyed).toBe(String(info.type) === 'map')
               // Deleted and losing objects have no path.
@@ -117,7 +117,7 @@ describe('the check', () => {
             }
             continue
           }
-          const { hash, deps, actor, seq, startOp, maxOp } = one
+          const { hash, deps, actor, seq, startOp, maxOp } = parsed
           const theirs = A.inspectChange(all, hash)
           expect({ hash, deps, actor, seq, startOp }).toEqual({
             hash: theirs?.hash,
@@ -142,11 +142,11 @@ describe('the check', () => {
     const chunks = checkChunks(packed) as readonly ChangeChunk[]
     expect(chunks[0]?.bytes).toEqual(plain)
     packed[4] = (packed[4] as number) ^ 1
-    expect(why(packed)).toBe('a wrong checksum')
+    expect(rejectionOf(packed)).toBe('checksum mismatch')
     const bomb = chunk(2, deflateRawSync(new Uint8Array(64 * 1024 * 1024)))
-    expect(why(bomb)).toBe('a compressed part that is damaged or too large')
-    expect(why(chunk(2, [...deflateRawSync(contents(plain)), 0]))).toBe(
-      'a compressed part that is damaged or too large',
+    expect(rejectionOf(bomb)).toBe('compressed data is corrupt or too large')
+    expect(rejectionOf(chunk(2, [...deflateRawSync(contents(plain)), 0]))).toBe(
+      'compressed data is corrupt or too large',
     )
   })
 
@@ -169,47 +169,51 @@ describe('the check', () => {
   }
 
   test.each<[string, Uint8Array, string]>([
-    ['nothing', new Uint8Array(), 'cut short'],
-    ['another magic', Uint8Array.of(1, 2, 3, 4, 5, 6, 7, 8, 9), 'no chunk of Automerge'],
-    ['a wrong checksum', withColumn().with(4, 0).with(5, 0), 'a wrong checksum'],
-    ['a chunk of kind 7', chunk(7, []), 'a chunk of an unknown kind'],
+    ['nothing', new Uint8Array(), 'truncated'],
+    ['another magic', Uint8Array.of(1, 2, 3, 4, 5, 6, 7, 8, 9), 'not an Automerge chunk'],
+    ['checksum mismatch', withColumn().with(4, 0).with(5, 0), 'checksum mismatch'],
+    ['a chunk of kind 7', chunk(7, []), 'unknown chunk type'],
     ['a good change', withColumn(), 'accepted'],
     ['two good changes', Uint8Array.of(...withColumn(), ...withColumn()), 'accepted'],
-    ['bytes after it', Uint8Array.of(...withColumn(), 0), 'cut short'],
-    ['sequence 0', change(set, { seq: 0 }), 'a sequence out of range'],
-    ['operation 0', change(set, { startOp: 0 }), 'a sequence out of range'],
-    ['operation 2^31', change(set, { startOp: 2 ** 31 }), 'an operation out of range'],
-    ['2^40 operations in eight bytes', withColumn([0x42, run(2 ** 40, 1)]), 'a column of too many rows'],
-    ['2^40 nulls', withColumn([0x15, [0, ...leb(2 ** 40)]]), 'a column of too many rows'],
-    ['2^40 falses', withColumn([0x34, leb(2 ** 40)]), 'a column of too many rows'],
-    ['no word of insertions', withColumn([0x34, []]), 'operations that say not if they insert'],
+    ['bytes after it', Uint8Array.of(...withColumn(), 0), 'truncated'],
+    ['sequence 0', change(set, { seq: 0 }), 'sequence number out of range'],
+    ['operation 0', change(set, { startOp: 0 }), 'sequence number out of range'],
+    ['operation 2^31', change(set, { startOp: 2 ** 31 }), 'operation counter out of range'],
+    ['2^40 operations in eight bytes', withColumn([0x42, run(2 ** 40, 1)]), 'column has too many rows'],
+    ['2^40 nulls', withColumn([0x15, [0, ...leb(2 ** 40)]]), 'column has too many rows'],
+    ['2^40 falses', withColumn([0x34, leb(2 ** 40)]), 'column has too many rows'],
+    ['no word of insertions', withColumn([0x34, []]), 'operations without an insert flag'],
     ['2^40 predecessors', withColumn([0x70, [0x7f, ...leb(2 ** 40)]]), 'too many predecessors'],
-    ['more keys than operations', withColumn([0x15, [2, 1, 0x6b]]), 'a column of too many rows'],
-    ['a run of nothing', withColumn([0x15, [0, 0]]), 'a column of too many rows'],
-    ['action 9', withColumn([0x42, [0x7f, 9]]), 'an operation of an unknown kind'],
-    ['a table', withColumn([0x42, [0x7f, 6]]), 'an operation of an unknown kind'],
-    ['an unknown column', withColumn([0x62, [0x7f, 1]]), 'an unknown column'],
-    ['a compressed column', withColumn([0x1d, [0x7f, 1]]), 'a compressed column in a change'],
+    ['more keys than operations', withColumn([0x15, [2, 1, 0x6b]]), 'column has too many rows'],
+    ['empty run', withColumn([0x15, [0, 0]]), 'column has too many rows'],
+    ['action 9', withColumn([0x42, [0x7f, 9]]), 'unknown operation type'],
+    ['a table', withColumn([0x42, [0x7f, 6]]), 'unknown operation type'],
+    ['unknown column', withColumn([0x62, [0x7f, 1]]), 'unknown column'],
+    ['a compressed column', withColumn([0x1d, [0x7f, 1]]), 'compressed column in a change'],
     ['columns out of order', change([...set].toReversed()), 'columns out of order'],
-    ['a key that is not UTF-8', withColumn([0x15, [0x7f, 1, 0xff]]), 'a string that is not UTF-8'],
+    ['a key that is not UTF-8', withColumn([0x15, [0x7f, 1, 0xff]]), 'invalid UTF-8'],
     [
       'a value longer than its column',
       withColumn([0x56, [0x7f, 0x36]], [0x57, utf8('ab') as never]),
-      'a length beyond the end',
+      'length exceeds the input',
     ],
-    ['a value that nobody names', withColumn([0x57, [1]]), 'values that nobody names'],
-    ['a float of two bytes', withColumn([0x56, [0x7f, 0x25]], [0x57, [1, 2]]), 'a value of the wrong length'],
-    ['a value of kind 12', withColumn([0x56, [0x7f, 0x0c]]), 'a value of an unknown kind'],
-    ['no key at all', withColumn([0x15, []]), 'half a name'],
-    ['half an object', withColumn([0x01, [0x7f, 0]]), 'half a name'],
-    ['an actor that is not listed', withColumn([0x01, [0x7f, 3]], [0x02, [0x7f, 1]]), 'an actor that is not listed'],
-    ['an object that is itself', withColumn([0x01, [0x7f, 0]], [0x02, [0x7f, 1]]), 'a name of no earlier operation'],
-    ['a predecessor that is missing', withColumn([0x70, [0x7f, 1]]), 'predecessors that are missing'],
-    ['an insertion under a key', withColumn([0x34, [0, 1]]), 'an insertion under a key'],
-    ['a deletion of nothing', withColumn([0x42, [0x7f, 3]]), 'a change of nothing'],
-    ['an object with a value', withColumn([0x42, [0x7f, 0]], [0x56, [0x7f, 1]]), 'a value where none belongs'],
+    ['a value that nobody names', withColumn([0x57, [1]]), 'unreferenced values'],
+    ['a float of two bytes', withColumn([0x56, [0x7f, 0x25]], [0x57, [1, 2]]), 'value has the wrong length'],
+    ['a value of kind 12', withColumn([0x56, [0x7f, 0x0c]]), 'unknown value type'],
+    ['no key at all', withColumn([0x15, []]), 'incomplete operation id'],
+    ['half an object', withColumn([0x01, [0x7f, 0]]), 'incomplete operation id'],
+    ['unlisted actor', withColumn([0x01, [0x7f, 3]], [0x02, [0x7f, 1]]), 'unlisted actor'],
+    [
+      'an object that is itself',
+      withColumn([0x01, [0x7f, 0]], [0x02, [0x7f, 1]]),
+      'id does not refer to an earlier operation',
+    ],
+    ['a predecessor that is missing', withColumn([0x70, [0x7f, 1]]), 'missing predecessors'],
+    ['insertion under a map key', withColumn([0x34, [0, 1]]), 'insertion under a map key'],
+    ['a deletion of nothing', withColumn([0x42, [0x7f, 3]]), 'operation has no target'],
+    ['an object with a value', withColumn([0x42, [0x7f, 0]], [0x56, [0x7f, 1]]), 'unexpected value'],
   ])('%s', (_, bytes, verdict) => {
-    expect(why(bytes)).toBe(verdict)
+    expect(rejectionOf(bytes)).toBe(verdict)
     expect(cost(1, () => checkChunks(bytes))).toBeLessThan(1)
   })
 
@@ -222,8 +226,8 @@ describe('the check', () => {
         [0x56, run(count, 0)],
         [0x70, run(count, 0)],
       ])
-    expect(why(rows(limits.documentItems))).toBe('accepted')
-    expect(why(rows(limits.documentItems + 1))).toBe('a column of too many rows')
+    expect(rejectionOf(rows(limits.documentItems))).toBe('accepted')
+    expect(rejectionOf(rows(limits.documentItems + 1))).toBe('column has too many rows')
     const nested = (depth: number): Uint8Array => {
       const ops = Array.from({ length: depth }, (_, at) => ({
         action: 'makeMap',
@@ -233,30 +237,30 @@ describe('the check', () => {
       }))
       return A.encodeChange({ actor: 'aa', seq: 1, startOp: 1, time: 0, deps: [], message: null, author: null, ops })
     }
-    expect(why(nested(maxObjectDepth))).toBe('accepted')
-    expect(why(nested(maxObjectDepth + 1))).toBe('objects nested too deep')
+    expect(rejectionOf(nested(maxObjectDepth))).toBe('accepted')
+    expect(rejectionOf(nested(maxObjectDepth + 1))).toBe('objects nested too deep')
     const deep = nested(20_000)
-    expect(cost(100, () => why(deep))).toBeLessThan(100)
+    expect(cost(100, () => rejectionOf(deep))).toBeLessThan(100)
     const [whole] = A.applyChanges(A.init(), [nested(maxObjectDepth + 1)])
-    expect(why(A.save(whole))).toBe('objects nested too deep')
+    expect(rejectionOf(A.save(whole))).toBe('objects nested too deep')
   })
 
-  test('refuses an actor with a long id, which would be repeated in each operation', () => {
+  test('rejects an actor with a long id, which would be repeated in each operation', () => {
     const changeOf = (actorBytes: number): Uint8Array => {
       const document = A.change(A.init<{ a?: number }>({ actor: 'ab'.repeat(actorBytes) }), (it) => {
         it.a = 1
       })
       return A.getLastLocalChange(document) as Uint8Array
     }
-    expect(why(changeOf(limits.documentActorBytes))).toBe('accepted')
-    expect(why(changeOf(limits.documentActorBytes + 1))).toBe('an actor of more than 64 bytes')
+    expect(rejectionOf(changeOf(limits.documentActorBytes))).toBe('accepted')
+    expect(rejectionOf(changeOf(limits.documentActorBytes + 1))).toBe('actor id exceeds 64 bytes')
   })
 })
 
-describe('beyond the check', () => {
+describe('changes that pass validation', () => {
   const byB = { actor: 'bb', seq: 1, startOp: 1, time: 0, deps: [], message: null, author: null }
 
-  test('refuses a change that Automerge would not return unchanged, because the saved document would not load', () => {
+  test('rejects a change that Automerge would not return unchanged, because the saved document would not load', () => {
     const keys: Bytes = [0x7e, 1, 0x6b, 1, 0x6c]
     const columns = (actions: Bytes): Uint8Array =>
       change([
@@ -267,14 +271,14 @@ describe('beyond the check', () => {
         [0x70, [2, 0]],
       ])
     const [right, wrong] = [columns([2, 1]), columns([0x7e, 1, 1])]
-    expect([why(right), why(wrong)]).toEqual(['accepted', 'accepted'])
+    expect([rejectionOf(right), rejectionOf(wrong)]).toEqual(['accepted', 'accepted'])
     const [accepted] = A.applyChanges(A.init(), [wrong])
     expect(() => A.load(A.save(accepted))).toThrow('mismatching heads')
     const a = new Replica(doc, 1)
-    expect(() => a.do('change', { change: wrong })).toThrow('cannot take the change as it is')
+    expect(() => a.do('change', { change: wrong })).toThrow('Automerge rejected the change')
     a.do('change', { change: right })
     expect(a.value).toEqual({ k: null, l: null })
-    // No part of a refused operation may stay in the transaction.
+    // No part of a rejected operation may stay in the transaction.
     const good = A.encodeChange({
       ...byB,
       ops: [{ action: 'set', obj: '_root', key: 'part', value: true, pred: [] }],
@@ -287,7 +291,7 @@ describe('beyond the check', () => {
   test('does not create a snapshot that would not load', () => {
     const [a, b] = [new Replica(doc, 1), new Replica(doc, 2)]
     a.do('set', { path: ['x'], value: 1 })
-    // The end of a mark without a beginning. Automerge accepts, returns and saves it, but refuses to load the saved
+    // The end of a mark without a beginning. Automerge accepts, returns and saves it, but does not load the saved
     // document.
     const odd = A.encodeChange({
       ...byB,
@@ -307,11 +311,11 @@ describe('beyond the check', () => {
   })
 })
 
-describe('20,000 mutants', () => {
+describe('20,000 mutated inputs', () => {
   /** Reads bytes that a peer has put into a cell, and checks that the document can be used afterwards. */
   function read(before: readonly Uint8Array[], bytes: Uint8Array): { value: unknown; shown: boolean } {
     const a = new Replica(doc, 1)
-    if (before.length > 0) a.raw(Uint8Array.from(before.flatMap((one) => [...one])), 'before')
+    if (before.length > 0) a.raw(Uint8Array.from(before.flatMap((change) => [...change])), 'before')
     const delta = a.raw(bytes, 'mutant')
     const { value } = a
     const shown = doc.read(a.cells).value
@@ -320,7 +324,7 @@ describe('20,000 mutants', () => {
     return { value, shown: shown !== undefined }
   }
 
-  test('of changes are refused or read in bounded time, and leave Automerge usable', () => {
+  test('of changes are rejected or read in bounded time, and leave Automerge usable', () => {
     const chance = prng(2)
     const runs = [0, 1, 2, 3].map((index) => editing(chance, 1 + (index % 3), 12 + 8 * index).changes)
     const mutants: (readonly [readonly Uint8Array[], Uint8Array])[] = []
@@ -331,7 +335,7 @@ describe('20,000 mutants', () => {
         const body = contents(changes[at] as Uint8Array)
         // Skip the hashes of the dependencies. With a wrong hash, the change would only wait.
         const bytes = chunk(1, mutant(body, chance, Math.min(body.length - 1, 1 + 32 * (body[0] as number))))
-        if (why(bytes) === 'accepted') mutants.push([changes.slice(0, at), bytes])
+        if (rejectionOf(bytes) === 'accepted') mutants.push([changes.slice(0, at), bytes])
       }
     })
     expect(milliseconds).toBeLessThan(10_000)
@@ -352,7 +356,7 @@ describe('20,000 mutants', () => {
     let slowest = 0
     for (let i = 0; i < 500; i++) {
       const bytes = chunk(0, mutant(chance.pick(bodies), chance, 0))
-      if (why(bytes) !== 'accepted') continue
+      if (rejectionOf(bytes) !== 'accepted') continue
       accepted++
       slowest = Math.max(
         slowest,

@@ -1,18 +1,22 @@
 /**
- * Validates untrusted Automerge chunks (binary format version 1) before Automerge reads them. Automerge's own decoder,
- * Rust compiled to WebAssembly, returns an error for most invalid input. However, two bytes can declare a run of 2^40
- * values, and inconsistent values make it panic partway through a document.
+ * Validates untrusted Automerge data (binary format version 1) before Automerge reads it. Automerge's own decoder
+ * rejects most invalid input, but not all: two bytes can declare a run of 2^40 values, and inconsistent values make the
+ * decoder panic partway through a document.
  *
- * The result depends only on the bytes. Validation is linear in the input and in its inflated size, which is bounded.
- * For a change chunk, the columns are cross-checked value by value: all have the same row count, every operation id
- * refers to a listed actor and an earlier operation, and every operation has the fields that its action requires.
- * Whether the referenced objects exist depends on the document, so doc-copy.ts checks that. For a document chunk (the
- * format of our snapshots), only the framing and row counts are checked; Automerge itself verifies the contained
- * changes against their hashes.
+ * The data consists of *chunks*, of two kinds:
+ * - A change chunk holds one change, with its operations stored column by column. All columns must have the same row
+ *   count, every operation id must refer to a listed actor and an earlier operation, and every operation must have the
+ *   fields that its action requires.
+ * - A document chunk holds a whole document, and is the format of Skein's snapshots. Only its framing and row counts
+ *   are checked, because Automerge itself verifies the contained changes against their hashes.
+ *
+ * The result depends only on the bytes. Whether the objects that a change refers to exist depends on the document, so
+ * automerge-document.ts checks that. Validation takes time linear in the size of the input after decompression, which
+ * is bounded.
  */
-import { concatBytes, toHex } from '../../base/bytes.ts'
+import { concatBytes, toHex } from '../../base/encoding/bytes.ts'
 import { limits } from '../../base/limits.ts'
-import type { Value } from '../../base/value.ts'
+import type { Value } from '../../base/encoding/value.ts'
 import {
   ChunkReader,
   claimedRows,
@@ -26,7 +30,7 @@ import {
   decodeStringColumn,
 } from './automerge-columns.ts'
 import type { Columns, InflateBudget, NumberColumn } from './automerge-columns.ts'
-import { rejectBytes, catchRejection, type RejectedBytes } from '../../base/bounded-reader.ts'
+import { rejectBytes, catchRejection, type RejectedBytes } from '../../base/encoding/bounded-reader.ts'
 import { sha256 } from './sha256.ts'
 
 /**
@@ -40,8 +44,11 @@ const maxDocumentRows = 2 * limits.documentItems
  */
 export const maxObjectDepth = 100
 export const tooDeep = 'objects nested too deep'
-export const tooMany = 'more operations than so few bytes may make'
-/** Automerge counts operations in 32 bits. One bit stays unused. */
+export const tooMany = 'too many operations for the size of the input'
+/**
+ * The highest accepted operation counter. Automerge stores counters in 32 bits, and this limit leaves one bit of
+ * headroom.
+ */
 const maxCounter = 2 ** 31 - 1
 
 /** Describes a map (`keyed`), list or text. `name` is the id of the operation that created it: `counter@actor`. */
@@ -71,7 +78,10 @@ export interface ChangeChunk {
   readonly startOp: number
   /** The counter of the last operation in the change, or startOp - 1 without any. */
   readonly maxOp: number
-  /** The objects that the change creates below the root, except those below a target. */
+  /**
+   * The new objects that the change creates in the document root, and the new objects nested in those. Objects that it
+   * creates inside existing objects are listed in `targets` instead.
+   */
   readonly made: readonly ObjectFacts[]
   readonly targets: readonly Target[]
   /** Approximate memory that the change occupies in a document. See `documentMemory`. */
@@ -100,7 +110,7 @@ export function documentMemory(changes: number, operations: number, objects: num
 
 const valueKind = { string: 6, bytes: 7, timestamp: 9 } as const
 
-/** Validates the raw value column. `kinds` gives the type and length of each value. */
+/** Validates the raw value column of an Automerge chunk. `kinds` gives the type and length of each value. */
 function checkValues(raw: ChunkReader, kinds: NumberColumn): void {
   for (const meta of kinds) {
     const kind = (meta ?? 0) % 16
@@ -110,18 +120,18 @@ function checkValues(raw: ChunkReader, kinds: NumberColumn): void {
       continue
     }
     const part = raw.take(length)
-    if (kind > valueKind.timestamp) rejectBytes('a value of an unknown kind')
+    if (kind > valueKind.timestamp) rejectBytes('unknown value type')
     if (kind === valueKind.bytes) continue
-    if (kind === 5 ? length !== 8 : kind <= 2 && length > 0) rejectBytes('a value of the wrong length')
+    if (kind === 5 ? length !== 8 : kind <= 2 && length > 0) rejectBytes('value has the wrong length')
     if (kind <= 2 || kind === 5) continue
     part.wide()
-    if (!part.done) rejectBytes('a value of the wrong length')
+    if (!part.done) rejectBytes('value has the wrong length')
   }
-  if (!raw.done) rejectBytes('values that nobody names')
+  if (!raw.done) rejectBytes('unreferenced values')
 }
 
 const changeColumns: ReadonlySet<number> = new Set(Object.values(spec))
-/** Each change of a document chunk has an actor. */
+/** The id of the column that holds the actor of each change in a document chunk. It has one row per change. */
 const changeActor = 0x01
 const knownColumns = new Set<number>([changeActor, 0x03, 0x13, 0x23, 0x35, 0x40, 0x43, spec.valueMeta, spec.value])
 /** Columns that hold an operation's id in a document chunk. In a change chunk, the id is implied by the row. */
@@ -137,7 +147,9 @@ const documentOperationColumns: ReadonlySet<number> = new Set([
 
 const action = { makeMap: 0, makeList: 2, delete: 3, makeText: 4, increment: 5, makeTable: 6, mark: 7 } as const
 
-/** Reports whether the object that an action creates is keyed. Returns undefined if the action creates no object. */
+/**
+ * Returns true if the action creates a map, false if it creates a list or text, and undefined if it creates no object.
+ */
 function keyedBy(actionCode: number | null | undefined): boolean | undefined {
   if (actionCode === action.makeMap) return true
   return actionCode === action.makeList || actionCode === action.makeText ? false : undefined
@@ -145,7 +157,7 @@ function keyedBy(actionCode: number | null | undefined): boolean | undefined {
 
 function checkAction(actionCode: number | null | undefined): number {
   if (typeof actionCode === 'number' && actionCode <= action.mark && actionCode !== action.makeTable) return actionCode
-  return rejectBytes('an operation of an unknown kind')
+  return rejectBytes('unknown operation type')
 }
 
 /** Decodes the operation columns of a change. Every column has one value per operation. */
@@ -154,15 +166,15 @@ function operationColumns(columns: Columns) {
   const read = (columnId: number, rows: number = actions.length): NumberColumn =>
     decodeColumn(columns.get(columnId) ?? noBytes, columnId, rows)
   const inserts = read(spec.insert)
-  if (inserts.length !== actions.length) rejectBytes('operations that say not if they insert')
+  if (inserts.length !== actions.length) rejectBytes('operations without an insert flag')
   const predCounts = read(spec.predCount)
   let preds = 0
   for (const count of predCounts) {
-    preds += count ?? rejectBytes('a number of predecessors that is null')
+    preds += count ?? rejectBytes('null predecessor count')
     if (preds > limits.documentItems) rejectBytes('too many predecessors')
   }
   const [predActors, predCounters] = [read(spec.predActor, preds), read(spec.predCounter, preds)]
-  if (predActors.length !== preds || predCounters.length !== preds) rejectBytes('predecessors that are missing')
+  if (predActors.length !== preds || predCounters.length !== preds) rejectBytes('missing predecessors')
   return {
     actions,
     inserts,
@@ -196,18 +208,18 @@ function checkOperations(
   decodeColumn(columns.get(spec.markName) ?? noBytes, spec.markName, actions.length)
 
   /**
-   * Validates a reference to an operation that precedes `own`, and returns its counter. Counters from `startOp` on
-   * belong to this change.
+   * Checks that an operation id (`counter`, `actor`) refers to an operation before the current one, whose counter is
+   * `own`. Returns `counter`. Counters from `startOp` on belong to this change.
    */
   const checkReference = (
     counter: number | null | undefined,
     actor: number | null | undefined,
     own: number,
   ): number => {
-    if (typeof counter !== 'number' || typeof actor !== 'number') return rejectBytes('half a name')
-    if (actor >= actors.length) rejectBytes('an actor that is not listed')
+    if (typeof counter !== 'number' || typeof actor !== 'number') return rejectBytes('incomplete operation id')
+    if (actor >= actors.length) rejectBytes('unlisted actor')
     if (counter < 1 || counter >= own || (counter >= startOp && actor !== 0))
-      rejectBytes('a name of no earlier operation')
+      rejectBytes('id does not refer to an earlier operation')
     return counter
   }
   const root: Container = { into: [], depth: 0 }
@@ -222,17 +234,17 @@ function checkOperations(
     const keyCounter = ops.keyCounters[row] ?? null
     const keyActor = ops.keyActors[row] ?? null
     if (keyed) {
-      if (keyCounter !== null || keyActor !== null) rejectBytes('two keys')
-      if (inserted) rejectBytes('an insertion under a key')
+      if (keyCounter !== null || keyActor !== null) rejectBytes('operation has two keys')
+      if (inserted) rejectBytes('insertion under a map key')
     } else if (keyCounter === 0 && keyActor === null) {
-      if (!inserted) rejectBytes('a write to the head of a list')
+      if (!inserted) rejectBytes('write to the head of a list')
     } else checkReference(keyCounter, keyActor, own)
 
     const objectActor = ops.objectActors[row] ?? null
     const objectCounter = ops.objectCounters[row] ?? null
     let place = root
     if (objectActor === null && objectCounter === null) {
-      if (!keyed) rejectBytes('a position in the root')
+      if (!keyed) rejectBytes('list position in the root')
     } else {
       const counter = checkReference(objectCounter, objectActor, own)
       let isKeyed = keyedBy(actions[counter - startOp])
@@ -244,20 +256,19 @@ function checkOperations(
         isKeyed = target.keyed
         place = target.place
       }
-      if (isKeyed !== keyed) rejectBytes('a key in a list, or a position in a map')
+      if (isKeyed !== keyed) rejectBytes('key in a list, or position in a map')
     }
 
     const predCount = ops.predCounts[row] ?? 0
     for (let left = predCount; left > 0; left--, pred++) checkReference(predCounters[pred], predActors[pred], own)
     const changesSomething = actionCode === action.delete || actionCode === action.increment
-    if (inserted && (predCount > 0 || changesSomething)) rejectBytes('an insertion over something')
-    if (actionCode === action.mark && !inserted) rejectBytes('a mark that is no insertion')
-    if (predCount === 0 && changesSomething) rejectBytes('a change of nothing')
+    if (inserted && (predCount > 0 || changesSomething)) rejectBytes('insertion has predecessors')
+    if (actionCode === action.mark && !inserted) rejectBytes('mark is not an insertion')
+    if (predCount === 0 && changesSomething) rejectBytes('operation has no target')
     const kind = (kinds[row] ?? 0) % 16
-    if (actionCode === action.increment && kind !== 3 && kind !== 4) rejectBytes('an increment by no number')
+    if (actionCode === action.increment && kind !== 3 && kind !== 4) rejectBytes('non-numeric increment')
     const createsKeyed = keyedBy(actionCode)
-    if ((actionCode === action.delete || createsKeyed !== undefined) && kind > 0)
-      rejectBytes('a value where none belongs')
+    if ((actionCode === action.delete || createsKeyed !== undefined) && kind > 0) rejectBytes('unexpected value')
     if (createsKeyed === undefined) continue
     const depth = place.depth + 1
     if (depth > maxObjectDepth) rejectBytes(tooDeep)
@@ -273,7 +284,7 @@ function checkOperations(
 }
 
 interface ChangeParts extends Pick<ChangeChunk, 'deps' | 'seq' | 'startOp'> {
-  /** The change's own actor comes first. */
+  /** The actors that the change refers to, starting with its own author. */
   readonly actors: readonly [string, ...string[]]
   readonly columns: Columns
 }
@@ -286,7 +297,7 @@ function parseChangeParts(contents: ChunkReader): ChangeParts {
   contents.wide() // time
   contents.string() // message
   const actors: ChangeParts['actors'] = [actor, ...Array.from({ length: contents.count() }, () => contents.actor())]
-  if (new Set(actors).size < actors.length) rejectBytes('an actor listed twice')
+  if (new Set(actors).size < actors.length) rejectBytes('duplicate actor')
   const specs = columnSpecs(contents, changeColumns, false)
   // Automerge reserves the bytes after the columns for later versions.
   return { deps, seq, startOp, actors, columns: columnData(contents, specs, { left: 0 }) }
@@ -299,13 +310,13 @@ function parseChangeChunk(
   allowance: Allowance | undefined,
 ): ChangeChunk {
   const { deps, seq, startOp, actors, columns } = parseChangeParts(contents)
-  if (seq < 1 || seq > maxCounter || startOp < 1) rejectBytes('a sequence out of range')
+  if (seq < 1 || seq > maxCounter || startOp < 1) rejectBytes('sequence number out of range')
   if (allowance !== undefined) {
     allowance.operations -= claimedRows(columns.get(spec.action) ?? noBytes)
     if (allowance.operations < 0) rejectBytes(tooMany)
   }
   const operations = checkOperations(columns, actors, startOp)
-  if (operations.maxOp > maxCounter) rejectBytes('an operation out of range')
+  if (operations.maxOp > maxCounter) rejectBytes('operation counter out of range')
   return { kind: 'change', bytes, hash, deps, actor: actors[0], seq, startOp, ...operations }
 }
 
@@ -316,7 +327,7 @@ interface Operation {
   readonly object: string
   /** The key, if the object is a map. */
   readonly key: string | undefined
-  /** In a list or text: the item that the operation changes, or inserts after. */
+  /** In a list or text: the id of the item that the operation changes, or after which it inserts. */
   readonly element: string | undefined
   readonly inserted: boolean
   readonly does: 'set' | 'map' | 'list' | 'text' | 'delete' | 'increment' | 'mark'
@@ -325,7 +336,7 @@ interface Operation {
   readonly over: readonly string[]
 }
 
-/** Action names, indexed by action code. Tables are rejected during validation. */
+/** Action names, indexed by action code. Code 6 (`makeTable`) never occurs, because validation rejects it. */
 const actionNames = ['map', 'set', 'list', 'delete', 'text', 'increment', 'set', 'mark'] as const
 
 export function operationsOf({ bytes }: ChangeChunk): readonly Operation[] {
@@ -407,8 +418,8 @@ function parseDocumentChunk(bytes: Uint8Array, contents: ChunkReader): DocumentC
 }
 
 /**
- * Decodes the columns of a document chunk. `members` lists the grouped columns; the group column before them gives the
- * number of their rows that belong to each row.
+ * Decodes the columns of a document chunk. `members` lists the columns that hold several values per row. Each such
+ * column follows a group column, which gives the number of values in each row.
  */
 function documentColumns(columns: Columns, members: readonly number[]): ReadonlyMap<number, NumberColumn> {
   const read = new Map<number, NumberColumn>()
@@ -417,7 +428,7 @@ function documentColumns(columns: Columns, members: readonly number[]): Readonly
     if (columnId === spec.value) {
       let length = 0
       for (const meta of read.get(spec.valueMeta) ?? []) length += Math.floor((meta ?? 0) / 16)
-      if (length !== part.end - part.at) rejectBytes('a value of the wrong length')
+      if (length !== part.end - part.at) rejectBytes('value has the wrong length')
       continue
     }
     const values = decodeColumn(part, columnId, members.includes(columnId) ? inGroup : maxDocumentRows)
@@ -425,7 +436,7 @@ function documentColumns(columns: Columns, members: readonly number[]): Readonly
     if ((columnId & 7) > 0) continue
     inGroup = 0
     for (const count of values) inGroup += count ?? 0
-    if (inGroup > maxDocumentRows) rejectBytes('a column of too many rows')
+    if (inGroup > maxDocumentRows) rejectBytes('column has too many rows')
   }
   return read
 }
@@ -436,7 +447,7 @@ const chunkType = { document: 0, change: 1, compressed: 2 } as const
 function parseChunk(reader: ChunkReader, allowance: Allowance | undefined): Chunk {
   const from = reader.at
   const start = magic.map(() => reader.byte())
-  if (start.some((byte, at) => byte !== magic[at])) rejectBytes('no chunk of Automerge')
+  if (start.some((byte, at) => byte !== magic[at])) rejectBytes('not an Automerge chunk')
   const checksum = reader.hex(4)
   const type = reader.byte()
   const contents = reader.take(reader.uint())
@@ -447,14 +458,14 @@ function parseChunk(reader: ChunkReader, allowance: Allowance | undefined): Chun
     : reader.bytes.subarray(from, reader.at)
   const digest = sha256(plain.subarray(8))
   const hash = toHex(digest)
-  if (!hash.startsWith(checksum)) rejectBytes('a wrong checksum')
+  if (!hash.startsWith(checksum)) rejectBytes('checksum mismatch')
   if (isCompressed) {
     plain.set(digest.subarray(0, 4), 4)
     const frame = new ChunkReader(plain, 9)
     return parseChangeChunk(plain, frame.take(frame.uint()), hash, allowance)
   }
   if (type === chunkType.change) return parseChangeChunk(plain, contents, hash, allowance)
-  return type === chunkType.document ? parseDocumentChunk(plain, contents) : rejectBytes('a chunk of an unknown kind')
+  return type === chunkType.document ? parseDocumentChunk(plain, contents) : rejectBytes('unknown chunk type')
 }
 
 /**

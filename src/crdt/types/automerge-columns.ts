@@ -3,11 +3,14 @@
  * and boolean encoded columns. Every function rejects input that Automerge would mishandle.
  */
 import { inflateRawSync } from 'node:zlib'
-import { toHex } from '../../base/bytes.ts'
+import { toHex } from '../../base/encoding/bytes.ts'
 import { limits } from '../../base/limits.ts'
-import { BoundedReader, rejectBytes } from '../../base/bounded-reader.ts'
+import { BoundedReader, rejectBytes } from '../../base/encoding/bounded-reader.ts'
 
-/** Maximum total inflated size of the compressed parts of one cell. Untuned: sixty times the largest value. */
+/**
+ * Maximum total size of the compressed parts of one cell after inflation. Untuned: about sixty times the largest value
+ * that a cell can hold.
+ */
 export const maxInflatedBytes: number = 16 * 1024 * 1024
 
 export class ChunkReader extends BoundedReader {
@@ -23,20 +26,20 @@ export class ChunkReader extends BoundedReader {
   override uint(): number {
     const from = this.at
     const value = super.uint()
-    if (this.at - from > 1 && this.bytes[this.at - 1] === 0) rejectBytes('a longer number than needed')
+    if (this.at - from > 1 && this.bytes[this.at - 1] === 0) rejectBytes('non-minimal number')
     return value
   }
 
-  /** Signed LEB128 of at most 2^53. */
+  /** Reads a signed LEB128 integer. Rejects values outside the safe integer range. */
   int(): number {
     let value = 0
     for (let scale = 1; ; scale *= 0x80) {
       const byte = this.byte()
       value += (byte & 0x7f) * scale
-      if (scale > 2 ** 49) rejectBytes('a number beyond 2^53')
+      if (scale > 2 ** 49) rejectBytes('number exceeds 2^53')
       if (byte < 0x80) {
         const signed = (byte & 0x40) === 0 ? value : value - scale * 0x80
-        if (!Number.isSafeInteger(signed)) rejectBytes('a number beyond 2^53')
+        if (!Number.isSafeInteger(signed)) rejectBytes('number exceeds 2^53')
         return signed
       }
     }
@@ -50,7 +53,7 @@ export class ChunkReader extends BoundedReader {
       value += (byte & 0x7f) * scale
       if (byte < 0x80) return isSigned && (byte & 0x40) !== 0 ? value - scale * 0x80 : value
     }
-    return rejectBytes('a number beyond 64 bits')
+    return rejectBytes('number exceeds 64 bits')
   }
 
   hex(length: number): string {
@@ -63,7 +66,7 @@ export class ChunkReader extends BoundedReader {
 
   actor(): string {
     const length = this.uint()
-    if (length > limits.documentActorBytes) rejectBytes(`an actor of more than ${limits.documentActorBytes} bytes`)
+    if (length > limits.documentActorBytes) rejectBytes(`actor id exceeds ${limits.documentActorBytes} bytes`)
     return this.hex(length)
   }
 }
@@ -79,7 +82,7 @@ function decodeRuns<T>(reader: ChunkReader, rows: number, readValue: () => T): (
   while (!reader.done) {
     const length = reader.int()
     const count = length === 0 ? reader.uint() : Math.abs(length)
-    if (count === 0 || count > rows - values.length) rejectBytes('a column of too many rows')
+    if (count === 0 || count > rows - values.length) rejectBytes('column has too many rows')
     const repeated = length > 0 ? readValue() : null
     for (let left = count; left > 0; left--) values.push(length < 0 ? readValue() : repeated)
   }
@@ -103,7 +106,7 @@ function decodeDeltas(reader: ChunkReader, rows: number): NumberColumn {
   return decodeRuns(reader, rows, () => reader.int()).map((step) => {
     if (step === null) return null
     sum += step
-    if (!Number.isSafeInteger(sum)) rejectBytes('a number beyond 2^53')
+    if (!Number.isSafeInteger(sum)) rejectBytes('number exceeds 2^53')
     return sum
   })
 }
@@ -113,8 +116,8 @@ function decodeBooleans(reader: ChunkReader, rows: number): NumberColumn {
   const values: NumberColumn = []
   for (let value = 0; !reader.done; value = 1 - value) {
     const count = reader.uint()
-    if (count > rows - values.length) rejectBytes('a column of too many rows')
-    if (count === 0 && values.length > 0) rejectBytes('a run of nothing')
+    if (count > rows - values.length) rejectBytes('column has too many rows')
+    if (count === 0 && values.length > 0) rejectBytes('empty run')
     for (let left = count; left > 0; left--) values.push(value)
   }
   return values
@@ -134,7 +137,7 @@ export function decodeColumn(reader: ChunkReader, spec: number, rows: number): N
   return decodeRuns(reader, rows, () => reader.uint())
 }
 
-/** Column ids. */
+/** The ids of the operation columns in Automerge's binary format. */
 export const spec = {
   objectActor: 0x01,
   objectCounter: 0x02,
@@ -170,8 +173,8 @@ export function columnSpecs(
     const rawSpec = reader.uint()
     const packed = Math.floor(rawSpec / deflated) % 2 === 1
     const number = packed ? rawSpec - deflated : rawSpec
-    if (packed && !allowCompression) rejectBytes('a compressed column in a change')
-    if (!allowed.has(number)) rejectBytes('an unknown column')
+    if (packed && !allowCompression) rejectBytes('compressed column in a change')
+    if (!allowed.has(number)) rejectBytes('unknown column')
     if (number <= (specs.at(-1)?.spec ?? -1)) rejectBytes('columns out of order')
     specs.push({ spec: number, packed, length: reader.uint() })
   }
@@ -206,5 +209,5 @@ export function inflate(bytes: Uint8Array, budget: InflateBudget): Uint8Array {
   } catch {
     // The error is raised below.
   }
-  return rejectBytes('a compressed part that is damaged or too large')
+  return rejectBytes('compressed data is corrupt or too large')
 }

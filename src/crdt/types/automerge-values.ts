@@ -1,7 +1,7 @@
 /** Converts between JSON and the values of Automerge, which has more types. */
-import { compareUtf8, equalBytes } from '../../base/bytes.ts'
-import { encodeValue } from '../../base/msgpack.ts'
-import type { Value } from '../../base/value.ts'
+import { compareUtf8, equalBytes } from '../../base/encoding/bytes.ts'
+import { encodeValue } from '../../base/encoding/msgpack.ts'
+import type { Value } from '../../base/encoding/value.ts'
 import { documentMemory } from './automerge-check.ts'
 import { automerge } from './document-libraries.ts'
 
@@ -32,7 +32,7 @@ export function plainValue(value: unknown): Value {
   if (Array.isArray(value)) return value.map(plainValue)
   const fields: Record<string, Value> = {}
   for (const name of Object.keys(value).sort(compareUtf8)) {
-    // This name is unsafe in a plain object. The document itself still has the field.
+    // Skip `__proto__`, which is unsafe as a key of a plain object. The Automerge document itself keeps the field.
     if (name !== '__proto__') fields[name] = plainValue((value as PlainFields)[name])
   }
   return fields
@@ -62,8 +62,9 @@ export function memoryFor(value: unknown): number {
 }
 
 /**
- * Writes a value. Integers beyond Automerge's range are written as floats. Automerge accepts a `Float64` only as a
- * single value, so data that contains one is written part by part.
+ * Writes a value into an Automerge container. Integers beyond Automerge's range are written as `Float64`. Automerge
+ * does not accept a `Float64` nested inside an object or array that is assigned at once, so such containers are written
+ * member by member.
  */
 export function put(into: PlainFields, name: string | number, value: unknown): void {
   if (isUnsafeInteger(value)) into[name] = new (automerge().Float64)(value)

@@ -1,16 +1,16 @@
 import { describe, expect, test } from 'vitest'
 import { SkeinError } from '../../base/errors.ts'
-import { encodeValue } from '../../base/msgpack.ts'
+import { encodeValue } from '../../base/encoding/msgpack.ts'
 import { prng, type Prng } from '../../base/prng.ts'
-import type { Value } from '../../base/value.ts'
-import { pathOf, type Path, type Siblings } from '../merge-cell.ts'
-import { cellKey } from '../change.ts'
+import type { Value } from '../../base/encoding/value.ts'
+import { pathOf, type Path, type Siblings } from '../cell-model-and-merge.ts'
+import { cellKey } from '../change-set.ts'
 import type { Delta } from '../delta.ts'
-import { covers, nodeOf, originId, type OriginId, type Vector } from '../dot.ts'
+import { covers, nodeOf, originId, type OriginId, type Vector } from '../version-vector.ts'
 import { State } from '../../../test/support/crdt/state.test-model.ts'
-import type { Cells } from '../type.ts'
+import type { Cells } from '../crdt-type-interface.ts'
 import { budget, type BudgetState } from './budget.ts'
-import { rightsOf } from './budget-book.ts'
+import { rightsOf } from './budget-ledger.ts'
 import { seeds, sized } from '../../../test/support/random-runs.ts'
 
 const key = 'b'
@@ -20,7 +20,7 @@ function hex(number: number): string {
   return number.toString(16).padStart(16, '0')
 }
 
-/** What one delta did, named after its operation. The slow twin adds these up and knows no cells. */
+/** What one delta did, named after its operation. The reference model adds these up and knows no cells. */
 interface Effect {
   readonly origin: OriginId
   readonly seq: number
@@ -35,7 +35,7 @@ interface Truth {
   readonly revoked: number
   readonly spent: number
   readonly held: number
-  /** By node: a takeover moves rights between incarnations, but never between nodes. */
+  /** By node: a takeover moves rights between epochs, but never between nodes. */
   readonly rights: Readonly<Record<string, number>>
 }
 
@@ -91,8 +91,8 @@ interface Node {
   open: string[]
 }
 
-/** Nodes that lose all unsynced writes when they crash, and return as another incarnation. */
-class World {
+/** Nodes that lose all unsynced writes when they crash, and return as another epoch. */
+class BudgetModel {
   readonly nodes: Node[] = []
   /** All deltas that still exist, by origin. */
   readonly deltas = new Map<OriginId, Delta[]>()
@@ -158,7 +158,7 @@ class World {
     node.durable = new Map(node.state.vector)
   }
 
-  /** The node loses everything since the last fsync and returns as a new incarnation. */
+  /** The node loses everything since the last fsync and returns as a new epoch. */
   crash(node: Node): void {
     const log = this.deltas.get(node.origin) ?? []
     const kept = node.durable.get(node.origin) ?? 0
@@ -238,35 +238,35 @@ class World {
     expect(spent + held).toBeLessThanOrEqual(granted - revoked)
     expect(overspent).toBe(0)
     expect(available).toBe(granted - revoked - spent - held)
-    const truth = truthOf(this.effects, node.state.vector)
-    expect({ granted, revoked, spent, held }).toEqual({ ...truth, rights: undefined })
+    const expected = truthOf(this.effects, node.state.vector)
+    expect({ granted, revoked, spent, held }).toEqual({ ...expected, rights: undefined })
     const byNode: Record<string, number> = {}
     for (const [origin, own] of Object.entries(rights)) {
       expect(own).toBeGreaterThanOrEqual(0)
       expect(rightsOf(this.cells(node), origin as OriginId)).toBe(own)
       if (own > 0) byNode[origin.slice(0, 16)] = (byNode[origin.slice(0, 16)] ?? 0) + own
     }
-    expect(byNode).toEqual(Object.fromEntries(Object.entries(truth.rights).filter(([, own]) => own > 0)))
+    expect(byNode).toEqual(Object.fromEntries(Object.entries(expected.rights).filter(([, own]) => own > 0)))
   }
 }
 
-/** A random operation. Amounts and rights are small, so that refusals are common. */
-function act(world: World, node: Node, random: Prng): void {
+/** A random operation. Amounts and rights are small, so that rejections are common. */
+function act(world: BudgetModel, node: Node, random: Prng): void {
   const amount = 1 + random.below(12)
   const id = node.open.length > 0 ? random.pick(node.open) : 'none'
   const roll = random.below(20)
   if (roll < 2) world.run(node, 'grant', { amount: 3 * amount })
   else if (roll < 8) world.run(node, 'spend', { amount })
   else if (roll < 11) {
-    const made = world.run(node, 'reserve', { amount })
-    if (typeof made === 'object') node.open.push((made as { id: string }).id)
+    const reservation = world.run(node, 'reserve', { amount })
+    if (typeof reservation === 'object') node.open.push((reservation as { id: string }).id)
   } else if (roll < 15) {
     const name = roll < 13 ? 'settle' : 'refund'
     const answer = world.run(node, name, name === 'settle' ? { id, amount: random.below(16) } : { id })
     if (answer === undefined) node.open = node.open.filter((other) => other !== id)
   } else if (roll < 17) world.run(node, roll < 16 ? 'revoke' : 'reimburse', { amount })
   else {
-    // Any origin that ever existed: the sender may not know that an incarnation has ended.
+    // Any origin that ever existed: the sender may not know that an epoch has ended.
     const to = random.chance(0.7) ? random.pick(world.nodes).origin : random.pick([...world.deltas.keys(), node.origin])
     if (to !== node.origin) world.run(node, 'transfer', { to, amount })
   }
@@ -280,7 +280,7 @@ describe('no order of events overspends', () => {
       let refusals = 0
       for (const seed of seeds(10, 60)) {
         const random = prng(seed + (merging ? 1000 : 0))
-        const world = new World(3 + random.below(3))
+        const world = new BudgetModel(3 + random.below(3))
         world.run(world.nodes[0] as Node, 'grant', { amount: 100 })
         for (let round = 0; round < 70; round++) {
           const node = random.pick(world.nodes)
@@ -298,7 +298,7 @@ describe('no order of events overspends', () => {
         }
         refusals += world.run(world.nodes[1] as Node, 'spend', { amount: 10_000 }) === 'budget_exceeded' ? 1 : 0
         world.heal()
-        // No rights are lost: after one more write by each node, all of them belong to running incarnations.
+        // No rights are lost: after one more write by each node, all of them belong to running epochs.
         for (const node of world.nodes) world.run(node, 'grant', { amount: 1 })
         world.heal()
         for (const node of world.nodes) {
@@ -327,7 +327,7 @@ describe('no order of events overspends', () => {
 
 describe('operations', () => {
   test('each operation moves exactly the stated amount', () => {
-    const world = new World(2)
+    const world = new BudgetModel(2)
     const [a, b] = world.nodes as [Node, Node]
     const [first, second] = [a.origin, b.origin]
     expect(world.run(a, 'spend', { amount: 1 })).toBe('budget_exceeded')
@@ -385,8 +385,8 @@ describe('operations', () => {
     )
   })
 
-  test('amounts are whole numbers from 1 to 2^53 - 1, and a budget cannot be deleted', () => {
-    const world = new World(2)
+  test('amounts are integers from 1 to 2^53 - 1, and a budget cannot be deleted', () => {
+    const world = new BudgetModel(2)
     const [a, b] = world.nodes as [Node, Node]
     const max = Number.MAX_SAFE_INTEGER
     for (const amount of [0, -1, 1.5, max + 1, '5', undefined]) {
@@ -416,7 +416,7 @@ describe('operations', () => {
   })
 
   test('a sum of running totals beyond 2^53 stays exact', () => {
-    const world = new World(4)
+    const world = new BudgetModel(4)
     const [a, b, c, d] = world.nodes as [Node, Node, Node, Node]
     const half = 2 ** 52 + 1
     world.run(a, 'grant', { amount: half })
@@ -433,8 +433,8 @@ describe('operations', () => {
 })
 
 describe('takeover', () => {
-  function restarted(): { world: World; a: Node; b: Node; dead: OriginId; id: string } {
-    const world = new World(2)
+  function restarted(): { world: BudgetModel; a: Node; b: Node; dead: OriginId; id: string } {
+    const world = new BudgetModel(2)
     const [a, b] = world.nodes as [Node, Node]
     world.run(a, 'grant', { amount: 100 })
     world.run(a, 'spend', { amount: 20 })
@@ -449,12 +449,12 @@ describe('takeover', () => {
   test('waits until the predecessor is retired, then moves rights, reservations and transfers in one delta', () => {
     const { world, a, b, dead, id } = restarted()
     expect(world.run(a, 'spend', { amount: 1 })).toBe('budget_exceeded')
-    expect(world.run(a, 'settle', { id, amount: 1 })).toBe('reservation_waits')
+    expect(world.run(a, 'settle', { id, amount: 1 })).toBe('reservation_pending')
     expect(world.run(a, 'refund', { id: 'none' })).toBe('unknown_reservation')
     expect(world.run(b, 'refund', { id })).toBe('unknown_reservation')
     world.heal()
     expect(rightsOf(world.cells(a), a.origin)).toBe(0)
-    // A refused operation takes nothing over.
+    // A rejected operation takes nothing over.
     expect(world.run(a, 'spend', { amount: 66 })).toBe('budget_exceeded')
     expect(rightsOf(world.cells(a), dead)).toBe(65)
     expect(world.run(a, 'settle', { id, amount: 12 })).toBeUndefined()
@@ -493,11 +493,11 @@ describe('takeover', () => {
   })
 
   test('a chain of restarts takes a bounded number of cells and bytes', () => {
-    const world = new World(3)
+    const world = new BudgetModel(3)
     const [a, b, c] = world.nodes as [Node, Node, Node]
     world.run(b, 'grant', { amount: 100_000 })
     world.heal()
-    let most = 0
+    let max = 0
     for (let n = 0; n < 100; n++) {
       world.run(b, 'transfer', { to: a.origin, amount: 50 })
       world.heal()
@@ -511,18 +511,18 @@ describe('takeover', () => {
       world.crash(a)
       world.heal()
       const cells = [...world.cells(a).all()]
-      most = Math.max(most, cells.length)
+      max = Math.max(max, cells.length)
       if (n % 10 === 0) for (const node of world.nodes) world.check(node)
     }
     world.run(a, 'revoke', { amount: 1 })
     world.heal()
-    expect(most).toBeLessThan(24)
+    expect(max).toBeLessThan(24)
     expect(world.read(a)).toMatchObject({ granted: 100_300, spent: 700, revoked: 1, held: 200, overspent: 0 })
     world.check(a)
   })
 
-  /** A copy of an incarnation that was taken over, which continues to write from its old state. */
-  function zombie(world: World, node: Node): Node {
+  /** A copy of an epoch that was taken over, which continues to write from its old state. */
+  function zombie(world: BudgetModel, node: Node): Node {
     const copy: Node = { ...node, state: node.state.clone(), durable: new Map(node.durable) }
     world.nodes.push(copy)
     return copy
@@ -574,7 +574,7 @@ describe('takeover', () => {
     expect(world.read(late)).toMatchObject({ granted: 151, spent: 131, overspent: 0 })
   })
 
-  test('a predecessor that hears of its takeover continues from its totals and takes over nobody', () => {
+  test('a predecessor that learns of its takeover continues from its totals and takes over no other origin', () => {
     const { world, a, b, dead } = restarted()
     world.heal()
     const late = zombie(world, { ...b, origin: dead, name: a.name })
@@ -612,8 +612,8 @@ describe('takeover', () => {
     expect(world.read(b)).toMatchObject({ granted: 114, spent: 51, held: 10, overspent: 28 })
   })
 
-  test('only incarnations of the same node are taken over, even if others count as retired', () => {
-    const world = new World(2)
+  test('only epochs of the same node are taken over, even if others count as retired', () => {
+    const world = new BudgetModel(2)
     const [a, b] = world.nodes as [Node, Node]
     world.run(a, 'grant', { amount: 10 })
     world.heal()
@@ -623,8 +623,8 @@ describe('takeover', () => {
     expect(world.read(b).rights).toEqual({ [a.origin]: 10, [b.origin]: 1 })
   })
 
-  test('a predecessor is not summed up while a transfer to it by a silent node remains', () => {
-    const world = new World(2)
+  test('a predecessor is not collapsed into its successor while a transfer to it from an unresponsive node remains', () => {
+    const world = new BudgetModel(2)
     const [a, b] = world.nodes as [Node, Node]
     world.run(b, 'grant', { amount: 100 })
     world.run(b, 'transfer', { to: a.origin, amount: 40 })
@@ -640,7 +640,7 @@ describe('takeover', () => {
   })
 
   test('a predecessor stays separate if its running totals would exceed the limit, and the node can still write', () => {
-    const world = new World(3)
+    const world = new BudgetModel(3)
     const [a, b, c] = world.nodes as [Node, Node, Node]
     const max = Number.MAX_SAFE_INTEGER
     world.run(a, 'grant', { amount: max })
@@ -685,8 +685,8 @@ describe('takeover', () => {
     expect(reservations()).toBe(11_483)
   })
 
-  test('a predecessor that was summed up long ago and writes again counts as overspent as a whole', () => {
-    const world = new World(2)
+  test('a predecessor that was collapsed long ago and writes again counts entirely as overspent', () => {
+    const world = new BudgetModel(2)
     const [a, b] = world.nodes as [Node, Node]
     world.run(a, 'grant', { amount: 100 })
     world.run(a, 'spend', { amount: 10 })
@@ -714,8 +714,8 @@ describe('takeover', () => {
     expect(world.read(b)).toMatchObject({ spent: 115, available: -15, overspent: 15 })
   })
 
-  test('a predecessor that was summed up long ago cannot bring its grants a second time', () => {
-    const world = new World(2)
+  test('a predecessor that was collapsed long ago cannot add its grants a second time', () => {
+    const world = new BudgetModel(2)
     const [a, b] = world.nodes as [Node, Node]
     world.run(a, 'grant', { amount: 100 })
     world.heal()
@@ -772,7 +772,7 @@ describe('takeover', () => {
     world.run(a, 'spend', { amount: 1 })
     world.heal()
     expect(world.read(b)).toMatchObject({ granted: 103, spent: 37, overspent: 27 })
-    // Nobody sums up the debt.
+    // The debt is never collapsed into a successor.
     for (let n = 0; n < 12; n++) {
       world.heal()
       world.crash(a)
@@ -826,8 +826,8 @@ test('in forged cells, other nodes cannot take over, and the highest running tot
   expect(read(account, taken(other)).rights).toEqual({ [other as string]: 50 })
   expect(read(account, taken(stranger)).rights).toEqual({ [mine as string]: 50 })
   expect(read(account, taken(mine)).rights).toEqual({ [mine as string]: 50 })
-  const given: [Path, Siblings] = [pathOf(['t', bytes(mine), bytes(stranger)]), siblings(7, 5, 'x')]
-  expect(read(account, given).rights).toEqual({ [mine as string]: 43, [stranger as string]: 7 })
+  const transfer: [Path, Siblings] = [pathOf(['t', bytes(mine), bytes(stranger)]), siblings(7, 5, 'x')]
+  expect(read(account, transfer).rights).toEqual({ [mine as string]: 43, [stranger as string]: 7 })
 })
 
 function transferPath(from: OriginId, to: OriginId): Path {

@@ -1,12 +1,12 @@
 import { describe, expect, test } from 'vitest'
-import { rootPath } from '../merge-cell.ts'
+import { rootPath } from '../cell-model-and-merge.ts'
 import { claim, type ClaimState } from './claim.ts'
 import { Writer, meet } from '../../../test/support/crdt/types/writers.test-model.ts'
 
 const writers = (): [Writer<ClaimState>, Writer<ClaimState>] => [new Writer(claim, 1), new Writer(claim, 2)]
 const free = (fence: number): ClaimState => ({ holder: null, fence, until: 0 })
 
-test('forget removes a claim with its fence, unless somebody holds it', () => {
+test('forget removes a claim with its fence, unless an agent holds it', () => {
   const [a, b] = writers()
   a.do('acquire', { ttlMs: 500 })
   meet(a, b)
@@ -14,7 +14,7 @@ test('forget removes a claim with its fence, unless somebody holds it', () => {
   a.do('release', { fence: 1 })
   a.do('forget', {})
   meet(a, b)
-  for (const one of [a, b]) expect(one.value).toEqual(free(0))
+  for (const writer of [a, b]) expect(writer.value).toEqual(free(0))
   expect(a.do('forget', {})).toBeUndefined()
   // A claim that was acquired concurrently is kept.
   a.do('acquire', { ttlMs: 5 })
@@ -26,7 +26,7 @@ test('forget removes a claim with its fence, unless somebody holds it', () => {
   expect(a.value).toEqual({ holder: 'agent 2', fence: 2, until: 2500 })
 })
 
-test('check is refused unless the agent holds the claim under that fence, and it has not expired', () => {
+test('check is rejected unless the agent holds the claim under that fence, and it has not expired', () => {
   const [a, b] = writers()
   expect(a.refusal('check', { fence: 1 })).toBe('stale_fence')
   a.do('acquire', { ttlMs: 500 })
@@ -50,7 +50,7 @@ describe('acquire', () => {
     expect(a.value).toEqual({ holder: 'agent 1', fence: 1, until: 1500 })
   })
 
-  test('is refused while another holds the claim, and names the holder', () => {
+  test('is rejected while another holds the claim, and names the holder', () => {
     const [a, b] = writers()
     a.do('acquire', { ttlMs: 500 })
     meet(a, b)
@@ -79,7 +79,7 @@ describe('acquire', () => {
     expect(b.answer('acquire', { ttlMs: 500 })).toEqual({ holder: 'agent 2', fence: 2, until: 1500 })
   })
 
-  test('only goes by the wall clock if the writer stored no duration, as in version 0.1', () => {
+  test('relies on the wall clock only if the writer stored no duration, as in version 0.1', () => {
     const [a] = writers()
     a.forge([[rootPath, { fence: 7, owner: 'old', until: 2000 }]])
     a.unchangedMs = 86_400_000
@@ -95,7 +95,7 @@ describe('acquire', () => {
     [210_000, 'another 4 min'],
     [2 * 3_600_000, 'another 2 h'],
     [30 * 86_400_000, 'another 30 d'],
-  ])('the refusal says in words how long the claim is held: %i ms', (ttlMs, words) => {
+  ])('the rejection states how long the claim is held: %i ms', (ttlMs, words) => {
     const [a, b] = writers()
     a.do('acquire', { ttlMs })
     meet(a, b)
@@ -141,7 +141,7 @@ describe('renew and release', () => {
     expect(a.answer('renew', { fence: 1, ttlMs: 5 })).toEqual({ holder: 'agent 1', fence: 1, until: 1005 })
   })
 
-  test('an expired claim can be renewed as long as nobody else has acquired it', () => {
+  test('an expired claim can be renewed as long as no other agent has acquired it', () => {
     const [a] = writers()
     a.do('acquire', { ttlMs: 1 })
     a.nowMs = 90_000
@@ -221,7 +221,7 @@ test('durations are whole milliseconds from 1, and names are not empty', () => {
   expect(a.refusal('release', { fence: 0 })).toBe('invalid_argument')
 })
 
-test('invalid cells hold no claim and are overwritten, and a fence at the end of the integers is refused', () => {
+test('invalid cells hold no claim and are overwritten, and a fence at the end of the safe integers is rejected', () => {
   for (const value of [
     1,
     null,

@@ -11,18 +11,18 @@
  * claim), and the losing side gets `stale_fence` at its next renewal.
  */
 import { SkeinError } from '../../base/errors.ts'
-import { encodeValue } from '../../base/msgpack.ts'
-import { isNonNegativeInteger, type Value } from '../../base/value.ts'
-import { rootPath, type Sibling, type Siblings } from '../merge-cell.ts'
-import { holdsOnly } from '../change.ts'
-import type { Cells, Change, CrdtType } from '../type.ts'
-import { hasArgument, integerArgument, keyArgument, type Arguments } from './arguments.ts'
-import { mostRecentFirst, valueOf, type Loser } from './reading.ts'
+import { encodeValue } from '../../base/encoding/msgpack.ts'
+import { isNonNegativeInteger, type Value } from '../../base/encoding/value.ts'
+import { rootPath, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
+import { holdsOnly } from '../change-set.ts'
+import type { Cells, Change, CrdtType } from '../crdt-type-interface.ts'
+import { hasArgument, integerArgument, keyArgument, type Arguments } from './argument-validators.ts'
+import { mostRecentFirst, valueOf, type Loser } from './cell-helpers.ts'
 
 export interface ClaimState {
   readonly holder: string | null
   readonly fence: number
-  /** Wall-clock time in milliseconds. 0 if the claim has no holder. */
+  /** When the claim expires, as wall-clock time in milliseconds. 0 if the claim has no holder. */
   readonly until: number
 }
 
@@ -94,7 +94,8 @@ function formatTimeLeft(ms: number): string {
     [60_000, 'min'],
     [1000, 's'],
   ] as const
-  // A unit applies from twice its size: 1.5 minutes prints as 90 seconds, and 3.5 minutes rounds up to 4.
+  // Use the largest unit that fits at least twice, and round up. So 1.5 minutes prints as 90 seconds, and 3.5 minutes
+  // as 4 minutes.
   const [unitMs, unit] = units.find(([sizeMs]) => ms >= 2 * sizeMs) ?? [1000, 's']
   return `another ${Math.ceil(ms / unitMs)} ${unit}`
 }
@@ -121,7 +122,7 @@ function staleFence(fence: number, lease: Lease | undefined): SkeinError {
   const now =
     lease === undefined
       ? 'it was never claimed'
-      : `the current fence is ${lease.fence}, held by ${lease.owner ?? 'nobody'}`
+      : `the current fence is ${lease.fence}, held by ${lease.owner ?? 'no agent'}`
   return new SkeinError('stale_fence', `fence ${fence} is stale: ${now}`, {
     fence: lease?.fence ?? 0,
     holder: lease?.owner ?? null,
@@ -138,10 +139,10 @@ function requireHolder(cells: Cells, fence: number, owner: string): Lease {
 export const claim: CrdtType<ClaimState> = {
   id: 8,
   name: 'claim',
-  merge: 'the highest fence holds; a second live holder is shown beside it',
-  leavesFromDisk: true,
+  merge: 'the highest fence wins; a second live holder is reported as concurrent',
+  sendsAfterDurable: true,
   operations: {
-    /** Acquiring a claim again renews it under the same fence. */
+    /** Acquires the claim. If the same owner already holds it, renews it under the same fencing token. */
     acquire: {
       parameters: ['ttlMs'],
       run(cells, change, args) {
@@ -152,7 +153,7 @@ export const claim: CrdtType<ClaimState> = {
         if (live !== undefined && live.owner !== owner) throw claimHeld(live, change.nowMs)
         const fence = live?.fence ?? (lease?.fence ?? 0) + 1
         if (fence > Number.MAX_SAFE_INTEGER) {
-          throw new SkeinError('counter_overflow', `the fence is at the end of the exact integers`)
+          throw new SkeinError('counter_overflow', 'the fence would exceed the safe integer range')
         }
         return writeHolder(cells, change, fence, owner, ttlMs)
       },
@@ -168,7 +169,10 @@ export const claim: CrdtType<ClaimState> = {
         return writeHolder(cells, change, fence, owner, ttlMs)
       },
     },
-    /** Writes nothing. In a transaction it makes all writes depend on the claim. */
+    /**
+     * Throws `stale_fence` unless the owner still holds the claim, and writes nothing. In a transaction, this makes all
+     * other writes conditional on the claim.
+     */
     check: {
       parameters: ['fence'],
       run(cells, change, args) {
@@ -192,8 +196,8 @@ export const claim: CrdtType<ClaimState> = {
       },
     },
     /**
-     * Removes a claim that will never be acquired again. Otherwise an entry would remain for every task that ever
-     * existed.
+     * Removes a claim that will never be acquired again, including its fencing token. Without this operation, an
+     * application that uses one claim per task would keep an entry for every task that ever existed.
      */
     forget: {
       parameters: [],
@@ -205,7 +209,7 @@ export const claim: CrdtType<ClaimState> = {
       },
     },
   },
-  foremost: (siblings) => highestLease(siblings)?.sibling,
+  winner: (siblings) => highestLease(siblings)?.sibling,
   fenceOf: (sibling) => decodeLease(sibling)?.fence ?? 0,
   read(cells) {
     const siblings = cells.get(rootPath)
@@ -216,14 +220,17 @@ export const claim: CrdtType<ClaimState> = {
       if (sibling === lease.sibling) continue
       const other = decodeLease(sibling)
       if (other === undefined || other.owner === null) continue
-      losers.push({ sibling, shown: { holder: other.owner, fence: other.fence, until: other.until } })
+      losers.push({ sibling, reported: { holder: other.owner, fence: other.fence, until: other.until } })
     }
     return {
       value: { holder: lease.owner, fence: lease.fence, until: lease.until },
       concurrent: mostRecentFirst(losers),
     }
   },
-  /** A forced release. The fence stays, because the next holder must not get a fence that was already issued. */
+  /**
+   * Deleting a claim only releases it, whoever holds it. The fencing token stays, so that the next holder does not get
+   * a token that was already issued.
+   */
   delete(cells, change) {
     const lease = highestLease(cells.get(rootPath))
     if (lease === undefined) change.remove(rootPath)

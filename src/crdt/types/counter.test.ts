@@ -1,11 +1,11 @@
 import { describe, expect, test } from 'vitest'
-import { fromHex } from '../../base/bytes.ts'
-import { pathValue } from '../merge-cell.ts'
-import { originId } from '../dot.ts'
+import { fromHex } from '../../base/encoding/bytes.ts'
+import { pathValue } from '../cell-model-and-merge.ts'
+import { originId } from '../version-vector.ts'
 import { counter, counterPath } from './counter.ts'
 import { Writer, meet } from '../../../test/support/crdt/types/writers.test-model.ts'
 
-const node = (name: number, incarnation: number = 1): Writer<number> => new Writer(counter, name, incarnation)
+const node = (name: number, epoch: number = 1): Writer<number> => new Writer(counter, name, epoch)
 
 test('every writer counts, and none counts twice', () => {
   const [a, b] = [node(1), node(2)]
@@ -31,8 +31,8 @@ describe('over restarts', () => {
   test('a hundred restarts neither lose nor double anything, and increments stay small', () => {
     const a = node(1)
     let largest = 0
-    for (let incarnation = 1; incarnation <= 100; incarnation++) {
-      a.origin = node(1, incarnation).origin
+    for (let epoch = 1; epoch <= 100; epoch++) {
+      a.origin = node(1, epoch).origin
       for (let step = 0; step < 3; step++) {
         const delta = a.do('incr', { by: 1 })
         for (const { value } of delta?.writes ?? []) largest = Math.max(largest, value?.length ?? 0)
@@ -42,7 +42,7 @@ describe('over restarts', () => {
     expect(largest).toBeLessThan(10)
   })
 
-  test('the records of earlier incarnations that version 0.2 wrote count once, and stay', () => {
+  test('the records of earlier epochs that version 0.2 wrote count once, and stay', () => {
     const [old, next] = [node(1, 1), node(1, 2)]
     old.do('incr', { by: 1 })
     old.do('incr', { by: 1 })
@@ -113,7 +113,7 @@ describe('invalid cells', () => {
     ['beyond the exact integers', [2 ** 53, 0, []]],
     ['a record cut short', [1, 0, [[new Uint8Array(16), 1, 1]]]],
     ['a record of a stranger', [1, 0, [[new Uint8Array(16), 9, 1, 0]]]],
-    ['an origin of another length', [1, 0, [[new Uint8Array(3), 1, 1, 0]]]],
+    ['origin has the wrong length', [1, 0, [[new Uint8Array(3), 1, 1, 0]]]],
   ])('%s counts as nothing', (_what, value) => {
     const a = node(1)
     a.do('incr', { by: 3 })

@@ -1,30 +1,33 @@
 /**
- * The counter: a multi-writer PN-counter (Shapiro et al., 2011), exact for integers up to 2^53 - 1. Each origin has one
- * cell, addressed by the origin's 16 bytes. It holds [plus, minus, absorbed]: the running totals of that origin alone,
- * and separate records [origin, seq, plus, minus] for earlier epochs of the same node.
+ * The counter: a PN-counter (Shapiro et al., 2011), exact for integers up to 2^53 - 1. Each origin has its own cell,
+ * which holds the total that the origin has added (`plus`) and the total that it has subtracted (`minus`). The
+ * counter's value is the sum of `plus - minus` over all origins. A cell's path is the origin's 16 bytes, and its value
+ * is `[plus, minus, absorbed]`.
  *
- * Version 0.2 wrote such records to replace the cells of earlier epochs, and one origin may have several. For each
- * origin, readers count only the record with the highest seq, the live cell included, so nothing is counted twice or
- * lost.
+ * `absorbed` is empty except in counters that Skein 0.2 wrote to. After a restart, that version removed the cells of
+ * the node's earlier origins, and copied each into the new cell's `absorbed` list as `[origin, seq, plus, minus]`. One
+ * origin's totals can therefore appear in several places. Readers count only the copy with the highest sequence number,
+ * so nothing is counted twice or lost.
  *
- * Deletion is not a reliable reset: a concurrent increment restores everything that its writer had added.
+ * Deleting a counter does not reliably reset it. A concurrent increment rewrites its origin's running totals, which
+ * restores everything that this origin had added.
  */
-import { binaryString, fromBinaryString, toHex } from '../../base/bytes.ts'
+import { binaryString, fromBinaryString, toHex } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import { appended } from '../../base/short-lists.ts'
-import { Reader, Writer } from '../../base/msgpack.ts'
-import type { Path, Siblings } from '../merge-cell.ts'
-import { nodeOf, originBytes, readOrigin, writeOrigin, type OriginId } from '../dot.ts'
-import type { Cells, CrdtType } from '../type.ts'
-import { integerArgument } from './arguments.ts'
+import { appended } from '../../base/collections/short-lists.ts'
+import { Reader, Writer } from '../../base/encoding/msgpack.ts'
+import type { Path, Siblings } from '../cell-model-and-merge.ts'
+import { nodeOf, originBytes, readOrigin, writeOrigin, type OriginId } from '../version-vector.ts'
+import type { Cells, CrdtType } from '../crdt-type-interface.ts'
+import { integerArgument } from './argument-validators.ts'
 
 /** The totals of one origin as of one sequence number. */
 interface Tally {
   readonly origin: OriginId
   /**
-   * The sequence of the sibling. 0 if another origin wrote it (a repair), so that the origin's own totals take
-   * precedence.
+   * The sequence number of the delta that wrote these totals. It is 0 if another origin wrote them in a repair, so that
+   * totals written by `origin` itself take precedence.
    */
   readonly seq: number
   readonly plus: number
@@ -40,8 +43,8 @@ const pathHead = '\xc4\x10'
 
 const writer = new Writer()
 /**
- * Caches of the mapping between origins and paths. Like that of `originToBytes`, large enough for all origins of a
- * space.
+ * Caches of the mapping between origins and cell paths, in both directions. Like the cache of `originToBytes`, they are
+ * large enough for all origins of a space.
  */
 const paths = new Map<OriginId, Path>()
 const origins = new Map<Path, OriginId>()
@@ -92,19 +95,19 @@ function encode(plus: number, minus: number, absorbed: readonly Tally[]): Uint8A
 }
 
 /**
- * Decodes a counter cell, throwing `malformed` for any other shape. Records of other nodes are invalid, because a node
- * absorbs only its own epochs.
+ * Decodes a counter cell, or throws `malformed`. The cell's `absorbed` records hold the totals of earlier epochs of the
+ * same node, so a record for any other node is invalid.
  */
 function decode(bytes: Uint8Array, origin: OriginId, seq: number): Totals {
   const reader = new Reader(bytes)
-  if (reader.array() !== 3) reader.fail('a counter cell has three parts')
+  if (reader.array() !== 3) reader.fail('a counter cell must have three parts')
   const plus = reader.uint()
   const minus = reader.uint()
   const absorbed: Tally[] = []
   for (let left = reader.array(); left > 0; left--) {
-    if (reader.array() !== 4) reader.fail('a record has four parts')
+    if (reader.array() !== 4) reader.fail('a counter record must have four parts')
     const record = { origin: readOrigin(reader), seq: reader.uint(), plus: reader.uint(), minus: reader.uint() }
-    if (nodeOf(record.origin) !== nodeOf(origin)) reader.fail('a record of another node')
+    if (nodeOf(record.origin) !== nodeOf(origin)) reader.fail('counter record belongs to another node')
     absorbed.push(record)
   }
   reader.finish()
@@ -124,7 +127,7 @@ function totalsOf(origin: OriginId, siblings: Siblings): readonly Totals[] {
   return totals
 }
 
-/** Keeps the totals with the highest sequence for each origin. */
+/** For each origin, keeps the totals with the highest sequence number. */
 class LatestTotals {
   readonly #tallies = new Map<OriginId, Tally>()
 
@@ -140,14 +143,16 @@ class LatestTotals {
     return this.#tallies.get(origin)
   }
 
-  /** The totals of all other origins, in an order that does not depend on arrival. */
+  /**
+   * Returns the totals of all origins except `origin`, sorted by origin so that the order is the same on every replica.
+   */
   recordsExcept(origin: OriginId): readonly Tally[] {
     return [...this.#tallies.values()]
       .filter((tally) => tally.origin !== origin)
       .sort((a, b) => (a.origin < b.origin ? -1 : 1))
   }
 
-  /** Exact, as long as the sum itself is a safe integer. */
+  /** Returns the counter's value. It is exact as long as the result is a safe integer, even if partial sums are not. */
   sum(): number {
     let sum = 0
     for (const { plus, minus } of this.#tallies.values()) {
@@ -165,12 +170,15 @@ class LatestTotals {
   }
 }
 
-/** Adds all cells to `count`, and returns the content of the cell of `own`. */
+/**
+ * Adds the totals in all cells to `count`. Returns the decoded siblings of the cell that belongs to the origin `own`.
+ */
 function collect(count: LatestTotals, cells: Cells, own?: OriginId): readonly Totals[] {
   const ownPath = own && counterPath(own)
   let live: readonly Totals[] = []
   for (const [path, siblings] of cells.all()) {
-    // Usually this is the only cell, and the lookup would cost more than reading it.
+    // Compare with this origin's own path first. It is usually the only cell, and `originOf` would cost more than
+    // reading the cell.
     const origin = path === ownPath ? own : originOf(path)
     if (origin === undefined) continue
     const cell = totalsOf(origin, siblings)
@@ -181,14 +189,14 @@ function collect(count: LatestTotals, cells: Cells, own?: OriginId): readonly To
 }
 
 function overflow(by: number): SkeinError {
-  return new SkeinError('counter_overflow', `adding ${by} would exceed the exact integers`, { by })
+  return new SkeinError('counter_overflow', `adding ${by} would exceed the safe integer range`, { by })
 }
 
 export const counter: CrdtType<number> = {
   id: 3,
   name: 'counter',
   countsByOrigin: true,
-  merge: 'the sum of what every writer added, each origin counted once',
+  merge: 'the sum of the increments of all origins, each counted once',
   operations: {
     incr: {
       parameters: ['by'],
@@ -199,7 +207,8 @@ export const counter: CrdtType<number> = {
         const count = new LatestTotals()
         const live = collect(count, cells, origin)
         const sum = count.sum() + by
-        // If a clone of this node absorbed our cell, its record has our latest totals.
+        // Take this origin's totals from `count` rather than from its own cell. A clone of this node may have removed
+        // that cell and copied its totals into the clone's `absorbed` records.
         const own = count.of(origin)
         const plus = (own?.plus ?? 0) + (by > 0 ? by : 0)
         const minus = (own?.minus ?? 0) + (by < 0 ? -by : 0)

@@ -3,12 +3,12 @@ import { describe, expect, test, vi } from 'vitest'
 import { SkeinError } from '../../base/errors.ts'
 import { prng } from '../../base/prng.ts'
 import type { Delta } from '../delta.ts'
-import { pathOf } from '../merge-cell.ts'
-import { fromHex } from '../../base/bytes.ts'
+import { pathOf } from '../cell-model-and-merge.ts'
+import { fromHex } from '../../base/encoding/bytes.ts'
 import { editing } from '../../../test/support/crdt/types/automerge-edits.test-model.ts'
-import { MaterializedDoc } from './doc-copy.ts'
+import { MaterializedDoc } from './automerge-document.ts'
 import { automergeDoc, doc } from './doc.ts'
-import { binOf } from './document-copy.ts'
+import { binOf } from './materialized-document.ts'
 import { Replica as DocumentReplica, unread } from '../../../test/support/crdt/types/documents.test-model.ts'
 import { seeds } from '../../../test/support/random-runs.ts'
 
@@ -122,7 +122,7 @@ describe('editing', () => {
     expect(a.set(['v'], value)).toBeUndefined()
   })
 
-  test('refuses invalid operations, and changes nothing', () => {
+  test('rejects invalid operations, and changes nothing', () => {
     const a = new Replica(1)
     a.set(['list'], [1])
     a.set(['text'], 'abc')
@@ -288,7 +288,7 @@ describe('Automerge clients', () => {
     b.set(['list', 1], 'set')
     a.hear(b.log)
     b.hear(a.log)
-    for (const one of [x, y]) [one.doc] = A.applyChanges(one.doc, [...A.getAllChanges(automergeDoc(a.cells))])
+    for (const editor of [x, y]) [editor.doc] = A.applyChanges(editor.doc, [...A.getAllChanges(automergeDoc(a.cells))])
     expect(json(x.doc)).toEqual({ list: [1, 'set'], n: 6, text: 'our shared text' })
     expect(heads(y.doc)).toEqual(heads(x.doc))
     expect([a.value, b.value]).toEqual([json(x.doc), json(x.doc)])
@@ -374,47 +374,47 @@ describe('Automerge clients', () => {
   })
 })
 
-describe('folding', () => {
+describe('compaction', () => {
   test('keeps the number of cells small, and readers see the same document', () => {
     const [a, b] = [new Replica(1), new Replica(2)]
-    let most = 0
+    let max = 0
     for (let step = 0; step < 400; step++) {
       a.set([`k${step % 20}`], step)
-      most = Math.max(most, a.count)
+      max = Math.max(max, a.count)
     }
-    expect(most).toBeLessThanOrEqual(130)
+    expect(max).toBeLessThanOrEqual(130)
     b.hear(a.log)
     expect(b.reading).toEqual(a.reading)
     expect(A.getAllChanges(automergeDoc(b.cells))).toHaveLength(400)
     b.set(['more'], 1)
     expect(A.stats(automergeDoc(b.cells)).numActors).toBe(2)
-    // The writer keeps its actor id, although its copy is lost.
+    // The writer keeps its actor id, although its materialized document is lost.
     a.cells.memo.value = undefined
     a.set(['and', 'more'], 1)
     expect(A.stats(automergeDoc(a.cells)).numActors).toBe(1)
   })
 
-  test('the more changes a document has had, the less often all of them are folded, even if they are small', () => {
+  test('the more changes a document has had, the less often all of them are compacted, even if they are small', () => {
     const a = new Replica(1)
     for (let step = 0; step < 3000; step++) a.set([`k${step % 20}`], step)
     const folds = a.log.slice(2000).filter(({ clears }) => clears.length > 0)
     expect(folds.length).toBeLessThan(10)
   })
 
-  test('with many concurrent writers, two rarely fold at the same time, and their folds are not repeated', () => {
+  test('with many concurrent writers, two rarely compact at the same time, and their compactions are not repeated', () => {
     const writers = Array.from({ length: 6 }, (_, name) => new Replica(name + 1))
     for (let round = 0; round < 30; round++) {
       for (const [name, writer] of writers.entries())
         for (let i = 0; i < 3; i++) writer.set([`k${name}`], 3 * round + i)
-      const news = writers.flatMap(({ log }) => log.slice(-3))
-      for (const writer of writers) writer.hear(news)
+      const deltas = writers.flatMap(({ log }) => log.slice(-3))
+      for (const writer of writers) writer.hear(deltas)
     }
     const folds = writers.flatMap(({ log }) => log).filter(({ clears }) => clears.length > 0)
     expect(folds.length).toBeLessThan(15)
     for (const writer of writers) expect(writer.value).toEqual({ k0: 89, k1: 89, k2: 89, k3: 89, k4: 89, k5: 89 })
   })
 
-  test('a fold by another replica does not rebuild the document', () => {
+  test('a compaction by another replica does not rebuild the document', () => {
     const [a, b] = [new Replica(1), new Replica(2)]
     const noise = prng(7)
     const backends = new Set<unknown>()
@@ -479,7 +479,7 @@ describe('folding', () => {
     expect(a.reading).toEqual(b.reading)
   })
 
-  test('a document of any size is folded in segments', () => {
+  test('a document of any size is compacted in segments', () => {
     const a = new Replica(1)
     const chance = prng(7)
     const noise = (): Uint8Array => Uint8Array.from({ length: 4000 }, () => chance.below(256))
@@ -490,7 +490,7 @@ describe('folding', () => {
     expect(b.value).toEqual(a.value)
   })
 
-  test('the largest snapshot is loaded, and changes that it lacks are applied in batches', () => {
+  test('the largest snapshot is loaded, and changes that it is missing are applied in batches', () => {
     const [a, x] = [new Replica(1), client()]
     const edits = (count: number): Uint8Array[] =>
       Array.from({ length: count }, (_, at) => x.edit((fields) => (fields[`k${at % 10}`] = at)))
@@ -563,7 +563,7 @@ describe('hostile changes', () => {
         { startOp: 10 },
       ),
     ],
-  ])('%s is refused, and nothing changes', (_, bytes, known = false) => {
+  ])('%s is rejected, and nothing changes', (_, bytes, known = false) => {
     const a = new Replica(1)
     a.set(['safe'], 1)
     const before = a.state.encode()
@@ -584,7 +584,7 @@ describe('hostile changes', () => {
     expect(b.value).toEqual({ n: 69, safe: 1, still: 'safe' })
   })
 
-  test('a second change with the same actor and sequence is refused by the writer, and handled alike on every replica', () => {
+  test('a second change with the same actor and sequence is rejected by the writer, and handled alike on every replica', () => {
     const [a, b, c] = [new Replica(1), new Replica(2), new Replica(3)]
     const [right, wrong] = [encode([set]), encode([{ ...set, value: 2 }])]
     a.change(right)
@@ -598,7 +598,7 @@ describe('hostile changes', () => {
     expect(unread(c.cells, MaterializedDoc).map(({ reason }) => reason)).toEqual(['clash'])
   })
 
-  test('objects that exceed the nesting limit step by step are refused', () => {
+  test('objects that exceed the nesting limit step by step are rejected', () => {
     const a = new Replica(1)
     const chain = (from: number, count: number, seq: number, deps: readonly string[]): Uint8Array =>
       encode(
@@ -627,7 +627,7 @@ describe('hostile changes', () => {
   })
 })
 
-describe('the copy', () => {
+describe('the materialized document', () => {
   test('always equals a document that is rebuilt from the cells', () => {
     for (const seed of seeds(1, 6)) {
       const chance = prng(seed)

@@ -1,19 +1,19 @@
 /**
- * The doc: an Automerge document of maps, lists, texts and counters. This file defines its operations; doc-copy.ts
+ * The doc: an Automerge document of maps, lists, texts and counters. This file defines its operations; automerge-document.ts
  * materializes it.
  *
  * The value is plain JSON: texts become strings, counters numbers, dates ISO strings, and large integers the nearest
  * number.
  */
 import { SkeinError } from '../../base/errors.ts'
-import { encodeValue } from '../../base/msgpack.ts'
-import type { Value } from '../../base/value.ts'
-import type { Cells, Change, CrdtType } from '../type.ts'
-import { invalidArgument, listArgument, type Arguments } from './arguments.ts'
+import { encodeValue } from '../../base/encoding/msgpack.ts'
+import type { Value } from '../../base/encoding/value.ts'
+import type { Cells, Change, CrdtType } from '../crdt-type-interface.ts'
+import { invalidArgument, listArgument, type Arguments } from './argument-validators.ts'
 import { maxObjectDepth } from './automerge-check.ts'
 import { isContainer, memoryFor, plainValue, put, sameJson, type PlainFields } from './automerge-values.ts'
-import { MaterializedDoc } from './doc-copy.ts'
-import { bytesArgument, materializeDocument, isTooLarge, withDocument } from './document-copy.ts'
+import { MaterializedDoc } from './automerge-document.ts'
+import { bytesArgument, materializeDocument, isTooLarge, withDocument } from './materialized-document.ts'
 import { automerge, automergeTermination, throwIfTerminated } from './document-libraries.ts'
 
 /** Calls `run`. Once Automerge has terminated, every error is replaced by the termination error. */
@@ -39,12 +39,12 @@ function pathArgument(args: Arguments): readonly [...Name[], Name] {
   const input = listArgument(args, 'path')
   const names = input.map((name, at): Name => {
     if (typeof name === 'string') {
-      if (name === '__proto__') throw new SkeinError('reserved_name', 'a field cannot be called __proto__')
-      if (!name.isWellFormed()) throw new SkeinError('invalid_value', 'a field name holds a lone surrogate')
+      if (name === '__proto__') throw new SkeinError('reserved_name', 'a field must not be named __proto__')
+      if (!name.isWellFormed()) throw new SkeinError('invalid_value', 'field name contains a lone surrogate')
       return name
     }
     if (typeof name === 'number' && Number.isSafeInteger(name) && name >= 0) return name
-    throw invalidArgument(`path[${at}]`, 'a field name or a position from 0', name)
+    throw invalidArgument(`path[${at}]`, 'a field name or a non-negative index', name)
   })
   if (names.length === 0 || names.length > maxObjectDepth)
     throw invalidArgument('path', `an array of 1 to ${maxObjectDepth} names`, input)
@@ -55,9 +55,9 @@ function pathArgument(args: Arguments): readonly [...Name[], Name] {
 function member(container: PlainFields | unknown[], name: Name, at: number): unknown {
   if (!Array.isArray(container)) {
     if (typeof name === 'string') return Object.hasOwn(container, name) ? container[name] : undefined
-    throw invalidArgument(`path[${at}]`, 'a field name, because a map is there', name)
+    throw invalidArgument(`path[${at}]`, 'a field name, because the parent is a map', name)
   }
-  if (typeof name === 'string') throw invalidArgument(`path[${at}]`, 'a position, because a list is there', name)
+  if (typeof name === 'string') throw invalidArgument(`path[${at}]`, 'a position, because the parent is a list', name)
   if (name > container.length) {
     throw new SkeinError('out_of_range', `path[${at}]: the list has ${container.length} items`, {
       length: container.length,
@@ -91,7 +91,7 @@ function writableContainer(fields: PlainFields, path: readonly Name[]): PlainFie
 export const doc: CrdtType<Value> = {
   id: 11,
   name: 'doc',
-  merge: 'as Automerge merges: edits of maps, lists and texts are all kept; of values set at once one is shown',
+  merge: 'as in Automerge: all edits of maps, lists and texts are kept; of concurrently set values, one is shown',
   isDocument: true,
   mergesWithin: true,
   repeatable: true,
@@ -146,8 +146,8 @@ export const doc: CrdtType<Value> = {
       return guarded(() => open(cells).reading)
     } catch (error) {
       const failure = isTooLarge(error) ? error : automergeTermination()
-      // No input is known that passes validation and still cannot be read. Should one exist, the document reads as
-      // empty.
+      // Reading must not throw, so return an empty document. `failure` is set if the document is too large or Automerge
+      // has terminated. No other input is known that passes validation and still cannot be read.
       return { value: {}, concurrent: [], ...(failure !== undefined && { failure }) }
     }
   },
@@ -165,7 +165,8 @@ export const doc: CrdtType<Value> = {
  * `change`.
  */
 export function automergeDoc(cells: Cells): Readonly<PlainFields> {
-  // Not a clone: parts of it would still belong to the original, which may be freed.
+  // Replay the changes instead of cloning. Parts of a clone would still belong to the original document, which may be
+  // freed.
   return guarded(() => {
     const all = automerge().getAllChanges(open(cells).doc)
     return automerge().applyChanges(automerge().init<PlainFields>(), all)[0]

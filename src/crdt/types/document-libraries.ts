@@ -32,7 +32,7 @@ export function automergeTermination(): SkeinError | undefined {
 
 /** Returns `error`, or throws `documents_failed` if the Automerge module has terminated. */
 export function throwIfTerminated(error: unknown): unknown {
-  // Our own errors without a cause do not come from Automerge.
+  // A `SkeinError` without a cause does not come from Automerge, so there is no need to check the module.
   if (error instanceof SkeinError && error.cause === undefined) return error
   if (terminationError === undefined && loadedAutomerge !== undefined) {
     try {

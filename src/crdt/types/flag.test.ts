@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest'
-import { rootPath } from '../merge-cell.ts'
+import { rootPath } from '../cell-model-and-merge.ts'
 import { flag } from './flag.ts'
 import { Writer, meet } from '../../../test/support/crdt/types/writers.test-model.ts'
 
 const writers = (): [Writer<boolean>, Writer<boolean>] => [new Writer(flag, 1), new Writer(flag, 2)]
 
-test('enabling wins over a concurrent disabling', () => {
+test('an enable wins over a concurrent disable', () => {
   const [a, b] = writers()
   expect(a.value).toBe(false)
   a.do('enable')
@@ -18,7 +18,7 @@ test('enabling wins over a concurrent disabling', () => {
   expect(a.value).toBe(true)
 })
 
-test('a disabling with `wins` wins over concurrent enablings, until somebody enables again', () => {
+test('a disable with `wins` wins over concurrent enables, until a later enable', () => {
   const [a, b] = writers()
   a.do('disable', { wins: 'disable' })
   b.do('enable')
@@ -39,7 +39,7 @@ test('an operation that changes nothing writes nothing', () => {
   expect(a.do('disable', { wins: 'enable' })).toBeUndefined()
 })
 
-test('invalid content counts as neither yes nor no', () => {
+test('invalid content counts as neither true nor false', () => {
   const [a] = writers()
   a.forge([[rootPath, 'yes']])
   expect(a.value).toBe(false)

@@ -1,16 +1,16 @@
 /**
  * The flag: a boolean in one cell, false until written. An enable wins over a concurrent disable, unless the disable
- * specifies `wins: 'disable'`. See existence.ts for the mechanism.
+ * specifies `wins: 'disable'`. See element-existence.ts for the mechanism.
  */
-import { rootPath } from '../merge-cell.ts'
-import type { CrdtType } from '../type.ts'
-import { choiceArgument } from './arguments.ts'
-import { add, findNegative, drop, exists, forbid } from './existence.ts'
+import { rootPath } from '../cell-model-and-merge.ts'
+import type { CrdtType } from '../crdt-type-interface.ts'
+import { choiceArgument } from './argument-validators.ts'
+import { add, findNegative, drop, exists, forbid } from './element-existence.ts'
 
 export const flag: CrdtType<boolean> = {
   id: 5,
   name: 'flag',
-  merge: 'enabling wins over a concurrent disabling unless the disabling asks to win',
+  merge: 'enable wins over a concurrent disable, unless the disable requests to win',
   expiring: true,
   repeatable: true,
   operations: {
@@ -28,7 +28,7 @@ export const flag: CrdtType<boolean> = {
       },
     },
   },
-  foremost: findNegative,
+  winner: findNegative,
   read(cells) {
     return { value: exists(cells.get(rootPath)), concurrent: [] }
   },

@@ -2,13 +2,13 @@ import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { describe, expect, test } from 'vitest'
 import { prng, type Prng } from '../../base/prng.ts'
-import type { Value } from '../../base/value.ts'
-import { noSiblings, pathOf, pathValue, type Path, type Sibling, type Siblings } from '../merge-cell.ts'
+import type { Value } from '../../base/encoding/value.ts'
+import { noSiblings, pathOf, pathValue, type Path, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
 import type { Delta } from '../delta.ts'
-import { originId, type OriginId } from '../dot.ts'
+import { originId, type OriginId } from '../version-vector.ts'
 import { State } from '../../../test/support/crdt/state.test-model.ts'
-import type { Cells, Change } from '../type.ts'
-import { comparePositions, decodePosition, encodePosition, list, placeBetween } from './list.ts'
+import type { Cells, Change } from '../crdt-type-interface.ts'
+import { comparePositions, decodePosition, encodePosition, list, positionBetween } from './list.ts'
 import type { ItemId, ItemPosition, PositionStep } from './list.ts'
 import { seeds } from '../../../test/support/random-runs.ts'
 
@@ -55,7 +55,7 @@ function fleet(count: number): Replica[] {
 }
 
 function join(replicas: readonly Replica[]): void {
-  for (const one of replicas) for (const other of replicas) one.take(other)
+  for (const replica of replicas) for (const other of replicas) replica.take(other)
   const [first] = replicas as [Replica]
   for (const other of replicas) {
     expect(other.state.encode()).toEqual(first.state.encode())
@@ -63,7 +63,7 @@ function join(replicas: readonly Replica[]): void {
   }
 }
 
-// The slow twin. It keeps nothing, decodes everything at every call, and defines the order as a walk over a tree.
+// The reference model. It keeps nothing, decodes everything at every call, and defines the order as a walk over a tree.
 
 interface Tree {
   readonly lefts: Map<string, { readonly step: PositionStep; readonly tree: Tree }>
@@ -205,7 +205,7 @@ function act(replica: Replica, random: Prng, name: (n: number) => string, count:
   expect(replica.value).toEqual(expected)
 }
 
-describe('against the slow twin', () => {
+describe('against the reference model', () => {
   test('every operation has the same effect as on an array, and every replica matches the twin', () => {
     for (const seed of seeds(8, 40)) {
       const random = prng(seed)
@@ -235,7 +235,7 @@ describe('against the slow twin', () => {
         const seq = (seqs.get(origin) ?? 0) + (random.chance(0.7) ? 1 : 0) || 1
         const id = { origin, seq, index: seq === seqs.get(origin) ? round : 0 }
         seqs.set(origin, seq)
-        const placed = placeBetween(positions[at - 1], positions[at], id)
+        const placed = positionBetween(positions[at - 1], positions[at], id)
         expect(placed).toEqual(slowPlace(positions[at - 1], positions[at], id))
         expect(decodePosition(encodePosition(placed, id), id)).toEqual(placed)
         const other = { origin: origins[3] as OriginId, seq: 7, index: 7 }
@@ -340,7 +340,7 @@ describe('concurrent runs', () => {
     }
   })
 
-  test('keep two greetings that are typed at the same place apart', () => {
+  test('keep apart two words that are typed at the same position', () => {
     const [a, b] = fleet(2) as [Replica, Replica]
     a.insert(0, ...letters('Hello!'))
     join([a, b])
@@ -419,22 +419,22 @@ describe('moves', () => {
 test('arguments are checked before anything is written', () => {
   const [a] = fleet(1) as [Replica]
   a.insert(0, 'x', 'y')
-  const refused = (name: string, args: Readonly<Record<string, unknown>>, code: string): void => {
+  const rejection = (name: string, args: Readonly<Record<string, unknown>>, code: string): void => {
     const before = a.state.encode()
     expect(() => a.run(name, args)).toThrow(expect.objectContaining({ code }))
     expect(a.state.encode()).toEqual(before)
   }
-  refused('insert', { at: 3, values: ['z'] }, 'out_of_range')
-  refused('insert', { at: -1, values: ['z'] }, 'out_of_range')
-  refused('insert', { at: 0.5, values: ['z'] }, 'invalid_argument')
-  refused('insert', { at: 0, values: 'z' }, 'invalid_argument')
-  refused('insert', { at: 0, values: ['z', Number.NaN] }, 'invalid_value')
-  refused('remove', { at: 1, count: 2 }, 'out_of_range')
-  refused('remove', { at: 3, count: 0 }, 'out_of_range')
-  refused('remove', { at: 0, count: -1 }, 'invalid_argument')
-  refused('remove', { at: 0 }, 'invalid_argument')
-  refused('move', { from: 2, to: 0 }, 'out_of_range')
-  refused('move', { from: 0, to: 2 }, 'out_of_range')
+  rejection('insert', { at: 3, values: ['z'] }, 'out_of_range')
+  rejection('insert', { at: -1, values: ['z'] }, 'out_of_range')
+  rejection('insert', { at: 0.5, values: ['z'] }, 'invalid_argument')
+  rejection('insert', { at: 0, values: 'z' }, 'invalid_argument')
+  rejection('insert', { at: 0, values: ['z', Number.NaN] }, 'invalid_value')
+  rejection('remove', { at: 1, count: 2 }, 'out_of_range')
+  rejection('remove', { at: 3, count: 0 }, 'out_of_range')
+  rejection('remove', { at: 0, count: -1 }, 'invalid_argument')
+  rejection('remove', { at: 0 }, 'invalid_argument')
+  rejection('move', { from: 2, to: 0 }, 'out_of_range')
+  rejection('move', { from: 0, to: 2 }, 'out_of_range')
 })
 
 test('several operations in one delta, including prepends, stay in one waypoint', () => {
@@ -666,7 +666,7 @@ describe('bytes', () => {
     for (let n = 0; n < items; n++) {
       const id = { origin: origins[writer(n)] as OriginId, seq: n + 1, index: 0 }
       const at = where(positions.length, n)
-      const position = placeBetween(positions[at - 1], positions[at], id)
+      const position = positionBetween(positions[at - 1], positions[at], id)
       const size = encodePosition(position, id).length
       sum += size
       max = Math.max(max, size)

@@ -1,36 +1,41 @@
 /**
- * The list: an ordered sequence with insert, move and remove. Each item has a value cell and a position cell, addressed
- * by its id [origin, seq, index], the dot and index of its creation. An item exists while its value is live. A move
- * overwrites the position, so the newer of two concurrent moves wins and the item is neither duplicated nor lost. A
- * removal supersedes both cells and leaves no tombstone.
+ * The list: an ordered sequence with insert, move and remove. Each item has two cells, one for its value and one for
+ * its position. Both are addressed by the item's id [origin, seq, index]: the dot of the delta that created the item,
+ * and an index within that delta. An item exists while its value is live. A move overwrites only the position, so the
+ * newer of two concurrent moves wins and the item is neither duplicated nor lost. A removal supersedes both cells and
+ * leaves no tombstone.
  *
- * Positions are dense, so an item does not depend on removed neighbours. They are paths in a Fugue tree (Weidner &
- * Kleppmann, The Art of the Fugue, 2023), traversed in order: left children, parent, right children. One writer's runs
- * are siblings under one parent (Weidner's position strings). Each step is (side, origin, n), where n = (seq, index)
- * comes from the delta that wrote it, so positions are unique. The steps of one origin under one parent form a
- * *waypoint*, ordered by n: ascending on the right side, for typing forwards, and descending on the left, for typing
- * backwards.
+ * Items are sorted by position. A new position can be made between any two others, and stays valid when its neighbours
+ * are removed. A position is a path from the root of a Fugue tree (Weidner & Kleppmann, The Art of the Fugue, 2023),
+ * and the tree is read in order: left children, parent, right children. Each step of the path is (side, origin, seq,
+ * index), taken from the delta that wrote it, so positions are unique. Items that one writer inserts in a row become
+ * children of the same parent, as in Weidner's position strings. One origin's right children sort oldest first, which
+ * suits typing forwards, and its left children sort newest first, which suits typing backwards.
  *
- * A new item (`placeBetween`) may be a child of any ancestor of its neighbours. The shortest position is chosen, so
- * that alternating writers do not nest ever deeper. Next to its own items, however, a writer stays in the *branch* of
- * the newest such item: its waypoint from that item on, with all descendants. No writer can insert below a step that it
- * has not seen. Everything that one writer inserts contiguously without seeing others is therefore one branch that no
- * concurrent item can enter. Runs never interleave, whether written forwards, backwards or mixed
- * (docs/internals/decisions/list.md).
+ * `positionBetween` chooses the position of a new item by two rules:
+ * - It takes the shortest position that fits, which may be a child of any ancestor of the neighbours. Writers that take
+ *   turns therefore do not nest ever deeper.
+ * - If the writer placed one of the neighbours itself, the new item must lie in the *branch* of the newest such
+ *   neighbour. The branch consists of that neighbour, the writer's later steps on the same side of the same parent, and
+ *   all their descendants.
+ *
+ * The second rule keeps concurrent insertions from interleaving, whether they are typed forwards, backwards or mixed
+ * (docs/internals/decisions/list.md). A run of items from one writer forms one branch, and a concurrent writer cannot
+ * enter that branch, because no writer can insert below a step that it has not seen.
  *
  * Positions are not rebalanced: insertions that converge on one point from alternating sides add one step each.
  */
 import { AssertionError } from '../../base/assert.ts'
-import { binaryString, fromBinaryString } from '../../base/bytes.ts'
+import { binaryString, fromBinaryString } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
-import { Reader, Writer } from '../../base/msgpack.ts'
-import { firstIndex } from '../../base/search.ts'
-import type { Value } from '../../base/value.ts'
-import { noSiblings, type Path, type Sibling, type Siblings } from '../merge-cell.ts'
-import { readOrigin, writeOrigin, type OriginId } from '../dot.ts'
-import type { Cells, Change, CrdtType, Reading, MemoValue, Written } from '../type.ts'
-import { integerArgument, valueArguments, type Arguments } from './arguments.ts'
-import { copyOf, freeze, mostRecentFirst, valueOf, type Loser } from './reading.ts'
+import { Reader, Writer } from '../../base/encoding/msgpack.ts'
+import { firstIndex } from '../../base/collections/binary-search.ts'
+import type { Value } from '../../base/encoding/value.ts'
+import { noSiblings, type Path, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
+import { readOrigin, writeOrigin, type OriginId } from '../version-vector.ts'
+import type { Cells, Change, CrdtType, Reading, MemoValue, Written } from '../crdt-type-interface.ts'
+import { integerArgument, valueArguments, type Arguments } from './argument-validators.ts'
+import { copyOf, freeze, mostRecentFirst, valueOf, type Loser } from './cell-helpers.ts'
 
 const left = 0
 const right = 1
@@ -47,7 +52,10 @@ export interface PositionStep extends ItemId {
   readonly side: Side
 }
 
-/** A path of at least one step. The root of the tree holds no item. */
+/**
+ * An item's position in the list: its path from the root of the Fugue tree. It has at least one step, because the root
+ * holds no item.
+ */
 export type ItemPosition = readonly PositionStep[]
 
 function compareSteps(a: PositionStep, b: PositionStep): number {
@@ -57,7 +65,10 @@ function compareSteps(a: PositionStep, b: PositionStep): number {
   return a.side === right ? order : -order
 }
 
-/** Compares a child `step` of the first `depth` steps of `other` with `other`. */
+/**
+ * Compares a candidate position with the position `other`. The candidate consists of the first `depth` steps of
+ * `other`, followed by `step`.
+ */
 function compareChild(step: PositionStep, depth: number, other: ItemPosition): number {
   const next = other[depth]
   if (next !== undefined) return compareSteps(step, next)
@@ -81,7 +92,7 @@ function sharedSteps(a: ItemPosition, b: ItemPosition): number {
   return shared
 }
 
-/** Returns a neighbour's last step if `origin` wrote it. */
+/** Returns the last step of a position if `origin` wrote that step, and undefined otherwise. */
 function ownStep(position: ItemPosition | undefined, origin: OriginId): PositionStep | undefined {
   const last = position?.at(-1)
   return last?.origin === origin ? last : undefined
@@ -92,14 +103,15 @@ function isNewer(a: ItemId, b: ItemId): boolean {
 }
 
 /**
- * Returns the shortest position strictly between two neighbours that ends in an unused step of `origin`. An undefined
- * neighbour is an end of the list; otherwise `before` < `after`.
+ * Returns the shortest position strictly between `before` and `after` whose last step is a new step of `origin`. An
+ * undefined neighbour stands for an end of the list. Otherwise `before` must sort before `after`.
  *
- * If `origin` placed one of the neighbours, the position must also lie in the branch of the newest such neighbour: that
- * neighbour, the newer steps of `origin` beside it in the tree, and their descendants. The file header explains why.
- * Such a position always exists: a child of one of the neighbours.
+ * If `origin` placed a neighbour, the position must also lie in the *branch* of the newest such neighbour, so that
+ * concurrent insertions do not interleave (see the file header). The branch consists of that neighbour, the newer steps
+ * of `origin` beside it in the tree, and their descendants. A suitable position always exists, namely a child of one of
+ * the neighbours.
  */
-export function placeBetween(
+export function positionBetween(
   before: ItemPosition | undefined,
   after: ItemPosition | undefined,
   { origin, seq, index }: ItemId,
@@ -121,7 +133,10 @@ export function placeBetween(
   const last = branch?.at(-1)
   const lastDepth = branch === undefined ? 0 : branch.length - 1
 
-  /** Whether this child of the first `depth` steps of `path` is in the branch of the newest own neighbour. */
+  /**
+   * Reports whether a candidate position, the first `depth` steps of `path` followed by `step`, lies in the branch of
+   * the newest neighbour that `origin` placed.
+   */
   const inBranch = (step: PositionStep, depth: number, path: ItemPosition): boolean => {
     if (last === undefined || (path === branch && depth > lastDepth)) return true
     if (depth < lastDepth || (path !== branch && shared < lastDepth)) return false
@@ -139,21 +154,30 @@ export function placeBetween(
       if (depth > path.length) continue
       for (const step of steps) {
         if (compareChild(step, depth, path) * sign <= 0) continue
-        // Within their common steps, a child of one neighbour compares to the other like that neighbour itself.
+        // While `depth` is within the steps that both neighbours share, the candidate must also be checked against the
+        // other neighbour.
         if (other !== undefined && depth <= shared && compareChild(step, depth, other) * sign >= 0) continue
         if (inBranch(step, depth, path)) return [...path.slice(0, depth), step]
       }
     }
   }
-  throw new AssertionError('broken invariant: two positions in order leave room between them. This is a bug in Skein.')
+  throw new AssertionError(
+    'broken invariant: a position exists between any two ordered positions. This is a bug in Skein.',
+  )
 }
 
 const writer = new Writer()
 
 /**
- * Encodes a position as one array: the foreign origins, then each step as ref * 4 + side * 2 + (1 if an index follows),
- * seq, and the index unless it is 0. `ref` is 0 for the item's origin, otherwise 1 + the index of the origin. If the
- * last step equals the item's id, only its first number is written, so the next item in a run takes two bytes.
+ * Encodes a position as one array: first the origins other than the item's own, then the steps. A step is up to three
+ * numbers:
+ * - `ref * 4 + side * 2`, plus 1 if an index follows. `ref` is 0 for the item's origin, otherwise 1 + the origin's
+ *   place in the array.
+ * - The sequence number.
+ * - The index, omitted if it is 0.
+ *
+ * If the last step equals the item's id, only its first number is written. Items that are inserted one after another
+ * then take two bytes each.
  */
 export function encodePosition(position: ItemPosition, id: ItemId): Uint8Array {
   const others: OriginId[] = []
@@ -191,7 +215,7 @@ export function decodePosition(bytes: Uint8Array, id: ItemId): ItemPosition {
     const side: Side = (head & 2) === 0 ? left : right
     const origin = origins[head >> 2] as OriginId
     if (items === 1) {
-      if (head > 3 || (head & 1) === 1) reader.fail('a last step without its number')
+      if (head > 3 || (head & 1) === 1) reader.fail('last step has no number')
       position.push({ side, origin, seq: id.seq, index: id.index })
       break
     }
@@ -199,21 +223,23 @@ export function decodePosition(bytes: Uint8Array, id: ItemId): ItemPosition {
     let index = 0
     items -= 2
     if ((head & 1) === 1) {
-      if (items === 0) reader.fail('half a step')
-      index = reader.uint() || reader.fail('an index of 0 is left out')
+      if (items === 0) reader.fail('incomplete step')
+      index = reader.uint() || reader.fail('an index of 0 must be omitted')
       items--
     }
     position.push({ side, origin, seq, index })
   }
   reader.finish()
-  if (position.length === 0) reader.fail('a position has a step')
+  if (position.length === 0) reader.fail('a position must have a step')
   return position
 }
 
 const valueHead = '\x92\xa1v'
 const positionHead = '\x92\xa1p'
 
-/** Returns the common suffix of an item's two cell paths. */
+/**
+ * Returns the encoded id of an item, which is the common suffix of the paths of its value cell and its position cell.
+ */
 function tailOf({ origin, seq, index }: ItemId): string {
   writer.begin()
   writer.array(3)
@@ -279,7 +305,8 @@ function newestPosition(id: ItemId, siblings: Siblings): [Sibling, ItemPosition]
 }
 
 /**
- * Returns the fallback position of an item without one (expired move, invalid content), in its writer's first waypoint.
+ * Returns the fallback position of an item that has no readable position, because its move expired or the cell is
+ * invalid. The fallback is a right child of the root, named by the item's id.
  */
 function firstPosition(id: ItemId): ItemPosition {
   return [{ side: right, ...id }]
@@ -287,25 +314,31 @@ function firstPosition(id: ItemId): ItemPosition {
 
 type Cell = readonly [Path, Siblings]
 
-/** Memory of an item excluding its value, and of a step shared with a neighbour. Measured on lists of 5,000 items. */
+/**
+ * Bytes of memory for one item, excluding its value, and for each step of its position that is shared with a neighbour.
+ * Measured on lists of 5,000 items.
+ */
 const itemWeight = 560
 const stepWeight = 8
 
 /**
- * The sorted items, cached between calls. Each call decodes only the cells that changed. Siblings are not retained,
- * because a replica's siblings are views into pages that every write replaces.
+ * The items of a list in order, cached in `Cells.memo` between calls. Each call decodes only the cells that changed.
+ * Siblings are not retained, because their values are views into pages of cells that every write replaces.
  */
 class SortedItems implements MemoValue {
-  /** The list is valid until the next call of `SortedItems.of`, which may change it. */
+  /** The items in list order. The next call of `SortedItems.of` may modify this array. */
   readonly items: Item[] = []
-  /** Items with a position but no value: removed while another writer moved them. */
+  /** Items that have a position cell but no value cell, because one writer removed them while another moved them. */
   readonly orphans = new Set<Item>()
   /** Items with several values. */
   readonly #contested = new Set<Item>()
   readonly #withBytes = new Set<Item>()
   readonly #byTail = new Map<string, Item>()
   #version: number | undefined
-  /** The previous cells, for cell sources that cannot report what changed. */
+  /**
+   * The cells as of the previous call. They are compared with the current cells if `Cells` has no version and so cannot
+   * report what changed.
+   */
   #previousCells: readonly Cell[] = []
   /** The frozen value shared by all readers. */
   #cachedValues: readonly Value[] | undefined
@@ -340,15 +373,18 @@ class SortedItems implements MemoValue {
     }
   }
 
-  /** Only a repair or a forged cell can give an item two values. */
+  /**
+   * Returns the losing values of items that have several values. That happens only after a repair, or if a faulty peer
+   * forged a cell.
+   */
   #losers(cells: Cells): readonly Written<unknown>[] {
     const losers: Loser[] = []
     for (const { tail } of [...this.#contested].sort(compareItems)) {
       const siblings = cells.get(valueHead + tail)
       const winner = newestValue(siblings)?.[0]
-      for (const sibling of siblings) if (sibling !== winner) losers.push({ sibling, shown: valueOf(sibling) })
+      for (const sibling of siblings) if (sibling !== winner) losers.push({ sibling, reported: valueOf(sibling) })
     }
-    return mostRecentFirst(losers.filter(({ shown }) => shown !== undefined))
+    return mostRecentFirst(losers.filter(({ reported }) => reported !== undefined))
   }
 
   /** The cells that changed since the last call. Undefined if unknown. */
@@ -377,7 +413,8 @@ class SortedItems implements MemoValue {
 
   #applyChanges(cells: readonly Cell[]): void {
     this.#cachedValues = undefined
-    // Above this fraction, a full sort is cheaper than splicing each item. Untuned.
+    // If fewer than an eighth of the items changed, splice each into place. Beyond that, a full sort is cheaper.
+    // Untuned.
     const isPatch = cells.length * 8 < this.items.length
     const touched = new Set<Item>()
     for (const [path, siblings] of cells) {
@@ -395,7 +432,7 @@ class SortedItems implements MemoValue {
         item.sizeBytes = siblings.reduce((sum, sibling) => sum + sibling.value.length, 0)
       } else {
         const position = newestPosition(item.id, siblings)?.[1] ?? firstPosition(item.id)
-        // Removing and reinserting an item takes 0.1 ms in a long list.
+        // Skip an unchanged position, because removing and reinserting an item takes 0.1 ms in a long list.
         if (comparePositions(position, item.position) !== 0) {
           if (isPatch) this.#setListed(item, false)
           item.position = position
@@ -437,7 +474,7 @@ class SortedItems implements MemoValue {
     return item
   }
 
-  /** Removes the item from the list, or inserts it in sort order. */
+  /** Inserts the item into `items` at its sorted position if `isListed` is true, and otherwise removes it. */
   #setListed(item: Item, isListed: boolean): void {
     if (item.isListed === isListed) return
     item.isListed = isListed
@@ -459,7 +496,10 @@ class SortedItems implements MemoValue {
   }
 }
 
-/** Deduplicates steps in memory. Neighbours share most of theirs, and there may be thousands. */
+/**
+ * Saves memory by reusing the step objects that an item's position has in common with a neighbour's. Neighbours share
+ * most of their steps, and a position may have thousands.
+ */
 function shareSteps(item: Item, ...neighbours: readonly (Item | undefined)[]): void {
   const { position } = item
   const counts = neighbours.map((neighbour) =>
@@ -497,12 +537,15 @@ function gap(items: readonly Item[], at: number): readonly [ItemPosition | undef
   }
 }
 
-/** Maximum orphaned positions that one operation also removes. Untuned; keeps deltas small. */
+/**
+ * Maximum number of orphaned position cells that one operation cleans up, in addition to its own writes. Untuned; keeps
+ * deltas small.
+ */
 const maxOrphansRemoved = 16
 
 /**
- * Removes orphaned positions. An orphan never regains its value, because any replica that has seen the move has also
- * seen the item's creation.
+ * Removes orphans: position cells whose item was removed while another writer moved it. An orphan never regains its
+ * value, because any replica that has seen the move has also seen the item's creation.
  */
 function removeOrphans({ orphans }: SortedItems, change: Change): void {
   let left = maxOrphansRemoved
@@ -515,7 +558,8 @@ function removeOrphans({ orphans }: SortedItems, change: Change): void {
 export const list: CrdtType<readonly Value[]> = {
   id: 7,
   name: 'list',
-  merge: 'every item once; concurrent runs stay together; of two moves the newest stands; a removed item stays removed',
+  merge:
+    'each item appears once; concurrent runs do not interleave; the newest of concurrent moves wins; a removed item stays removed',
   readsIn: 'items',
   operations: {
     insert: {
@@ -529,10 +573,11 @@ export const list: CrdtType<readonly Value[]> = {
         if (inserted.length === 0) return
         const { origin, seq } = change
         const indices = inserted.map(() => change.nextIndex())
-        const first = placeBetween(...gap(items, at), { origin, seq, index: indices[0] as number })
+        const first = positionBetween(...gap(items, at), { origin, seq, index: indices[0] as number })
         const parent = first.slice(0, -1)
         const { side } = first.at(-1) as PositionStep
-        // Number the items of the run in the order in which the waypoint is read.
+        // Steps on the left side sort in descending order, so reverse the indices to keep the values in the given
+        // order.
         if (side === left) indices.reverse()
         for (const [nth, value] of inserted.entries()) {
           const id = { origin, seq, index: indices[nth] as number }
@@ -551,11 +596,15 @@ export const list: CrdtType<readonly Value[]> = {
         const at = indexArgument(args, 'at', items.length, items.length)
         const count = integerArgument(args, 'count', { min: 0 })
         if (at + count > items.length) {
-          throw new SkeinError('out_of_range', `${count} items from ${at} on are not in a list of ${items.length}`, {
-            at,
-            count,
-            length: items.length,
-          })
+          throw new SkeinError(
+            'out_of_range',
+            `${count} items at index ${at} are out of range for a list of ${items.length}`,
+            {
+              at,
+              count,
+              length: items.length,
+            },
+          )
         }
         if (count === 0) return
         for (const { tail } of items.slice(at, at + count)) {
@@ -576,7 +625,11 @@ export const list: CrdtType<readonly Value[]> = {
         if (from === to) return
         const { origin, seq } = change
         const { id, tail } = items[from] as Item
-        const moved = placeBetween(...gap(items, to < from ? to : to + 1), { origin, seq, index: change.nextIndex() })
+        const moved = positionBetween(...gap(items, to < from ? to : to + 1), {
+          origin,
+          seq,
+          index: change.nextIndex(),
+        })
         change.putBytes(positionHead + tail, encodePosition(moved, id))
         removeOrphans(sorted, change)
       },

@@ -1,17 +1,17 @@
 import { describe, expect, test } from 'vitest'
-import { pathOf } from '../merge-cell.ts'
-import type { ChangeSet } from '../change.ts'
-import { ticksPerMs } from '../clock.ts'
-import { originId } from '../dot.ts'
+import { pathOf } from '../cell-model-and-merge.ts'
+import type { ChangeSet } from '../change-set.ts'
+import { ticksPerMs } from '../hybrid-clock.ts'
+import { originId } from '../version-vector.ts'
 import { State } from '../../../test/support/crdt/state.test-model.ts'
-import type { Cells } from '../type.ts'
+import type { Cells } from '../crdt-type-interface.ts'
 import { items, log } from './log.ts'
 import { Writer, meet } from '../../../test/support/crdt/types/writers.test-model.ts'
 
 const writers = (): [Writer<unknown>, Writer<unknown>] => [new Writer(log, 1), new Writer(log, 2)]
 const range = (from: number, to: number): number[] => Array.from({ length: to - from }, (_, at) => from + at)
 
-test('items are in the order of their times, and of their places in one append', () => {
+test('items are ordered by time, and by their position within one append', () => {
   const [a, b] = writers()
   a.do('append', { values: range(0, 300) })
   b.do('append', { values: ['later'] })
@@ -117,7 +117,7 @@ describe('keep', () => {
     expect(a.value).toEqual(['beside', 'new'])
   })
 
-  test('cuts a long log with a clear that lists the kept items, instead of one removal per item', () => {
+  test('trims a long log with a clear that lists the kept items, instead of one removal per item', () => {
     const [a] = writers()
     a.do('append', { values: range(0, 9000) })
     a.do('append', { values: range(9000, 9010) })
@@ -127,14 +127,14 @@ describe('keep', () => {
     expect(delta?.writes.length).toBeLessThan(10)
   })
 
-  test("can cut in the middle of one delta's items", () => {
+  test("can trim in the middle of one delta's items", () => {
     const [a] = writers()
     a.do('append', { values: range(0, 100) })
     a.do('append', { values: ['new'], keep: 4 })
     expect(a.value).toEqual([97, 98, 99, 'new'])
   })
 
-  test('can cut items that the same transaction appended before', () => {
+  test('can trim items that the same transaction appended before', () => {
     const [a] = writers()
     a.do('append', { values: range(0, 60) })
     const { origin } = a
@@ -161,7 +161,7 @@ describe('keep', () => {
     expect(b.value).toEqual(['b', 'c', 'c'])
   })
 
-  test('is a whole number from 1', () => {
+  test('is an integer from 1', () => {
     const [a] = writers()
     for (const keep of [0, -1, 1.5, '3', null])
       expect(a.refusal('append', { values: [1], keep })).toBe('invalid_argument')

@@ -1,20 +1,23 @@
 /**
- * The log: one cell per item, addressed by (time, index), the hybrid time of the appending delta and the item's index
- * within it. Items are therefore in event order, to the accuracy of the clocks. An item written while a clock was ahead
- * has a future time; an append that sees it uses the next later time, so that the new item is still the newest. Items
- * are immutable. An append with `keep` removes all but the newest n in the same delta.
+ * The log: an append-only sequence of immutable items. An append with `keep` also removes all but the newest `keep`
+ * items, in the same delta.
  *
- * Two writers may use the same (time, index), which gives the cell two siblings and the log two items. An append
- * therefore never supersedes existing siblings. Items with equal times are grouped by delta, in dot order.
+ * Each item has a cell with the path (time, index): the hybrid time of the appending delta, and the item's index within
+ * that delta. Items are therefore in event order, to the accuracy of the clocks. If the log already has an item with a
+ * later time, because some writer's clock was ahead, an append uses a time just after that item's, so that the new item
+ * still comes last.
+ *
+ * Two writers may happen to use the same (time, index). The cell then has two siblings, and each is an item of the log,
+ * so an append never supersedes existing siblings. Items with equal times are grouped by delta, in dot order.
  */
 import { limits } from '../../base/limits.ts'
-import { isNonNegativeInteger, type Value } from '../../base/value.ts'
-import { compareSiblings, noSiblings, pathOf, type Path, type Sibling, type Siblings } from '../merge-cell.ts'
-import { maxTime } from '../clock.ts'
-import type { Dot } from '../dot.ts'
-import { written, type Cells, type Change, type CrdtType, type Written } from '../type.ts'
-import { hasArgument, integerArgument, valueArguments } from './arguments.ts'
-import { valueOf, valueOfPath } from './reading.ts'
+import { isNonNegativeInteger, type Value } from '../../base/encoding/value.ts'
+import { compareSiblings, noSiblings, pathOf, type Path, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
+import { maxTime } from '../hybrid-clock.ts'
+import type { Dot } from '../version-vector.ts'
+import { written, type Cells, type Change, type CrdtType, type Written } from '../crdt-type-interface.ts'
+import { hasArgument, integerArgument, valueArguments } from './argument-validators.ts'
+import { valueOf, valueOfPath } from './cell-helpers.ts'
 
 interface Item {
   readonly path: Path
@@ -36,19 +39,26 @@ function itemsAt(path: Path, siblings: Siblings): readonly Item[] {
 }
 
 /**
- * Returns the items from oldest to newest. Path order is almost the same, except that small times sort after large
- * ones.
+ * Returns the items from oldest to newest. They must be sorted although the cells come in path order, because the paths
+ * of very small timestamps sort after those of ordinary timestamps.
  */
 function itemsOf(cells: Cells): Item[] {
   return [...cells.all()].flatMap((cell) => itemsAt(...cell)).sort(compareItems)
 }
 
-/** Lower bound of the paths with a small time, which sort out of order. */
+/**
+ * The lowest path whose time is small enough to be encoded as a MessagePack unsigned integer. Ordinary times are
+ * encoded as floats, whose bytes sort first. If a log has any cell at or after this path, its path order differs from
+ * its time order.
+ */
 const smallTimes = '\x92\xcc'
 
 /**
- * Returns the oldest items in excess of `keep` without reading the whole log, or undefined if this fast path does not
- * apply. It counts cells, so if two writers share a cell, an extra item remains until it is among the oldest.
+ * The fast path for trimming a log to `keep` items: returns the oldest items to remove, without reading the whole log.
+ * Returns undefined if the fast path does not apply.
+ *
+ * It counts cells rather than items. A cell in which concurrent appends have put two items counts as one, so the log
+ * keeps one item too many until that cell is among the oldest.
  */
 function oldestBeyond(cells: Cells, keep: number): readonly Item[] | undefined {
   const { count } = cells
@@ -71,8 +81,8 @@ function newestOf(cells: Cells, count: number): readonly Item[] {
   const items = last?.flatMap((cell) => itemsAt(...cell)) ?? []
   const [first] = items
   if (first === undefined) return itemsOf(cells).slice(-count)
-  // Another delta's items with the same time sort before or after all items of this delta, so read everything at that
-  // time.
+  // Items with the same time are ordered by delta rather than by path, so the tail may be missing some of them. Read
+  // all items that have the time of the first item.
   for (const [path, siblings] of cells.all(pathOf([first.time, 0]))) {
     if (path === first.path) break
     items.push(...itemsAt(path, siblings))
@@ -92,12 +102,16 @@ function valuesOf(all: readonly Item[]): readonly Written<Value>[] {
   })
 }
 
-/** Above this many removals, a clear that lists the surviving items may encode smaller. */
+/** If more items than this are removed, it may be shorter to clear the entry and list the surviving items instead. */
 const clearThreshold = 32
-/** Maximum dots that a clear can list, at about eight bytes each. */
+/** Maximum number of dots that a clear can list as surviving. Each takes about eight bytes of the delta. */
 const maxListedDots = limits.deltaBytes / 10
 
-/** Removes the `old` items, at most `maxRemovals` of them individually. The next append removes the rest. */
+/**
+ * Removes the `old` items from the log. If there are many, it is shorter to clear the entry and list the `survivors` as
+ * exceptions. Otherwise each item takes one write. At most `maxRemovals` such writes are made, and the next append
+ * removes the remaining items.
+ */
 function removeItems(change: Change, old: readonly Item[], survivors: readonly Item[], maxRemovals: number): void {
   const own = (dot: Dot): boolean => dot.origin === change.origin && dot.seq === change.seq
   const isShorter = old.length > clearThreshold && old.length > Math.min(survivors.length, maxRemovals)
@@ -134,8 +148,8 @@ function timeOf(cells: Cells, { time }: Change): number {
 }
 
 /**
- * Returns cells with a later time. Normally there are none. After a clock was ahead there may be many, but only the
- * last is needed.
+ * Returns cells whose timestamp is later than `time`, including at least the latest such cell. Normally there are none.
+ * If a writer's clock was ahead there may be many, so only the last is read where possible.
  */
 function laterThan(cells: Cells, time: number): Iterable<readonly [Path, Siblings]> {
   const from = pathOf([Math.min(time + 1, maxTime), 0])
@@ -146,7 +160,7 @@ function laterThan(cells: Cells, time: number): Iterable<readonly [Path, Sibling
 export const log: CrdtType<readonly Value[]> = {
   id: 6,
   name: 'log',
-  merge: 'every item is kept, in the order of time',
+  merge: 'all items are kept, in timestamp order',
   readsIn: 'cells',
   expiring: true,
   operations: {

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest'
-import { pathOf } from '../merge-cell.ts'
+import { pathOf } from '../cell-model-and-merge.ts'
 import { record } from './record.ts'
 import { Writer, meet } from '../../../test/support/crdt/types/writers.test-model.ts'
 
@@ -150,7 +150,7 @@ describe('a scalar and concurrent fields below it', () => {
     expect(a.lost).toEqual([{ path: ['x'], value: 'scalar' }])
   })
 
-  test('the next write to either side settles the conflict', () => {
+  test('the next write to either side resolves the conflict', () => {
     for (const fields of [{ x: 'scalar' }, { x: { y: 1 } }, { x: { new: 1 } }]) {
       const [a, b] = writers()
       set(a, { x: { y: 1 } })
@@ -164,7 +164,7 @@ describe('a scalar and concurrent fields below it', () => {
   })
 })
 
-test('an object that was declared concurrently with a scalar remains when the scalar is settled', () => {
+test('an object that was declared concurrently with a scalar remains when the conflict is resolved', () => {
   const [a, b] = writers()
   set(a, { x: {} })
   set(b, { x: 'scalar' })
@@ -176,7 +176,7 @@ test('an object that was declared concurrently with a scalar remains when the sc
 })
 
 describe('names', () => {
-  test('__proto__ is refused at any depth and cannot reach the prototype', () => {
+  test('__proto__ is rejected at any depth and cannot reach the prototype', () => {
     const [a] = writers()
     const poisoned = JSON.parse('{"__proto__": {"polluted": 1}}') as unknown
     expect(a.refusal('set', { fields: poisoned })).toBe('reserved_name')
@@ -200,7 +200,7 @@ describe('names', () => {
     expect(Object.hasOwn(a.value as object, 'constructor')).toBe(true)
   })
 
-  test('lone surrogates, class instances and non-objects are refused', () => {
+  test('lone surrogates, class instances and non-objects are rejected', () => {
     const [a] = writers()
     expect(a.refusal('set', { fields: { '\ud800': 1 } })).toBe('invalid_value')
     expect(a.refusal('set', { fields: { x: { '\ud800': 1 } } })).toBe('invalid_value')

@@ -1,27 +1,28 @@
 /**
- * The record: a JSON object that merges field by field. Each field path has one cell, addressed by its array of field
- * names. The value is a scalar, an array (arrays are atomic), or {} for an object without fields. A nested object is
- * written as its fields, so writers of different fields do not conflict.
+ * The record: a JSON object that merges field by field. Each field has one cell, whose path is the array of names that
+ * leads to the field. For example, `{a: {b: 1}}` is one cell at `['a', 'b']`. Writers of different fields therefore do
+ * not conflict, even inside a nested object. A cell holds a scalar, an array (which is treated like a scalar), or `{}`
+ * for an object without fields.
  *
- * - Only the named fields are written, as in a JSON merge patch (RFC 7396), except that null is an ordinary value. `{}`
- *   declares an object: it replaces a scalar and leaves the fields of an existing object unchanged.
- * - A scalar supersedes everything that the writer sees below its path, and a field supersedes every scalar that the
- *   writer sees above it. If both are live, they were written concurrently: the newer side by (time, dot) wins
- *   entirely, and the other is reported in `concurrent`.
+ * - A write changes only the fields that it names, as in a JSON merge patch (RFC 7396), except that null is an ordinary
+ *   value. Writing `{}` turns a scalar into an object, but leaves the fields of an existing object unchanged.
+ * - Writing a scalar to `a` removes the fields below `a`, and writing `a.b` removes a scalar at `a`. If two such writes
+ *   are concurrent, both stay live. The newer side by (time, dot) then wins entirely, and the other is reported in
+ *   `concurrent`.
  * - Of two concurrent scalars at one path, the newer wins and the other is reported in `concurrent`.
  *
  * Field order is not preserved, and arrays are not merged. Use a list or a set for ordered or growing data.
  */
-import { binaryString } from '../../base/bytes.ts'
+import { binaryString } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import { encodeValue } from '../../base/msgpack.ts'
-import type { Value, Fields } from '../../base/value.ts'
-import { compareSiblings, newest, type Path, type Sibling, type Siblings } from '../merge-cell.ts'
-import { holdsOnly, lastsUntil } from '../change.ts'
-import type { Cells, Change, CrdtType, MemoValue } from '../type.ts'
-import { fieldsArgument, invalidArgument, isFields, listArgument } from './arguments.ts'
-import { mostRecentFirst, valueOf, valueOfPath, type Loser } from './reading.ts'
+import { encodeValue } from '../../base/encoding/msgpack.ts'
+import type { Value, Fields } from '../../base/encoding/value.ts'
+import { compareSiblings, newest, type Path, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
+import { holdsOnly, lastsUntil } from '../change-set.ts'
+import type { Cells, Change, CrdtType, MemoValue } from '../crdt-type-interface.ts'
+import { fieldsArgument, invalidArgument, isFields, listArgument } from './argument-validators.ts'
+import { mostRecentFirst, valueOf, valueOfPath, type Loser } from './cell-helpers.ts'
 
 /** A losing field, as reported in `concurrent`. */
 interface LostField {
@@ -58,20 +59,23 @@ class Cache<Item> {
 
 /** Maps a field name to its canonical bytes, validating it first. */
 const encodedNames: Cache<string> = new Cache((name: string): string => {
-  if (name === '__proto__') throw new SkeinError('reserved_name', 'a field cannot be called __proto__')
+  if (name === '__proto__') throw new SkeinError('reserved_name', 'a field must not be named __proto__')
   return binaryString(encodeValue(name))
 })
 
 const topPaths: Cache<Path> = new Cache((name: string): Path => `\x91${encodedNames.get(name)}`)
 
-const head = { one: 0x91, most: 0x9f, long: 0xdc } as const
-/** Exactly the paths with more than one name sort after this path. */
+const head = { one: 0x91, max: 0x9f, long: 0xdc } as const
+/**
+ * The boundary between top-level and nested fields in path order. Exactly the paths with more than one field name sort
+ * after it.
+ */
 const nestedPaths = '\x92'
 
 /** Returns the number of bytes before the first name, or 0 if the path is not an array of names. */
 function headLength(path: Path): number {
   const first = path.charCodeAt(0)
-  if (first >= head.one && first <= head.most) return 1
+  if (first >= head.one && first <= head.max) return 1
   return first === head.long ? 3 : 0
 }
 
@@ -100,8 +104,8 @@ function hasAny(cells: Iterable<unknown>): boolean {
 }
 
 /**
- * Yields the paths nested below `path`. Those of equal depth are contiguous, and names are self-delimiting, so a byte
- * prefix comparison suffices.
+ * Yields the paths of all fields nested below `path`. For each depth, these paths are contiguous in path order. They
+ * can be found by comparing byte prefixes, because encoded field names are self-delimiting.
  */
 function* pathsBelow(cells: Cells, path: Path): Generator<Path, void, void> {
   const body = path.slice(headLength(path))
@@ -124,7 +128,10 @@ function* pathsBelow(cells: Cells, path: Path): Generator<Path, void, void> {
 class RecordEdit {
   readonly #cells: Cells
   readonly #change: Change
-  /** Whether there are paths with more than one name. Only then can there be cells below a field. */
+  /**
+   * Whether the record has any nested fields, computed on first use. If it has none, there is no need to look for cells
+   * below a field.
+   */
   #isNested: boolean | undefined
   /** Whether the operation removes all fields that it does not name. */
   #isReplacing = false
@@ -145,7 +152,10 @@ class RecordEdit {
     return this.#isNested ? [...pathsBelow(this.#cells, path)] : noPaths
   }
 
-  /** `body` holds the encoded names so far, and `depth` is their number. */
+  /**
+   * Writes the fields of an object. `body` is the encoded names of the enclosing fields, concatenated, and `depth` is
+   * the number of those names.
+   */
   setFields(fields: Readonly<Record<string, unknown>>, depth: number, body: string): void {
     for (const name of Object.keys(fields)) {
       const value = fields[name]
@@ -162,7 +172,9 @@ class RecordEdit {
       // Not a plain object. Encoding it throws an error with the reason.
       encodeValue(value)
     } else if (depth >= limits.valueDepth) {
-      throw new SkeinError('too_deep', `fields may be nested ${limits.valueDepth} deep`, { limit: limits.valueDepth })
+      throw new SkeinError('too_deep', `fields must be nested at most ${limits.valueDepth} levels deep`, {
+        limit: limits.valueDepth,
+      })
     } else if (Object.values(value).every((field) => field === undefined)) this.#setEmpty(path)
     else {
       this.#removeScalars(path)
@@ -178,7 +190,8 @@ class RecordEdit {
 
   #setEmpty(path: Path): void {
     const { expires } = this.#change
-    // A value that expires before this write does not prove that the object exists.
+    // Write the `{}` marker unless the field is already an object that will last as long as this write. Existing values
+    // that expire sooner do not count.
     const lasts = (at: Path): boolean => this.#cells.get(at).some((sibling) => lastsUntil(expires, sibling))
     const survives = lasts(path) || (!this.#isReplacing && this.#below(path).some(lasts))
     const isObject = survives && this.#cells.get(path).every(isMarker)
@@ -199,7 +212,8 @@ class RecordEdit {
 }
 
 /**
- * Reports whether `fields` has a leaf value at this path, as opposed to nothing or an object with fields of its own.
+ * Reports whether `fields` has a leaf at the path `names`: a scalar, an array or an empty object. Returns false if the
+ * path is missing, or leads to an object that has fields.
  */
 function hasLeafAt(fields: unknown, names: readonly string[]): boolean {
   let value = fields
@@ -260,7 +274,7 @@ function newestBelow(node: Node): Sibling | undefined {
 
 function addLosers(node: Node, siblings: Siblings, losers: Loser[]): void {
   for (const sibling of siblings) {
-    losers.push({ sibling, shown: { path: node.names, value: valueOf(sibling) as Value } satisfies LostField })
+    losers.push({ sibling, reported: { path: node.names, value: valueOf(sibling) as Value } satisfies LostField })
   }
 }
 
@@ -302,7 +316,10 @@ function resolveFields(node: Node, losers: Loser[]): Fields {
   return fields
 }
 
-/** Fast path for the common case, a flat record without conflicts. Returns undefined for any other. */
+/**
+ * Reads a record that has no nested fields and no concurrent values, which is the common case. Returns undefined for
+ * any other record.
+ */
 function readFlat(cells: Cells): Fields | undefined {
   const fields: Record<string, Value> = {}
   for (const [path, siblings] of cells.all()) {
@@ -314,7 +331,10 @@ function readFlat(cells: Cells): Fields | undefined {
   return fields
 }
 
-/** Caches a version at which no value in the record hid another. */
+/**
+ * Cached in `Cells.memo` to note that the record had no concurrent values at `version`. The next check then examines
+ * only the cells that have changed since.
+ */
 class Uncontested implements MemoValue {
   readonly weight = 64
   readonly version: number
@@ -325,8 +345,9 @@ class Uncontested implements MemoValue {
 }
 
 /**
- * Reports whether this path certainly neither hides a value nor is hidden: it has only objects above it and, unless it
- * is an object, nothing below it.
+ * Returns true if the value at this path is certain not to conflict with a concurrent value. That requires three
+ * things: the cell has a single value, all enclosing fields are objects, and the value is an object or has no fields
+ * below it.
  */
 function isUncontested(cells: Cells, path: Path): boolean {
   const [only, ...others] = cells.get(path)
@@ -344,7 +365,7 @@ function isUncontested(cells: Cells, path: Path): boolean {
 export const record: CrdtType<Fields> = {
   id: 2,
   name: 'record',
-  merge: 'field by field; in one field the newest write wins, concurrent ones stay readable',
+  merge: 'per field: the last write wins, and concurrent writes stay readable',
   expiring: true,
   repeatable: true,
   overwrites: true,

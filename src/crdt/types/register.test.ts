@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
-import { originId } from '../dot.ts'
+import { originId } from '../version-vector.ts'
 import { State } from '../../../test/support/crdt/state.test-model.ts'
-import { rootPath } from '../merge-cell.ts'
+import { rootPath } from '../cell-model-and-merge.ts'
 import { register } from './register.ts'
 import { Writer, meet } from '../../../test/support/crdt/types/writers.test-model.ts'
 
@@ -25,7 +25,7 @@ test('the newest of concurrent writes is shown, and the others are listed with t
   expect(a.value).toBe('third')
   expect(a.lost).toEqual(['second', 'first'])
   expect(a.reading.concurrent[0]).toMatchObject({ agent: 'agent 2', dot: { origin: b.origin, seq: second?.seq } })
-  // The next write settles the conflict.
+  // The next write resolves the conflict.
   b.do('set', { value: 'settled' })
   meet(a, b, c)
   expect(c.reading).toEqual({ value: 'settled', concurrent: [] })
@@ -44,7 +44,7 @@ test('equal times of two writers are decided by the dot, on both replicas alike'
   for (const state of states) expect(register.read(state.entry('it').cells(1)).value).toBe(2)
 })
 
-test('an unchanged value writes nothing, unless there are siblings to settle', () => {
+test('an unchanged value writes nothing, unless there are siblings to supersede', () => {
   const [a, b] = [new Writer(register, 1), new Writer(register, 2)]
   expect(a.do('set', { value: { x: 1, y: 0 } })).toBeDefined()
   expect(a.do('set', { value: { y: -0, x: 1 } })).toBeUndefined()
@@ -54,7 +54,7 @@ test('an unchanged value writes nothing, unless there are siblings to settle', (
   expect(b.lost).toEqual([])
 })
 
-test('values without a canonical form are refused', () => {
+test('values without a canonical form are rejected', () => {
   const a = new Writer(register, 1)
   expect(a.refusal('set', {})).toBe('invalid_argument')
   expect(a.refusal('set', { value: Number.NaN })).toBe('invalid_value')

@@ -5,17 +5,17 @@
  *
  * It does not merge inside a value. For writers of different fields of one object, use a record.
  */
-import type { Value } from '../../base/value.ts'
-import { rootPath } from '../merge-cell.ts'
-import { holdsOnly } from '../change.ts'
-import type { CrdtType } from '../type.ts'
-import { valueArgument } from './arguments.ts'
-import { readableSiblings } from './reading.ts'
+import type { Value } from '../../base/encoding/value.ts'
+import { rootPath } from '../cell-model-and-merge.ts'
+import { holdsOnly } from '../change-set.ts'
+import type { CrdtType } from '../crdt-type-interface.ts'
+import { valueArgument } from './argument-validators.ts'
+import { readableSiblings } from './cell-helpers.ts'
 
 export const register: CrdtType<Value | undefined> = {
   id: 1,
   name: 'register',
-  merge: 'the newest write wins; concurrent ones stay readable until the next write',
+  merge: 'the last write wins; concurrent writes stay readable until the next write',
   expiring: true,
   repeatable: true,
   overwrites: true,

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
-import { pathOf } from '../merge-cell.ts'
-import { isNegative } from './existence.ts'
+import { pathOf } from '../cell-model-and-merge.ts'
+import { isNegative } from './element-existence.ts'
 import { set } from './set.ts'
 import { Writer, meet } from '../../../test/support/crdt/types/writers.test-model.ts'
 
@@ -35,7 +35,7 @@ test('adding an existing element writes nothing, so it does not protect it from 
   expect(b.value).toEqual([])
 })
 
-test('a removal with `wins` wins over concurrent adds, until somebody adds the element again', () => {
+test('a removal with `wins` wins over concurrent adds, until the element is added again', () => {
   const [a, b] = writers()
   a.do('remove', { values: ['x'], wins: 'remove' })
   b.do('add', { values: ['x'] })
@@ -77,7 +77,7 @@ test('a cell with other content than true or false does not count', () => {
   expect(a.value).toEqual(['x', 'y'])
 })
 
-test('arguments are checked, and a refused operation writes nothing', () => {
+test('arguments are checked, and a rejected operation writes nothing', () => {
   const [a] = writers()
   expect(a.refusal('add', {})).toBe('invalid_argument')
   expect(a.refusal('add', { values: 'x' })).toBe('invalid_argument')

@@ -1,20 +1,20 @@
 /**
  * The set: one cell per element, addressed by the element's canonical bytes. An add wins over a concurrent remove,
- * unless the remove specifies `wins: 'remove'`. See existence.ts for the mechanism.
+ * unless the remove specifies `wins: 'remove'`. See element-existence.ts for the mechanism.
  *
  * Elements are compared by value: {a: 1, b: 2} equals {b: 2, a: 1}. Nothing is merged inside an element.
  */
-import { binaryString } from '../../base/bytes.ts'
-import type { Value } from '../../base/value.ts'
-import type { CrdtType } from '../type.ts'
-import { choiceArgument, valueArguments } from './arguments.ts'
-import { add, findNegative, drop, exists, forbid } from './existence.ts'
-import { valueOfPath } from './reading.ts'
+import { binaryString } from '../../base/encoding/bytes.ts'
+import type { Value } from '../../base/encoding/value.ts'
+import type { CrdtType } from '../crdt-type-interface.ts'
+import { choiceArgument, valueArguments } from './argument-validators.ts'
+import { add, findNegative, drop, exists, forbid } from './element-existence.ts'
+import { valueOfPath } from './cell-helpers.ts'
 
 export const set: CrdtType<readonly Value[]> = {
   id: 4,
   name: 'set',
-  merge: 'element by element; an add wins over a concurrent removal unless the removal asks to win',
+  merge: 'per element: an add wins over a concurrent remove, unless the remove requests to win',
   readsIn: 'cells',
   expiring: true,
   repeatable: true,
@@ -35,7 +35,7 @@ export const set: CrdtType<readonly Value[]> = {
       },
     },
   },
-  foremost: findNegative,
+  winner: findNegative,
   read(cells) {
     const elements: Value[] = []
     for (const [path, siblings] of cells.all()) {

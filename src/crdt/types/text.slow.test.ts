@@ -4,10 +4,10 @@ import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { prng } from '../../base/prng.ts'
 import { encodeDelta, type Delta } from '../delta.ts'
-import type { Cells } from '../type.ts'
+import type { Cells } from '../crdt-type-interface.ts'
 import { Replica as DocumentReplica, unread } from '../../../test/support/crdt/types/documents.test-model.ts'
 import { rootName, stateAsUpdate, MaterializedText, text, ydoc } from './text.ts'
-import { binOf } from './document-copy.ts'
+import { binOf } from './materialized-document.ts'
 import { checkUpdate, type Update } from './yjs-check.ts'
 import { seeds } from '../../../test/support/random-runs.ts'
 
@@ -68,7 +68,7 @@ describe('editing', () => {
     expect(text.read(a.cells).concurrent).toEqual([])
   })
 
-  test('refuses positions outside the text or inside a character, and changes nothing', () => {
+  test('rejects positions outside the text or inside a character, and changes nothing', () => {
     const a = new Replica(1)
     a.insert(0, 'a😀')
     const before = a.state.encode()
@@ -85,7 +85,7 @@ describe('editing', () => {
     expect(a.text).toBe('a😀')
   })
 
-  test('refuses to cut a character from another replica, also after the copy was rebuilt', () => {
+  test('does not split a character from another replica, also after the materialized document was rebuilt', () => {
     const [a, b] = [new Replica(1), new Replica(2)]
     a.insert(0, 'a😀')
     b.hear(a.log)
@@ -163,7 +163,7 @@ describe('editing', () => {
   })
 })
 
-describe('a refused operation', () => {
+describe('a rejected operation', () => {
   test('leaves no trace in a transaction that continues without it', () => {
     const a = new Replica(1)
     const [x, y] = [client(), client()]
@@ -217,7 +217,7 @@ describe('Yjs clients', () => {
     expect(stateVector(ydoc(b.cells))).toEqual(stateVector(x.doc))
   })
 
-  test('an update without news is a no-op, whole or in parts', () => {
+  test('an update with nothing new is a no-op, whole or in parts', () => {
     const a = new Replica(1)
     const x = client()
     x.text.insert(0, 'abc')
@@ -242,11 +242,11 @@ describe('Yjs clients', () => {
       const b = new Replica(2)
       b.hear(a.log)
       const { writes = [] } = b.do('update', { update }) ?? {}
-      const said = writes.map(({ value }) => checkUpdate(binOf(value as Uint8Array) as Uint8Array) as Update)
-      expect(said.flatMap(({ sections }) => sections.flatMap(({ structs }) => structs.map((one) => one.text)))).toEqual(
-        ['new'],
-      )
-      expect(said.flatMap(({ deletions }) => deletions.map(({ length }) => length))).toEqual([1])
+      const updates = writes.map(({ value }) => checkUpdate(binOf(value as Uint8Array) as Uint8Array) as Update)
+      expect(
+        updates.flatMap(({ sections }) => sections.flatMap(({ structs }) => structs.map((struct) => struct.text))),
+      ).toEqual(['new'])
+      expect(updates.flatMap(({ deletions }) => deletions.map(({ length }) => length))).toEqual([1])
       expect(b.text).toBe(theirs.getText(rootName).toJSON())
     }
   })
@@ -325,7 +325,7 @@ describe('Yjs clients', () => {
     expect(a.text).toBe('and theirsours')
   })
 
-  test('an update larger than a cell is split, and one that cannot be split is refused with a reason', () => {
+  test('an update larger than a cell is split, and one that cannot be split is rejected with a reason', () => {
     const a = new Replica(1)
     const x = client()
     x.text.insert(0, 'é😀x'.repeat(60_000))
@@ -346,7 +346,7 @@ describe('Yjs clients', () => {
     expect(a.text).toBe(x.text.toString())
   })
 
-  test('an invalid state vector is refused with a reason', () => {
+  test('an invalid state vector is rejected with a reason', () => {
     const a = new Replica(1)
     a.insert(0, 'x')
     expect(failure(() => stateAsUpdate(a.cells, new Uint8Array([255, 255])))).toBe('invalid_argument')
@@ -373,7 +373,7 @@ test('long concurrent insertions at the same place are all kept', () => {
   expect(b.text).toBe(a.text)
 })
 
-test('an editor that returns with many insertions at the start is not refused, regardless of the order', () => {
+test('an editor that returns with many insertions at the start is not rejected, regardless of the order', () => {
   for (const [first, second] of [
     [10, 20],
     [20, 10],
@@ -395,18 +395,18 @@ test('an editor that returns with many insertions at the start is not refused, r
   }
 })
 
-describe('folding', () => {
+describe('compaction', () => {
   test('keeps the number of cells small, and readers see the same text', () => {
     const [a, b] = [new Replica(1), new Replica(2)]
     const chance = prng(1)
-    let most = 0
+    let max = 0
     for (let step = 0; step < 1500; step++) {
       const { length } = a.text
       if (length > 20 && chance.chance(0.3)) a.do('delete', { at: chance.below(length - 3), count: 3 })
       else a.insert(chance.below(length + 1), chance.pick(['x', 'word ', 'é']))
-      most = Math.max(most, a.count)
+      max = Math.max(max, a.count)
     }
-    expect(most).toBeLessThanOrEqual(250)
+    expect(max).toBeLessThanOrEqual(250)
     b.hear(a.log)
     expect(b.text).toBe(a.text)
     expect(a.state.encode()).toEqual(b.state.encode())
@@ -431,19 +431,19 @@ describe('folding', () => {
     expect(a.state.encode()).toEqual(b.state.encode())
   })
 
-  test('with many concurrent writers, two rarely fold at the same time, and their folds are not repeated', () => {
+  test('with many concurrent writers, two rarely compact at the same time, and their compactions are not repeated', () => {
     const writers = Array.from({ length: 6 }, (_, name) => new Replica(name + 1))
     for (let round = 0; round < 200; round++) {
       for (const writer of writers) for (let i = 0; i < 3; i++) writer.insert(writer.text.length, 'x')
-      const news = writers.flatMap(({ log }) => log.slice(-3))
-      for (const writer of writers) writer.hear(news)
+      const deltas = writers.flatMap(({ log }) => log.slice(-3))
+      for (const writer of writers) writer.hear(deltas)
     }
     const folds = writers.flatMap(({ log }) => log).filter(({ clears }) => clears.length > 0)
     expect(folds.length).toBeLessThan(50)
     expect(new Set(writers.map((writer) => writer.text)).size).toBe(1)
   })
 
-  test('a fold by another replica does not rebuild the document', () => {
+  test('a compaction by another replica does not rebuild the document', () => {
     const [a, b] = [new Replica(1), new Replica(2)]
     const docs = new Set<unknown>()
     for (let i = 0; i < 200; i++) {
@@ -482,7 +482,7 @@ describe('folding', () => {
     expect(b.text).toBe(a.text)
   })
 
-  test('a long text that arrives when a fold is due fits into its delta, and the next edit folds', () => {
+  test('a long text that arrives when a compaction is due fits into its delta, and the next edit compacts', () => {
     const a = new Replica(1)
     for (let i = 0; i < 60; i++) a.insert(0, 'word ')
     const long = a.insert(0, 'x'.repeat(550 * 1024)) as Delta
@@ -491,7 +491,7 @@ describe('folding', () => {
     expect(a.insert(0, 'word ')?.clears).toHaveLength(1)
   })
 
-  test('a document of any size is folded in segments', () => {
+  test('a document of any size is compacted in segments', () => {
     const a = new Replica(1)
     const line = `${'lorem ipsum dolor sit amet '.repeat(300)}\n`
     for (let i = 0; i < 130; i++) a.insert(0, line)
@@ -531,7 +531,7 @@ describe('deletion', () => {
     expect(unread(a.cells, MaterializedText).map(({ reason }) => reason)).toEqual(['pending'])
   })
 
-  test('a replica keeps its client id when its copy is lost, and a new incarnation gets a new one', () => {
+  test('a replica keeps its client id when its materialized document is lost, and a new epoch gets a new one', () => {
     const a = new Replica(1)
     a.insert(0, 'one ')
     a.cells.memo.value = undefined
@@ -564,7 +564,7 @@ describe('deletion', () => {
 })
 
 describe('hostile bytes', () => {
-  test('are refused by the writer, and nothing changes', () => {
+  test('are rejected by the writer, and nothing changes', () => {
     const a = new Replica(1)
     a.insert(0, 'safe')
     const before = a.state.encode()
@@ -575,7 +575,7 @@ describe('hostile bytes', () => {
     expect(a.text).toBe('safe')
   })
 
-  test('a second content for the same units of a client is refused by the writer', () => {
+  test('a second content for the same units of a client is rejected by the writer', () => {
     const a = new Replica(1)
     const [x, y] = [client(), client()]
     x.doc.clientID = y.doc.clientID = 77
@@ -637,16 +637,16 @@ describe('hostile bytes', () => {
   })
 })
 
-describe('the copy', () => {
+describe('the materialized document', () => {
   test('is rebuilt when one of its cells has other bytes now', () => {
-    const say = (content: string): Uint8Array => {
-      const one = client()
-      one.text.insert(0, content)
-      return one.updates[0] as Uint8Array
+    const updateWith = (content: string): Uint8Array => {
+      const editor = client()
+      editor.text.insert(0, content)
+      return editor.updates[0] as Uint8Array
     }
     const [a, b] = [new Replica(1), new Replica(1)]
-    a.raw(say('one'), 'here')
-    b.raw(say('other'), 'here')
+    a.raw(updateWith('one'), 'here')
+    b.raw(updateWith('other'), 'here')
     expect([a.text, b.text]).toEqual(['one', 'other'])
     // The same path and dot, as after a rollback within the same millisecond.
     b.cells.memo.value = a.cells.memo.value
@@ -675,15 +675,15 @@ describe('the copy', () => {
           replica.do('delete', { at, count })
           expect(replica.text).toBe(before.slice(0, at) + before.slice(at + count))
         } else if (roll < 70) {
-          const one = chance.pick(clients)
+          const editor = chance.pick(clients)
           if (chance.chance(0.5)) {
-            Y.applyUpdate(one.doc, stateAsUpdate(replica.cells, Y.encodeStateVector(one.doc)), 'heard')
+            Y.applyUpdate(editor.doc, stateAsUpdate(replica.cells, Y.encodeStateVector(editor.doc)), 'heard')
           }
-          one.text.insert(chance.below(one.text.length + 1), chance.pick(['X', 'YZ']))
-          if (chance.chance(0.3)) one.text.delete(0, Math.min(2, one.text.length))
+          editor.text.insert(chance.below(editor.text.length + 1), chance.pick(['X', 'YZ']))
+          if (chance.chance(0.3)) editor.text.delete(0, Math.min(2, editor.text.length))
           // Sometimes updates arrive out of order, and sometimes they are delayed.
-          while (one.updates.length > 0 && chance.chance(0.8)) {
-            const [update] = one.updates.splice(chance.below(one.updates.length), 1)
+          while (editor.updates.length > 0 && chance.chance(0.8)) {
+            const [update] = editor.updates.splice(chance.below(editor.updates.length), 1)
             replica.do('update', { update })
           }
         } else if (roll < 75) replica.cells.memo.value = undefined

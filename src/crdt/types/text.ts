@@ -1,25 +1,27 @@
 /**
- * The text: a Yjs document whose updates (format V1) are stored as cells. Each edit is a cell with a unique path,
- * whether it was made here or by a remote Yjs client. document-copy.ts holds what both document types share: how the
- * memoized Y.Doc tracks the cells, and how writers compact them.
+ * The text: collaborative text, backed by a Yjs document. Each edit is a Yjs update (format V1) stored in a cell of its
+ * own, whether it was made here or by a remote Yjs client. materialized-document.ts keeps the cached Y.Doc in step with
+ * the cells, and compacts the cells.
  *
- *  - Untrusted bytes, including cells from peers, reach Yjs only through yjs-check.ts and yjs-feed.ts. A write whose
- *    bytes fail there is rejected; in a peer's cell, such bytes are skipped.
- *  - Local edits use a dedicated Yjs client, whose id is a hash of the origin, the key and the sequence number at which
- *    it started. No client clock is therefore reused, even after a crash, a deletion or a rollback.
+ * - Untrusted bytes, including cells from peers, reach Yjs only through yjs-check.ts and yjs-apply-updates.ts. If the
+ *   bytes fail these checks, a local write is rejected, and a peer's cell is skipped.
+ * - Yjs requires that a client id never uses one of its clock values twice. Local edits therefore use a client id that
+ *   is a hash of the origin, the entry key, and the sequence number of the delta in which the id was first used. No
+ *   clock value is then reused, even after a crash, a deletion or a rollback.
  *
- * The value is the plain text of one root. It omits formatting, embeds and other roots, all available through `ydoc`.
- * The texts of other roots are in `roots`.
+ * A Yjs document can have several named top-level objects, called roots. The entry's value is the plain text of the
+ * root `rootName`, without formatting or embeds. A read returns the texts of the other roots in `roots`, and `ydoc`
+ * gives access to everything.
  */
 import type * as Y from 'yjs'
 import { assert } from '../../base/assert.ts'
-import { equalBytes, utf8 } from '../../base/bytes.ts'
+import { equalBytes, utf8 } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
-import { hash128, lanes } from '../../base/hash.ts'
-import { pathOf, pathValue, type Path } from '../merge-cell.ts'
-import type { OriginId } from '../dot.ts'
-import type { Cells, Change, CrdtType } from '../type.ts'
-import { integerArgument, invalidArgument, textArgument } from './arguments.ts'
+import { hash128, lanes } from '../../base/encoding/murmur-hash.ts'
+import { pathOf, pathValue, type Path } from '../cell-model-and-merge.ts'
+import type { OriginId } from '../version-vector.ts'
+import type { Cells, Change, CrdtType } from '../crdt-type-interface.ts'
+import { integerArgument, invalidArgument, textArgument } from './argument-validators.ts'
 import {
   bytesArgument,
   maxCompactedCellBytes,
@@ -29,10 +31,10 @@ import {
   isTooLarge,
   maxDocumentSnapshotBytes,
   withDocument,
-} from './document-copy.ts'
-import type { LoadedCell } from './document-copy.ts'
+} from './materialized-document.ts'
+import type { LoadedCell } from './materialized-document.ts'
 import { yjs } from './document-libraries.ts'
-import { otherTexts, listTexts } from './text-places.ts'
+import { otherTexts, listTexts } from './yjs-text-roots.ts'
 import { checkUpdate, type Update } from './yjs-check.ts'
 import {
   Feed,
@@ -40,27 +42,31 @@ import {
   coversUpdates,
   splitUpdate,
   surrogatePattern,
-  memoryOf,
+  estimateMemory,
   splitsPair,
   maxTypeDepth,
-} from './yjs-feed.ts'
-import type { Flaw } from './yjs-feed.ts'
+} from './yjs-apply-updates.ts'
+import type { Flaw } from './yjs-apply-updates.ts'
 
-/** Name of the root Y.Text that the value, `insert` and `delete` use: `doc.getText(rootName)`. */
+/**
+ * The name of the root `Y.Text` that holds the entry's value, and that `insert` and `delete` edit. Yjs clients get it
+ * with `doc.getText(rootName)`.
+ */
 export const rootName = 'text'
 
 /** Maximum UTF-16 code units inserted per update. Each takes up to three bytes, so the update fits in a cell. */
 const maxUnitsPerUpdate = 60_000
 /**
- * Per byte, an update is allowed a quarter of the memory that an Automerge change is. Measured: editors' updates take
- * at most 55 bytes of memory per byte, subdocuments 170.
+ * A write may grow a document in proportion to its input size. The size of a Yjs update is first divided by this
+ * number, so an update is allowed a quarter of the memory of an equally large Automerge change. Measured: editors'
+ * updates take at most 55 bytes of memory per byte, and subdocuments take 170.
  */
 const growthDivisor = 4
 /** The first byte of a compacted cell's path. See `sinceOf`. */
 const arrayOfOne = '\x91'
 /**
- * If Yjs throws on more cells than this, all updates are excluded. No update is known that passes validation and makes
- * it throw.
+ * If Yjs throws on more cells than this, all updates are excluded from the document. No known update passes validation
+ * and then makes Yjs throw.
  */
 const maxFailures = 8
 
@@ -71,9 +77,12 @@ function clientOf(origin: OriginId, key: string, since: number): number {
 }
 
 /**
- * Returns the local-edit client that a cell's path identifies, if any. A path is [time, index]; a compacted cell wraps
- * that in another array so that it sorts before the remaining edits. If the cell proves that all edits of a local-edit
- * client are present, a third element identifies the client.
+ * Returns the `since` number in a cell's path, if there is one. The Yjs client id for local edits is derived from this
+ * number, which is the sequence number of the delta in which the id was first used.
+ *
+ * A path is [time, index] or [time, index, since]. The second form marks a cell that can exist only if all earlier
+ * edits of that client exist too. A compacted cell wraps its path in another array, so that it sorts before the
+ * remaining edits.
  */
 function sinceOf({ path }: LoadedCell<UpdateSource>): number | undefined {
   const value = pathValue(path)
@@ -103,14 +112,14 @@ export class MaterializedText extends MaterializedDocument<UpdateSource> {
     return this.#text
   }
 
-  /** The texts of other roots, as plain text. */
+  /** The plain text of each Yjs root other than `rootName`, or undefined if there is none. */
   get roots(): Readonly<Record<string, string>> | undefined {
     return otherTexts(this.doc, rootName)
   }
 
   /**
-   * Locates a passage that occurs exactly once across all roots. An empty passage means the end of the main text or, if
-   * that is empty, of the last text.
+   * Locates a passage that occurs exactly once across all Yjs roots, and throws otherwise. An empty passage means the
+   * end of the main text. If the main text is empty, it means the end of the document's last text instead.
    */
   find(passage: string): { readonly holder: Y.Text; readonly at: number } {
     const places = listTexts(this.doc)
@@ -132,7 +141,7 @@ export class MaterializedText extends MaterializedDocument<UpdateSource> {
     throw new SkeinError('invalid_argument', message, { argument: 'find' })
   }
 
-  /** The text with a placeholder for each embed, which takes one position. */
+  /** The text with U+FFFC in place of each embedded object, so that string indexes match Yjs positions. */
   get places(): string {
     if (this.text.length === this.root.length) return this.text
     const parts = this.root.toDelta() as readonly { readonly insert: unknown }[]
@@ -154,10 +163,13 @@ export class MaterializedText extends MaterializedDocument<UpdateSource> {
 
   protected override check(bytes: Uint8Array): UpdateSource | undefined {
     const update = checkUpdate(bytes)
-    return 'refused' in update ? undefined : this.#source(update)
+    return 'rejection' in update ? undefined : this.#source(update)
   }
 
-  /** Wraps an update. Every update passes through here before it enters the document. */
+  /**
+   * Creates the `UpdateSource` for an update, and sets `hasPairs` if the update contains surrogates. Every update
+   * passes through here before it enters the document.
+   */
   #source(update: Update): UpdateSource {
     this.hasPairs ||= update.sections.some(({ structs }) => structs.some(({ text }) => surrogatePattern.test(text)))
     return new UpdateSource(update)
@@ -174,7 +186,7 @@ export class MaterializedText extends MaterializedDocument<UpdateSource> {
     return coversUpdates(covering.flatMap(updateOf), others.flatMap(updateOf))
   }
 
-  protected override isFold(path: Path): boolean {
+  protected override isCompacted(path: Path): boolean {
     return path.startsWith(arrayOfOne)
   }
 
@@ -194,7 +206,7 @@ export class MaterializedText extends MaterializedDocument<UpdateSource> {
     for (const source of sources) if (source.flaw === undefined && !this.waits(source)) source.settle()
   }
 
-  protected override feedAnew(all: readonly LoadedCell<UpdateSource>[]): void {
+  protected override reload(all: readonly LoadedCell<UpdateSource>[]): void {
     for (let failed = 0; ; failed++) {
       this.reset()
       if (this.feed(all)) return
@@ -210,9 +222,9 @@ export class MaterializedText extends MaterializedDocument<UpdateSource> {
    */
   receive(change: Change, bytes: Uint8Array): readonly UpdateSource[] {
     const update = checkUpdate(bytes)
-    if ('refused' in update) throw documentInvalid(`not a Yjs update of format V1: ${update.refused}`)
+    if ('rejection' in update) throw documentInvalid(`not a Yjs update in format V1: ${update.rejection}`)
     const structs = update.sections.flatMap((section) => section.structs)
-    const grownBytes = structs.reduce((sum, struct) => sum + memoryOf(struct), 0)
+    const grownBytes = structs.reduce((sum, struct) => sum + estimateMemory(struct), 0)
     change.mayHold(this.memoryBytes, grownBytes, bytes.length / growthDivisor)
     this.begin(change, 0, 0)
     const sources = piecesOf(update).map((piece) => this.#source(piece))
@@ -227,14 +239,15 @@ export class MaterializedText extends MaterializedDocument<UpdateSource> {
     } catch (cause) {
       throw isTooLarge(cause) ? cause : documentInvalid('Yjs cannot apply the update', cause)
     }
-    // Only now do we know how much of the update was new.
+    // Check the memory limit again, now that it is known how much of the update was new.
     change.mayHold(this.memoryBytes, 0, 0)
     for (const { flaw } of sources) if (flaw !== undefined) throw documentInvalid(flawMessages[flaw])
     const pending = sources.some((source) => this.waits(source))
     const splitsCharacter = sources.some(({ cuts }) => cuts)
     if (emitted.length === 0 && !isTogether && !splitsCharacter) return pending && !this.#waitsFor(bytes) ? sources : []
     this.#text = undefined
-    // The emitted updates include earlier ones that were waiting for this one, so they may be longer than it.
+    // Store the updates that Yjs emitted only if they are smaller than the input. They may be larger, because they
+    // include earlier updates that were waiting for this update.
     const isSmaller = emitted.every(({ length }) => length < bytes.length)
     if (pending || isTogether || splitsCharacter || !isSmaller) return sources
     return emitted.flatMap((encoded) => piecesOf(parseTrustedUpdate(encoded))).map((piece) => new UpdateSource(piece))
@@ -242,7 +255,7 @@ export class MaterializedText extends MaterializedDocument<UpdateSource> {
 
   /**
    * Rebuilds the document with `fresh` included. An update that is costly to apply incrementally may be cheap when fed
-   * with all the others; see `add` in yjs-feed.ts.
+   * with all the others; see `add` in yjs-apply-updates.ts.
    */
   #addTogether(fresh: readonly UpdateSource[]): void {
     const sources = [...this.all()].flatMap(({ source }) => source ?? []).concat(fresh)
@@ -254,7 +267,7 @@ export class MaterializedText extends MaterializedDocument<UpdateSource> {
     this.#add(sources)
   }
 
-  /** Whether exactly this update is already waiting for others. */
+  /** Reports whether a cell with exactly these bytes is already stored and waiting for its dependencies. */
   #waitsFor(bytes: Uint8Array): boolean {
     for (const { source } of this.all()) {
       if (source !== undefined && this.waits(source) && equalBytes(source.bytes, bytes)) return true
@@ -271,7 +284,7 @@ export class MaterializedText extends MaterializedDocument<UpdateSource> {
     const updates = this.#captureUpdates(() => make(this.root)).map(parseTrustedUpdate)
     this.#text = undefined
     for (const { structs } of updates.flatMap(({ sections }) => sections)) {
-      for (const struct of structs) this.#feed.memoryBytes += memoryOf(struct)
+      for (const struct of structs) this.#feed.memoryBytes += estimateMemory(struct)
     }
     return updates.map((update) => this.#source(update))
   }
@@ -291,15 +304,16 @@ export class MaterializedText extends MaterializedDocument<UpdateSource> {
   }
 
   /**
-   * Writes cells for updates that have already been applied. `isOwn` means that the local-edit client inserted
-   * characters in them. Such an update proves that all of that client's edits are present, as does a snapshot.
+   * Writes cells for updates that have already been applied to the document. Pass `isOwn` if the updates are local
+   * edits that inserted characters. Yjs can apply such an insertion only after all earlier edits of the same client, so
+   * its cell path may record that the client id is safe to reuse; see `nextPath`.
    */
   put(change: Change, sources: readonly UpdateSource[], isOwn: boolean = false): void {
     if (sources.length === 0) return
-    const { folded, isWhole } = this.fold(change, sources)
-    for (const source of folded) this.#writeAndSettle(change, [this.placeOf(change, isWhole)], source)
+    const { compacted, isWhole } = this.compact(change, sources)
+    for (const source of compacted) this.#writeAndSettle(change, [this.nextPath(change, isWhole)], source)
     // Each edit also gets a cell of its own, even if a snapshot in the same delta contains it, so that the history can show it.
-    for (const source of sources) this.#writeAndSettle(change, this.placeOf(change, isOwn), source)
+    for (const source of sources) this.#writeAndSettle(change, this.nextPath(change, isOwn), source)
   }
 
   #writeAndSettle(change: Change, address: readonly unknown[], source: UpdateSource): void {
@@ -310,7 +324,7 @@ export class MaterializedText extends MaterializedDocument<UpdateSource> {
   protected override snapshot(): readonly UpdateSource[] | undefined {
     const bytes = yjs().encodeStateAsUpdate(this.doc)
     const update = bytes.length > maxDocumentSnapshotBytes ? undefined : checkUpdate(bytes)
-    if (update === undefined || 'refused' in update || !this.#roundTrips(update)) return undefined
+    if (update === undefined || 'rejection' in update || !this.#roundTrips(update)) return undefined
     return piecesOf(update).map((piece) => new UpdateSource(piece))
   }
 
@@ -329,7 +343,10 @@ export class MaterializedText extends MaterializedDocument<UpdateSource> {
   }
 }
 
-/** Parses the bytes again, because a source drops its structs once they are in the document. */
+/**
+ * Returns the parsed update of a cell, or an empty list if the cell is invalid. The bytes are parsed again, because an
+ * `UpdateSource` drops its parsed structs once they are in the document.
+ */
 function updateOf({ source }: LoadedCell<UpdateSource>): readonly Update[] {
   return source === undefined ? [] : [parseTrustedUpdate(source.bytes)]
 }
@@ -337,7 +354,7 @@ function updateOf({ source }: LoadedCell<UpdateSource>): readonly Update[] {
 /** Parses trusted bytes, produced by Yjs or by this module. */
 function parseTrustedUpdate(bytes: Uint8Array): Update {
   const update = checkUpdate(bytes)
-  assert(!('refused' in update), 'updates that Yjs encodes pass the check')
+  assert(!('rejection' in update), 'updates that Yjs encodes pass the check')
   return update
 }
 
@@ -349,7 +366,7 @@ function piecesOf(update: Update): readonly Update[] {
 }
 
 const flawMessages: Readonly<Record<Flaw, string>> = {
-  clash: 'the update has other content for units that a Yjs client wrote before: two writers use one client id',
+  clash: 'the update has different content for ids that a Yjs client has already used: two writers use one client id',
   costly: 'Yjs would take too long to find the positions of its items',
   deep: `the update nests shared types more than ${maxTypeDepth} deep`,
   failed: 'Yjs cannot apply the update',
@@ -391,7 +408,7 @@ function insertText(
 export const text: CrdtType<string> = {
   id: 10,
   name: 'text',
-  merge: 'edits of all writers are kept, as Yjs merges them; runs of one writer stay together',
+  merge: 'as in Yjs: all edits are kept, and the runs of different writers do not interleave',
   isDocument: true,
   operations: {
     insert: {
@@ -454,7 +471,8 @@ export function ydoc(cells: Cells): Y.Doc {
   const copy = new MaterializedText()
   copy.follow(cells)
   const { doc } = copy
-  // Subdocuments were created while the feed had replaced the client id.
+  // Give the subdocuments the real Yjs client id. They were created while `Feed` had temporarily replaced it with an
+  // invalid id.
   for (const inner of doc.subdocs) inner.clientID = doc.clientID
   return doc
 }

@@ -1,11 +1,11 @@
 import { describe, expect, test } from 'vitest'
 import * as encoding from 'lib0/encoding'
 import * as Y from 'yjs'
-import { fromHex } from '../../base/bytes.ts'
+import { fromHex } from '../../base/encoding/bytes.ts'
 import { prng, type Prng } from '../../base/prng.ts'
 import { checkUpdate, maxUpdateDepth, type Update } from './yjs-check.ts'
 import { editing } from '../../../test/support/crdt/types/yjs-edits.test-model.ts'
-import { Feed, UpdateSource, splitUpdate, maxTypeDepth } from './yjs-feed.ts'
+import { Feed, UpdateSource, splitUpdate, maxTypeDepth } from './yjs-apply-updates.ts'
 import { sized } from '../../../test/support/random-runs.ts'
 
 const { writeUint8, writeVarString, writeVarUint, writeVarUint8Array, writeAny } = encoding
@@ -34,13 +34,13 @@ function inRoot(encoder: encoding.Encoder, kind: number, key?: string): void {
 
 function checked(bytes: Uint8Array): Update {
   const update = checkUpdate(bytes)
-  if ('refused' in update) throw new Error(update.refused)
+  if ('rejection' in update) throw new Error(update.rejection)
   return update
 }
 
-const why = (bytes: Uint8Array): string => {
+const rejectionOf = (bytes: Uint8Array): string => {
   const update = checkUpdate(bytes)
-  return 'refused' in update ? update.refused : 'accepted'
+  return 'rejection' in update ? update.rejection : 'accepted'
 }
 
 function fed(...updates: Uint8Array[]): {
@@ -63,27 +63,27 @@ function fed(...updates: Uint8Array[]): {
  * machine may be busy.
  */
 function cost(enough: number, run: () => void): number {
-  let least = Infinity
-  for (let tries = 0; tries < 5 && least > enough; tries++) {
+  let min = Infinity
+  for (let tries = 0; tries < 5 && min > enough; tries++) {
     const before = process.cpuUsage()
     run()
     const { user, system } = process.cpuUsage(before)
-    least = Math.min(least, (user + system) / 1000)
+    min = Math.min(min, (user + system) / 1000)
   }
-  return least
+  return min
 }
 
 function corpus(chance: Prng, size: number): Uint8Array[] {
   const updates: Uint8Array[] = []
   while (updates.length < size) {
-    const made = editing(chance, 1 + chance.below(4), 250)
-    updates.push(...made.updates)
-    for (const doc of made.docs) {
+    const edits = editing(chance, 1 + chance.below(4), 250)
+    updates.push(...edits.updates)
+    for (const doc of edits.docs) {
       const whole = Y.encodeStateAsUpdate(doc)
       updates.push(whole)
       // Updates that a server with missing parts might pass on: gaps, merged pieces, parts of a string.
-      const some = made.updates.filter(() => chance.chance(0.7))
-      updates.push(Y.mergeUpdates(some), Y.diffUpdate(whole, Y.encodeStateVectorFromUpdate(chance.pick(made.updates))))
+      const some = edits.updates.filter(() => chance.chance(0.7))
+      updates.push(Y.mergeUpdates(some), Y.diffUpdate(whole, Y.encodeStateVectorFromUpdate(chance.pick(edits.updates))))
     }
   }
   return updates
@@ -119,11 +119,11 @@ function mutant(base: Uint8Array, others: readonly Uint8Array[], chance: Prng): 
   return bytes
 }
 
-describe('the check', () => {
+describe('validation', () => {
   test('accepts 20,000 updates of realistic editing, and reads their clocks correctly', () => {
     const updates = corpus(prng(1), 20_000)
-    const refused = updates.map(why).filter((verdict) => verdict !== 'accepted')
-    expect(refused).toEqual([])
+    const rejection = updates.map(rejectionOf).filter((verdict) => verdict !== 'accepted')
+    expect(rejection).toEqual([])
     expect(updates.length).toBeGreaterThanOrEqual(20_000)
     for (const update of updates.slice(0, 2000)) {
       const { from, to } = Y.parseUpdateMeta(update)
@@ -134,7 +134,7 @@ describe('the check', () => {
     }
   })
 
-  test('refuses updates that would keep a decoder busy, at once', () => {
+  test('rejects updates that would keep a decoder busy, at once', () => {
     // Found by fuzzing: a decoder of Yjs 13.6.33 never returns from these updates of format V2.
     const hanging = [
       '000006e8a2ba985a00010a0001840604f09f98800200000077de0901a8919dcc04010100',
@@ -149,7 +149,7 @@ describe('the check', () => {
       structs(1, (encoder) => (inRoot(encoder, 4), writeVarUint(encoder, 2 ** 31))),
     ]
     for (const bytes of [...hanging.map(fromHex), ...claims]) {
-      expect(why(bytes)).not.toBe('accepted')
+      expect(rejectionOf(bytes)).not.toBe('accepted')
       expect(cost(1, () => checkUpdate(bytes))).toBeLessThan(1)
     }
   })
@@ -172,57 +172,53 @@ describe('the check', () => {
     structs(1, (encoder) => (inRoot(encoder, 4), writeVarUint8Array(encoder, Uint8Array.from(bytes))))
 
   test.each<[string, Uint8Array, string]>([
-    ['nothing', new Uint8Array(), 'cut short'],
+    ['nothing', new Uint8Array(), 'truncated'],
     ['an empty update', new Uint8Array([0, 0]), 'accepted'],
-    ['something after the end', new Uint8Array([0, 0, 0]), 'bytes follow the end'],
-    [
-      'a clock beyond 2^53',
-      new Uint8Array([1, 1, 2, 255, 255, 255, 255, 255, 255, 255, 127, 0]),
-      'a number beyond 2^53',
-    ],
-    ['a number without end', new Uint8Array(30).fill(0x80), 'a number beyond 2^53'],
+    ['something after the end', new Uint8Array([0, 0, 0]), 'trailing bytes'],
+    ['clock exceeds 2^53', new Uint8Array([1, 1, 2, 255, 255, 255, 255, 255, 255, 255, 127, 0]), 'number exceeds 2^53'],
+    ['a number without end', new Uint8Array(30).fill(0x80), 'number exceeds 2^53'],
     ['a value nested to the bound', nested(maxUpdateDepth - 1), 'accepted'],
-    ['a value nested too deep', nested(maxUpdateDepth), 'a value nested too deep'],
+    ['value nested too deep', nested(maxUpdateDepth), 'value nested too deep'],
     ['JSON nested to the bound', embed(deep('[', ']', maxUpdateDepth)), 'accepted'],
     ['JSON nested too deep', embed(deep('{"a":[', ']}', maxUpdateDepth)), 'JSON nested too deep'],
     ['brackets inside a JSON string', embed(JSON.stringify('["\\"['.repeat(200))), 'accepted'],
     ['invalid JSON', embed('{"a":'), 'invalid JSON'],
-    ['text that is not UTF-8', string([0xc0, 0x80]), 'a string that is not UTF-8'],
-    ['half a character', string([0xed, 0xa0, 0x80]), 'a string that is not UTF-8'],
+    ['text that is not UTF-8', string([0xc0, 0x80]), 'invalid UTF-8'],
+    ['half a character', string([0xed, 0xa0, 0x80]), 'invalid UTF-8'],
     ['a byte order mark', string([0xef, 0xbb, 0xbf]), 'accepted'],
-    ['a string of no length', string([]), 'a struct without length'],
+    ['a string of no length', string([]), 'empty struct'],
     [
       'a gap of no length',
       structs(1, (encoder) => [0, 0].forEach((byte) => writeUint8(encoder, byte))),
-      'a struct without length',
+      'empty struct',
     ],
-    ['a struct of kind 11', structs(1, (encoder) => inRoot(encoder, 11)), 'a struct of an unknown kind'],
+    ['a struct of kind 11', structs(1, (encoder) => inRoot(encoder, 11)), 'unknown struct type'],
     [
       'a type of kind 7',
       structs(1, (encoder) => (inRoot(encoder, 7), writeVarUint(encoder, 7))),
-      'a shared type of an unknown kind',
+      'unknown shared type',
     ],
     [
       'options that are code',
       structs(1, (encoder) => (inRoot(encoder, 9), writeVarString(encoder, 'id'), writeAny(encoder, { gcFilter: 1 }))),
-      'an option that is code',
+      'option contains code',
     ],
     [
       'options that are null',
       structs(1, (encoder) => (inRoot(encoder, 9), writeVarString(encoder, 'id'), writeAny(encoder, null))),
-      'options that are not an object',
+      'options are not an object',
     ],
     [
-      'a struct that depends on itself',
+      'struct depends on itself',
       structs(
         1,
         (encoder) => ([0x84, 2, 0].forEach((byte) => writeUint8(encoder, byte)), writeVarString(encoder, 'x')),
       ),
-      'a struct that depends on itself',
+      'struct depends on itself',
     ],
-    ['a client named twice', new Uint8Array([2, 1, 2, 0, 0, 1, 1, 2, 1, 0, 1, 0]), 'a client named twice'],
+    ['duplicate client', new Uint8Array([2, 1, 2, 0, 0, 1, 1, 2, 1, 0, 1, 0]), 'duplicate client'],
   ])('%s', (_, bytes, verdict) => {
-    expect(why(bytes)).toBe(verdict)
+    expect(rejectionOf(bytes)).toBe(verdict)
   })
 })
 
@@ -261,7 +257,7 @@ describe('the feed', () => {
     expect(deleted(a)).toBeGreaterThan(4)
   })
 
-  test('refuses updates that Yjs would search through for minutes', () => {
+  test('rejects updates that Yjs would search through for minutes', () => {
     const count = 20_000
     const base = structs(1, (encoder) => (inRoot(encoder, 4), writeVarString(encoder, 'x'.repeat(count))))
     const far = encoded((encoder) => {
@@ -283,7 +279,7 @@ describe('the feed', () => {
     expect(fed(oneKey).flaws).toEqual(['costly'])
   })
 
-  test('refuses types that are nested deeper than the stack allows', () => {
+  test('rejects types that are nested deeper than the stack allows', () => {
     const chain = (depth: number): Uint8Array =>
       structs(depth, (encoder, index) => {
         if (index === 0) inRoot(encoder, 7)
@@ -314,12 +310,12 @@ describe('the feed', () => {
     for (let i = 0; i < sized(10_000, 50_000); i++) {
       const base = chance.pick(updates)
       const bytes = mutant(base, updates, chance)
-      if (why(bytes) !== 'accepted') continue
+      if (rejectionOf(bytes) !== 'accepted') continue
       accepted++
       const both = chance.chance(0.5) ? [base, bytes] : [bytes, base]
       const milliseconds = cost(50, () => {
         const { doc } = fed(...both)
-        if (why(Y.encodeStateAsUpdate(doc)) !== 'accepted') throw new Error('an encoding that is refused')
+        if (rejectionOf(Y.encodeStateAsUpdate(doc)) !== 'accepted') throw new Error('an encoding that is refused')
         Y.mergeUpdates([bytes, base])
       })
       slowest = Math.max(slowest, milliseconds)
@@ -334,7 +330,7 @@ describe('the feed', () => {
     const id = (encoder: encoding.Encoder): void => {
       const client = 1 + chance.below(3)
       writeVarUint(encoder, client)
-      // Mostly avoid structs that depend on themselves, which the check refuses.
+      // Mostly avoid structs that depend on themselves, which the check rejects.
       writeVarUint(encoder, client === own ? chance.below(2) : chance.below(14))
     }
     const some = (): number[] => [1, 2, 3].filter(() => chance.chance(0.6))
@@ -400,7 +396,7 @@ describe('the feed', () => {
     let slowest = 0
     for (let run = 0; run < 1000;) {
       const three = [crafted(chance), crafted(chance), crafted(chance)]
-      if (three.some((update) => why(update) !== 'accepted')) continue
+      if (three.some((update) => rejectionOf(update) !== 'accepted')) continue
       run++
       slowest = Math.max(
         slowest,

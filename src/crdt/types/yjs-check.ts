@@ -6,17 +6,17 @@
  *
  * The result depends only on the bytes and is the same on every machine. Validation takes linear time. Every count must
  * be at most the number of remaining bytes, every string valid UTF-8, value nesting bounded, and there must be no
- * trailing bytes. This proves that Yjs can decode the update, not that it can integrate it; yjs-feed.ts bounds the cost
+ * trailing bytes. This proves that Yjs can decode the update, not that it can integrate it; yjs-apply-updates.ts bounds the cost
  * of integration.
  */
 import { limits } from '../../base/limits.ts'
-import type { Value } from '../../base/value.ts'
-import { BoundedReader, rejectBytes, catchRejection, type RejectedBytes } from '../../base/bounded-reader.ts'
+import type { Value } from '../../base/encoding/value.ts'
+import { BoundedReader, rejectBytes, catchRejection, type RejectedBytes } from '../../base/encoding/bounded-reader.ts'
 
 /** Maximum nesting depth of values. Untuned: ten times what editors use, and far below the stack limit. */
 export const maxUpdateDepth = 100
 
-/** The five low bits of a struct's first byte. */
+/** The kinds of Yjs struct. The kind is stored in the five low bits of a struct's first byte. */
 export const structKind = {
   gc: 0,
   deleted: 1,
@@ -31,16 +31,21 @@ export const structKind = {
   skip: 10,
 } as const
 
-/** Identifies one unit that a client wrote. */
+/**
+ * A Yjs id: it identifies one unit of content, such as a character, by the client that wrote it and that client's
+ * logical clock.
+ */
 export interface UnitId {
   readonly client: number
   readonly clock: number
 }
 
-/** What is needed to integrate a struct, and the location of its bytes. */
+/**
+ * A parsed Yjs struct: the fields needed to integrate it into a document, and the location of its bytes in the update.
+ */
 export interface Struct extends UnitId {
   readonly kind: number
-  /** How many units of its client's clock the struct takes. */
+  /** The number of consecutive clock values of its client that the struct occupies. */
   readonly length: number
   readonly start: number
   /** Where the content of the struct begins in the bytes of the update. */
@@ -48,13 +53,19 @@ export interface Struct extends UnitId {
   readonly end: number
   readonly left: UnitId | undefined
   readonly right: UnitId | undefined
-  /** The parent, unless the neighbours imply it: a root's name, or the item that contains a type. */
+  /**
+   * The struct's parent: the name of a root type, or the id of the item that contains the parent type. Undefined if the
+   * parent is implied by `left` or `right`.
+   */
   readonly parent: UnitId | string | undefined
   /** Whether the struct is under a key: an entry of a map, or an attribute. */
   readonly keyed: boolean
-  /** The key, if the struct contains it. A write over an existing entry only refers to that entry. */
+  /**
+   * The map key or attribute name, if it is encoded in the struct. A struct that overwrites an existing map entry omits
+   * the key and refers to that entry instead.
+   */
   readonly key: string | undefined
-  /** The characters of a string, otherwise ''. */
+  /** The characters of a string struct, or '' for any other kind. */
   readonly text: string
 }
 
@@ -62,7 +73,10 @@ export interface Section extends UnitId {
   readonly structs: readonly Struct[]
 }
 
-/** A deleted range. Includes structs whose content is marked as deleted, whether or not the update lists them. */
+/**
+ * A deleted range of one client's clock. A struct whose content is marked as deleted also yields a `Deletion`, even if
+ * the update's delete set omits it.
+ */
 export interface Deletion extends UnitId {
   readonly length: number
 }
@@ -76,14 +90,14 @@ export interface Update {
 class UpdateReader extends BoundedReader {
   #items = 0
 
-  /** A signed number, with the sign in the second bit. */
+  /** Reads a variable-length signed integer. The sign is the second-highest bit of the first byte. */
   int(): number {
     const head = this.byte()
     let value = head & 0x3f
     for (let scale = 0x40, byte = head; byte >= 0x80; scale *= 0x80) {
       byte = this.byte()
       value += (byte & 0x7f) * scale
-      if (value > Number.MAX_SAFE_INTEGER || scale > 2 ** 48) rejectBytes('a number beyond 2^53')
+      if (value > Number.MAX_SAFE_INTEGER || scale > 2 ** 48) rejectBytes('number exceeds 2^53')
     }
     return (head & 0x40) === 0 ? value : -value
   }
@@ -125,7 +139,7 @@ class UpdateReader extends BoundedReader {
 
   /** Reads any value in lib0's encoding. Large integers are rounded to the nearest number. */
   any(depth: number): Value {
-    if (depth > maxUpdateDepth) rejectBytes('a value nested too deep')
+    if (depth > maxUpdateDepth) rejectBytes('value nested too deep')
     this.item()
     const head = this.byte()
     switch (head) {
@@ -158,26 +172,29 @@ class UpdateReader extends BoundedReader {
       case 116:
         return this.view(this.uint())
       default:
-        return rejectBytes('a value of an unknown kind')
+        return rejectBytes('unknown value type')
     }
   }
 
-  /** The options of a subdocument: an object whose members Yjs passes to `new Doc`. */
+  /** Validates the options of a subdocument, an object whose members Yjs passes to `new Doc`. */
   options(): void {
     const from = this.at
-    if (this.byte() !== 118) rejectBytes('options that are not an object')
+    if (this.byte() !== 118) rejectBytes('options are not an object')
     this.at = from
     this.any(1)
     const end = this.at
     this.at = from + 1
     for (let left = this.count(); left > 0; left--) {
-      if (this.string() === 'gcFilter') rejectBytes('an option that is code')
+      if (this.string() === 'gcFilter') rejectBytes('option contains code')
       this.any(2)
     }
     this.at = end
   }
 
-  /** The content of an item, one value per unit. A shared type yields its number and its name. */
+  /**
+   * Reads the content of an item as a list of values. For a nested shared type, the result is its numeric type id and,
+   * if it has one, its name.
+   */
   content(kind: number): readonly Value[] {
     switch (kind) {
       case structKind.json:
@@ -195,7 +212,7 @@ class UpdateReader extends BoundedReader {
         return [[this.string(), this.json()]]
       case structKind.type: {
         const type = this.uint()
-        if (type > 6) rejectBytes('a shared type of an unknown kind')
+        if (type > 6) rejectBytes('unknown shared type')
         // Only XML elements and XML hooks have names.
         return [type === 3 || type === 5 ? [type, this.string()] : [type]]
       }
@@ -207,7 +224,7 @@ class UpdateReader extends BoundedReader {
         return [guid]
       }
       default:
-        return rejectBytes('a struct of an unknown kind')
+        return rejectBytes('unknown struct type')
     }
   }
 
@@ -224,14 +241,14 @@ class UpdateReader extends BoundedReader {
     let content = this.at
     let length: number
     if (kind === structKind.gc || kind === structKind.skip) {
-      if (info !== kind) rejectBytes('a gap with the marks of an item')
+      if (info !== kind) rejectBytes('gap has the flags of an item')
       length = this.uint()
     } else {
       if ((info & 0x80) !== 0) left = this.id()
       if ((info & 0x40) !== 0) right = this.id()
       if ((info & 0xc0) === 0) {
         const named = this.uint()
-        if (named > 1) rejectBytes('a parent of an unknown kind')
+        if (named > 1) rejectBytes('unknown parent type')
         parent = named === 1 ? this.string() : this.id()
         if ((info & 0x20) !== 0) key = this.string()
       }
@@ -241,11 +258,10 @@ class UpdateReader extends BoundedReader {
         length = text.length
       } else length = kind === structKind.deleted ? this.uint() : this.content(kind).length
     }
-    if (length === 0) rejectBytes('a struct without length')
-    if (clock + length > Number.MAX_SAFE_INTEGER) rejectBytes('a clock beyond 2^53')
+    if (length === 0) rejectBytes('empty struct')
+    if (clock + length > Number.MAX_SAFE_INTEGER) rejectBytes('clock exceeds 2^53')
     for (const id of [left, right, parent]) {
-      if (typeof id === 'object' && id.client === client && id.clock >= clock)
-        rejectBytes('a struct that depends on itself')
+      if (typeof id === 'object' && id.client === client && id.clock >= clock) rejectBytes('struct depends on itself')
     }
     const keyed = (info & 0x20) !== 0
     return { client, clock, kind, length, start, content, end: this.at, left, right, parent, keyed, key, text }
@@ -258,7 +274,7 @@ class UpdateReader extends BoundedReader {
     for (let left = this.count(); left > 0; left--) {
       const count = this.count()
       const client = this.uint()
-      if (clients.has(client)) rejectBytes('a client named twice')
+      if (clients.has(client)) rejectBytes('duplicate client')
       clients.add(client)
       const first = this.uint()
       let clock = first
@@ -276,18 +292,18 @@ class UpdateReader extends BoundedReader {
     clients.clear()
     for (let left = this.count(); left > 0; left--) {
       const client = this.uint()
-      if (clients.has(client)) rejectBytes('a client named twice')
+      if (clients.has(client)) rejectBytes('duplicate client')
       clients.add(client)
       for (let more = this.count(); more > 0; more--) {
         this.item()
         const clock = this.uint()
         const length = this.uint()
-        if (length === 0) rejectBytes('a deletion without length')
-        if (clock + length > Number.MAX_SAFE_INTEGER) rejectBytes('a clock beyond 2^53')
+        if (length === 0) rejectBytes('empty deletion')
+        if (clock + length > Number.MAX_SAFE_INTEGER) rejectBytes('clock exceeds 2^53')
         deletions.push({ client, clock, length })
       }
     }
-    if (!this.done) rejectBytes('bytes follow the end')
+    if (!this.done) rejectBytes('trailing bytes')
     return { bytes: this.bytes, sections, deletions }
   }
 }
@@ -297,7 +313,10 @@ export function checkUpdate(bytes: Uint8Array): Update | RejectedBytes {
   return catchRejection(() => new UpdateReader(bytes).update())
 }
 
-/** The content of a struct in a checked update, one value per unit. A shared type yields its number and its name. */
+/**
+ * Returns the content of a struct in a validated update, as a list of values. For a nested shared type, the result is
+ * its numeric type id and, if it has one, its name.
+ */
 export function contentOf({ bytes }: Update, { kind, content }: Struct): readonly Value[] {
   return new UpdateReader(bytes, content).content(kind)
 }

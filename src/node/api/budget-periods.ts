@@ -1,18 +1,19 @@
 /**
- * Refilling budgets. Each period has its own entry, such as `refunds@2026-03-31T22:00Z`, so no node has to reclaim
- * rights that others may be spending. Calls on the plain key go to the current period. A reservation id carries the
- * start time of its period, and is settled there.
+ * Implements budgets that refill on a schedule. Each period has its own entry, such as `refunds@2026-03-31T22:00Z`, so
+ * a refill never has to reclaim rights that other nodes may be spending. An operation on the key `refunds` is
+ * redirected to the entry of the current period. A reservation's id includes the start time of its period, so that the
+ * reservation is later settled in that period's entry.
  */
-import type { Value } from '../../base/value.ts'
-import type { Cells } from '../../crdt/type.ts'
+import type { Value } from '../../base/encoding/value.ts'
+import type { Cells } from '../../crdt/crdt-type-interface.ts'
 import { budget, type BudgetState } from '../../crdt/types/budget.ts'
-import { decodeRefill } from '../../crdt/types/budget-book.ts'
-import type { Arguments } from '../../crdt/types/arguments.ts'
-import { checkSchedule, lastTimes, nextTime, timeName } from '../cron-times.ts'
+import { decodeRefill } from '../../crdt/types/budget-ledger.ts'
+import type { Arguments } from '../../crdt/types/argument-validators.ts'
+import { checkSchedule, lastTimes, nextTime, timeName } from '../tasks/cron.ts'
 
 /**
- * Number of past periods whose open reservations are listed and settled under the plain key. Untuned: even long tasks
- * finish sooner.
+ * How many past periods of a refilling budget are searched for open reservations. Untuned: even long tasks finish, and
+ * settle their reservations, within this many periods.
  */
 const earlierPeriods = 10
 
@@ -32,7 +33,7 @@ interface Times {
   readonly untilMs: number
 }
 
-/** The latest result for each schedule, cached because every `spend` needs it. */
+/** The most recently computed period start times of each schedule, cached because every `spend` needs them. */
 const timesCache = new Map<string, Times>()
 const maxCachedSchedules = 1_000
 
@@ -55,12 +56,14 @@ function startsOf(cron: string, timeZone: string, nowMs: number): readonly numbe
   try {
     return lastTimes({ cron, timeZone }, nowMs, 1 + earlierPeriods)
   } catch {
-    // Another node has set a time zone that this host does not know. No period begins here.
+    // Another node has set a time zone that this host does not know, so this node cannot compute any period.
     return []
   }
 }
 
-/** Returns the period keys, or undefined for a budget that does not refill. */
+/**
+ * Returns the entry keys of a budget's current, earlier and next periods, or undefined if the budget does not refill.
+ */
 export function periodsOf(cells: Cells, nowMs: number): Periods | undefined {
   const refill = decodeRefill(cells)
   const { times, next } = (refill && timesOf(refill.every, refill.timeZone, nowMs)) ?? {}
@@ -97,7 +100,8 @@ export function runInPeriod({ key, name, args, nowMs, cells, run }: Call): Value
 }
 
 /**
- * Returns a budget's state as read by its plain key: the current period, plus the open reservations of earlier ones.
+ * Returns the state of a refilling budget as readers see it: the state of the current period, plus the open
+ * reservations of earlier periods.
  */
 export function currentPeriodState(state: BudgetState, key: string, cells: CellsAt, nowMs: number): BudgetState {
   const { refill } = state

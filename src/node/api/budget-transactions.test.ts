@@ -7,7 +7,7 @@ test('a transaction reads a budget once, and each operation sees the ones before
   space.budget('b').grant(2000)
   const fromMs = process.threadCpuUsage().user
   const ids = space.transact((tx) => Array.from({ length: 1000 }, () => tx.budget('b').reserve(1).result.id)).result
-  // With a copy for each operation it took seconds.
+  // Copying the ledger for each operation took seconds.
   expect(process.threadCpuUsage().user - fromMs).toBeLessThan(500_000)
   expect(new Set(ids).size).toBe(1000)
   expect(space.budget('b').get().value).toMatchObject({ held: 1000, available: 1000, spent: 0 })

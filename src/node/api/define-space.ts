@@ -6,10 +6,10 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { SkeinError } from '../../base/errors.ts'
-import { checkOptions } from '../../base/options.ts'
-import type { WorkflowDeclaration } from '../../conflicts/decide/policy.ts'
+import { checkOptions } from '../../base/check-options.ts'
+import type { EscalationDeclaration } from '../../conflicts/resolve/escalation-policy.ts'
 import { declareRules, type RuleDeclaration, type RuleSet } from '../../conflicts/rule-set.ts'
-import type { AnySchema, SpaceSchemas } from '../../crdt/handles/schemas.ts'
+import type { AnySchema, SpaceSchemas } from '../../crdt/handles/space-schema-types.ts'
 
 export interface SpaceDefinition<Schemas extends SpaceSchemas = SpaceSchemas> {
   readonly schema?: Schemas
@@ -21,7 +21,7 @@ export interface SpaceDefinition<Schemas extends SpaceSchemas = SpaceSchemas> {
  * The rules of a space, and the escalation policy for the conflicts that they detect. The highest version applies
  * fleet-wide.
  */
-interface RuleOptions extends WorkflowDeclaration {
+interface RuleOptions extends EscalationDeclaration {
   readonly rules?: readonly RuleDeclaration[]
   /** Starts at 1. Increment it whenever the rules change. */
   readonly version?: number
@@ -38,13 +38,13 @@ export function defineSpace(definition: RuleOptions & { readonly schema?: undefi
 export function defineSpace(
   definition: { readonly schema?: AnySchema | SpaceSchemas | undefined } & RuleOptions,
 ): SpaceDefinition {
-  const allowed = ['schema', 'rules', 'version', 'people', 'due', 'policies'] as const
-  const { schema, rules, version, people, due, policies } = checkOptions(definition, allowed)
-  for (const [name, value] of Object.entries({ version, people, due, policies })) {
+  const allowed = ['schema', 'rules', 'version', 'approvers', 'due', 'policies'] as const
+  const { schema, rules, version, approvers, due, policies } = checkOptions(definition, allowed)
+  for (const [name, value] of Object.entries({ version, approvers, due, policies })) {
     if (rules !== undefined || value === undefined) continue
-    throw new SkeinError('invalid_argument', `${name}: it needs rules`)
+    throw new SkeinError('invalid_argument', `${name} can only be set together with rules`)
   }
-  const policy = { ...(people && { people }), ...(due && { due }), ...(policies && { policies }) }
+  const policy = { ...(approvers && { approvers }), ...(due && { due }), ...(policies && { policies }) }
   const declared = rules === undefined ? {} : { rules: declareRules(rules, version, policy) }
   return schema === undefined ? declared : { schema: normalizeSchemas(schema), ...declared }
 }
@@ -57,7 +57,7 @@ export function checkDefinition(definition: SpaceDefinition): void {
     !isSchema(definition.schema) &&
     !Array.isArray(definition.rules) &&
     Object.keys(definition).every((name) => name === 'schema' || name === 'rules')
-  if (!isValid) throw new SkeinError('invalid_argument', 'the definition of a space must come from defineSpace')
+  if (!isValid) throw new SkeinError('invalid_argument', 'a space definition must be the result of defineSpace()')
 }
 
 function normalizeSchemas(schema: AnySchema | SpaceSchemas): SpaceSchemas {
@@ -66,15 +66,19 @@ function normalizeSchemas(schema: AnySchema | SpaceSchemas): SpaceSchemas {
     if (!(type in elementwise)) {
       throw new SkeinError(
         'invalid_argument',
-        `schema: ${type} cannot have one; record, register, set, log and list can`,
+        `schema: type ${type} does not support a schema; use record, register, set, log or list`,
       )
     }
-    if (!isSchema(candidate)) throw new SkeinError('invalid_argument', `schema: ${type} is not a Standard Schema`)
+    if (!isSchema(candidate))
+      throw new SkeinError('invalid_argument', `schema: the schema for ${type} must be a Standard Schema`)
   }
   return schemas
 }
 
-/** True for types whose schema applies to each element by itself. Only written elements are checked there. */
+/**
+ * True for the types whose schema applies to each element separately. For those types, a write validates only the
+ * elements that it writes.
+ */
 export const elementwise: Readonly<Record<string, boolean>> = {
   record: false,
   register: false,
@@ -88,8 +92,9 @@ function isSchema(value: unknown): value is AnySchema {
 }
 
 /**
- * Throws `schema_violation`, with the path, if the resulting value or a written element violates the schema. `before`
- * returns the existing value, if any; violations that it already has do not fail the write.
+ * Throws `schema_violation`, with the path, if the resulting value or a written element violates the schema. A
+ * violation that the entry already had before the write is tolerated. To detect that case, `before` returns the entry's
+ * previous value.
  */
 export function checkSchema(
   schemas: SpaceSchemas,
@@ -108,7 +113,8 @@ export function checkSchema(
   if (issues.length === 0 || before === undefined) return throwOnIssues(key, issues)
   const existing = before()
   const old = issuesOf(schema, existing)
-  // An issue without a path, such as an unknown field, concerns the whole record, so there is no part to compare.
+  // An issue is old if the previous value had the same issue and the offending field is unchanged. An issue without a
+  // path, such as an unknown field, concerns the whole record, so there is no field to compare.
   const isOld = ({ path, message }: Issue): boolean =>
     (path.length === 0 || isDeepStrictEqual(partAt(value, path), partAt(existing, path))) &&
     old.some((oldIssue) => oldIssue.message === message && isDeepStrictEqual(oldIssue.path, path))
@@ -131,10 +137,10 @@ function issuesOf(schema: AnySchema, value: unknown, prefix: readonly PropertyKe
   const outcome = schema['~standard'].validate(value)
   if (outcome instanceof Promise) {
     outcome.catch(() => undefined)
-    throw new SkeinError('invalid_argument', 'schema: it validates asynchronously, but writes are synchronous')
+    throw new SkeinError('invalid_argument', 'schema: validation must be synchronous, because writes are')
   }
   const { issues } = outcome
-  if (issues?.length === 0) return [{ path: [], message: 'outside the schema' }]
+  if (issues?.length === 0) return [{ path: [], message: 'the value does not match the schema' }]
   return (issues ?? []).map((issue) => ({
     path: [...prefix, ...(issue.path ?? []).map((part) => (typeof part === 'object' ? part.key : part))].map(String),
     message: issue.message,

@@ -1,13 +1,15 @@
-/** What documents take in memory, which is not what they take in bytes: 90 of those make a list of 200,000 nulls. */
+/**
+ * Memory use of documents, which is unrelated to their encoded size: 90 bytes can expand to a list of 200,000 nulls.
+ */
 import type * as A from '@automerge/automerge'
 import { expect, onTestFinished, test } from 'vitest'
 import * as Y from 'yjs'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import { encodeValue } from '../../base/msgpack.ts'
-import { fromHex } from '../../base/bytes.ts'
-import { pathOf } from '../../crdt/merge-cell.ts'
-import type { CrdtType } from '../../crdt/type.ts'
+import { encodeValue } from '../../base/encoding/msgpack.ts'
+import { fromHex } from '../../base/encoding/bytes.ts'
+import { pathOf } from '../../crdt/cell-model-and-merge.ts'
+import type { CrdtType } from '../../crdt/crdt-type-interface.ts'
 import { checkChunks } from '../../crdt/types/automerge-check.ts'
 import { doc } from '../../crdt/types/doc.ts'
 import { automerge } from '../../crdt/types/document-libraries.ts'
@@ -22,14 +24,14 @@ interface Loaded {
   readonly exports: { readonly memory?: { readonly buffer: ArrayBuffer } }
 }
 
-/** The test sees every WebAssembly module that is loaded from here on: Automerge comes with the first document. */
+/** Records every WebAssembly module instantiated from here on. Automerge is loaded with the first document. */
 const modules: Loaded[] = []
 const { WebAssembly: wasm } = globalThis as unknown as {
   WebAssembly: { Instance: new (...given: unknown[]) => Loaded }
 }
 wasm.Instance = new Proxy(wasm.Instance, {
-  construct(Instance, given: unknown[]) {
-    const loaded = new Instance(...given)
+  construct(Instance, args: unknown[]) {
+    const loaded = new Instance(...args)
     modules.push(loaded)
     return loaded
   },
@@ -45,13 +47,13 @@ async function open(): Promise<SkeinNode> {
   return node
 }
 
-/** A change that makes a list under this field. */
+/** Returns a change that creates a list under this field. */
 function listOf(items: readonly unknown[], field: string = 'list', actor?: string): Uint8Array {
-  const made = automerge().change(automerge().init<Record<string, unknown>>(actor), (fields) => {
+  const document = automerge().change(automerge().init<Record<string, unknown>>(actor), (fields) => {
     fields[field] = items
   })
-  const change = automerge().getLastLocalChange(made) as Uint8Array
-  automerge().free(made as A.Doc<unknown>)
+  const change = automerge().getLastLocalChange(document) as Uint8Array
+  automerge().free(document as A.Doc<unknown>)
   return change
 }
 
@@ -60,7 +62,7 @@ function nulls(count: number, field?: string, actor?: string): Uint8Array {
   return listOf(items, field, actor)
 }
 
-/** The same change, made by another actor. */
+/** Returns the same change with a different actor id. */
 function byAnother(change: Uint8Array, actor: number): Uint8Array {
   const copy = Buffer.from(change)
   copy[copy.indexOf(Buffer.from(firstActor, 'hex'))] = 1 + actor
@@ -68,7 +70,7 @@ function byAnother(change: Uint8Array, actor: number): Uint8Array {
   return copy
 }
 
-/** Writes changes as nodes of the version before did, without a limit on the objects that a change creates. */
+/** Writes changes as the previous version did, without a limit on the objects that a change creates. */
 const unbounded: CrdtType = {
   ...doc,
   operations: {
@@ -77,7 +79,7 @@ const unbounded: CrdtType = {
       run(_cells, change, args) {
         const bytes = args['change'] as Uint8Array
         const chunks = checkChunks(bytes)
-        const [chunk] = 'refused' in chunks ? [] : chunks
+        const [chunk] = 'rejection' in chunks ? [] : chunks
         if (chunk?.kind === 'change') change.putBytes(pathOf(fromHex(chunk.hash)), encodeValue(bytes))
         return undefined
       },
@@ -102,7 +104,7 @@ function codeOf(run: () => unknown): string {
   }
 }
 
-test('a change of a few bytes that expands to a large document is refused, and a list of 10,000 items is accepted', async () => {
+test('a small change that expands to a large document is rejected, and a list of 10,000 items is accepted', async () => {
   const space = (await open()).space('work')
   const change = nulls(99_000)
   expect(change.length).toBeLessThan(200)
@@ -113,7 +115,7 @@ test('a change of a few bytes that expands to a large document is refused, and a
   expect(space.doc('d').get().value).toEqual({ list: Array.from({ length: 10_000 }, () => null) })
 })
 
-test('several changes that are too large together are refused in one transaction, and accepted one by one', async () => {
+test('changes that together exceed the limit are rejected in one transaction, and accepted individually', async () => {
   const space = (await open()).space('work')
   const changes = Array.from({ length: 5 }, (_, at) => nulls(10_000, `list-${at}`))
   const all = (): unknown =>
@@ -126,7 +128,7 @@ test('several changes that are too large together are refused in one transaction
   expect(Object.keys(space.doc('d').get().value as object)).toHaveLength(5)
 })
 
-test('a value with much text is accepted, and one of 20,000 empty lists is refused', async () => {
+test('a long string is accepted, and a value of 20,000 empty lists is rejected', async () => {
   const space = (await open()).space('work')
   space.doc('d').set(['text'], 'a'.repeat(100_000))
   space.doc('d').set(
@@ -137,11 +139,11 @@ test('a value with much text is accepted, and one of 20,000 empty lists is refus
   expect(codeOf(() => space.doc('d').set(['lists'], lists))).toBe('too_large')
 })
 
-test('a Yjs update that creates thousands of subdocuments is refused', async () => {
+test('a Yjs update that creates thousands of subdocuments is rejected', async () => {
   const space = (await open()).space('work')
-  const made = new Y.Doc()
-  made.getArray('list').push(Array.from({ length: 10_000 }, () => new Y.Doc({ guid: '' })))
-  expect(codeOf(() => space.text('t').update(Y.encodeStateAsUpdate(made)))).toBe('too_large')
+  const document = new Y.Doc()
+  document.getArray('list').push(Array.from({ length: 10_000 }, () => new Y.Doc({ guid: '' })))
+  expect(codeOf(() => space.text('t').update(Y.encodeStateAsUpdate(document)))).toBe('too_large')
   expect(space.text('t').get().exists).toBe(false)
 })
 
@@ -161,7 +163,7 @@ test('many large documents from a peer are read one by one, and only a few are k
   expect(moduleBytes()).toBeLessThan(100 * mebibyte)
 }, 120_000)
 
-test('a document that is too large to read is kept and listed, and reading it is refused', async () => {
+test('a document too large to read is retained and listed, but reading it fails', async () => {
   const node = await open()
   const change = nulls(limits.documentItems - 1, 'list', firstActor)
   const each = 200 * limits.documentItems

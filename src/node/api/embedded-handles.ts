@@ -1,22 +1,22 @@
 /** Handles for an embedded node. Their reads are synchronous. */
-import type { Arguments } from '../../crdt/types/arguments.ts'
-import type { Value } from '../../base/value.ts'
-import { written, type Cells, type CrdtType } from '../../crdt/type.ts'
+import type { Arguments } from '../../crdt/types/argument-validators.ts'
+import type { Value } from '../../base/encoding/value.ts'
+import { written, type Cells, type CrdtType } from '../../crdt/crdt-type-interface.ts'
 import { budget, type BudgetState } from '../../crdt/types/budget.ts'
 import { automergeDoc, doc } from '../../crdt/types/doc.ts'
 import { log } from '../../crdt/types/log.ts'
 import { requireType, type TypeName } from '../../crdt/types/all-types.ts'
 import { stateAsUpdate, text, ydoc } from '../../crdt/types/text.ts'
 import { summarizeCells } from '../../crdt/entry-summary.ts'
-import { versionOf } from '../../crdt/version.ts'
-import type { Access, CellSibling, HistoryItem, Read, WatchOptions } from '../../crdt/handles/access.ts'
+import { versionOf } from '../../crdt/entry-version.ts'
+import type { Access, CellSibling, HistoryItem, Read, WatchOptions } from '../../crdt/handles/access-interface.ts'
 import * as shared from '../../crdt/handles/handles.ts'
-import type { SpaceSchemas } from '../../crdt/handles/schemas.ts'
-import { checkKey, invalidOption } from '../../crdt/handles/settings.ts'
-import { steadyMs } from '../tasks/host-clock.ts'
+import type { SpaceSchemas } from '../../crdt/handles/space-schema-types.ts'
+import { checkKey, invalidOption } from '../../crdt/handles/write-settings.ts'
+import { monotonicMs } from '../tasks/suspend-aware-clock.ts'
 import type { Watch } from '../watch/watch.ts'
 import { currentPeriodState } from './budget-periods.ts'
-import { newestOf, requireReadable, siblingsOf } from './entry-read.ts'
+import { newestOf, requireReadable, siblingsOf } from './untyped-entry-read.ts'
 import type { Receipt } from './receipt.ts'
 
 export interface RegisterHandle<T = Value> extends shared.AnyRegister<Embedded, T> {}
@@ -73,7 +73,10 @@ interface Embedded {
   readonly doc: DocHandle<this['of']>
 }
 
-/** Access to entries through their cells. A call that a subclass does not define throws, as in a transaction. */
+/**
+ * Base class through which handles read and write entries. By default, the methods for history, watches and waiting
+ * throw, because a transaction must not use them. The subclass that is used outside transactions overrides them.
+ */
 export abstract class EntryAccess implements Access<Embedded> {
   abstract cells(key: string, type: CrdtType): Cells
   abstract run(key: string, type: string, operation: string, args: Arguments): Receipt<unknown>
@@ -85,7 +88,7 @@ export abstract class EntryAccess implements Access<Embedded> {
     const type = requireType(name)
     const cells = this.cells(key, type)
     const { value: own, concurrent } = requireReadable(type.read(cells), name, key)
-    const value = name === 'budget' ? this.present(own as BudgetState, key) : own
+    const value = name === 'budget' ? this.currentBudget(own as BudgetState, key) : own
     const { last, heads, digest } = summarizeCells(type.id, cells)
     const by = last && written(last, undefined)
     return {
@@ -100,7 +103,7 @@ export abstract class EntryAccess implements Access<Embedded> {
   }
 
   /** Returns the current period's state of a refilling budget. */
-  present(state: BudgetState, key: string): BudgetState {
+  currentBudget(state: BudgetState, key: string): BudgetState {
     return currentPeriodState(state, key, (at) => this.cells(at, budget), this.nowMs())
   }
 
@@ -129,8 +132,8 @@ export abstract class EntryAccess implements Access<Embedded> {
     throw unsupportedInTransaction(call)
   }
 
-  steadyMs(): number {
-    return steadyMs()
+  monotonicMs(): number {
+    return monotonicMs()
   }
 
   until(): this {
@@ -143,7 +146,7 @@ export abstract class EntryAccess implements Access<Embedded> {
 }
 
 function unsupportedInTransaction(operation: string): Error {
-  return invalidOption(`${operation} is not possible in a transaction`)
+  return invalidOption(`${operation} cannot be used in a transaction`)
 }
 
 export class NodeHandles<Schemas extends SpaceSchemas> extends shared.Handles<Schemas, Embedded> {

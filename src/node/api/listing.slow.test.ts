@@ -1,7 +1,7 @@
-/** A listing shows all entries as they stood at one moment, whatever is written while it runs. */
+/** A listing is a consistent snapshot, regardless of concurrent writes. */
 import { expect, onTestFinished, test } from 'vitest'
 import { openNode } from '../open/open.ts'
-import { temporary } from '../../../test/support/service/http/server.test-kit.ts'
+import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import type { SkeinNode } from '../node.ts'
 import type { SpaceHandle } from './space-handle.ts'
 
@@ -19,13 +19,13 @@ function transfer(space: SpaceHandle, at: number): void {
 
 async function opened(kind: 'memory' | 'disk'): Promise<SkeinNode> {
   if (kind === 'memory') return openNode({ memory: true })
-  const folder = await temporary()
+  const folder = await temporaryDir()
   onTestFinished(() => folder[Symbol.asyncDispose]())
   return openNode({ dir: folder.path('data') })
 }
 
 test.each(['memory', 'disk'] as const)(
-  '[R21] a listing never shows half a transaction, even if entries are written again before they are stored (%s)',
+  '[R21] a listing never shows a partial transaction, even if entries are rewritten before they are stored (%s)',
   async (kind) => {
     await using node = await opened(kind)
     const space = node.space('bank')
@@ -37,7 +37,7 @@ test.each(['memory', 'disk'] as const)(
       let seen = 0
       for await (const { value } of space.entries('account-')) {
         sum += value as number
-        // Ahead of the listing and behind it, stored or not.
+        // Write both ahead of and behind the cursor, to stored and unstored entries.
         if (++seen % 50 === 0) transfer(space, seen + round)
       }
       expect([round, seen, sum]).toEqual([round, accounts, 0])

@@ -3,17 +3,18 @@
  * at once and never stored. A slow reader gets the latest value of each agent, not every change.
  */
 import { SkeinError } from '../../base/errors.ts'
-import { defaultLeaseMs } from '../../base/lease.ts'
+import { defaultLeaseMs } from '../../base/lease-timing.ts'
 import { limits } from '../../base/limits.ts'
-import { checkOptions } from '../../base/options.ts'
-import { decodeValue, encodeValue } from '../../base/msgpack.ts'
-import type { Value } from '../../base/value.ts'
+import { checkOptions } from '../../base/check-options.ts'
+import { decodeValue, encodeValue } from '../../base/encoding/msgpack.ts'
+import type { Value } from '../../base/encoding/value.ts'
 import type { PresenceOutput } from '../../gossip/presence.ts'
-import { EventReader } from '../../base/waiting/event-reader.ts'
-import { keepPresent, type KeepOptions } from '../../crdt/handles/keep-present.ts'
+import { EventReader } from '../../base/async/event-reader.ts'
+import { keepPresent, type KeepOptions } from '../../crdt/handles/presence-keepalive.ts'
 import type { Space } from '../../replica/space.ts'
-import type { SpaceId } from '../../wire/frame.ts'
-import type { SkeinNode } from '../node.ts'
+import type { SpaceId } from '../../wire/frame-types.ts'
+import type { NodeCore } from '../node-core-interface.ts'
+import type { Driver } from '../driver/driver.ts'
 
 /** An agent that is present. The same agent may be present at several nodes. */
 export interface PresentAgent<T = Value> {
@@ -27,15 +28,15 @@ export interface PresentAgent<T = Value> {
 
 export type PresenceEvent<T = Value> =
   /**
-   * All agents that are present. It comes first, and again after events were skipped, and replaces everything before
-   * it.
+   * The list of all agents that are present. A snapshot is the first event, and is sent again if events were skipped.
+   * It replaces all earlier events.
    */
-  | { readonly kind: 'all'; readonly present: readonly PresentAgent<T>[] }
+  | { readonly kind: 'snapshot'; readonly present: readonly PresentAgent<T>[] }
   /** The agent appeared, or changed its value. */
-  | { readonly kind: 'here'; readonly agent: string; readonly node: string; readonly value: T }
-  | { readonly kind: 'gone'; readonly agent: string; readonly node: string }
+  | { readonly kind: 'update'; readonly agent: string; readonly node: string; readonly value: T }
+  | { readonly kind: 'leave'; readonly agent: string; readonly node: string }
 
-export interface ShowOptions {
+export interface PresenceOptions {
   /** How long the value lasts unless it is renewed: 30 s by default, an hour at most. */
   readonly ttlMs?: number
 }
@@ -46,21 +47,25 @@ export interface PresenceWatchOptions {
 
 type PresenceChange = Exclude<PresenceOutput, { readonly kind: 'send' }>
 
+interface PresenceHost extends Pick<NodeCore, 'machine' | 'now' | 'checkReadable'> {
+  readonly driver: Pick<Driver, 'feed'>
+}
+
 /** Presence in all spaces of a node. */
 export class NodePresence {
-  readonly #node: SkeinNode
+  readonly #node: PresenceHost
   readonly #watches = new Set<PresenceWatch>()
 
-  constructor(node: SkeinNode) {
+  constructor(node: PresenceHost) {
     this.#node = node
   }
 
-  /** Publishes a value. Without a value, the agent is no longer present. */
-  show(space: Space, agent: string, value: Value | undefined, ttlMs: number = defaultLeaseMs): void {
-    const { machine, network } = this.#node
-    this.#node.readable()
+  /** Publishes an agent's presence value. Passing undefined as `value` removes the agent's presence. */
+  publish(space: Space, agent: string, value: Value | undefined, ttlMs: number = defaultLeaseMs): void {
+    const { machine, driver } = this.#node
+    this.#node.checkReadable()
     if (!(Number.isSafeInteger(ttlMs) && ttlMs >= 1 && ttlMs <= limits.presenceMs)) {
-      throw new SkeinError('invalid_argument', `ttlMs must be a whole number from 1 to ${limits.presenceMs}`, {
+      throw new SkeinError('invalid_argument', `ttlMs must be an integer from 1 to ${limits.presenceMs}`, {
         argument: 'ttlMs',
       })
     }
@@ -72,21 +77,21 @@ export class NodePresence {
     if (!machine.presence.hasRoom(space.id, agent, bytes.length)) {
       throw new SkeinError(
         'too_large',
-        `the presence of this space is full: ${limits.presences} agents, or too many bytes`,
+        `presence in this space has reached its limit of ${limits.presences} agents, or its size limit`,
       )
     }
-    network.feed({ kind: 'show', shown: { kind: 'set', space: space.id, agent, value: bytes, ttlMs } })
+    driver.feed({ kind: 'presence', update: { kind: 'set', space: space.id, agent, value: bytes, ttlMs } })
   }
 
   list(space: Space): PresentAgent[] {
-    this.#node.readable()
+    this.#node.checkReadable()
     return this.#node.machine
       .present(space, this.#node.now())
       .map(({ agent, node, value, leftMs }) => ({ agent, node, value: decodeValue(value), leftMs }))
   }
 
   watch(space: Space, { signal }: PresenceWatchOptions): PresenceWatch {
-    this.#node.readable()
+    this.#node.checkReadable()
     return new PresenceWatch(space.id, () => this.list(space), this.#watches, signal)
   }
 
@@ -107,7 +112,7 @@ export class PresenceWatch extends EventReader<PresenceEvent> {
   readonly space: SpaceId
   readonly #list: () => PresentAgent[]
   readonly #all: Set<PresenceWatch>
-  /** The latest change of each agent that the reader has not seen. */
+  /** For each agent, the latest change that has not yet been delivered to the reader. */
   readonly #changes = new Map<string, PresenceChange>()
   #hasSentFullList = false
 
@@ -133,15 +138,15 @@ export class PresenceWatch extends EventReader<PresenceEvent> {
   protected override take(): PresenceEvent | undefined {
     if (!this.#hasSentFullList && !this.isOver) {
       this.#hasSentFullList = true
-      return { kind: 'all', present: this.#list() }
+      return { kind: 'snapshot', present: this.#list() }
     }
     const [first] = this.#changes
     if (first === undefined) return undefined
     const [name, { agent, node, value }] = first
     this.#changes.delete(name)
     return value === undefined
-      ? { kind: 'gone', agent, node }
-      : { kind: 'here', agent, node, value: decodeValue(value) }
+      ? { kind: 'leave', agent, node }
+      : { kind: 'update', agent, node, value: decodeValue(value) }
   }
 
   /** @internal */
@@ -166,16 +171,16 @@ export class SpacePresence {
   }
 
   /** Publishes a value for this agent and replaces its previous one. */
-  set(value: Value, options: ShowOptions = {}): void {
+  set(value: Value, options: PresenceOptions = {}): void {
     this.#alive()
     const { ttlMs } = checkOptions(options, ['ttlMs'])
-    this.#node.show(this.#space, this.#agent, value, ttlMs)
+    this.#node.publish(this.#space, this.#agent, value, ttlMs)
   }
 
-  /** Ends this agent's presence. */
+  /** Removes this agent's presence. */
   clear(): void {
     this.#alive()
-    this.#node.show(this.#space, this.#agent, undefined)
+    this.#node.publish(this.#space, this.#agent, undefined)
   }
 
   /** Publishes a value and renews it until the signal is aborted, then clears it. */

@@ -1,4 +1,4 @@
-/** Programs may change the values that a read returns. The node still holds what was written. */
+/** Callers may mutate the values that a read returns without affecting the node's state. */
 import { expect, test } from 'vitest'
 import { Doc } from 'yjs'
 import { openNode } from '../open/open.ts'
@@ -18,16 +18,16 @@ const writes: Readonly<Record<string, (space: SpaceHandle) => unknown>> = {
   doc: (space) => space.doc('key').set(['deep'], { field: bytes(), plain: ['a'] }),
 }
 
-/** Overwrites whatever can be overwritten. */
-function tamper(given: unknown): void {
-  if (typeof given !== 'object' || given === null) return
-  if (given instanceof Uint8Array) {
-    given.fill(0)
+/** Recursively overwrites everything mutable. */
+function tamper(value: unknown): void {
+  if (typeof value !== 'object' || value === null) return
+  if (value instanceof Uint8Array) {
+    value.fill(0)
     return
   }
-  for (const [name, part] of Object.entries(given)) {
+  for (const [name, part] of Object.entries(value)) {
     tamper(part)
-    Reflect.set(given, name, 'tampered')
+    Reflect.set(value, name, 'tampered')
   }
 }
 
@@ -39,18 +39,15 @@ async function reads(node: SkeinNode, type: string): Promise<readonly unknown[]>
   return [handle.get(), space.read('key'), handle.siblings(), await handle.history(), listed]
 }
 
-test.each(Object.keys(writes))(
-  '[R20] a program may change the value that it read from a %s, and the node is not affected',
-  async (type) => {
-    await using node = await openNode({ memory: true })
-    writes[type]?.(node.space('s'))
-    const before = structuredClone(await reads(node, type))
-    tamper(await reads(node, type))
-    expect(await reads(node, type)).toEqual(before)
-  },
-)
+test.each(Object.keys(writes))('[R20] mutating a value read from a %s does not affect the node', async (type) => {
+  await using node = await openNode({ memory: true })
+  writes[type]?.(node.space('s'))
+  const before = structuredClone(await reads(node, type))
+  tamper(await reads(node, type))
+  expect(await reads(node, type)).toEqual(before)
+})
 
-test('[R20] a program may overwrite the bytes of an update after passing it in', async () => {
+test('[R20] a caller may overwrite the bytes of an update after passing it in', async () => {
   await using node = await openNode({ memory: true })
   const text = node.space('s').text('key')
   const doc = new Doc()
@@ -63,7 +60,7 @@ test('[R20] a program may overwrite the bytes of an update after passing it in',
   expect(text.asDoc().getText('text').toString()).toBe(doc.getText('text').toString())
 })
 
-test('[R20] a program may change the rules that it read, and the node is not affected', async () => {
+test('[R20] mutating the rules that were read does not affect the node', async () => {
   await using node = await openNode({ memory: true })
   node.space('s', defineSpace({ version: 1, rules: [{ rule: 'transition', steps: { todo: ['done'] } }] }))
   const before = structuredClone(node.conflicts.rules('s'))
@@ -80,11 +77,11 @@ test('a long listing does not block the event loop, even if everything is in mem
     })
   }
   await node.flush()
-  let turns = 0
-  const turn = (): void => void (turns++, (next = setImmediate(turn)))
-  let next = setImmediate(turn)
+  let ticks = 0
+  const tick = (): void => void (ticks++, (next = setImmediate(tick)))
+  let next = setImmediate(tick)
   const lists = Array.from({ length: 3 }, () => Array.fromAsync(space.entries()))
   for (const list of await Promise.all(lists)) expect(list).toHaveLength(10_000)
   clearImmediate(next)
-  expect(turns).toBeGreaterThan(2)
+  expect(ticks).toBeGreaterThan(2)
 })

@@ -1,10 +1,10 @@
 /** PostgreSQL as arbiter: one row for each object, in a table that the first node creates. */
-import type { Stored } from '../../tasks/fleet-arbiter.ts'
+import type { ArbiterObject } from '../../tasks/exclusive/arbiter-identity.ts'
 import { randomUUID } from 'node:crypto'
 import type Postgres from 'postgres'
 import type { Options, Sql } from 'postgres'
 import { SkeinError } from '../../base/errors.ts'
-import { arbiterTimeoutMs, type Arbiter } from './arbiter.ts'
+import { arbiterTimeoutMs, type Arbiter } from './arbiter-interface.ts'
 
 interface PostgresArbiterOptions {
   /** `postgres://skein@db/skein`. The parameters of libpq work, such as `?sslmode=verify-full`. */
@@ -14,12 +14,12 @@ interface PostgresArbiterOptions {
   readonly timeoutMs?: number
 }
 
-/** `written_at` lets operators delete old rows. */
+/** The arbiter's table. The `written_at` column lets operators find and delete old rows. */
 const schema = `create table if not exists skein_arbiter
   (key text primary key, value text not null, version text not null, written_at timestamptz not null default now())`
 /**
- * Identifies the server and its timeline. A promoted standby starts a new timeline, which appears in its WAL file
- * names.
+ * An SQL expression that identifies the server and its WAL timeline. The timeline changes when a standby is promoted,
+ * and is read from the name of the current WAL file.
  */
 const server = `(select system_identifier from pg_control_system()) || '/' || left(pg_walfile_name(pg_current_wal_lsn()), 8)`
 const selectFrom = (from: string): string =>
@@ -28,7 +28,10 @@ const insert = `insert into skein_arbiter (key, value, version) values ($1, $2, 
 const update = `update skein_arbiter set value = $2, version = $3, written_at = now() where key = $1 and version = $4
   returning version`
 
-/** Kept low, because requests are rare and many nodes share a server's connections. */
+/**
+ * The size of the connection pool. It is small because requests are rare and many nodes share one server's connection
+ * limit.
+ */
 const maxConnections = 4
 const idleSeconds = 60
 
@@ -54,23 +57,26 @@ export async function postgresArbiter({
   const sql: Sql = (await loadDriver())(url, options)
 
   /**
-   * Databases that are only PostgreSQL-compatible have no such server identity, and preserve all writes by other means.
+   * The query that reads an object together with the server's identity. Some PostgreSQL-compatible databases cannot
+   * report an identity, and `read` then switches to a query without it. The identity serves to detect a failover that
+   * may have lost writes, which such databases prevent by other means.
    */
   let select = selectFrom(server)
 
-  async function run(text: string, values: readonly string[]): Promise<readonly Stored[]> {
+  async function run(text: string, values: readonly string[]): Promise<readonly ArbiterObject[]> {
     try {
-      return await sql.unsafe<Stored[]>(text, [...values])
+      return await sql.unsafe<ArbiterObject[]>(text, [...values])
     } catch (error) {
       if (codeOf(error) !== undefinedTable) throw toArbiterError(error)
     }
     try {
       await sql.unsafe(schema)
     } catch (error) {
-      // Two nodes that create the table concurrently conflict, but one of them has succeeded.
+      // If two nodes create the table concurrently, one gets a unique violation. The table then exists, so ignore that
+      // error.
       if (codeOf(error) !== uniqueViolation) throw toArbiterError(error)
     }
-    return sql.unsafe<Stored[]>(text, [...values]).catch((error: unknown) => {
+    return sql.unsafe<ArbiterObject[]>(text, [...values]).catch((error: unknown) => {
       throw toArbiterError(error)
     })
   }
@@ -101,7 +107,7 @@ async function loadDriver(): Promise<typeof Postgres> {
     return (await import('postgres')).default
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== 'ERR_MODULE_NOT_FOUND') throw error
-    const message = 'the client for PostgreSQL is not installed. To install it, run: npm install postgres'
+    const message = 'the PostgreSQL client is not installed. Run: npm install postgres'
     throw new SkeinError('arbiter_missing', message, { package: 'postgres' }, error)
   }
 }
@@ -131,7 +137,7 @@ function toArbiterError(error: unknown): SkeinError {
   const code = codeOf(error)
   const { message } = error as Error
   return new SkeinError(
-    'arbiter_away',
+    'arbiter_unreachable',
     remedies[code] === undefined ? message : `${message}. ${remedies[code]}`,
     { code },
     error,

@@ -1,8 +1,8 @@
 /** Writes that name the version on which they are based: Ada reads, Bob writes while she thinks, and then Ada writes. */
 import { describe, expect, onTestFinished, test } from 'vitest'
-import { meetingOver, until } from '../../../test/support/node/conflicts/node-conflicts.test-kit.ts'
+import { conflictFleet, until } from '../../../test/support/node/conflicts/node-conflicts.test-kit.ts'
 import { limits } from '../../base/limits.ts'
-import type { Conflict } from '../../conflicts/decide/evidence.ts'
+import type { Conflict } from '../../conflicts/resolve/evidence.ts'
 import { openMemoryStore } from '../../store/memory-store.ts'
 import { openWsTransport } from '../../transport/ws.ts'
 import { defineSpace } from '../api/define-space.ts'
@@ -21,7 +21,7 @@ const definition = defineSpace({
     { rule: 'transition', field: 'step', steps: { a: ['b', 'c'] } },
   ],
 })
-const { open } = meetingOver({
+const { open } = conflictFleet({
   store: openMemoryStore,
   transport: () => openWsTransport({ listen: ['ws://127.0.0.1:0'] }),
 })
@@ -132,7 +132,7 @@ describe('[M35] [M36] the outcome equals that of a partition between the read an
   })
 })
 
-test('[M36] every node has both values and one case, which a pick settles', async () => {
+test('[M36] every node has both values and one case, which a pick resolves', async () => {
   const left = await open('bob', [])
   const right = await open('ada', left.status().addresses)
   await left.space('s', definition).record('k').set({ x: 0 }).reached({ peers: 1 })
@@ -147,15 +147,15 @@ test('[M36] every node has both values and one case, which a pick settles', asyn
   const contested = right.space('s').record('k').get()
   await left.conflicts.resolve(id, { revision, choice: { kind: 'pick', branch } }).reached({ peers: 1 })
   expect(right.space('s').record('k').get()).toMatchObject({ value: { x: 1 }, concurrent: [] })
-  // The removal of the losing value is no deletion of the field.
+  // Removing the losing value does not count as deleting the field.
   right.space('s').as({ basedOn: contested.version }).record('k').set({ x: 3 })
   expect(await kindsOf(right)).not.toContain('delete')
 })
 
-test('[M36] a change is compared although its delta has left the log', async () => {
+test('[M36] a change is compared even if its delta has been pruned from the log', async () => {
   const { node, ada } = await race(initial, set({ x: 1 }))
   await ada.register('flushed').set(1).durable
-  node.replica.prune(Date.now() + 1e9, { keepMs: 0, keepBytes: 0 })
+  node.replica.prune(Date.now() + 1e9, { retentionMs: 0, retentionBytes: 0 })
   expect(await ada.history('k')).toEqual([])
   set({ x: 2 })(node.space('s').as({ agent: 'ada', basedOn: '' }))
   expect(await kindsOf(node)).toEqual(['field'])
@@ -177,7 +177,9 @@ test('[M35] a version from a node that is ahead is rejected until this node has 
   const behind = await open('ada', [])
   ahead.space('s', definition).record('k').set({ x: 1 })
   const ada = behind.space('s').as({ basedOn: ahead.space('s').record('k').get().version })
-  expect(() => ada.record('k').set({ x: 2 })).toThrow(expect.objectContaining({ code: 'behind', retryable: true }))
+  expect(() => ada.record('k').set({ x: 2 })).toThrow(
+    expect.objectContaining({ code: 'replica_behind', retryable: true }),
+  )
   await open('cyd', [...ahead.status().addresses, ...behind.status().addresses])
   await until(() => ada.read('k'))
   ada.record('k').set({ x: 2 })
@@ -219,13 +221,15 @@ describe('[M36] texts', () => {
   test.each([
     ['after', ['text']],
     ['before', []],
-  ])('an edit %s the read that was folded into a snapshot', async (when, kinds) => {
-    const folded: Write = (space) => {
+  ])('an edit %s the read that was compacted into a snapshot', async (when, kinds) => {
+    const compacted: Write = (space) => {
       const { dot } = space.text('k').replace('Friday', 'Monday')
       const isLive = (): boolean => space.siblings('k', 'text').some((sibling) => sibling.dot.seq === dot?.seq)
       while (isLive()) space.text('k').replace('', 'z')
     }
-    const { node, ada } = await (when === 'after' ? race(sentence, folded) : race(steps(sentence, folded), nothing))
+    const { node, ada } = await (when === 'after'
+      ? race(sentence, compacted)
+      : race(steps(sentence, compacted), nothing))
     edit('onda', 'a')(ada)
     expect(await kindsOf(node)).toEqual(kinds)
   })

@@ -1,10 +1,9 @@
-/** Which conflicts a filter wants. */
 import { expect, test } from 'vitest'
-import type { Conflict } from '../../conflicts/decide/evidence.ts'
+import type { Conflict } from '../../conflicts/resolve/evidence.ts'
 import { filterOf } from './conflict-filter.ts'
 
-test('the decisions of people are never hidden behind those of agents, until they are overdue', () => {
-  const one = (decides: string, overdue: boolean, stage = 'open'): Conflict =>
+test('the approvers filter selects conflicts that require a person, are overdue or are escalated', () => {
+  const conflict = (decides: string, overdue: boolean, stage = 'open'): Conflict =>
     ({
       id: `${decides} ${overdue} ${stage}`,
       state: 'open',
@@ -14,9 +13,15 @@ test('the decisions of people are never hidden behind those of agents, until the
       isEscalated: false,
       keys: [],
     }) as unknown as Conflict
-  const all = [one('agent', false), one('agent', true), one('person', false), one('person', false, 'snoozed')]
-  const ids = (whom: 'people' | 'others'): readonly string[] => all.filter(filterOf({ for: whom })).map(({ id }) => id)
-  expect(ids('people')).toEqual(['agent true open', 'person false open'])
+  const all = [
+    conflict('agent', false),
+    conflict('agent', true),
+    conflict('person', false),
+    conflict('person', false, 'snoozed'),
+  ]
+  const ids = (whom: 'approvers' | 'others'): readonly string[] =>
+    all.filter(filterOf({ for: whom })).map(({ id }) => id)
+  expect(ids('approvers')).toEqual(['agent true open', 'person false open'])
   expect(ids('others')).toEqual(['agent false open', 'person false snoozed'])
-  expect(filterOf({ for: 'people' })({ ...one('agent', false), isEscalated: true })).toBe(true)
+  expect(filterOf({ for: 'approvers' })({ ...conflict('agent', false), isEscalated: true })).toBe(true)
 })

@@ -1,34 +1,34 @@
 /** The filters for conflicts, and their order by due time. */
-import { compareUtf8 } from '../../base/bytes.ts'
-import type { Conflict } from '../../conflicts/decide/evidence.ts'
-import { stages } from '../../conflicts/record/case-queue.ts'
-import { severities } from '../../conflicts/rules/rule.ts'
+import { compareUtf8 } from '../../base/encoding/bytes.ts'
+import type { Conflict } from '../../conflicts/resolve/evidence.ts'
+import { stages } from '../../conflicts/record/case-triage.ts'
+import { severities } from '../../conflicts/rules/rule-interface.ts'
 import { check, object, oneOf, string, boolean, type ValueOf } from '../../base/schema.ts'
 
 export const conflictFilters = {
-  'space?': { ...string, description: 'Only in this space. By default, in all spaces that the caller may see.' },
-  'prefix?': { ...string, description: 'Only conflicts with an entry whose key begins with this prefix.' },
-  'rule?': { ...string, description: 'Only conflicts that this rule found.' },
-  'state?': oneOf(['open', 'settled', 'all'], '`open` by default. `stage` may imply `settled`.'),
+  'space?': { ...string, description: 'Only this space. The default is all spaces visible to the caller.' },
+  'prefix?': { ...string, description: 'Only conflicts involving a key that starts with this prefix.' },
+  'rule?': { ...string, description: 'Only conflicts detected by this rule.' },
+  'state?': oneOf(['open', 'closed', 'all'], 'The default is `open`, or `closed` if `stage` implies it.'),
   'stage?': oneOf(stages, 'The exact stage.'),
   'severity?': oneOf(severities),
-  'owner?': { ...string, description: 'Only conflicts that are assigned to this agent.' },
-  'overdue?': { ...boolean, description: 'Only overdue conflicts, or only the others.' },
-  'for?': oneOf(['people', 'others'], 'Only those that people should decide now, or only the others.'),
-  'sort?': oneOf(['due'], 'The earliest due time first, over all spaces. By default they are sorted by space and id.'),
+  'owner?': { ...string, description: 'Only conflicts assigned to this agent.' },
+  'overdue?': { ...boolean, description: 'Only overdue conflicts if true, only the others if false.' },
+  'for?': oneOf(['approvers', 'others'], 'Only conflicts that an approver should decide now, or only the others.'),
+  'sort?': oneOf(['due'], 'Sort by due time across all spaces, earliest first. The default order is by space and id.'),
 }
 const filters = object(conflictFilters)
 export interface ConflictOptions extends ValueOf<typeof filters> {}
 
 /**
- * Reports whether a human should decide the conflict now: its rule requires one, it is overdue, or it blocks writes and
- * nothing else will decide it.
+ * Reports whether a human should decide the conflict now. That is the case if its rule does not leave the decision to
+ * an agent, if it is overdue, or if it blocks writes and no policy will decide it. A snoozed conflict never qualifies.
  */
 export function needsHumanDecision(conflict: Pick<Conflict, 'decides' | 'overdue' | 'stage' | 'isEscalated'>): boolean {
   return conflict.stage !== 'snoozed' && (conflict.decides !== 'agent' || conflict.overdue || conflict.isEscalated)
 }
 
-/** The earliest due time first. */
+/** Orders conflicts by due time, earliest first. */
 export function byDueTime(a: DueSortKey, b: DueSortKey): number {
   return a.dueAt - b.dueAt || compareUtf8(a.space, b.space) || compareUtf8(a.id, b.id)
 }
@@ -36,7 +36,7 @@ export function byDueTime(a: DueSortKey, b: DueSortKey): number {
 export type DueSortKey = Pick<Conflict, 'dueAt' | 'space' | 'id'>
 
 export function requestedState({ state, stage }: ConflictOptions): NonNullable<ConflictOptions['state']> {
-  return state ?? (stage === 'resolved' || stage === 'dismissed' ? 'settled' : 'open')
+  return state ?? (stage === 'resolved' || stage === 'dismissed' ? 'closed' : 'open')
 }
 
 /** Checks a filter and turns it into a predicate. */
@@ -52,5 +52,5 @@ export function filterOf(options: ConflictOptions): (conflict: Conflict) => bool
     (owner === undefined || conflict.owner === owner) &&
     (prefix === undefined || conflict.keys.some((key) => key.startsWith(prefix))) &&
     (overdue === undefined || conflict.overdue === overdue) &&
-    (whom === undefined || needsHumanDecision(conflict) === (whom === 'people'))
+    (whom === undefined || needsHumanDecision(conflict) === (whom === 'approvers'))
 }

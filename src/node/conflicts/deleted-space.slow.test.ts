@@ -1,13 +1,13 @@
 /** Writes that are concurrent with the deletion of their space, on real nodes. */
 import { expect, test } from 'vitest'
-import { served, temporary } from '../../../test/support/service/http/server.test-kit.ts'
+import { serveNode, temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import { openOn, partitionedFleet } from '../../../test/support/transport/partition.test-kit.ts'
-import type { Conflict } from '../../conflicts/decide/evidence.ts'
+import type { Conflict } from '../../conflicts/resolve/evidence.ts'
 import { spaceRange, table } from '../../replica/row-keys.ts'
-import { TokenStore } from '../../service/tokens.ts'
+import { TokenStore } from '../../service/auth/tokens.ts'
 import { MemoryStore } from '../../store/memory-store.ts'
-import type { Batch, Store } from '../../store/store.ts'
-import type { Durability, Row, RowRange } from '../../base/rows.ts'
+import type { Batch, Store } from '../../store/store-interface.ts'
+import type { Durability, Row, RowRange } from '../../base/row-interfaces.ts'
 import type { SkeinNode } from '../node.ts'
 
 type Nodes = readonly [SkeinNode, SkeinNode, SkeinNode, SkeinNode]
@@ -57,7 +57,7 @@ test.each(['live', 'reused'])(
     await d.space('s').record('x').set({ note: 'unseen' }).reached({ peers: 1 })
     await heal()
     const { id, revision, ...conflict } = await commonCase(nodes, ['result-2', 'x'])
-    expect(conflict).toMatchObject({ kind: 'deleted-space', state: 'open', takesPick: false })
+    expect(conflict).toMatchObject({ kind: 'deleted-space', state: 'open', canPick: false })
     expect(conflict.branches.map(({ agent }) => agent)).toEqual(expect.arrayContaining(['agent-2', 'agent-3']))
     for (const node of nodes) {
       expect(await contentOf(node, 's')).toEqual({ new: { v: 1 } })
@@ -70,7 +70,7 @@ test.each(['live', 'reused'])(
     await heal()
     for (const node of nodes) {
       expect(await contentOf(node, 's')).toEqual({ new: { v: 1 }, 'result-2': { answer: 42 }, x: { note: 'unseen' } })
-      expect(await casesOf(node)).toMatchObject([{ state: 'settled' }])
+      expect(await casesOf(node)).toMatchObject([{ state: 'closed' }])
     }
   },
   120_000,
@@ -163,7 +163,7 @@ async function rescuedAfter(write: (space: ReturnType<SkeinNode['space']>) => vo
   return { a, b, heal, ...(await commonCase(nodes, keys)) }
 }
 
-test('[M45] an edit of a text is restored with the text that it edited, and never into another one', async () => {
+test('[M45] an edit of a text is restored with that text, and never into another one', async () => {
   const long = 'x'.repeat(700_000)
   const { a, b, heal, id, revision } = await rescuedAfter(
     (space) => {
@@ -194,16 +194,17 @@ test('[M45] a purge drops no other rescued value, and after the decision it leav
   expect(await contentOf(b, 's')).toEqual({ other: 1, taken: 'later' })
 }, 120_000)
 
-test('[M45] a decision needs the right for the whole space, because the case may not name all entries', async () => {
-  await using folder = await temporary()
+test('[M45] a decision requires permission on the whole space, because the case may not list all entries', async () => {
+  await using folder = await temporaryDir()
   const { a, id, revision } = await rescuedAfter((space) => void space.register('mine').set(1), ['mine'])
   const tokens = new TokenStore(folder.path('tokens.json'))
   const [narrow, whole] = ['mine', ''].map(
-    (prefix) => tokens.create({ agent: 'eve', grants: [{ space: 's', prefix, rights: ['read', 'resolve'] }] }).token,
+    (prefix) =>
+      tokens.create({ agent: 'eve', grants: [{ space: 's', prefix, permissions: ['read', 'resolve'] }] }).token,
   )
-  await using it = await served(a, { tokens })
+  await using it = await serveNode(a, { tokens })
   const decide = (token?: string) =>
-    it.ask('POST', `/v1/conflicts/${id}/resolve`, {
+    it.request('POST', `/v1/conflicts/${id}/resolve`, {
       headers: { authorization: `Bearer ${token}` },
       body: { revision, choice: { kind: 'keep-both' } },
     })
@@ -211,7 +212,7 @@ test('[M45] a decision needs the right for the whole space, because the case may
   expect(await decide(whole)).toMatchObject({ status: 200 })
 }, 120_000)
 
-/** Keeps what a crash after each batch would leave. */
+/** Records the rows that a crash after each batch would leave. */
 class RecordingStore extends MemoryStore {
   images: Row[][] | undefined
 
@@ -243,7 +244,7 @@ test('[M46] a node that crashes after any batch of a rescue loses no write', asy
     for (const [key, value] of rows) batch.put(key, value)
     await copy.write(batch, 'memory')
     await using restarted = await openOn(copy, 'operator')
-    if (restarted.replica.ended.has('s')) {
+    if (restarted.replica.tombstones.has('s')) {
       interrupted += restarted.replica.deletions.unrescued.size
       await expect.poll(() => rowsOf(copy, oldRows), soon).toEqual([])
       const { id, revision } = await commonCase([restarted], Object.keys(written))

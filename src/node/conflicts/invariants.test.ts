@@ -18,8 +18,8 @@ const rules = [
 const shop = defineSpace({ rules })
 
 async function cases(node: SkeinNode): Promise<readonly string[]> {
-  const found = await Array.fromAsync(node.conflicts.list({ space: 'shop' }))
-  return found.map(({ kind, keys, id }) => `${kind} ${keys.join()} ${id}`).sort()
+  const conflicts = await Array.fromAsync(node.conflicts.list({ space: 'shop' }))
+  return conflicts.map(({ kind, keys, id }) => `${kind} ${keys.join()} ${id}`).sort()
 }
 
 async function indexRows(node: SkeinNode): Promise<string> {
@@ -38,7 +38,7 @@ test('[M31] a new node that writes before its first sync with a pruned fleet rai
     space.record(`parent-${at}`).set({ at })
     space.record(`child-${at}`).set({ parent: String(at) })
   }
-  await old.prune({ keepMs: 0 })
+  await old.prune({ retentionMs: 0 })
   expect([...(old.replica.find('shop')?.logs.values() ?? [])].map(({ floor }) => floor > 3)).toEqual([true])
   await using fresh = await openNode({ memory: true, join: old.status().addresses, listen: [], agent: 'bob' })
   fresh.space('shop', shop).record('pay-2').set({ order: 9, receipt: 're_2' })

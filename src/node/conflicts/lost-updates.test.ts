@@ -1,7 +1,7 @@
 /** Decisions, later writes and the default rules, on real nodes that are linked by WebSocket. */
 import { expect, test } from 'vitest'
-import { meetingOver, until } from '../../../test/support/node/conflicts/node-conflicts.test-kit.ts'
-import type { Conflict } from '../../conflicts/decide/evidence.ts'
+import { conflictFleet, until } from '../../../test/support/node/conflicts/node-conflicts.test-kit.ts'
+import type { Conflict } from '../../conflicts/resolve/evidence.ts'
 import type { RuleDeclaration } from '../../conflicts/rule-set.ts'
 import { openMemoryStore } from '../../store/memory-store.ts'
 import { openWsTransport } from '../../transport/ws.ts'
@@ -9,9 +9,9 @@ import { defineSpace, type SpaceDefinition } from '../api/define-space.ts'
 import type { SpaceHandle } from '../api/space-handle.ts'
 import type { SkeinNode } from '../node.ts'
 import type { ConflictOptions } from './conflict-filter.ts'
-import { noEndpoints, type Endpoints, type ResolverBody } from './workflow-driver.ts'
+import { noEndpoints, type Endpoints, type ResolverBody } from './notifier.ts'
 
-const { open } = meetingOver({
+const { open } = conflictFleet({
   store: openMemoryStore,
   transport: () => openWsTransport({ listen: ['ws://127.0.0.1:0'] }),
 })
@@ -40,9 +40,9 @@ async function synced({ ada, bob }: Pair): Promise<void> {
 const casesOn = (node: SkeinNode, filter: ConflictOptions = {}): Promise<Conflict[]> =>
   Array.fromAsync(node.conflicts.list(filter))
 
-test('[M16] the policy keep-last never takes an order back from shipped', async () => {
+test('[M16] the policy keep-last never reverts a shipped order', async () => {
   const pair = await linked(
-    defineSpace({ rules: [{ rule: 'field' }], policies: [{ name: 'the newest order wins', settle: 'keep-last' }] }),
+    defineSpace({ rules: [{ rule: 'field' }], policies: [{ name: 'the newest order wins', resolution: 'keep-last' }] }),
   )
   const { ada, bob, nodes } = pair
   const keys = Array.from({ length: 40 }, (_, at) => `order-${at}`)
@@ -54,7 +54,7 @@ test('[M16] the policy keep-last never takes an order back from shipped', async 
     await ada.record(key).set({ status: 'shipped' }).reached({ peers: 1 })
   }
   for (const node of nodes) {
-    await expect.poll(async () => (await casesOn(node, { state: 'settled' })).length).toBe(keys.length)
+    await expect.poll(async () => (await casesOn(node, { state: 'closed' })).length).toBe(keys.length)
   }
   await synced(pair)
   expect(keys.map((key) => bob.record(key).get().value)).toEqual(keys.map(() => ({ status: 'shipped' })))
@@ -62,15 +62,15 @@ test('[M16] the policy keep-last never takes an order back from shipped', async 
 
 test('[M16] neither a slow resolver nor a stale decision reverts a correction or a deletion', async () => {
   const corrected = Promise.withResolvers<void>()
-  let asked = 0
-  let answered = 0
+  let calls = 0
+  let responses = 0
   const call = async ({ conflict }: ResolverBody): Promise<unknown> => {
-    asked++
+    calls++
     await corrected.promise
-    answered++
+    responses++
     return { choice: { kind: 'pick', branch: conflict.branches[0]?.dot }, confidence: 1 }
   }
-  const policies = [{ name: 'model', settle: 'accept', resolver: 'model' }] as const
+  const policies = [{ name: 'model', resolution: 'accept', resolver: 'model' }] as const
   const pair = await linked(defineSpace({ rules: [{ rule: 'field' }], policies }), {
     ...noEndpoints,
     resolvers: new Map([['model', { kind: 'function', call }]]),
@@ -80,7 +80,7 @@ test('[M16] neither a slow resolver nor a stale decision reverts a correction or
     ada.record(key).set({ iban: 'old-1' })
     bob.record(key).set({ iban: 'old-2' })
   }
-  await until(() => asked >= 2 || undefined, 60_000)
+  await until(() => calls >= 2 || undefined, 60_000)
   await synced(pair)
   const seen = await casesOn(nodes[0])
   ada.record('corrected').set({ iban: 'right' })
@@ -92,7 +92,7 @@ test('[M16] neither a slow resolver nor a stale decision reverts a correction or
     )
   }
   corrected.resolve()
-  await until(() => answered >= 2 || undefined)
+  await until(() => responses >= 2 || undefined)
   for (const node of nodes) await expect.poll(() => casesOn(node)).toEqual([])
   await synced(pair)
   expect(seen).toHaveLength(2)
@@ -125,9 +125,9 @@ test('[M18] a space without rules flags lost updates at low severity, and blocks
   const pair = await linked()
   await loseUpdates(pair)
   for (const node of pair.nodes) {
-    const found = (await casesOn(node)).map(({ kind, keys, severity }) => `${kind} ${keys.join()} ${severity}`)
-    expect(found.sort()).toEqual(['claim claimed low', 'delete deleted low', 'field field low', 'text passage low'])
-    expect(await casesOn(node, { for: 'people' })).toEqual([])
+    const summaries = (await casesOn(node)).map(({ kind, keys, severity }) => `${kind} ${keys.join()} ${severity}`)
+    expect(summaries.sort()).toEqual(['claim claimed low', 'delete deleted low', 'field field low', 'text passage low'])
+    expect(await casesOn(node, { for: 'approvers' })).toEqual([])
   }
   const [conflict] = await casesOn(pair.nodes[0], { rule: 'field' })
   expect(conflict?.differences.map(({ current }) => current.length)).toEqual([2, 2])
@@ -154,16 +154,18 @@ test('[M18] a hot key has at most one open case, which closes when the writers a
   for (const node of nodes) await expect.poll(() => casesOn(node)).toEqual([])
 })
 
-test('[M19] a case that blocks writes goes to people, unless a policy will decide it', async () => {
+test('[M19] a case that blocks writes goes to the approvers, unless a policy will decide it', async () => {
   const exclusive: RuleDeclaration = { rule: 'exclusive', field: 'status', values: [['done', 'cancelled']] }
-  const policies = [{ name: 'later', settle: 'keep-last', prefix: 'policy', afterMs: 3_600_000 }] as const
+  const policies = [{ name: 'later', resolution: 'keep-last', prefix: 'policy', afterMs: 3_600_000 }] as const
   const pair = await linked(defineSpace({ rules: [exclusive], policies }))
   for (const key of ['policy', 'unattended']) {
     pair.ada.record(key).set({ status: 'done' })
     pair.bob.record(key).set({ status: 'cancelled' })
   }
   await synced(pair)
-  expect(await casesOn(pair.nodes[0], { for: 'people' })).toMatchObject([{ keys: ['unattended'], isEscalated: true }])
+  expect(await casesOn(pair.nodes[0], { for: 'approvers' })).toMatchObject([
+    { keys: ['unattended'], isEscalated: true },
+  ])
   expect(await casesOn(pair.nodes[0], { for: 'others' })).toMatchObject([{ keys: ['policy'], isEscalated: false }])
 })
 
@@ -177,7 +179,7 @@ test('[M16] a pick that is concurrent with a purge does not bring back the purge
   await expect.poll(async () => (await casesOn(nodes[1])).length).toBe(1)
   await synced(pair)
   const [{ id, revision, branches }] = (await casesOn(nodes[1])) as [Conflict]
-  const branch = branches.find(({ did }) => did[0]?.value === 1)?.dot as never
+  const branch = branches.find(({ changes }) => changes[0]?.value === 1)?.dot as never
   const purged = ada.purge('k')
   nodes[1].conflicts.resolve(id, { revision, choice: { kind: 'pick', branch }, agent: 'bob' })
   await purged

@@ -2,7 +2,7 @@
 import { limits } from '../../base/limits.ts'
 import { listOf, object, oneOf, string, type ValueOf } from '../../base/schema.ts'
 import { dot } from '../../conflicts/record/choice.ts'
-import { severities } from '../../conflicts/rules/rule.ts'
+import { severities } from '../../conflicts/rules/rule-interface.ts'
 
 export const raiseFields = {
   space: string,
@@ -16,10 +16,10 @@ export const raiseFields = {
     ...listOf(dot),
     minItems: 1,
     maxItems: limits.caseBranches,
-    description: 'The writes that contradict each other. By default, the newest live writes of each entry.',
+    description: 'The writes that contradict each other. The default is the newest live writes of each entry.',
   },
   reason: { ...string, minLength: 1, description: 'Why they contradict each other.' },
-  'severity?': oneOf(severities, '`medium` by default.'),
+  'severity?': oneOf(severities, 'The default is `medium`.'),
 }
 export const raiseSchema = object(raiseFields)
 export interface RaiseArguments extends ValueOf<typeof raiseSchema> {}

@@ -1,14 +1,16 @@
 /**
- * The daily spending limit of one node for one model. Each call reserves its worst case in a local row, and begins only
- * when that row is durable. So neither concurrent calls nor a crash can exceed the limit.
+ * The daily token limit of one node for one model. Each call first reserves the most tokens that it could use, and
+ * begins only when the local row with that reservation is durable. Neither concurrent calls nor a crash can therefore
+ * exceed the limit.
  *
- * The replicated budget type is not used: it belongs to one space, where every agent with write access could refill it.
+ * The replicated budget type is not used, because such a budget belongs to one space, where every agent with write
+ * access could refill it.
  */
-import { digestOf } from '../../base/digest.ts'
-import { encodeValue, tryDecodeValue } from '../../base/msgpack.ts'
-import { asList } from '../../base/value.ts'
+import { digestOf } from '../../base/encoding/value-digest.ts'
+import { encodeValue, tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import { asList } from '../../base/encoding/value.ts'
 import { localKey } from '../../replica/row-keys.ts'
-import { NonRetryableError } from '../outgoing/endpoint.ts'
+import { NonRetryableError } from '../egress/call-endpoint.ts'
 
 const dayMs = 86_400_000
 
@@ -41,21 +43,24 @@ export class TokenBudget {
     this.#spentTokens = Number(spentTokens)
   }
 
-  /** Returns a function that replaces the reservation by the tokens that the call used. Throws `BudgetExhausted`. */
+  /**
+   * Reserves tokens for a call, or throws `BudgetExhausted`. Returns a function to invoke afterwards, which replaces
+   * the reserved amount with the number of tokens actually used.
+   */
   async reserve(tokens: number): Promise<(usedTokens: number) => void> {
     const limit = this.#tokensPerDay
-    if (tokens > limit) throw new NonRetryableError(`the call may take ${tokens} tokens, but tokensPerDay is ${limit}`)
+    if (tokens > limit) throw new NonRetryableError(`the call may use ${tokens} tokens, but tokensPerDay is ${limit}`)
     // A clock that goes back does not begin a new day.
     const day = Math.max(this.#day, Math.floor(this.#host.now() / dayMs))
     if (day > this.#day) this.#spentTokens = 0
     this.#day = day
     if (this.#spentTokens + tokens > limit) {
-      const spent = `${this.#spentTokens} of ${limit} tokens for ${this.#model} are spent today`
-      throw new BudgetExhausted(`${spent}, and the call may take ${tokens}`)
+      const spent = `${this.#spentTokens} of ${limit} tokens for ${this.#model} have been spent today`
+      throw new BudgetExhausted(`${spent}, and the call may use ${tokens}`)
     }
     await this.#spend(tokens)
     return (usedTokens) => {
-      // If the row cannot be written, the reservation stands.
+      // Ignore a failure to store the adjustment. The stored row then keeps the full reservation.
       if (day === this.#day) this.#spend(Math.min(usedTokens, limit) - tokens).catch(() => undefined)
     }
   }

@@ -1,13 +1,13 @@
 import { once } from 'node:events'
 import { expect, test } from 'vitest'
-import { temporary } from '../../../test/support/service/http/server.test-kit.ts'
+import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import { openNode } from '../open/open.ts'
 
-/** Nobody listens there. */
+/** An address at which no node listens. */
 const nowhere = 'ws://127.0.0.1:9'
 
-test('a node that reaches none of the nodes to join reports it in its status and as a warning', async () => {
-  await using folder = await temporary()
+test('a node that reaches none of its seeds reports that in its status and as a warning', async () => {
+  await using folder = await temporaryDir()
   await using other = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
   const [address = ''] = other.status().addresses
   const dir = folder.path('data')
@@ -17,43 +17,43 @@ test('a node that reaches none of the nodes to join reports it in its status and
     await expect.poll(() => earlier.peers.list().some(({ linked }) => linked)).toBe(true)
   }
   const warned = once(process, 'warning') as Promise<[Error]>
-  // This one has met another, which is gone, and does not warn.
+  // This node has connected to a peer that has since left, so it does not warn.
   const gone = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
   await using left = await openNode({ memory: true, join: gone.status().addresses })
   await expect.poll(() => left.peers.list().some(({ linked }) => linked)).toBe(true)
   await gone.close()
-  // This one met another in an earlier run only.
+  // This node has connected to a peer only in an earlier run.
   await using lost = await openNode({ dir, join: [nowhere] })
-  await using stranger = await openNode({ memory: true, join: [address], fleet: 'another', observer: {} })
+  await using foreign = await openNode({ memory: true, join: [address], fleet: 'another', observer: {} })
   const [warning] = await warned
-  expect(warning).toMatchObject({ name: 'SkeinWarning', code: 'not_reached' })
-  expect(warning.message).toContain(`${nowhere} could not be dialled: connect ECONNREFUSED`)
-  expect(lost.status().unreached).toMatchObject([
-    { address: nowhere, why: expect.stringContaining('ECONNREFUSED') as string },
+  expect(warning).toMatchObject({ name: 'SkeinWarning', code: 'replication_timeout' })
+  expect(warning.message).toContain(`cannot dial ${nowhere}: connect ECONNREFUSED`)
+  expect(lost.status().unreachableSeeds).toMatchObject([
+    { address: nowhere, reason: expect.stringContaining('ECONNREFUSED') as string },
   ])
   await expect
-    .poll(() => stranger.status().unreached)
-    .toMatchObject([{ address, why: expect.stringContaining('belong to different fleets') as string }])
+    .poll(() => foreign.status().unreachableSeeds)
+    .toMatchObject([{ address, reason: expect.stringContaining('belong to different fleets') as string }])
 })
 
 test('with `synced`, openNode waits until the node has the data of its peers, and closes it if that fails', async () => {
-  await using folder = await temporary()
+  await using folder = await temporaryDir()
   await using other = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
   const { addresses } = other.status()
   for (let i = 0; i < 500; i++) other.space('tasks').counter(`c-${i}`).incr()
   await using here = await openNode({ memory: true, join: addresses, synced: true })
   expect(here.space('tasks').counter('c-499').get().value).toBe(1)
-  expect(here.status().unreached).toEqual([])
+  expect(here.status().unreachableSeeds).toEqual([])
 
   const dir = folder.path('data')
   await expect(openNode({ dir, join: nowhere, synced: 300 })).rejects.toMatchObject({
-    code: 'not_reached',
-    message: expect.stringContaining('nobody answered within 300 ms') as string,
+    code: 'replication_timeout',
+    message: expect.stringContaining('could not connect to any join address within 300 ms') as string,
   })
-  // Its lock is free.
+  // The directory lock was released.
   await using again = await openNode({ dir, join: addresses, synced: 10_000 })
   expect(again.space('tasks').counter('c-0').get().value).toBe(1)
 
-  await expect(openNode({ dir, synced: true })).rejects.toThrow('synced waits for the nodes of join')
-  await expect(openNode({ dir, join: addresses, synced: 0 })).rejects.toThrow('synced is true, or')
+  await expect(openNode({ dir, synced: true })).rejects.toThrow('synced requires join or bucket')
+  await expect(openNode({ dir, join: addresses, synced: 0 })).rejects.toThrow('synced must be true or')
 })

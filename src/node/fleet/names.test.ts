@@ -1,9 +1,9 @@
-/** Nodes learn what people call the others. */
+/** Node names and versions, as spread by gossip. */
 import { expect, test } from 'vitest'
 import { decodeMemberMeta, encodeMemberMeta, decodeRelease, versionNumber } from '../../gossip/member-table.ts'
 import { openNode } from '../open/open.ts'
 
-test('nodes learn the names of others with their zones, and digits tell two of one name apart', async () => {
+test("nodes learn each other's names and zones, and an id prefix disambiguates duplicate names", async () => {
   await using one = await openNode({ memory: true, name: 'oslo', zone: 'eu', listen: 'ws://127.0.0.1:0' })
   const join = one.status().addresses
   await using two = await openNode({ memory: true, name: 'lima', zone: 'us', join })
@@ -21,14 +21,14 @@ test('nodes learn the names of others with their zones, and digits tell two of o
   await expect(openNode({ memory: true, name: 'a\u0000b' })).rejects.toMatchObject({ code: 'invalid_argument' })
 })
 
-test('the zone of a node that has no name, or of an older one, is the whole text', () => {
-  expect([encodeMemberMeta('eu', ''), decodeMemberMeta('eu')]).toEqual(['eu', { zone: 'eu', name: '', trouble: '' }])
-  expect(decodeMemberMeta(encodeMemberMeta('eu', 'oslo'))).toEqual({ zone: 'eu', name: 'oslo', trouble: '' })
-  // Others would ignore a member whose text is too long.
+test('member metadata without a name, as from an older node, is just the zone', () => {
+  expect([encodeMemberMeta('eu', ''), decodeMemberMeta('eu')]).toEqual(['eu', { zone: 'eu', name: '', problem: '' }])
+  expect(decodeMemberMeta(encodeMemberMeta('eu', 'oslo'))).toEqual({ zone: 'eu', name: 'oslo', problem: '' })
+  // The name is omitted if it does not fit, because peers would ignore oversized metadata.
   expect(encodeMemberMeta('z'.repeat(250), 'oslo-17')).toBe('z'.repeat(250))
 })
 
-test('members state the version of Skein that they run beside that of the protocol', () => {
+test('the version number encodes both the Skein release and the protocol version', () => {
   const protocol = { major: 1, minor: 1 }
   const versions = ['0.2.0', '12.34.56', '999.999.999']
   expect(versions.map((version) => decodeRelease(versionNumber(protocol, version)))).toEqual(versions)

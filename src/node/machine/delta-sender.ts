@@ -1,29 +1,35 @@
 /**
- * Sends deltas to peers: new ones immediately if the link is idle or else once it drains, and older ones on request.
+ * Sends deltas to peers. A new delta is sent immediately if the link is idle, and is otherwise queued until the link
+ * drains. Older deltas are sent when a peer pulls them.
  */
 import { limits } from '../../base/limits.ts'
-import type { Broadcast, BroadcastOutput } from '../../gossip/broadcast.ts'
+import type { Broadcast, BroadcastOutput } from '../../gossip/plumtree.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
-import type { Dot, Frame, NodeId, Pull, Run, SpaceId } from '../../wire/frame.ts'
-import type { MetricsHooks } from './figures.ts'
-import { toPushFrames, type FreshDelta } from './fresh-delta.ts'
+import type { Dot, Frame, NodeId, Pull, Run, SpaceId } from '../../wire/frame-types.ts'
+import type { MetricsHooks } from './input-output.ts'
+import { toPushFrames, type FreshDelta } from './push-frames.ts'
 import type { Links, Peer } from './links.ts'
 
 /** Maximum delta bytes in one response to a pull. The peer pulls the rest or gets it through anti-entropy. */
 const pullBytes = 65_536
 /**
- * After a pull, this many deltas are sent to the peer without compact encoding. Untuned: by then it knows the writers.
+ * Once this many bytes have been sent to a peer in response to pulls, its further pulls are ignored until its link has
+ * drained.
  */
-const maxUndrainedPullBytes = limits.linkWaitingBytes / 8
-/** After a pull, send the peer this many deltas unabbreviated. A guess: by then it knows the writers. */
+const maxUndrainedPullBytes = limits.linkQueueBytes / 8
+/**
+ * The number of deltas that a peer receives in the full encoding after it has pulled a delta. The compact encoding
+ * requires the peer to know the origins that a delta refers to, and a pull suggests that the peer does not know them
+ * yet. Untuned.
+ */
 const fullDeltasAfterPull = 16
 
 interface DeltaSenderConfig {
   readonly replica: Replica
   readonly links: Links
   readonly broadcast: Pick<Broadcast, 'hops'>
-  readonly figures?: MetricsHooks
+  readonly metrics?: MetricsHooks
 }
 
 export class DeltaSender {
@@ -50,13 +56,16 @@ export class DeltaSender {
     this.#unsent.delete(peer)
   }
 
-  /** Sends or queues a delta. `fresh` is the delta itself, and is sent directly if the peer's link is free. */
+  /**
+   * Sends a delta to a peer, or queues it. The delta is sent at once if the caller passes its content as `fresh` and
+   * the peer's link is idle.
+   */
   push({ to, space, dot, sizeBytes }: BroadcastOutput & { readonly kind: 'push' }, fresh?: FreshDelta): void {
     const { links } = this.#config
     const peer = links.peer(to)
     if (peer === undefined) return
     if (fresh !== undefined && peer.queue.free) {
-      links.pass(peer, fresh)
+      links.sendFresh(peer, fresh)
       return this.count(to, fresh.frame)
     }
     peer.queue.push(space, dot, sizeBytes)
@@ -65,7 +74,7 @@ export class DeltaSender {
 
   /** Serves a pull for the deltas after the given dots. */
   pulled(peer: Peer, { space: id, after }: Pull): void {
-    peer.wholes = fullDeltasAfterPull
+    peer.pendingFullDeltas = fullDeltasAfterPull
     const space = this.#config.replica.byId(id)
     const undrainedBytes = this.#undrainedPullBytes.get(peer) ?? 0
     if (space === undefined || undrainedBytes >= maxUndrainedPullBytes) return
@@ -80,7 +89,10 @@ export class DeltaSender {
     this.#send(peer, this.#framesOf(id, runs))
   }
 
-  /** Flushes the queues of all ready links. Returns the peers whose queue was dropped, which must catch up. */
+  /**
+   * Sends the queued deltas on every idle link. Returns the peers whose queue has overflowed, which must catch up
+   * through anti-entropy.
+   */
   flush(): readonly Peer[] {
     const behind: Peer[] = []
     for (const peer of this.#unsent) {
@@ -89,7 +101,7 @@ export class DeltaSender {
       if (!queue.ready) continue
       if (queue.behind) {
         queue.catchUp()
-        this.#config.figures?.fellBehind?.(peer.node)
+        this.#config.metrics?.peerFellBehind?.(peer.node)
         behind.push(peer)
         continue
       }
@@ -117,10 +129,10 @@ export class DeltaSender {
   }
 
   count(to: NodeId, frame: Frame): void {
-    const { figures, replica } = this.#config
-    if (figures?.sent === undefined || frame.kind !== 'deltas') return
+    const { metrics, replica } = this.#config
+    if (metrics?.sent === undefined || frame.kind !== 'deltas') return
     const space = replica.byId(frame.space)
-    if (space !== undefined) for (const run of frame.runs) figures.sent(to, space, run)
+    if (space !== undefined) for (const run of frame.runs) metrics.sent(to, space, run)
   }
 }
 
@@ -129,7 +141,7 @@ function runOf({ history }: Space, { origin, seq }: Dot, count: number, maxBytes
   const bodies: Uint8Array[] = []
   let leftBytes = maxBytes
   for (let next = seq; next < seq + count; next++) {
-    const body = history.leaving(origin, next)?.body
+    const body = history.sendable(origin, next)?.body
     // The first delta of a response is sent regardless of size, since a delta may be as large as a frame.
     if (body === undefined || (body.length > leftBytes && leftBytes < pullBytes)) break
     bodies.push(body)

@@ -3,14 +3,17 @@
  * another.
  */
 import { SkeinError } from '../../base/errors.ts'
-import type { Row } from '../../base/rows.ts'
-import { nodeOf, type Dot } from '../../crdt/dot.ts'
-import { rendezvousRank } from '../../tasks/rotation.ts'
-import { decodeExpiryKey, type Expiring } from '../../replica/expiries.ts'
+import type { Row } from '../../base/row-interfaces.ts'
+import { nodeOf, type Dot } from '../../crdt/version-vector.ts'
+import { rendezvousRank } from '../../tasks/rendezvous.ts'
+import { decodeExpiryKey, type Expiring } from '../../replica/expiry-index.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 
-/** How long a replica waits for the one ranked before it. Untuned. */
+/**
+ * Replicas take turns at deleting an expired value, starting with the node that wrote it. This is the delay between one
+ * replica's turn and the next. Untuned.
+ */
 const graceMs = 5_000
 const retryMs = 5_000
 /** Minimum interval between scans, so that values that expire close together are deleted in one batch. Untuned. */
@@ -30,7 +33,9 @@ type ExpiryOutput =
 
 interface ExpiryScan {
   readonly space: Space
-  /** The rows are complete once this batch is stored. */
+  /**
+   * The number of the store batch that must be written before the scan starts, so that the scan sees all expiry rows.
+   */
   readonly batch: number
   isScanning: boolean
   nextMs: number
@@ -39,8 +44,8 @@ interface ExpiryScan {
 export class Expiry {
   readonly #host: ExpiryHost
   /**
-   * The time of the last scan. Like all expiry times, it is on the corrected clock, so it stays valid when the wall
-   * clock is stepped.
+   * The time of the last scan. Like all expiry times, it is read from the clock that is corrected against the peers'
+   * clocks, so it stays valid when the host's wall clock is stepped.
    */
   #lastScanMs = -Infinity
   #scan: ExpiryScan | undefined
@@ -49,13 +54,13 @@ export class Expiry {
     this.#host = host
   }
 
-  /** A scan in progress needs no timer: the store wakes the machine when it has written or read something for it. */
+  /** When the next expiry scan is due. A scan in progress needs no timer, because inputs from the store drive it. */
   get wakeAt(): number {
     const { replica } = this.#host
     return this.#scan === undefined ? replica.shared.nextExpiry - replica.wall.now(0) : Infinity
   }
 
-  /** If something is due, starts a scan as soon as the store has written all expiry rows. */
+  /** Starts a scan if a value has expired, as soon as the store has written all expiry rows. */
   step(nowMs: number): readonly ExpiryOutput[] {
     const { replica } = this.#host
     this.#scan ??= this.#begin(nowMs)
@@ -78,7 +83,8 @@ export class Expiry {
       replica.shared.nextExpiry = Math.max(next, Math.min(this.#lastScanMs, correctedMs) + gatherMs)
       return undefined
     }
-    // Values written from now on may be missing from the scanned rows, so they are tracked separately.
+    // The scan may miss values that are written from now on. `newestMs` tracks the earliest expiry time among such
+    // values, starting from this reset, and `#end` uses it to schedule the next scan.
     space.expiries.newestMs = Infinity
     return { space, batch: replica.dirty ? replica.batch : replica.batch - 1, isScanning: false, nextMs: Infinity }
   }
@@ -104,7 +110,10 @@ export class Expiry {
     return [{ kind: 'end-scan', scan: expiryScan }]
   }
 
-  /** Deletes what is due. Returns true if no later row can be due. */
+  /**
+   * Deletes the expired values in one page of expiry rows. Returns true if the scan should stop, usually because the
+   * remaining rows expire in the future.
+   */
   #expire(scan: ExpiryScan, rows: readonly Row[], nowMs: number): boolean {
     const { space } = scan
     if (space.deleted) return true
@@ -124,7 +133,7 @@ export class Expiry {
     try {
       if (due.length > 0) replica.expire(space, due, nowMs)
     } catch (error) {
-      // The disk is not keeping up, or rows are corrupt. The values remain due.
+      // The deletion failed because the disk is not keeping up, or rows are corrupt. Retry later.
       if (!(error instanceof SkeinError)) throw error
       scan.nextMs = correctedMs + retryMs
       return true
@@ -133,7 +142,8 @@ export class Expiry {
   }
 
   /**
-   * Returns how many grace periods this node waits before deleting the value with this dot: none for its own writes.
+   * Returns this node's turn in deleting the expired value with the given dot, as a number of `graceMs` periods to
+   * wait. The node that wrote the value has turn 0.
    */
   #rank({ origin, seq }: Dot, replicas: readonly string[]): number {
     const { node } = this.#host

@@ -1,20 +1,20 @@
 /** The state machine's inputs, outputs and events: its entire interface to the driver. */
 import type { Prng } from '../../base/prng.ts'
-import type { MetricsHooks } from './figures.ts'
-import type { Report, SessionReport, SyncEvent, SyncLimits } from '../../anti-entropy/output.ts'
-import type { Row, RowReader } from '../../base/rows.ts'
-import type { Dot } from '../../crdt/dot.ts'
+import type { Space } from '../../replica/space.ts'
+import type { AntiEntropyReport, SessionReport, SyncEvent, SyncLimits } from '../../anti-entropy/outputs-and-limits.ts'
+import type { Row, RowReader } from '../../base/row-interfaces.ts'
+import type { Dot } from '../../crdt/version-vector.ts'
 import type { Member } from '../../gossip/member-table.ts'
 import type { PresenceInput, PresenceOutput } from '../../gossip/presence.ts'
 import type { ConflictEvent } from '../../conflicts/record/case-events.ts'
-import type { WorkflowEvent, ConflictsConfig } from '../../conflicts/conflicts.ts'
-import type { Blocker } from '../../replica/cut.ts'
+import type { ConflictWorkEvent, ConflictsConfig } from '../../conflicts/replica-conflict-manager.ts'
+import type { Blocker } from '../../replica/stable-frontier.ts'
 import type { ReplicaChange, ReplicaConfig } from '../../replica/replica.ts'
-import type { ArbiterResponseFrame, ArbiterRequestFrame, MemberState, NodeId } from '../../wire/frame.ts'
+import type { ArbiterResponseFrame, ArbiterRequestFrame, MemberState, NodeId, Run } from '../../wire/frame-types.ts'
 import type { LinkId, LinkOutput } from './links.ts'
 
 export interface MachineConfig
-  extends Omit<ReplicaConfig, 'changed'>, Pick<ConflictsConfig, 'abilities' | 'custom' | 'auditMs'> {
+  extends Omit<ReplicaConfig, 'changed'>, Pick<ConflictsConfig, 'capabilities' | 'custom' | 'auditMs'> {
   /** 16 hexadecimal digits. Nodes of other fleets are rejected. */
   readonly fleet: string
   /** Where other nodes can dial this one; empty if they cannot. */
@@ -26,16 +26,33 @@ export interface MachineConfig
   readonly name?: string
   /** The Skein version, advertised to the other members. */
   readonly release?: string
-  /** The other members that pruning waits for; empty if the node is alone. */
+  /**
+   * The other members for which this node retains its delta log until they have caught up. Empty if the node is alone.
+   */
   readonly roster: readonly string[]
   readonly random: Prng
   /** Overrides for the default sizes and times of anti-entropy. */
-  readonly bounds?: Partial<SyncLimits>
-  readonly figures?: MetricsHooks
-  /** Compress traffic to other zones. Off where packet sizes must not depend on the build of zlib. */
-  readonly packs?: boolean
+  readonly syncLimits?: Partial<SyncLimits>
+  readonly metrics?: MetricsHooks
+  /**
+   * Whether to compress traffic to other zones. Leave it off if packet sizes must be reproducible, because compressed
+   * sizes depend on the zlib build.
+   */
+  readonly compress?: boolean
   /** Reports whether this node should replicate a space that its peers have. */
   holds(name: string): boolean
+}
+
+/** Metrics hooks for hot paths, in addition to events. An absent callback costs nothing. */
+export interface MetricsHooks {
+  /** Consecutive deltas of one origin were sent to a peer: pushed, pulled or in catch-up. */
+  sent?(to: NodeId, space: Space, run: Run): void
+  /** A duplicate delta arrived. */
+  duplicateReceived?(sizeBytes: number): void
+  /** A member acked this node's ping. */
+  probed?(node: NodeId, tookMs: number): void
+  /** The queue of a peer exceeded its limit and was dropped. The peer catches up later. */
+  peerFellBehind?(node: NodeId): void
 }
 
 export type Input =
@@ -46,15 +63,21 @@ export type Input =
       /** The node at the other end, if the transport has proven its identity. */
       readonly node?: NodeId | undefined
     }
-  /** The link has ended, or could not be dialled; `why` gives the reason. */
-  | { readonly kind: 'closed'; readonly link: LinkId; readonly why?: string }
+  /** The link has ended, or could not be dialled. `reason` describes the failure. */
+  | { readonly kind: 'closed'; readonly link: LinkId; readonly reason?: string }
   | { readonly kind: 'message'; readonly link: LinkId; readonly bytes: Uint8Array }
   /** The link's send buffer is empty. */
   | { readonly kind: 'drained'; readonly link: LinkId }
   | { readonly kind: 'timer' }
-  /** This batch is in the store. `durable`: it and all before it are as durable as this node can make them. */
+  /**
+   * The batch of rows with this number has been written to the store. If `durable` is true, this batch and all earlier
+   * ones have also reached the highest durability that this node's store offers.
+   */
   | { readonly kind: 'stored'; readonly batch: number; readonly durable: boolean }
-  /** Everything in the store is as durable as this node can make it. Sent after opening, once the store was synced. */
+  /**
+   * All rows in the store have reached the highest durability that the store offers. The driver sends this input at
+   * startup, after syncing the store.
+   */
   | { readonly kind: 'durable' }
   /** Rows of a scan, requested with `more`. */
   | {
@@ -65,20 +88,20 @@ export type Input =
       /** The store snapshot that the rows come from. */
       readonly snapshot: RowReader
     }
-  | { readonly kind: 'page-failed'; readonly scan: number; readonly why: string }
-  /** The replica was written to. */
+  | { readonly kind: 'page-failed'; readonly scan: number; readonly reason: string }
+  /** A local caller has written to the replica since the last step. */
   | { readonly kind: 'local' }
-  | { readonly kind: 'show'; readonly shown: PresenceInput & { readonly kind: 'set' } }
-  /** Sixteen fresh random hexadecimal digits, requested with `renew`. */
-  | { readonly kind: 'incarnation'; readonly incarnation: string }
+  | { readonly kind: 'presence'; readonly update: PresenceInput & { readonly kind: 'set' } }
+  /** A new epoch of sixteen random hexadecimal digits, in response to the `renew` output. */
+  | { readonly kind: 'epoch'; readonly epoch: string }
   /** The event loop was late by this much, so timeouts may be this node's own fault. */
   | { readonly kind: 'lag'; readonly lagMs: number }
   /** A node was discovered by other means than membership, such as on the local network. */
-  | { readonly kind: 'found'; readonly node: NodeId; readonly address: string }
+  | { readonly kind: 'discovered'; readonly node: NodeId; readonly address: string }
   /**
    * The health problem that this node advertises, such as `full`, or empty if there is none. See `encodeMemberMeta`.
    */
-  | { readonly kind: 'trouble'; readonly word: string }
+  | { readonly kind: 'problem'; readonly code: string }
   /** Tell all peers that this node leaves. */
   | { readonly kind: 'leave' }
 
@@ -94,9 +117,12 @@ export type Input =
 export type Output =
   | ReplicaChange
   | LinkOutput
-  /** Rows wait for the disk: write a batch as soon as no other is in progress. */
+  /** The replica has unstored rows. Write them as a batch, as soon as no other batch is being written. */
   | { readonly kind: 'persist' }
-  /** Take a snapshot of the store now. Its rows of this table and local space number are delivered in pages. */
+  /**
+   * Take a snapshot of the store now, to scan one table (`rows`) of one space. `space` is the space's numeric id on
+   * this node. The rows are delivered as `page` inputs.
+   */
   | { readonly kind: 'scan'; readonly scan: number; readonly space: number; readonly rows: 'entry' | 'expiry' }
   | { readonly kind: 'more'; readonly scan: number }
   | { readonly kind: 'end-scan'; readonly scan: number }
@@ -105,27 +131,30 @@ export type Output =
 export type MachineEvent =
   | { readonly kind: 'peer'; readonly node: NodeId; readonly state: 'up' | 'down' }
   | { readonly kind: 'member'; readonly member: Member; readonly before: MemberState | undefined }
-  /** A delta of this origin refers to something that its writer cannot have seen. It was applied without effect. */
-  | { readonly kind: 'void'; readonly space: string; readonly dot: Dot; readonly why: string }
+  /**
+   * The delta with this dot is invalid, because it refers to something that its writer cannot have seen. The version
+   * vector advances past the delta, but its writes are ignored.
+   */
+  | { readonly kind: 'void'; readonly space: string; readonly dot: Dot; readonly reason: string }
   | { readonly kind: 'sync'; readonly event: SyncEvent }
   | { readonly kind: 'session'; readonly report: SessionReport }
   /** A peer reported what it has stored, or how its replica of a space compares with this node's. */
-  | { readonly kind: 'word'; readonly report: Exclude<Report, SessionReport> }
+  | { readonly kind: 'peer-report'; readonly report: Exclude<AntiEntropyReport, SessionReport> }
   /** Deltas were dropped because the deltas they depend on never arrived. */
   | { readonly kind: 'dropped'; readonly space: string; readonly dots: readonly Dot[] }
   /**
-   * Logs over their size limit were pruned although these members are missing the deltas. They will catch up by
-   * comparing entries.
+   * Delta logs exceeded their size limit and were pruned, although the members in `blockers` are still missing some of
+   * the deltas. Those members will catch up by snapshot transfer.
    */
-  | { readonly kind: 'pruned'; readonly aboveCut: number; readonly blockers: readonly Blocker[] }
+  | { readonly kind: 'pruned'; readonly aboveFrontier: number; readonly blockers: readonly Blocker[] }
   /** A deleted space was searched for concurrent writes, and its rows may be removed now. */
   | { readonly kind: 'rescued'; readonly space: string }
   /** A conflict was recorded, gained a branch, or was closed. */
   | { readonly kind: 'conflict'; readonly event: ConflictEvent }
-  | { readonly kind: 'workflow'; readonly event: WorkflowEvent }
+  | { readonly kind: 'conflict-work'; readonly event: ConflictWorkEvent }
   /** An agent appeared, changed its presence, or left. */
   | { readonly kind: 'presence'; readonly change: Exclude<PresenceOutput, { readonly kind: 'send' }> }
   /** An arbiter protocol frame: another node's request, or the arbiter's response. */
   | { readonly kind: 'arbiter'; readonly from: NodeId; readonly frame: ArbiterRequestFrame | ArbiterResponseFrame }
   | { readonly kind: 'failed'; readonly code: string; readonly reason: string }
-  | { readonly kind: 'refused'; readonly code: string; readonly reason: string }
+  | { readonly kind: 'rejected'; readonly code: string; readonly reason: string }

@@ -1,10 +1,14 @@
-/** Links to other nodes: dialling, the handshake, one link per node, and sending. It does not interpret frames. */
-import { maxAheadMs } from '../../crdt/clock.ts'
-import { PeerQueue } from '../../gossip/queue.ts'
+/**
+ * Maintains at most one link to each peer. This file dials addresses, exchanges `hello` frames, and sends the frames of
+ * the other protocols without interpreting them.
+ */
+import { limits } from '../../base/limits.ts'
+import { maxAheadMs } from '../../crdt/hybrid-clock.ts'
+import { PeerQueue } from '../../gossip/delta-send-queue.ts'
 import type { WallClock } from '../../replica/wall-clock.ts'
-import { briefMinor, encodePackets, protocol } from '../../wire/codec.ts'
-import type { Frame, Hello, NodeId, SpaceId } from '../../wire/frame.ts'
-import type { FreshDelta } from './fresh-delta.ts'
+import { compactEncodingMinor, encodePackets, protocol } from '../../wire/codec.ts'
+import type { Frame, Hello, NodeId, SpaceId } from '../../wire/frame-types.ts'
+import type { FreshDelta } from './push-frames.ts'
 import type { MachineConfig } from './input-output.ts'
 
 /** A connection to another node. Links that this machine dials have even numbers, incoming ones odd numbers. */
@@ -23,10 +27,10 @@ export type LinkOutput =
       readonly node: NodeId | undefined
       readonly address: string | undefined
       readonly code: string
-      readonly what: string
+      readonly message: string
     }
 
-/** A change that the protocols must learn of. */
+/** A change in the connectivity to a peer, which the machine passes on to membership, broadcast and anti-entropy. */
 type LinkChange =
   | { readonly kind: 'up'; readonly peer: Peer }
   | { readonly kind: 'down'; readonly peer: Peer }
@@ -36,31 +40,43 @@ type LinkChange =
 export interface Peer {
   readonly link: LinkId
   readonly node: NodeId
-  readonly incarnation: string
-  /** The epoch of the same node whose link this one replaced. */
-  readonly instead: string | undefined
+  readonly epoch: string
+  /**
+   * The epoch that the peer had on an earlier link, if a link with the current epoch replaced that link. Used to detect
+   * two running copies of one node.
+   */
+  readonly replacedEpoch: string | undefined
   readonly address: string
   readonly outgoing: boolean
-  /** How far the peer's clock was ahead of this one at its hello, minus the hello's transit time. */
+  /**
+   * How far the peer's clock was ahead of the local clock, measured from its hello. The value is too low by the hello's
+   * transit time.
+   */
   readonly skewMs: number
   readonly minor: number
-  /** Deltas still to be sent without compact encoding. The peer had to pull one, so it may not know their origins. */
-  wholes: number
-  /** The spaces that it replicates; undefined until its first announcement. */
+  /**
+   * The number of further deltas to send without the compact encoding. It is set when the peer pulls a delta, since the
+   * peer may then not know all origins.
+   */
+  pendingFullDeltas: number
+  /** The spaces that the peer replicates; undefined until its first announcement. */
   spaces: ReadonlySet<SpaceId> | undefined
   /** Names of spaces that this node wants from the peer but could not create. */
-  unheld: ReadonlySet<string>
+  unreplicatedSpaces: ReadonlySet<string>
   readonly queue: PeerQueue
   usedMs: number
 }
 
 interface LinksConfig extends Pick<MachineConfig, 'fleet' | 'address' | 'join' | 'random'> {
   readonly node: NodeId
-  incarnation(): string
-  /** Converts the time that timers use to wall time. Timers may be ahead after the clock was set back. */
+  epoch(): string
+  /**
+   * Converts the monotonic time that timers use to wall-clock time. The two differ after the wall clock has been set
+   * back.
+   */
   wall(nowMs: number): number
   readonly clock: WallClock
-  packs(node: NodeId): boolean
+  compress(node: NodeId): boolean
 }
 
 interface OpenLink {
@@ -71,48 +87,57 @@ interface OpenLink {
 }
 
 /** A join address that currently leads to no member. */
-export interface Unreached {
+export interface UnreachableSeed {
   readonly address: string
-  readonly why: string
+  readonly reason: string
 }
 
-/** An address to dial while there is a reason to. */
+/** An address that this node dials, and keeps redialling for as long as it needs a link to that address. */
 interface Target {
   readonly address: string
   node: NodeId | undefined
   /**
-   * Whether this is a join address. Links to these and to neighbours are maintained; others are dialled once, for the
-   * frames in `waiting`.
+   * Whether this is a join address. This node keeps a link open to every join address, and to every address with a
+   * `neighbour`. It dials any other address only once, to deliver the frames in `waiting`.
    */
   join: boolean
   neighbour: NodeId | undefined
   link: LinkId | undefined
   atMs: number
-  /** When the link was lost or first failed; undefined while there is one. */
+  /** When the link to the address was lost, or dialling first failed. Undefined while the link is up. */
   downMs: number | undefined
-  why: string | undefined
+  lastError: string | undefined
   waiting: Frame[]
 }
 
 /**
- * The redial backoff: a quarter of the time that the peer has been unreachable, clamped, with jitter to avoid
- * reconnection storms.
+ * The delay before a redial, as a fraction of the time for which the peer has been unreachable. The delay is clamped to
+ * the bounds below, and jittered to avoid reconnection storms.
  */
 const redialFraction = 1 / 4
 const minRedialMs = 200
 const maxRedialMs = 5_000
-/** Close a link if no hello arrives within this time, or no list of spaces after it. */
+/** A link is closed if the peer's hello does not arrive within this time, or if its list of spaces does not follow. */
 const helloTimeoutMs = 5_000
-/** A link opened for a few messages is closed after this long without use. Untuned: a few probes. */
+/**
+ * A link that was dialled only to deliver a few frames is closed after this long without use. Untuned: a few SWIM probe
+ * periods.
+ */
 const idleMs = 20_000
-/** Maximum frames queued for a link to open. Any more would be probes of an unresponsive node. */
+/**
+ * Maximum number of frames queued for an address while it is being dialled. Further frames are dropped; they would only
+ * be probes of an unresponsive node.
+ */
 const maxWaiting = 16
 /**
- * When two nodes run from copies of one data directory, each keeps the link for at least this long. Untuned: longer
- * than a redial.
+ * Two nodes that run from copies of one data directory have the same id, so each one's link replaces the other's. To
+ * limit the flapping, the replaced copy is rejected for this long. Untuned: longer than a redial takes.
  */
 const cloneHoldMs = 10_000
-/** How often a join address is redialled, since a DNS name or load balancer may lead to other nodes. Untuned. */
+/**
+ * How often a join address is dialled again although it already led to a peer. A DNS name or load balancer may lead to
+ * a different node each time. Untuned.
+ */
 const searchEveryMs = 30_000
 /** A link is closed after this long with no traffic in either direction. */
 const stuckMs = 60_000
@@ -124,17 +149,22 @@ export class Links {
   readonly #opened = new Map<LinkId, OpenLink>()
   readonly #byLink = new Map<LinkId, Peer>()
   readonly #peers = new Map<NodeId, Peer>()
+  readonly #outdated = new Map<NodeId, { readonly epoch: string; readonly reason: string }>()
   readonly #targets = new Map<string, Target>()
   /**
-   * Links dialled only to discover which node responds. This node waits for the other's hello before sending its own.
+   * Links that were dialled only to discover which node is behind a join address. On these links, this node waits for
+   * the peer's hello before sending its own.
    */
   readonly #searches = new Set<LinkId>()
-  /** The times in this node's recent hellos, by which it recognizes a link to itself. */
+  /**
+   * The timestamps of the hellos that this node sent recently. A received hello with one of these timestamps reveals a
+   * link from this node to itself.
+   */
   readonly #helloTimes = new Set<number>()
   #nextLink = 1
   #sweepAt = 0
   #searchAt = 0
-  /** When the next target is due; undefined if that must be computed. It is cached because every step reads it. */
+  /** When the next dial is due, or undefined if that must be recomputed. It is cached because every step reads it. */
   #dialAt: number | undefined
 
   constructor(config: LinksConfig) {
@@ -143,17 +173,17 @@ export class Links {
   }
 
   /** Whether any linked peer has announced its spaces. */
-  get hasMet(): boolean {
+  get hasPeerAnnouncement(): boolean {
     return [...this.#peers.values()].some(({ spaces }) => spaces !== undefined)
   }
 
   /** Join addresses without a link to a member. */
-  get unreached(): readonly Unreached[] {
+  get unreachableSeeds(): readonly UnreachableSeed[] {
     return [...this.#targets.values()]
       .filter(({ join, node }) => join && (node === undefined || !this.#peers.has(node)))
-      .map(({ address, link, why }) => ({
+      .map(({ address, link, lastError }) => ({
         address,
-        why: why ?? (link === undefined ? 'no other node is there' : 'it has not answered yet'),
+        reason: lastError ?? (link === undefined ? 'no other node listens at this address' : 'no response yet'),
       }))
   }
 
@@ -183,7 +213,7 @@ export class Links {
   }
 
   /** Starts or stops maintaining a link to a node. */
-  want(node: NodeId, address: string, isWanted: boolean): void {
+  maintain(node: NodeId, address: string, isWanted: boolean): void {
     for (const target of this.#targets.values()) {
       if (target.neighbour !== node || (isWanted && target.address === address)) continue
       target.neighbour = undefined
@@ -193,9 +223,13 @@ export class Links {
     this.#targetOf(node, address).neighbour = node
   }
 
-  /** Records that the node is alive at this address. A maintained link moves there. */
-  lives(node: NodeId, address: string): void {
-    for (const { neighbour } of this.#targets.values()) if (neighbour === node) return this.want(node, address, true)
+  /**
+   * Records a peer's new address. If a link to the peer is being maintained, it is dialled at the new address from now
+   * on.
+   */
+  updateAddress(node: NodeId, address: string): void {
+    for (const { neighbour } of this.#targets.values())
+      if (neighbour === node) return this.maintain(node, address, true)
   }
 
   /** Sends a frame over the node's link, or dials the node for it. The frame may be lost. */
@@ -212,20 +246,23 @@ export class Links {
   }
 
   /** Sends a new delta directly. The peer's queue must be empty. */
-  pass(peer: Peer, fresh: FreshDelta): void {
-    const isBrief = peer.minor >= briefMinor && peer.wholes === 0
-    if (peer.wholes > 0) peer.wholes--
-    const bytes = fresh.packet(this.#config.packs(peer.node), isBrief)
+  sendFresh(peer: Peer, fresh: FreshDelta): void {
+    const isBrief = peer.minor >= compactEncodingMinor && peer.pendingFullDeltas === 0
+    if (peer.pendingFullDeltas > 0) peer.pendingFullDeltas--
+    const bytes = fresh.packet(this.#config.compress(peer.node), isBrief)
     peer.queue.sent(bytes.length)
     this.outputs.push({ kind: 'send', link: peer.link, bytes })
   }
 
-  meet(node: NodeId, address: string): void {
+  connect(node: NodeId, address: string): void {
     if (this.#peers.has(node) || address === '' || address === this.#config.address) return
     this.#targetOf(node, address)
   }
 
-  /** `proven`: the node at the other end, if the transport has verified it. */
+  /**
+   * Registers a newly opened link. `proven` is the id of the node at the other end, if the transport has authenticated
+   * it.
+   */
   opened(link: LinkId, outgoing: boolean, nowMs: number, proven?: NodeId): void {
     this.#opened.set(link, { link, outgoing, sinceMs: nowMs, proven })
     if (!this.#searches.has(link)) this.#sendHello(link, nowMs)
@@ -233,14 +270,14 @@ export class Links {
 
   #sendHello(link: LinkId, nowMs: number): void {
     const { node, fleet, address } = this.#config
-    const incarnation = this.#config.incarnation()
+    const epoch = this.#config.epoch()
     const wallMs = this.#config.wall(nowMs)
     this.#helloTimes.add(wallMs)
-    this.#send(link, [{ kind: 'hello', ...protocol, fleet, node, incarnation, nowMs: wallMs, address }])
+    this.#send(link, [{ kind: 'hello', ...protocol, fleet, node, epoch, nowMs: wallMs, address }])
   }
 
-  /** The link has ended, or could not be dialled for the reason `why`. */
-  closed(link: LinkId, nowMs: number, why?: string): void {
+  /** Handles a link that has closed or could not be dialled. */
+  closed(link: LinkId, nowMs: number, reason?: string): void {
     this.#opened.delete(link)
     this.#searches.delete(link)
     for (const target of this.#targets.values()) {
@@ -249,7 +286,7 @@ export class Links {
       target.link = undefined
       target.waiting = []
       target.downMs ??= nowMs
-      target.why = why ?? target.why
+      target.lastError = reason ?? target.lastError
       const waitMs = Math.min(Math.max(minRedialMs, redialFraction * (nowMs - target.downMs)), maxRedialMs)
       target.atMs = nowMs + waitMs / 2 + this.#config.random.below(waitMs)
       if (target.node !== undefined && !this.#peers.has(target.node)) {
@@ -264,7 +301,7 @@ export class Links {
     this.outputs.push({ kind: 'down', peer })
   }
 
-  /** The peer that uses this link; undefined before its hello. */
+  /** Records activity on a link and returns its peer. Returns undefined if the peer's hello has not arrived yet. */
   used(link: LinkId, nowMs: number): Peer | undefined {
     const peer = this.#byLink.get(link)
     if (peer !== undefined) peer.usedMs = nowMs
@@ -278,10 +315,12 @@ export class Links {
   hello(link: LinkId, hello: Hello, nowMs: number): void {
     const opened = this.#opened.get(link)
     if (opened === undefined) return
-    if (this.#byLink.has(link)) return this.fault(link, 'protocol', 'a second hello', nowMs)
+    if (this.#byLink.has(link)) return this.fault(link, 'protocol', 'duplicate hello', nowMs)
     const { node, fleet } = this.#config
-    // A copy of this node's directory has a different epoch, and a copy of its memory a different hello time.
-    const isOwn = hello.node === node && hello.incarnation === this.#config.incarnation()
+    // Drop the link if this process has dialled itself, that is, if it sent this very hello. A matching node id does
+    // not prove that. A node started from a copy of the data directory has the same id, so compare the epoch too. A
+    // clone of the running process even has the same epoch, so also compare the hello's timestamp.
+    const isOwn = hello.node === node && hello.epoch === this.#config.epoch()
     if (isOwn && this.#helloTimes.has(hello.nowMs)) return this.drop(link, nowMs)
     if (this.#searches.delete(link)) {
       if (this.#peers.has(hello.node)) return this.drop(link, nowMs)
@@ -289,49 +328,56 @@ export class Links {
     }
     const skewMs = hello.nowMs - this.#config.wall(nowMs)
     // A hello of a later major version may lack the node id.
-    const remote = hello.node || opened.proven || 'the other'
+    const remote = hello.node || opened.proven || 'the peer'
     const other = this.#peers.get(hello.node)
-    // The same text appears in the logs of both nodes.
+    const outdated = this.#outdated.get(hello.node)
+    // The reason is sent to the peer and logged on both sides, so it names both nodes by id.
     const rejection: readonly [code: string, reason: string] | undefined =
       hello.major !== protocol.major
-        ? ['version', `${remote} speaks version ${hello.major} of the protocol, ${node} version ${protocol.major}`]
+        ? [
+            'version',
+            `protocol version mismatch: ${remote} uses version ${hello.major}, ${node} version ${protocol.major}`,
+          ]
         : hello.fleet !== fleet
           ? ['fleet', `${remote} and ${node} belong to different fleets`]
           : hello.node === node
-            ? ['self', `${node} met a copy of itself`]
+            ? ['self', `${node} connected to a copy of itself`]
             : opened.proven !== undefined && hello.node !== opened.proven
-              ? ['identity', `${remote} is not the node whose key it has`]
+              ? ['identity', `${remote} does not match the identity key that it presented`]
               : Math.abs(skewMs) > maxAheadMs
                 ? ['clock', `the clock of ${remote} is ${formatSkew(skewMs)} that of ${node}`]
-                : this.#rejectClone(other, hello, nowMs)
-    if (rejection === undefined || rejection[0] === 'clock') this.#config.clock.heard(hello.node, skewMs)
+                : outdated?.epoch === hello.epoch
+                  ? ['version', outdated.reason]
+                  : this.#rejectClone(other, hello, nowMs)
+    if (rejection === undefined || rejection[0] === 'clock') this.#config.clock.observe(hello.node, skewMs)
     if (rejection !== undefined) {
-      this.#send(link, [{ kind: 'refuse', code: rejection[0], reason: rejection[1] }])
+      this.#send(link, [{ kind: 'reject', code: rejection[0], reason: rejection[1] }])
       return this.fault(link, rejection[0], rejection[1], nowMs, hello)
     }
     const { outgoing } = opened
     if (other !== undefined) {
-      // If both nodes dialled, keep the link of the node with the lower id. If one dialled twice, keep the newer link.
-      const isSimultaneous = other.outgoing !== outgoing && other.incarnation === hello.incarnation
+      // If both nodes dialled, keep the link that the node with the lower id dialled. If the same node dialled twice,
+      // keep the newer link.
+      const isSimultaneous = other.outgoing !== outgoing && other.epoch === hello.epoch
       if (isSimultaneous && outgoing !== node < hello.node) {
         for (const target of this.#targets.values()) if (target.link === link) target.node = hello.node
         return this.drop(link, nowMs)
       }
     }
-    const { incarnation, address } = hello
+    const { epoch, address } = hello
     const queue = new PeerQueue()
     const peer: Peer = {
       link,
       node: hello.node,
-      incarnation,
-      instead: other?.incarnation === incarnation ? other.instead : other?.incarnation,
+      epoch,
+      replacedEpoch: other?.epoch === epoch ? other.replacedEpoch : other?.epoch,
       address,
       outgoing,
       skewMs,
       minor: hello.minor,
-      wholes: 0,
+      pendingFullDeltas: 0,
       spaces: undefined,
-      unheld: new Set(),
+      unreplicatedSpaces: new Set(),
       queue,
       usedMs: nowMs,
     }
@@ -343,25 +389,26 @@ export class Links {
       if (target.link !== link && target.address !== address) continue
       target.node = hello.node
       target.downMs = undefined
-      target.why = undefined
+      target.lastError = undefined
       if (target.waiting.length > 0) this.#send(link, target.waiting)
       target.waiting = []
     }
   }
 
   /**
-   * Rejects an epoch that was just replaced. A replaced epoch reconnects only if two copies of the node are running at
-   * once.
+   * Detects two running copies of one node. `other` is the current link to the node. If `other` recently replaced a
+   * link with the epoch of this hello, the supposedly restarted process is still running, and the result is a
+   * rejection.
    */
-  #rejectClone(other: Peer | undefined, { incarnation }: Hello, nowMs: number): readonly [string, string] | undefined {
-    if (other === undefined || other.instead !== incarnation) return undefined
+  #rejectClone(other: Peer | undefined, { epoch }: Hello, nowMs: number): readonly [string, string] | undefined {
+    if (other === undefined || other.replacedEpoch !== epoch) return undefined
     if (nowMs - (this.#opened.get(other.link)?.sinceMs ?? 0) >= cloneHoldMs) return undefined
     const at = other.address === '' ? '' : `, at ${other.address}`
-    return ['twice', `${other.node} runs twice: from a copy of its directory too${at}`]
+    return ['twice', `${other.node} is running twice: a second instance uses a copy of its data directory${at}`]
   }
 
   /** Reports a peer that violated the protocol or was rejected, and closes its link. */
-  fault(link: LinkId, code: string, what: string, nowMs: number, hello?: Hello): void {
+  fault(link: LinkId, code: string, message: string, nowMs: number, hello?: Hello): void {
     const { node, address } = this.#byLink.get(link) ?? hello ?? {}
     const dialled = [...this.#targets.values()].find((target) => target.link === link)
     this.outputs.push({
@@ -370,18 +417,29 @@ export class Links {
       node: node || this.#opened.get(link)?.proven,
       address: address || dialled?.address,
       code,
-      what,
+      message,
     })
-    if (dialled !== undefined) dialled.why = what
+    if (dialled !== undefined) dialled.lastError = message
     this.drop(link, nowMs)
   }
 
-  /** Handles a rejection by the other node. It will reject again, so it is redialled at the maximum interval. */
-  refused(link: LinkId, reason: string, nowMs: number): void {
+  /** Rejects a peer whose release is too old. Its later hellos are rejected too, until it restarts. */
+  rejectOutdated({ node, epoch, link }: Peer, reason: string, nowMs: number): void {
+    if (this.#outdated.size >= limits.members) this.#outdated.clear()
+    this.#outdated.set(node, { epoch, reason })
+    this.#send(link, [{ kind: 'reject', code: 'version', reason }])
+    this.fault(link, 'version', reason, nowMs)
+  }
+
+  /**
+   * Handles a `reject` frame from the peer. The peer is likely to reject the next attempt too, so it is redialled at
+   * the maximum interval.
+   */
+  rejected(link: LinkId, reason: string, nowMs: number): void {
     for (const target of this.#targets.values()) {
       if (target.link !== link) continue
       target.downMs = nowMs - maxRedialMs / redialFraction
-      target.why = reason
+      target.lastError = reason
     }
     this.drop(link, nowMs)
   }
@@ -392,12 +450,15 @@ export class Links {
     this.closed(link, nowMs)
   }
 
-  /** Closes all links, because the data queued on them is stale. Peers report their state again after reconnecting. */
+  /**
+   * Closes all links. Called after this process was suspended, when the data queued on the links is stale. Peers report
+   * their state again after reconnecting.
+   */
   dropAll(nowMs: number): void {
     for (const link of this.#opened.keys()) this.drop(link, nowMs)
   }
 
-  /** Dials the targets that are due and closes useless links. */
+  /** Dials the addresses that are due, and closes links that are idle, stuck or have not completed their handshake. */
   timer(nowMs: number): void {
     if (nowMs >= this.#nextDial) this.#dial(nowMs)
     if (nowMs >= this.#searchAt) this.#search(nowMs)
@@ -431,18 +492,19 @@ export class Links {
 
   #sweep(nowMs: number): void {
     this.#sweepAt = nowMs + helloTimeoutMs
-    this.#config.clock.look((node) => this.#peers.has(node))
+    this.#config.clock.expirePeers((node) => this.#peers.has(node))
     const wallMs = this.#config.wall(nowMs)
     for (const atMs of this.#helloTimes) if (atMs < wallMs - helloTimeoutMs) this.#helloTimes.delete(atMs)
     for (const { link, sinceMs } of this.#opened.values()) {
       const peer = this.#byLink.get(link)
       if (peer === undefined) {
-        if (nowMs - sinceMs >= helloTimeoutMs) this.fault(link, 'silent', 'no hello came', nowMs)
+        if (nowMs - sinceMs >= helloTimeoutMs) this.fault(link, 'timeout', 'timed out waiting for a hello', nowMs)
         continue
       }
       if (peer.spaces === undefined && nowMs - sinceMs >= helloTimeoutMs) {
-        // Without this list, the two nodes would compare no space over this link.
-        this.fault(link, 'silent', 'it did not say which spaces it holds', nowMs)
+        // Anti-entropy covers only the spaces that the peer has announced, so a link without the announcement is
+        // useless.
+        this.fault(link, 'timeout', 'timed out waiting for the list of spaces', nowMs)
         continue
       }
       const unusedMs = nowMs - peer.usedMs
@@ -458,7 +520,10 @@ export class Links {
     return false
   }
 
-  /** Assigns the address to this node. Another node may have had it before and may still be alive elsewhere. */
+  /**
+   * Returns the dial target for the address, and records that `node` is now expected there. The address may have
+   * belonged to another node before, which may still be alive elsewhere.
+   */
   #targetOf(node: NodeId, address: string): Target {
     const target = this.#target(address)
     if (target.node !== node) this.#dialAt = undefined
@@ -477,7 +542,7 @@ export class Links {
         link: undefined,
         atMs: 0,
         downMs: undefined,
-        why: undefined,
+        lastError: undefined,
         waiting: [],
       }
       this.#targets.set(address, target)
@@ -486,7 +551,10 @@ export class Links {
     return target
   }
 
-  /** Removes a target that there is no reason to dial any more. */
+  /**
+   * Removes a dial target unless it is still needed: as a join address, for a neighbour, for an open link or for queued
+   * frames.
+   */
   #forget({ address, join, neighbour, link, waiting }: Target): void {
     if (!join && neighbour === undefined && link === undefined && waiting.length === 0) {
       this.#targets.delete(address)
@@ -496,8 +564,8 @@ export class Links {
 
   #send(link: LinkId, frames: readonly Frame[]): void {
     const peer = this.#byLink.get(link)
-    const packed = peer !== undefined && this.#config.packs(peer.node)
-    for (const bytes of encodePackets(frames, { packed })) {
+    const compressed = peer !== undefined && this.#config.compress(peer.node)
+    for (const bytes of encodePackets(frames, { compressed })) {
       peer?.queue.sent(bytes.length)
       this.outputs.push({ kind: 'send', link, bytes })
     }

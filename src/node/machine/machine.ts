@@ -2,46 +2,56 @@
  * Composes all of a node's protocols into one pure state machine, with no socket, disk, clock or random source of its
  * own. A real node's driver and the simulator execute the same outputs.
  */
-import { ReplicaSets } from './holders.ts'
+import { ReplicaSets } from './replica-sets.ts'
 import { AntiEntropy } from '../../anti-entropy/anti-entropy.ts'
-import { showsFork } from '../../anti-entropy/exchange.ts'
-import type { Report, SyncOutput } from '../../anti-entropy/output.ts'
+import { showsFork } from '../../anti-entropy/delta-exchange.ts'
+import type { AntiEntropyReport, SyncOutput } from '../../anti-entropy/outputs-and-limits.ts'
 import { SkeinError } from '../../base/errors.ts'
-import { appended, none } from '../../base/short-lists.ts'
-import { nodeOf, originId, type Dot, type OriginId } from '../../crdt/dot.ts'
+import { appended, none } from '../../base/collections/short-lists.ts'
+import { nodeOf, originId, type Dot, type OriginId } from '../../crdt/version-vector.ts'
 import { budget } from '../../crdt/types/budget.ts'
-import type { Blocker } from '../../replica/cut.ts'
-import { Conflicts } from '../../conflicts/conflicts.ts'
+import type { Blocker } from '../../replica/stable-frontier.ts'
+import { Conflicts } from '../../conflicts/replica-conflict-manager.ts'
 import { Replica, type AppliedDelta, type ReplicaChange } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
-import { Broadcast, type BroadcastInput } from '../../gossip/broadcast.ts'
-import { Membership, type MembershipInput } from '../../gossip/membership.ts'
-import { decodeMemberMeta, encodeMemberMeta, versionNumber, type Member } from '../../gossip/member-table.ts'
+import { Broadcast, type BroadcastInput } from '../../gossip/plumtree.ts'
+import { Membership, type MembershipInput } from '../../gossip/swim.ts'
+import {
+  decodeMemberMeta,
+  decodeRelease,
+  encodeMemberMeta,
+  isReleaseTooOld,
+  versionNumber,
+  type Member,
+} from '../../gossip/member-table.ts'
 import { Presence, type Present, type PresenceInput } from '../../gossip/presence.ts'
-import { NeighbourRings } from '../../gossip/roster.ts'
+import { NeighbourRings } from '../../gossip/neighbour-rings.ts'
 import { decodePacket, protocol } from '../../wire/codec.ts'
 import type {
   ArbiterResponseFrame,
   ArbiterRequestFrame,
   Deltas,
   Frame,
+  Members,
   NodeId,
   RightsRequest,
   Spaces,
-} from '../../wire/frame.ts'
+} from '../../wire/frame-types.ts'
 import { Expiry, expiryScan } from './expiry.ts'
 import { DeltaSender } from './delta-sender.ts'
-import { FreshDelta } from './fresh-delta.ts'
+import { FreshDelta } from './push-frames.ts'
 import type { Input, MachineEvent, Output, MachineConfig } from './input-output.ts'
-import { UnpersistedDeltas } from './kept-deltas.ts'
+import { UnpersistedDeltas } from './unpersisted-deltas.ts'
 import { Links, type LinkId, type Peer } from './links.ts'
-import { BudgetRights } from './budget-rights.ts'
-import { Rescue, rescueScan } from './rescue.ts'
-import { SpaceAnnouncements, readableBy } from './space-news.ts'
+import { BudgetRights } from './escrow-transfer-scheduler.ts'
+import { DeletedSpaceRescue, rescueScan } from './deleted-space-rescue.ts'
+import { SpaceAnnouncements, readableBy } from './space-announcements.ts'
 
 /** Interval of the periodic checks in `#checkRound`. */
 const checkEveryMs = 5_000
-/** Average number of spaces re-announced per check. Untuned: a few kilobytes. */
+/**
+ * Average number of spaces that are re-announced per periodic check. That many spaces take a few kilobytes. Untuned.
+ */
 const spacesPerCheck = 50
 /**
  * A machine that has not been called for this long is assumed to have been suspended. Untuned: by then its peers are
@@ -59,16 +69,16 @@ export class Machine {
   readonly #config: MachineConfig
   readonly #links: Links
   readonly #rings = new NeighbourRings()
-  readonly holders: ReplicaSets
+  readonly replicaSets: ReplicaSets
   readonly rights: BudgetRights
-  readonly news: SpaceAnnouncements
+  readonly announcements: SpaceAnnouncements
   readonly #broadcast: Broadcast
   readonly #sender: DeltaSender
   readonly #sync: AntiEntropy
   #out: Output[] = []
   readonly #unpersisted = new UnpersistedDeltas()
   readonly #expiry: Expiry
-  readonly #rescue: Rescue
+  readonly #rescue: DeletedSpaceRescue
   #lastMs = 0
   /** How far the machine's monotonic time is ahead of the wall clock, after the wall clock was stepped back. */
   #aheadMs = 0
@@ -76,8 +86,9 @@ export class Machine {
   #checks = 0
   #isHalted = false
   /**
-   * Whether the replica has changed without anti-entropy having been notified. Its timers run first in each step,
-   * because a change postpones them.
+   * Whether the replica has changed since anti-entropy was last told of a change. Anti-entropy is told only after this
+   * step's timers have run. Telling it earlier would postpone its end-of-burst timer, even if that timer is already
+   * due.
    */
   #hasChanged = false
 
@@ -86,31 +97,31 @@ export class Machine {
     const node = config.node as NodeId
     this.#config = config
     const replica = new Replica({ ...config, changed: (change) => this.#changed(change) })
-    const holders = (space: Space): NodeId[] => this.holders.of(space).map((member) => member.node)
+    const holders = (space: Space): NodeId[] => this.replicaSets.of(space).map((member) => member.node)
     this.replica = replica
     this.#expiry = new Expiry({ node, replica, holders })
-    this.#rescue = new Rescue(replica)
-    this.news = new SpaceAnnouncements({
+    this.#rescue = new DeletedSpaceRescue(replica)
+    this.announcements = new SpaceAnnouncements({
       replica,
       holds: (name) => config.holds(name),
       failed: (error) => this.#failed(error),
     })
     this.rights = new BudgetRights(replica)
-    replica.cut.roster = config.roster as readonly NodeId[]
+    replica.frontier.roster = config.roster as readonly NodeId[]
     this.conflicts = new Conflicts({
       ...config,
       replica,
-      holders,
+      livePeers: holders,
       event: (event) => this.#event({ kind: 'conflict', event }),
-      isFluent: () => !this.#sync.isSending && !this.#sender.isBusy,
-      workflow: (event) => this.#event({ kind: 'workflow', event }),
+      isBacklogSent: () => !this.#sync.isSending && !this.#sender.isBusy,
+      requestWork: (event) => this.#event({ kind: 'conflict-work', event }),
       failed: (error) => this.#failed(error),
     })
     this.#sync = new AntiEntropy({
       node,
       replica,
       random: random.fork(1),
-      bounds: config.bounds ?? {},
+      limits: config.syncLimits ?? {},
       wall: (nowMs) => this.#wall(nowMs),
     })
     this.membership = new Membership({
@@ -121,9 +132,9 @@ export class Machine {
         version: versionNumber(protocol, config.release ?? ''),
       },
       random: random.fork(2),
-      isAwaited: (other) => this.replica.cut.roster.includes(other),
+      isAwaited: (other) => this.replica.frontier.roster.includes(other),
     })
-    this.holders = new ReplicaSets({
+    this.replicaSets = new ReplicaSets({
       ...config,
       members: this.membership,
       roster: this.#rings,
@@ -131,7 +142,7 @@ export class Machine {
       neighbours: (space) => this.#broadcast.neighbours(space),
     })
     this.#broadcast = new Broadcast({
-      self: { node, zone, spaces: this.holders.ownSpaces, dialable: address !== '' },
+      self: { node, zone, spaces: this.replicaSets.ownSpaces, dialable: address !== '' },
       roster: this.#rings,
       applied: (space, origin) => this.replica.byId(space)?.history.reach.get(origin) ?? 0,
     })
@@ -147,10 +158,10 @@ export class Machine {
       address,
       join: config.join,
       random: random.fork(3),
-      incarnation: () => this.replica.origin.slice(16),
+      epoch: () => this.replica.origin.slice(16),
       wall: (nowMs) => this.#wall(nowMs),
       clock: replica.wall,
-      packs: (other) => config.packs === true && this.#isInOtherZone(other),
+      compress: (other) => config.compress === true && this.#isInOtherZone(other),
     })
     this.#sender = new DeltaSender({ ...config, replica, links: this.#links, broadcast: this.#broadcast })
   }
@@ -164,8 +175,8 @@ export class Machine {
   }
 
   /**
-   * Converts wall-clock time to the monotonic time that timers use. Timestamps, hellos and retention use wall-clock
-   * time. If the machine was suspended, this also drops all links.
+   * Converts wall-clock time to the monotonic time that timers use. A large jump forward means that the process was
+   * suspended, in which case this method also drops all links.
    */
   #monotonic(wallMs: number): number {
     const lastMs = this.#lastMs
@@ -173,7 +184,7 @@ export class Machine {
     this.#lastMs = wallMs + this.#aheadMs
     if (this.#lastMs - lastMs >= suspendedMs) {
       this.#links.dropAll(this.#lastMs)
-      this.conflicts.jobs.cameBack(wallMs)
+      this.conflicts.jobs.resumed(wallMs)
     }
     return this.#lastMs
   }
@@ -207,7 +218,7 @@ export class Machine {
       case 'opened':
         return this.#links.opened(input.link, input.outgoing, nowMs, input.node)
       case 'closed':
-        return this.#links.closed(input.link, nowMs, input.why)
+        return this.#links.closed(input.link, nowMs, input.reason)
       case 'message':
         return this.#message(input.link, input.bytes, nowMs)
       case 'drained':
@@ -225,32 +236,33 @@ export class Machine {
         break
       case 'page-failed':
         if (input.scan === expiryScan) this.#out.push(...this.#expiry.failed(this.#wall(nowMs)))
-        else this.#sync.scanFailed(input.scan, input.why, nowMs)
+        else this.#sync.scanFailed(input.scan, input.reason, nowMs)
         break
-      case 'incarnation':
-        this.replica.renew(input.incarnation)
+      case 'epoch':
+        this.replica.renew(input.epoch)
         return this.#sync.renewed(nowMs)
       case 'lag':
-      case 'trouble':
+      case 'problem':
       case 'leave':
         return this.#stepMembership(input, nowMs)
-      case 'show':
-        return this.#stepPresence(input.shown, nowMs)
-      case 'found':
-        if (input.node !== this.#config.node) this.#links.meet(input.node, input.address)
+      case 'presence':
+        return this.#stepPresence(input.update, nowMs)
+      case 'discovered':
+        if (input.node !== this.#config.node) this.#links.connect(input.node, input.address)
         break
       case 'timer':
       case 'local':
-        // This may write to the replica, so it runs before the other protocols read it.
+        // Conflict handling may write to the replica, so it runs before the other protocols read the replica in this
+        // step.
         return this.#guarded(() => this.conflicts.due(nowMs, this.#wall(nowMs)))
     }
   }
 
   /**
-   * Requests escrow rights from peers after a `spend` has failed. Rights that are merely low are requested
-   * automatically.
+   * Requests escrow rights from peers after a `spend` has failed for lack of rights. No call is needed when rights are
+   * only running low, because the machine then requests more by itself.
    */
-  askRights(space: Space, key: string, needed: number, wallMs: number): readonly Output[] {
+  requestRights(space: Space, key: string, needed: number, wallMs: number): readonly Output[] {
     this.rights.low(space, key, needed)
     return this.#finishStep(this.#monotonic(wallMs))
   }
@@ -259,19 +271,19 @@ export class Machine {
    * Transfers this node's escrow rights to live peers before it closes. Returns the spaces in which any were
    * transferred.
    */
-  giveRights(wallMs: number): ReadonlySet<Space> {
+  handOverRights(wallMs: number): ReadonlySet<Space> {
     const isAlive = (peer: Peer): boolean => this.membership.member(peer.node)?.state === 'alive'
     const heirOf = ({ id }: Space): OriginId | undefined => {
       const heir = [...this.#links.peers].find((peer) => peer.spaces?.has(id) === true && isAlive(peer))
-      return heir && originId(heir.node + heir.incarnation)
+      return heir && originId(heir.node + heir.epoch)
     }
     return this.rights.leave(heirOf, wallMs)
   }
 
   /** Asks the live replicas to report when they have stored these dots. Responses arrive as events, and may be lost. */
-  askStored(space: Space, vector: readonly Dot[], wallMs: number): readonly Output[] {
-    for (const { node, address } of this.holders.keepers(space)) {
-      this.#links.send(node, { kind: 'stored-ask', space: space.id, vector }, address)
+  requestStored(space: Space, vector: readonly Dot[], wallMs: number): readonly Output[] {
+    for (const { node, address } of this.replicaSets.withBuckets(space)) {
+      this.#links.send(node, { kind: 'stored-request', space: space.id, vector }, address)
     }
     return this.#finishStep(this.#monotonic(wallMs))
   }
@@ -283,27 +295,27 @@ export class Machine {
   }
 
   compare(space: Space, wallMs: number): readonly Output[] {
-    for (const { node, address } of this.holders.keepers(space)) {
-      if (this.#links.peer(node) === undefined) this.#links.meet(node, address)
+    for (const { node, address } of this.replicaSets.withBuckets(space)) {
+      if (this.#links.peer(node) === undefined) this.#links.connect(node, address)
       else this.#sync.compare(node, space)
     }
     return this.#finishStep(this.#monotonic(wallMs))
   }
 
   get blockers(): Blocker[] {
-    return this.replica.cut.blockers(this.#lastMs)
+    return this.replica.frontier.blockers(this.#lastMs)
   }
 
-  get links(): Pick<Links, 'count' | 'hasMet' | 'peer' | 'peers' | 'unreached'> {
+  get links(): Pick<Links, 'count' | 'hasPeerAnnouncement' | 'peer' | 'peers' | 'unreachableSeeds'> {
     return this.#links
   }
 
   /**
-   * Whether the next batch should be synced, because local deltas must be durable before they are sent or a peer has
-   * asked what is on disk.
+   * Whether the next batch of rows should be synced to disk. That is needed if a local delta must be durable before it
+   * is sent, or if a peer is waiting for a durability report.
    */
   get awaitsDisk(): boolean {
-    return this.#unpersisted.awaitsDisk || this.#sync.durability.isAsked
+    return this.#unpersisted.awaitsDisk || this.#sync.durability.isReportPending
   }
 
   /** Whether anti-entropy or a burst of conflicts is blocked until a batch is stored. */
@@ -325,9 +337,9 @@ export class Machine {
     this.#out.push(...this.#expiry.step(this.#wall(nowMs)))
     this.#links.timer(nowMs)
     this.#collect(nowMs)
-    for (const { node } of this.#sender.flush()) this.#sync.greetAll(node)
+    for (const { node } of this.#sender.flush()) this.#sync.sendDigests(node)
     this.#collect(nowMs)
-    if (this.replica.dirty || this.#sync.durability.isAsked) this.#out.push({ kind: 'persist' })
+    if (this.replica.dirty || this.#sync.durability.isReportPending) this.#out.push({ kind: 'persist' })
     return this.written()
   }
 
@@ -339,7 +351,7 @@ export class Machine {
     this.#out = []
     if (this.#isHalted) return []
     this.#isHalted = true
-    const code = error instanceof SkeinError ? error.code : 'store_damaged'
+    const code = error instanceof SkeinError ? error.code : 'store_corrupt'
     return [{ kind: 'event', event: { kind: 'failed', code, reason: error.message } }]
   }
 
@@ -349,7 +361,7 @@ export class Machine {
     if (nowMs >= this.#sync.wakeAt) this.#sync.timer(nowMs)
     if (nowMs >= this.presence.wakeAt) this.#stepPresence({ kind: 'timer' }, nowMs)
     if (nowMs >= this.#checkAt) this.#checkRound(nowMs)
-    this.holders.timer(nowMs)
+    this.replicaSets.timer(nowMs)
   }
 
   #guarded(work: () => void): void {
@@ -371,11 +383,11 @@ export class Machine {
 
   #up(peer: Peer, nowMs: number): void {
     const { node, address } = peer
-    this.#links.sendAll(peer, this.news.all)
+    this.#links.sendAll(peer, this.announcements.initialFrames)
     this.#event({ kind: 'peer', node, state: 'up' })
-    if (!this.holders.buckets.has(node)) this.#stepMembership({ kind: 'linked', node, address }, nowMs)
+    if (!this.replicaSets.buckets.has(node)) this.#stepMembership({ kind: 'linked', node, address }, nowMs)
     this.#sync.linkUp(node, nowMs)
-    this.#stepPresence({ kind: 'linked', node, incarnation: peer.incarnation }, nowMs)
+    this.#stepPresence({ kind: 'linked', node, epoch: peer.epoch }, nowMs)
   }
 
   #down(peer: Peer, nowMs: number): void {
@@ -403,12 +415,13 @@ export class Machine {
       if (!this.#links.isOpen(link)) return
       const peer = this.#links.used(link, nowMs)
       if (frame.kind === 'hello') this.#links.hello(link, frame, nowMs)
-      else if (frame.kind === 'refuse') {
-        this.#event({ kind: 'refused', code: frame.code, reason: frame.reason })
-        this.#links.refused(link, frame.reason, nowMs)
-      } else if (peer === undefined) this.#links.fault(link, 'protocol', 'no hello came first', nowMs)
+      else if (frame.kind === 'reject') {
+        this.#event({ kind: 'rejected', code: frame.code, reason: frame.reason })
+        this.#links.rejected(link, frame.reason, nowMs)
+      } else if (peer === undefined) this.#links.fault(link, 'protocol', 'the first frame must be a hello', nowMs)
       else this.#frame(peer, frame, nowMs)
-      // After a hello, the protocols must know the peer before its next frame.
+      // Process the outputs after each frame. After a hello, this registers the peer with all protocols before its next
+      // frame is handled.
       this.#collect(nowMs)
     }
     if (fault !== undefined) this.#links.fault(link, fault.code, fault.message, nowMs)
@@ -419,29 +432,30 @@ export class Machine {
     switch (frame.kind) {
       case 'spaces':
         return this.#spaces(peer, frame, nowMs)
-      case 'ended':
-        return this.news.end(peer, frame, this.#wall(nowMs))
+      case 'tombstones':
+        return this.announcements.end(peer, frame, this.#wall(nowMs))
       case 'deletion':
-        return this.news.deleted(from, frame, this.#wall(nowMs))
+        return this.announcements.deleted(from, frame, this.#wall(nowMs))
       case 'ping':
       case 'ack':
       case 'ping-request':
       case 'nack':
-      case 'members':
         return this.#stepMembership({ kind: 'message', from, frame }, nowMs)
-      case 'notice':
+      case 'members':
+        return this.#onMembers(peer, frame, nowMs)
+      case 'ihave':
       case 'prune':
         return this.#stepBroadcast({ kind: 'message', from, frame }, nowMs)
       case 'pull':
         this.#stepBroadcast({ kind: 'message', from, frame }, nowMs)
         return this.#sender.pulled(peer, frame)
-      case 'rights-ask':
+      case 'rights-request':
         return this.#onRightsRequest(peer, frame, nowMs)
-      case 'arbiter-ask':
-      case 'arbiter-answer':
+      case 'arbiter-request':
+      case 'arbiter-response':
         return this.#event({ kind: 'arbiter', from, frame })
       case 'presence':
-        if (this.holders.ownSpaces.has(frame.space)) this.#stepPresence({ kind: 'message', from, frame }, nowMs)
+        if (this.replicaSets.ownSpaces.has(frame.space)) this.#stepPresence({ kind: 'message', from, frame }, nowMs)
         return
       case 'deltas':
         if (frame.cause === 'push') return this.#deltas(peer, frame, nowMs)
@@ -450,6 +464,20 @@ export class Machine {
         break
     }
     this.#guarded(() => this.#sync.handle(from, frame, nowMs))
+  }
+
+  /**
+   * Handles a membership frame, and rejects the peer if its release is too old. The peer's hello cannot reveal that,
+   * because 0.2 and 0.3 have the same protocol version. The release first appears in the peer's membership update about
+   * itself, which follows the hello.
+   */
+  #onMembers(peer: Peer, frame: Members, nowMs: number): void {
+    const own = frame.members.find(({ node }) => node === peer.node)
+    if (own !== undefined && isReleaseTooOld(own.version)) {
+      const reason = `${peer.node} runs Skein ${decodeRelease(own.version)}, but peers must run 0.3 or later: upgrade it`
+      return this.#links.rejectOutdated(peer, reason, nowMs)
+    }
+    this.#stepMembership({ kind: 'message', from: peer.node, frame }, nowMs)
   }
 
   #stepMembership(input: MembershipInput, nowMs: number): void {
@@ -474,17 +502,18 @@ export class Machine {
           break
         }
         case 'described':
-          this.#links.lives(output.member.node, output.member.address)
+          this.#links.updateAddress(output.member.node, output.member.address)
           this.#updateRings(output.member)
           break
         case 'forgotten':
           this.#rings.delete(output.node)
-          // Log pruning may wait a long time for an absent roster member, so its last known version vector is kept.
-          if (!this.replica.cut.roster.includes(output.node)) this.replica.cut.forget(output.node)
+          // Log pruning waits for absent roster members, and needs their last known version vectors. The vector of any
+          // other member can be forgotten.
+          if (!this.replica.frontier.roster.includes(output.node)) this.replica.frontier.forget(output.node)
           this.#stepPresence({ kind: 'departed', node: output.node }, nowMs)
           break
         case 'probed':
-          this.#config.figures?.probed?.(output.node, output.tookMs)
+          this.#config.metrics?.probed?.(output.node, output.tookMs)
           break
       }
     }
@@ -492,8 +521,8 @@ export class Machine {
   }
 
   /**
-   * Puts a live member on the rings from which broadcast chooses neighbours, unless it has just connected and not yet
-   * announced its spaces.
+   * Adds or updates a live member on the hash rings from which broadcast chooses its neighbours. A member that has just
+   * connected is skipped until it has announced its spaces.
    */
   #updateRings({ node, zone, address, state }: Member): void {
     if (state === 'dead' || state === 'left') return
@@ -511,17 +540,17 @@ export class Machine {
 
   /** Announces to all peers when a space was added or removed. */
   #announce(nowMs: number): void {
-    const frames = this.news.step(this.#wall(nowMs))
+    const frames = this.announcements.step(this.#wall(nowMs))
     if (frames.length === 0) return
     const current = new Set(this.replica.spaces.map(({ id }) => id))
     for (const id of current) {
-      if (this.holders.ownSpaces.has(id)) continue
-      this.holders.announced(id, nowMs)
+      if (this.replicaSets.ownSpaces.has(id)) continue
+      this.replicaSets.announced(id, nowMs)
       this.#stepBroadcast({ kind: 'hold', space: id }, nowMs)
     }
-    for (const id of this.holders.ownSpaces) {
+    for (const id of this.replicaSets.ownSpaces) {
       if (current.has(id)) continue
-      this.holders.ownSpaces.delete(id)
+      this.replicaSets.ownSpaces.delete(id)
       this.#stepBroadcast({ kind: 'drop', space: id }, nowMs)
       this.#stepPresence({ kind: 'drop', space: id }, nowMs)
       this.#sync.drop(id)
@@ -535,10 +564,10 @@ export class Machine {
     const spaceIds = new Set(frame.spaces.map(({ id }) => id))
     const hasChanged = isFirst || spaceIds.size !== before.size || frame.spaces.some(({ id }) => !before.has(id))
     peer.spaces = spaceIds
-    this.news.follow(peer, frame, isFirst, this.#wall(nowMs))
-    const ended = readableBy(peer, this.news.endedAmong(frame, isFirst))
+    this.announcements.follow(peer, frame, isFirst, this.#wall(nowMs))
+    const ended = readableBy(peer, this.announcements.deletionsAmong(frame, isFirst))
     if (ended.length > 0) this.#links.sendAll(peer, ended)
-    if (isFirst) this.rights.met(spaceIds)
+    if (isFirst) this.rights.peerAnnounced(spaceIds)
     this.#announce(nowMs)
     const member = this.membership.member(peer.node)
     if (member !== undefined) {
@@ -546,9 +575,9 @@ export class Machine {
       this.#stepBroadcast({ kind: 'roster' }, nowMs)
     }
     if (isFirst) this.#stepBroadcast({ kind: 'linked', node: peer.node }, nowMs)
-    this.replica.cut.holds(peer.node, spaceIds)
+    this.replica.frontier.holds(peer.node, spaceIds)
     this.#sync.holds(peer.node, spaceIds)
-    if (hasChanged) this.#sync.greetAll(peer.node)
+    if (hasChanged) this.#sync.sendDigests(peer.node)
     this.#stepPresence({ kind: 'holds', node: peer.node, spaces: spaceIds }, nowMs)
   }
 
@@ -565,7 +594,7 @@ export class Machine {
           const received = this.replica.receive(space, dot, body, this.#wall(nowMs), source)
           if (showsFork(received)) this.#sync.suspect(from, space, origin, nowMs)
           else if (received === 'known') {
-            this.#config.figures?.repeated?.(body.length)
+            this.#config.metrics?.duplicateReceived?.(body.length)
             this.#stepBroadcast({ kind: 'duplicate', space: space.id, dot, from, hops }, nowMs)
           } else if (received === 'held' || received === 'unread') {
             this.#stepBroadcast({ kind: received, space: space.id, dot, from }, nowMs)
@@ -579,11 +608,11 @@ export class Machine {
     }
   }
 
-  /** The replica has changed, in a step or by a write between two steps. */
+  /** Handles a replica change, made either during a step or by a write between two steps. */
   #changed(change: ReplicaChange): void {
     this.#out = appended(this.#out, change)
     if (change.kind === 'renew') return
-    if (change.kind === 'ended') return this.news.ended(change.space, change.isOwn)
+    if (change.kind === 'deleted') return this.announcements.ended(change.space, change.isOwn)
     const nowMs = Math.max(this.#lastMs, change.nowMs + this.#aheadMs)
     this.#hasChanged = true
     if (change.kind === 'merged') return this.conflicts.merged(change.space, change.nowMs)
@@ -592,7 +621,7 @@ export class Machine {
     this.#guarded(() => this.conflicts.applied(change, nowMs))
     if (own) for (const { key, type } of delta.writes) if (type === budget.id) this.rights.wrote(space, key)
     if (fault !== undefined) {
-      this.#event({ kind: 'void', space: space.name, dot: { origin: delta.origin, seq: delta.seq }, why: fault })
+      this.#event({ kind: 'void', space: space.name, dot: { origin: delta.origin, seq: delta.seq }, reason: fault })
     }
     if (!own) this.#disseminate(change, nowMs)
   }
@@ -600,20 +629,20 @@ export class Machine {
   /** Broadcasts the local deltas that have now been stored. */
   #release(nowMs: number): void {
     const released = this.#unpersisted.release()
-    // Queue several deltas, so that they leave together in one packet.
+    // If there are several deltas, queue them instead of sending each at once, so that they share one packet.
     for (const change of released) this.#disseminate(change, nowMs, released.length > 1)
   }
 
   /**
-   * Broadcasts a new delta. Peers with an empty queue get it immediately, encoded once for all, unless `shouldBatch` is
-   * set.
+   * Broadcasts a new delta. Peers with an idle link get the delta immediately, and it is encoded only once for all of
+   * them. With `shouldBatch`, the delta is queued for every peer instead.
    */
   #disseminate(change: AppliedDelta, nowMs: number, shouldBatch: boolean = false): void {
     const { space, delta, body, source = { cause: 'local' as const } } = change
     const dot = { origin: delta.origin, seq: delta.seq }
     const fresh = shouldBatch ? undefined : new FreshDelta(change, this.#broadcast)
     this.#stepBroadcast({ kind: 'applied', space: space.id, dot, sizeBytes: body.length, ...source }, nowMs, fresh)
-    for (const to of this.holders.buckets.keys()) {
+    for (const to of this.replicaSets.buckets.keys()) {
       const shouldPush =
         !('from' in source && source.from === to) && this.#links.peer(to)?.spaces?.has(space.id) === true
       if (shouldPush) this.#sender.push({ kind: 'push', to, space: space.id, dot, sizeBytes: body.length }, fresh)
@@ -626,7 +655,7 @@ export class Machine {
       else if (output.kind === 'send') this.#links.send(output.to, output.frame)
       else {
         const address = this.membership.member(output.node)?.address ?? ''
-        this.#links.want(output.node, address, output.kind === 'connect')
+        this.#links.maintain(output.node, address, output.kind === 'connect')
       }
     }
   }
@@ -656,7 +685,7 @@ export class Machine {
         return this.#event({ kind: 'sync', event: output.event })
       case 'fault': {
         const peer = this.#links.peer(output.from)
-        if (peer !== undefined) this.#links.fault(peer.link, output.code, output.what, nowMs)
+        if (peer !== undefined) this.#links.fault(peer.link, output.code, output.message, nowMs)
         return
       }
       default:
@@ -664,27 +693,33 @@ export class Machine {
     }
   }
 
-  #report(report: Report): void {
-    const { cut } = this.replica
-    if (report.kind === 'stored') cut.note(report.space.id, report.peer, report.vector)
+  #report(report: AntiEntropyReport): void {
+    const { frontier } = this.replica
+    if (report.kind === 'stored') frontier.note(report.space.id, report.peer, report.vector)
     else if (report.kind === 'session') this.#event({ kind: 'session', report })
-    else if (report.durable && report.found === 'equal') cut.note(report.space.id, report.peer, report.space.vector)
-    if (report.kind !== 'session') this.#event({ kind: 'word', report })
+    else if (report.durable && report.found === 'equal')
+      frontier.note(report.space.id, report.peer, report.space.vector)
+    if (report.kind !== 'session') this.#event({ kind: 'peer-report', report })
   }
 
   #requestRights(nowMs: number): void {
     const isLinked = (node: NodeId, { id }: Space): boolean => this.#links.peer(node)?.spaces?.has(id) === true
-    const requests = this.rights.step(nowMs, isLinked, (space) => this.holders.of(space))
-    for (const { to, ask } of requests) this.#links.send(to, ask)
+    const requests = this.rights.step(nowMs, isLinked, (space) => this.replicaSets.of(space))
+    for (const { to, request } of requests) this.#links.send(to, request)
   }
 
   #onRightsRequest(peer: Peer, request: RightsRequest, nowMs: number): void {
     const space = this.replica.byId(request.space)
     if (space === undefined) return
     if (nodeOf(request.to) !== peer.node) {
-      return this.#links.fault(peer.link, 'protocol', 'rights are asked for by who is to have them', nowMs)
+      return this.#links.fault(
+        peer.link,
+        'protocol',
+        'a rights request must come from the node that receives the rights',
+        nowMs,
+      )
     }
-    this.#guarded(() => this.rights.asked(peer.node, space, request, nowMs, this.#wall(nowMs)))
+    this.#guarded(() => this.rights.serve(peer.node, space, request, nowMs, this.#wall(nowMs)))
   }
 
   present(space: Space, wallMs: number): readonly Present[] {
@@ -705,17 +740,18 @@ export class Machine {
   #checkRound(nowMs: number): void {
     this.#checkAt = nowMs + checkEveryMs
     for (const space of this.replica.spaces) {
-      const dots = space.waiting.drop(this.#wall(nowMs) - maxWaitMs)
+      const dots = space.causalBuffer.drop(this.#wall(nowMs) - maxWaitMs)
       if (dots.length > 0) this.#event({ kind: 'dropped', space: space.name, dots })
     }
     this.#guarded(() => this.rights.refundExpired(this.#wall(nowMs)))
-    this.replica.cut.look(this.replica.spaces, nowMs)
-    const { aboveCut } = this.replica.prune(this.#wall(nowMs))
-    if (aboveCut > 0) this.#event({ kind: 'pruned', aboveCut, blockers: this.blockers })
-    // An announcement of spaces may be lost on a link that stays up. Repeat it to one peer each time, and less often if it is long.
+    this.replica.frontier.checkLag(this.replica.spaces, nowMs)
+    const { aboveFrontier } = this.replica.prune(this.#wall(nowMs))
+    if (aboveFrontier > 0) this.#event({ kind: 'pruned', aboveFrontier, blockers: this.blockers })
+    // Resend this node's list of spaces to one peer in turn, because the list may have been lost although the link
+    // stayed up. A long list is resent only every few checks.
     const every = Math.ceil((this.replica.spaces.length + 1) / spacesPerCheck)
     const peer = [...this.#links.peers][Math.floor(this.#checks / every) % this.#links.count]
-    if (peer !== undefined && this.#checks++ % every === 0) this.#links.sendAll(peer, [this.news.held])
+    if (peer !== undefined && this.#checks++ % every === 0) this.#links.sendAll(peer, [this.announcements.spacesFrame])
   }
 
   /** Reports a local error, such as unreadable data or a full store, for which no peer is at fault. */

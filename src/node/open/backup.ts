@@ -2,17 +2,17 @@
  * Backs up a whole data directory to one file while the node keeps writing, and restores it. Like any node, a restored
  * one starts a new epoch when it opens, so it never reuses a dot issued after the backup.
  */
-import { nodeKey } from '../storage/node-of-store.ts'
+import { nodeKey } from '../storage/node-id-row.ts'
 import { randomBytes } from 'node:crypto'
 import { link, mkdtemp, open, readFile, rename, rm, type FileHandle } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
-import { binaryString, equalBytes } from '../../base/bytes.ts'
+import { binaryString, equalBytes } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
-import { checkOptions } from '../../base/options.ts'
-import { advanceHashChain, backupBytes, chunkBytes, trailerBytes, backupHeader } from '../storage/backup-bytes.ts'
+import { checkOptions } from '../../base/check-options.ts'
+import { advanceHashChain, backupBytes, chunkBytes, trailerBytes, backupHeader } from '../storage/backup-stream.ts'
 import type { SkeinNode } from '../node.ts'
 import { restoreIdentity } from '../security/identity.ts'
-import { pathExists, syncDirectory } from '../../store/directory.ts'
+import { pathExists, syncDirectory } from '../../store/data-directory-layout.ts'
 
 const maxKeyBytes = 64 * 1024
 const maxValueBytes = 64 * 1024 * 1024
@@ -41,15 +41,16 @@ export async function saveBackup(pieces: AsyncIterable<Uint8Array>, to: string):
     await handle.sync()
     await handle.close()
     const report = await checkBackup(partial)
-    // Unlike a rename, a link never replaces a file that was created meanwhile. Some file systems, such as FAT, have no links.
+    // Give the file its final name with a hard link, which, unlike a rename, never replaces a file that was created
+    // meanwhile. Fall back to a rename on file systems without links, such as FAT.
     await link(partial, file).catch(async (error: NodeJS.ErrnoException) => {
-      if (error.code === 'EEXIST') throw new SkeinError('target_exists', `${file} exists already`)
+      if (error.code === 'EEXIST') throw new SkeinError('target_exists', `${file} already exists`)
       await mustNotExist(file)
       await rename(partial, file)
     })
     return report
   } catch (error) {
-    // A file system error concerns this file. An error from the node propagates unchanged.
+    // Report a file system error as a failure to write the backup file. Errors from the node propagate unchanged.
     const isFileError = error instanceof Error && 'syscall' in error
     throw isFileError ? new SkeinError('file_failed', `${file} cannot be written`, {}, error) : error
   } finally {
@@ -63,23 +64,24 @@ export async function saveBackup(pieces: AsyncIterable<Uint8Array>, to: string):
 async function checkBackup(file: string, signal?: AbortSignal): Promise<BackupReport> {
   let report: BackupReport | undefined
   for await (const _ of readBackup(file, (checked) => (report = checked))) signal?.throwIfAborted()
-  if (report === undefined) throw invalid('it has no end')
+  if (report === undefined) throw invalid('the trailer is missing')
   return report
 }
 
 async function mustNotExist(path: string): Promise<void> {
-  if (await pathExists(path)) throw new SkeinError('target_exists', `${path} exists already`)
+  if (await pathExists(path)) throw new SkeinError('target_exists', `${path} already exists`)
 }
 
 export interface RestoreOptions {
   /**
-   * The `identity.key` of the node that was backed up, if that node is gone: the directory then continues as that node, with its budget
-   * rights. Without the key, the directory becomes a new node, which may run beside the original.
+   * The path of the `identity.key` file of the node that was backed up. Set it only if that node is permanently gone:
+   * the restored directory then takes over the node's id and escrow rights. Without the key, the restored directory
+   * becomes a new node, which may run beside the original.
    */
   readonly identity?: string
   /** Aborts the restore. It then fails with the signal's reason and leaves nothing behind. */
   readonly signal?: AbortSignal
-  /** Called with the number of rows written so far, and the number of all rows. */
+  /** Called with the number of rows written so far, and the total. */
   readonly onProgress?: (rows: number, of: number) => void
 }
 
@@ -105,7 +107,8 @@ export async function restore(file: string, to: string, options: RestoreOptions 
       for await (const rows of readBackup(file, (checked) => (report = checked))) {
         signal?.throwIfAborted()
         const batch = store.batch()
-        // The node's id is restored only together with its key, which no backup contains.
+        // Restore the row with the node's id only if the caller supplied the node's identity key. The id is unusable
+        // without that key, and backups do not contain the key.
         for (const [name, value] of rows) if (key !== undefined || !equalBytes(name, nodeKey)) batch.put(name, value)
         await store.write(batch, 'os')
         written += rows.length
@@ -121,7 +124,7 @@ export async function restore(file: string, to: string, options: RestoreOptions 
     await mustNotExist(dir)
     await withPathInError(dir, rename(partial, dir))
   } catch (error) {
-    // This call created the directory, under a random name.
+    // Removing the directory is safe, because this call created it under a random name.
     await rm(partial, { recursive: true, force: true })
     throw error
   }
@@ -149,10 +152,10 @@ async function* readBackup(
     const { size } = await handle.stat()
     const last = size - trailerBytes
     const head = await read(handle, 0, backupHeader.length)
-    if (!head.equals(backupHeader)) throw invalid('it does not begin as one')
-    if (last < backupHeader.length) throw invalid('it is cut short')
+    if (!head.equals(backupHeader)) throw invalid('the header is missing')
+    if (last < backupHeader.length) throw invalid('the file ends before the trailer')
     const end = await read(handle, last, trailerBytes)
-    if (end.readBigUInt64BE(0) !== 0n) throw invalid('it is cut short, or is longer than it says')
+    if (end.readBigUInt64BE(0) !== 0n) throw invalid('the file does not end with a trailer')
     const chain = new Uint32Array(4)
     let count = 0
     for (let at = backupHeader.length; at < last;) {
@@ -167,7 +170,7 @@ async function* readBackup(
         const value = key + keyLength
         const next = value + valueLength
         if (keyLength === 0 || keyLength > maxKeyBytes || valueLength > maxValueBytes || at + next > last) {
-          throw invalid(`the record at byte ${at + length} is not one`)
+          throw invalid(`invalid record at byte ${at + length}`)
         }
         if (next > bytes.length) bytes = await read(handle, at, next)
         rows.push([bytes.subarray(key, value), bytes.subarray(value, next)])
@@ -178,9 +181,9 @@ async function* readBackup(
       yield rows
       at += length
     }
-    if (BigInt(count) !== end.readBigUInt64BE(8)) throw invalid('records are missing')
+    if (BigInt(count) !== end.readBigUInt64BE(8)) throw invalid('the record count does not match')
     for (const [i, lane] of chain.entries()) {
-      if (lane !== end.readUInt32BE(16 + 4 * i)) throw invalid('its checksum is wrong')
+      if (lane !== end.readUInt32BE(16 + 4 * i)) throw invalid('the checksum does not match')
     }
     onVerified({ rows: count, sizeBytes: size })
   } finally {
@@ -190,11 +193,11 @@ async function* readBackup(
 
 async function read(handle: FileHandle, at: number, length: number): Promise<Buffer> {
   const { bytesRead, buffer } = await handle.read(Buffer.alloc(length), 0, length, at).catch((error: unknown) => {
-    throw new SkeinError('backup_invalid', 'this backup cannot be read', {}, error)
+    throw new SkeinError('backup_invalid', 'the backup cannot be read', {}, error)
   })
   return buffer.subarray(0, bytesRead)
 }
 
 function invalid(reason: string): SkeinError {
-  return new SkeinError('backup_invalid', `this is no whole Skein backup: ${reason}`)
+  return new SkeinError('backup_invalid', `backup is truncated or corrupt: ${reason}`)
 }

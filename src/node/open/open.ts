@@ -1,50 +1,50 @@
 /** Opens a node in this process. Only this file and the command line choose the store and the transports. */
-import { nodeOfStore } from '../storage/node-of-store.ts'
-import type { Observer } from '../observer-callbacks.ts'
-import type { Durability } from '../../base/rows.ts'
+import { readNodeId } from '../storage/node-id-row.ts'
+import type { Observer } from '../metrics/observer-interface.ts'
+import type { Durability } from '../../base/row-interfaces.ts'
 import { createHash, randomBytes } from 'node:crypto'
 import { resolve } from 'node:path'
-import { utf8Length } from '../../base/bytes.ts'
+import { utf8Length } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { anything, check, listOf as arrayOf, number, object, oneOf, string, boolean } from '../../base/schema.ts'
 import type { Schema } from '../../base/schema.ts'
-import type { Retention } from '../../replica/prune.ts'
+import type { Retention } from '../../replica/log-pruning.ts'
 import { SkeinNode } from '../node.ts'
-import { matchesSpacePattern, type NetworkConfig } from '../node-config.ts'
-import type { ArbiterSource } from '../fleet/checked-arbiter.ts'
+import { matchesSpacePattern, type NetworkConfig } from '../config.ts'
+import type { ArbiterSource } from '../arbiter/verified-arbiter.ts'
 import { RegisteredRules, type CustomRule } from '../conflicts/custom-rules.ts'
-import { dropOwner, noteOwner, ownerOf } from '../storage/data-dir.ts'
+import { removeOwner, writeOwner, readOwner } from '../storage/data-dir-files.ts'
 import { isLoopback } from '../../base/loopback.ts'
 import { parseFleetKeys } from '../security/fleet-key.ts'
 import { ephemeralIdentity, openIdentity } from '../security/identity.ts'
-import { checkName } from '../../crdt/handles/settings.ts'
-import { ownVersion } from '../version.ts'
-import { endpointsOf, type WorkflowOptions } from '../conflicts/job-options.ts'
-import { loadLibp2p, products, type ProductOptions } from '../../products.ts'
+import { checkName } from '../../crdt/handles/write-settings.ts'
+import { ownVersion } from '../package-version.ts'
+import { endpointsOf, type ConflictEndpointOptions } from '../conflicts/endpoint-options.ts'
+import type { NodePlugin } from '../plugin.ts'
 import { limits } from '../../base/limits.ts'
 import { openMemoryStore } from '../../store/memory-store.ts'
-import type { Store } from '../../store/store.ts'
-import { isDnsAddress, withDnsAddresses } from '../../transport/names.ts'
-import { parseWsAddress } from '../../transport/address.ts'
+import type { Store } from '../../store/store-interface.ts'
+import { isDnsAddress, withDnsAddresses } from '../../transport/dns.ts'
+import { parseWsAddress } from '../../transport/ws-address.ts'
 import { isMultiaddress, multiaddressText, parseMultiaddress } from '../../transport/multiaddress.ts'
-import type { Identity, Transport, TransportEvent } from '../../transport/transport.ts'
-import type { Arbiter } from '../arbiter/arbiter.ts'
-import { openPlace, placeOfArbiter } from '../arbiter/place.ts'
-import { storageArbiter } from '../arbiter/storage.ts'
-import { bucketAt, placeOfBucket, storageAt, type Variables } from '../../transport/storage/place.ts'
+import type { Identity, Transport, TransportEvent } from '../../transport/transport-interface.ts'
+import type { Arbiter } from '../arbiter/arbiter-interface.ts'
+import { openExternalArbiter, parseArbiterUrl } from '../arbiter/url.ts'
+import { storageArbiter } from '../arbiter/object-store-arbiter.ts'
+import { bucketAt, parseBucketUrl, storageAt, type Variables } from '../../object-store/url.ts'
 import { openBucketTransport } from '../../transport/bucket/transport.ts'
-import type { BucketStoreOptions } from '../../transport/bucket/store.ts'
+import type { BucketStoreOptions } from '../../transport/bucket/request-executor.ts'
 import type { WsTls } from '../../transport/ws.ts'
-import type { NodeId } from '../../wire/frame.ts'
+import type { NodeId } from '../../wire/frame-types.ts'
 
-export interface OpenOptions extends ProductOptions {
+export interface OpenOptions {
   /** The data directory. It is created if it does not exist. */
   readonly dir?: string
   /** Keeps nothing on disk. Use instead of `dir`. */
   readonly memory?: boolean
   /**
-   * The agent for writes that do not specify one. The default is `local`, followed in a fleet by the node id, because
-   * agents with the same name share their claims.
+   * The agent for writes that do not specify one. The default is `local` on a standalone node. In a fleet it is
+   * `local-` followed by the node id, because agents with the same name would share their claims.
    */
   readonly agent?: string
   /**
@@ -53,23 +53,27 @@ export interface OpenOptions extends ProductOptions {
    */
   readonly durability?: Durability
   /**
-   * Log retention, by age and by size per space. The default is one day and 64 MiB. `auditMs` is the retention of the
-   * audit log, which by default keeps its newest 500,000 lines. `tasksMs` is the retention of finished tasks, 30 days
-   * by default; those with a receipt are kept for ten years.
+   * Retention settings:
+   * - `retentionMs` and `retentionBytes` limit the delta log of each space. The defaults are one day and 64 MiB.
+   * - `auditMs` applies to the audit log, which by default keeps its newest 500,000 lines.
+   * - `tasksMs` applies to finished tasks. The default is 30 days, but tasks with a receipt for their effect are kept
+   *   for ten years.
    */
   readonly log?: Partial<Retention> & { readonly auditMs?: number; readonly tasksMs?: number }
   /** Memory for the cache of entries, for all spaces together. */
   readonly cacheBytes?: number
-  /** What to do with a corrupt directory: refuse to open it, or quarantine it and start with an empty one. */
-  readonly onDamage?: 'refuse' | 'set-aside'
+  /** What to do with a corrupt directory: `fail` to open it (the default), or `quarantine` it and start empty. */
+  readonly onCorruption?: 'fail' | 'quarantine'
   /**
-   * Where other nodes can dial this one: `ws://127.0.0.1:7400`, or over libp2p `/ip4/127.0.0.1/tcp/7400`. Port 0 picks
-   * a free port. If there are addresses of both kinds, the first is advertised. By default, a node that joins others
-   * without a fleet key listens on a free port of 127.0.0.1; with `[]` it does not listen.
+   * The addresses at which other nodes can dial this node: `ws://127.0.0.1:7400`, or `/ip4/127.0.0.1/tcp/7400` for
+   * libp2p. Port 0 picks a free port. If the list has both ws and libp2p addresses, the first address is advertised. By
+   * default, a node that joins others without a fleet key listens on a free port of 127.0.0.1. With `[]`, the node does
+   * not listen.
    */
   readonly listen?: string | readonly string[]
   /**
-   * The addresses that other nodes use for this one, if they differ from `listen`: with a host name, or a mapped port, such as `host-a:7400`.
+   * The addresses at which other nodes reach this one, if they differ from `listen` because of a host name or port
+   * mapping, such as `host-a:7400`.
    */
   readonly advertise?: string | readonly string[]
   /**
@@ -86,8 +90,8 @@ export interface OpenOptions extends ProductOptions {
   readonly join?: string | readonly string[]
   /**
    * Waits until this node and the other members have each other's changes, as `node.synced()` does, for this many
-   * milliseconds, or 10 s if `true`. On timeout, `openNode` closes the node and rejects with `not_reached`. Requires
-   * `join` or `bucket`.
+   * milliseconds, or 10 s if `true`. On timeout, `openNode` closes the node and rejects with `replication_timeout`.
+   * Requires `join` or `bucket`.
    */
   readonly synced?: boolean | number
   /** The name of the fleet, which must be the same on all its nodes. Nodes of other fleets are rejected. */
@@ -111,7 +115,9 @@ export interface OpenOptions extends ProductOptions {
   readonly libp2p?: { readonly relay?: boolean; readonly discover?: boolean }
   /** The node's display name: its host name by default. */
   readonly name?: string
-  /** The location of the node, such as a rack or a data centre. There are fewer links between zones. */
+  /**
+   * The location of the node, such as a rack or a data centre. Nodes keep fewer links across zones than within a zone.
+   */
   readonly zone?: string
   /**
    * Which spaces of other nodes this one replicates: all, or those with these names. `runs-*` matches all names with
@@ -123,13 +129,18 @@ export interface OpenOptions extends ProductOptions {
    * for those that an operator adds.
    */
   readonly roster?: 'auto' | 'manual'
-  /** Transports of your own. They replace the built-in ones. */
+  /**
+   * Optional features, such as `libp2pPlugin` of `skein-libp2p` or `memoryPlugin()` of `skein/memory`. The default is
+   * none.
+   */
+  readonly plugins?: readonly NodePlugin[]
+  /** Custom transports, which replace the built-in ones. */
   readonly transports?: readonly Transport[]
   /**
    * The targets that are notified of conflicts, the resolvers that propose decisions, and the actions that undo
    * effects.
    */
-  readonly conflicts?: WorkflowOptions
+  readonly conflicts?: ConflictEndpointOptions
   /**
    * Decides which node may run an exclusive task: `s3://bucket/prefix`, `git:origin`, `postgres://user@host/database`,
    * `node:` followed by a node id, or storage of your own. All nodes of the fleet must use the same one. The default is
@@ -151,7 +162,7 @@ export interface OpenOptions extends ProductOptions {
   /** Callbacks for logs and metrics, or a function that returns them for the id of the node. */
   readonly observer?: Observer | ((node: string) => Observer)
   /** Called when a connection between nodes is rejected or ends with an error. */
-  readonly tell?: (event: TransportEvent) => void
+  readonly onTransportEvent?: (event: TransportEvent) => void
 }
 
 /** Credentials in the shape that the AWS SDK returns. */
@@ -161,19 +172,25 @@ interface Credentials {
   readonly sessionToken?: string
 }
 
-/** Untuned: a few times an arbiter's response time. Only tests need a session this short. */
+/**
+ * The minimum of `arbiterSessionMs`, the time for which an unreachable node keeps its exclusive tasks. It is a few
+ * times an arbiter's response time. Only tests need a value this low. Untuned.
+ */
 const minSessionMs = 1_000
 
 const amount = { ...number, minimum: 0 }
-/** Validates only the shape. Constraints that depend on other options or on the environment are checked below. */
-const coreOptions = {
+/**
+ * Validates only the shape of `OpenOptions`. Constraints that depend on other options or on the environment are checked
+ * in `open`.
+ */
+export const openOptionsSchema = object({
   'dir?': { ...string, minLength: 1 },
   'memory?': boolean,
   'agent?': string,
   'durability?': oneOf(['memory', 'os', 'disk']),
-  'log?': object({ 'keepMs?': amount, 'keepBytes?': amount, 'auditMs?': amount, 'tasksMs?': amount }),
+  'log?': object({ 'retentionMs?': amount, 'retentionBytes?': amount, 'auditMs?': amount, 'tasksMs?': amount }),
   'cacheBytes?': amount,
-  'onDamage?': oneOf(['refuse', 'set-aside']),
+  'onCorruption?': oneOf(['fail', 'quarantine']),
   'listen?': anything,
   'advertise?': anything,
   'bucket?': string,
@@ -189,6 +206,7 @@ const coreOptions = {
   'zone?': string,
   'spaces?': anything,
   'roster?': oneOf(['auto', 'manual']),
+  'plugins?': arrayOf(anything),
   'transports?': arrayOf(anything),
   'conflicts?': anything,
   'arbiter?': anything,
@@ -196,25 +214,23 @@ const coreOptions = {
   'arbiterSessionMs?': { ...number, minimum: minSessionMs },
   'customRules?': arrayOf(anything),
   'observer?': anything,
-  'tell?': anything,
-} satisfies Record<`${Exclude<keyof OpenOptions, keyof ProductOptions>}?`, Schema>
-const pluginOptions = products.flatMap((plugin): readonly string[] => ('part' in plugin ? plugin.part.options : []))
-export const openOptionsSchema = object({
-  ...coreOptions,
-  ...Object.fromEntries(pluginOptions.map((name) => [`${name}?`, anything])),
-})
+  'onTransportEvent?': anything,
+} satisfies Record<`${keyof OpenOptions}?`, Schema>)
 
 const dayMs = 24 * 60 * 60 * 1000
 
 /**
- * A node that holds exclusive tasks writes to the arbiter four times per session, and a git remote accepts only a low
- * rate of pushes.
+ * The default `arbiterSessionMs` if the arbiter is a git remote. It is long because a node that holds exclusive tasks
+ * writes to the arbiter four times in this period, and a git remote accepts only a low rate of pushes.
  */
 const remoteSessionMs = 600_000
-/** Untuned: a host name label has at most 63 bytes. */
+/** Maximum length of a node's name. It fits a host name label, which has at most 63 bytes. Untuned. */
 const maxNameBytes = 64
 
-/** Opens a node in this process. With `listen` or `join` it is part of a fleet. Open it once, share it, and close it at the end. */
+/**
+ * Opens a node in this process. With `listen` or `join`, it joins a fleet. Open it once, share it, and close it on
+ * exit.
+ */
 export async function openNode(options: OpenOptions): Promise<SkeinNode> {
   const node = await open(options)
   const { synced = false, observer } = options
@@ -232,70 +248,76 @@ export async function openNode(options: OpenOptions): Promise<SkeinNode> {
 }
 
 /**
- * Half the time that nodes starting together need to find each other. Untuned. It is awaited twice, so that one half
- * remains after this process has been paused.
+ * `warnIfIsolated` waits for this interval twice before it warns, which gives nodes that start together time to find
+ * each other. With two timers, a process that is suspended during the first can still connect during the second.
+ * Untuned.
  */
-const unreachedMs = 1_000
+const isolationCheckMs = 1_000
 
 /**
- * Warns if the node has not connected to any other after a while, since it then runs alone, which looks like an empty
- * fleet. A node with an observer gets events instead.
+ * Emits a process warning if the node has not connected to any peer after a while. Without the warning, the application
+ * could mistake an isolated node for a fleet without data. Not called for a node with an observer, which receives
+ * events instead.
  */
 function warnIfIsolated(node: SkeinNode): void {
-  if (node.status().unreached.length === 0) return
+  if (node.status().unreachableSeeds.length === 0) return
   const warn = (): void => {
-    const { state, unreached } = node.status()
+    const { state, unreachableSeeds } = node.status()
     if (state === 'closed' || node.peers.list().some((peer) => peer.state !== 'unknown')) return
-    for (const { address, why } of unreached) {
-      const message = `this node has met no other yet. ${address}: ${why}. It is tried again from time to time.`
-      process.emitWarning(message, 'SkeinWarning', 'not_reached')
+    for (const { address, reason } of unreachableSeeds) {
+      const message = `this node has not connected to any peer yet, and keeps retrying. ${address}: ${reason}`
+      process.emitWarning(message, 'SkeinWarning', 'replication_timeout')
     }
   }
-  setTimeout(() => setTimeout(warn, unreachedMs).unref(), unreachedMs).unref()
+  setTimeout(() => setTimeout(warn, isolationCheckMs).unref(), isolationCheckMs).unref()
 }
 
 async function open(options: OpenOptions): Promise<SkeinNode> {
-  if (typeof options !== 'object' || options === null) throw invalid('give an object with a dir, or memory: true')
+  if (typeof options !== 'object' || options === null)
+    throw invalid('options must be an object with dir or memory: true')
   check(openOptionsSchema, options, 'openNode')
   const {
     bucket,
     dir: named,
     memory = named === undefined && bucket !== undefined,
     agent,
-    onDamage = 'refuse',
+    onCorruption = 'fail',
     cacheBytes = 32 * 1024 * 1024,
   } = options
-  if ((named === undefined) === !memory) throw invalid('give a dir, or memory: true')
+  if ((named === undefined) === !memory) throw invalid('exactly one of dir and memory: true must be set')
   // The application may change its working directory while the node is open.
   const dir = named && resolve(named)
   if (agent !== undefined) checkName(agent, 'agent name', limits.agentBytes)
   const { durability = memory ? 'memory' : 'disk' } = options
-  if (memory && durability !== 'memory') throw invalid(`with memory: true nothing is kept at durability ${durability}`)
-  const { auditMs, tasksMs, ...retention } = { keepMs: dayMs, keepBytes: 64 * 1024 * 1024, ...options.log }
+  if (memory && durability !== 'memory')
+    throw invalid(`durability ${durability} requires a dir, and cannot be used with memory: true`)
+  const { auditMs, tasksMs, ...retention } = { retentionMs: dayMs, retentionBytes: 64 * 1024 * 1024, ...options.log }
   const fleetKeys = parseFleetKeys(listOf('fleetKey', options.fleetKey))
   const bucketStore = bucketOf(options, fleetKeys)
   const networking = networkingOf(options, fleetKeys, bucketStore)
   const { synced = false, join = [] } = options
   if (typeof synced !== 'boolean' && !(typeof synced === 'number' && synced > 0)) {
-    throw invalid('synced is true, or a number of milliseconds')
+    throw invalid('synced must be true or a positive number of milliseconds')
   }
   if (synced !== false && join.length === 0 && bucket === undefined) {
-    throw invalid('synced waits for the nodes of join, and there are none')
+    throw invalid('synced requires join or bucket')
   }
-  const workflow = options.conflicts && endpointsOf(options.conflicts)
+  const conflictEndpoints = options.conflicts && endpointsOf(options.conflicts)
   const { observer, customRules = [] } = options
   const arbiter = arbiterOf(options, bucketStore)
   const isRemote = arbiter?.name.startsWith('git:') === true
   const { arbiterSessionMs: sessionMs = isRemote ? remoteSessionMs : undefined } = options
   const custom = new RegisteredRules(customRules)
-  const parts = await Promise.all(products.flatMap((plugin) => ('part' in plugin ? plugin.part.make(options) : [])))
+  const plugins = checkPlugins(options.plugins ?? [])
+  const hooks = await Promise.all(plugins.flatMap((plugin) => plugin.loadHooks?.() ?? []))
   let opened: SkeinNode | undefined
-  const store = dir === undefined ? openMemoryStore() : await openDataDir(dir, onDamage, networking !== undefined)
+  const store = dir === undefined ? openMemoryStore() : await openDataDir(dir, onCorruption, networking !== undefined)
   try {
-    // By now the store is locked and known to be a Skein store, so a key may be created in its directory.
-    const identity = dir === undefined ? ephemeralIdentity() : await openIdentity(dir, nodeOfStore(store))
+    // Opening the store has locked the directory and confirmed that it holds a Skein store, so it is now safe to create
+    // an identity key there.
+    const identity = dir === undefined ? ephemeralIdentity() : await openIdentity(dir, readNodeId(store))
     const network = await networking?.(identity, (node, address) =>
-      opened?.network.feed({ kind: 'found', node, address }),
+      opened?.driver.feed({ kind: 'discovered', node, address }),
     )
     const id = network?.name ?? identity.node
     opened = await SkeinNode.open({
@@ -307,22 +329,23 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
       ...(auditMs !== undefined && { auditMs }),
       ...(tasksMs !== undefined && { tasksMs }),
       cacheBytes,
-      // Random at every open, and never taken from the disk, because a disk that was restored or cloned looks like the
+      // Ids are never derived from stored state, because a restored or cloned disk would then repeat the ids of the
       // original.
-      fresh: () => randomBytes(8).toString('hex'),
+      randomId: () => randomBytes(8).toString('hex'),
       now: Date.now,
       custom,
       ...(options.name !== undefined && { name: checkNodeName(options.name) }),
       release: ownVersion(),
       ...(network && { network }),
-      ...(workflow && { workflow }),
-      parts,
+      ...(conflictEndpoints && { conflictEndpoints }),
+      plugins,
+      hooks,
       ...(arbiter && { arbiter }),
       ...(sessionMs !== undefined && { sessionMs }),
       ...(observer && { observer: isolateObserver(typeof observer === 'function' ? observer(id) : observer) }),
     })
-    if (network?.name !== undefined) await continueAs(opened, network.name)
-    if (dir !== undefined) noteOwner(dir, { pid: process.pid, since: new Date().toISOString() })
+    if (network?.name !== undefined) await resumeInheritedOrigin(opened, network.name)
+    if (dir !== undefined) writeOwner(dir, { pid: process.pid, since: new Date().toISOString() })
     return opened
   } catch (error) {
     await store.close()
@@ -330,45 +353,53 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
   }
 }
 
-/** Untuned: long enough to receive a gigabyte. */
+/**
+ * How long `resumeInheritedOrigin` waits to download the deltas of the earlier node whose id this node has inherited.
+ * It is long enough to receive a gigabyte. Untuned.
+ */
 const historyMs = 60_000
 
 /**
- * Resumes the origin of an inherited name, once everything written under it has arrived. Otherwise this node becomes an
- * additional writer in each space.
+ * Lets this node continue writing under the origin of an earlier node, whose id it has inherited through a bucket. This
+ * avoids adding another origin to the version vector of each space. The node switches to that origin only after it has
+ * received all deltas written under it.
  */
-async function continueAs(node: SkeinNode, name: string): Promise<void> {
+async function resumeInheritedOrigin(node: SkeinNode, name: string): Promise<void> {
   const isSynced = await node.synced({ timeoutMs: historyMs }).then(
     () => true,
     () => false,
   )
-  if (isSynced) node.network.feed({ kind: 'incarnation', incarnation: name })
+  if (isSynced) node.driver.feed({ kind: 'epoch', epoch: name })
 }
 
 /**
  * Opens the store, and records this process as the directory's owner, so that another process that finds it locked can
  * identify this one.
  */
-async function openDataDir(dir: string, onDamage: 'refuse' | 'set-aside', hasPeers: boolean): Promise<Store> {
+async function openDataDir(dir: string, onCorruption: 'fail' | 'quarantine', hasPeers: boolean): Promise<Store> {
   // Loaded lazily: short-lived applications have no directory, and should not pay for the import.
   const { openLevelStore } = await import('../../store/level.ts')
-  const store = await openLevelStore({ dir, onDamage, hasPeers }).catch((error: unknown) => {
-    const owner = error instanceof SkeinError && error.code === 'store_locked' ? ownerOf(dir) : undefined
+  const store = await openLevelStore({ dir, onCorruption, hasPeers }).catch((error: unknown) => {
+    const owner = error instanceof SkeinError && error.code === 'store_locked' ? readOwner(dir) : undefined
     if (owner === undefined) throw error
     const message = `${dir} is open in process ${owner.pid} since ${owner.since}`
     throw new SkeinError('store_locked', message, { dir, pid: owner.pid }, error)
   })
-  noteOwner(dir, { pid: process.pid, since: new Date().toISOString(), isOpening: true })
+  writeOwner(dir, { pid: process.pid, since: new Date().toISOString(), isOpening: true })
   const close = store.close.bind(store)
   store.close = () => {
-    // Remove the owner file before releasing the lock. Afterwards it may belong to another process.
-    dropOwner(dir)
+    // Remove the owner file before closing the store releases the directory lock. After that, another process may have
+    // written its own owner file.
+    removeOwner(dir)
     return close()
   }
   return store
 }
 
-/** Rethrows errors of an observer after the current work, as uncaught exceptions. They must not interrupt a commit or a step. */
+/**
+ * Wraps an observer so that an exception in one of its callbacks cannot interrupt a commit or a step of the state
+ * machine. The exception is rethrown afterwards, as an uncaught exception.
+ */
 function isolateObserver(observer: Observer): Observer {
   const calls = new Map<string | symbol, unknown>()
   const safe = (call: (...args: unknown[]) => void, ...args: unknown[]): void => {
@@ -402,13 +433,13 @@ function arbiterOf(
   }
   if (typeof arbiter !== 'string') {
     const isArbiter = typeof arbiter?.read === 'function' && typeof arbiter.write === 'function'
-    if (!isArbiter) throw invalid('arbiter is an address, or an object with read and write')
+    if (!isArbiter) throw invalid('arbiter must be a URL, or an object with read and write methods')
     return { name: 'the arbiter of this program', open: () => arbiter }
   }
   try {
-    const location = placeOfArbiter(arbiter)
+    const location = parseArbiterUrl(arbiter)
     if (location.kind === 'node') return { name: location.name, open: (memberArbiter) => memberArbiter(location.node) }
-    return { name: location.name, open: () => openPlace(location, { environment: process.env, keyFile }) }
+    return { name: location.name, open: () => openExternalArbiter(location, { environment: process.env, keyFile }) }
   } catch (error) {
     throw invalid(`arbiter: ${(error as Error).message}`)
   }
@@ -416,14 +447,18 @@ function arbiterOf(
 
 function checkNodeName(name: string): string {
   const isName = name !== '' && name.isWellFormed() && !/\p{Cc}/u.test(name)
-  if (!isName || utf8Length(name) > maxNameBytes) throw invalid(`name is a text of 1 to ${maxNameBytes} bytes`)
+  if (!isName || utf8Length(name) > maxNameBytes)
+    throw invalid(`name must be a string of 1 to ${maxNameBytes} bytes without control characters`)
   return name
 }
 
 type OnDiscovered = (node: NodeId, address: string) => void
 
 interface Networking extends NetworkConfig {
-  /** The name that a bucket-only member inherits from an earlier one. It serves as both the node id and the epoch. */
+  /**
+   * Set if this node connects only through a bucket and has inherited the id of an earlier node that did the same. The
+   * inherited id serves as both the node id and the epoch.
+   */
   readonly name?: string | undefined
 }
 
@@ -440,31 +475,33 @@ function networkingOf(
     listOf(name, options[name] ?? fallback).map((at) => (isPlain(at) ? plainAddress(at, options) : at))
   const advertise = addresses('advertise')
   const { fleet = 'default', zone = '', spaces = 'all', roster = 'auto', transports, transport = 'ws' } = options
-  // Validate the addresses now. Otherwise this node, or those that learn an invalid address from it, would retry it
-  // forever without an error.
+  // Validate the addresses now. An invalid address would otherwise be retried forever without an error, by this node or
+  // by the members that learn the address from it.
   for (const address of transports === undefined ? [...join.filter((at) => !isDnsAddress(at)), ...advertise] : []) {
     if (isMultiaddress(address)) parseMultiaddress(address)
     else parseWsAddress(address)
   }
   const dialsWs = join.some((address) => kindOf(address, transport) === 'ws')
-  // Two nodes that only dial never meet, so listen by default. Without a key, the whole fleet is on this host and can dial a loopback
-  // address. A node with certificates may not want connections without them.
+  // If `listen` is not set, a node without a fleet key listens on a loopback address, because two nodes that only dial
+  // could never connect to each other. Loopback is enough, since a fleet without a key is confined to one host. A node
+  // with TLS gets no such default, because it may not want plaintext connections.
   const isLocal = fleetKeys.length === 0 && options.tls === undefined && dialsWs
   const listen = addresses('listen', isLocal ? 'ws://127.0.0.1:0' : undefined)
   for (const [name, text] of Object.entries({ fleet, zone })) {
-    if (!text.isWellFormed()) throw invalid(`${name} has half a character`)
+    if (!text.isWellFormed()) throw invalid(`${name} must not contain a lone surrogate`)
   }
-  if (utf8Length(zone) > limits.zoneBytes) throw invalid(`zone is longer than ${limits.zoneBytes} bytes`)
+  if (utf8Length(zone) > limits.zoneBytes) throw invalid(`zone must be at most ${limits.zoneBytes} bytes`)
   const names = spaces === 'all' ? ['*'] : listOf('spaces', spaces)
   const discovers = options.libp2p?.discover === true
-  // With `listen: []` a node still dials the peers that it remembers.
+  // The node has no network only if none of the network options is set. `listen: []` counts as set: such a node does
+  // not listen, but still dials the peers that it remembers.
   if (options.listen === undefined && join.length === 0 && transports === undefined && !discovers && !bucket) {
     return undefined
   }
   const holds = (space: string): boolean => matchesSpacePattern(names, space)
   const base = { zone, fleet: fleetIdOf(fleet), roster, holds }
-  const { dir, tell } = options
-  const common = { fleet: base.fleet, fleetKeys, holds, isHost: dir !== undefined, ...(tell && { tell }) }
+  const { dir, onTransportEvent: onEvent } = options
+  const common = { fleet: base.fleet, fleetKeys, holds, isHost: dir !== undefined, ...(onEvent && { onEvent }) }
   const hasOnlyBucket = dir === undefined && transports === undefined && listen.length + join.length === 0 && !discovers
   return async (identity, found) => {
     if (bucket !== undefined && hasOnlyBucket) {
@@ -479,23 +516,34 @@ function networkingOf(
   }
 }
 
+function checkPlugins(plugins: readonly NodePlugin[]): readonly NodePlugin[] {
+  const names = new Set<string>()
+  for (const plugin of plugins) {
+    if (typeof plugin === 'function') throw invalid(`plugins must be objects: call ${(plugin as NodePlugin).name}()`)
+    if (typeof plugin?.name !== 'string') throw invalid('plugins must be objects with a name')
+    if (names.has(plugin.name)) throw invalid(`the plugin ${plugin.name} is listed twice`)
+    names.add(plugin.name)
+  }
+  return plugins
+}
+
 function bucketOf(
   { bucket, credentials }: OpenOptions,
   fleetKeys: readonly Uint8Array[],
 ): BucketStoreOptions | undefined {
   if (bucket === undefined) return undefined
-  const missing = (message: string): SkeinError => new SkeinError('bucket_refused', message)
+  const missing = (message: string): SkeinError => new SkeinError('bucket_rejected', message)
   const keysIn = async (): Promise<Variables> => {
     if (credentials === undefined) return process.env
     const { accessKeyId, secretAccessKey, sessionToken } = await credentials()
     return { AWS_ACCESS_KEY_ID: accessKeyId, AWS_SECRET_ACCESS_KEY: secretAccessKey, AWS_SESSION_TOKEN: sessionToken }
   }
   try {
-    const location = placeOfBucket(bucket)
+    const location = parseBucketUrl(bucket)
     const keys = { environment: process.env, keysIn, missing }
     const isLocal = location.remote === undefined && isLoopback(new URL(bucketAt(location, keys).url).hostname)
     if (fleetKeys.length === 0 && !isLocal) {
-      throw new TypeError('without a fleetKey, everybody who can read the bucket could read all spaces')
+      throw new TypeError('a fleetKey is required, or anyone who can read the bucket could read all spaces')
     }
     return { name: location.name, storage: storageAt(location, keys), fleetKeys }
   } catch (error) {
@@ -542,7 +590,8 @@ async function openTransports(
   const kinds = new Set([...listen, ...join].map((address) => kindOf(address, defaultKind)))
   if (transport !== undefined) kinds.add(defaultKind)
   if (libp2p?.discover === true || libp2p?.relay === true) kinds.add('libp2p')
-  // Members that only use ws cannot dial a node that listens over libp2p, so it must be able to dial them.
+  // Always open a ws transport. Members that only use ws cannot dial a node that listens over libp2p, so that node must
+  // be able to dial them.
   kinds.add('ws')
   const opened: Transport[] = []
   for (const kind of kinds) {
@@ -562,7 +611,7 @@ async function openTransports(
 
 async function openWs(
   { listen, advertise, fleetKeys, identity }: TransportSetup,
-  { tls, tell }: OpenOptions,
+  { tls, onTransportEvent: onEvent }: OpenOptions,
 ): Promise<Transport> {
   const { openWsTransport } = await import('../../transport/ws.ts')
   return openWsTransport({
@@ -570,21 +619,20 @@ async function openWs(
     ...(advertise.length > 0 && { advertise }),
     ...(fleetKeys.length > 0 && { security: { fleetKeys, identity } }),
     ...(tls && { tls }),
-    ...(tell && { tell }),
+    ...(onEvent && { onEvent }),
   })
 }
 
-/** Loads libp2p on demand, because it comprises a few hundred packages. */
 async function openLibp2p(
   { listen, advertise, fleetKeys, identity, found }: TransportSetup,
-  { libp2p = {}, fleet = 'default', tell }: OpenOptions,
+  { plugins = [], libp2p = {}, fleet = 'default', onTransportEvent: onEvent }: OpenOptions,
 ): Promise<Transport> {
-  const { openLibp2pTransport } = await loadLibp2p().catch((error: unknown) => {
-    if ((error as NodeJS.ErrnoException).code !== 'ERR_MODULE_NOT_FOUND') throw error
-    const message = `libp2p is not installed. Install the package skein-libp2p ${ownVersion()} beside skein`
-    throw new SkeinError('transport_missing', message, { transport: 'libp2p' }, error)
-  })
-  return openLibp2pTransport({
+  const plugin = plugins.find((candidate) => candidate.openLibp2p !== undefined)
+  if (plugin?.openLibp2p === undefined) {
+    const message = 'libp2p needs its plugin: install skein-libp2p, and pass its `libp2pPlugin` in `plugins`'
+    throw new SkeinError('transport_missing', message, { transport: 'libp2p' })
+  }
+  return plugin.openLibp2p({
     listen,
     ...(advertise.length > 0 && { advertise }),
     fleetKeys,
@@ -596,7 +644,7 @@ async function openLibp2p(
         found: (node: string, address: string) => found(node as NodeId, address),
       },
     }),
-    ...(tell && { tell }),
+    ...(onEvent && { onEvent }),
   })
 }
 
@@ -611,7 +659,7 @@ function listOf(name: string, value: string | readonly string[] | undefined): re
   if (value === undefined) return []
   const list = typeof value === 'string' ? [value] : value
   if (Array.isArray(list) && list.every((item) => typeof item === 'string' && item !== '')) return list as string[]
-  throw invalid(`${name} is a text or a list of texts`)
+  throw invalid(`${name} must be a non-empty string or an array of them`)
 }
 
 function invalid(message: string): SkeinError {

@@ -12,7 +12,7 @@ test('a new fleet key is random, and parses to 32 bytes', () => {
   expect(fleetKeyName(parseFleetKey(one))).toMatch(/^[\da-f]{8}$/)
 })
 
-test('a damaged fleet key is refused, and the error does not contain it', () => {
+test('a corrupt fleet key is rejected, and the error does not contain it', () => {
   const key = newFleetKey()
   const changed = Array.from({ length: key.length }, (_, at) => {
     const other = key[at] === 'A' ? 'B' : 'A'

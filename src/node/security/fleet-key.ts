@@ -2,7 +2,7 @@
 import { createHash, randomBytes } from 'node:crypto'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import { parseSecretText, secretBytes, secretText } from './secret-text.ts'
+import { parseSecretText, secretBytes, secretText } from './secret-encoding.ts'
 
 /** Stands for "Skein fleet key, format 1". */
 const prefix = 'skf1_'
@@ -14,17 +14,14 @@ export function newFleetKey(): string {
 /** Throws `fleet_key_invalid`. The error never contains the key. */
 export function parseFleetKey(text: string): Uint8Array {
   const key = parseSecretText(prefix, text)
-  if (typeof key === 'string') throw new SkeinError('fleet_key_invalid', `this is no fleet key: ${key}`)
+  if (typeof key === 'string') throw new SkeinError('fleet_key_invalid', `invalid fleet key: ${key}`)
   return key
 }
 
 /** The keys that a node accepts, the preferred one first. */
 export function parseFleetKeys(texts: readonly string[]): readonly Uint8Array[] {
   if (texts.length > limits.fleetKeys) {
-    throw new SkeinError(
-      'invalid_argument',
-      `${texts.length} fleet keys are given; at most ${limits.fleetKeys} are taken`,
-    )
+    throw new SkeinError('invalid_argument', `at most ${limits.fleetKeys} fleet keys are allowed, got ${texts.length}`)
   }
   return texts.map(parseFleetKey)
 }

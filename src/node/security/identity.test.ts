@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { verify, createPublicKey } from 'node:crypto'
 import { afterEach, expect, test } from 'vitest'
-import { fromHex, toHex } from '../../base/bytes.ts'
+import { fromHex, toHex } from '../../base/encoding/bytes.ts'
 import { codeOf } from '../../../test/support/transport/transport.suite.ts'
 import { ephemeralIdentity, identityOf, openIdentity } from './identity.ts'
 
@@ -49,18 +49,18 @@ test('a half-written identity file is ignored', async () => {
   expect(await readdir(dir)).toEqual(['identity.key'])
 })
 
-test('[K12] a damaged, missing, unreadable or foreign identity is refused, and not overwritten', async () => {
+test('[K12] a corrupt, missing, unreadable or foreign identity is rejected, and not overwritten', async () => {
   const dir = await freshDir()
   const path = join(dir, 'identity.key')
-  expect(await codeOf(openIdentity(dir, '0123456789abcdef'))).toBe('identity_damaged')
+  expect(await codeOf(openIdentity(dir, '0123456789abcdef'))).toBe('identity_corrupt')
   expect(await readdir(dir)).toEqual([])
   await openIdentity(dir, undefined)
-  expect(await codeOf(openIdentity(dir, '0123456789abcdef'))).toBe('identity_damaged')
+  expect(await codeOf(openIdentity(dir, '0123456789abcdef'))).toBe('identity_corrupt')
   const text = await readFile(path, 'utf8')
   const flipped = text.slice(0, 20) + (text[20] === 'A' ? 'B' : 'A') + text.slice(21)
   for (const bad of ['', 'skf1_' + text.slice(5), text.slice(0, 30), flipped, `${text}${text}`]) {
     await writeFile(path, bad)
-    expect(await codeOf(openIdentity(dir, undefined))).toBe('identity_damaged')
+    expect(await codeOf(openIdentity(dir, undefined))).toBe('identity_corrupt')
     expect(await readFile(path, 'utf8')).toBe(bad)
   }
   await rm(path)
@@ -68,12 +68,12 @@ test('[K12] a damaged, missing, unreadable or foreign identity is refused, and n
   await writeFile(path, text)
   await rm(unreadable, { recursive: true })
   await writeFile(unreadable, '')
-  // Reported as unreadable, not as damaged: the cause may be permissions or a mount, and the key must not be replaced.
+  // Reported as unreadable, not as corrupt: the cause may be permissions or a mount, and the key must not be replaced.
   expect(await codeOf(openIdentity(unreadable, undefined))).toBe('file_failed')
 })
 
 test('an identity file that others can read becomes private again', async ({ skip }) => {
-  if (process.platform === 'win32') return skip('files have no such rights here')
+  if (process.platform === 'win32') return skip('Windows has no POSIX file modes')
   const dir = await freshDir()
   await openIdentity(dir, undefined)
   await chmod(join(dir, 'identity.key'), 0o644)

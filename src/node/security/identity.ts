@@ -6,11 +6,11 @@
 import { createPrivateKey, createPublicKey, randomBytes, sign } from 'node:crypto'
 import { open, readFile, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import { fromHex } from '../../base/bytes.ts'
+import { fromHex } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
-import { nodeIdOf, type Identity } from '../../transport/transport.ts'
+import { nodeIdOf, type Identity } from '../../transport/transport-interface.ts'
 import { replaceSecretFile } from './secret-file.ts'
-import { parseSecretText, secretBytes, secretText } from './secret-text.ts'
+import { parseSecretText, secretBytes, secretText } from './secret-encoding.ts'
 
 interface NodeIdentity extends Identity {
   /** 16 hexadecimal digits. */
@@ -36,13 +36,15 @@ export function ephemeralIdentity(): NodeIdentity {
 
 /**
  * Opens the identity in a data directory. This process must hold the directory's lock, and the store must already
- * exist. `owner` is the node to which the store belongs. If it is set, the key file must exist and match, since a new
- * key would make this a different node. Otherwise a missing file is created.
+ * exist.
+ *
+ * `owner` is the node id that the store records. If the store has an owner, the key file must exist and match that id,
+ * since a new key would make this a different node. If the store has no owner yet, a missing key file is created.
  */
 export async function openIdentity(dir: string, owner: string | undefined): Promise<NodeIdentity> {
   const path = join(dir, fileName)
   const corrupt = (problem: string, cause?: unknown): SkeinError =>
-    new SkeinError('identity_damaged', `the identity key ${path} ${problem}`, { file: path }, cause)
+    new SkeinError('identity_corrupt', `the identity key ${path} ${problem}`, { file: path }, cause)
   const text = await readFile(path, 'utf8').catch((error: NodeJS.ErrnoException) => {
     if (error.code === 'ENOENT') return undefined
     throw new SkeinError(
@@ -53,33 +55,33 @@ export async function openIdentity(dir: string, owner: string | undefined): Prom
     )
   })
   if (text === undefined) {
-    if (owner !== undefined) throw corrupt(`is gone, and the directory belongs to node ${owner}`)
+    if (owner !== undefined) throw corrupt(`is missing, but the directory belongs to node ${owner}`)
     const secret = new Uint8Array(randomBytes(secretBytes))
     await create(dir, secret)
     return identityOf(secret)
   }
   const secret = parseSecretText(prefix, text)
-  if (typeof secret === 'string') throw corrupt(`is damaged: ${secret}`)
+  if (typeof secret === 'string') throw corrupt(`is corrupt: ${secret}`)
   const identity = identityOf(secret)
   if (owner !== undefined && identity.node !== owner) {
-    throw corrupt(`is that of node ${identity.node}, and the directory belongs to node ${owner}`)
+    throw corrupt(`belongs to node ${identity.node}, but the directory belongs to node ${owner}`)
   }
   await restrictToOwner(path)
   return identity
 }
 
 /**
- * Stores a separately kept identity in a directory that was restored from a backup of node `owner` and has no identity
- * yet.
+ * Writes an identity key, which the operator has kept apart from the backup, into a restored directory that has no
+ * identity yet. Throws unless the key belongs to `owner`, the node that was backed up.
  */
 export async function restoreIdentity(dir: string, text: string, owner: string | undefined): Promise<void> {
   const secret = parseSecretText(prefix, text)
-  if (typeof secret === 'string') throw new SkeinError('identity_damaged', `this is no identity key: ${secret}`)
+  if (typeof secret === 'string') throw new SkeinError('identity_corrupt', `invalid identity key: ${secret}`)
   const { node } = identityOf(secret)
   if (node !== owner) {
     throw new SkeinError(
-      'identity_damaged',
-      `this is the identity key of node ${node}, and the backup is of node ${owner}`,
+      'identity_corrupt',
+      `the identity key belongs to node ${node}, but the backup is of node ${owner}`,
     )
   }
   await create(dir, secret)

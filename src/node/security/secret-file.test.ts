@@ -5,14 +5,14 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
 import { expect, test } from 'vitest'
-import { temporary } from '../../../test/support/service/http/server.test-kit.ts'
+import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import { replaceSecretFile } from './secret-file.ts'
-import { TokenStore } from '../../service/tokens.ts'
+import { TokenStore } from '../../service/auth/tokens.ts'
 
 const isRoot = process.getuid?.() === 0
 
 test.runIf(isRoot)('a file that root writes belongs to the owner of the directory or of the old file', async () => {
-  await using folder = await temporary()
+  await using folder = await temporaryDir()
   await chown(folder.path('.'), 4321, 8765)
   new TokenStore(folder.path('tokens.json')).create({ agent: 'a' })
   expect(await stat(folder.path('tokens.json'))).toMatchObject({ uid: 4321, gid: 8765, mode: 0o100600 })
@@ -25,16 +25,16 @@ test.runIf(isRoot)('a file that root writes belongs to the owner of the director
 })
 
 test('the error for an unreadable token file says what to do', async () => {
-  await using folder = await temporary()
+  await using folder = await temporaryDir()
   await mkdir(folder.path('tokens.json'))
-  expect(() => new TokenStore(folder.path('tokens.json'))).toThrow('has to belong to the user that the node runs as')
+  expect(() => new TokenStore(folder.path('tokens.json'))).toThrow('must belong to the user that the node runs as')
 })
 
 test('creating a token does not restore one that another process revokes at the same time', async () => {
-  await using folder = await temporary()
+  await using folder = await temporaryDir()
   const path = folder.path('tokens.json')
   new TokenStore(path).create({ agent: 'leaked' })
-  const code = `const { TokenStore } = await import(${JSON.stringify(join(import.meta.dirname, '../../service/tokens.ts'))})
+  const code = `const { TokenStore } = await import(${JSON.stringify(join(import.meta.dirname, '../../service/auth/tokens.ts'))})
     const store = new TokenStore(${JSON.stringify(path)})
     const { parentPort } = require('node:worker_threads')
     parentPort.once('message', () => {
@@ -54,7 +54,7 @@ test('creating a token does not restore one that another process revokes at the 
 })
 
 test('a killed or failed writer does not block others', async () => {
-  await using folder = await temporary()
+  await using folder = await temporaryDir()
   const path = folder.path('tokens.json')
   await writeFile(`${path}.new`, 'half')
   await utimes(`${path}.new`, 1, 1)

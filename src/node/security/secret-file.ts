@@ -1,6 +1,6 @@
 /**
- * Atomic updates of files that hold secrets. Only one process writes at a time, and only the owner can read the file,
- * or its group if that was allowed before.
+ * Atomic updates of files that hold secrets. Only one process writes at a time. The new file is readable only by its
+ * owner, except that the file's group keeps any read access that it had.
  */
 import {
   closeSync,
@@ -24,9 +24,11 @@ import { SkeinError } from '../../base/errors.ts'
 const abandonedMs = 5_000
 
 /**
- * Replaces the content of the file at `path`. If root writes it, the file gets the owner of `ownerPath`; otherwise a
- * node running as another user could not read it. If `ownerPath` is the file itself, its group keeps read access. If
- * `text` is a function, it is called while no other process can write, so it can safely read the old content.
+ * Atomically replaces the content of the file at `path`.
+ *
+ * If this process runs as root, the file is given to the owner of `ownerPath`, so that a node running as that user can
+ * read it. If `ownerPath` equals `path`, the file's group keeps any read access that it had. If `text` is a function,
+ * it is called while no other process can write the file, so it can safely read the old content.
  */
 export function replaceSecretFile(path: string, text: string | (() => string), ownerPath: string): void {
   const tempPath = `${path}.new`
@@ -68,7 +70,10 @@ function openExclusive(path: string): number {
   }
 }
 
-/** Without this, a revoked token could return after a power failure. Windows cannot sync directories. */
+/**
+ * Syncs a directory so that a rename in it is durable. Otherwise a power failure could restore the old file, and with
+ * it a revoked token. Does nothing on Windows, which cannot sync directories.
+ */
 function syncDirectory(path: string): void {
   if (process.platform === 'win32') return
   const directory = openSync(path, 'r')

@@ -1,16 +1,16 @@
-/** What a node keeps beside its log and its entries is purged too. */
+/** Purges, including the copies of values that a node holds outside its log and entries. */
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { backup, restore } from '../open/backup.ts'
 import { openNode } from '../open/open.ts'
-import { pathOf, rootPath } from '../../crdt/merge-cell.ts'
+import { pathOf, rootPath } from '../../crdt/cell-model-and-merge.ts'
 import { purgeKey, purgeType } from '../../replica/purge-record.ts'
-import type { OriginLog } from '../../replica/log.ts'
+import type { OriginLog } from '../../replica/origin-delta-log.ts'
 import { purgeLog } from '../../replica/purge.ts'
 import { openMemoryStore } from '../../store/memory-store.ts'
 import { openWsTransport } from '../../transport/ws.ts'
-import { meetingOver, until } from '../../../test/support/node/conflicts/node-conflicts.test-kit.ts'
+import { conflictFleet, until } from '../../../test/support/node/conflicts/node-conflicts.test-kit.ts'
 import { defineSpace } from '../api/define-space.ts'
-import { temporary } from '../../../test/support/service/http/server.test-kit.ts'
+import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import type { SkeinNode } from '../node.ts'
 
 interface Piece {
@@ -30,9 +30,9 @@ function written(node: SkeinNode): Piece[] {
   return pieces
 }
 
-test('[PU5] a finding that is in no case yet does not keep purged values', async () => {
+test('[PU5] a finding that is not yet recorded in a case does not retain purged values', async () => {
   const store = openMemoryStore()
-  const { open } = meetingOver({
+  const { open } = conflictFleet({
     store: () => store,
     transport: () => openWsTransport({ listen: ['ws://127.0.0.1:0'] }),
   })
@@ -47,16 +47,16 @@ test('[PU5] a finding that is in no case yet does not keep purged values', async
   const before = written(other)
   await there.purge('t')
   const after = written(other).filter(({ seq }) => seq > before.length)
-  const hears = (pieces: readonly Piece[]): void => {
+  const receive = (pieces: readonly Piece[]): void => {
     for (const { origin, seq, body } of pieces) {
       expect(node.replica.receive(node.replica.open('s'), { origin, seq }, body, Date.now())).toBe('applied')
     }
   }
-  // Nothing is written of it in between.
-  hears(before)
-  hears(after)
+  // Deliver both in one step, so that no case is written in between.
+  receive(before)
+  receive(after)
   await until(() => (space.purged('t').done.includes(node.id) ? true : undefined))
-  await until(() => (node.conflicts.tally.on('s', 'u').length > 0 ? true : undefined))
+  await until(() => (node.conflicts.openIndex.on('s', 'u').length > 0 ? true : undefined))
   await node.flush()
   const conflicts = await Array.fromAsync(node.conflicts.list({ state: 'all' }))
   expect(JSON.stringify(conflicts)).not.toContain('secret-of-right')
@@ -73,7 +73,7 @@ test('[PU5] a finding that is in no case yet does not keep purged values', async
 test('[PU6] invalid records of purges are ignored', async () => {
   await using node = await openNode({ memory: true, agent: 'left' })
   const space = node.replica.open('s')
-  const path = (given: unknown) => pathOf(given as never)
+  const path = (value: unknown) => pathOf(value as never)
   const cells: readonly (readonly [ReturnType<typeof path>, unknown])[] = [
     [rootPath, 7],
     [path(['n1']), 7],
@@ -103,7 +103,7 @@ test('an entry that was never purged has no purge to report', async () => {
   expect(node.space('s').purged('t')).toEqual({ done: [], waiting: [] })
 })
 
-test('a node that joins later carries out all earlier purges at once, and reports them in one delta', async () => {
+test('a node that joins later executes all earlier purges at once, and reports them in one delta', async () => {
   await using first = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
   const keys = Array.from({ length: 20 }, (_, at) => `k${at}`)
   for (const key of keys) {
@@ -116,7 +116,7 @@ test('a node that joins later carries out all earlier purges at once, and report
 })
 
 test('a node that is restored from a backup reports the earlier purges as done', async () => {
-  await using folder = await temporary()
+  await using folder = await temporaryDir()
   {
     await using node = await openNode({ dir: folder.path('data') })
     node.space('s').record('t').set({ note: 'x' })
@@ -140,7 +140,7 @@ test('a step of a purge reads only a few large deltas', async () => {
   await node.flush()
   const { logs, vector } = node.replica.open('s')
   const [log] = logs.values()
-  const reads = vi.spyOn(log as OriginLog, 'remains')
+  const reads = vi.spyOn(log as OriginLog, 'entryOrRemainder')
   const purge = { dot: { origin: node.replica.origin, seq: 21 }, keys: ['none'], upTo: vector }
   const steps = Array.from(purgeLog(node.replica.open('s'), purge), () => reads.mock.calls.length)
   expect(Math.max(...steps.map((count, at) => count - (steps[at - 1] ?? 0)))).toBeLessThan(10)

@@ -1,47 +1,63 @@
 /**
- * Executes purges on this node. Each purge, whether requested here or by a peer, runs once in the background: it cleans
- * the log, waits for the disk, compacts the store's files, and then records in the space that this node is done. A
- * local row also records it in this directory, so that a directory restored from an older backup repeats the purge.
+ * Executes purges on this node. A purge erases an entry's values from the log and from the store's files. Each purge,
+ * whether requested here or by a peer, runs once in the background: the node removes the values from the log, waits for
+ * the disk, compacts the store's files, and then records in the space that it is done. The node also records completion
+ * in a local row, so that a data directory restored from an older backup repeats the purge.
  */
 import { SkeinError } from '../../base/errors.ts'
-import { decodeValue, encodeValue } from '../../base/msgpack.ts'
-import type { Dot } from '../../crdt/dot.ts'
+import { decodeValue, encodeValue } from '../../base/encoding/msgpack.ts'
+import type { Dot } from '../../crdt/version-vector.ts'
 import { purgeKey, purgePrefix, purgeType, type Purge, type PurgeReading } from '../../replica/purge-record.ts'
-import { caseKey, queueKey, rescuedPrefix } from '../../conflicts/keys.ts'
-import { hasRescued, hasUndecidedValues, isDeletedSpace } from '../../conflicts/record/rescued.ts'
-import { maxTimerMs } from '../../base/waiting/safe-within.ts'
+import { caseKey, queueKey, rescuedPrefix } from '../../conflicts/system-keys.ts'
+import { hasRescued, hasUndecidedValues, isDeletedSpace } from '../../conflicts/record/deleted-space-writes.ts'
+import { maxTimerMs } from '../../base/async/await-durable.ts'
 import { beginPurge, purgeLog, recordPurgesDone } from '../../replica/purge.ts'
 import type { AppliedDelta } from '../../replica/replica.ts'
 import { localKey } from '../../replica/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
-import type { NodeId } from '../../wire/frame.ts'
-import { nextTurn } from './commits.ts'
-import type { ReachOptions } from '../fleet/fleet.ts'
-import type { SkeinNode } from '../node.ts'
-import type { NodeHooks } from '../part.ts'
+import type { NodeId } from '../../wire/frame-types.ts'
+import { nextTurn } from '../driver/group-commit.ts'
+import type { ReachOptions } from '../fleet/replication-progress.ts'
+import type { NodeCore } from '../node-core-interface.ts'
+import type { Driver } from '../driver/driver.ts'
+import type { EntryScans } from '../api/entry-scans.ts'
+import type { NodeConflicts } from '../conflicts/conflicts-api.ts'
+import type { NodeHooks } from '../lifecycle-hooks.ts'
 import { listOf, object, string, type ValueOf } from '../../base/schema.ts'
 
 export const purgeReport = object(
   { done: listOf(string), waiting: listOf(string) },
-  'The nodes that have done it, and the living ones that have not reported it yet.',
+  'The nodes that have executed the purge, and the live nodes that have not confirmed it yet.',
 )
 export interface PurgeReport extends ValueOf<typeof purgeReport> {}
 
 /** The delay before retrying a failed purge. The disk may have been full, or a snapshot transfer in progress. */
 const retryMs = 2_000
 const pollIntervalMs = 50
-/** Maximum records that one delta reports as done: about 100 KB. */
+/** Maximum purge records that one delta marks as done, which keeps the delta to about 100 KB. */
 const maxDonePerDelta = 1000
 
+interface PurgeHost extends Pick<
+  NodeCore,
+  'id' | 'replica' | 'machine' | 'store' | 'isOpen' | 'now' | 'checkWritable' | 'requestCommit' | 'flush'
+> {
+  readonly driver: Pick<Driver, 'transports'>
+  readonly scans: Pick<EntryScans, 'entries'>
+  readonly conflicts: Pick<NodeConflicts, 'list'> & { purged(space: Space, purge: Purge): void }
+}
+
 export class Purges implements NodeHooks {
-  readonly #node: SkeinNode
-  /** Purge records that still have to be checked. */
+  readonly #node: PurgeHost
+  /**
+   * For each space, the keys of the purge records that are queued for processing. A record may list purges that this
+   * node has not executed yet.
+   */
   readonly #waiting = new Map<Space, Set<string>>()
   #running: Promise<void> | undefined
   #timer: NodeJS.Timeout | undefined
   #isPurgingBuckets = false
 
-  constructor(node: SkeinNode) {
+  constructor(node: PurgeHost) {
     this.#node = node
   }
 
@@ -65,7 +81,7 @@ export class Purges implements NodeHooks {
   /** Records the purge in the space, so that every node executes it. Resolves once it is complete and durable here. */
   async purge(space: Space, key: string, reason: string | undefined, agent: string): Promise<PurgeReport> {
     const node = this.#node
-    node.writable()
+    node.checkWritable()
     const others: string[] = []
     const concerned = node.conflicts.list({ space: space.name, state: 'all' })
     const rescues: string[] = []
@@ -75,15 +91,16 @@ export class Purges implements NodeHooks {
       else if (keys.includes(key)) others.push(caseKey(id), queueKey(id))
     }
     for (const id of rescues) {
-      // The case is the only way to reach other entries' rescued values that are waiting with this one.
+      // This conflict holds values that were rescued from a deleted space. Purging its record would also erase the
+      // undecided rescued values of other entries, which can be reached only through that record.
       if (hasUndecidedValues(space.entry(rescuedPrefix + id))) {
-        const message = `conflict ${id} holds values of ${key} from a deleted space, and must be decided before the purge`
+        const message = `conflict ${id} contains values of ${key} from a deleted space, and must be resolved before the purge`
         throw new SkeinError('entry_held', message, { key, conflict: id })
       }
       others.push(caseKey(id), queueKey(id), rescuedPrefix + id)
     }
     const { batch } = beginPurge(node.replica, space, key, others, { nowMs: node.now(), agent, reason })
-    node.wrote(batch, 'os')
+    node.requestCommit(batch, 'os')
     const record = purgeKey(key)
     await this.#until(() => this.#isDoneBy(space, record, node.id), { timeoutMs: Infinity })
     return this.status(space, key)
@@ -103,13 +120,13 @@ export class Purges implements NodeHooks {
     }
   }
 
-  /** Resolves once all live members have confirmed, at the timeout, or when the signal is aborted. */
-  async everywhere(space: Space, key: string, options: ReachOptions): Promise<PurgeReport> {
+  /** Waits until all live members have confirmed the purge. Returns early on timeout or abort. */
+  async awaitMembers(space: Space, key: string, options: ReachOptions): Promise<PurgeReport> {
     await this.#until(() => this.status(space, key).waiting.length === 0, options)
     return this.status(space, key)
   }
 
-  async end(): Promise<void> {
+  async stop(): Promise<void> {
     clearTimeout(this.#timer)
     this.#waiting.clear()
     await this.#running?.catch(() => undefined)
@@ -125,7 +142,7 @@ export class Purges implements NodeHooks {
     return purges.every(({ dot }) => own.some((doneDot) => doneDot.origin === dot.origin && doneDot.seq === dot.seq))
   }
 
-  /** Polls until the condition holds, because members come and go. */
+  /** Waits until the condition holds. It polls, because the set of live members can change at any time. */
   #until(condition: () => boolean, { timeoutMs = 60_000, signal }: ReachOptions): Promise<void> {
     return new Promise((resolve, reject) => {
       const poll = (): void => {
@@ -179,17 +196,22 @@ export class Purges implements NodeHooks {
   }
 
   /**
-   * Executes all purges together, because files are rewritten as a whole and a new node learns of every purge at once.
+   * Executes all pending purges of a space in one pass, so that the store is compacted only once. Compaction rewrites
+   * whole files regardless of the number of purges, and there can be many: a new node learns of every past purge at
+   * once.
    */
   async #execute(space: Space, records: ReadonlySet<string>): Promise<void> {
     const node = this.#node
     const isDue = ({ dot }: Purge): boolean => !this.#isDoneLocally(space, dot)
-    // A new node created from a backup has the local rows, but has never reported these purges as done.
+    // A purge record needs work in two cases. Either this node has not executed one of the record's purges, or it has
+    // not yet reported in the record that it did. The second case arises on a node created from a backup, whose purges
+    // were reported under the original node's id.
     const isOpen = (record: string): boolean =>
       !this.#isDoneBy(space, record, node.id) || this.#read(space, record).purges.some(isDue)
     const open = [...records].filter(isOpen)
     if (open.length === 0) return void this.#purgeBuckets(space, [...records])
-    // An incoming snapshot is staged in separate rows, which are removed once it has been merged.
+    // Postpone the purge during a snapshot transfer. The incoming snapshot is staged in separate rows, which are
+    // removed only once it has been merged.
     if (space.catchingUp || space.staging !== undefined) return this.#retryLater(space, open)
     const due = open.flatMap((record) => this.#read(space, record).purges.filter(isDue))
     await node.flush()
@@ -199,32 +221,37 @@ export class Purges implements NodeHooks {
         else await nextTurn()
         if (!node.isOpen) return
       }
-      // From here on, no conflict can be found with the purged content.
+      // Purge the conflicts only now: once the log is clean, no new conflict can be detected that contains the purged
+      // values.
       node.conflicts.purged(space, purge)
     }
     await this.#flush()
     if (due.length > 0) await node.store.compact()
     const { replica, id } = node
-    node.writable()
-    for (const { dot } of due) replica.keep(doneKey(space, dot), encodeValue(node.now()))
+    node.checkWritable()
+    for (const { dot } of due) replica.putLocal(doneKey(space, dot), encodeValue(node.now()))
     const done = open.map((record) => {
       const dots = this.#read(space, record).purges.map(({ dot }) => dot)
       return { record, dots: dots.filter((dot) => this.#isDoneLocally(space, dot) || isAmong(due, dot)) }
     })
     for (let at = 0; at < done.length; at += maxDonePerDelta) {
-      node.wrote(recordPurgesDone(replica, space, id, done.slice(at, at + maxDonePerDelta), node.now()).batch, 'os')
+      node.requestCommit(
+        recordPurgesDone(replica, space, id, done.slice(at, at + maxDonePerDelta), node.now()).batch,
+        'os',
+      )
     }
     await node.flush()
   }
 
   /**
-   * Purges the buckets once all members have executed the purge. Before that, a member could restore the values with a
-   * snapshot. Called again on every member's report.
+   * Erases the purged values from the buckets, once all members have executed the purge. If this were done earlier, a
+   * member could write the values back to a bucket in a snapshot. Called again whenever a member reports that it is
+   * done.
    */
   async #purgeBuckets(space: Space, records: readonly string[]): Promise<void> {
     const node = this.#node
     const { replica } = node
-    const { buckets } = node.machine.holders
+    const { buckets } = node.machine.replicaSets
     const members = this.#replicas(space).filter((member) => !buckets.has(member))
     const due = records.filter(
       (record) =>
@@ -233,7 +260,7 @@ export class Purges implements NodeHooks {
     )
     if (due.length === 0 || this.#isPurgingBuckets) return
     this.#isPurgingBuckets = true
-    const isDone = await Promise.all(node.network.transports.map(async (transport) => transport.purge?.())).then(
+    const isDone = await Promise.all(node.driver.transports.map(async (transport) => transport.purge?.())).then(
       () => true,
       () => false,
     )
@@ -242,18 +269,18 @@ export class Purges implements NodeHooks {
     if (!isDone) return this.#retryLater(space, due)
     const done = due.map((record) => ({ record, dots: this.#read(space, record).purges.map(({ dot }) => dot) }))
     for (const bucket of buckets.keys())
-      node.wrote(recordPurgesDone(replica, space, bucket, done, node.now()).batch, 'os')
+      node.requestCommit(recordPurgesDone(replica, space, bucket, done, node.now()).batch, 'os')
     // More purges may have been requested meanwhile.
     await this.#scanRecords(space)
   }
 
   /** Returns the space's live replicas other than this node, and this node's buckets. */
   #replicas(space: Space): readonly NodeId[] {
-    return this.#node.machine.holders.keepers(space).map((replica) => replica.node)
+    return this.#node.machine.replicaSets.withBuckets(space).map((replica) => replica.node)
   }
 
   async #flush(): Promise<void> {
-    this.#node.wrote(this.#node.replica.batch, 'os')
+    this.#node.requestCommit(this.#node.replica.batch, 'os')
     await this.#node.flush()
   }
 

@@ -4,20 +4,20 @@ import { FaultyStore } from '../../../test/support/store/faulty.test-kit.ts'
 import { openMemoryStore } from '../../store/memory-store.ts'
 import { SkeinNode } from '../node.ts'
 
-test('[TA6] a worker gets a task only when the store has its attempt', async () => {
+test('[TA6] a worker gets a task only once its attempt is stored', async () => {
   const store = new FaultyStore(openMemoryStore())
   await using node = await SkeinNode.open({
     store,
     agent: 'ann',
     durability: 'memory',
-    retention: { keepMs: 1e12, keepBytes: 1e12 },
+    retention: { retentionMs: 1e12, retentionBytes: 1e12 },
     cacheBytes: 1e6,
     node: 'aaaaaaaaaaaaaaaa',
-    fresh: () => 'bbbbbbbbbbbbbbbb',
+    randomId: () => 'bbbbbbbbbbbbbbbb',
     now: Date.now,
   })
   const { tasks } = node.space('shop')
-  await tasks.add('refund/1', { input: 1, effect: { keyForMs: 86_400_000 } })
+  await tasks.add('refund/1', { input: 1, effect: { idempotencyWindowMs: 86_400_000 } })
   store.holdWrites()
   let isTaken = false
   const taking = tasks.next(['refund']).then((taken) => {

@@ -1,16 +1,19 @@
 /** The task queue of a space, for the embedding application or for one of the node's callers. */
-import type { DispatcherOperation } from '../../tasks/dispatcher/dispatcher-host.ts'
+import type { DispatcherOperation } from '../../tasks/dispatcher/input-output.ts'
 import type { TaskDispatcher } from '../../tasks/dispatcher/task-dispatcher.ts'
-import type { NextOptions, TakenTask, TaskDoor } from '../../tasks/task-operations.ts'
+import type { NextOptions, TakenTask, TaskQueue } from '../../tasks/task-operations.ts'
 import type { SpaceHandle } from '../api/space-handle.ts'
 import type { Transaction } from '../api/transaction.ts'
-import type { SpaceTasks } from './space-tasks.ts'
+import type { SpaceTasks } from './dispatcher-driver.ts'
 
-/** `currentTasks` is called for every operation, because a snapshot transfer replaces the tasks of a space. */
-export function embeddedTasks(currentTasks: () => SpaceTasks, space: SpaceHandle): TaskDoor<Transaction> {
+/**
+ * Returns a task queue that runs its operations on this node. `currentTasks` is called anew for every operation,
+ * because a snapshot transfer replaces the space's `SpaceTasks` object.
+ */
+export function embeddedTasks(currentTasks: () => SpaceTasks, space: SpaceHandle): TaskQueue<Transaction> {
   const run = async <T>(begin: (dispatcher: TaskDispatcher<Transaction>) => DispatcherOperation<T>): Promise<T> => {
     const tasks = currentTasks()
-    return tasks.perform(begin(tasks.dispatcher))
+    return tasks.run(begin(tasks.dispatcher))
   }
   type Begin = (dispatcher: TaskDispatcher<Transaction>) => DispatcherOperation<TakenTask | undefined>
   const take = async ({ request }: NextOptions, begin: Begin): Promise<TakenTask | undefined> => {
@@ -21,12 +24,12 @@ export function embeddedTasks(currentTasks: () => SpaceTasks, space: SpaceHandle
     add: (id, task, options = {}) => run((dispatcher) => dispatcher.add(space, id, task, options)),
     next: (names, options = {}) => take(options, (dispatcher) => dispatcher.next(space, names, options)),
     begin: (id, task, options = {}) => take(options, (dispatcher) => dispatcher.begin(space, id, task, options)),
-    keep: (id, attempt, note) => run((dispatcher) => dispatcher.keep(space, id, attempt, note)),
+    heartbeat: (id, attempt, note) => run((dispatcher) => dispatcher.heartbeat(space, id, attempt, note)),
     write: (id, attempt, ...write) => run((dispatcher) => dispatcher.write(space, id, attempt, ...write)),
     finish: (id, attempt, ...end) => run((dispatcher) => dispatcher.finish(space, id, attempt, ...end)),
     release: (id, from) => run((dispatcher) => dispatcher.release(id, from)),
-    answer: async (...answer) => currentTasks().answer(space, ...answer),
-    takeBack: async (id, workflow) => currentTasks().takeBack(space, id, workflow),
+    decide: async (...decision) => currentTasks().decide(space, ...decision),
+    compensate: async (id, workflow) => currentTasks().compensate(space, id, workflow),
     get: async (id, options) => currentTasks().get(id, options),
     list: async (query = {}) => currentTasks().list(space, query),
   }

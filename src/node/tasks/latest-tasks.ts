@@ -4,11 +4,12 @@
 import { limits } from '../../base/limits.ts'
 import { decodeDelta } from '../../crdt/delta.ts'
 import type { Space } from '../../replica/space.ts'
-import { taskPrefix } from '../../tasks/task.ts'
-import { LogMergeReader, keyPrefilter } from '../watch/past.ts'
+import { taskPrefix } from '../../tasks/task-record.ts'
+import { LogMergeReader, keyPrefilter } from '../watch/log-replay.ts'
 
 /**
- * The size of the first log window; each further one is twice as large. Untuned: usually enough for a screen of tasks.
+ * The log is read backwards in windows. This is the number of deltas in the first window, usually enough for a screen
+ * of tasks. Each further window is twice as large. Untuned.
  */
 const firstDeltas = 256
 
@@ -16,14 +17,14 @@ const firstDeltas = 256
 export async function* latestTasks(space: Space, mayRead: () => Promise<void>): AsyncGenerator<string, void, void> {
   const isWorthReading = keyPrefilter(taskPrefix)
   const seenKeys = new Set<string>()
-  let until = space.history.places
+  let until = space.history.lastLocalSeq
   const end = Math.max(0, until - limits.pageScanned)
   for (let deltas = firstDeltas; until > end; deltas *= 2) {
     const from = Math.max(end, until - deltas)
     const past = new LogMergeReader(space.logs.values(), from, until)
     const keys: string[] = []
     for (let record = past.take(); record !== undefined; record = past.take()) {
-      if (past.isSliceRead()) await mayRead()
+      if (past.isSliceExhausted()) await mayRead()
       if (!isWorthReading(record.body)) continue
       for (const { key } of decodeDelta(record.origin, record.seq, record.body).writes)
         if (key.startsWith(taskPrefix)) keys.push(key)

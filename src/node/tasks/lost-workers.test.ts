@@ -1,13 +1,13 @@
-/** Workers and nodes that die, stand still or come back late, as real processes. */
+/** Workers and nodes that die, stall or return late, as real processes. */
 import { spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import { expect, onTestFinished, test } from 'vitest'
 import { openNode } from '../open/open.ts'
 import type { SkeinNode } from '../node.ts'
-import { temporary } from '../../../test/support/service/http/server.test-kit.ts'
+import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 
-/** Embeds a node, takes one task, says so, and finishes it when it is told to. */
+/** Embeds a node, takes one task, prints its id, and finishes it after reading a line from stdin. */
 const worker = `
 import { createInterface } from 'node:readline'
 import { openNode } from '${new URL('../open/open.ts', import.meta.url).href}'
@@ -16,7 +16,7 @@ const [agent, join] = process.argv.slice(1)
 const node = await openNode({ memory: true, agent, join, listen: 'ws://127.0.0.1:0', synced: true })
 const { tasks } = node.space('fleet')
 const task = await tasks.next(['review'], { waitMs: 20_000, leaseMs: 2_000 })
-await tasks.keep(task.id, task.attempt, 'half')
+await tasks.heartbeat(task.id, task.attempt, 'half')
 console.log(task.id)
 await node.synced()
 console.log('noted')
@@ -30,7 +30,7 @@ await node.close()
 
 interface Worker {
   readonly process: ChildProcess
-  says(): Promise<string>
+  nextLine(): Promise<string>
 }
 
 function start(agent: string, { addresses }: ReturnType<SkeinNode['status']>): Worker {
@@ -38,7 +38,7 @@ function start(agent: string, { addresses }: ReturnType<SkeinNode['status']>): W
   const child = spawn(process.execPath, args, { stdio: ['pipe', 'pipe', 'inherit'] })
   onTestFinished(() => void child.kill('SIGKILL'))
   const lines = createInterface(child.stdout)[Symbol.asyncIterator]()
-  return { process: child, says: async () => String((await lines.next()).value) }
+  return { process: child, nextLine: async () => String((await lines.next()).value) }
 }
 
 async function fleetWith(id: string): Promise<SkeinNode> {
@@ -48,37 +48,37 @@ async function fleetWith(id: string): Promise<SkeinNode> {
   return node
 }
 
-test('[TA5] the task of a worker that was killed with its node goes to the next one, with its note', async () => {
+test('[TA5] the task of a worker that was killed with its node is reassigned, with its note', async () => {
   const node = await fleetWith('review/1')
   const { tasks } = node.space('fleet')
   const bob = start('bob', node.status())
-  expect([await bob.says(), await bob.says()]).toEqual(['review/1', 'noted'])
+  expect([await bob.nextLine(), await bob.nextLine()]).toEqual(['review/1', 'noted'])
   bob.process.kill('SIGKILL')
   const next = await tasks.next(['review'], { waitMs: 20_000 })
-  expect(next).toMatchObject({ id: 'review/1', fence: 2, before: [{ by: 'bob', end: 'lost', note: 'half' }] })
+  expect(next).toMatchObject({ id: 'review/1', fence: 2, previousAttempts: [{ by: 'bob', end: 'lost', note: 'half' }] })
 })
 
 test.skipIf(process.platform === 'win32')(
-  '[TA4] a worker that stood still finds that another one has its task, and writes nothing',
+  '[TA4] a stalled worker whose task was reassigned is fenced off, and writes nothing',
   async () => {
     const node = await fleetWith('review/1')
     const space = node.space('fleet')
     const bob = start('bob', node.status())
-    expect([await bob.says(), await bob.says()]).toEqual(['review/1', 'noted'])
+    expect([await bob.nextLine(), await bob.nextLine()]).toEqual(['review/1', 'noted'])
     bob.process.kill('SIGSTOP')
     const next = await space.tasks.next(['review'], { waitMs: 20_000 })
     await space.tasks.finish('review/1', next?.attempt ?? '', { result: 'ann' }, (tx) => tx.counter('done').incr())
     bob.process.kill('SIGCONT')
     bob.process.stdin?.end('finish\n')
-    expect(await bob.says()).toBe('stale_fence')
+    expect(await bob.nextLine()).toBe('stale_fence')
     await once(bob.process, 'exit')
     expect(space.counter('done').get().value).toBe(1)
     expect(await space.tasks.get('review/1')).toMatchObject({ state: 'done', result: 'ann' })
   },
 )
 
-test('[TA16] a node that was away gives out no task that was done meanwhile', async () => {
-  await using folder = await temporary()
+test('[TA16] a node that was offline does not assign a task that was done in the meantime', async () => {
+  await using folder = await temporaryDir()
   const node = await fleetWith('review/1')
   const join = node.status().addresses
   const open = (): Promise<SkeinNode> => openNode({ dir: folder.path('data'), agent: 'bob', join })

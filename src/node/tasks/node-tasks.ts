@@ -1,33 +1,42 @@
 /** The tasks of all spaces on a node. A space's tasks are loaded on first use. */
 import { SkeinError } from '../../base/errors.ts'
-import type { OriginId } from '../../crdt/dot.ts'
+import type { OriginId } from '../../crdt/version-vector.ts'
 import type { AppliedDelta } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
-import type { Row, RowRange } from '../../base/rows.ts'
-import type { Store } from '../../store/store.ts'
-import type { SkeinNode } from '../node.ts'
-import type { Observer } from '../observer-callbacks.ts'
-import { taskPrefix } from '../../tasks/task.ts'
-import { SpaceTasks } from './space-tasks.ts'
-import { UnfinishedTasks } from './unfinished-tasks.ts'
+import type { Row, RowRange } from '../../base/row-interfaces.ts'
+import type { Store } from '../../store/store-interface.ts'
+import type { NodeCore } from '../node-core-interface.ts'
+import type { Observer } from '../metrics/observer-interface.ts'
+import { taskPrefix } from '../../tasks/task-record.ts'
+import type { TaskQueue } from '../../tasks/task-operations.ts'
+import type { SpaceHandle } from '../api/space-handle.ts'
+import type { Transaction } from '../api/transaction.ts'
+import { embeddedTasks } from './embedded-tasks.ts'
+import { SpaceTasks, type SpaceTasksHost } from './dispatcher-driver.ts'
+import { UnfinishedTasks } from './unfinished-task-index.ts'
 
-/** The default retention of finished tasks. Those with a receipt are kept much longer. */
+/** The default retention of finished tasks. Tasks with a receipt for their effect are kept much longer. */
 const defaultRetentionMs = 30 * 86_400_000
 
+interface TasksHost extends SpaceTasksHost, Pick<NodeCore, 'checkReadable' | 'flush'> {}
+
 export class NodeTasks {
-  /** The spaces whose tasks were used here. */
+  /** The task state of each space whose tasks have been loaded on this node. */
   readonly inUse: Map<Space, SpaceTasks> = new Map()
-  readonly #node: SkeinNode
+  readonly #node: TasksHost
   readonly #observer: Observer | undefined
   readonly #store: Store
   readonly #unfinished = new Map<Space, UnfinishedTasks>()
-  readonly keptMs: number
-  /** The origin at startup. The node may later resume an earlier one. */
+  readonly retentionMs: number
+  /**
+   * This node's origin at startup, which identifies the current run of the process. It stays fixed even if the node
+   * later switches back to the origin of its previous run.
+   */
   readonly run: OriginId
 
-  constructor(node: SkeinNode, observer: Observer | undefined, store: Store, keptMs: number = defaultRetentionMs) {
+  constructor(node: TasksHost, observer: Observer | undefined, store: Store, retentionMs: number = defaultRetentionMs) {
     this.#store = store
-    this.keptMs = keptMs
+    this.retentionMs = retentionMs
     this.#node = node
     this.run = node.replica.origin
     this.#observer = observer
@@ -35,17 +44,29 @@ export class NodeTasks {
 
   of(space: Space): SpaceTasks {
     const node = this.#node
-    node.readable()
+    node.checkReadable()
     if (space.deleted) throw new SkeinError('space_deleted', `space ${space.name} was deleted`)
     const existing = this.inUse.get(space)
     if (existing !== undefined) return existing
-    const unfinished = this.#unfinishedOf(space, space.history.places)
+    const unfinished = this.#unfinishedOf(space, space.history.lastLocalSeq)
     const tasks = new SpaceTasks(node, space, this.#observer, unfinished, (range) => this.#stored(range))
     this.inUse.set(space, tasks)
     return tasks
   }
 
-  /** `changes` is the number of changes that the space had when the node started. */
+  /** Returns the task queue of a space. Its operations write through `handle`. */
+  queue(space: Space, handle: SpaceHandle): TaskQueue<Transaction> {
+    return embeddedTasks(() => this.of(space), handle)
+  }
+
+  workflowNames(space: Space): Iterable<string> {
+    return this.of(space).dispatcher.index.workflows
+  }
+
+  /**
+   * Returns the space's index of unfinished tasks, creating it if needed. `changes` is the space's change count at node
+   * startup. The stored index is trusted only if it was saved at the same count.
+   */
   #unfinishedOf(space: Space, changes: number): UnfinishedTasks {
     let unfinished = this.#unfinished.get(space)
     if (unfinished === undefined)
@@ -70,9 +91,12 @@ export class NodeTasks {
     return space === undefined ? [] : this.of(space).dispatcher.index.counts().keys()
   }
 
-  /** `isOpen` is false while the node is closing, when changes from peers still arrive. */
-  applied({ space, delta, place }: AppliedDelta, isOpen: boolean): void {
-    const unfinished = this.#unfinishedOf(space, place - 1)
+  /**
+   * Updates the task state for an applied delta. `isOpen` is false while the node is closing; deltas from peers still
+   * arrive during that time.
+   */
+  applied({ space, delta, localSeq }: AppliedDelta, isOpen: boolean): void {
+    const unfinished = this.#unfinishedOf(space, localSeq - 1)
     unfinished.changed()
     const changed = [...delta.clears, ...delta.writes].map(({ key }) => key)
     const keys = new Set(changed.filter((key) => key.startsWith(taskPrefix)))
@@ -82,7 +106,7 @@ export class NodeTasks {
     for (const key of keys) unfinished.add(key)
   }
 
-  /** The space was deleted or merged with a snapshot. */
+  /** Discards the task state of a space that was deleted or merged with a snapshot. */
   ended(space: Space): void {
     this.#unfinishedOf(space, Number.NaN).end()
     this.#unfinished.delete(space)

@@ -1,27 +1,27 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test, vi } from 'vitest'
-import { openWorld } from '../../../packages/world/index.ts'
+import { createWorker } from '../../../packages/worker/index.ts'
 import type { SkeinNode } from '../node.ts'
 import { openMemoryStore } from '../../store/memory-store.ts'
 import { MemoryNetwork } from '../../../test/support/transport/memory-transport.test-kit.ts'
 import { memoryArbiter } from '../../../test/support/node/arbiter/arbiter.test-kit.ts'
-import type { Arbiter } from '../arbiter/arbiter.ts'
+import type { Arbiter } from '../arbiter/arbiter-interface.ts'
 import { Fleet } from '../../../test/support/node/tasks/clocks.test-kit.ts'
 
-const steady = vi.hoisted(() => ({ passedMs: 0 }))
-vi.mock('./host-clock.ts', () => ({ steadyMs: () => performance.now() + steady.passedMs }))
+const clock = vi.hoisted(() => ({ passedMs: 0 }))
+vi.mock('./suspend-aware-clock.ts', () => ({ monotonicMs: () => performance.now() + clock.passedMs }))
 
-/** The host sleeps for some days. */
+/** Simulates a host that is suspended for some days. */
 async function pause(fleet: Fleet, days: number): Promise<void> {
   fleet.nowMs += days * 86_400_000
-  steady.passedMs += days * 86_400_000
+  clock.passedMs += days * 86_400_000
   await sleep(600)
 }
 
-/** Brings the next run nearer, after all that must be done before it. A longer step would be another clock. */
+/** Advances time toward the next run, once the setup is done. A larger step would be treated as a clock jump. */
 function hurry(fleet: Fleet): void {
   fleet.nowMs += 8_000
-  steady.passedMs += 8_000
+  clock.passedMs += 8_000
 }
 
 const fleetAt = (start: string, arbiter?: Arbiter) =>
@@ -31,10 +31,10 @@ const weekdays = '0 9 * * 1-5'
 const berlin = { timeZone: 'Europe/Berlin' }
 
 const reportOf = (node: SkeinNode, version = 0) => {
-  const world = openWorld(node.space('fleet'))
+  const worker = createWorker(node.space('fleet'))
   return {
-    world,
-    report: world.task('report', { key: (of: string) => of, run: (of) => `${of} of ${node.id}`, version }),
+    worker,
+    report: worker.task('report', { key: (of: string) => of, run: (of) => `${of} of ${node.id}`, version }),
   }
 }
 const statesOf = async (node: SkeinNode) => {
@@ -42,56 +42,56 @@ const statesOf = async (node: SkeinNode) => {
   return Object.fromEntries(tasks.map(({ id, state }) => [id, state]))
 }
 
-test('[TA25] both sides of a cut add the same run, and it is one task when they meet', async () => {
+test('[TA25] both sides of a partition add the same run, which merges into one task', async () => {
   const fleet = fleetAt('2026-03-30T06:59:47Z')
   const [ann, bob] = [await fleet.open(), await fleet.open()]
-  const { world, report } = reportOf(ann)
-  await world.every(weekdays, berlin, report, 'sales')
+  const { worker, report } = reportOf(ann)
+  await worker.every(weekdays, berlin, report, 'sales')
   await bob.synced()
   expect(await bob.space('fleet').tasks.get('report/every/sales')).toMatchObject({
     state: 'waiting',
     input: 'sales',
-    says: 'It runs at the times 0 9 * * 1-5 in Europe/Berlin, next at 2026-03-30T07:00Z.',
+    summary: 'Runs on the schedule 0 9 * * 1-5 in Europe/Berlin, next at 2026-03-30T07:00Z.',
     waitsUntil: Date.parse('2026-03-30T07:00Z'),
   })
-  fleet.cut()
+  fleet.partition()
   hurry(fleet)
   const run = 'report/every/sales/2026-03-30T07:00Z'
   for (const node of [ann, bob]) {
     await expect.poll(() => statesOf(node)).toMatchObject({ [run]: 'ready' })
   }
   expect(await report.next({ waitMs: 20_000 })).toMatchObject({ id: run, input: 'sales' })
-  fleet.join()
+  fleet.heal()
   await expect.poll(() => statesOf(bob)).toMatchObject({ [run]: 'running' })
   expect(await statesOf(ann)).toEqual({ 'report/every/sales': 'waiting', [run]: 'running' })
 })
 
-test('[TA25] with an arbiter, one side of a cut does the run', async () => {
+test('[TA25] with an arbiter, only one side of a partition executes the run', async () => {
   const fleet = fleetAt('2026-03-30T06:59:47Z', memoryArbiter())
   const nodes = [await fleet.open(), await fleet.open()] as const
-  const { world, report } = reportOf(nodes[0])
-  await world.every(weekdays, berlin, report, 'sales')
+  const { worker, report } = reportOf(nodes[0])
+  await worker.every(weekdays, berlin, report, 'sales')
   await nodes[1].synced()
-  fleet.cut()
+  fleet.partition()
   hurry(fleet)
   const stop = new AbortController()
   const other = reportOf(nodes[1]).report
-  const taking = [report, other].map((one) => one.next({ waitMs: 30_000, signal: stop.signal }))
+  const taking = [report, other].map((task) => task.next({ waitMs: 30_000, signal: stop.signal }))
   await Promise.race(taking)
-  // The other node has its own task of the run by now, and asks the arbiter.
+  // By now the other node has added the run too, and requests its lock.
   await sleep(3_000)
   stop.abort()
   const taken = await Promise.all(taking)
   expect(taken.filter((attempt) => attempt !== undefined)).toHaveLength(1)
-  fleet.join()
+  fleet.heal()
 })
 
-test('[TA26] after a pause the last missed run is done, or all, or none', async () => {
+test('[TA26] after a suspend, the last missed run is added, or all, or none', async () => {
   const fleet = fleetAt('2026-03-30T08:00Z')
   const node = await fleet.open()
-  const { world, report } = reportOf(node)
+  const { worker, report } = reportOf(node)
   for (const missed of ['last', 'all', 'none'] as const) {
-    await world.every(weekdays, { ...berlin, missed }, report, missed)
+    await worker.every(weekdays, { ...berlin, missed }, report, missed)
   }
   await pause(fleet, 3)
   await expect
@@ -109,28 +109,42 @@ test('[TA26] after a pause the last missed run is done, or all, or none', async 
   const count = (states: object) => Object.values(states).filter((state) => state === 'ready').length
   await expect.poll(async () => count(await statesOf(node))).toBe(5)
   expect(await statesOf(node)).toMatchObject({
-    'report/every/last/2026-04-02T07:00Z': 'dropped',
+    'report/every/last/2026-04-02T07:00Z': 'cancelled',
     'report/every/last/2026-04-03T07:00Z': 'ready',
   })
 })
 
-test('[TA27] the program with the highest version sets the schedule, and somebody can end it', async () => {
+test('[TA27] the worker with the highest version sets the schedule, and an operator can cancel it', async () => {
   const node = await fleetAt('2026-03-30T08:00Z').open()
   const [old, now] = [reportOf(node, 1), reportOf(node, 2)]
   const next = async () => (await node.space('fleet').tasks.get('report/every/sales'))?.waitsUntil
-  await old.world.every(weekdays, berlin, old.report, 'sales')
-  await expect(old.world.every('0 8 * * *', berlin, old.report, 'sales')).rejects.toThrow('raise the version')
-  await now.world.every('0 8 * * *', berlin, now.report, 'sales')
-  await old.world.every(weekdays, berlin, old.report, 'sales')
+  await old.worker.every(weekdays, berlin, old.report, 'sales')
+  await expect(old.worker.every('0 8 * * *', berlin, old.report, 'sales')).rejects.toThrow(
+    "increase the task's version",
+  )
+  await now.worker.every('0 8 * * *', berlin, now.report, 'sales')
+  await old.worker.every(weekdays, berlin, old.report, 'sales')
   expect(await next()).toBe(Date.parse('2026-03-31T06:00Z'))
-  await node.space('fleet').tasks.answer('report/every/sales', 'drop')
-  await now.world.every('0 8 * * *', berlin, now.report, 'sales')
+  await node.space('fleet').tasks.decide('report/every/sales', 'drop')
+  await now.worker.every('0 8 * * *', berlin, now.report, 'sales')
   expect(await next()).toBeUndefined()
 })
 
-test('[TA25] a schedule is no step of a workflow', async () => {
+test('[TA25] a schedule cannot be a workflow step', async () => {
   const { tasks } = (await fleetAt('2026-03-30T06:59:57Z').open()).space('fleet')
   const workflow = await tasks.begin('close/1', { input: 1 })
   const step = { for: { id: 'close/1', attempt: workflow?.attempt ?? '' } }
   await expect(tasks.add('report/1', { input: 1, every: { cron: weekdays } }, step)).rejects.toThrow('is a schedule')
+})
+
+test('the task of a schedule is stored under the names of version 0.3, and so are its runs', async () => {
+  const fleet = fleetAt('2026-03-30T08:00Z')
+  const space = (await fleet.open()).space('fleet')
+  const every = { cron: weekdays, ...berlin }
+  await space.tasks.add('mail/daily', { input: 1, effect: { idempotencyWindowMs: 9_000 }, every })
+  const effect = { keyForMs: 9_000 }
+  expect(space.record('task/mail/daily').get().value).toMatchObject({ schedule: [{ task: { effect } }] })
+  await pause(fleet, 1)
+  const run = () => space.record('task/mail/daily/2026-03-31T07:00Z').get().value
+  await expect.poll(run).toEqual({ input: [1], options: [{ effect }] })
 })

@@ -1,29 +1,29 @@
 import { expect, onTestFinished, test, vi } from 'vitest'
 import type { SkeinError } from '../../base/errors.ts'
 import { openNode } from '../open/open.ts'
-import { openWorld } from '../../../packages/world/index.ts'
-import { temporary } from '../../../test/support/service/http/server.test-kit.ts'
+import { createWorker } from '../../../packages/worker/index.ts'
+import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 
-const steady = vi.hoisted(() => ({ passedMs: 0 }))
-vi.mock('./host-clock.ts', () => ({ steadyMs: () => performance.now() + steady.passedMs }))
+const clock = vi.hoisted(() => ({ passedMs: 0 }))
+vi.mock('./suspend-aware-clock.ts', () => ({ monotonicMs: () => performance.now() + clock.passedMs }))
 
-test('[TA2] a task is taken, finished and shown', async () => {
+test('[TA2] a task is added, taken and finished', async () => {
   const node = await openNode({ memory: true, agent: 'ann' })
   onTestFinished(() => node.close())
   const { tasks } = node.space('work')
   expect(await tasks.add('review/40', { input: { pr: 40 } })).toBe(true)
   expect(await tasks.add('review/40', { input: { pr: 40 } })).toBe(false)
-  await expect(tasks.add('review/40', { input: { pr: 41 } })).rejects.toThrow('another input')
+  await expect(tasks.add('review/40', { input: { pr: 41 } })).rejects.toThrow('a different input')
   const taken = await tasks.next(['review'])
-  expect(taken).toMatchObject({ id: 'review/40', fence: 1, input: { pr: 40 }, before: [] })
+  expect(taken).toMatchObject({ id: 'review/40', fence: 1, input: { pr: 40 }, previousAttempts: [] })
   expect(await tasks.next(['review'])).toBeUndefined()
   await tasks.finish('review/40', taken?.attempt ?? '', { result: 'merge' }, (tx) =>
     tx.record('pr/40').set({ state: 'approved' }),
   )
-  expect(await tasks.get('review/40')).toMatchObject({ state: 'done', result: 'merge', says: 'ann finished it.' })
+  expect(await tasks.get('review/40')).toMatchObject({ state: 'done', result: 'merge', summary: 'ann finished it.' })
 })
 
-test('an input with a secret leaves nothing, and one that is too large is refused before it is searched', async () => {
+test('an input with a secret is not stored, and an oversized input is rejected before it is scanned', async () => {
   const node = await openNode({ memory: true })
   onTestFinished(() => node.close())
   const { tasks } = node.space('work')
@@ -34,7 +34,7 @@ test('an input with a secret leaves nothing, and one that is too large is refuse
   await expect(tasks.add('pay/1', { input: large })).rejects.toMatchObject({ code: 'too_large' })
 })
 
-test('[TA16] a node whose process stood still asks for news before it writes for an attempt', async () => {
+test('[TA16] a node whose process stalled catches up with a peer before it writes for an attempt', async () => {
   const other = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
   onTestFinished(() => other.close())
   const node = await openNode({ memory: true, agent: 'ann', join: other.status().addresses, synced: true })
@@ -43,15 +43,15 @@ test('[TA16] a node whose process stood still asks for news before it writes for
   await tasks.add('review/40', { input: 1 })
   const taken = await tasks.next(['review'], { waitMs: 20_000 })
   const asked = vi.spyOn(node, 'synced')
-  await tasks.keep('review/40', taken?.attempt ?? '')
+  await tasks.heartbeat('review/40', taken?.attempt ?? '')
   expect(asked).not.toHaveBeenCalled()
   for (const endMs = performance.now() + 2_000; performance.now() < endMs;);
-  await tasks.keep('review/40', taken?.attempt ?? '')
+  await tasks.heartbeat('review/40', taken?.attempt ?? '')
   expect(asked).toHaveBeenCalledOnce()
 })
 
-test('a request that waits for a task ends with its space, and neither the node nor its writes suffer', async () => {
-  await using folder = await temporary()
+test('a waiting request ends when its space is deleted or its node closes, without affecting other writes', async () => {
+  await using folder = await temporaryDir()
   const open = () => openNode({ dir: folder.path('data'), agent: 'ann' })
   const node = await open()
   const { tasks } = node.space('gone')
@@ -67,7 +67,7 @@ test('a request that waits for a task ends with its space, and neither the node 
   const kept = node.space('kept')
   await kept.tasks.add('review/1', { input: 1 })
   const last = kept.tasks.get('review/1', { waitMs: 20_000 }).catch(codeOf)
-  const working = openWorld(kept)
+  const working = createWorker(kept)
   working.task('other', { key: String, run: () => undefined })
   const work = working.work().catch(codeOf)
   await new Promise((resolve) => setTimeout(resolve, 50))
@@ -78,7 +78,7 @@ test('a request that waits for a task ends with its space, and neither the node 
   expect(again.space('kept').counter('c').get().value).toBe(1)
 })
 
-test('[TA15] a write for an attempt that is sent again is made once', async () => {
+test('[TA15] a retried write for an attempt is applied once', async () => {
   const node = await openNode({ memory: true })
   onTestFinished(() => node.close())
   const space = node.space('fleet')
@@ -105,7 +105,7 @@ test('[TA20] a task whose record cannot be written does not block the others', a
   expect(taken.map((task) => task?.id)).toContain('review/good')
 })
 
-test('[TA14] a reservation with a name that all objects have does not stop the tasks of the space', async () => {
+test('[TA14] a reservation named like an `Object.prototype` property does not block the tasks of the space', async () => {
   const node = await openNode({ memory: true })
   onTestFinished(() => node.close())
   const space = node.space('work')
@@ -116,7 +116,7 @@ test('[TA14] a reservation with a name that all objects have does not stop the t
   expect(await space.tasks.next(['review'])).toMatchObject({ id: 'review/40' })
 })
 
-test('workers that wait get one task each when several are due, and no attempt begins without a worker', async () => {
+test('waiting workers get one task each when several are due, and no attempt starts without a worker', async () => {
   const node = await openNode({ memory: true, agent: 'ann' })
   onTestFinished(() => node.close())
   const { tasks } = node.space('work')
@@ -124,10 +124,10 @@ test('workers that wait get one task each when several are due, and no attempt b
   for (const id of ['review/1', 'review/2', 'review/3', 'review/4']) await tasks.add(id, { input: id, notBefore })
   const taken = await Promise.all([1, 2].map(() => tasks.next(['review'], { waitMs: 20_000 })))
   const running = await tasks.list({ state: 'running' })
-  expect(new Set(running.tasks.map(({ id }) => id))).toEqual(new Set(taken.map((one) => one?.id)))
+  expect(new Set(running.tasks.map(({ id }) => id))).toEqual(new Set(taken.map((item) => item?.id)))
 })
 
-test('an agent waits for one task, and gets the last note of those that gave it back', async () => {
+test('an agent can wait for a specific task, and gets the last note of the attempts that postponed it', async () => {
   const node = await openNode({ memory: true })
   onTestFinished(() => node.close())
   const { tasks } = node.space('work')
@@ -135,33 +135,33 @@ test('an agent waits for one task, and gets the last note of those that gave it 
   const take = () => tasks.next(['issue'], { id: 'issue/2', waitMs: 20_000 })
   const first = (await take())?.attempt ?? ''
   const waiting = take()
-  await tasks.keep('issue/2', first, 'the cause is in pay.ts')
+  await tasks.heartbeat('issue/2', first, 'the cause is in pay.ts')
   await tasks.finish('issue/2', first, { laterMs: 100 })
   const second = await waiting
-  expect(second).toMatchObject({ id: 'issue/2', before: [{ note: 'the cause is in pay.ts' }] })
+  expect(second).toMatchObject({ id: 'issue/2', previousAttempts: [{ note: 'the cause is in pay.ts' }] })
   await tasks.finish('issue/2', second?.attempt ?? '', { laterMs: 0 })
-  expect(await take()).toMatchObject({ before: [{ note: 'the cause is in pay.ts' }] })
+  expect(await take()).toMatchObject({ previousAttempts: [{ note: 'the cause is in pay.ts' }] })
 })
 
-test('[TA15] a request for a task that is sent again gets the same attempt, but none that was lost', async () => {
+test('[TA15] a retried request for a task gets the same attempt, unless that was lost', async () => {
   const node = await openNode({ memory: true })
   onTestFinished(() => node.close())
   const { tasks } = node.space('fleet')
   await tasks.add('review/1', { input: 1 })
   const ask = () => tasks.next(['review'], { request: 'r1', leaseMs: 60_000 })
   const taken = await ask()
-  steady.passedMs += 40_000
+  clock.passedMs += 40_000
   expect(await ask()).toEqual(taken)
-  // The lease began again with the second answer.
-  steady.passedMs += 40_000
+  // The second response renewed the lease.
+  clock.passedMs += 40_000
   await new Promise((resolve) => setTimeout(resolve, 600))
   expect(await tasks.get('review/1')).toMatchObject({ state: 'running' })
-  steady.passedMs += 40_000
+  clock.passedMs += 40_000
   await expect.poll(async () => (await tasks.get('review/1'))?.attempts[0]?.end).toBe('lost')
   expect(await ask()).toBeUndefined()
 })
 
-test('S-25, FS-12: an agent that fails again and again gets no more tasks of the name for a while, and the others show it', async () => {
+test('S-25, FS-12: an agent that keeps failing is paused for that task name, and the other tasks report it', async () => {
   await using node = await openNode({ memory: true, agent: 'ann' })
   const { tasks } = node.space('shop')
   for (let at = 0; at < 6; at++) await tasks.add(`refund/${at}`, { input: at })
@@ -170,11 +170,13 @@ test('S-25, FS-12: an agent that fails again and again gets no more tasks of the
     await tasks.finish(taken?.id ?? '', taken?.attempt ?? '', { error: 'no access' })
   }
   expect(await tasks.next(['refund'])).toBeUndefined()
-  expect((await tasks.get('refund/5'))?.says).toMatch(/gives no tasks of this name to ann, after failures in a row/)
+  expect((await tasks.get('refund/5'))?.summary).toMatch(
+    /After consecutive failures, this node has paused tasks of this name for ann/,
+  )
   expect(await node.space('shop').as({ agent: 'bob' }).tasks.next(['refund'])).toMatchObject({ id: 'refund/5' })
 })
 
-test('the tasks that were done last are listed first, named in words, however many others there are', async () => {
+test('`latest` lists the most recently completed tasks first, with titles, however many others exist', async () => {
   const node = await openNode({ memory: true, agent: 'ann' })
   onTestFinished(() => node.close())
   const { tasks } = node.space('shop')

@@ -1,28 +1,28 @@
 import { expect, test } from 'vitest'
 import { limits } from '../../base/limits.ts'
 import type { AppliedDelta } from '../../replica/replica.ts'
-import { RecentChanges, type BufferedChange } from './recent.ts'
+import { ChangeBuffer, type BufferedChange } from './change-buffer.ts'
 import { openNode } from '../open/open.ts'
 import { WatchQueue, type EntryChanged, type WatchEvent } from './watch.ts'
 import { fc } from '../../../test/support/fast-check.ts'
 
-/** So many changes has a delta at most: a few that leave unread fill a queue. */
-const mostChanges = limits.watchBuffer / 2
+/** The maximum changes per delta: a few unread evictions fill a queue. */
+const maxChanges = limits.watchBuffer / 2
 
-/** A delta that says nothing but which one it is; every third has nothing for the watcher. */
-function toldOf(place: number): BufferedChange {
+/** Returns a delta that carries only its position. Every third has no changes for the watcher. */
+function bufferedChange(localSeq: number): BufferedChange {
   const { space, delta, own } = {} as AppliedDelta
-  return { space, delta, body: new Uint8Array(place % 50), place, own, gone: [] }
+  return { space, delta, body: new Uint8Array(localSeq % 50), localSeq, own, gone: [] }
 }
 
-function changesOf(place: number): EntryChanged[] {
-  const count = place % 3 === 0 ? 0 : place % 7 === 0 ? mostChanges : 1
-  return Array.from({ length: count }, (_, at) => ({ kind: 'change', token: `${place}.${at}` }) as EntryChanged)
+function changesOf(localSeq: number): EntryChanged[] {
+  const count = localSeq % 3 === 0 ? 0 : localSeq % 7 === 0 ? maxChanges : 1
+  return Array.from({ length: count }, (_, at) => ({ kind: 'change', token: `${localSeq}.${at}` }) as EntryChanged)
 }
 
 type Step = 'apply' | 'serve' | 'leave' | 'read' | 'merge'
 
-test('[W3] every reader gets all changes in order, or is told where a gap begins', async () => {
+test('[W3] every reader gets all changes in order, or a gap event where changes are missing', async () => {
   const step = fc.constantFrom<Step>(
     'apply',
     'apply',
@@ -37,50 +37,50 @@ test('[W3] every reader gets all changes in order, or is told where a gap begins
   )
   await fc.assert(
     fc.asyncProperty(fc.array(step, { maxLength: 200 }), async (steps) => {
-      const recent = new RecentChanges()
+      const recent = new ChangeBuffer()
       const queue = new WatchQueue(
         {
           space: 's',
           recent,
-          concerns: ({ place }) => place % 3 !== 0,
-          changes: ({ place }) => changesOf(place),
-          tokenAfter: ({ place }) => `${place}`,
+          concerns: ({ localSeq }) => localSeq % 3 !== 0,
+          changes: ({ localSeq }) => changesOf(localSeq),
+          tokenAfter: ({ localSeq }) => `${localSeq}`,
           tooSlow: () => undefined,
         },
         'start',
       )
       const all: string[] = []
-      const asked: Promise<WatchEvent | void>[] = []
-      const read = (): void => void asked.push(queue.next().then(({ value }) => value))
-      let place = 0
+      const reads: Promise<WatchEvent | void>[] = []
+      const read = (): void => void reads.push(queue.next().then(({ value }) => value))
+      let localSeq = 0
       for (const each of steps) {
         if (each === 'read') read()
         else if (each === 'serve') queue.serve()
         else if (each === 'apply') {
-          const told = toldOf(++place)
-          for (const { token } of changesOf(place)) all.push(token)
+          const change = bufferedChange(++localSeq)
+          for (const { token } of changesOf(localSeq)) all.push(token)
           const number = recent.end
-          recent.add(told)
-          queue.came(told, number)
+          recent.add(change)
+          queue.added(change, number)
         } else if (each === 'merge') {
-          all.push(`merged ${++place}`)
-          queue.skip(`merged ${place}`)
+          all.push(`merged ${++localSeq}`)
+          queue.skip(`merged ${localSeq}`)
         } else if (recent.first < recent.end) {
-          queue.leaves(recent.at(recent.first), recent.first)
+          queue.evicting(recent.at(recent.first), recent.first)
           recent.shift()
         }
       }
-      // The end makes what is left, so that reading on finds it.
+      // Ending the queue builds the remaining events, so that further reads return them.
       queue.end()
       for (let left = 2 * all.length + 2; left > 0; left--) read()
       let next = 0
       let isAfterGap = false
-      for (const event of await Promise.all(asked)) {
+      for (const event of await Promise.all(reads)) {
         if (event === undefined) break
         if (event.kind === 'change' || event.cause === 'pruned') {
           const at = all.indexOf(event.token, next)
-          expect(at, `${event.token} comes once, and in its order`).toBeGreaterThanOrEqual(next)
-          // What a merge dropped is told of by its token; nothing else may be left out in silence.
+          expect(at, `${event.token} is delivered once, in order`).toBeGreaterThanOrEqual(next)
+          // A merge's gap event covers what the merge dropped. Nothing else may be omitted silently.
           if (event.kind === 'change' && !isAfterGap) expect(at).toBe(next)
           next = at + 1
           isAfterGap = false
@@ -89,26 +89,26 @@ test('[W3] every reader gets all changes in order, or is told where a gap begins
           isAfterGap = true
         }
       }
-      expect(isAfterGap || next === all.length, 'nothing is left out at the end').toBe(true)
+      expect(isAfterGap || next === all.length, 'no change is missing at the end').toBe(true)
     }),
   )
 })
 
-test('a change with hundreds of watchers reaches all of them, over several turns of the event loop', async () => {
+test('a change with hundreds of watchers reaches all of them, over several event loop ticks', async () => {
   await using node = await openNode({ memory: true })
   const space = node.space('s')
   const watches = Array.from({ length: 500 }, () => space.watch())
   const changes = 3
-  let told = 0
+  let delivered = 0
   const reading = watches.map(async (watch) => {
     const keys: string[] = []
-    for (let at = 0; at < changes; at++, told++) keys.push(((await watch.next()).value as EntryChanged).key)
+    for (let at = 0; at < changes; at++, delivered++) keys.push(((await watch.next()).value as EntryChanged).key)
     return keys.join()
   })
   for (let at = 0; at < changes; at++) space.register(`k${at}`).set(at)
   await new Promise((resolve) => setImmediate(resolve))
-  expect(told).toBeGreaterThan(0)
-  expect(told).toBeLessThan(watches.length)
+  expect(delivered).toBeGreaterThan(0)
+  expect(delivered).toBeLessThan(watches.length)
   expect(new Set(await Promise.all(reading))).toEqual(new Set(['k0,k1,k2']))
   for (const watch of watches) await watch.return()
 })

@@ -1,4 +1,4 @@
-/** The sockets of agents, without a keeper: its file is written here. */
+/** Per-agent sockets. The tests write the controller's file of grants themselves. */
 import { once } from 'node:events'
 import { mkdirSync, renameSync, statSync, writeFileSync } from 'node:fs'
 import { request, type IncomingMessage } from 'node:http'
@@ -6,24 +6,25 @@ import { connect, type Socket } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { expect, test } from 'vitest'
 import { limits } from '../../base/limits.ts'
-import { openNode } from '../../node/open/open.ts'
-import type { Grant } from '../access-rights.ts'
+import type { Grant } from '../auth/authorize.ts'
 import { AgentSockets } from './agent-sockets.ts'
-import { served, temporary } from '../../../test/support/service/http/server.test-kit.ts'
+import { serveNode, temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
+import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 
-const own: Grant = { space: 'cloud', prefix: 'agent/ada/', rights: ['read', 'write'] }
-const docs: Grant = { space: 'docs', prefix: '', rights: ['read'] }
+const own: Grant = { space: 'cloud', prefix: 'agent/ada/', permissions: ['read', 'write'] }
+const docs: Grant = { space: 'docs', prefix: '', permissions: ['read'] }
 
 async function start(grants: readonly Grant[]) {
-  const folder = await temporary()
-  // As Docker does for a container that is there before the node.
+  const folder = await temporaryDir()
+  // Docker creates this directory if a container starts before the node.
   mkdirSync(folder.path('sockets/ada'), { recursive: true, mode: 0o755 })
-  const grant = (given: readonly Grant[]): void => {
-    writeFileSync(folder.path('new'), JSON.stringify({ ada: given }))
+  const grant = (current: readonly Grant[]): void => {
+    const stored = current.map(({ space, prefix, permissions }) => ({ space, prefix, rights: permissions }))
+    writeFileSync(folder.path('new'), JSON.stringify({ ada: stored }))
     renameSync(folder.path('new'), folder.path('sockets.json'))
   }
   grant(grants)
-  const it = await served(await openNode({ memory: true }), { socketPath: folder.path('node.sock') })
+  const it = await serveNode(await openNodeWithPlugins({ memory: true }), { socketPath: folder.path('node.sock') })
   const socketPath = folder.path('sockets/ada/node.sock')
   return {
     ...it,
@@ -35,8 +36,8 @@ async function start(grants: readonly Grant[]) {
       const headers = { accept, 'content-type': 'application/json', ...(session && { 'mcp-session-id': session }) }
       const call = request({ socketPath, path: '/mcp', method: 'POST', headers })
       call.end(JSON.stringify({ jsonrpc: '2.0', id: 1, method, params }))
-      const [answer] = (await once(call, 'response')) as [IncomingMessage]
-      return { session: answer.headers['mcp-session-id'] as string, said: await text(answer) }
+      const [response] = (await once(call, 'response')) as [IncomingMessage]
+      return { session: response.headers['mcp-session-id'] as string, said: await text(response) }
     },
     async [Symbol.asyncDispose]() {
       await it[Symbol.asyncDispose]()
@@ -45,7 +46,7 @@ async function start(grants: readonly Grant[]) {
   }
 }
 
-test('a session of MCP that began with more rights does not keep them', async () => {
+test('an MCP session does not keep permissions that were revoked after it began', async () => {
   await using it = await start([own, docs])
   it.node.space('docs').record('plans').set({ a: 'later' })
   const client = { protocolVersion: '2025-11-25', capabilities: {}, clientInfo: { name: 'codex', version: '1' } }
@@ -60,18 +61,18 @@ test('a session of MCP that began with more rights does not keep them', async ()
   await expect.poll(after).toContain('forbidden')
 })
 
-test('other users of the host reach no socket, and those of a container reach its own', async () => {
+test('other users of the host can reach no socket, and any user in a container can reach its own', async () => {
   await using it = await start([own])
   const modes = ['sockets', 'sockets/ada'].map((name) => statSync(`${it.dir}/${name}`).mode & 0o777)
   expect(modes).toEqual([0o700, 0o755])
 })
 
-test('an agent that opens many connections closes none of others', async () => {
+test('an agent that opens many connections does not evict those of others', async () => {
   await using it = await start([own])
   const other = connect(it.server.port, '127.0.0.1')
   await once(other, 'connect')
   const sockets: Socket[] = []
-  for (let count = 0; count < limits.httpStrangers + 1; count++) {
+  for (let count = 0; count < limits.httpPendingConnections + 1; count++) {
     const socket = connect(it.socketPath).on('error', () => undefined)
     sockets.push(socket)
     await once(socket, 'connect')
@@ -81,11 +82,11 @@ test('an agent that opens many connections closes none of others', async () => {
   for (const socket of sockets) socket.destroy()
 })
 
-test('a keeper hears that another one has taken the sockets of its node', async () => {
+test('a controller detects that another has taken over the sockets of its node', async () => {
   await using it = await start([own])
   const [first, second] = [new AgentSockets(it.dir), new AgentSockets(it.dir)]
   await first.open(new Map([['ada', [own]]]))
   await first.open(new Map([['ada', [own, docs]]]))
   await second.open(new Map([['bob', [docs]]]))
-  await expect(first.open(new Map([['ada', [own]]]))).rejects.toThrow('another keeper has taken the sockets')
+  await expect(first.open(new Map([['ada', [own]]]))).rejects.toThrow('another controller has taken over the sockets')
 })

@@ -11,23 +11,28 @@ import { createServer, type Server, type Socket } from 'node:net'
 import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
-import { isSocketPath } from '../../node/storage/data-dir.ts'
-import type { Caller, Grant } from '../access-rights.ts'
+import { isSocketPath } from '../../node/storage/data-dir-files.ts'
+import type { Caller, Grant } from '../auth/authorize.ts'
 import { check, mapOf } from '../../base/schema.ts'
-import { grantsSchema } from '../tokens.ts'
+import { decodeGrants, encodeGrants, storedGrantsSchema, type StoredGrants } from '../auth/tokens.ts'
 
 type GrantsByAgent = Readonly<Record<string, readonly Grant[]>>
 
-/** Polling interval. Untuned: it delays the start of an agent by as much, and a check takes a few microseconds. */
+/**
+ * How often the node polls the file of grants. An agent's start is delayed by up to this long, and each check takes
+ * only a few microseconds. Untuned.
+ */
 const pollIntervalMs = 250
 const openTimeoutMs = 10_000
 
-/** The controller's side. */
+/**
+ * The controller's side of the agent sockets: writes the file of grants, and waits for the node to open the sockets.
+ */
 export class AgentSockets {
   /** Contains one directory per agent, with the socket `node.sock`. */
   readonly folder: string
   readonly #file: string
-  /** The stamp of the file as this controller last wrote it. */
+  /** The result of `stamp()` after this controller last wrote the file of grants. */
   #ownStamp: string | undefined
   /** The serialized grants for which all sockets are known to be open. */
   #appliedGrants = ''
@@ -45,15 +50,19 @@ export class AgentSockets {
   /** Returns the reason why an agent cannot have a socket, if there is one. */
   missing(agent: string): string | undefined {
     const path = this.pathOf(agent)
-    return isSocketPath(path) ? undefined : `the system takes no socket with so long a path: ${path}`
+    return isSocketPath(path) ? undefined : `the socket path exceeds the operating system's length limit: ${path}`
   }
 
   /** Resolves when exactly these agents can use their sockets. */
   async open(grants: ReadonlyMap<string, readonly Grant[]>): Promise<void> {
     const agents = [...grants.keys()].filter((agent) => this.missing(agent) === undefined)
-    const json = JSON.stringify(Object.fromEntries(agents.map((agent) => [agent, grants.get(agent)])))
+    const json = JSON.stringify(
+      Object.fromEntries(agents.map((agent) => [agent, encodeGrants(grants.get(agent) ?? [])])),
+    )
     if (this.#ownStamp !== undefined && this.#ownStamp !== this.stamp())
-      throw new Error(`another keeper has taken the sockets in ${this.folder}. A node serves the agents of one keeper`)
+      throw new Error(
+        `another controller has taken over the sockets in ${this.folder}. A node can serve the agents of only one controller`,
+      )
     if (json === this.#appliedGrants) return
     const tempFile = `${this.#file}.new`
     writeFileSync(tempFile, json, { mode: 0o600 })
@@ -62,16 +71,18 @@ export class AgentSockets {
     const isOpen = (agent: string): boolean => existsSync(this.pathOf(agent))
     for (let waitedMs = 0; !agents.every(isOpen); waitedMs += pollIntervalMs) {
       if (waitedMs >= openTimeoutMs)
-        throw new Error(`the node opens no sockets in ${this.folder}. Its version may be older`)
+        throw new Error(`the node did not open the sockets in ${this.folder}. It may be running an older version`)
       await sleep(pollIntervalMs)
     }
     this.#appliedGrants = json
   }
 
-  rights(): GrantsByAgent {
-    const rights: unknown = existsSync(this.#file) ? JSON.parse(readFileSync(this.#file, 'utf8')) : {}
-    check(mapOf(grantsSchema), rights)
-    return rights as GrantsByAgent
+  /** Reads the grants that the controller last wrote. */
+  readGrants(): GrantsByAgent {
+    const stored: unknown = existsSync(this.#file) ? JSON.parse(readFileSync(this.#file, 'utf8')) : {}
+    check(mapOf(storedGrantsSchema), stored)
+    const entries = Object.entries(stored as Readonly<Record<string, StoredGrants>>)
+    return Object.fromEntries(entries.map(([agent, grants]) => [agent, decodeGrants(grants)]))
   }
 
   /** Returns a value that changes whenever the file of grants does. */
@@ -88,8 +99,9 @@ interface AgentListener {
 }
 
 /**
- * The node's side. Passes each connection to `accept` with its caller. Returns a function that stops serving, and
- * resolves when all connections have closed.
+ * The node's side of the agent sockets: listens on one socket for each agent in the file of grants, and passes each
+ * connection to `accept` with that agent as the caller. Returns a function that stops serving and resolves when all
+ * connections have closed.
  */
 export function serveAgents(
   dir: string,
@@ -100,8 +112,9 @@ export function serveAgents(
   const listeners = new Map<string, AgentListener>()
   const open = (agent: string, grants: readonly Grant[]): AgentListener => {
     const path = sockets.pathOf(agent)
-    // Other users of the host must not get past the outer directory, which Docker may have created. A container mounts
-    // the inner one, and may run its process as any user.
+    // Restrict the outer `sockets` directory, which Docker may have created, so that other users of the host cannot
+    // enter it. The agent's inner directory stays open, because a container mounts it and may run its process as any
+    // user.
     mkdirSync(dirname(path), { recursive: true })
     chmodSync(sockets.folder, 0o700)
     chmodSync(dirname(path), 0o755)
@@ -121,7 +134,7 @@ export function serveAgents(
     if (current === stamp) return
     stamp = current
     try {
-      const grantsByAgent = sockets.rights()
+      const grantsByAgent = sockets.readGrants()
       for (const [agent, { server, grants, connections }] of listeners) {
         if (isDeepStrictEqual(grants, grantsByAgent[agent])) continue
         listeners.delete(agent)

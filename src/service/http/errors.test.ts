@@ -5,29 +5,29 @@ import { gzipSync } from 'node:zlib'
 import { afterAll, expect, test } from 'vitest'
 import type { ErrorCode } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import { originId } from '../../crdt/dot.ts'
+import { originId } from '../../crdt/version-vector.ts'
 import { endAutomerge } from '../../../test/support/crdt/types/automerge-end.test-kit.ts'
-import { openNode } from '../../node/open/open.ts'
 import { FaultyStore } from '../../../test/support/store/faulty.test-kit.ts'
 import { openMemoryStore } from '../../store/memory-store.ts'
-import { clash, type Opening } from '../../../test/support/node/conflicts/clash.test-kit.ts'
+import { clash, type NodeOpener } from '../../../test/support/node/conflicts/clash.test-kit.ts'
 import { defineSpace } from '../../node/api/define-space.ts'
 import { SkeinNode } from '../../node/node.ts'
-import { TokenStore } from '../tokens.ts'
+import { TokenStore } from '../auth/tokens.ts'
 import { codesOf } from './open-api.ts'
-import { statusOf } from '../problem.ts'
+import { statusOf } from './problem-details.ts'
 import type { Route } from './route.ts'
-import { routes } from './routes/all-routes.ts'
-import { askerOf, served, temporary } from '../../../test/support/service/http/server.test-kit.ts'
-import type { Answer, Asking, Served } from '../../../test/support/service/http/server.test-kit.ts'
+import { requesterOf, serveNode, temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
+import type { TestResponse, TestRequest, ServedNode } from '../../../test/support/service/http/server.test-kit.ts'
+import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
+import { routes } from '../../../test/support/daemon-routes.ts'
 
 const provoked = new Set<string>()
 
-function check(answer: Answer, code: ErrorCode): void {
-  expect(answer.body).toMatchObject({ code, status: answer.status, retryable: expect.any(Boolean) as boolean })
-  expect(answer.status).toBe(statusOf[code])
-  expect(answer.headers.get('content-type')).toBe('application/problem+json; charset=utf-8')
-  for (const name of ['type', 'title', 'detail', 'state', 'action']) expect(answer.body[name]).toBeTypeOf('string')
+function check(response: TestResponse, code: ErrorCode): void {
+  expect(response.body).toMatchObject({ code, status: response.status, retryable: expect.any(Boolean) as boolean })
+  expect(response.status).toBe(statusOf[code])
+  expect(response.headers.get('content-type')).toBe('application/problem+json; charset=utf-8')
+  for (const name of ['type', 'title', 'detail', 'state', 'action']) expect(response.body[name]).toBeTypeOf('string')
   provoked.add(code)
 }
 
@@ -42,18 +42,19 @@ function routeOf(method: string, path: string): Route | undefined {
   return routes.find(({ http }) => new RegExp(`^${http.replaceAll(/\{\w+\}/g, '[^/]+')}$`).test(`${method} ${plain}`))
 }
 
-const memory = () => openNode({ memory: true })
-const fleet: Opening = (agent, join) => openNode({ memory: true, agent, listen: 'ws://127.0.0.1:0', join })
+const memory = () => openNodeWithPlugins({ memory: true })
+const fleet: NodeOpener = (agent, join) =>
+  openNodeWithPlugins({ memory: true, agent, listen: 'ws://127.0.0.1:0', join })
 const op = (key: string) => `/v1/spaces/s/entries/${key}/ops`
 const set = (value: unknown) => ({ body: { type: 'register', op: 'set', value } })
 
 /** The deepest possible body. */
 const deep = `{"type":"register","op":"set","value":${'['.repeat(900_000)}${']'.repeat(900_000)}}`
 
-/** A version with more unknown writers than are accepted. */
-const strangers = Array.from({ length: 65 }, (_, i) => `${i.toString(16).padStart(32, '0')}-1`).join('_')
+/** A version with more unknown origins than are accepted. */
+const unknownOrigins = Array.from({ length: 65 }, (_, i) => `${i.toString(16).padStart(32, '0')}-1`).join('_')
 
-const cases: readonly [code: ErrorCode, method: string, path: string, asking?: Asking][] = [
+const cases: readonly [code: ErrorCode, method: string, path: string, init?: TestRequest][] = [
   ['invalid_argument', 'GET', '/v1/spaces/s/entries?limit=0'],
   ['invalid_argument', 'GET', '/v1/spaces/s/entries?limit=many'],
   ['invalid_argument', 'GET', '/v1/spaces/s/entries?colour=red'],
@@ -85,7 +86,7 @@ const cases: readonly [code: ErrorCode, method: string, path: string, asking?: A
   ['too_deep', 'POST', op('k'), { body: deep, headers: { 'idempotency-key': 'deep' } }],
   ['too_large', 'POST', op('k'), set('x'.repeat(limits.valueBytes + 1))],
   ['too_large', 'POST', op('k'), set('x'.repeat(limits.httpBodyBytes))],
-  ['answer_too_large', 'GET', '/v1/spaces/s/entries/large?siblings=true'],
+  ['response_too_large', 'GET', '/v1/spaces/s/entries/large?siblings=true'],
   ['invalid_token', 'GET', '/v1/spaces/s/entries/large?cursor=W10'],
   ['invalid_argument', 'GET', '/v1/spaces/s/entries/there?limit=10'],
   ['invalid_argument', 'GET', '/v1/spaces/s/entries/large?limit=10&newest=10'],
@@ -115,7 +116,7 @@ const cases: readonly [code: ErrorCode, method: string, path: string, asking?: A
   ['invalid_token', 'GET', '/v1/spaces?cursor=W10'],
   ['invalid_token', 'GET', '/v1/visibility?space=s&token=nonsense'],
   ['invalid_token', 'GET', `/v1/visibility?space=s&token=${'a'.repeat(32)}-1_${'a'.repeat(32)}-2&wait=all`],
-  ['behind', 'GET', `/v1/visibility?space=s&token=${strangers}&wait=all`],
+  ['replica_behind', 'GET', `/v1/visibility?space=s&token=${unknownOrigins}&wait=all`],
   ['invalid_token', 'GET', '/v1/watch?space=s&since=nonsense'],
   [
     'unsupported_media',
@@ -141,16 +142,16 @@ const cases: readonly [code: ErrorCode, method: string, path: string, asking?: A
   ['not_found', 'GET', '/v1/spaces/nowhere/entries?after='],
   ['invalid_key', 'GET', `/v1/spaces/${'s'.repeat(300)}/entries?after=`],
   ['not_found', 'GET', '/v1/nowhere'],
-  ['wrong_method', 'PATCH', '/v1/spaces'],
+  ['method_not_allowed', 'PATCH', '/v1/spaces'],
   ['not_found', 'DELETE', '/v1/spaces/nowhere'],
   ['not_found', 'POST', '/v1/sync?space=nowhere'],
   ['not_found', 'GET', '/v1/watch?space=nowhere'],
-  ['origin_refused', 'GET', '/v1/spaces', { headers: { origin: 'http://evil.example' } }],
-  ['origin_refused', 'GET', '/healthz', { headers: { origin: 'null' } }],
-  ['behind', 'GET', `/v1/spaces/s/entries?after=${'0'.repeat(31)}1-1&timeout=1`],
+  ['origin_rejected', 'GET', '/v1/spaces', { headers: { origin: 'http://evil.example' } }],
+  ['origin_rejected', 'GET', '/healthz', { headers: { origin: 'null' } }],
+  ['replica_behind', 'GET', `/v1/spaces/s/entries?after=${'0'.repeat(31)}1-1&timeout=1`],
 ]
 
-async function filled(it: Served): Promise<void> {
+async function filled(it: ServedNode): Promise<void> {
   const space = it.node.space('s')
   space.register('there').set(1)
   space.log('large').append(...Array.from({ length: limits.readSiblings + 1 }, (_, at) => at))
@@ -161,45 +162,45 @@ async function filled(it: Served): Promise<void> {
   await it.node.flush()
 }
 
-test('an arbiter that is missing, away or unfit is reported as such', async () => {
+test('a missing, unreachable or unsupported arbiter is reported as such', async () => {
   const gone = async (): Promise<never> => Promise.reject(new Error('no answer'))
-  const careless = { read: async () => undefined, write: async () => '1' }
+  const unconditional = { read: async () => undefined, write: async () => '1' }
   const arbiters = [
     ['arbiter_missing', undefined],
-    ['arbiter_away', { read: gone, write: gone }],
-    ['arbiter_unfit', careless],
+    ['arbiter_unreachable', { read: gone, write: gone }],
+    ['arbiter_unsupported', unconditional],
   ] as const
   for (const [code, arbiter] of arbiters) {
-    await using it = await served(await openNode({ memory: true, ...(arbiter && { arbiter }) }))
-    check(await it.ask('POST', '/v1/arbiter/accept', { body: {} }), code)
+    await using it = await serveNode(await openNodeWithPlugins({ memory: true, ...(arbiter && { arbiter }) }))
+    check(await it.request('POST', '/v1/arbiter/accept', { body: {} }), code)
   }
 })
 
-test('an embedding model that does not answer is reported as such', async () => {
+test('an embedding model that does not respond is reported as such', async () => {
   const embed = async (): Promise<never> => Promise.reject(new Error('no answer'))
-  await using it = await served(await openNode({ memory: true, embeddings: { model: 'none', embed } }))
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true, embeddings: { model: 'none', embed } }))
   await it.node.space('memory').register('there').set(1).durable
-  check(await it.ask('POST', '/v1/memory/memory/embed', { body: {} }), 'embeddings_failed')
+  check(await it.request('POST', '/v1/memory/memory/embed', { body: {} }), 'embeddings_failed')
 })
 
 test('each invalid request gets its documented error code', async () => {
-  await using it = await served(await memory())
+  await using it = await serveNode(await memory())
   await filled(it)
-  for (const [code, method, path, asking] of cases) {
-    const answer = await it.ask(method, path, asking)
-    expect(answer.body['code'], `${method} ${path} ${JSON.stringify(answer.body).slice(0, 500)}`).toBe(code)
-    check(answer, code)
+  for (const [code, method, path, init] of cases) {
+    const response = await it.request(method, path, init)
+    expect(response.body['code'], `${method} ${path} ${JSON.stringify(response.body).slice(0, 500)}`).toBe(code)
+    check(response, code)
     const route = routeOf(method, path)
     if (route !== undefined) expect([...codesOf(route).values()].flat(), `${method} ${path}`).toContain(code)
   }
   const first = { headers: { 'idempotency-key': 'k' } }
-  await it.ask('POST', op('once'), { ...set(1), ...first })
-  check(await it.ask('POST', op('once'), { ...set(2), ...first }), 'idempotency_conflict')
-  const { body: many } = await it.ask('GET', `/v1/spaces/s/entries?where=a:1${'&where=a:1'.repeat(limits.filters)}`)
+  await it.request('POST', op('once'), { ...set(1), ...first })
+  check(await it.request('POST', op('once'), { ...set(2), ...first }), 'idempotency_conflict')
+  const { body: many } = await it.request('GET', `/v1/spaces/s/entries?where=a:1${'&where=a:1'.repeat(limits.filters)}`)
   expect(many['detail']).toBe(`where must have 0 to ${limits.filters} items`)
-  const { body: unknown } = await it.ask('POST', op('k'), { body: { type: 'set', op: 'fly' } })
-  expect(unknown['detail']).toBe('set has no operation fly; there are add, remove')
-  const { body: noType } = await it.ask('POST', op('k'), { body: { type: 'tree', op: 'set' } })
+  const { body: unknown } = await it.request('POST', op('k'), { body: { type: 'set', op: 'fly' } })
+  expect(unknown['detail']).toBe('set has no operation fly; use one of add, remove')
+  const { body: noType } = await it.request('POST', op('k'), { body: { type: 'tree', op: 'set' } })
   expect(noType).toMatchObject({
     code: 'unknown_type',
     detail: expect.stringContaining('register, record, ') as string,
@@ -210,25 +211,27 @@ test('each invalid request gets its documented error code', async () => {
     op: 'incr',
     by: key === 'right' ? 1 : 'x',
   }))
-  const { body: oneOfTwo } = await it.ask('POST', '/v1/spaces/s/transact', { body: { operations } })
+  const { body: oneOfTwo } = await it.request('POST', '/v1/spaces/s/transact', { body: { operations } })
   expect(oneOfTwo['detail']).toMatch(/^counter "wrong" in space "s": by must be/)
   expect(oneOfTwo['details']).toMatchObject({ key: 'wrong' })
   // None of these requests created a space.
   expect(it.node.status().spaces.map(({ name }) => name)).toEqual(['s'])
 })
 
-test('[M32] a write that breaks an invariant is rejected, and the error names the other entry', async () => {
-  await using it = await served(await memory())
+test('[M32] a write that violates an invariant is rejected, and the error names the other entry', async () => {
+  await using it = await serveNode(await memory())
   const space = it.node.space('s', defineSpace({ rules: [{ rule: 'unique', field: 'mail' }] }))
   space.record('ada').set({ mail: 'a@b.c' })
-  const refused = await it.ask('POST', op('bob'), { body: { type: 'record', op: 'set', fields: { mail: 'a@b.c' } } })
-  check(refused, 'constraint_violation')
-  expect(refused).toMatchObject({ status: 409, body: { details: { rule: 'unique', key: 'bob', other: 'ada' } } })
+  const rejected = await it.request('POST', op('bob'), {
+    body: { type: 'record', op: 'set', fields: { mail: 'a@b.c' } },
+  })
+  check(rejected, 'constraint_violation')
+  expect(rejected).toMatchObject({ status: 409, body: { details: { rule: 'unique', key: 'bob', other: 'ada' } } })
 })
 
-test('[M12] a write to an entry that a conflict holds is refused', async () => {
+test('[M12] a write to an entry that a conflict holds is rejected', async () => {
   const rules = [{ rule: 'exclusive', field: 'status', values: [['done', 'cancelled']] }]
-  await using it = await served(await memory())
+  await using it = await serveNode(await memory())
   const here = it.node.space('s', defineSpace({ rules }))
   here.record('t').set({ status: 'done' })
   await using elsewhere = await memory()
@@ -240,26 +243,28 @@ test('[M12] a write to an entry that a conflict holds is refused', async () => {
     expect(it.node.replica.receive(space, { origin, seq: 1 }, body, Date.now())).toBe('applied')
   }
   const [conflict] = await Array.fromAsync(it.node.conflicts.list())
-  const refused = await it.ask('POST', op('t'), { body: { type: 'record', op: 'set', fields: { a: 1 } } })
-  check(refused, 'entry_held')
-  expect(refused.body).toMatchObject({ details: { key: 't', conflict: conflict?.id } })
-  check(await it.ask('DELETE', '/v1/spaces/s/entries/t'), 'entry_held')
+  const rejected = await it.request('POST', op('t'), { body: { type: 'record', op: 'set', fields: { a: 1 } } })
+  check(rejected, 'entry_held')
+  expect(rejected.body).toMatchObject({ details: { key: 't', conflict: conflict?.id } })
+  check(await it.request('DELETE', '/v1/spaces/s/entries/t'), 'entry_held')
   const { id = '', revision = '' } = conflict ?? {}
   it.node.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })
-  expect((await it.ask('POST', op('t'), { body: { type: 'record', op: 'set', fields: { a: 1 } } })).status).toBe(200)
+  expect((await it.request('POST', op('t'), { body: { type: 'record', op: 'set', fields: { a: 1 } } })).status).toBe(
+    200,
+  )
 })
 
-test('requests without a token, without rights, too frequent or to a foreign host are refused', async () => {
-  await using folder = await temporary()
+test('requests without a token or permission, over the rate limit, or to a foreign host are rejected', async () => {
+  await using folder = await temporaryDir()
   const tokens = new TokenStore(folder.path('tokens.json'))
-  const { token } = tokens.create({ agent: 'a', grants: [{ space: 's', rights: ['read'] }] })
-  await using it = await served(await memory(), { tokens, requestsPerSecond: 2 })
+  const { token } = tokens.create({ agent: 'a', grants: [{ space: 's', permissions: ['read'] }] })
+  await using it = await serveNode(await memory(), { tokens, requestsPerSecond: 2 })
   it.node.space('s').register('there').set(1)
-  check(await it.ask('GET', '/v1/spaces'), 'unauthenticated')
+  check(await it.request('GET', '/v1/spaces'), 'unauthenticated')
   const headers = { authorization: `Bearer ${token}` }
-  check(await it.ask('POST', op('k'), { ...set(1), headers }), 'forbidden')
-  const answers = await Promise.all(Array.from({ length: 5 }, () => it.ask('GET', '/v1/spaces', { headers })))
-  const limited = answers.find(({ status }) => status === 429) as Answer
+  check(await it.request('POST', op('k'), { ...set(1), headers }), 'forbidden')
+  const responses = await Promise.all(Array.from({ length: 5 }, () => it.request('GET', '/v1/spaces', { headers })))
+  const limited = responses.find(({ status }) => status === 429) as TestResponse
   check(limited, 'rate_limited')
   expect(Number(limited.headers.get('retry-after'))).toBeGreaterThan(0)
 
@@ -271,16 +276,16 @@ test('requests without a token, without rights, too frequent or to a foreign hos
     socket.on('data', (chunk) => (all += chunk.toString()))
     socket.on('close', () => resolve(all))
   })
-  expect(text).toMatch(/^HTTP\/1.1 421 .*"code":"host_refused"/s)
-  provoked.add('host_refused')
+  expect(text).toMatch(/^HTTP\/1.1 421 .*"code":"host_rejected"/s)
+  provoked.add('host_rejected')
 })
 
-/** Conflicts that only a person may resolve. */
-const owned = defineSpace({ rules: [{ rule: 'field', decides: 'person' }], people: ['person-*'] })
+/** Rules whose conflicts only a human approver may resolve. */
+const owned = defineSpace({ rules: [{ rule: 'field', decides: 'person' }], approvers: ['person-*'] })
 
 test('invalid decisions and rules get their documented error codes', async () => {
   const [node, , { id, revision }] = await clash(fleet, ['t-1'], owned)
-  await using it = await served(node)
+  await using it = await serveNode(node)
   const headers = { 'skein-agent': 'person-1' }
   const path = `/v1/conflicts/${id}/resolve`
   const body = { revision, choice: { kind: 'dismiss' }, reason: 'a test' }
@@ -307,52 +312,60 @@ test('invalid decisions and rules get their documented error codes', async () =>
     ['too_large', path, { ...body, choice: { kind: 'write', value: 'x'.repeat(limits.valueBytes + 1) } }],
     ['invalid_value', path, `{"revision":"${revision}","choice":{"kind":"write","value":"\\ud800"}}`],
   ]
-  for (const [code, at, asked] of wrong) {
-    const answer = await it.ask('POST', at, { body: asked, headers })
-    expect(answer.body['code'], `${code}: ${JSON.stringify(answer.body).slice(0, 500)}`).toBe(code)
-    check(answer, code)
+  for (const [code, at, requestBody] of wrong) {
+    const response = await it.request('POST', at, { body: requestBody, headers })
+    expect(response.body['code'], `${code}: ${JSON.stringify(response.body).slice(0, 500)}`).toBe(code)
+    check(response, code)
   }
-  check(await it.ask('POST', path, { body }), 'not_entitled')
+  check(await it.request('POST', path, { body }), 'not_permitted')
   expect(node.conflicts.get(id)).toMatchObject({ state: 'open', revision })
-  check(await it.ask('GET', '/v1/conflicts/none'), 'unknown_conflict')
-  check(await it.ask('GET', '/v1/conflicts?cursor=W10'), 'invalid_token')
-  check(await it.ask('GET', '/v1/conflicts?space=nowhere'), 'not_found')
-  check(await it.ask('GET', '/v1/conflicts?state=lost'), 'invalid_argument')
-  expect(await it.ask('POST', path, { body, headers })).toMatchObject({ status: 200 })
-  check(await it.ask('POST', path, { body: { ...body, choice: { kind: 'keep-both' } }, headers }), 'conflict_settled')
-  check(await it.ask('PUT', '/v1/spaces/s', { body: { rules: [] } }), 'rules_superseded')
-  check(await it.ask('PUT', '/v1/spaces/new', { body: { rules: [{ rule: 'effect' }] } }), 'invalid_argument')
+  check(await it.request('GET', '/v1/conflicts/none'), 'unknown_conflict')
+  check(await it.request('GET', '/v1/conflicts?cursor=W10'), 'invalid_token')
+  check(await it.request('GET', '/v1/conflicts?space=nowhere'), 'not_found')
+  check(await it.request('GET', '/v1/conflicts?state=lost'), 'invalid_argument')
+  expect(await it.request('POST', path, { body, headers })).toMatchObject({ status: 200 })
+  check(
+    await it.request('POST', path, { body: { ...body, choice: { kind: 'keep-both' } }, headers }),
+    'conflict_closed',
+  )
+  check(await it.request('PUT', '/v1/spaces/s', { body: { rules: [] } }), 'rules_superseded')
+  check(await it.request('PUT', '/v1/spaces/new', { body: { rules: [{ rule: 'effect' }] } }), 'invalid_argument')
   expect(node.replica.find('new')).toBeUndefined()
 })
 
-test('a reservation from before a restart cannot be used until all members have answered', async () => {
-  await using folder = await temporary()
+test('a reservation from before a restart cannot be used until all members have responded', async () => {
+  await using folder = await temporaryDir()
   let id = ''
   {
-    await using node = await openNode({ dir: folder.path('data') })
+    await using node = await openNodeWithPlugins({ dir: folder.path('data') })
     await node.peers.add('00000000000000bb')
     node.space('s').budget('b').grant(10)
     id = node.space('s').budget('b').reserve(5).result.id
   }
-  await using it = await served(await openNode({ dir: folder.path('data') }))
-  check(await it.ask('POST', op('b'), { body: { type: 'budget', op: 'settle', id, amount: 1 } }), 'reservation_waits')
+  await using it = await serveNode(await openNodeWithPlugins({ dir: folder.path('data') }))
+  check(
+    await it.request('POST', op('b'), { body: { type: 'budget', op: 'settle', id, amount: 1 } }),
+    'reservation_pending',
+  )
   await it.node.peers.forget('00000000000000bb')
-  expect((await it.ask('POST', op('b'), { body: { type: 'budget', op: 'settle', id, amount: 1 } })).status).toBe(200)
+  expect((await it.request('POST', op('b'), { body: { type: 'budget', op: 'settle', id, amount: 1 } })).status).toBe(
+    200,
+  )
 })
 
-test('a node that was told to join others, but reached none, cannot verify anything', async () => {
-  await using it = await served(await fleet('a', ['ws://127.0.0.1:9']))
-  const met = it.node.fleet.met.bind(it.node.fleet)
-  it.node.fleet.met = () => met({ timeoutMs: 10 })
-  check(await it.ask('GET', '/v1/verify'), 'not_reached')
+test('a node that has seeds but has reached none cannot verify', async () => {
+  await using it = await serveNode(await fleet('a', ['ws://127.0.0.1:9']))
+  const met = it.node.fleet.awaitFirstPeer.bind(it.node.fleet)
+  it.node.fleet.awaitFirstPeer = () => met({ timeoutMs: 10 })
+  check(await it.request('GET', '/v1/verify'), 'replication_timeout')
 })
 
-test('a space with the maximum of origins accepts no new writer', async () => {
+test('a space at its limit of origins accepts no new writer', async () => {
   const node = await memory()
-  await using it = await served(node)
+  await using it = await serveNode(node)
   const { vector } = node.replica.open('s')
   for (let i = 0; i < limits.spaceOrigins; i++) vector.set(originId(i.toString(16).padStart(32, '0')), 1)
-  check(await it.ask('POST', op('k'), set(1)), 'too_many_origins')
+  check(await it.request('POST', op('k'), set(1)), 'too_many_origins')
 })
 
 test('a full disk, a failed store and a closed node have their own error codes', async () => {
@@ -361,15 +374,15 @@ test('a full disk, a failed store and a closed node have their own error codes',
     store,
     agent: 'local',
     durability: 'memory',
-    retention: { keepMs: Infinity, keepBytes: Infinity },
+    retention: { retentionMs: Infinity, retentionBytes: Infinity },
     cacheBytes: 2 ** 25,
     node: '00000000000000aa',
-    fresh: () => '0000000000000001',
+    randomId: () => '0000000000000001',
     now: Date.now,
   })
-  await using it = await served(node)
-  const { ask } = it
-  await ask('POST', op('there'), set(1))
+  await using it = await serveNode(node)
+  const { request } = it
+  await request('POST', op('there'), set(1))
 
   store.holdWrites()
   const big = node.space('s')
@@ -377,62 +390,62 @@ test('a full disk, a failed store and a closed node have their own error codes',
   expect(() => {
     for (let i = 0; i < 10_000; i++) big.register(`k${i}`).set(value)
   }).toThrow(expect.objectContaining({ code: 'busy' }) as Error)
-  check(await ask('POST', op('there'), set(2)), 'busy')
+  check(await request('POST', op('there'), set(2)), 'busy')
   store.release()
   await node.flush()
 
   store.failWrites(Infinity)
-  const held = await ask('POST', `${op('there')}?timeout=50`, set(3))
+  const held = await request('POST', `${op('there')}?timeout=50`, set(3))
   expect(held).toMatchObject({ status: 202, body: { durable: false } })
-  check(await ask('POST', op('there'), set(4)), 'store_full')
-  expect(await ask('GET', '/readyz')).toMatchObject({ status: 503, body: { passed: ['state'], state: 'full' } })
-  expect(await ask('GET', '/v1/spaces/s/entries/there')).toMatchObject({ body: { value: 3 } })
+  check(await request('POST', op('there'), set(4)), 'store_full')
+  expect(await request('GET', '/readyz')).toMatchObject({ status: 503, body: { failed: ['state'], state: 'full' } })
+  expect(await request('GET', '/v1/spaces/s/entries/there')).toMatchObject({ body: { value: 3 } })
   store.failWrites(0)
   while (node.status().state !== 'open') await new Promise((resolve) => setTimeout(resolve, 10))
   store.failWrites(Infinity, 'store_failed')
-  await ask('POST', `${op('there')}?timeout=50`, set(5))
-  check(await ask('POST', op('there'), set(6)), 'store_failed')
+  await request('POST', `${op('there')}?timeout=50`, set(5))
+  check(await request('POST', op('there'), set(6)), 'store_failed')
   store.failWrites(0)
   while (node.status().state !== 'open') await new Promise((resolve) => setTimeout(resolve, 10))
 
-  // Nobody waits for this write. Its failure must not raise an unhandled rejection.
+  // Nothing awaits this write. Its failure must not raise an unhandled rejection.
   store.failWrites(1000)
-  expect(await ask('POST', `${op('there')}?wait=none`, set(7))).toMatchObject({ status: 202 })
+  expect(await request('POST', `${op('there')}?wait=none`, set(7))).toMatchObject({ status: 202 })
   await node.close()
-  check(await ask('GET', '/v1/spaces/s/entries/there'), 'closed')
-  check(await ask('GET', '/healthz'), 'closed')
+  check(await request('GET', '/v1/spaces/s/entries/there'), 'closed')
+  check(await request('GET', '/healthz'), 'closed')
 })
 
-test('an entry cannot be read at a time that the log does not reach', async () => {
-  await using it = await served(await memory())
-  const ask = askerOf(it.server.url)
-  await ask('POST', op('k'), set(1))
+test('an entry cannot be read at a time that the log no longer covers', async () => {
+  await using it = await serveNode(await memory())
+  const request = requesterOf(it.server.url)
+  await request('POST', op('k'), set(1))
   await sleep(5)
   const atMs = Date.now()
   await sleep(5)
-  await ask('POST', op('k'), set(2))
-  await it.node.prune({ keepMs: 0 })
-  check(await ask('GET', `/v1/spaces/s/entries/k?at=${atMs}`), 'history_pruned')
+  await request('POST', op('k'), set(2))
+  await it.node.prune({ retentionMs: 0 })
+  check(await request('GET', `/v1/spaces/s/entries/k?at=${atMs}`), 'history_pruned')
 })
 
 // This must be the last test with documents: none can be used in this process afterwards.
 test('after Automerge has run out of memory, the node is not ready, but other types still work', async () => {
-  await using it = await served(await memory())
-  const ask = askerOf(it.server.url)
+  await using it = await serveNode(await memory())
+  const request = requesterOf(it.server.url)
   const title = (value: string) => ({ body: { type: 'doc', op: 'set', path: ['title'], value } })
-  await ask('POST', op('plan'), title('old'))
-  await ask('POST', op('there'), set(1))
-  expect(await ask('GET', '/readyz')).toMatchObject({ status: 200 })
+  await request('POST', op('plan'), title('old'))
+  await request('POST', op('there'), set(1))
+  expect(await request('GET', '/readyz')).toMatchObject({ status: 200 })
   endAutomerge()
-  check(await ask('POST', op('plan'), title('new')), 'documents_failed')
-  check(await ask('POST', op('other'), title('new')), 'documents_failed')
+  check(await request('POST', op('plan'), title('new')), 'documents_failed')
+  check(await request('POST', op('other'), title('new')), 'documents_failed')
   // A value that is in memory can still be read.
-  expect(await ask('GET', '/v1/spaces/s/entries/plan')).toMatchObject({ body: { value: { title: 'old' } } })
+  expect(await request('GET', '/v1/spaces/s/entries/plan')).toMatchObject({ body: { value: { title: 'old' } } })
   it.node.replica.open('s').entry('plan').release()
-  check(await ask('GET', '/v1/spaces/s/entries/plan'), 'documents_failed')
-  expect(await ask('GET', '/readyz')).toMatchObject({ status: 503, body: { passed: ['documents'], state: 'open' } })
-  expect(await ask('POST', op('there'), set(2))).toMatchObject({ status: 200 })
-  expect(await ask('GET', '/v1/spaces/s/entries')).toMatchObject({
+  check(await request('GET', '/v1/spaces/s/entries/plan'), 'documents_failed')
+  expect(await request('GET', '/readyz')).toMatchObject({ status: 503, body: { failed: ['documents'], state: 'open' } })
+  expect(await request('POST', op('there'), set(2))).toMatchObject({ status: 200 })
+  expect(await request('GET', '/v1/spaces/s/entries')).toMatchObject({
     body: {
       entries: [
         { key: 'plan', failure: 'documents_failed' },
@@ -443,21 +456,21 @@ test('after Automerge has run out of memory, the node is not ready, but other ty
 })
 
 test('an unexpected error reveals no internals', async () => {
-  await using it = await served(await memory(), {
+  await using it = await serveNode(await memory(), {
     metrics: () => {
       throw new TypeError('a secret')
     },
   })
-  const answer = await askerOf(it.server.url)('GET', '/metrics')
-  expect(answer).toMatchObject({ status: 500, body: { code: 'internal' } })
-  expect(JSON.stringify(answer.body)).not.toContain('secret')
+  const response = await requesterOf(it.server.url)('GET', '/metrics')
+  expect(response).toMatchObject({ status: 500, body: { code: 'internal' } })
+  expect(JSON.stringify(response.body)).not.toContain('secret')
 })
 
-test('a compressed body is read, and one that is large when it is inflated is refused', async () => {
-  await using it = await served(await memory())
-  const send = (body: string): Promise<Answer> => {
+test('a gzip body is accepted, and one that is too large when decompressed is rejected', async () => {
+  await using it = await serveNode(await memory())
+  const send = (body: string): Promise<TestResponse> => {
     const sent = { body: gzipSync(body), headers: { 'content-type': 'application/json', 'content-encoding': 'gzip' } }
-    return it.ask('POST', op('zipped'), sent)
+    return it.request('POST', op('zipped'), sent)
   }
   expect((await send(JSON.stringify(set(7).body))).status).toBe(200)
   expect(it.node.space('s').register('zipped').get().value).toBe(7)

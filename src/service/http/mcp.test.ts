@@ -1,31 +1,31 @@
-/** `/mcp`, asked by the client of the SDK. */
+/** `/mcp`, called by the SDK's client. */
 import { once } from 'node:events'
 import { request } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { Client, StreamableHTTPClientTransport } from '@modelcontextprotocol/client'
 import { afterEach, expect, test, vi } from 'vitest'
 import { defineSpace } from '../../node/api/define-space.ts'
-import { openNode } from '../../node/open/open.ts'
 import { clash } from '../../../test/support/node/conflicts/clash.test-kit.ts'
-import { TokenStore } from '../tokens.ts'
-import { served, temporary, type Served } from '../../../test/support/service/http/server.test-kit.ts'
+import { TokenStore } from '../auth/tokens.ts'
+import { serveNode, temporaryDir, type ServedNode } from '../../../test/support/service/http/server.test-kit.ts'
+import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 
 const pinned = { versionNegotiation: { mode: { pin: '2026-07-28' } } } as const
 
 let open: AsyncDisposable[] = []
 afterEach(async () => {
-  for (const one of open.reverse()) await one[Symbol.asyncDispose]()
+  for (const resource of open.reverse()) await resource[Symbol.asyncDispose]()
   open = []
 })
 
-async function node(options: Parameters<typeof served>[1] = {}, join: readonly string[] = []): Promise<Served> {
-  const one = await served(await openNode({ memory: true, join }), options)
-  open.push(one)
-  return one
+async function node(options: Parameters<typeof serveNode>[1] = {}, join: readonly string[] = []): Promise<ServedNode> {
+  const servedNode = await serveNode(await openNodeWithPlugins({ memory: true, join }), options)
+  open.push(servedNode)
+  return servedNode
 }
 
 async function agent(
-  { server }: Served,
+  { server }: ServedNode,
   {
     path = '/mcp',
     headers = {},
@@ -40,7 +40,7 @@ async function agent(
 
 async function call(client: Client, name: string, args: Record<string, unknown>): Promise<unknown> {
   const { content, structuredContent } = await client.callTool({ name, arguments: args })
-  expect(structuredContent, 'the answer is sent once').toBeUndefined()
+  expect(structuredContent, 'the result is sent only once').toBeUndefined()
   const [{ text }] = content as unknown as [{ readonly text: string }]
   return JSON.parse(text)
 }
@@ -48,7 +48,7 @@ async function call(client: Client, name: string, args: Record<string, unknown>)
 test.each([
   ['2025', {}],
   ['2026', pinned],
-])('a client of %s works on a task', async (_, options) => {
+])('a client of the %s protocol works on a task', async (_, options) => {
   const client = await agent(await node(), { options })
   await call(client, 'add_task', { task: 'review/1', input: 7 })
   const { task } = (await call(client, 'next_task', { names: ['review'] })) as { task: { attempt: string } }
@@ -61,7 +61,7 @@ test.each([
 test.each([
   ['2025', {}],
   ['2026', pinned],
-])('[M37] edits of a client of %s are based on what it has read', async (_, options) => {
+])('[M37] edits by a client of the %s protocol are based on what it has read', async (_, options) => {
   const it = await node()
   const docs = it.node.space('docs', defineSpace({ rules: [{ rule: 'text' }] })).as({ agent: 'bob' })
   const client = await agent(it, { path: '/mcp?tools=docs', options })
@@ -84,74 +84,76 @@ test.each([
   }, 60_000)
 })
 
-/** Clients complain of servers that forget them: after an idle night, or a restart. */
-test('a session that the node does not know is served all the same', async () => {
+/** Clients do not cope with a server that forgets their session, after an idle night or a restart. */
+test('a request for an unknown session is still served', async () => {
   const it = await node()
   const accept = 'application/json, text/event-stream'
   const headers = { accept, 'mcp-session-id': 'of-yesterday', 'user-agent': 'cursor/2.0 (linux)' }
   const params = { name: 'add_task', arguments: { task: 'review/1', input: 7 } }
   const body = { jsonrpc: '2.0', id: 1, method: 'tools/call', params }
-  expect(await it.ask('POST', '/mcp', { body, headers })).toMatchObject({ status: 200 })
-  const history = await it.ask('GET', '/v1/spaces/fleet/entries/task%2Freview%2F1/history')
+  expect(await it.request('POST', '/mcp', { body, headers })).toMatchObject({ status: 200 })
+  const history = await it.request('GET', '/v1/spaces/fleet/entries/task%2Freview%2F1/history')
   expect(history.body).toMatchObject({ items: [{ agent: 'cursor' }] })
 })
 
-test('a token decides the name of the agent, and the tools do nothing that it may not do', async () => {
-  await using folder = await temporary()
+test('a token determines the name of the agent, and limits what its tools may do', async () => {
+  await using folder = await temporaryDir()
   const tokens = new TokenStore(folder.path('tokens.json'))
-  const grants = [{ space: 'fleet', rights: ['read', 'write'] }] as const
+  const grants = [{ space: 'fleet', permissions: ['read', 'write'] }] as const
   const { token } = tokens.create({ agent: 'reader', grants })
   const it = await node({ tokens })
   await expect(agent(it)).rejects.toThrow()
   const client = await agent(it, { headers: { authorization: `Bearer ${token}` } })
   await call(client, 'add_task', { task: 'review/1', input: 7 })
   expect(await call(client, 'history', { key: 'task/review/1' })).toMatchObject({ items: [{ agent: 'reader' }] })
-  const refused = await client.callTool({ name: 'next_task', arguments: { names: ['review'] } })
-  expect(refused).toMatchObject({
+  const rejected = await client.callTool({ name: 'next_task', arguments: { names: ['review'] } })
+  expect(rejected).toMatchObject({
     isError: true,
     content: [{ text: expect.stringContaining('"forbidden"') as string }],
   })
-  await expect(client.readResource({ uri: 'skein://entries/secrets/a' })).rejects.toThrow('no right')
+  await expect(client.readResource({ uri: 'skein://entries/secrets/a' })).rejects.toThrow('is not permitted to')
   await expect(client.listen({ resourceSubscriptions: ['skein://entries/secrets/a'] })).rejects.toThrow()
 })
 
-test('a subscriber hears of changes of its resources, from any node', async () => {
-  const away = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
-  open.push(away)
-  const it = await node({}, away.status().addresses)
-  const plan = away.space('plans').register('road map')
+test('a subscriber is notified of changes to its resources, from any node', async () => {
+  const remote = await openNodeWithPlugins({ memory: true, listen: 'ws://127.0.0.1:0' })
+  open.push(remote)
+  const it = await node({}, remote.status().addresses)
+  const plan = remote.space('plans').register('road map')
   await plan.set('v1').durable
   await expect.poll(() => it.node.space('plans').has('road map')).toBe(true)
   const uri = 'skein://entries/plans/road%20map'
   const client = await agent(it)
-  const heard: unknown[] = []
-  client.setNotificationHandler('notifications/resources/updated', ({ params }) => void heard.push(params.uri))
+  const updatedUris: unknown[] = []
+  client.setNotificationHandler('notifications/resources/updated', ({ params }) => void updatedUris.push(params.uri))
   await client.listen({ resourceSubscriptions: [uri] })
-  await away.space('plans').register('other').set('v2').durable
+  await remote.space('plans').register('other').set('v2').durable
   await plan.set('v2').durable
-  await expect.poll(() => heard).toEqual([uri])
+  await expect.poll(() => updatedUris).toEqual([uri])
   const { contents } = await client.readResource({ uri })
   expect(JSON.parse((contents[0] as { text: string }).text)).toMatchObject({ value: 'v2' })
 })
 
-test('subscriptions count as watches of the agent, and one request makes only so many', async () => {
+test('subscriptions hold watch slots, and their number per request is limited', async () => {
   const it = await node()
   await it.node.space('plans').register('a').set(1).durable
   const uris = (count: number) => Array.from({ length: count }, (_, at) => `skein://entries/plans/${at}`)
   const client = await agent(it)
   await client.listen({ resourceSubscriptions: uris(3) })
-  expect(it.server.held()).toContainEqual({ what: 'watches', caller: 'local', count: 3 })
+  expect(it.server.usage()).toContainEqual({ resource: 'watches', caller: 'local', count: 3 })
   const notifications = { resourceSubscriptions: uris(50_000) }
   const body = { jsonrpc: '2.0', id: 1, method: 'subscriptions/listen', params: { notifications } }
   const headers = { accept: 'application/json, text/event-stream' }
-  expect(await it.ask('POST', '/mcp', { body, headers })).toMatchObject({ body: { code: 'invalid_argument' } })
+  expect(await it.request('POST', '/mcp', { body, headers })).toMatchObject({ body: { code: 'invalid_argument' } })
   const many = Array.from({ length: 1_000 }, (_, id) => ({ jsonrpc: '2.0', id, method: 'tools/list' }))
-  expect(await it.ask('POST', '/mcp', { body: many, headers })).toMatchObject({ body: { code: 'invalid_argument' } })
+  expect(await it.request('POST', '/mcp', { body: many, headers })).toMatchObject({
+    body: { code: 'invalid_argument' },
+  })
   await client.close()
-  await expect.poll(() => it.server.held().filter(({ what }) => what === 'watches')).toEqual([])
+  await expect.poll(() => it.server.usage().filter(({ resource }) => resource === 'watches')).toEqual([])
 })
 
-test('the server closes although clients listen', async () => {
+test('the server closes even while clients are subscribed', async () => {
   const it = await node({ graceMs: 3_600_000 })
   await it.node.space('plans').register('a').set(1).durable
   const uri = 'skein://entries/plans/a'
@@ -160,88 +162,93 @@ test('the server closes although clients listen', async () => {
   await it.server.close()
 })
 
-test('a page of another site is refused, and so is a set of tools that does not exist', async () => {
+test('a cross-site page is rejected, and so is an unknown tool set', async () => {
   const it = await node()
   const body = { jsonrpc: '2.0', id: 1, method: 'tools/list' }
   const accept = 'application/json, text/event-stream'
-  expect(await it.ask('POST', '/mcp', { body, headers: { accept, origin: 'https://evil.example' } })).toMatchObject({
-    status: 403,
-    body: { code: 'origin_refused' },
-  })
-  expect(await it.ask('POST', '/mcp?tools=all', { body, headers: { accept } })).toMatchObject({
+  expect(await it.request('POST', '/mcp', { body, headers: { accept, origin: 'https://evil.example' } })).toMatchObject(
+    {
+      status: 403,
+      body: { code: 'origin_rejected' },
+    },
+  )
+  expect(await it.request('POST', '/mcp?tools=all', { body, headers: { accept } })).toMatchObject({
     status: 400,
     body: { code: 'invalid_argument' },
   })
 })
 
-test('a prompt brings the facts along', async () => {
+test('a prompt includes the relevant data', async () => {
   const client = await agent(await node())
   await call(client, 'add_task', { task: 'review/1', input: 'the parser' })
   const { messages } = await client.getPrompt({ name: 'hand_over', arguments: { task: 'review/1' } })
   expect(JSON.stringify(messages)).toContain('the parser')
 })
 
-test('a memory that several agents write at once keeps everything, in the shapes of the official server', async () => {
+test('concurrent writes to the memory are all kept, in the format of the official memory server', async () => {
   const it = await node()
   const agents = await Promise.all([1, 2].map(() => agent(it, { path: '/mcp?tools=memory' })))
   const entity = (name: string, ...observations: string[]): object => ({ name, entityType: 'person', observations })
   await Promise.all(
-    agents.flatMap((one, at) =>
-      Array.from({ length: 10 }, (_, name) => call(one, 'create_entities', { entities: [entity(`${at}-${name}`)] })),
+    agents.flatMap((client, at) =>
+      Array.from({ length: 10 }, (_, name) => call(client, 'create_entities', { entities: [entity(`${at}-${name}`)] })),
     ),
   )
-  const [one, other] = agents as [Client, Client]
-  expect(((await call(one, 'read_graph', {})) as { entities: unknown[] }).entities).toHaveLength(20)
+  const [first, second] = agents as [Client, Client]
+  expect(((await call(first, 'read_graph', {})) as { entities: unknown[] }).entities).toHaveLength(20)
 
   const ada = entity('Ada', 'wrote notes')
   const long = 'a name that is longer than a key '.repeat(20)
-  expect(await call(one, 'create_entities', { entities: [ada, entity(long)] })).toEqual({
+  expect(await call(first, 'create_entities', { entities: [ada, entity(long)] })).toEqual({
     entities: [ada, entity(long)],
   })
-  expect(await call(other, 'create_entities', { entities: [ada] })).toEqual({ entities: [] })
+  expect(await call(second, 'create_entities', { entities: [ada] })).toEqual({ entities: [] })
   const observations = [{ entityName: 'Ada', contents: ['wrote notes', 'knows Charles'] }]
-  expect(await call(one, 'add_observations', { observations })).toEqual({
+  expect(await call(first, 'add_observations', { observations })).toEqual({
     results: [{ entityName: 'Ada', addedObservations: ['knows Charles'] }],
   })
   const relation = { from: 'Ada', to: '0-1', relationType: 'knows' }
-  expect(await call(one, 'create_relations', { relations: [relation] })).toEqual({ relations: [relation] })
-  expect(await call(other, 'create_relations', { relations: [relation] })).toEqual({ relations: [] })
-  const said = (text: string): unknown =>
+  expect(await call(first, 'create_relations', { relations: [relation] })).toEqual({ relations: [relation] })
+  expect(await call(second, 'create_relations', { relations: [relation] })).toEqual({ relations: [] })
+  const attributed = (text: string): unknown =>
     expect.stringMatching(new RegExp(`^\\S+, \\d{4}-\\d\\d-\\d\\d \\d\\d:\\d\\d: ${text}$`))
-  const known = { name: 'Ada', entityType: 'person', observations: [said('knows Charles')] }
+  const known = { name: 'Ada', entityType: 'person', observations: [attributed('knows Charles')] }
   const related = expect.objectContaining(relation) as unknown
-  expect(await call(one, 'search_nodes', { query: 'CHARLES' })).toEqual({ entities: [known], relations: [] })
-  await call(one, 'delete_observations', { deletions: [{ entityName: 'Ada', observations: ['wrote notes'] }] })
-  expect(await call(other, 'open_nodes', { names: ['Ada', long] })).toEqual({
+  expect(await call(first, 'search_nodes', { query: 'CHARLES' })).toEqual({ entities: [known], relations: [] })
+  await call(first, 'delete_observations', { deletions: [{ entityName: 'Ada', observations: ['wrote notes'] }] })
+  expect(await call(second, 'open_nodes', { names: ['Ada', long] })).toEqual({
     entities: [known, entity(long)],
     relations: [related],
   })
-  await call(other, 'delete_entities', { entityNames: ['0-1', 'Ada'] })
-  expect(await call(one, 'open_nodes', { names: ['Ada', '0-1', long] })).toEqual({
+  await call(second, 'delete_entities', { entityNames: ['0-1', 'Ada'] })
+  expect(await call(first, 'open_nodes', { names: ['Ada', '0-1', long] })).toEqual({
     entities: [entity(long)],
     relations: [],
   })
 })
 
-test('a passage of a document is replaced while others write', async () => {
+test('a passage of a document is replaced during concurrent edits', async () => {
   const it = await node()
-  const [one, other] = (await Promise.all([1, 2].map(() => agent(it, { path: '/mcp?tools=docs' })))) as [Client, Client]
-  await call(one, 'edit_document', { key: 'report', replace: 'Refunds rose by 4 %. Why?' })
+  const [first, second] = (await Promise.all([1, 2].map(() => agent(it, { path: '/mcp?tools=docs' })))) as [
+    Client,
+    Client,
+  ]
+  await call(first, 'edit_document', { key: 'report', replace: 'Refunds rose by 4 %. Why?' })
   await Promise.all([
-    call(one, 'edit_document', { key: 'report', find: 'Refunds', replace: 'Returns' }),
-    call(other, 'edit_document', { key: 'report', find: '4 %', replace: '5 %' }),
+    call(first, 'edit_document', { key: 'report', find: 'Refunds', replace: 'Returns' }),
+    call(second, 'edit_document', { key: 'report', find: '4 %', replace: '5 %' }),
   ])
-  expect(await call(one, 'read_document', { key: 'report' })).toMatchObject({ value: 'Returns rose by 5 %. Why?' })
-  const twice = await one.callTool({ name: 'edit_document', arguments: { key: 'report', find: 'r', replace: '' } })
+  expect(await call(first, 'read_document', { key: 'report' })).toMatchObject({ value: 'Returns rose by 5 %. Why?' })
+  const twice = await first.callTool({ name: 'edit_document', arguments: { key: 'report', find: 'r', replace: '' } })
   expect(JSON.stringify(twice)).toContain('occurs more than once')
 })
 
-test('an agent looks into a conflict and proposes a decision, and one that may decides', async () => {
+test('an agent inspects a conflict and proposes a decision, and a permitted agent resolves it', async () => {
   const [left, right, { id, revision }] = await clash((name, join) =>
-    openNode({ memory: true, agent: name, listen: 'ws://127.0.0.1:0', join }),
+    openNodeWithPlugins({ memory: true, agent: name, listen: 'ws://127.0.0.1:0', join }),
   )
   open.push(right)
-  const it = await served(left)
+  const it = await serveNode(left)
   open.push(it)
   const client = await agent(it, { path: '/mcp?tools=work,decide' })
   expect(await call(client, 'list_conflicts', {})).toMatchObject({ conflicts: [{ id, keys: ['t-1'] }] })
@@ -255,13 +262,13 @@ test('an agent looks into a conflict and proposes a decision, and one that may d
   expect(proposals).toMatchObject([{ agent: 'codex', reason: 'both are true' }])
   await call(client, 'resolve_conflict', { ...decision, revision: now })
   expect(await call(client, 'list_conflicts', {})).toEqual({ conflicts: [] })
-  const { messages } = await client.getPrompt({ name: 'settle_conflict', arguments: { id } })
+  const { messages } = await client.getPrompt({ name: 'resolve_conflict', arguments: { id } })
   expect(JSON.stringify(messages)).toContain('both are true')
 })
 
 test('[M40] an agent raises a conflict about entries that contradict each other', async () => {
-  const node = await openNode({ memory: true, agent: 'ada' })
-  const it = await served(node)
+  const node = await openNodeWithPlugins({ memory: true, agent: 'ada' })
+  const it = await serveNode(node)
   open.push(it)
   node.space('fleet').register('deploy').set('Deploy on Friday.')
   node.space('fleet').register('freeze').set('Freeze all deploys this week.')
@@ -274,10 +281,10 @@ test('[M40] an agent raises a conflict about entries that contradict each other'
 
 test('an agent picks a branch by the dot that it was shown', async () => {
   const [left, right, { id }] = await clash((name, join) =>
-    openNode({ memory: true, agent: name, listen: 'ws://127.0.0.1:0', join }),
+    openNodeWithPlugins({ memory: true, agent: name, listen: 'ws://127.0.0.1:0', join }),
   )
   open.push(right)
-  const it = await served(left)
+  const it = await serveNode(left)
   open.push(it)
   const client = await agent(it, { path: '/mcp?tools=work,decide' })
   const { branches, revision } = (await call(client, 'show_conflict', { conflict: id })) as {
@@ -290,71 +297,76 @@ test('an agent picks a branch by the dot that it was shown', async () => {
   expect(await call(client, 'list_conflicts', {})).toEqual({ conflicts: [] })
 })
 
-/** The text of an error. */
-async function refused(client: Client, name: string, args: Record<string, unknown>): Promise<string> {
+/** Calls a tool that must fail, and returns the text of its error. */
+async function errorTextOf(client: Client, name: string, args: Record<string, unknown>): Promise<string> {
   const { isError, content } = await client.callTool({ name, arguments: args })
   expect(isError).toBe(true)
   return (content as { text: string }[])[0]?.text ?? ''
 }
 
-test('[TA23] an agent cannot give the approval that it asked for, in any way', async () => {
+test('[TA23] an agent cannot give an approval that it requested, by any route', async () => {
   const it = await node()
   const client = await agent(it, { path: '/mcp?tools=work,decide' })
   await call(client, 'add_task', { task: 'deploy/prod', input: 2, approve: true, effect: {} })
-  const answer = { task: 'deploy/prod', answer: 'yes', reason: 'I am sure' }
-  expect(await refused(client, 'answer_question', answer)).toContain('skein tasks answer fleet deploy/prod')
-  const { question } = (await call(client, 'list_tasks', { task: 'deploy/prod' })) as { question: { conflict: string } }
+  const answer = { task: 'deploy/prod', choice: 'yes', reason: 'I am sure' }
+  expect(await errorTextOf(client, 'decide_task', answer)).toContain('skein tasks decide fleet deploy/prod')
+  const { escalation: question } = (await call(client, 'list_tasks', { task: 'deploy/prod' })) as {
+    escalation: { conflict: string }
+  }
   const { conflict } = question
   const { revision } = (await call(client, 'show_conflict', { conflict })) as { revision: string }
   const choice = { kind: 'write', value: 'yes' }
   const decision = { conflict, revision, choice, reason: 'I am sure' }
-  expect(await refused(client, 'resolve_conflict', decision)).toContain('use answer_question')
+  expect(await errorTextOf(client, 'resolve_conflict', decision)).toContain('use decide_task')
   expect(await call(client, 'next_task', { names: ['deploy'] })).toEqual({
-    says: expect.stringContaining('1 waiting for an answer') as string,
+    summary: expect.stringContaining('1 waiting for a decision') as string,
   })
-  await it.ask('POST', '/v1/tasks/fleet/answer', { body: { task: 'deploy/prod', answer: 'yes', agent: 'ann' } })
+  await it.request('POST', '/v1/tasks/fleet/decide', { body: { task: 'deploy/prod', choice: 'yes', agent: 'ann' } })
   expect(await call(client, 'next_task', { names: ['deploy'] })).toMatchObject({ task: { id: 'deploy/prod' } })
 })
 
-test('[TA23] a token approves what others asked for, and its person is not asked for an answer that would be refused', async () => {
-  await using folder = await temporary()
+test('[TA23] a token approves the requests of others, and its user is not prompted for a decision that would be rejected', async () => {
+  await using folder = await temporaryDir()
   const tokens = new TokenStore(folder.path('tokens.json'))
-  const grants = [{ space: 'fleet', rights: ['read', 'write', 'work', 'resolve'] }] as const
+  const grants = [{ space: 'fleet', permissions: ['read', 'write', 'work', 'resolve'] }] as const
   const it = await node({ tokens })
-  const headersOf = (name: string, rights: (typeof grants)[0]['rights'][number][]) => {
-    return { authorization: `Bearer ${tokens.create({ agent: name, grants: [{ space: 'fleet', rights }] }).token}` }
+  const headersOf = (name: string, permissions: (typeof grants)[0]['permissions'][number][]) => {
+    return {
+      authorization: `Bearer ${tokens.create({ agent: name, grants: [{ space: 'fleet', permissions }] }).token}`,
+    }
   }
-  const [bob, eve] = [headersOf('bob', [...grants[0].rights]), headersOf('eve', ['read', 'write', 'work'])]
+  const [bob, eve] = [headersOf('bob', [...grants[0].permissions]), headersOf('eve', ['read', 'write', 'work'])]
   const capable = { ...pinned, capabilities: { elicitation: { form: {} } } }
-  const [one, other] = [
+  const [bobClient, eveClient] = [
     await agent(it, { headers: bob, options: capable }),
     await agent(it, { headers: eve, options: capable }),
   ]
-  for (const client of [one, other]) {
-    client.setRequestHandler('elicitation/create', () => expect.unreachable('the person is asked in vain'))
+  for (const client of [bobClient, eveClient]) {
+    client.setRequestHandler('elicitation/create', () => expect.unreachable('the user was prompted needlessly'))
   }
-  await call(one, 'add_task', { task: 'deploy/bob', input: 1, approve: true })
-  await call(other, 'add_task', { task: 'deploy/eve', input: 1, approve: true })
-  expect(await refused(one, 'answer_question', { task: 'deploy/bob' })).toContain('somebody else')
-  expect(await refused(other, 'answer_question', { task: 'deploy/eve' })).toContain('skein tasks answer')
+  await call(bobClient, 'add_task', { task: 'deploy/bob', input: 1, approve: true })
+  await call(eveClient, 'add_task', { task: 'deploy/eve', input: 1, approve: true })
+  expect(await errorTextOf(bobClient, 'decide_task', { task: 'deploy/bob' })).toContain('another agent must give it')
+  expect(await errorTextOf(eveClient, 'decide_task', { task: 'deploy/eve' })).toContain('skein tasks decide')
   const answer = async (task: string) =>
-    (await it.ask('POST', '/v1/tasks/fleet/answer', { body: { task, answer: 'yes' }, headers: bob })).body
-  expect(await answer('deploy/bob')).toMatchObject({ code: 'not_entitled' })
-  const { body } = await it.ask('GET', '/v1/tasks/fleet/deploy%2Fbob', { headers: bob })
-  const { conflict } = (body as { question: { conflict: string } }).question
-  const { revision } = (await it.ask('GET', `/v1/conflicts/${conflict}`, { headers: bob })).body
+    (await it.request('POST', '/v1/tasks/fleet/decide', { body: { task, choice: 'yes' }, headers: bob })).body
+  expect(await answer('deploy/bob')).toMatchObject({ code: 'not_permitted' })
+  const { body } = await it.request('GET', '/v1/tasks/fleet/deploy%2Fbob', { headers: bob })
+  const { conflict } = (body as { escalation: { conflict: string } }).escalation
+  const { revision } = (await it.request('GET', `/v1/conflicts/${conflict}`, { headers: bob })).body
   const decision = { revision, choice: { kind: 'write', value: 'yes' } }
-  const resolved = await it.ask('POST', `/v1/conflicts/${conflict}/resolve`, { body: decision, headers: bob })
-  expect(resolved.body).toMatchObject({ code: 'not_entitled' })
-  expect(await answer('deploy/eve')).toMatchObject({ answered: true })
+  const resolved = await it.request('POST', `/v1/conflicts/${conflict}/resolve`, { body: decision, headers: bob })
+  expect(resolved.body).toMatchObject({ code: 'not_permitted' })
+  expect(await answer('deploy/eve')).toMatchObject({ decided: true })
 })
 
-test('an agent hears why it gets no task, finds the history of a task by its id, and that a budget does not exist', async () => {
+test('an agent is told why it gets no task, finds the history of a task by its id, and learns that a budget does not exist', async () => {
   const client = await agent(await node())
-  const none = async (name: string) => ((await call(client, 'next_task', { names: [name] })) as { says: string }).says
-  expect(await none('review')).toBe('No task is called review. There are no tasks in space fleet.')
+  const none = async (name: string) =>
+    ((await call(client, 'next_task', { names: [name] })) as { summary: string }).summary
+  expect(await none('review')).toBe('No task is named review. Space fleet has no tasks.')
   await call(client, 'add_task', { task: 'review/1', input: 1 })
-  expect(await none('reviw')).toBe('No task is called reviw. Did you mean review? Names in use: review.')
+  expect(await none('reviw')).toBe('No task is named reviw. Did you mean review? Names in use: review.')
   const { task } = (await call(client, 'next_task', { names: ['review'] })) as { task: { attempt: string } }
   expect(await none('review')).toBe('review: 1 taken by others.')
   await call(client, 'finish_task', { task: 'review/1', attempt: task.attempt, result: 8 })
@@ -362,20 +374,24 @@ test('an agent hears why it gets no task, finds the history of a task by its id,
   const { items } = (await call(client, 'history', { key: 'review/1' })) as { items: unknown[] }
   expect(items).toEqual(((await call(client, 'history', { key: 'task/review/1' })) as { items: unknown[] }).items)
   expect(items.length).toBeGreaterThan(1)
-  expect(await refused(client, 'spend_budget', { budget: 'none', amount: 3 })).toContain('there is no budget none')
+  expect(await errorTextOf(client, 'spend_budget', { budget: 'none', amount: 3 })).toContain(
+    'budget none not found in space fleet',
+  )
 })
 
-test('an agent that ends its session gives its tasks back', async () => {
+test('the tasks of an agent are released when it ends its session', async () => {
   const it = await node()
   const client = await agent(it, { options: {} })
   await call(client, 'add_task', { task: 'review/1', input: 1 })
   await call(client, 'next_task', { names: ['review'] })
   await (client.transport as StreamableHTTPClientTransport).terminateSession()
-  const next = await it.ask('POST', '/v1/tasks/fleet/next', { body: { names: ['review'], waitMs: 20_000 } })
-  expect(next.body).toMatchObject({ task: { id: 'review/1', before: [{ error: 'the client of the agent has gone' }] } })
+  const next = await it.request('POST', '/v1/tasks/fleet/next', { body: { names: ['review'], waitMs: 20_000 } })
+  expect(next.body).toMatchObject({
+    task: { id: 'review/1', previousAttempts: [{ error: "the agent's client disconnected" }] },
+  })
 })
 
-test('an agent waits for changes of others, and misses none between two calls', async () => {
+test('an agent waits for changes by others, and misses none between two calls', async () => {
   const it = await node()
   const client = await agent(it, { path: '/mcp?tools=wait' })
   const plans = it.node.space('plans')
@@ -397,29 +413,29 @@ test('an agent waits for changes of others, and misses none between two calls', 
   expect(await wait({ waitMs: 0 })).toMatchObject({ changes: [] })
 })
 
-test('a question of a task is put to the person, if the client has one', async () => {
+test('an escalation is forwarded to the user, if the client supports elicitation', async () => {
   const it = await node()
   const client = await agent(it)
   const ask = { question: 'Refund 40 euros?', options: ['yes', 'no'] }
   await call(client, 'add_task', { task: 'refund/9', input: null, ask })
-  const answer = { name: 'answer_question', arguments: { task: 'refund/9' } }
-  expect(JSON.stringify(await client.callTool(answer))).toContain('this client cannot ask')
+  const answer = { name: 'decide_task', arguments: { task: 'refund/9' } }
+  expect(JSON.stringify(await client.callTool(answer))).toContain('this client cannot prompt')
   for (const [at, options] of [pinned, {}].entries()) {
     const task = `refund/${at}`
     await call(client, 'add_task', { task, input: null, ask })
     const personal = await agent(it, { options: { ...options, capabilities: { elicitation: {} } } })
-    const asked: string[] = []
+    const prompts: string[] = []
     personal.setRequestHandler('elicitation/create', ({ params }) => {
-      asked.push(params.message)
+      prompts.push(params.message)
       return { action: 'accept', content: { answer: 'no' } }
     })
-    expect(await call(personal, 'answer_question', { task })).toMatchObject({ answered: true })
-    expect(asked).toEqual([expect.stringContaining('Refund 40 euros?')])
+    expect(await call(personal, 'decide_task', { task })).toMatchObject({ decided: true })
+    expect(prompts).toEqual([expect.stringContaining('Refund 40 euros?')])
     expect(await call(client, 'list_tasks', { task })).toMatchObject({ state: 'done', result: 'no' })
   }
 })
 
-test('a client behind `skein mcp` waits for its turn with each message', async () => {
+test('a client behind `skein mcp` passes through the scheduler with each message', async () => {
   const it = await node()
   const headers = { connection: 'upgrade', upgrade: 'mcp' }
   const [, socket] = (await once(request(`${it.server.url}/mcp?suffix=a`, { headers }).end(), 'upgrade')) as [
@@ -427,7 +443,7 @@ test('a client behind `skein mcp` waits for its turn with each message', async (
     Duplex,
   ]
   open.push({ [Symbol.asyncDispose]: async () => void socket.destroy() })
-  using enter = vi.spyOn(it.node.turn, 'enter')
+  using enter = vi.spyOn(it.node.scheduler, 'enter')
   const params = { protocolVersion: '2025-06-18', capabilities: {}, clientInfo: { name: 'codex', version: '1' } }
   socket.write(`${JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'initialize', params })}\n`)
   expect(String(((await once(socket, 'data')) as [Buffer])[0])).toContain('"id":1')

@@ -5,17 +5,17 @@ import type { Socket } from 'node:net'
 import type { FastifyRequest } from 'fastify'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import type { McpHandler, McpRequest } from '../mcp/handler.ts'
-import { ReadVersions } from '../mcp/read-versions.ts'
+import type { McpHandler, McpRequest } from '../mcp/http-handler.ts'
+import { ReadVersions } from '../mcp/last-read-versions.ts'
 import type { mcpServer } from '../mcp/server.ts'
-import { authorize, type Caller } from '../access-rights.ts'
+import { loadToolSets } from '../mcp/tool-sets.ts'
+import { authorize, type Caller } from '../auth/authorize.ts'
 import { executeOperation } from '../operation.ts'
-import { operationsByName } from '../operations/all-operations.ts'
-import { decodeHeader, headers } from './request.ts'
+import { decodeHeader, headers } from './request-mapping.ts'
 import { responseClosedSignal, type HttpCall } from './route.ts'
 import { check, object, string } from '../../base/schema.ts'
 import type { Service } from '../service.ts'
-import type { Slots } from '../shares.ts'
+import type { Slots } from '../fair-quota.ts'
 
 /** How often an open stream checks whether its token has been revoked. */
 const recheckMs = 15_000
@@ -26,7 +26,10 @@ const maxMessages = 100
 const parameters = object({ 'tools?': string, 'space?': string })
 /** `suffix` distinguishes the agents of two clients that have the same name. */
 const relayParameters = object({ 'tools?': string, 'space?': string, 'suffix?': string })
-/** Buffer limit for a relayed client: one message, plus whatever may arrive along with its end. */
+/**
+ * Buffer limit for a relayed client: one message of the maximum size, plus room for further data that arrives in the
+ * same chunk as the end of that message.
+ */
 const maxBufferSize = limits.streamMessageBytes + 1_048_576
 
 export class McpRoute {
@@ -45,7 +48,7 @@ export class McpRoute {
 
   /** Loads the MCP library, on the first request. */
   async #load(): Promise<McpHandler> {
-    const { McpHandler } = await import('../mcp/handler.ts')
+    const { McpHandler } = await import('../mcp/http-handler.ts')
     return new McpHandler(this.#service.closing, this.#createServer)
   }
 
@@ -53,13 +56,13 @@ export class McpRoute {
     const { caller, reply } = call
     check(parameters, query)
     if (Array.isArray(body) && body.length > maxMessages) {
-      throw new SkeinError('invalid_argument', `a request has at most ${maxMessages} messages of MCP`)
+      throw new SkeinError('invalid_argument', `a request must contain at most ${maxMessages} MCP messages`)
     }
-    const { toolSetsIn } = await import('../mcp/server.ts')
+    const sets = await loadToolSets(this.#service.node.plugins, (query as { readonly tools?: string }).tools)
     const handler = await (this.#handler ??= this.#load())
     const agentHeader = raw.headers[String(headers['agent']).toLowerCase()]
     const agent = agentHeader === undefined ? undefined : decodeHeader(agentHeader, 'Skein-Agent')
-    // A sessionless client of the 2025 protocol has no other name than its user agent.
+    // A sessionless client of the 2025 protocol does not send its name, so its User-Agent header is used instead.
     const [userAgent = 'mcp'] = /^[\w.-]+/.exec(raw.headers['user-agent'] ?? '') ?? []
     const gone = responseClosedSignal(reply)
     const requestHeaders = Object.entries(raw.headers).filter(
@@ -68,7 +71,7 @@ export class McpRoute {
     if (raw.method === 'GET' || (body as { readonly method?: unknown } | null)?.method === 'subscriptions/listen') {
       this.#holdSlot(call, gone, () => reply.raw.destroy())
     }
-    return handler.answer({
+    return handler.handle({
       request: new Request('http://localhost/mcp', {
         method: String(raw.method),
         headers: requestHeaders,
@@ -76,7 +79,7 @@ export class McpRoute {
       }),
       body,
       caller: JSON.stringify(caller),
-      sets: toolSetsIn((query as { readonly tools?: string }).tools),
+      sets,
       space: (query as { readonly space?: string }).space,
       agentOf: (client = userAgent) => (caller.agent === undefined ? (agent ?? client) : undefined),
       reads: { versions: this.#versions, caller: caller.id },
@@ -95,17 +98,17 @@ export class McpRoute {
     const { tools, suffix, space } = query
     const agentHeader = request.headers[String(headers['agent']).toLowerCase()]
     const agent = agentHeader === undefined ? undefined : decodeHeader(agentHeader, 'Skein-Agent')
-    const [{ serveLines }, { toolSetsIn }] = await Promise.all([import('../mcp/lines.ts'), import('../mcp/server.ts')])
-    const sets = toolSetsIn(tools)
+    const { serveJsonLines } = await import('../mcp/stdio.ts')
+    const sets = await loadToolSets(this.#service.node.plugins, tools)
     const gone = new AbortController()
     socket.once('close', () => gone.abort()).on('error', () => undefined)
     this.#holdSlot({ caller, recheck: () => admit(0) }, gone.signal, () => socket.destroy())
     socket.setTimeout(0).setKeepAlive(true)
     socket.write('HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: mcp\r\n\r\n')
-    const lines = serveLines({
-      input: Readable.from(readFrom(socket, () => this.#service.node.turn.enter(caller.id))),
+    const lines = serveJsonLines({
+      input: Readable.from(readFrom(socket, () => this.#service.node.scheduler.enter(caller.id))),
       output: socket,
-      make: this.#createServer,
+      createServer: this.#createServer,
       maxBufferSize,
       sets,
       space,
@@ -119,11 +122,11 @@ export class McpRoute {
     void lines.finally(() => socket.end())
   }
 
-  #operations(admit: () => Caller, recheck: () => unknown): Pick<McpRequest, 'ask' | 'watch'> {
+  #operations(admit: () => Caller, recheck: () => unknown): Pick<McpRequest, 'call' | 'watch'> {
     const service = this.#service
     return {
-      async ask(name, args, signal) {
-        const operation = operationsByName.get(name)
+      async call(name, args, signal) {
+        const operation = service.operations.get(name)
         if (operation === undefined) throw new SkeinError('not_found', `there is no operation ${name}`)
         return executeOperation(
           operation,
@@ -146,8 +149,8 @@ export class McpRoute {
   }
 
   /**
-   * Holds a slot for a notification stream. The stream ends when its token is revoked, or when a caller with fewer
-   * streams needs the slot.
+   * Counts a notification stream against the server's stream limit. Calls `end` if the stream's token is revoked, or if
+   * the stream is evicted to make room for a caller that has fewer streams.
    */
   #holdSlot(
     { caller, recheck }: { readonly caller: Caller; readonly recheck: () => unknown },
@@ -171,8 +174,8 @@ export class McpRoute {
 }
 
 /**
- * Reads from a socket with backpressure: only during the caller's turn, and once the client has caught up with the
- * responses.
+ * Reads from a socket with backpressure. A chunk is yielded only when the fair scheduler lets the caller run, and the
+ * next chunk is read only once the client has caught up with the responses.
  */
 async function* readFrom(socket: Duplex, enter: () => Promise<void>): AsyncGenerator<Buffer> {
   for await (const chunk of socket.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>) {

@@ -1,7 +1,7 @@
 /** Builds the OpenAPI document from the routes. The server checks requests with the same schemas. */
 import type { ErrorCode } from '../../base/errors.ts'
-import { problem, statusOf } from '../problem.ts'
-import { methodOf, routePath, argumentLocations } from './request.ts'
+import { problem, statusOf } from './problem-details.ts'
+import { methodOf, routePath, argumentLocations } from './request-mapping.ts'
 import type { Route } from './route.ts'
 import { types } from '../../crdt/types/all-types.ts'
 import { limits } from '../../base/limits.ts'
@@ -12,13 +12,13 @@ const commonCodes: readonly ErrorCode[] = [
   'invalid_argument',
   'unauthenticated',
   'forbidden',
-  'origin_refused',
-  'host_refused',
+  'origin_rejected',
+  'host_rejected',
   'rate_limited',
   'closed',
 ]
 
-const openCodes: readonly ErrorCode[] = ['invalid_argument', 'origin_refused', 'host_refused', 'too_large']
+const openCodes: readonly ErrorCode[] = ['invalid_argument', 'origin_rejected', 'host_rejected', 'too_large']
 const bodyCodes: readonly ErrorCode[] = ['too_large', 'unsupported_media']
 
 /** The error codes of a route, grouped by HTTP status. */
@@ -38,10 +38,10 @@ export function openApi(routes: readonly Route[], version: string): Readonly<Rec
   return {
     openapi: '3.1.0',
     info: {
-      title: 'Skein, the API of a node',
+      title: 'Skein node API',
       version,
       description:
-        'Replicated state for agent fleets. Names in paths are percent-encoded; keys and spaces may hold any character.',
+        'Replicated state for agent fleets. Names in paths are percent-encoded; keys and space names may contain any character.',
     },
     servers: [{ url: '/' }],
     paths,
@@ -110,7 +110,10 @@ function isFreeString(schema: unknown): boolean {
   return type === 'string' && names === undefined
 }
 const isInteger = (schema: Schema): boolean => schema['type'] === 'integer'
-/** Larger integers are not exact in JSON, and are rejected. */
+/**
+ * The range of integer arguments. The server rejects integers outside it, because JSON numbers cannot represent them
+ * exactly.
+ */
 const safeInteger = { format: 'int64', minimum: Number.MIN_SAFE_INTEGER, maximum: Number.MAX_SAFE_INTEGER }
 
 /** Returns the route's name, or derives one such as `getHealthz` for `GET /healthz`. */
@@ -133,10 +136,10 @@ interface Response {
 }
 
 function operationOf(route: Route, components: Components): Readonly<Record<string, unknown>> {
-  const { says, answer, media = 'application/json', statuses = {}, open } = route
-  const { description = 'The answer.' } = answer as { readonly description?: string }
+  const { summary, response, media = 'application/json', statuses = {}, open } = route
+  const { description = 'The response.' } = response as { readonly description?: string }
   const name = nameOf(route)
-  const content = { [media]: { schema: components.named(`${capitalized(name)}Answer`, answer) } }
+  const content = { [media]: { schema: components.named(`${capitalized(name)}Response`, response) } }
   const responses: Record<string, Response> = { 200: { description, content } }
   for (const [status, meaning] of Object.entries(statuses)) {
     responses[status] = { description: meaning, ...(status !== '304' && { content }) }
@@ -155,7 +158,7 @@ function operationOf(route: Route, components: Components): Readonly<Record<stri
   const locations = argumentLocations(route)
   return {
     operationId: name,
-    summary: says,
+    summary,
     security: open === true ? [] : [{ token: [] }, {}],
     parameters: locations
       .filter((location) => location.in !== 'body')

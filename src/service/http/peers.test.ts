@@ -2,28 +2,33 @@
 import { randomBytes } from 'node:crypto'
 import { hostname } from 'node:os'
 import { expect, test, vi } from 'vitest'
-import { openNode } from '../../node/open/open.ts'
 import { FaultyStore } from '../../../test/support/store/faulty.test-kit.ts'
 import { openMemoryStore } from '../../store/memory-store.ts'
-import type { Store } from '../../store/store.ts'
+import type { Store } from '../../store/store-interface.ts'
 import { openWsTransport } from '../../transport/ws.ts'
 import { SkeinNode } from '../../node/node.ts'
-import type { NodeId } from '../../wire/frame.ts'
-import { TokenStore } from '../tokens.ts'
-import { served, temporary, type Answer, type Served } from '../../../test/support/service/http/server.test-kit.ts'
+import type { NodeId } from '../../wire/frame-types.ts'
+import { TokenStore } from '../auth/tokens.ts'
+import {
+  serveNode,
+  temporaryDir,
+  type TestResponse,
+  type ServedNode,
+} from '../../../test/support/service/http/server.test-kit.ts'
+import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 
 async function member(
   join: readonly string[] = [],
   store: Store = openMemoryStore(),
   tokens?: TokenStore,
-): Promise<Served> {
+): Promise<ServedNode> {
   const node = await SkeinNode.open({
     store,
     agent: 'local',
     durability: 'memory',
-    retention: { keepMs: Infinity, keepBytes: Infinity },
+    retention: { retentionMs: Infinity, retentionBytes: Infinity },
     cacheBytes: 2 ** 25,
-    fresh: () => randomBytes(8).toString('hex'),
+    randomId: () => randomBytes(8).toString('hex'),
     now: Date.now,
     network: {
       transports: [openWsTransport({ listen: ['ws://127.0.0.1:0'] })],
@@ -34,13 +39,13 @@ async function member(
       holds: () => true,
     },
   })
-  return served(node, tokens && { tokens })
+  return serveNode(node, tokens && { tokens })
 }
 
-test('the status tells how long writes take, and when all nodes were last found equal', async () => {
-  await using folder = await temporary()
-  await using a = await served(await openNode({ dir: folder.path('a'), listen: 'ws://127.0.0.1:0' }))
-  const status = async (): Promise<Answer['body']> => (await a.ask('GET', '/v1/status')).body
+test('the status reports write latency, and when all nodes were last verified as equal', async () => {
+  await using folder = await temporaryDir()
+  await using a = await serveNode(await openNodeWithPlugins({ dir: folder.path('a'), listen: 'ws://127.0.0.1:0' }))
+  const status = async (): Promise<TestResponse['body']> => (await a.request('GET', '/v1/status')).body
   const space = a.node.space('s')
   await space.as({ durability: 'disk' }).register('k').set(0).durable
   expect(await status()).toMatchObject({
@@ -49,15 +54,19 @@ test('the status tells how long writes take, and when all nodes were last found 
   })
   expect(await status()).not.toHaveProperty('latency.fleet')
   expect(await status()).not.toHaveProperty('verified')
-  await using b = await openNode({ memory: true, listen: 'ws://127.0.0.1:0', join: a.node.status().addresses })
+  await using b = await openNodeWithPlugins({
+    memory: true,
+    listen: 'ws://127.0.0.1:0',
+    join: a.node.status().addresses,
+  })
   await b.synced()
-  expect((await a.ask('GET', '/v1/verify')).body).toMatchObject({ equal: true })
+  expect((await a.request('GET', '/v1/verify')).body).toMatchObject({ equal: true })
   const before = Date.now()
   expect(await status()).toMatchObject({ verified: { equal: true } })
   expect((await status())['verified']).toMatchObject({ atMs: expect.toSatisfy((at: number) => at <= before) as number })
   for (let at = 1; at <= 3; at++) space.register('k').set(at)
   await vi.waitFor(async () => {
-    // Each reading has one more write measured.
+    // Each status request samples one more write.
     expect(await status()).toMatchObject({ latency: { fleet: { count: 1 } } })
   }, 20_000)
   const { latency } = (await status()) as { readonly latency: { readonly fleet: { readonly medianMs: number } } }
@@ -70,51 +79,58 @@ test('a write that waited for a peer can be read there, and `verify` finds both 
   while (a.node.peers.list().every(({ linked }) => !linked)) await new Promise((resolve) => setTimeout(resolve, 5))
   const path = '/v1/spaces/s/entries/k'
   const body = { type: 'register', op: 'set', value: 1 }
-  const wrote = await a.ask('POST', `${path}/ops?wait=peers:1`, { body })
+  const wrote = await a.request('POST', `${path}/ops?wait=peers:1`, { body })
   expect(wrote).toMatchObject({ status: 200, body: { durable: true, reached: { met: true, reached: [b.node.id] } } })
   const token = String(wrote.body['version'])
-  expect(await b.ask('GET', `${path}?after=${token}`)).toMatchObject({
+  expect(await b.request('GET', `${path}?after=${token}`)).toMatchObject({
     status: 200,
     body: { value: 1, version: token },
   })
   // The same state has the same version on both nodes, so a condition works on either.
-  expect(await b.ask('GET', path, { headers: { 'if-none-match': `"${token}"` } })).toMatchObject({ status: 304 })
-  expect(await a.ask('GET', `/v1/visibility?space=s&token=${token}`)).toMatchObject({
+  expect(await b.request('GET', path, { headers: { 'if-none-match': `"${token}"` } })).toMatchObject({ status: 304 })
+  expect(await a.request('GET', `/v1/visibility?space=s&token=${token}`)).toMatchObject({
     body: { here: true, reached: [b.node.id], missing: [] },
   })
-  expect(await b.ask('GET', `/v1/visibility?space=s&token=${token}&wait=all`)).toMatchObject({
+  expect(await b.request('GET', `/v1/visibility?space=s&token=${token}&wait=all`)).toMatchObject({
     body: { here: true, waited: { met: true } },
   })
-  expect(await a.ask('POST', `${path}/ops?wait=peers:2&timeout=50`, { body: { ...body, value: 2 } })).toMatchObject({
-    status: 202,
-    body: { durable: true, reached: { met: false } },
-  })
-  // A write that changes nothing waits until the state that it found is safe.
-  expect(await a.ask('POST', `${path}/ops?wait=peers:1`, { body: { ...body, value: 2 } })).toMatchObject({
+  expect(await a.request('POST', `${path}/ops?wait=peers:2&timeout=50`, { body: { ...body, value: 2 } })).toMatchObject(
+    {
+      status: 202,
+      body: { durable: true, reached: { met: false } },
+    },
+  )
+  // A write that changes nothing waits until the state that it observed has replicated.
+  expect(await a.request('POST', `${path}/ops?wait=peers:1`, { body: { ...body, value: 2 } })).toMatchObject({
     status: 200,
     body: { changed: false, reached: { met: true, reached: [b.node.id] } },
   })
-  expect(await a.ask('GET', '/v1/peers')).toMatchObject({
-    body: { peers: [{ node: b.node.id, state: 'alive', linked: true, lacks: { here: 0 } }] },
+  expect(await a.request('GET', '/v1/peers')).toMatchObject({
+    body: { peers: [{ node: b.node.id, state: 'alive', linked: true, missing: { locally: 0 } }] },
   })
-  expect(await a.ask('GET', '/v1/verify')).toMatchObject({
+  expect(await a.request('GET', '/v1/verify')).toMatchObject({
     body: { equal: true, spaces: [{ space: 's', peers: [{ node: b.node.id, verdict: 'equal' }] }] },
   })
-  expect(await b.ask('POST', '/v1/sync?space=s')).toMatchObject({
+  expect(await b.request('POST', '/v1/sync?space=s')).toMatchObject({
     body: { sessions: [{ space: 's', peer: a.node.id }] },
   })
-  expect(await b.ask('GET', '/readyz?gaps=0&lag=0&peers=1')).toMatchObject({ status: 200, body: { peers: 1 } })
-  expect(await b.ask('GET', '/readyz?peers=2')).toMatchObject({ status: 503, body: { peers: 1, passed: ['peers'] } })
-  expect(await a.ask('GET', '/v1/status')).toMatchObject({ body: { peers: [{ node: b.node.id }], fleet: { gaps: 0 } } })
+  expect(await b.request('GET', '/readyz?gaps=0&lag=0&peers=1')).toMatchObject({ status: 200, body: { peers: 1 } })
+  expect(await b.request('GET', '/readyz?peers=2')).toMatchObject({
+    status: 503,
+    body: { peers: 1, failed: ['peers'] },
+  })
+  expect(await a.request('GET', '/v1/status')).toMatchObject({
+    body: { peers: [{ node: b.node.id }], fleet: { gaps: 0 } },
+  })
   await b.node.close()
   while (a.node.peers.list()[0]?.state !== 'left') await new Promise((resolve) => setTimeout(resolve, 5))
-  expect(await a.ask('GET', '/v1/verify')).toMatchObject({
+  expect(await a.request('GET', '/v1/verify')).toMatchObject({
     body: { equal: false, spaces: [{ peers: [{ node: b.node.id, verdict: 'unreachable' }] }] },
   })
 })
 
-test('a token learns only of those namesake spaces that it may know', async () => {
-  await using folder = await temporary()
+test('a token sees name collisions only for spaces that are visible to it', async () => {
+  await using folder = await temporaryDir()
   const tokens = new TokenStore(folder.path('tokens.json'))
   await using a = await member([], undefined, tokens)
   await using _fellow = await member(a.node.status().addresses)
@@ -127,17 +143,18 @@ test('a token learns only of those namesake spaces that it may know', async () =
   }
   const { id } = alone.node
   const [address = ''] = alone.node.status().addresses
-  a.node.network.feed({ kind: 'found', node: id as NodeId, address })
-  const apart = (): readonly string[] | undefined => a.node.peers.list().find(({ node }) => node === id)?.apart
-  while (apart()?.length !== 2) await new Promise((resolve) => setTimeout(resolve, 5))
-  const { token } = tokens.create({ agent: 'agent-7', grants: [{ space: 'open', rights: ['read'] }] })
+  a.node.driver.feed({ kind: 'discovered', node: id as NodeId, address })
+  const collisions = (): readonly string[] | undefined =>
+    a.node.peers.list().find(({ node }) => node === id)?.nameCollisions
+  while (collisions()?.length !== 2) await new Promise((resolve) => setTimeout(resolve, 5))
+  const { token } = tokens.create({ agent: 'agent-7', grants: [{ space: 'open', permissions: ['read'] }] })
   const headers = { authorization: `Bearer ${token}` }
   for (const path of ['/v1/peers', '/v1/status']) {
-    const peers = (await a.ask('GET', path, { headers })).body['peers'] as readonly { readonly node: string }[]
+    const peers = (await a.request('GET', path, { headers })).body['peers'] as readonly { readonly node: string }[]
     expect(
       peers.find(({ node }) => node === id),
       path,
-    ).toMatchObject({ apart: ['open'] })
+    ).toMatchObject({ nameCollisions: ['open'] })
   }
 })
 
@@ -146,14 +163,14 @@ test('a write is sent to peers only after it is stored', async () => {
   await using a = await member([], store)
   await using b = await member(a.node.status().addresses)
   const there = b.node.space('s')
-  const until = async (isSo: () => boolean): Promise<void> => {
-    while (!isSo()) await new Promise((resolve) => setTimeout(resolve, 5))
+  const until = async (condition: () => boolean): Promise<void> => {
+    while (!condition()) await new Promise((resolve) => setTimeout(resolve, 5))
   }
   await a.node.space('s').counter('n').incr().durable
   await until(() => there.counter('n').get().value === 1)
   store.holdWrites()
-  const write = (key: string, body: object): Promise<Answer> =>
-    a.ask('POST', `/v1/spaces/s/entries/${key}/ops`, { body, headers: { 'idempotency-key': key } })
+  const write = (key: string, body: object): Promise<TestResponse> =>
+    a.request('POST', `/v1/spaces/s/entries/${key}/ops`, { body, headers: { 'idempotency-key': key } })
   const added = write('n', { type: 'counter', op: 'incr', by: 1 })
   await until(() => a.node.space('s').counter('n').get().value === 2)
   // Many times the delay between the nodes.

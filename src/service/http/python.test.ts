@@ -5,8 +5,8 @@ import { createServer, request } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { beforeAll, expect, test } from 'vitest'
-import { openNode } from '../../node/open/open.ts'
-import { served, temporary } from '../../../test/support/service/http/server.test-kit.ts'
+import { serveNode, temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
+import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 
 const root = join(import.meta.dirname, '..', '..', '..')
 const client = join(root, 'clients', 'python')
@@ -16,7 +16,7 @@ let wheel = ''
 
 beforeAll(async () => {
   if (!hasPython) return
-  const folder = await temporary()
+  const folder = await temporaryDir()
   const build = 'import packing, sys; print(packing.build_wheel(sys.argv[1]), end="")'
   const env = { ...process.env, ...python }
   const { stdout, stderr } = spawnSync('python3', ['-c', build, folder.dir], { cwd: client, env, encoding: 'utf8' })
@@ -36,21 +36,21 @@ async function run(program: readonly string[], url: string): Promise<{ code: unk
 }
 
 test.each(['client', 'conversations', 'effects'])(
-  'the tests of the Python client pass, although every third answer to a write is lost: %s',
+  'the tests of the Python client pass, although every third response to a write is lost: %s',
   async (name) => {
     if (!hasPython) return
-    await using it = await served(await openNode({ memory: true }))
+    await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
     let writes = 0
-    await using proxy = createServer((asked, reply) => {
-      const { method, headers, url = '' } = asked
-      const isLost = method !== 'GET' && !url.endsWith('/answer') && ++writes % 3 === 0
-      const forwarded = request(it.server.url + url, { method, headers }, (answer) => {
-        if (isLost) return answer.resume().on('end', () => asked.socket.destroy())
-        return answer.pipe(reply.writeHead(answer.statusCode ?? 500, answer.headers))
+    await using proxy = createServer((incoming, reply) => {
+      const { method, headers, url = '' } = incoming
+      const isLost = method !== 'GET' && !url.endsWith('/decide') && ++writes % 3 === 0
+      const forwarded = request(it.server.url + url, { method, headers }, (response) => {
+        if (isLost) return response.resume().on('end', () => incoming.socket.destroy())
+        return response.pipe(reply.writeHead(response.statusCode ?? 500, response.headers))
       })
       forwarded.on('error', () => reply.destroy())
       reply.on('close', () => forwarded.destroy())
-      asked.pipe(forwarded)
+      incoming.pipe(forwarded)
     })
     await new Promise<void>((resolve) => proxy.listen(0, '127.0.0.1', resolve))
     const url = `http://127.0.0.1:${(proxy.address() as AddressInfo).port}`
@@ -61,11 +61,11 @@ test.each(['client', 'conversations', 'effects'])(
   180_000,
 )
 
-test.each(['reference/python', 'reference/for-models', 'guide/frameworks'])(
-  'the programs of docs/%s.md print what they say',
+test.each(['reference/python', 'reference/llm-guide', 'guide/frameworks'])(
+  'the programs in docs/%s.md print the documented output',
   async (name) => {
     if (!hasPython) return
-    await using it = await served(await openNode({ memory: true, agent: 'ann' }))
+    await using it = await serveNode(await openNodeWithPlugins({ memory: true, agent: 'ann' }))
     const page = await readFile(join(root, 'docs', `${name}.md`), 'utf8')
     const program = [...page.matchAll(/^```python\n([\s\S]*?)^```$/gm)].map(([, block = '']) => block).join('\n')
     const promised = [...program.matchAll(/^ *print\(.*\) {2}# (.*)$/gm)].map(([, line]) => `${line}\n`)

@@ -1,10 +1,10 @@
 /** HTTP routes: operations, plus routes that do not return JSON or need no token. */
 import type { FastifyReply } from 'fastify'
-import { authorize } from '../access-rights.ts'
+import { authorize } from '../auth/authorize.ts'
 import { executeOperation, type OperationCall, type EndpointSpec, type Operation } from '../operation.ts'
 import { check, type Schema } from '../../base/schema.ts'
-import type { EventStreams } from './events.ts'
-import { toHttpResponse } from './request.ts'
+import type { EventStreams } from './server-sent-events.ts'
+import { toHttpResponse } from './request-mapping.ts'
 
 export interface HttpCall extends OperationCall {
   readonly events: EventStreams
@@ -37,7 +37,7 @@ export function httpRoute<Arguments>(
     ...definition,
     respond(call, args) {
       check(definition.parameters, args)
-      authorize(call.caller, definition.right, args)
+      authorize(call.caller, definition.permission, args)
       return definition.respond(call, args as Arguments)
     },
   }

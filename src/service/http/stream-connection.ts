@@ -10,20 +10,19 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { RawData, WebSocket } from 'ws'
 import { SkeinError } from '../../base/errors.ts'
 import { limits, streamProtocol } from '../../base/limits.ts'
-import { ConcurrencyLimit } from '../../node/concurrency-limit.ts'
-import { authorize, type Caller } from '../access-rights.ts'
-import type { EventTiming } from './events.ts'
-import { EventRows } from '../event-rows.ts'
-import { jsonOf, parseUntrustedJson } from '../../base/json.ts'
+import { ConcurrencyLimit } from '../../base/async/semaphore.ts'
+import { authorize, type Caller } from '../auth/authorize.ts'
+import type { EventTiming } from './server-sent-events.ts'
+import { EventRows } from '../entries/encode-event-rows.ts'
+import { jsonOf, parseUntrustedJson } from '../../base/encoding/json.ts'
 import { admit, type Operation } from '../operation.ts'
-import { operationsByName } from '../operations/all-operations.ts'
-import { ConnectionTasks } from '../connection-tasks.ts'
-import { Outbox } from './outbox.ts'
-import { problemOf } from '../problem.ts'
+import { ConnectionTasks } from '../tasks-by-connection.ts'
+import { Outbox } from './stream-outbox.ts'
+import { problemOf } from './problem-details.ts'
 import { check, count, invalid, object, string, boolean, type Schema } from '../../base/schema.ts'
 import type { Service } from '../service.ts'
-import type { StreamSession, Sessions } from '../sessions.ts'
-import type { ServerSlots } from '../shares.ts'
+import type { StreamSession, Sessions } from '../dedup/sessions.ts'
+import type { ServerSlots } from '../fair-quota.ts'
 import type { Watch, WatchQueue } from '../../node/watch/watch.ts'
 
 /**
@@ -33,29 +32,31 @@ import type { Watch, WatchQueue } from '../../node/watch/watch.ts'
 const goingAway = 1001
 const invalidPayload = 1007
 const policyViolation = 1008
-/** Maximum size of one response. Its frame adds two brackets. */
+/**
+ * Maximum size of one response: the frame limit, minus the two brackets of the JSON array that encloses the response.
+ */
 const maxResponseBytes = limits.clientFrameBytes - 2
 /** Maximum number of changes in one watch message. Untuned. */
 const maxEventsPerMessage = 256
 const maxEventCharacters = 65_536
 /** The result of a request to which the client expects no response. */
-const noResponse = Symbol('no answer')
+const noResponse = Symbol('no response')
 
 /** Dependencies shared by all connections. */
 export interface StreamHost {
   readonly service: Service
   readonly sessions: Sessions
-  readonly places: ServerSlots
+  readonly slots: ServerSlots
   readonly timing: EventTiming
   /** Called with the error of every failed request, including unexpected errors. */
-  readonly refused: (error: unknown) => void
+  readonly onRejected: (error: unknown) => void
 }
 
 type Arguments = Readonly<Record<string, unknown>>
 
 /** The parameters of requests that concern the connection itself. */
 const controlParameters = {
-  session: object({ session: string, 'confirmed?': count('The last write whose answer the client has received.') }),
+  session: object({ session: string, 'confirmed?': count('The last write whose response the client has received.') }),
   watch: object({
     space: string,
     'prefix?': string,
@@ -67,9 +68,9 @@ const controlParameters = {
     'groups?': boolean,
   }),
   watchConflicts: object({ 'space?': string }),
-  confirm: object({ upTo: count('The last write whose answer the client has received.') }),
-  unwatch: object({ watch: count('The id of the request that began it.') }),
-  cancel: object({ request: count('The id of a request that waits.') }),
+  confirm: object({ upTo: count('The last write whose response the client has received.') }),
+  unwatch: object({ watch: count('The id of the request that started the watch.') }),
+  cancel: object({ request: count('The id of a pending long-poll request.') }),
 }
 type ControlName = keyof typeof controlParameters
 type ArgumentsOf<Name extends ControlName> =
@@ -120,13 +121,13 @@ export class StreamConnection {
     this.#admit = admit
     this.#tasks = new ConnectionTasks(service)
     this.#out = new Outbox(socket, {
-      turn: service.node.turn,
+      scheduler: service.node.scheduler,
       stalledMs: timing.stalledMs,
       fill: () => this.#fill(),
     })
     socket.on('message', (data, isBinary) => this.#received(data, isBinary))
     socket.on('pong', () => (this.#isAlive = true))
-    // `ws` has already told the client about an invalid frame.
+    // Ignore socket errors: for an invalid frame, the `ws` library has already notified the client.
     socket.on('error', () => undefined)
     socket.on('close', () => this.#ended())
     this.#heartbeat = setInterval(() => this.#sendHeartbeat(), timing.heartbeatMs)
@@ -185,7 +186,7 @@ export class StreamConnection {
         if (this.#isClosing || this.#isEnded) return
       }
     } catch (error) {
-      // The remaining frames are never read.
+      // Close the connection, and discard the remaining frames.
       return this.#disconnect(error)
     }
     this.#frames.length = 0
@@ -193,25 +194,29 @@ export class StreamConnection {
     this.#isPaused = false
   }
 
-  /** Starts the requests in order, yielding whatever the next one has to wait for. */
+  /**
+   * Starts the received requests in order. Whenever the next request cannot start yet, yields a promise that the caller
+   * must await.
+   */
   *#startRequests(): Generator<Promise<unknown>> {
-    const { turn } = this.#host.service.node
+    const { scheduler } = this.#host.service.node
     for (const frame of this.#frames) {
-      if (!turn.mayGoOn(this.#caller.id)) yield turn.enter(this.#caller.id)
+      if (!scheduler.tryContinue(this.#caller.id)) yield scheduler.enter(this.#caller.id)
       const messages = parseFrame(frame)
-      // Each write of a group counts, or groups would evade the rate limit.
+      // Count each write in a group of writes as a request. Otherwise a client could evade the rate limit by grouping
+      // its writes.
       const requests = messages.reduce<number>((sum, message) => sum + 1 + extraWritesOf(message), 0)
       for (let wait = this.#throttle(requests); wait !== undefined; wait = this.#throttle(requests)) yield wait
       for (const message of messages) {
         while (this.#out.isFull) yield this.#out.drained()
         while (this.#inFlight >= limits.streamRequests)
           yield (this.#requestCompleted = Promise.withResolvers<void>()).promise
-        if (!turn.mayGoOn(this.#caller.id)) yield turn.enter(this.#caller.id)
+        if (!scheduler.tryContinue(this.#caller.id)) yield scheduler.enter(this.#caller.id)
         const request = this.#parseRequest(message)
         if (request.ready !== undefined) {
-          // The request itself will report the error.
+          // Ignore a failure here. The request reports the error when it is executed.
           yield request.ready.catch(() => undefined)
-          yield turn.enter(this.#caller.id)
+          yield scheduler.enter(this.#caller.id)
         }
         this.#execute(request)
       }
@@ -219,8 +224,9 @@ export class StreamConnection {
   }
 
   /**
-   * Applies the rate limit, and returns a delay if it is exceeded. The client is throttled rather than rejected,
-   * because it would retry a rejected request after later ones, out of order.
+   * Applies the rate limit. If the limit is exceeded, returns a promise to await before trying again. Requests are
+   * delayed rather than rejected, because the client would retry a rejected request after its later requests, out of
+   * order.
    */
   #throttle(requests: number): Promise<unknown> | undefined {
     try {
@@ -234,7 +240,7 @@ export class StreamConnection {
 
   /** Closes the connection of a caller that is unauthorized or has sent invalid data. */
   #disconnect(error: unknown): void {
-    this.#host.refused(error)
+    this.#host.onRejected(error)
     const { code, detail } = problemOf(error)
     if (code === 'invalid_argument') this.#socket.close(invalidPayload, detail)
     else this.#socket.close(policyViolation, code)
@@ -245,7 +251,7 @@ export class StreamConnection {
     const id = idOf(message)
     const { id: _id, do: name, ...args } = message as Arguments
     try {
-      const operation = operationsByName.get(name)
+      const operation = this.#host.service.operations.get(name)
       if (operation !== undefined) return this.#requestOf(id, operation, args)
       return { id, ready: undefined, begin: this.#controlRequest(id, name, args) }
     } catch (error) {
@@ -265,7 +271,7 @@ export class StreamConnection {
     if (operation.name?.endsWith('Task') !== true) return { id, ready, begin }
     const tracked = async (): Promise<unknown> => {
       const response = await begin()
-      this.#tasks.answered(operation.name, args, response)
+      this.#tasks.onResponse(operation.name, args, response)
       return response
     }
     return { id, ready, begin: tracked }
@@ -285,7 +291,7 @@ export class StreamConnection {
     if (typeof name !== 'string' || !Object.hasOwn(controlParameters, name)) {
       throw invalid(
         'do',
-        `must be one of ${[...operationsByName.keys(), ...Object.keys(controlParameters)].join(', ')}`,
+        `must be one of ${[...this.#host.service.operations.keys(), ...Object.keys(controlParameters)].join(', ')}`,
       )
     }
     const controlName = name as ControlName
@@ -331,7 +337,7 @@ export class StreamConnection {
   #whenWritable(build: () => unknown): Promise<unknown> {
     return this.#largeResponses.run(async () => {
       while (this.#out.mustWait) await this.#out.drained()
-      if (this.#isEnded) throw new SkeinError('aborted', 'the stream ended before it was answered')
+      if (this.#isEnded) throw new SkeinError('aborted', 'the stream ended before the response was sent')
       return build()
     })
   }
@@ -346,12 +352,12 @@ export class StreamConnection {
       if (!(error instanceof RangeError)) return this.#failed(id, error)
     }
     if (text === undefined || (3 * text.length > maxResponseBytes && Buffer.byteLength(text) > maxResponseBytes)) {
-      this.#failed(id, new SkeinError('too_large', `the answer has more than ${maxResponseBytes} bytes`))
+      this.#failed(id, new SkeinError('too_large', `the response exceeds ${maxResponseBytes} bytes`))
     } else this.#completed(text)
   }
 
   #failed(id: number, error: unknown): void {
-    this.#host.refused(error)
+    this.#host.onRejected(error)
     this.#completed(`{"id":${id},"problem":${JSON.stringify(problemOf(error))}}`)
   }
 
@@ -372,7 +378,8 @@ export class StreamConnection {
   #openSession({ session, confirmed = 0 }: ArgumentsOf<'session'>): { readonly kept: number } {
     const { id, agent } = this.#caller
     const { sessions } = this.#host
-    // Use the agent rather than the token's id, because the agent may get a new token while a write is in flight.
+    // Key the session by the agent rather than by the token's id, because the agent may get a new token while a write
+    // is in flight.
     const owner = agent === undefined ? id : `agent:${encodeURIComponent(agent)}`
     if (this.#session?.name !== `${owner}/${session}`) {
       const opened = sessions.open(owner, session)
@@ -388,7 +395,7 @@ export class StreamConnection {
     const { service } = this.#host
     if (!presence)
       return { watching: true, token: this.#startWatch(id, (signal) => service.watch(args, signal), groups).token }
-    if (Object.keys(args).length > 1) throw invalid('presence', 'excludes prefix, key and since')
+    if (Object.keys(args).length > 1) throw invalid('presence', 'must not be combined with prefix, key or since')
     this.#startWatch(id, (signal) => service.watchPresence(args.space, signal))
     return { watching: true }
   }
@@ -415,12 +422,18 @@ export class StreamConnection {
     isPulled = false,
   ): Events {
     if (this.#watches.size >= limits.streamWatches) {
-      throw new SkeinError('rate_limited', `a stream has at most ${limits.streamWatches} watches`)
+      throw new SkeinError('rate_limited', `the limit of ${limits.streamWatches} watches per stream has been reached`)
     }
-    if (this.#watches.has(id)) throw new SkeinError('invalid_argument', `watch ${id} is open`, { argument: 'id' })
+    if (this.#watches.has(id))
+      throw new SkeinError('invalid_argument', `watch ${id} is already open`, { argument: 'id' })
     const stop = new AbortController()
     const release = this.#host.service.watches.take(this.#caller.id, () => {
-      stop.abort(new SkeinError('rate_limited', 'all watches are in use, and another caller has fewer'))
+      stop.abort(
+        new SkeinError(
+          'rate_limited',
+          'the watch was evicted: all watch slots are in use, and another caller holds fewer',
+        ),
+      )
     })
     stop.signal.addEventListener('abort', release)
     try {
@@ -435,8 +448,9 @@ export class StreamConnection {
   }
 
   /**
-   * Forwards changes in pull mode, without a promise per event: the changes of a tick are pulled when its frame is
-   * built. Changes that do not fit wait in the watch's queue.
+   * Forwards a watch's changes to the client without creating a promise per event. The events stay in the watch's
+   * queue, from which `#fill` takes them when the next frame is built. Events that do not fit in the output buffer
+   * remain queued.
    */
   async #forwardPulled(id: number, watch: Watch, stop: AbortController): Promise<void> {
     const past = watch.past()
@@ -444,10 +458,10 @@ export class StreamConnection {
     if (this.#isEnded || !this.#watches.has(id)) return
     const queue = watch.pull(() => {
       this.#ready.set(id, queue)
-      this.#out.plan()
+      this.#out.scheduleFlush()
     })
     this.#ready.set(id, queue)
-    this.#out.plan()
+    this.#out.scheduleFlush()
   }
 
   #fill(): void {
@@ -469,13 +483,16 @@ export class StreamConnection {
         break
       }
     }
-    if (this.#ready.size > 0) void this.#out.drained().then(() => this.#out.plan())
+    if (this.#ready.size > 0) void this.#out.drained().then(() => this.#out.scheduleFlush())
   }
 
-  /** `failure` is the error that ended the watch. An eviction is reported through the signal's reason instead. */
+  /**
+   * Ends a watch and tells the client why. A watch that failed passes its error as `failure`. A watch that was evicted
+   * to make room for another caller has its error in the abort reason of `stop`.
+   */
   #endWatch(id: number, stop: AbortController, failure?: unknown): void {
     const reason: unknown = failure ?? stop.signal.reason
-    // Aborting releases the watch's slot.
+    // Aborting also stops counting the watch against the server's watch limit.
     stop.abort()
     this.#watches.delete(id)
     this.#send(
@@ -504,7 +521,10 @@ export class StreamConnection {
   }
 
   #sendHeartbeat(): void {
-    // A paused socket receives no pongs, and a slow reader gets the pings late. Other limits apply meanwhile.
+    // Disconnect a client that has not answered the last ping. There are two exceptions, in which the missing pong
+    // proves nothing:
+    // - The output buffer is full, so the client receives pings late. The stall timeout applies instead.
+    // - The socket is paused, so this node is not reading pongs.
     if (this.#out.isFull) this.#out.waitForReader()
     else if (!this.#isAlive && !this.#isPaused) return this.#socket.terminate()
     try {
@@ -543,16 +563,16 @@ function parseFrame(frame: Buffer): readonly unknown[] {
   try {
     messages = parseUntrustedJson(frame)
   } catch (error) {
-    // Pass on limit violations. Without an explicit rejection, a client that does not check the limits would resend the
-    // same frame on its next connection.
+    // A `SkeinError` means that the frame exceeds a limit. Pass that specific error on to the client, which might
+    // otherwise resend the same frame on its next connection. Other parse errors get the generic error below.
     if (error instanceof SkeinError) throw error
   }
   if (Array.isArray(messages)) return messages
-  throw new SkeinError('invalid_argument', 'a frame is text: a JSON array of messages')
+  throw new SkeinError('invalid_argument', 'a frame must be text containing a JSON array of messages')
 }
 
 function idOf(message: unknown): number {
   const { id } = Object(message) as { readonly id?: unknown }
   if (Number.isSafeInteger(id) && Number(id) >= 0) return Number(id)
-  throw new SkeinError('invalid_argument', 'a message is an object with a whole number as its id')
+  throw new SkeinError('invalid_argument', 'a message must be an object whose id is a non-negative integer')
 }

@@ -2,16 +2,16 @@
 import { connect } from 'node:net'
 import { expect, test, vi } from 'vitest'
 import { limits } from '../../base/limits.ts'
-import { openNode } from '../../node/open/open.ts'
-import { served } from '../../../test/support/service/http/server.test-kit.ts'
-import { Connections } from './connections.ts'
+import { serveNode } from '../../../test/support/service/http/server.test-kit.ts'
+import { Connections } from './connection-tracker.ts'
+import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 
-// The real number would take a minute.
+// With the real limit, the tests would take a minute.
 Object.assign(limits, { httpStreams: 64 })
 
-const memory = () => openNode({ memory: true })
+const memory = () => openNodeWithPlugins({ memory: true })
 
-interface Told {
+interface ReceivedEvent {
   readonly id: string | undefined
   readonly event: string
   readonly data: Readonly<Record<string, unknown>>
@@ -26,15 +26,15 @@ class Events implements AsyncDisposable {
 
   static async open(url: string, headers: Record<string, string> = {}): Promise<Events> {
     const events = new Events()
-    const answer = await fetch(url, { headers, signal: events.#stop.signal })
-    expect(answer.status).toBe(200)
-    expect(answer.headers.get('content-type')).toBe('text/event-stream; charset=utf-8')
-    events.#reader = answer.body?.getReader()
+    const response = await fetch(url, { headers, signal: events.#stop.signal })
+    expect(response.status).toBe(200)
+    expect(response.headers.get('content-type')).toBe('text/event-stream; charset=utf-8')
+    events.#reader = response.body?.getReader()
     return events
   }
 
   /** Undefined at the end of the stream. */
-  async next(): Promise<Told | undefined> {
+  async next(): Promise<ReceivedEvent | undefined> {
     for (;;) {
       const end = this.#text.indexOf('\n\n')
       if (end >= 0) {
@@ -49,7 +49,7 @@ class Events implements AsyncDisposable {
         return {
           id: field('id'),
           event: field('event') ?? '',
-          data: JSON.parse(field('data') ?? '{}') as Told['data'],
+          data: JSON.parse(field('data') ?? '{}') as ReceivedEvent['data'],
         }
       }
       const read = await this.#reader?.read()
@@ -65,7 +65,7 @@ class Events implements AsyncDisposable {
 }
 
 test('events have tokens, and a client that reconnects misses nothing', async () => {
-  await using it = await served(await memory())
+  await using it = await serveNode(await memory())
   const tasks = it.node.space('tasks')
   tasks.register('t-0').set(0)
   const url = `${it.server.url}/v1/watch?space=tasks&prefix=t-`
@@ -74,25 +74,25 @@ test('events have tokens, and a client that reconnects misses nothing', async ()
     await using events = await Events.open(url)
     tasks.as({ agent: 'agent-7', reason: 'why' }).register('t-1').set(1)
     tasks.register('other').set(1)
-    const told = await events.next()
-    expect(told).toMatchObject({ event: 'change', data: { key: 't-1', agent: 'agent-7', reason: 'why', local: true } })
-    expect(told?.data['token']).toBe(told?.id)
-    last = told?.id
+    const event = await events.next()
+    expect(event).toMatchObject({ event: 'change', data: { key: 't-1', agent: 'agent-7', reason: 'why', local: true } })
+    expect(event?.data['token']).toBe(event?.id)
+    last = event?.id
   }
   tasks.register('t-2').set(2)
   await using again = await Events.open(url, { 'last-event-id': last ?? '' })
   expect(await again.next()).toMatchObject({ event: 'change', data: { key: 't-2' } })
   await using since = await Events.open(`${url}&since=${last ?? ''}`)
   expect(await since.next()).toMatchObject({ event: 'change', data: { key: 't-2' } })
-  await using one = await Events.open(`${it.server.url}/v1/watch?space=tasks&key=t-1&since=${last ?? ''}`)
+  await using byKey = await Events.open(`${it.server.url}/v1/watch?space=tasks&key=t-1&since=${last ?? ''}`)
   tasks.delete('t-1')
-  expect(await one.next()).toMatchObject({ event: 'change', data: { key: 't-1', deleted: true } })
+  expect(await byKey.next()).toMatchObject({ event: 'change', data: { key: 't-1', deleted: true } })
 })
 
-test('a watch with values needs no further request, and one of remote changes leaves out those of this node', async () => {
+test('a watch with values needs no further request, and a remote watch omits local changes', async () => {
   const listen = 'ws://127.0.0.1:0'
-  await using it = await served(await openNode({ memory: true, listen }))
-  await using other = await openNode({ memory: true, join: it.node.status().addresses })
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true, listen }))
+  await using other = await openNodeWithPlugins({ memory: true, join: it.node.status().addresses })
   const tasks = it.node.space('tasks')
   await tasks.register('k').set(0).durable
   const url = `${it.server.url}/v1/watch?space=tasks`
@@ -102,18 +102,21 @@ test('a watch with values needs no further request, and one of remote changes le
   expect(await all.next()).toMatchObject({ data: { key: 'k', value: { base64: 'AQI=' } } })
   other.space('tasks').register('k').set(3)
   expect(await all.next()).toMatchObject({ data: { value: 3, local: false } })
-  const told = await remote.next()
-  expect(told).toMatchObject({ data: { key: 'k', local: false } })
-  expect(told?.data).not.toHaveProperty('value')
+  const event = await remote.next()
+  expect(event).toMatchObject({ data: { key: 'k', local: false } })
+  expect(event?.data).not.toHaveProperty('value')
 })
 
-test('the changes of one transaction are one answer, however many they are', async () => {
-  await using it = await served(await memory())
+test('the changes of one transaction arrive in one response, however many there are', async () => {
+  await using it = await serveNode(await memory())
   const space = it.node.space('s')
   space.register('k').set(0)
   const changes = async (query: string) => {
-    const answer = await fetch(`${it.server.url}/v1/spaces/s/changes?values=true${query}`)
-    return (await answer.json()) as { readonly changes: readonly { readonly value: unknown }[]; readonly token: string }
+    const response = await fetch(`${it.server.url}/v1/spaces/s/changes?values=true${query}`)
+    return (await response.json()) as {
+      readonly changes: readonly { readonly value: unknown }[]
+      readonly token: string
+    }
   }
   const { token } = await changes('')
   space.transact((tx) => {
@@ -125,7 +128,7 @@ test('the changes of one transaction are one answer, however many they are', asy
 })
 
 test('a client that loses its connection before the first event misses nothing', async () => {
-  await using it = await served(await memory(), { heartbeatMs: 5 })
+  await using it = await serveNode(await memory(), { heartbeatMs: 5 })
   const tasks = it.node.space('tasks')
   tasks.register('t-0').set(0)
   const url = `${it.server.url}/v1/watch?space=tasks`
@@ -143,7 +146,7 @@ test('a client that loses its connection before the first event misses nothing',
 })
 
 test('a watch from a pruned part of the log begins with a gap', async () => {
-  await using it = await served(await memory())
+  await using it = await serveNode(await memory())
   const tasks = it.node.space('tasks')
   let last: string
   {
@@ -152,24 +155,24 @@ test('a watch from a pruned part of the log begins with a gap', async () => {
     last = (await events.next())?.id ?? ''
   }
   for (let i = 0; i < 600; i++) tasks.register('k').set(i)
-  await it.node.prune({ keepMs: 0, keepBytes: 0 })
+  await it.node.prune({ retentionMs: 0, retentionBytes: 0 })
   await using events = await Events.open(`${it.server.url}/v1/watch?space=tasks&since=${last}`)
   expect(await events.next()).toMatchObject({ event: 'gap', data: { cause: 'pruned' } })
 })
 
 test('an idle event stream sends comment lines', async () => {
-  await using it = await served(await memory(), { heartbeatMs: 5 })
+  await using it = await serveNode(await memory(), { heartbeatMs: 5 })
   const tasks = it.node.space('tasks')
   tasks.register('k').set(0)
   await using events = await Events.open(`${it.server.url}/v1/watch?space=tasks`)
-  const told = events.next()
+  const nextEvent = events.next()
   while (!events.comments.includes(': alive')) await new Promise((resolve) => setTimeout(resolve, 5))
   tasks.register('k').set(1)
-  expect(await told).toMatchObject({ event: 'change' })
+  expect(await nextEvent).toMatchObject({ event: 'change' })
 })
 
 test('a slow reader gets a gap, and does not delay writers', async () => {
-  await using it = await served(await memory())
+  await using it = await serveNode(await memory())
   const space = it.node.space('s')
   space.register('k').set(0)
   const socket = connect(it.server.port, '127.0.0.1')
@@ -192,13 +195,13 @@ test('a slow reader gets a gap, and does not delay writers', async () => {
   socket.destroy()
 })
 
-test('a reader that takes nothing for too long is disconnected', async () => {
-  await using it = await served(await memory(), { stalledMs: 50 })
+test('a reader that stalls for too long is disconnected', async () => {
+  await using it = await serveNode(await memory(), { stalledMs: 50 })
   const space = it.node.space('s')
   space.register('k').set(0)
   const socket = connect(it.server.port, '127.0.0.1')
   socket.on('error', () => undefined)
-  const over = new Promise((resolve) => socket.once('close', resolve))
+  const closed = new Promise((resolve) => socket.once('close', resolve))
   socket.write('GET /v1/watch?space=s HTTP/1.1\r\nhost: localhost\r\n\r\n')
   await new Promise((resolve) => socket.once('data', resolve))
   socket.pause()
@@ -207,39 +210,39 @@ test('a reader that takes nothing for too long is disconnected', async () => {
     writer.register(`k${i % 100}`).set(i)
     if (i % 200 === 199) await new Promise((resolve) => setImmediate(resolve))
   }
-  await expect.poll(() => it.server.held()).toEqual([])
+  await expect.poll(() => it.server.usage()).toEqual([])
   socket.resume()
-  await over
+  await closed
 })
 
-test('a caller that reads none of its answers is disconnected', async () => {
-  await using it = await served(await memory(), { stalledMs: 200 })
+test('a caller that reads none of its responses is disconnected', async () => {
+  await using it = await serveNode(await memory(), { stalledMs: 200 })
   const space = it.node.space('s')
   for (let i = 0; i < 60; i++) space.register(`k${i}`).set('x'.repeat(60_000))
   const socket = connect(it.server.port, '127.0.0.1')
   socket.on('error', () => undefined)
-  const over = new Promise((resolve) => socket.once('close', resolve))
+  const closed = new Promise((resolve) => socket.once('close', resolve))
   let read = 0
   socket.on('data', (chunk) => (read += chunk.length))
-  const ask = 'GET /v1/spaces/s/entries?limit=60 HTTP/1.1\r\nhost: localhost\r\n\r\n'
-  // More than the buffers of the system hold.
-  const asked = 40
-  using admitted = vi.spyOn(Connections.prototype, 'settle')
-  socket.write(ask.repeat(asked))
+  const requestText = 'GET /v1/spaces/s/entries?limit=60 HTTP/1.1\r\nhost: localhost\r\n\r\n'
+  // More than the kernel's socket buffers hold.
+  const requestCount = 40
+  using admitted = vi.spyOn(Connections.prototype, 'assign')
+  socket.write(requestText.repeat(requestCount))
   socket.pause()
   await expect.poll(() => admitted.mock.calls.length).toBeGreaterThan(0)
-  await expect.poll(() => it.server.held()).toEqual([])
+  await expect.poll(() => it.server.usage()).toEqual([])
   socket.resume()
-  await over
-  expect(read).toBeLessThan(asked * 60 * 60_000)
-  // A client that waits longer than that for its answer still gets it.
+  await closed
+  expect(read).toBeLessThan(requestCount * 60 * 60_000)
+  // A client that waits longer than that for its response still gets it.
   const waits = '/v1/spaces/s/transact?wait=peers:1&timeout=1000'
   const operations = [{ key: 'k', type: 'register', op: 'set', value: 1 }]
-  expect((await it.ask('POST', waits, { body: { operations } })).status).toBe(202)
+  expect((await it.request('POST', waits, { body: { operations } })).status).toBe(202)
 })
 
-test('the number of watches is limited, and a closed one leaves its place to the next', async () => {
-  await using it = await served(await memory())
+test('the number of watches is limited, and closing one frees its slot', async () => {
+  await using it = await serveNode(await memory())
   it.node.space('s').register('k').set(0)
   const watching = async () => {
     const socket = connect(it.server.port, '127.0.0.1')
@@ -252,22 +255,22 @@ test('the number of watches is limited, and a closed one leaves its place to the
   const late = await watching()
   expect(late.status).toBe('429')
   for (const { socket } of [late, ...watchers.slice(1)]) socket.destroy()
-  const isLetIn = async () => {
+  const expectAdmitted = async () => {
     const { socket, status } = await watching()
     socket.destroy()
     expect(status).toBe('200')
   }
-  await vi.waitFor(isLetIn, 30_000)
+  await vi.waitFor(expectAdmitted, 30_000)
   watchers[0]?.socket.destroy()
 })
 
 test('an event stream ends with a final event when the server closes', async () => {
-  const it = await served(await memory())
+  const it = await serveNode(await memory())
   it.node.space('s').register('k').set(0)
   await using events = await Events.open(`${it.server.url}/v1/watch?space=s`)
-  const told = events.next()
+  const nextEvent = events.next()
   await it.server.close()
-  expect(await told).toEqual({ id: undefined, event: 'end', data: { kind: 'end', reason: 'closing' } })
+  expect(await nextEvent).toEqual({ id: undefined, event: 'end', data: { kind: 'end', reason: 'closing' } })
   expect(await events.next()).toBeUndefined()
   await it.node.close()
 })

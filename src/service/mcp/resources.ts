@@ -5,7 +5,7 @@
 import type { McpServer, ServerContext, Transport } from '@modelcontextprotocol/server'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import { ResourceTemplate } from './library.ts'
+import { ResourceTemplate } from './sdk.ts'
 import type { ToolInput } from './tool.ts'
 
 type Resource = { readonly space: string; readonly key: string } | { readonly space?: never; readonly conflict: string }
@@ -14,7 +14,7 @@ type Resource = { readonly space: string; readonly key: string } | { readonly sp
 export type WatchResource = (resource: Resource, signal: AbortSignal) => AsyncIterable<unknown>
 
 const kinds = {
-  entry: ['skein://entries/{space}/{+key}', 'An entry of a space, as it is now'],
+  entry: ['skein://entries/{space}/{+key}', 'The current value of an entry'],
   conflict: ['skein://conflicts/{id}', 'A conflict with its evidence'],
 } as const
 
@@ -32,16 +32,17 @@ function parseResourceUri(uri: string): Resource {
 
 export function addResources(
   server: McpServer,
-  ask: (operation: string, args: ToolInput, request: ServerContext['mcpReq']) => Promise<unknown>,
+  call: (operation: string, args: ToolInput, request: ServerContext['mcpReq']) => Promise<unknown>,
 ): void {
-  // The subscriptions themselves are in `Subscriptions` and `handler.ts`: they outlive a request.
+  // These handlers only acknowledge the requests. Subscriptions outlive a request, so `Subscriptions` and
+  // `http-handler.ts` manage them.
   server.server.setRequestHandler('resources/subscribe', () => ({}))
   server.server.setRequestHandler('resources/unsubscribe', () => ({}))
   for (const [name, [template, description]] of Object.entries(kinds)) {
     const about = { description, mimeType: 'application/json' }
     const read = async ({ href: uri }: URL, _: unknown, { mcpReq }: ServerContext) => {
       const resource = parseResourceUri(uri)
-      const value = await ask(resource.space === undefined ? 'conflict' : 'get', resource, mcpReq)
+      const value = await call(resource.space === undefined ? 'conflict' : 'get', resource, mcpReq)
       return { contents: [{ uri, mimeType: about.mimeType, text: JSON.stringify(value) }] }
     }
     server.registerResource(name, new ResourceTemplate(template, { list: undefined }), about, read)
@@ -66,7 +67,7 @@ export function watchResources(
   changed: (uri: string) => void,
 ): void {
   if (uris.length > limits.streamWatches) {
-    throw new SkeinError('invalid_argument', `a request subscribes to at most ${limits.streamWatches} resources`)
+    throw new SkeinError('invalid_argument', `a request must subscribe to at most ${limits.streamWatches} resources`)
   }
   const watches = uris.map((uri) => {
     const resource = parseResourceUri(uri)
@@ -113,7 +114,9 @@ export class Subscriptions {
     this.#changed = changed
   }
 
-  /** Reads the messages of a connection on their way to the server. */
+  /**
+   * Intercepts the messages that the transport passes to the MCP server, to track subscribe and unsubscribe requests.
+   */
   listenTo(transport: Transport): void {
     const { onmessage } = transport
     transport.onmessage = (message, extra) => {

@@ -1,49 +1,52 @@
 /**
  * Tool definitions for MCP agents. Most tools wrap one operation of the node, with fewer arguments and a shorter
- * description, because a model reads every description up front. They import nothing of the node, because `skein mcp`
- * serves them without one.
+ * description, because a model reads every description up front. Tool definitions import no node code, because `skein
+ * mcp` serves them without loading a node.
  */
 import { SkeinError } from '../../base/errors.ts'
-import { isSystemTaskId } from '../../tasks/task.ts'
+import { isSystemTaskId } from '../../tasks/task-record.ts'
 import { object, string, type SchemaFields, type Schema } from '../../base/schema.ts'
-import type { ResponseOf, CallName } from '../calls.ts'
+import type { ResponseOf, CallName } from '../operation-types.ts'
 
 export type ToolInput = Readonly<Record<string, unknown>>
 
 /** The operations of a node that are available to one tool call of one agent. */
 export interface ToolContext {
   /** Calls a read operation. */
-  ask<Name extends CallName>(operation: Name, args: ToolInput): Promise<ResponseOf<Name>>
+  read<Name extends CallName>(operation: Name, args: ToolInput): Promise<ResponseOf<Name>>
   /** Calls a write operation on behalf of the agent. Lost requests are retried, so the operation must be idempotent. */
-  change<Name extends CallName>(operation: Name, args: ToolInput): Promise<ResponseOf<Name>>
-  /** Prompts the person using the client. `elsewhere` explains how to respond if the client cannot prompt. */
-  askPerson(question: string, options: readonly string[], elsewhere: string): string
+  write<Name extends CallName>(operation: Name, args: ToolInput): Promise<ResponseOf<Name>>
+  /** Prompts the person using the client. `fallbackHint` explains how to respond if the client cannot prompt. */
+  elicit(question: string, options: readonly string[], fallbackHint: string): string
 }
 
 export interface Tool {
   readonly name: string
-  readonly says: string
+  readonly description: string
   /** The schema of an object with all arguments. */
   readonly input: Schema
-  readonly does: 'read' | 'add' | 'delete'
+  readonly access: 'read' | 'add' | 'delete'
   /** Whether repeating a call has no further effect. */
   readonly isIdempotent: boolean
   run(context: ToolContext, input: ToolInput): Promise<unknown>
 }
 
-interface ToolDefinition<Arguments> extends Pick<Tool, 'name' | 'says' | 'does'> {
+interface ToolDefinition<Arguments> extends Pick<Tool, 'name' | 'description' | 'access'> {
   readonly input: Schema<Arguments>
   /** True by default. */
   readonly isIdempotent?: boolean
   run(context: ToolContext, input: Arguments): Promise<unknown>
 }
 
-/** Infers the type of the arguments from their schema. */
+/** Defines a tool. The argument type of its `run` method is inferred from its input schema. */
 export function tool<Arguments>(definition: ToolDefinition<Arguments>): Tool {
   return { isIdempotent: true, ...definition } as unknown as Tool
 }
 
-/** Awaits a call, and maps `not_found` to undefined. That includes a space that has never been written to. */
+/**
+ * Awaits a call, and returns undefined if it fails with `not_found`. A space that has never been written to causes that
+ * error too.
+ */
 export async function unlessNotFound<T>(call: Promise<T>): Promise<T | undefined> {
   try {
     return await call
@@ -63,11 +66,11 @@ export function pickFields(names: readonly string[], from: object): ToolInput {
 export const defaultToolSpace = 'fleet'
 
 /** A tool that wraps one operation. */
-export interface OperationTool extends Pick<Tool, 'name' | 'says' | 'does'> {
+export interface OperationTool extends Pick<Tool, 'name' | 'description' | 'access'> {
   readonly operation: CallName
   readonly fields: SchemaFields
   /** Default arguments, which the agent can override. */
-  readonly usual?: ToolInput
+  readonly defaults?: ToolInput
   readonly isIdempotent?: boolean
   /** Called before the operation. Throws to reject the call. */
   readonly check?: (context: ToolContext, args: ToolInput) => Promise<void>
@@ -76,8 +79,8 @@ export interface OperationTool extends Pick<Tool, 'name' | 'says' | 'does'> {
 }
 
 /**
- * Prevents agents from adding or working on system tasks, because any text that an agent reads may steer it. This also
- * applies to agents that need no token.
+ * Prevents agents from adding or working on Skein's own system tasks, because an agent can be manipulated by any text
+ * that it reads (prompt injection). This applies even to agents that need no token.
  */
 function rejectSystemTasks({ task, names = [] }: ToolInput): void {
   const ids = [task, ...(names as readonly unknown[]).map((name) => `${String(name)}/`)]
@@ -86,18 +89,18 @@ function rejectSystemTasks({ task, names = [] }: ToolInput): void {
 }
 
 export function toolOf(definition: OperationTool): Tool {
-  const { name, says, does, operation, fields, usual, isIdempotent = true, check, complete } = definition
+  const { name, description, access, operation, fields, defaults, isIdempotent = true, check, complete } = definition
   return {
     name,
-    says,
-    does,
+    description,
+    access,
     isIdempotent,
     input: object({ ...fields, 'space?': string }),
     async run(context, input) {
-      const args = { space: defaultToolSpace, ...usual, ...input }
-      if (does !== 'read') rejectSystemTasks(args)
+      const args = { space: defaultToolSpace, ...defaults, ...input }
+      if (access !== 'read') rejectSystemTasks(args)
       await check?.(context, args)
-      const response = await (does === 'read' ? context.ask(operation, args) : context.change(operation, args))
+      const response = await (access === 'read' ? context.read(operation, args) : context.write(operation, args))
       return complete === undefined ? response : complete(context, args, response as object)
     },
   }

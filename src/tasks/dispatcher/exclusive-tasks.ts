@@ -2,19 +2,19 @@
  * Manages this node's locks on the exclusive tasks of one space: acquires them for attempts, and releases them for
  * other nodes.
  */
-import { digestOf } from '../../base/digest.ts'
+import { digestOf } from '../../base/encoding/value-digest.ts'
 import { SkeinError } from '../../base/errors.ts'
-import { nodeOf } from '../../crdt/dot.ts'
-import { lockHistoryOf, type TaskLocks, type LockRejection } from '../claims.ts'
-import type { HeldLock } from '../attempts.ts'
-import { phaseOf, unfinishedAttempt } from '../phase.ts'
-import { lockNumberOf, idOfTask } from '../task.ts'
-import { ask } from './dispatcher-host.ts'
-import type { DispatcherHost, EntryHandles, DispatcherOperation, AppliedTransaction } from './dispatcher-host.ts'
+import { nodeOf } from '../../crdt/version-vector.ts'
+import { lockHistoryOf, type TaskLocks, type LockRejection } from '../exclusive/locks.ts'
+import type { HeldLock } from '../task-transitions.ts'
+import { phaseOf, unfinishedAttempt } from '../task-state.ts'
+import { lockNumberOf, idOfTask } from '../task-record.ts'
+import { waitFor } from './input-output.ts'
+import type { DispatcherHost, EntryHandles, DispatcherOperation, AppliedTransaction } from './input-output.ts'
 
 /** The reason why this node cannot take a task. */
 interface Rejection {
-  readonly says: string
+  readonly reason: string
   /** The delay before retrying. */
   readonly waitMs?: number
 }
@@ -22,8 +22,8 @@ interface Rejection {
 /** A member that has not received an attempt's outcome within this time is treated as partitioned. */
 const replicationTimeoutMs = 10_000
 /**
- * A task whose lock is not requested again within this time was done elsewhere or has no local worker. Untuned: a few
- * times the default retry delay.
+ * A task stops counting as waiting for the arbiter if its lock is not requested again within this time. Such a task was
+ * done elsewhere or has no local worker. Untuned: a few times the default retry delay.
  */
 const waitingExpiryMs = 30_000
 
@@ -42,59 +42,64 @@ export class ExclusiveTasks {
 
   /** The number of tasks that are waiting for the arbiter. Each is retried every few seconds. */
   get waiting(): number {
-    const nowMs = this.#host.clocks().steadyMs
+    const nowMs = this.#host.clocks().monotonicMs
     for (const [key, requestedMs] of this.#waiting) if (nowMs - requestedMs > waitingExpiryMs) this.#waiting.delete(key)
     return this.#waiting.size
   }
 
   /** Requests the task's lock from the arbiter. Returns the lock, or the reason why it was not granted. */
   *take(key: string): DispatcherOperation<HeldLock | Rejection> {
-    this.#waiting.set(key, this.#host.clocks().steadyMs)
+    this.#waiting.set(key, this.#host.clocks().monotonicMs)
     try {
       const history = lockHistoryOf(this.#host.read(key))
-      const { againMs: waitMs } = this.#host.claims()
-      const result = yield* this.#host.claims().take(this.#nameOf(key), history)
-      // The arbiter check may have completed in the meantime. This call then throws the reason for a failure, or makes
-      // the space record the arbiter before any work is done.
-      const { isAway } = this.#host.claims()
-      if ('why' in result && result.why === 'away' && !isAway) {
-        return { says: 'this node asks the arbiter for it again', waitMs }
+      const { retryMs: waitMs } = this.#host.locks()
+      const result = yield* this.#host.locks().take(this.#nameOf(key), history)
+      // Call `locks` again, because a check of the arbiter's identity may have finished during the request. If that
+      // check failed, the call throws. If it passed, the call makes the space record the arbiter's id before any work
+      // is done.
+      const { isUnreachable } = this.#host.locks()
+      if ('kind' in result && result.kind === 'unreachable' && !isUnreachable) {
+        return { reason: 'retrying the lock request to the arbiter', waitMs }
       }
-      if (!('why' in result) || result.why !== 'away') this.#waiting.delete(key)
-      if ('why' in result) return { says: describeRejection(result), waitMs }
+      if (!('kind' in result) || result.kind !== 'unreachable') this.#waiting.delete(key)
+      if ('kind' in result) return { reason: describeRejection(result), waitMs }
       this.#locked.add(key)
       return result
     } catch (error) {
-      if (error instanceof SkeinError) return { says: error.message }
+      if (error instanceof SkeinError) return { reason: error.message }
       throw error
     }
   }
 
-  /** Throws `stale_fence` unless this node still holds the lock under which the attempt began. */
+  /** Throws `stale_fence` unless this node still holds the arbiter lock under which the attempt began. */
   *check(key: string, attemptId: string): DispatcherOperation<void> {
     const attempt = this.#host.read(key)?.attempts.find(({ id }) => id === attemptId)
     if (attempt === undefined || lockNumberOf(attempt) === 0) return
     const stale = (reason: string): SkeinError => {
       return new SkeinError('stale_fence', `attempt ${attemptId} no longer holds ${key}: ${reason}`, { key })
     }
-    if (attempt.node !== this.#node) throw stale(`it began at node ${attempt.node}, and only that one may go on`)
+    if (attempt.node !== this.#node)
+      throw stale(`it started on node ${attempt.node}, and only that node may continue it`)
     const history = lockHistoryOf(this.#host.read(key))
-    const lock = yield* this.#host.claims().current(this.#nameOf(key), history)
-    if ('why' in lock) throw stale(describeRejection(lock))
-    // The node lost the lock and reacquired it. The intervening holder may have acted without the record showing it
-    // yet.
+    const lock = yield* this.#host.locks().current(this.#nameOf(key), history)
+    if ('kind' in lock) throw stale(describeRejection(lock))
+    // This node lost the arbiter lock and has reacquired it. The node that held the lock in between may have worked on
+    // the task, even if the local record does not show that yet.
     if (lock.isTakeover && lock.number > lockNumberOf(attempt)) throw stale('another node may have worked on it since')
   }
 
   /**
-   * Releases the lock after an attempt. The lock records the attempt for the next holder, unless the task is done and
-   * all members receive the outcome in time.
+   * Gives up the task's arbiter lock after an attempt has ended. Normally the lock is released at the arbiter, together
+   * with the attempt's id, so that the next holder waits until it has received the attempt's outcome.
+   *
+   * That write is skipped if the task is done and all members receive the outcome in time. No node will request the
+   * lock again, so it is only dropped from memory.
    */
   *ended(key: string, write: AppliedTransaction): DispatcherOperation<void> {
     const task = this.#host.read(key)
     if (task !== undefined && phaseOf(task).kind === 'done') {
-      yield* ask({ kind: 'reached', write, mostMs: replicationTimeoutMs })
-      if (write.dot !== undefined && this.#host.hasEverywhere(write.dot)) {
+      yield* waitFor({ kind: 'replicated', write, timeoutMs: replicationTimeoutMs })
+      if (write.dot !== undefined && this.#host.isStoredEverywhere(write.dot)) {
         this.#locked.delete(key)
         return this.#tryLocks()?.forget(this.#nameOf(key))
       }
@@ -102,25 +107,32 @@ export class ExclusiveTasks {
     yield* this.free(key)
   }
 
-  /** Releases the lock, unless the task has an unfinished attempt. */
+  /** Releases the task's arbiter lock, unless the task has an unfinished attempt. */
   *free(key: string): DispatcherOperation<void> {
     const task = this.#host.read(key)
     if (task === undefined || unfinishedAttempt(task) !== undefined) return
     this.#locked.delete(key)
-    yield* this.#host.claims().free(this.#nameOf(key), task.attempts.at(-1)?.id)
+    yield* this.#host.locks().free(this.#nameOf(key), task.attempts.at(-1)?.id)
   }
 
-  /** Force-releases the lock after an operator has declared that its holder will never act again. */
+  /**
+   * Force-releases the task's arbiter lock after an operator has declared that its holder, the node `from`, will never
+   * act again.
+   */
   *release(key: string, from: string): DispatcherOperation<void> {
-    const released = yield* this.#host.claims().release(this.#nameOf(key), from)
+    const released = yield* this.#host.locks().release(this.#nameOf(key), from)
     if (typeof released === 'string') {
-      const message = `${idOfTask(key)} is with ${released === '' ? 'no node' : `node ${released}`}, not with node ${from}`
+      const message = `${idOfTask(key)} is held by ${released === '' ? 'no node' : `node ${released}`}, not by node ${from}`
       throw new SkeinError('claim_held', message, { key, holder: released })
     }
-    if (!released) throw new SkeinError('arbiter_away', `the arbiter did not answer, so ${idOfTask(key)} is as before`)
+    if (!released)
+      throw new SkeinError('arbiter_unreachable', `the arbiter did not respond, so ${idOfTask(key)} was not released`)
   }
 
-  /** Returns the operations that release all idle locks before the node closes, so that other nodes can continue. */
+  /**
+   * Called before the node closes. Returns operations that release the arbiter locks of all tasks without a running
+   * attempt, so that other nodes can continue those tasks.
+   */
   closing(): readonly DispatcherOperation<void>[] {
     return Array.from(this.#locked, (key) => this.free(key))
   }
@@ -128,7 +140,7 @@ export class ExclusiveTasks {
   /** Whether an arbiter is configured. An unreachable arbiter still counts. */
   get hasArbiter(): boolean {
     try {
-      return this.#host.claims() !== undefined
+      return this.#host.locks() !== undefined
     } catch (error) {
       return !(error instanceof SkeinError && error.code === 'arbiter_missing')
     }
@@ -136,7 +148,7 @@ export class ExclusiveTasks {
 
   #tryLocks(): TaskLocks | undefined {
     try {
-      return this.#host.claims()
+      return this.#host.locks()
     } catch {
       return undefined
     }
@@ -155,16 +167,16 @@ export function lockName(space: string, generation: number, key: string): string
 }
 
 function describeRejection(rejection: LockRejection): string {
-  switch (rejection.why) {
-    case 'away':
-      return 'the arbiter does not answer. Other work goes on'
+  switch (rejection.kind) {
+    case 'unreachable':
+      return 'the arbiter is unreachable. Tasks that are not exclusive continue'
     case 'held':
       return rejection.forMs === 0
-        ? `node ${rejection.by} has it`
-        : `node ${rejection.by} has it, and was last seen ${Math.round(rejection.forMs / 1_000)} s ago`
+        ? `node ${rejection.by} holds the lock`
+        : `node ${rejection.by} holds the lock, and was last seen ${Math.round(rejection.forMs / 1_000)} s ago`
     case 'behind':
-      return `node ${rejection.by} has worked on it, and its changes have not arrived here`
-    case 'older':
-      return 'the arbiter knows less of it than this node. It was restored from a backup, or lost data'
+      return `node ${rejection.by} has worked on the task, and its changes have not been replicated here yet`
+    case 'rolled-back':
+      return "the arbiter's lock is older than this node's record. The arbiter was restored from a backup or lost data"
   }
 }

@@ -2,36 +2,52 @@
  * The task dispatcher of one space on one node. It matches ready tasks with the workers that are connected to the node,
  * begins and finishes their attempts, and detects expired leases.
  *
- * The dispatcher is pure: see `dispatcher-host.ts`. A node drives it in `src/node/tasks/space-tasks.ts`, and the
+ * The dispatcher is pure: see `input-output.ts`. A node drives it in `src/node/tasks/dispatcher-driver.ts`, and the
  * simulator in `test/simulation/dispatcher-driver.ts`.
  */
 import { SkeinError, type ErrorCode } from '../../base/errors.ts'
-import { renewAfter } from '../../base/lease.ts'
-import type { Value } from '../../base/value.ts'
-import { nodeOf } from '../../crdt/dot.ts'
-import { beginAttempt, loseAttempt, renewAttempt, takeOver, writeForAttempt, type HeldLock } from '../attempts.ts'
-import { balanceCharges, reserveOnce } from './charges.ts'
+import { renewAfter } from '../../base/lease-timing.ts'
+import type { Value } from '../../base/encoding/value.ts'
+import { nodeOf } from '../../crdt/version-vector.ts'
+import {
+  beginAttempt,
+  loseAttempt,
+  renewAttempt,
+  takeOver,
+  writeForAttempt,
+  type HeldLock,
+} from '../task-transitions.ts'
+import { balanceCharges, reserveOnce } from './budget-charges.ts'
 import { addStep } from '../decisions.ts'
-import { holderOf, phaseOf, unfinishedAttempt } from '../phase.ts'
-import { rejectSecrets } from '../secrets.ts'
+import { holderOf, phaseOf, unfinishedAttempt } from '../task-state.ts'
+import { rejectSecrets } from '../secret-detection.ts'
+import { encodeAttemptEnd } from '../stored-field-names.ts'
 import { TaskIndex, type Clocks, type ExpiredLease, type UntakenTasks } from '../task-index.ts'
 import type { BeginOptions, NextOptions, Outcome, TakenTask } from '../task-operations.ts'
-import { entryOfTask, idOfTask, isSystemTaskId, taskName, type Attempt, type AttemptEnd, type Task } from '../task.ts'
+import {
+  entryOfTask,
+  idOfTask,
+  isSystemTaskId,
+  taskName,
+  type Attempt,
+  type AttemptEnd,
+  type Task,
+} from '../task-record.ts'
 import { confirmationMode, finishAttempt, isOrphan, takenTask, attemptIdSuffix } from '../worker-requests.ts'
-import { ask } from './dispatcher-host.ts'
+import { waitFor } from './input-output.ts'
 import type {
   DispatcherHost,
   EntryHandles,
   DispatcherOperation,
   WritingSpace,
   AppliedTransaction,
-} from './dispatcher-host.ts'
+} from './input-output.ts'
 import { ExclusiveTasks } from './exclusive-tasks.ts'
-import { FailingAgents } from './failing-agents.ts'
-import { RateLimiter } from './rates.ts'
-import { Settlement } from './settlement.ts'
-import { openTaskEntry } from './task-entry.ts'
-import type { NewTask } from '../new-task.ts'
+import { CircuitBreakers } from './circuit-breaker.ts'
+import { RateLimiter } from './rate-limits.ts'
+import { Settlement } from './charges-and-compensation.ts'
+import { openTaskEntry } from './open-task-record.ts'
+import type { NewTask } from '../task-spec.ts'
 
 /** Errors that concern the whole node, so that every other task would fail in the same way. */
 const nodeWideErrors: readonly ErrorCode[] = [
@@ -44,17 +60,19 @@ const nodeWideErrors: readonly ErrorCode[] = [
 ]
 
 /**
- * A gap this long between calls means that the process or its host was suspended while other nodes continued. Untuned.
+ * If this much time passes between two calls into the dispatcher, the process or its host is assumed to have been
+ * suspended while other nodes continued. Untuned.
  */
 const stallThresholdMs = 1_500
 /**
- * How long a node waits for a competing attempt from a node that was offered the task first. Untuned: several one-way
+ * After beginning an attempt, a node may wait this long before handing the task to its worker. A node that was offered
+ * the task earlier may have begun an attempt too, and the wait lets that attempt arrive. Untuned: several one-way
  * network delays.
  */
 const confirmMs = 40
 /**
- * How long an effect waits for its attempt to reach the live nodes, and then for a competing attempt to yield. At 250
- * ms, busy hosts produced duplicates.
+ * The timeout for each of two waits before an effect is handed to a worker: first for the attempt to replicate to the
+ * live nodes, then for any competing attempt to be requeued. With 250 ms, busy hosts produced duplicate effects.
  */
 const replicationTimeoutMs = 3_000
 /**
@@ -63,11 +81,14 @@ const replicationTimeoutMs = 3_000
 const reconnectMs = 3_000
 /** Retry interval for a paused effect. */
 const pausedRetryMs = 1_000
-/** Retry delay for a task that its budget could not cover. Untuned: rights from other nodes usually arrive sooner. */
+/**
+ * Retry delay for a task that its budget could not cover. Untuned: escrow rights from other nodes usually arrive within
+ * this time.
+ */
 const underfundedRetryMs = 500
 /**
- * After a budget falls short, the node requests no lock for exclusive tasks that spend from it for this long. Untuned:
- * long enough to keep requests rare while a fleet waits for funds.
+ * After this node fails to reserve from a budget, it waits this long before requesting locks for exclusive tasks that
+ * spend from that budget. Untuned: long enough to keep lock requests rare while a fleet waits for funds.
  */
 const shortfallBackoffMs = 10_000
 
@@ -77,8 +98,10 @@ type TakeOperation = DispatcherOperation<TakenTask | undefined>
 interface Waiter<Tx extends EntryHandles> {
   readonly space: WritingSpace<Tx>
   readonly names: readonly string[]
-  readonly taking: NextOptions
-  /** The attempt that has been started for this waiter. */
+  readonly options: NextOptions
+  /**
+   * Set once an attempt has been started for this waiting worker. The operation returns the task to hand to the worker.
+   */
   begun: TakeOperation | undefined
 }
 
@@ -86,17 +109,23 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   readonly index: TaskIndex
   readonly exclusive: ExclusiveTasks
   readonly rates: RateLimiter
-  readonly failing: FailingAgents = new FailingAgents()
+  readonly breakers: CircuitBreakers = new CircuitBreakers()
   readonly #host: DispatcherHost<Tx>
   readonly #settlement: Settlement
   readonly #node: string
-  /** By task name. */
+  /** The workers that are waiting for a task, by task name. */
   readonly #waiters = new Map<string, Set<Waiter<Tx>>>()
   /** For each budget, the amount that this node recently failed to reserve. */
-  readonly #shortfalls = new Map<string, { readonly amount: number; readonly why: string; readonly untilMs: number }>()
-  /** Keys written while tasks are being loaded, so that a stale loaded state does not overwrite a newer one. */
+  readonly #shortfalls = new Map<
+    string,
+    { readonly amount: number; readonly reason: string; readonly untilMs: number }
+  >()
+  /**
+   * While tasks are being loaded from disk, the keys of the tasks written in the meantime. Their loaded state is stale,
+   * and must not overwrite the newer state in the index.
+   */
   #written: Set<string> | undefined
-  /** Tasks whose workers exited with an earlier run of this node. */
+  /** Keys of loaded tasks whose worker ran inside an earlier process of this node, and so exited with that process. */
   #orphans: string[] = []
   #attemptCount = 0
   #isEnded = false
@@ -104,8 +133,9 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   #isScanning = false
   #lastMs: number
   /**
-   * Counts this node's absences: its start and each stall. Other nodes may have done its tasks meanwhile, so it
-   * proceeds only once it has caught up since the latest absence.
+   * Counts this node's absences, which are its startup and each later stall of its process. During an absence, other
+   * nodes may have done this node's tasks. The dispatcher therefore proceeds only once it has caught up with its peers
+   * after the latest absence.
    */
   #absences = 1
   #caughtUpTo = 0
@@ -113,7 +143,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   constructor(host: DispatcherHost<Tx>) {
     this.#host = host
     this.#node = nodeOf(host.origin)
-    this.#lastMs = host.clocks().steadyMs
+    this.#lastMs = host.clocks().monotonicMs
     this.exclusive = new ExclusiveTasks(host)
     this.#settlement = new Settlement(host)
     this.index = new TaskIndex(host, this.#node)
@@ -152,8 +182,8 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
       this.#indexTask(key, task)
       this.#settlement.changed(key, task)
       const name = taskName(key)
-      if (!this.failing.hasAsked(key, name) || (task !== undefined && phaseOf(task).kind === 'asking')) continue
-      this.failing.answered(name)
+      if (!this.breakers.hasEscalated(key, name) || (task !== undefined && phaseOf(task).kind === 'escalated')) continue
+      this.breakers.decided(name)
       this.index.refresh(name)
     }
     if (this.#isCurrent()) this.#serve()
@@ -165,22 +195,26 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     this.#host.seen(key, task)
   }
 
-  /** Reports whether the task may still need work, or this node has yet to balance its charges. */
+  /** Reports whether the task may still need work, or this node still has a budget payment or refund to make for it. */
   isUnfinished(key: string): boolean {
     return this.index.knows(key) || this.#settlement.owes(key)
   }
 
   /** Advances timers. Call it four times a second. */
   tick(): void {
-    // Record the time, so that waiting to catch up is not mistaken for another stall.
+    // The result is not needed, but the call records the current time. Without it, a long wait for peers would look
+    // like a gap between calls, and be counted as another stall.
     this.#isCurrent()
-    const { steadyMs } = this.#clocks
-    this.#settlement.again(steadyMs)
-    for (const name of [...this.failing.returned(steadyMs), ...this.rates.again()]) this.index.refresh(name)
+    const { monotonicMs } = this.#clocks
+    this.#settlement.retry(monotonicMs)
+    for (const name of [...this.breakers.returned(monotonicMs), ...this.rates.due()]) this.index.refresh(name)
     this.#scheduleScan()
   }
 
-  /** Returns the tasks that no worker takes and that no worker on this node is waiting for. */
+  /**
+   * Returns, by task name, the ready tasks that have gone untaken for a long time. Omits names for which a worker on
+   * this node is waiting.
+   */
   untaken(): readonly UntakenTasks[] {
     return this.index.untaken(this.#clocks).filter(({ name }) => !this.#waiters.has(name))
   }
@@ -200,9 +234,9 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   ): DispatcherOperation<boolean> {
     const key = requireTaskKey(id)
     if (workflow !== undefined) this.#checkAuthor(space, workflow.id, workflow.attempt)
-    if (task.exclusive === true) this.#host.claims()
+    if (task.exclusive === true) this.#host.locks()
     const write = space.transact((tx) => this.#add(tx, key, task, workflow))
-    yield* ask({ kind: 'stored', write })
+    yield* waitFor({ kind: 'stored', write })
     return write.result
   }
 
@@ -224,8 +258,8 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     const key = requireTaskKey(id)
     const { for: workflow } = options
     if (workflow !== undefined) this.#checkAuthor(space, workflow.id, workflow.attempt)
-    if (task.exclusive === true) this.#host.claims()
-    // Keep waiting workers from taking the task first.
+    if (task.exclusive === true) this.#host.locks()
+    // Suppress `#serve` during the write, so that waiting workers do not take the new task before this caller.
     this.#isServing = true
     let write: AppliedTransaction<boolean>
     try {
@@ -234,10 +268,10 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
       this.#isServing = false
     }
     const added = this.#host.read(key)
-    const { state, why } =
-      added === undefined ? { state: 'blocked', why: undefined } : this.index.placeOf(key, added, this.#clocks)
-    // A `why` means that the task was postponed, and the cause may have passed since.
-    const isDue = added !== undefined && phaseOf(added).kind === 'open' && (state === 'ready' || why !== undefined)
+    const { state, reason } =
+      added === undefined ? { state: 'blocked', reason: undefined } : this.index.schedulingOf(key, added, this.#clocks)
+    // A task with a `reason` was postponed. Try it anyway, because the cause may have gone away since.
+    const isDue = added !== undefined && phaseOf(added).kind === 'open' && (state === 'ready' || reason !== undefined)
     const mayBegin = isDue && this.index.isFor(key, options.versions) && this.#mayTake(space, taskName(key))
     const begun = mayBegin ? this.#begin(space, key, options) : undefined
     return yield* begun ?? noTask(write)
@@ -248,22 +282,22 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     yield* this.current()
     const { waitMs = 0, signal } = options
     signal?.throwIfAborted()
-    const untilMs = this.#clocks.steadyMs + waitMs
+    const untilMs = this.#clocks.monotonicMs + waitMs
     for (;;) {
       if (this.#isEnded) return undefined
-      const leftMs = untilMs - this.#clocks.steadyMs
+      const leftMs = untilMs - this.#clocks.monotonicMs
       const operation = this.#take(space, names, options, waitMs === 0)
       if (operation === undefined && leftMs <= 0) return undefined
-      const taken = yield* operation ?? this.#wait({ space, names, taking: options, begun: undefined }, leftMs, signal)
+      const taken = yield* operation ?? this.#wait({ space, names, options, begun: undefined }, leftMs, signal)
       if (taken !== undefined || signal?.aborted === true) return taken
     }
   }
 
   /** Records a heartbeat, which renews the attempt's lease. */
-  *keep(space: WritingSpace<Tx>, id: string, attempt: string, note?: Value): DispatcherOperation<void> {
+  *heartbeat(space: WritingSpace<Tx>, id: string, attempt: string, note?: Value): DispatcherOperation<void> {
     yield* this.#checkWrite(space, id, attempt)
     const write = space.transact((tx) => renewAttempt(openTaskEntry(tx, requireTaskKey(id)), attempt, note))
-    yield* ask({ kind: 'stored', write })
+    yield* waitFor({ kind: 'stored', write })
   }
 
   /** Runs a transaction on behalf of an attempt. Retries with the same `request` id are applied only once. */
@@ -278,7 +312,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     const write = space.transact((tx) => {
       if (writeForAttempt(openTaskEntry(tx, requireTaskKey(id)), attempt, request)) work(tx)
     })
-    yield* ask({ kind: 'stored', write })
+    yield* waitFor({ kind: 'stored', write })
   }
 
   *finish(
@@ -291,7 +325,8 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     yield* this.current()
     this.#checkAuthor(space, id, attempt)
     const key = requireTaskKey(id)
-    // The outcome of an effect describes external state, so it is recorded even if the lock was lost.
+    // Check the arbiter lock only if the task is not an effect. The outcome of an effect describes external state, so
+    // it is recorded even if the lock was lost.
     if (this.#host.read(key)?.settings.effect === undefined) yield* this.#checkLock(key, attempt)
     const writer = { agent: space.agent, nowMs: this.#clocks.wallMs }
     const write = space.transact((tx) => {
@@ -302,21 +337,21 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
       return end
     })
     if (write.changed) this.#recordOutcome(space, key, attempt, write.result, outcome)
-    yield* ask({ kind: 'stored', write })
+    yield* waitFor({ kind: 'stored', write })
     if (this.#isExclusive(key)) this.#host.start(this.exclusive.ended(key, write))
   }
 
   /**
-   * Handles the loss of a worker's connection. A live worker reconnects and sends a heartbeat in time; otherwise the
-   * task is reassigned before its lease expires. Effects and exclusive tasks keep their full lease, because an effect
-   * may still act externally and an exclusive task must not run twice at once.
+   * Handles the loss of a worker's connection. Unless the worker reconnects and sends a heartbeat in time, its attempt
+   * is marked as lost without waiting for the lease to expire. Effects keep their full lease, because the worker may
+   * still be acting externally. So do exclusive tasks, because they must not run twice at once.
    */
-  *left(id: string, attempt: string): DispatcherOperation<void> {
+  *workerDisconnected(id: string, attempt: string): DispatcherOperation<void> {
     const key = requireTaskKey(id)
     const { settings, attempts } = this.#host.read(key) ?? {}
     const running = attempts?.find((candidate) => candidate.id === attempt && candidate.end === undefined)
     if (running === undefined || settings?.effect !== undefined || settings?.exclusive === true) return
-    yield* ask({ kind: 'time', ms: renewAfter * running.leaseMs + reconnectMs })
+    yield* waitFor({ kind: 'time', ms: renewAfter * running.leaseMs + reconnectMs })
     yield* this.current()
     this.#markLost(key, running)
   }
@@ -326,11 +361,11 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     const task = this.#host.read(key)
     if (task?.permit !== undefined && task.permit === from) {
       const write = this.#host.space.transact((tx) => openTaskEntry(tx, key).unset([['permit']]))
-      yield* ask({ kind: 'stored', write })
+      yield* waitFor({ kind: 'stored', write })
       return
     }
     if (task?.settings.exclusive !== true) {
-      const reason = task === undefined ? 'there is no such task' : 'it is not exclusive, so nobody has to release it'
+      const reason = task === undefined ? 'task not found' : 'the task is not exclusive, so there is no lock to release'
       throw new SkeinError('not_found', `${id}: ${reason}`, { id })
     }
     yield* this.exclusive.release(key, from)
@@ -340,21 +375,22 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   // Catching up after a stall.
 
   /**
-   * Waits until this node has caught up with its peers. While it was suspended, they may have declared its attempts
-   * lost and begun new ones, so it must receive their changes before it takes a task or writes to one.
+   * Waits until this node has caught up with its peers after a startup or stall. In the meantime, the peers may have
+   * declared this node's attempts lost and begun new attempts. The node must receive those changes before it takes or
+   * writes to a task.
    */
   *current(): DispatcherOperation<void> {
     while (!this.#isCurrent()) {
       const absence = this.#absences
-      yield* ask({ kind: 'news', absence })
+      yield* waitFor({ kind: 'catch-up', absence })
       this.#caughtUpTo = Math.max(this.#caughtUpTo, absence)
     }
   }
 
   #isCurrent(): boolean {
-    const { steadyMs } = this.#clocks
-    if (steadyMs - this.#lastMs > stallThresholdMs) this.#absences += 1
-    this.#lastMs = steadyMs
+    const { monotonicMs } = this.#clocks
+    if (monotonicMs - this.#lastMs > stallThresholdMs) this.#absences += 1
+    this.#lastMs = monotonicMs
     return this.#caughtUpTo === this.#absences
   }
 
@@ -381,24 +417,27 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     this.#serve()
   }
 
-  /** With an arbiter the runs are exclusive, so only one side of a partition executes them even if both add them. */
+  /**
+   * Adds a task for each due run of a schedule. If an arbiter is configured, these tasks are exclusive, so only one
+   * side of a partition executes them even if both sides add them.
+   */
   *#addRuns(key: string): DispatcherOperation<void> {
     const write = this.#host.space.transact((tx) =>
       this.#host.addRuns(openTaskEntry(tx, key), this.exclusive.hasArbiter),
     )
-    yield* ask({ kind: 'stored', write })
+    yield* waitFor({ kind: 'stored', write })
   }
 
   // Taking a task.
 
   /** Waits for the next task. Returns undefined on timeout, or if another node took the task first. */
-  *#wait(waiter: Waiter<Tx>, mostMs: number, signal: AbortSignal | undefined): TakeOperation {
+  *#wait(waiter: Waiter<Tx>, timeoutMs: number, signal: AbortSignal | undefined): TakeOperation {
     for (const name of waiter.names) {
       const waiters = this.#waiters.get(name)
       if (waiters === undefined) this.#waiters.set(name, new Set([waiter]))
       else waiters.add(waiter)
     }
-    yield* ask({ kind: 'turn', waiter, mostMs, signal })
+    yield* waitFor({ kind: 'wake', waiter, timeoutMs, signal })
     this.#forget(waiter)
     return yield* waiter.begun ?? noTask()
   }
@@ -411,15 +450,15 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   }
 
   #serve(): void {
-    // Beginning an attempt changes the task's record, which re-enters this method. The waiter must not get a second
-    // task.
+    // Guard against re-entry: beginning an attempt changes the task's record, which calls this method again and could
+    // give the same worker a second task.
     if (this.#isServing || this.#waiters.size === 0 || this.#isEnded) return
     this.#isServing = true
     try {
       for (const name of this.index.fresh()) {
         for (const waiter of this.#waiters.get(name) ?? []) {
-          if (!this.index.has(name, waiter.taking.versions)) continue
-          waiter.begun = this.#take(waiter.space, waiter.names, waiter.taking)
+          if (!this.index.has(name, waiter.options.versions)) continue
+          waiter.begun = this.#take(waiter.space, waiter.names, waiter.options)
           if (waiter.begun === undefined) continue
           this.#forget(waiter)
           this.#host.wake(waiter)
@@ -455,32 +494,32 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   }
 
   #mayTake({ agent }: WritingSpace<Tx>, name: string): boolean {
-    return this.failing.mayTake(agent, name, this.#lastMs)
+    return this.breakers.mayTake(agent, name, this.#lastMs)
   }
 
   /**
    * Records the start of an attempt, or returns undefined if none can begin now. The returned operation hands the task
    * to the worker once the attempt is on disk and competing attempts have had time to arrive.
    */
-  #begin(space: WritingSpace<Tx>, key: string, options: TakeOptions, claim?: HeldLock): TakeOperation | undefined {
+  #begin(space: WritingSpace<Tx>, key: string, options: TakeOptions, lock?: HeldLock): TakeOperation | undefined {
     const task = this.#host.read(key)
-    if (task?.settings.exclusive === true && claim === undefined) {
+    if (task?.settings.exclusive === true && lock === undefined) {
       if (this.#postponeIfUnderfunded(key)) return undefined
-      this.index.postpone(key, this.#clocks, 'this node asks the arbiter for it')
+      this.index.postpone(key, this.#clocks, 'requesting the lock from the arbiter')
       return this.#lockAndBegin(space, key, options)
     }
     const name = taskName(key)
     const pause = task?.settings.effect && this.#host.pauseOf(name)
     if (pause !== undefined) {
-      const why = `${pause} is enabled, so nothing is done outside`
-      this.index.postpone(key, this.#clocks, why, pausedRetryMs)
+      const reason = `external effects are paused by the flag ${pause}`
+      this.index.postpone(key, this.#clocks, reason, pausedRetryMs)
       return undefined
     }
     const { leaseMs, versions, isRemote } = options
     const waitedMs = this.index.readyMs(key, this.#clocks) ?? 0
     const { run, generation } = this.#host
-    const place = this.#host.place(key)
-    const unique = attemptIdSuffix(place, run, this.#attemptCount++)
+    const rank = this.#host.rank(key)
+    const unique = attemptIdSuffix(rank, run, this.#attemptCount++)
     try {
       this.rates.prepare(name)
       const write = space.transact((tx) => {
@@ -490,20 +529,20 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
           unique,
           leaseMs,
           node: this.#node,
-          life: isRemote === true ? undefined : run,
+          nodeRun: isRemote === true ? undefined : run,
           version: versions?.[name],
           generation,
-          claim,
+          lock,
           reserve: (spend, earlier) => reserveOnce(tx, spend, earlier),
         })
         return begun && this.rates.take(tx, name, begun)
       })
       const { result: begun } = write
       if (begun !== undefined) {
-        this.failing.began(space.agent, name, this.#lastMs, key)
+        this.breakers.began(space.agent, name, this.#lastMs, key)
         const taken = takenTask(space.name, key, begun)
         const isSystemTask = isSystemTaskId(taken.id)
-        const wait = claim === undefined ? confirmationMode(begun.task.settings.effect, place, isSystemTask) : 'none'
+        const wait = lock === undefined ? confirmationMode(begun.task.settings.effect, rank, isSystemTask) : 'none'
         return this.#confirm(write, key, taken, begun.task.attempts, wait, waitedMs)
       }
       if (!write.changed) this.index.postpone(key, this.#clocks)
@@ -518,10 +557,12 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   }
 
   /**
-   * Confirms a written attempt against one that another node may have begun concurrently. Each node waits until its
-   * attempt has reached the other and then reads the record, so at least one sees both. The attempt that sorts last
-   * proceeds. For an effect it proceeds only after the other has been requeued, since that one may otherwise have
-   * acted.
+   * Delays handing a task to its worker until it is clear that no other node has begun a competing attempt. `wait`
+   * selects how thoroughly this is checked; see `confirmationMode`. With `reach`, each node waits until its own attempt
+   * has reached the other nodes and then reads the record, so at least one node sees both attempts.
+   *
+   * Of two competing attempts, the one whose id sorts last proceeds, and the other is requeued. With `reach`, the
+   * winner also waits until it sees the loser requeued, because only that proves that the loser did not act.
    */
   *#confirm(
     write: AppliedTransaction,
@@ -531,12 +572,12 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     wait: ReturnType<typeof confirmationMode>,
     waitedMs: number,
   ): TakeOperation {
-    yield* ask({ kind: 'stored', write })
-    if (wait === 'arrival') yield* ask({ kind: 'time', ms: confirmMs })
-    // The attempt sends no heartbeat meanwhile, so the two waits together take at most half of its lease.
-    const mostMs = Math.min(replicationTimeoutMs, taken.leaseMs / 4)
-    if (wait === 'reach') yield* ask({ kind: 'reached', write, mostMs })
-    for (let leftMs = mostMs; ; leftMs -= confirmMs) {
+    yield* waitFor({ kind: 'stored', write })
+    if (wait === 'arrival') yield* waitFor({ kind: 'time', ms: confirmMs })
+    // The attempt sends no heartbeats during the two waits below, so limit each wait to a quarter of its lease.
+    const timeoutMs = Math.min(replicationTimeoutMs, taken.leaseMs / 4)
+    if (wait === 'reach') yield* waitFor({ kind: 'replicated', write, timeoutMs })
+    for (let leftMs = timeoutMs; ; leftMs -= confirmMs) {
       yield* this.current()
       const task = this.#host.read(key)
       if (task === undefined || holderOf(task)?.id !== taken.attempt) return this.#requeue(key, taken.attempt)
@@ -545,19 +586,22 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
       const competitor = wait === 'reach' ? task.attempts.find(mayAct) : undefined
       if (competitor === undefined) break
       if (competitor.end !== undefined || competitor.isLost || leftMs <= 0) return this.#requeue(key, taken.attempt)
-      yield* ask({ kind: 'time', ms: confirmMs })
+      yield* waitFor({ kind: 'time', ms: confirmMs })
     }
     this.#host.taken(taskName(key), waitedMs)
     return taken
   }
 
-  /** Ends an attempt that did nothing, so that it does not count. */
+  /**
+   * Ends an attempt that was never handed to its worker, and returns the task to the queue. The attempt does not count
+   * as a failure.
+   */
   #requeue(key: string, attempt: string): undefined {
     const recorded = this.#host.read(key)?.attempts.find(({ id }) => id === attempt)
-    // Its worker found the attempt in the record and has already ended it.
+    // The attempt's worker may have found the attempt in the record and ended it already. Keep that outcome.
     if (recorded?.end !== undefined) return
-    if (this.failing.putBack(key, taskName(key))) this.index.refresh(taskName(key))
-    const end = [{ kind: 'later', at: this.#clocks.wallMs, waitMs: 0 }]
+    if (this.breakers.requeued(key, taskName(key))) this.index.refresh(taskName(key))
+    const end = [encodeAttemptEnd({ kind: 'later', at: this.#clocks.wallMs, waitMs: 0 })]
     if (recorded !== undefined)
       this.#host.space.transact((tx) => openTaskEntry(tx, key).set({ attempts: { [attempt]: { end } } }))
   }
@@ -567,7 +611,11 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     const clocks = this.#clocks
     if (error.code !== 'budget_exceeded') return this.index.postpone(key, clocks, error.message)
     const { spend } = this.#host.read(key)?.settings ?? {}
-    const shortfall = { amount: spend?.amount ?? 0, why: error.message, untilMs: clocks.steadyMs + shortfallBackoffMs }
+    const shortfall = {
+      amount: spend?.amount ?? 0,
+      reason: error.message,
+      untilMs: clocks.monotonicMs + shortfallBackoffMs,
+    }
     if (spend !== undefined) this.#shortfalls.set(spend.budget, shortfall)
     this.index.postpone(key, clocks, error.message, underfundedRetryMs)
   }
@@ -578,11 +626,11 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     return this.#host.read(key)?.settings.exclusive === true
   }
 
-  /** Acquires the lock on an exclusive task and begins an attempt. */
+  /** Acquires the arbiter lock on an exclusive task and begins an attempt. */
   *#lockAndBegin(space: WritingSpace<Tx>, key: string, options: TakeOptions): TakeOperation {
     const lock = yield* this.exclusive.take(key)
-    if ('says' in lock) {
-      this.index.postpone(key, this.#clocks, lock.says, lock.waitMs)
+    if ('reason' in lock) {
+      this.index.postpone(key, this.#clocks, lock.reason, lock.waitMs)
       return undefined
     }
     const begun = yield* this.#begin(space, key, options, lock) ?? noTask()
@@ -591,25 +639,26 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   }
 
   /**
-   * Postpones the task, and returns true, if this node recently failed to pay for it. Otherwise nodes that cannot pay
-   * would pass its lock back and forth.
+   * Postpones an exclusive task, and returns true, if this node recently failed to reserve the task's cost from its
+   * budget. Without this check, nodes that cannot pay would pass the task's arbiter lock back and forth.
    */
   #postponeIfUnderfunded(key: string): boolean {
     const { budget = '', amount = 0 } = this.#host.read(key)?.settings.spend ?? {}
     const shortfall = this.#shortfalls.get(budget)
-    if (shortfall === undefined || shortfall.amount > amount || shortfall.untilMs <= this.#clocks.steadyMs) return false
-    this.index.postpone(key, this.#clocks, shortfall.why)
+    if (shortfall === undefined || shortfall.amount > amount || shortfall.untilMs <= this.#clocks.monotonicMs)
+      return false
+    this.index.postpone(key, this.#clocks, shortfall.reason)
     return true
   }
 
   // Authorizing and ending attempts.
 
-  /** Throws `not_entitled` unless the caller is the agent that the record names for the attempt. */
+  /** Throws `not_permitted` unless the caller is the agent that the record names for the attempt. */
   #checkAuthor({ agent }: WritingSpace<Tx>, id: string, attempt: string): void {
     const by = this.#host.read(requireTaskKey(id))?.attempts.find((candidate) => candidate.id === attempt)?.by
     // A request that names no agent is attributed to the node itself, and is allowed.
     if (by === undefined || by === agent || agent === this.#host.space.agent) return
-    throw new SkeinError('not_entitled', `attempt ${attempt} at ${id} is of ${by}, not of ${agent}`, { agent })
+    throw new SkeinError('not_permitted', `attempt ${attempt} of ${id} belongs to ${by}, not to ${agent}`, { agent })
   }
 
   *#checkWrite(space: WritingSpace<Tx>, id: string, attempt: string): DispatcherOperation<void> {
@@ -618,7 +667,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     yield* this.#checkLock(requireTaskKey(id), attempt)
   }
 
-  /** Throws if the task is exclusive and this node no longer holds its lock. */
+  /** Throws if the task is exclusive and this node no longer holds its arbiter lock. */
   *#checkLock(key: string, attempt: string): DispatcherOperation<void> {
     if (this.#isExclusive(key)) yield* this.exclusive.check(key, attempt)
   }
@@ -626,13 +675,14 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   #recordOutcome({ agent }: WritingSpace<Tx>, key: string, attempt: string, end: AttemptEnd, outcome: Outcome): void {
     const name = taskName(key)
     this.#host.ended(key, 'isFound' in outcome && outcome.isFound === true ? 'found' : end.kind)
-    const isBreakerClosed = end.kind === 'done' ? this.failing.succeeded(agent, name) : false
-    if (isBreakerClosed || (end.kind === 'later' && this.failing.putBack(key, name))) this.index.refresh(name)
-    // A rejection shows that the provider is working, so it does not count as a failure.
-    if ('isNotDone' in outcome || (end.kind !== 'failed' && end.kind !== 'unclear')) return
-    const isPatient = this.#host.read(key)?.settings.effect !== undefined || isSystemTaskId(idOfTask(key))
-    const failure = { key, error: end.error, isPatient }
-    if (!this.failing.failed(agent, name, this.#clocks.steadyMs, failure)) return
+    const isBreakerClosed = end.kind === 'done' ? this.breakers.succeeded(agent, name) : false
+    if (isBreakerClosed || (end.kind === 'later' && this.breakers.requeued(key, name))) this.index.refresh(name)
+    // A rejection by the provider shows that the provider is working, so the circuit breaker does not count it as a
+    // failure.
+    if ('isRejected' in outcome || (end.kind !== 'failed' && end.kind !== 'unknown')) return
+    const isTolerant = this.#host.read(key)?.settings.effect !== undefined || isSystemTaskId(idOfTask(key))
+    const failure = { key, error: end.error, isTolerant }
+    if (!this.breakers.failed(agent, name, this.#clocks.monotonicMs, failure)) return
     this.#host.space.transact((tx) => openTaskEntry(tx, key).set({ attempts: { [attempt]: { asks: true } } }))
   }
 
@@ -642,9 +692,9 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
    */
   *#takeOver(key: string, attempt: Attempt): DispatcherOperation<void> {
     // Schedule a retry in case the lock is not granted or the write fails.
-    this.index.spare(key, attempt, this.#clocks)
+    this.index.deferLoss(key, attempt, this.#clocks)
     const lock = yield* this.exclusive.take(key)
-    if ('says' in lock) return
+    if ('reason' in lock) return
     const { wallMs } = this.#clocks
     this.#host.space.transact((tx) => takeOver(openTaskEntry(tx, key), lock, this.#node, wallMs, this.#host.generation))
     this.#host.ended(key, 'lost')
@@ -652,8 +702,8 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   }
 
   /**
-   * Marks an attempt as lost: `expired`, unless it has sent a heartbeat since, or by default the task's unfinished
-   * attempt.
+   * Marks an attempt as lost. If `expired` is given, it names an attempt whose lease ran out, and nothing is marked if
+   * that attempt has sent a heartbeat since. Without `expired`, whichever attempt of the task is unfinished is marked.
    */
   #markLost(key: string, expired?: ExpiredLease['attempt']): void {
     try {
@@ -675,9 +725,9 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   }
 }
 
-/** Yields no task, after waiting until `write` is on disk. */
+/** Returns undefined, meaning that no task was taken. If `write` is given, first waits until it is on disk. */
 function* noTask(write?: AppliedTransaction): DispatcherOperation<undefined> {
-  if (write !== undefined) yield* ask({ kind: 'stored', write })
+  if (write !== undefined) yield* waitFor({ kind: 'stored', write })
   return undefined
 }
 
@@ -689,7 +739,7 @@ function* failed(error: unknown): DispatcherOperation<never> {
 export function requireTaskKey(id: string): string {
   const key = entryOfTask(id)
   if (key !== undefined) return key
-  throw new SkeinError('invalid_argument', `a task is called name/key, such as review/40, not ${id}`, {
+  throw new SkeinError('invalid_argument', `invalid task id "${id}": must be name/key, such as review/40`, {
     argument: 'id',
   })
 }

@@ -1,41 +1,55 @@
 import { expect, test } from 'vitest'
 import { prng } from '../../base/prng.ts'
-import { compare } from '../../../packages/world/compare.ts'
-import type { Difference, RecordedState } from './difference.ts'
-import { parseDetected, encodeRecordedState, knownIn, summarizeDrift, sweepIn } from './known.ts'
-import { earlierRepair, shouldEscalate, mayRepairAgain, repairSkipReason, countRepeatedRepairs } from './repair.ts'
-import { resourceStatus } from '../../../packages/world/conditions.ts'
+import { compare } from '../../../packages/worker/reconciler/compare.ts'
+import type { Difference, RecordedState } from './drift-types.ts'
+import {
+  decodeDetected,
+  encodeRecordedState,
+  encodeSweep,
+  decodeRecordedState,
+  summarizeDrift,
+  decodeSweep,
+} from './resource-state-codec.ts'
+import {
+  earlierRepair,
+  shouldEscalate,
+  mayRepairAgain,
+  repairSkipReason,
+  countRepeatedRepairs,
+} from './repair-policy.ts'
+import { differenceNames } from './stored-field-names.ts'
+import { resourceStatus } from '../../../packages/worker/reconciler/conditions.ts'
 
 const difference: Difference = {
   class: 'different',
-  system: 'shop',
+  adapter: 'shop',
   triage: 'drift',
-  would: 'update',
+  plannedAction: 'update',
   to: { plan: 'team' },
   from: { plan: 'free' },
-  thing: 'a',
+  externalId: 'a',
   confidence: 1,
-  why: 'plan is free in shop, and team in the record',
+  reason: 'plan is free in shop, and team in the record',
   since: 5,
-  leftAlone: 'repairs of the class different are not allowed',
+  skipReason: 'the policy does not repair the class different',
 }
 
-test('the record of a thing is read back as it was written', () => {
-  const known: RecordedState = {
-    links: { shop: 'a' },
-    agreed: { plan: 'free' },
+test('recorded state survives encoding and decoding', () => {
+  const recorded: RecordedState = {
+    externalIds: { shop: 'a' },
+    baseline: { plan: 'free' },
     drift: [difference],
-    looks: { shop: [{ id: 'a', of: 't-12', fields: { plan: 'free' } }] },
+    observed: { shop: [{ id: 'a', desiredId: 't-12', fields: { plan: 'free' } }] },
   }
-  expect(knownIn(encodeRecordedState(known))).toEqual(known)
-  const sweep = { at: 5, looked: 3, failed: { shop: 'down' }, ...summarizeDrift(known.drift) }
-  expect([sweepIn({ sweep: [sweep] }), parseDetected({ detected: [sweep] })]).toEqual([
+  expect(decodeRecordedState(encodeRecordedState(recorded))).toEqual(recorded)
+  const sweep = { at: 5, resourceCount: 3, failed: { shop: 'down' }, ...summarizeDrift(recorded.drift) }
+  expect([decodeSweep(encodeSweep(sweep)), decodeDetected({ detected: [sweep] })]).toEqual([
     sweep,
-    { at: 5, drift: { different: 1 }, outside: 0 },
+    { at: 5, drift: { different: 1 }, outOfBand: 0 },
   ])
 })
 
-test('[DR11] records with any content are read, and only what makes sense is kept', () => {
+test('[DR11] decoding accepts arbitrary records and keeps only their valid parts', () => {
   const random = prng(7)
   const values = [
     null,
@@ -55,53 +69,75 @@ test('[DR11] records with any content are read, and only what makes sense is kep
   ]
   const any = (): unknown => random.pick(values)
   for (let run = 0; run < 1_000; run++) {
-    const one = Object.fromEntries(
-      Object.entries(difference).map(([name, value]) => [name, random.chance(0.2) ? any() : value]),
+    const damaged = Object.fromEntries(
+      Object.entries(differenceNames.encode(difference)).map(([name, value]) => [
+        name,
+        random.chance(0.2) ? any() : value,
+      ]),
     )
-    const looks = { shop: [{ id: any(), of: any(), fields: any() }], other: any() }
-    const given = { links: { a: any() }, agreed: [any()], drift: [[one, any()]], looks: [looks], sweep: [any()] }
+    const byAdapter = { shop: [{ id: any(), of: any(), fields: any() }], other: any() }
+    const given = {
+      links: { a: any() },
+      agreed: [any()],
+      drift: [[damaged, any()]],
+      looks: [byAdapter],
+      sweep: [any()],
+    }
     const record = Object.fromEntries(
       Object.entries(given).map(([name, value]) => [name, random.chance(0.1) ? any() : value]),
     )
-    const known = knownIn(record)
-    // The result can be written and read again, so it has the right form.
-    expect(knownIn(encodeRecordedState(known))).toEqual(known)
-    for (const { why, system, since } of known.drift)
-      expect([typeof why, typeof system, since]).toEqual(['string', 'string', 5])
-    sweepIn(record)
-    parseDetected(record)
+    const recorded = decodeRecordedState(record)
+    // The result survives another round trip, so it is well-formed.
+    expect(decodeRecordedState(encodeRecordedState(recorded))).toEqual(recorded)
+    for (const { reason, adapter, since } of recorded.drift)
+      expect([typeof reason, typeof adapter, since]).toEqual(['string', 'string', 5])
+    decodeSweep(record)
+    decodeDetected(record)
   }
-  for (const value of values) expect(knownIn(value)).toEqual({ links: {}, agreed: {}, drift: [], looks: {} })
+  for (const value of values)
+    expect(decodeRecordedState(value)).toEqual({ externalIds: {}, baseline: {}, drift: [], observed: {} })
 })
 
-test('[DR11] names that all objects have are names of fields and systems like any other', () => {
-  const rules = { authority: () => 'want', graceMs: 0, showsAfterMs: () => 0, stuckMs: 0, leastAgeMs: 0 }
-  const known = { links: { shop: 'a' }, agreed: {}, drift: [{ ...difference, system: 'toString' }], looks: {} }
-  const found = [{ id: 'a', of: 't-12', fields: { constructor: 'Ferrari', valueOf: 1 } }]
-  const { drift } = compare({ constructor: 'Lotus' }, { shop: { found, isComplete: true } }, known, rules, 9, 't-12')
-  expect(drift).toMatchObject([{ system: 'shop', to: { constructor: 'Lotus' }, from: { constructor: 'Ferrari' } }])
+test('[DR11] properties of Object.prototype are ordinary field and adapter names', () => {
+  const rules = { authority: () => 'want', graceMs: 0, visibleAfterMs: () => 0, stuckMs: 0, minAgeMs: 0 }
+  const recorded = {
+    externalIds: { shop: 'a' },
+    baseline: {},
+    drift: [{ ...difference, adapter: 'toString' }],
+    observed: {},
+  }
+  const found = [{ id: 'a', desiredId: 't-12', fields: { constructor: 'Ferrari', valueOf: 1 } }]
+  const { drift } = compare(
+    { constructor: 'Lotus' },
+    { shop: { resources: found, isComplete: true } },
+    recorded,
+    rules,
+    9,
+    't-12',
+  )
+  expect(drift).toMatchObject([{ adapter: 'shop', to: { constructor: 'Lotus' }, from: { constructor: 'Ferrari' } }])
 })
 
-test('[DR10] a difference is never hidden: what users and operators are told', () => {
-  const none = { repairs: 0, questions: 0, isUnseen: false }
+test('[DR10] the conditions and the user state never hide a difference', () => {
+  const none = { repairs: 0, escalations: 0, isUnobserved: false }
   const lag = { ...difference, triage: 'lag' } as const
   expect(resourceStatus([], none)).toEqual({ conditions: ['Ready'], state: 'ready' })
   expect(resourceStatus([lag], none)).toEqual({ conditions: ['Progressing'], state: 'pending' })
-  expect(resourceStatus([], { ...none, isUnseen: true })).toEqual({ conditions: ['Progressing'], state: 'pending' })
+  expect(resourceStatus([], { ...none, isUnobserved: true })).toEqual({ conditions: ['Progressing'], state: 'pending' })
   expect(resourceStatus([difference], none)).toEqual({ conditions: ['Degraded'], state: 'repair_needed' })
   expect(resourceStatus([difference], { ...none, repairs: 1 })).toEqual({
     conditions: ['Progressing', 'Degraded', 'Reconciling'],
     state: 'verifying',
   })
-  expect(resourceStatus([difference], { ...none, repairs: 1, questions: 1 }).state).toBe('blocked_on_manual_review')
-  expect(resourceStatus([], { ...none, questions: 1 })).toEqual({ conditions: [], state: 'blocked_on_manual_review' })
+  expect(resourceStatus([difference], { ...none, repairs: 1, escalations: 1 }).state).toBe('blocked_on_manual_review')
+  expect(resourceStatus([], { ...none, escalations: 1 })).toEqual({ conditions: [], state: 'blocked_on_manual_review' })
 })
 
-test('[DR7] a repair follows another one when that has had time to show, and the third of a day asks', () => {
+test('[DR7] a repair is repeated only after the previous one is visible, and repeats within a day are counted', () => {
   const repair = (at: number, more: object = {}) =>
     ({ state: 'done', at, hasActed: true, difference, ...more }) as const
   expect(mayRepairAgain(difference, undefined, 0)).toBe(true)
-  // A look that began in the same millisecond may have come before it.
+  // An observation that began in the same millisecond may have preceded the repair.
   expect([99, 100, 101].map((shownMs) => mayRepairAgain(difference, repair(100), shownMs))).toEqual([
     false,
     false,
@@ -110,7 +146,7 @@ test('[DR7] a repair follows another one when that has had time to show, and the
   expect(mayRepairAgain(difference, repair(1, { state: 'running' }), 100)).toBe(false)
   expect(
     [difference.since, 6].map((since) =>
-      mayRepairAgain({ ...difference, since }, repair(1, { state: 'dropped' }), 100),
+      mayRepairAgain({ ...difference, since }, repair(1, { state: 'cancelled' }), 100),
     ),
   ).toEqual([false, true])
   const done = (result: object): number =>
@@ -127,7 +163,7 @@ test('[DR7] a repair follows another one when that has had time to show, and the
   expect(
     countRepeatedRepairs([repair(99 * hour, { hasActed: false }), repair(98 * hour)], 100 * hour, difference.to),
   ).toBe(1)
-  // A new wish is no repetition.
+  // A repair toward a new desired state is not a repeat.
   expect(countRepeatedRepairs([repair(99 * hour), repair(98 * hour)], 100 * hour, { size: 'another' })).toBe(0)
 })
 
@@ -136,20 +172,24 @@ test.each([
   [['different'], [], 1, 'repair'],
   [['different'], [], 0.6, 'repair'],
   [['different'], [], 0.3, 'leave'],
-  [[], ['different'], 1, 'ask'],
+  [[], ['different'], 1, 'escalate'],
   [[], ['different'], 0.3, 'leave'],
   [['different'], ['different'], 1, 'repair'],
-  [['different'], ['different'], 0.6, 'ask'],
+  [['different'], ['different'], 0.6, 'escalate'],
 ] as const)(
-  'T-05 to T-07, RP-30: with repair %j and ask %j, a difference with the confidence %d: %s',
-  (repair, ask, confidence, way) => {
-    const { leftAlone: _, ...one } = { ...difference, confidence }
-    const policy = { repair, ask, can: () => true }
-    const found = shouldEscalate(one, policy) ? 'ask' : repairSkipReason(one, policy) === undefined ? 'repair' : 'leave'
+  'T-05 to T-07, RP-30: with repair %j and escalate %j, a difference with confidence %d: %s',
+  (repair, escalate, confidence, way) => {
+    const { skipReason: _, ...candidate } = { ...difference, confidence }
+    const policy = { repair, escalate, can: () => true }
+    const found = shouldEscalate(candidate, policy)
+      ? 'escalate'
+      : repairSkipReason(candidate, policy) === undefined
+        ? 'repair'
+        : 'leave'
     expect(found).toBe(way)
-    // Once it was answered, nobody is asked again.
-    expect(shouldEscalate({ ...one, answer: 'leave' }, policy)).toBe(false)
-    expect(repairSkipReason({ ...one, answer: 'leave' }, policy)).toBe('somebody has answered: leave')
-    expect(repairSkipReason({ ...one, answer: 'repair' }, policy)).toBeUndefined()
+    // A decided difference is not escalated again.
+    expect(shouldEscalate({ ...candidate, decision: 'leave' }, policy)).toBe(false)
+    expect(repairSkipReason({ ...candidate, decision: 'leave' }, policy)).toBe('an operator decided: leave')
+    expect(repairSkipReason({ ...candidate, decision: 'repair' }, policy)).toBeUndefined()
   },
 )

@@ -6,13 +6,20 @@ import { randomBytes } from 'node:crypto'
 import { getHeapStatistics } from 'node:v8'
 import { SkeinError } from '../../base/errors.ts'
 import { prng } from '../../base/prng.ts'
-import type { BucketStatus, Connection, ConnectionHandlers, Opened, Transport, TransportEvent } from '../transport.ts'
+import type {
+  BucketStatus,
+  Connection,
+  ConnectionHandlers,
+  Opened,
+  Transport,
+  TransportEvent,
+} from '../transport-interface.ts'
 import { decodePacket, encodePackets } from '../../wire/codec.ts'
 import { BucketPeer } from './peer/peer.ts'
 import type { BucketInput, BucketOutput } from './peer/input-output.ts'
-import { remoteTiming, usualTiming } from './peer/timing.ts'
-import type { ShortLivedMember } from './peer/writer-names.ts'
-import { BucketStore, type BucketStoreOptions } from './store.ts'
+import { remoteTiming, defaultBucketTiming } from './peer/timing.ts'
+import type { ShortLivedMember } from './peer/writer-name-leases.ts'
+import { BucketStore, type BucketStoreOptions } from './request-executor.ts'
 
 export interface BucketTransportOptions extends BucketStoreOptions {
   /** The fleet id to use in the handshake. */
@@ -22,13 +29,14 @@ export interface BucketTransportOptions extends BucketStoreOptions {
   readonly holds: (name: string) => boolean
   /** Set for a member whose only storage is this bucket. */
   readonly member?: ShortLivedMember
-  readonly tell?: (event: TransportEvent) => void
+  readonly onEvent?: (event: TransportEvent) => void
 }
 
 interface BucketTransport extends Transport {
   /**
-   * Reads the bucket and acquires a writer name, before the node is opened under that name. Resolves to undefined if
-   * the bucket is unreachable, and throws if it rejects the requests.
+   * Reads the bucket and leases the node id under which this member will write (its writer name). Call it before
+   * opening the node with that id. Resolves to undefined if the bucket is unreachable, and throws if the bucket rejects
+   * the requests.
    */
   takeName(): Promise<string | undefined>
 }
@@ -40,12 +48,12 @@ const highWaterBytes = 4_194_304
 
 export function openBucketTransport(options: BucketTransportOptions): BucketTransport {
   const links = new Set<BucketLink>()
-  const damaged = new Set<string>()
+  const corrupt = new Set<string>()
   const store = new BucketStore(options)
   /** A link that has already read the bucket and is waiting for the node to dial. */
   let preopened: BucketLink | undefined
   const open = async (signal?: AbortSignal): Promise<BucketLink> => {
-    const link = new BucketLink(options, store, damaged)
+    const link = new BucketLink(options, store, corrupt)
     links.add(link)
     void link.ended.then(() => links.delete(link))
     await link.open(signal)
@@ -88,13 +96,13 @@ export function openBucketTransport(options: BucketTransportOptions): BucketTran
 }
 
 /**
- * The ratio of memory use to size in the bucket, for a node without a data directory, which keeps all entries in
- * memory. Measured: 18 for small entries.
+ * The bytes of memory to allow per byte stored in the bucket, for a node that has no data directory and so keeps all
+ * entries in memory. The measured ratio is 18 for small entries.
  */
 const memoryRatio = 15
 
 function capacityBytes(): number {
-  // Without a memory limit, this is 0 or more than the host has.
+  // If the process has no memory limit, `constrainedMemory` returns either 0 or more than the host has.
   const allowed = process.constrainedMemory() || Infinity
   return Math.min(getHeapStatistics().heap_size_limit, allowed) / memoryRatio
 }
@@ -106,7 +114,7 @@ function monotonicMs(): number {
 
 class BucketLink implements Connection {
   readonly node: undefined = undefined
-  /** Resolves once the peer has ended. */
+  /** Resolves once the `BucketPeer` state machine has stopped. */
   readonly ended: Promise<void>
   readonly #options: BucketTransportOptions
   readonly #peer: BucketPeer
@@ -118,7 +126,7 @@ class BucketLink implements Connection {
   #timer: NodeJS.Timeout | undefined
   #owesDrained = false
 
-  constructor(options: BucketTransportOptions, store: BucketStore, damaged: Set<string>) {
+  constructor(options: BucketTransportOptions, store: BucketStore, corrupt: Set<string>) {
     this.#options = options
     this.#store = store
     const { name: address, fleet, isHost, holds, member } = options
@@ -129,10 +137,10 @@ class BucketLink implements Connection {
       random,
       isHost,
       holds,
-      damaged,
-      timing: address.startsWith('git:') ? remoteTiming : usualTiming,
+      corrupt,
+      timing: address.startsWith('git:') ? remoteTiming : defaultBucketTiming,
       ...(member && { member }),
-      roomBytes: isHost ? Infinity : capacityBytes(),
+      maxBytes: isHost ? Infinity : capacityBytes(),
     })
     this.ended = new Promise((resolve) => (this.#finish = resolve))
   }
@@ -167,13 +175,13 @@ class BucketLink implements Connection {
 
   send(bytes: Uint8Array): boolean {
     const { frames } = decodePacket(bytes)
-    // Handlers are never called during `send`.
+    // Defer the input, because the `Connection` contract forbids calling handlers during `send`.
     setImmediate(() => this.#feed({ kind: 'frames', frames }))
     this.#owesDrained ||= this.waitingBytes > highWaterBytes
     return !this.#owesDrained
   }
 
-  /** Closes the link. The peer still uploads everything that the node has sent. */
+  /** Closes the link. Everything that the node has already sent is still uploaded to the bucket. */
   close(): void {
     this.#handlers = undefined
     setImmediate(() => this.#feed({ kind: 'end' }))
@@ -183,7 +191,7 @@ class BucketLink implements Connection {
     const purged = new Promise<void>((resolve) => (this.#purged = resolve))
     this.#feed({ kind: 'purge' })
     const lost = this.ended.then(() => {
-      throw new SkeinError('peer_lost', 'the link to the bucket ended')
+      throw new SkeinError('peer_lost', 'the link to the bucket was closed')
     })
     await Promise.race([purged, lost])
   }
@@ -222,18 +230,18 @@ class BucketLink implements Connection {
         return
       case 'requests': {
         const { task } = output
-        return void Promise.all(output.requests.map((request) => this.#store.answer(request))).then((answers) =>
-          this.#feed({ kind: 'answers', task, answers, storeMs: this.#options.storage.answeredMs }),
+        return void Promise.all(output.requests.map((request) => this.#store.execute(request))).then((responses) =>
+          this.#feed({ kind: 'responses', task, responses, storeMs: this.#options.storage.respondedMs }),
         )
       }
       case 'skipped': {
-        const what = `${output.name} is skipped: ${output.why}`
-        return this.#options.tell?.({
+        const message = `${output.name} is skipped: ${output.reason}`
+        return this.#options.onEvent?.({
           kind: 'fault',
           remote: this.#options.name,
           node: undefined,
           code: 'malformed',
-          what,
+          message,
         })
       }
       case 'purged':

@@ -1,7 +1,7 @@
 /**
- * A node for Maelstrom (github.com/jepsen-io/maelstrom), a test bench by the authors of Jepsen: JSON lines on standard
- * input and output, a simulated network, and its own checkers. Each node is one of our nodes in memory, and its links
- * use that network. Workloads: broadcast, g-set, pn-counter, g-counter, unique-ids.
+ * A node for Maelstrom (github.com/jepsen-io/maelstrom), the Jepsen authors' workbench: JSON lines on stdin and stdout,
+ * a simulated network, and its own checkers. Each process runs an in-memory Skein node whose links use that network.
+ * Workloads: broadcast, g-set, pn-counter, g-counter, unique-ids.
  */
 import { randomBytes } from 'node:crypto'
 import { createInterface } from 'node:readline'
@@ -15,14 +15,14 @@ interface Message {
   readonly body: Readonly<Record<string, unknown>> & { readonly type: string; readonly msg_id?: number }
 }
 
-type Answer = Readonly<Record<string, unknown>> & { readonly type: string }
-type Handler = (node: SkeinNode, body: Message['body'], own: string) => Answer
+type Reply = Readonly<Record<string, unknown>> & { readonly type: string }
+type Handler = (node: SkeinNode, body: Message['body'], own: string) => Reply
 
-/** Maelstrom's code for a request that a node does not know. */
+/** Maelstrom's error code for an unsupported request. */
 const notSupported = 10
 const dayMs = 86_400_000
 
-/** Each workload uses one of these. The request `read` does not tell which workload runs. */
+/** The handler for `read`. The request does not name the workload, so the preceding writes select the handler. */
 let reads: Handler = () => ({ type: 'read_ok', value: 0 })
 
 const elements: Handler = (node) => ({ type: 'read_ok', value: elementsOf(node), messages: elementsOf(node) })
@@ -61,7 +61,7 @@ const handlers: Readonly<Record<string, Handler>> = {
     return { type: 'add_ok' }
   },
   generate(node) {
-    // The name of a delta is unique in the fleet for ever.
+    // A delta's dot is globally unique, and never reused.
     return { type: 'generate_ok', id: node.space('work').counter('ids').incr(1).version }
   },
   read: (node, body, own) => reads(node, body, own),
@@ -69,7 +69,7 @@ const handlers: Readonly<Record<string, Handler>> = {
 
 const total: Handler = (node) => ({ type: 'read_ok', value: node.space('work').counter('total').get().value })
 
-function say(src: string, dest: string, body: Readonly<Record<string, unknown>>): void {
+function send(src: string, dest: string, body: Readonly<Record<string, unknown>>): void {
   process.stdout.write(`${JSON.stringify({ src, dest, body })}\n`)
 }
 
@@ -77,18 +77,18 @@ async function main(): Promise<void> {
   let own = ''
   let transport: MaelstromTransport | undefined
   let node: SkeinNode | undefined
-  let said = 0
+  let lastMessageId = 0
   const early: Message[] = []
   const handle = (message: Message): void => {
     const { src, body } = message
     if (body.type === 'link') return transport?.message(src, body as unknown as LinkBody)
     if (node === undefined) return void early.push(message)
     const handler = handlers[body.type]
-    const answer: Answer =
+    const response: Reply =
       handler === undefined
-        ? { type: 'error', code: notSupported, text: `there is no ${body.type} here` }
+        ? { type: 'error', code: notSupported, text: `unsupported request type ${body.type}` }
         : handler(node, body, own)
-    say(own, src, { ...answer, msg_id: ++said, in_reply_to: body.msg_id })
+    send(own, src, { ...response, msg_id: ++lastMessageId, in_reply_to: body.msg_id })
   }
   for await (const line of createInterface({ input: process.stdin })) {
     const message = JSON.parse(line) as Message
@@ -99,14 +99,14 @@ async function main(): Promise<void> {
     }
     own = String(body['node_id'])
     const others = (body['node_ids'] as readonly string[]).filter((other) => other !== own)
-    transport = new MaelstromTransport(own, (to, link) => say(own, to, { ...link }))
+    transport = new MaelstromTransport(own, (to, link) => send(own, to, { ...link }))
     node = await SkeinNode.open({
       store: openMemoryStore(),
       agent: own,
       durability: 'memory',
-      retention: { keepMs: dayMs, keepBytes: 64 * 1024 * 1024 },
+      retention: { retentionMs: dayMs, retentionBytes: 64 * 1024 * 1024 },
       cacheBytes: 32 * 1024 * 1024,
-      fresh: () => randomBytes(8).toString('hex'),
+      randomId: () => randomBytes(8).toString('hex'),
       now: Date.now,
       network: {
         transports: [transport],
@@ -117,12 +117,12 @@ async function main(): Promise<void> {
         holds: () => true,
       },
     })
-    say(own, src, { type: 'init_ok', msg_id: ++said, in_reply_to: body.msg_id })
+    send(own, src, { type: 'init_ok', msg_id: ++lastMessageId, in_reply_to: body.msg_id })
     for (const one of early.splice(0)) handle(one)
   }
   await node?.close()
 }
 
-// The process that started it has ended.
+// The parent process has exited.
 process.stdout.on('error', () => process.exit(0))
 await main()

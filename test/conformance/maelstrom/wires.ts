@@ -1,10 +1,10 @@
 /**
- * Links of our machine over Maelstrom's network, which may delay, reorder or lose messages. A link must deliver whole
- * messages in order, or end. So each message has a number. Early messages wait a moment for those before them. If one
- * stays missing, the link ends and is dialled again when it is needed.
+ * A transport over Maelstrom's network, which may delay, reorder or lose messages. A link must deliver whole messages
+ * in order or close, so messages are numbered, and those that arrive early are buffered briefly. If a gap persists, the
+ * link closes and is redialled on demand.
  */
 import { SkeinError } from '../../../src/base/errors.ts'
-import type { Connection, ConnectionHandlers, Transport } from '../../../src/transport/transport.ts'
+import type { Connection, ConnectionHandlers, Transport } from '../../../src/transport/transport-interface.ts'
 
 export type LinkBody =
   | { readonly type: 'link'; readonly link: string; readonly is: 'open' | 'opened' | 'end' | 'here' }
@@ -18,11 +18,11 @@ export type LinkBody =
 
 const scheme = 'maelstrom:'
 const dialMs = 2_000
-/** How long to wait for a message that others have overtaken. */
-const lateMs = 1_000
-/** How often each end sends a sign of life, and how long the other end waits for one. */
-const hereMs = 1_000
-const silentMs = 4_000
+/** How long to wait for a message that later ones have overtaken. */
+const reorderTimeoutMs = 1_000
+/** The keepalive interval, and the idle timeout. */
+const keepaliveMs = 1_000
+const idleTimeoutMs = 4_000
 
 export class MaelstromTransport implements Transport {
   readonly name: string = 'maelstrom'
@@ -51,17 +51,17 @@ export class MaelstromTransport implements Transport {
 
   dial(address: string, opened: (connection: Connection) => ConnectionHandlers, signal: AbortSignal): Promise<void> {
     const to = address.slice(scheme.length)
-    // The name of a link is never used twice, not even after a restart of the node.
+    // Link ids are never reused, even after a restart.
     const link = `${this.#own}-${process.pid}-${++this.#dialled}`
     return new Promise((resolve, reject) => {
       const failed = (what: string): void => {
         over()
         reject(new SkeinError('peer_unreachable', `${address}: ${what}`, { address }))
       }
-      const late = setTimeout(() => failed('it does not answer'), dialMs)
-      const aborted = (): void => failed('it was given up')
+      const timer = setTimeout(() => failed('the dial timed out'), dialMs)
+      const aborted = (): void => failed('the dial was aborted')
       const over = (): void => {
-        clearTimeout(late)
+        clearTimeout(timer)
         signal.removeEventListener('abort', aborted)
         this.#dialling.delete(link)
       }
@@ -82,11 +82,11 @@ export class MaelstromTransport implements Transport {
       this.#send(from, { type: 'link', link, is: 'opened' })
       return this.#open(from, link, this.#accept)
     }
-    // Any message over a link that is being dialled means that it is open: `opened` itself may be overtaken.
+    // Any message on a link that is being dialled implies that it is open, because `opened` itself may be overtaken.
     if (body.is !== 'end') this.#dialling.get(link)?.()
     if (body.is === 'opened') return
     const wire = this.#wires.get(link)
-    if (wire !== undefined) wire.heard(body)
+    if (wire !== undefined) wire.receive(body)
     else if (body.is !== 'end') this.#send(from, { type: 'link', link, is: 'end' })
   }
 
@@ -109,13 +109,15 @@ export class MaelstromTransport implements Transport {
   }
 }
 
-type Said = { readonly is: 'end' | 'here' } | { readonly is: 'bytes'; readonly number: number; readonly bytes: string }
+type WireBody =
+  | { readonly is: 'end' | 'here' }
+  | { readonly is: 'bytes'; readonly number: number; readonly bytes: string }
 
 class Wire implements Connection {
   readonly node: string | undefined = undefined
   readonly waitingBytes: number = 0
   handlers: ConnectionHandlers | undefined
-  readonly #say: (body: Said) => void
+  readonly #say: (body: WireBody) => void
   readonly #gone: () => void
   readonly #early = new Map<number, string>()
   readonly #here: NodeJS.Timeout
@@ -124,13 +126,13 @@ class Wire implements Connection {
   #sent = 0
   #next = 1
 
-  constructor(say: (body: Said) => void, gone: () => void) {
+  constructor(say: (body: WireBody) => void, gone: () => void) {
     this.#say = say
     this.#gone = gone
     this.#here = setInterval(() => {
-      if (performance.now() - this.#heardMs > silentMs) this.#lost('it went without a word')
+      if (performance.now() - this.#heardMs > idleTimeoutMs) this.#lost('the peer was idle for too long')
       else say({ is: 'here' })
-    }, hereMs)
+    }, keepaliveMs)
   }
 
   send(bytes: Uint8Array): boolean {
@@ -143,7 +145,7 @@ class Wire implements Connection {
     this.#over()
   }
 
-  heard(body: LinkBody): void {
+  receive(body: LinkBody): void {
     this.#heardMs = performance.now()
     if (body.is === 'end') {
       const { handlers } = this
@@ -159,7 +161,8 @@ class Wire implements Connection {
       this.handlers?.message(Buffer.from(bytes, 'base64'))
     }
     clearTimeout(this.#late)
-    this.#late = this.#early.size === 0 ? undefined : setTimeout(() => this.#lost('a message was lost'), lateMs)
+    this.#late =
+      this.#early.size === 0 ? undefined : setTimeout(() => this.#lost('a message was lost'), reorderTimeoutMs)
   }
 
   #lost(what: string): void {

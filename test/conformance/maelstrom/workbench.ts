@@ -1,7 +1,7 @@
 /**
  * A small replacement for Maelstrom that speaks its protocol. It starts nodes, delivers their messages with random
- * latencies (so that they overtake each other), drops those that cross a partition, sends requests as a client, and
- * returns the answers. It does not judge them.
+ * latencies (which reorders them), drops those that cross a partition, and sends client requests. It does not check the
+ * responses.
  */
 import { spawn, type ChildProcess } from 'node:child_process'
 import { createInterface } from 'node:readline'
@@ -9,7 +9,7 @@ import { fileURLToPath } from 'node:url'
 import type { Prng } from '../../../src/base/prng.ts'
 
 const program = fileURLToPath(new URL('node.ts', import.meta.url))
-const answerWithinMs = 20_000
+const responseTimeoutMs = 20_000
 
 type Body = Readonly<Record<string, unknown>>
 
@@ -25,7 +25,7 @@ export class Workbench implements AsyncDisposable {
   readonly #latencyMs: number
   readonly #children = new Map<string, ChildProcess>()
   readonly #asked = new Map<number, (body: Body) => void>()
-  /** Of two groups; nothing passes between them. */
+  /** One side of the current partition. */
   #side: ReadonlySet<string> | undefined
   #next = 0
   #isOver = false
@@ -42,26 +42,26 @@ export class Workbench implements AsyncDisposable {
     const bench = new Workbench(count, latencyMs, chance)
     for (const name of bench.nodes) bench.#spawn(name)
     await Promise.all(
-      bench.nodes.map((name) => bench.ask(name, { type: 'init', node_id: name, node_ids: bench.nodes })),
+      bench.nodes.map((name) => bench.request(name, { type: 'init', node_id: name, node_ids: bench.nodes })),
     )
     return bench
   }
 
-  /** Cuts these nodes off from all others, or heals the network if there are none. */
+  /** Partitions these nodes from all others. An empty list heals the network. */
   partition(side: readonly string[]): void {
     this.#side = side.length === 0 ? undefined : new Set(side)
   }
 
-  ask(node: string, body: Body): Promise<Body> {
+  request(node: string, body: Body): Promise<Body> {
     const id = ++this.#next
     return new Promise((resolve, reject) => {
-      const late = setTimeout(
-        () => reject(new Error(`${node} does not answer ${JSON.stringify(body)}`)),
-        answerWithinMs,
+      const timer = setTimeout(
+        () => reject(new Error(`${node} did not respond to ${JSON.stringify(body)}`)),
+        responseTimeoutMs,
       )
-      this.#asked.set(id, (answer) => {
-        clearTimeout(late)
-        resolve(answer)
+      this.#asked.set(id, (response) => {
+        clearTimeout(timer)
+        resolve(response)
       })
       this.#deliver({ src: 'c1', dest: node, body: { ...body, msg_id: id } })
     })

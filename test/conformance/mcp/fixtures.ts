@@ -1,6 +1,6 @@
 /**
- * The tools, resources and prompts that the conformance suite of MCP asks for, added to the server that agents get. The suite describes them:
- * `conformance list --server`. They run behind the same handler and the same gate as the tools of Skein.
+ * The tools, resources and prompts that the MCP conformance suite requires (see `conformance list --server`), added to
+ * Skein's MCP server. They run behind the same handler and admission checks as Skein's own tools.
  */
 import { createHmac, randomBytes } from 'node:crypto'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -61,32 +61,32 @@ const question = (message: string, field: string, type: string = 'string') =>
 const sample = (words: string, maxTokens: number) =>
   inputRequired.createMessage({ messages: [{ role: 'user', content: text(words) }], maxTokens })
 
-/** The state that a client carries from one round to the next. It is signed, since the client could change it. */
+/** Signs the state that a client carries from one round to the next, since the client could tamper with it. */
 const secret = randomBytes(32)
 const signed = (state: string): string => `${state}.${createHmac('sha256', secret).update(state).digest('hex')}`
 const stateOf = ({ mcpReq }: ServerContext): string | undefined => {
-  const given = mcpReq.requestState() as string | undefined
-  const state = given?.slice(0, given.lastIndexOf('.'))
-  if (state === undefined || signed(state) === given) return state
-  throw new ProtocolError(ProtocolErrorCode.InvalidParams, 'the state was changed on its way')
+  const input = mcpReq.requestState() as string | undefined
+  const state = input?.slice(0, input.lastIndexOf('.'))
+  if (state === undefined || signed(state) === input) return state
+  throw new ProtocolError(ProtocolErrorCode.InvalidParams, 'the request state was tampered with')
 }
 
 const answersTo = ({ mcpReq }: ServerContext, name: string) => inputResponse(mcpReq.inputResponses, name)
 
-const asking: Readonly<Record<string, Run>> = {
+const inputTools: Readonly<Record<string, Run>> = {
   test_input_required_result_elicitation({ mcpReq }) {
-    const given = acceptedContent(mcpReq.inputResponses, 'user_name', z.object({ name: z.string() }))
-    if (given !== undefined) return done(`Hello, ${given.name}!`)
+    const input = acceptedContent(mcpReq.inputResponses, 'user_name', z.object({ name: z.string() }))
+    if (input !== undefined) return done(`Hello, ${input.name}!`)
     return inputRequired({ inputRequests: { user_name: question('What is your name?', 'name') } })
   },
   test_input_required_result_sampling(ctx) {
-    const given = answersTo(ctx, 'capital_question')
-    if (given.kind === 'sampling') return done(JSON.stringify(given.result.content))
+    const input = answersTo(ctx, 'capital_question')
+    if (input.kind === 'sampling') return done(JSON.stringify(input.result.content))
     return inputRequired({ inputRequests: { capital_question: sample('What is the capital of France?', 100) } })
   },
   test_input_required_result_list_roots(ctx) {
-    const given = answersTo(ctx, 'client_roots')
-    if (given.kind === 'roots') return done(given.roots.map(({ uri }) => uri).join(', '))
+    const input = answersTo(ctx, 'client_roots')
+    if (input.kind === 'roots') return done(input.roots.map(({ uri }) => uri).join(', '))
     return inputRequired({ inputRequests: { client_roots: inputRequired.listRoots() } })
   },
   test_input_required_result_request_state(ctx) {
@@ -138,7 +138,7 @@ const asking: Readonly<Record<string, Run>> = {
 
 const capabilitiesKey = 'io.modelcontextprotocol/clientCapabilities'
 
-/** In the revision of 2025, the server asks the client during a call. */
+/** In the 2025 revision, the server sends requests to the client during a call. */
 const elicited = async ({ mcpReq }: ServerContext, message: string, requestedSchema: Form): Promise<CallToolResult> => {
   const { action, content = {} } = await mcpReq.elicitInput({ message, requestedSchema } as never)
   return done(`Elicitation completed: action=${action}, content=${JSON.stringify(content)}`)
@@ -205,14 +205,14 @@ const working: Readonly<Record<string, Run>> = {
     ),
 }
 
-const said = (...content: readonly ContentBlock[]): GetPromptResult => ({
+const prompted = (...content: readonly ContentBlock[]): GetPromptResult => ({
   messages: content.map((one) => ({ role: 'user', content: one })),
 })
 
-export function serverWithFixtures(given: McpOptions): McpServer {
-  const server = mcpServer(given)
+export function serverWithFixtures(input: McpOptions): McpServer {
+  const server = mcpServer(input)
   server.server.registerCapabilities({ logging: {} })
-  // A state that was changed is an error of the protocol, and not the answer of a tool.
+  // Tampered state is a protocol error, not a tool result.
   server.server.use('tools/call', (request, ctx, next) => {
     stateOf(ctx)
     return next(request, ctx)
@@ -220,10 +220,10 @@ export function serverWithFixtures(given: McpOptions): McpServer {
   for (const [name, content] of Object.entries(contents)) {
     server.registerTool(name, { description: name }, () => ({ content }))
   }
-  for (const [name, run] of Object.entries({ ...working, ...asking })) {
+  for (const [name, run] of Object.entries({ ...working, ...inputTools })) {
     server.registerTool(name, { description: name }, run as never)
   }
-  const about = { description: 'asks the model or the person' }
+  const about = { description: 'sends a request to the model or the user' }
   server.registerTool(
     'test_sampling',
     { ...about, inputSchema: z.object({ prompt: z.string() }) },
@@ -253,22 +253,24 @@ export function serverWithFixtures(given: McpOptions): McpServer {
   })
 
   const prompt = { description: 'for the suite' }
-  server.registerPrompt('test_simple_prompt', prompt, () => said(text('This is a simple prompt for testing.')))
+  server.registerPrompt('test_simple_prompt', prompt, () => prompted(text('This is a simple prompt for testing.')))
   const two = z.object({ arg1: completable(z.string(), () => ['paris', 'park']), arg2: z.string() })
   server.registerPrompt('test_prompt_with_arguments', { ...prompt, argsSchema: two }, ({ arg1, arg2 }) =>
-    said(text(`Prompt with arguments: arg1='${arg1}', arg2='${arg2}'`)),
+    prompted(text(`Prompt with arguments: arg1='${arg1}', arg2='${arg2}'`)),
   )
   const one = z.object({ resourceUri: z.string() })
   server.registerPrompt('test_prompt_with_embedded_resource', { ...prompt, argsSchema: one }, ({ resourceUri }) =>
-    said(
+    prompted(
       resource(resourceUri, 'text/plain', 'Embedded resource content for testing.'),
       text('Please process the embedded resource above.'),
     ),
   )
-  server.registerPrompt('test_prompt_with_image', prompt, () => said(image, text('Please analyze the image above.')))
+  server.registerPrompt('test_prompt_with_image', prompt, () =>
+    prompted(image, text('Please analyze the image above.')),
+  )
   server.registerPrompt('test_input_required_result_prompt', prompt, ({ mcpReq }: ServerContext) => {
     const context = acceptedContent(mcpReq.inputResponses, 'user_context', z.object({ context: z.string() }))
-    if (context !== undefined) return said(text(context.context))
+    if (context !== undefined) return prompted(text(context.context))
     const inputRequests = { user_context: question('What context should the prompt use?', 'context') }
     return inputRequired({ inputRequests }) as never
   })

@@ -1,4 +1,4 @@
-/** Loaded by the tests of Automerge: see automerge.ts. */
+/** Loaded by Automerge's tests: see automerge.ts. */
 import { appendFileSync } from 'node:fs'
 import * as automerge from '@automerge/automerge'
 import { afterAll, afterEach, expect } from 'vitest'
@@ -9,10 +9,10 @@ type Maker = (...given: readonly unknown[]) => unknown
 const node = await openNode({ memory: true })
 const space = node.space('automerge')
 const figures = { documents: 0, changes: 0, refused: 0, different: 0 }
-/** Of one test, in all their states. */
+/** Every state of every document in the current test. */
 const documents = new Set<automerge.Doc<unknown>>()
-/** A test may make thousands. */
-const mostPerTest = 5
+/** Maximum documents compared per test, which may create thousands. */
+const maxPerTest = 5
 
 function shown(document: automerge.Doc<unknown>): string {
   return JSON.stringify([automerge.getHeads(document), automerge.toJS(document)])
@@ -26,7 +26,10 @@ export function traced(make: Maker): Maker {
   }
 }
 
-/** Undefined if it is an earlier state, which Automerge marks with its heads, or if the test has freed it or made it wrong on purpose. */
+/**
+ * Returns undefined for a view of an earlier state (which Automerge marks with its heads), and for a document that the
+ * test has freed or deliberately corrupted.
+ */
 function contentOf(
   document: automerge.Doc<unknown>,
 ): { readonly changes: Uint8Array[]; readonly text: string } | undefined {
@@ -48,7 +51,7 @@ function compare({ changes, text }: NonNullable<ReturnType<typeof contentOf>>): 
       replica.change(change)
     }
     const own = shown(replica.asDoc())
-    // A test loads a document whose heads are wrong on purpose. Automerge corrects them as Skein does.
+    // One test loads a document with deliberately wrong heads, which Automerge corrects as Skein does.
     if (own === text || own === shown(automerge.applyChanges(automerge.init(), changes)[0])) return
     figures.different++
     process.stderr.write(`${expect.getState().currentTestName}: ${own.slice(0, 500)} is not ${text.slice(0, 500)}\n`)
@@ -64,7 +67,7 @@ afterEach(() => {
     const content = contentOf(document)
     if (content === undefined) continue
     compare(content)
-    if (++compared === mostPerTest) break
+    if (++compared === maxPerTest) break
   }
   documents.clear()
 })

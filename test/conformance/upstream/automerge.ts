@@ -1,4 +1,7 @@
-/** The tests of Automerge, against its package. Documents of Skein that get the changes of the last documents of a test must be equal to them. */
+/**
+ * Runs Automerge's own tests against its package. The changes of each test's last documents are applied to Skein
+ * documents, which must equal the originals.
+ */
 import { readFile, rm, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
@@ -6,12 +9,12 @@ import { startVitest } from 'vitest/node'
 import { NotInstalled, gitFolder, isNewest, run, timeout } from './installed.ts'
 import type { Part, Result } from './suite.ts'
 
-/** Of version 3.4.1, in July 2026. */
+/** Version 3.4.1, July 2026. */
 const commit = '47908d6c04a0ce3fea0fa1d6b7f5ce6ba3e5792e'
 const replica = join(import.meta.dirname, 'automerge-replica.ts')
 const main = fileURLToPath(import.meta.resolve('@automerge/automerge'))
 const modules = dirname(dirname(main))
-/** Their results are documents. */
+/** The functions that return documents. */
 const makers = 'init from change changeAt emptyChange load loadIncremental merge clone applyChanges receiveSyncMessage'
 const traced = `import * as all from ${JSON.stringify(main)}
 import { traced } from ${JSON.stringify(replica)}
@@ -25,7 +28,7 @@ export const parts: readonly Part[] = [{ of: 'automerge', part: 'replicas', run:
 
 async function replicas(): Promise<Result> {
   if (isNewest)
-    throw new NotInstalled('its tests run against the version that Skein has, so `--newest` changes nothing')
+    throw new NotInstalled('its tests run against the version that Skein depends on, so `--newest` has no effect')
   const folder = await gitFolder(
     'https://github.com/automerge/automerge',
     commit,
@@ -89,6 +92,6 @@ async function replicas(): Promise<Result> {
   return {
     version: '3.5.0',
     figures: { passed, failed: failed.length, ...sums },
-    least: { passed: 328, changes: 7_000 },
+    min: { passed: 328, changes: 7_000 },
   }
 }

@@ -1,9 +1,12 @@
-/** Clients that generators of other projects make from the OpenAPI document. Each must compile, and write and read an entry of a real node. */
+/**
+ * Clients that third-party generators produce from the OpenAPI document. Each must compile, and write and read an entry
+ * on a real node.
+ */
 import { writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { createHttp } from '../../../src/service/http/http.ts'
-import { openNode } from '../../../src/node/open/open.ts'
+import { createHttp } from '../../../src/service/http/create-http-api.ts'
+import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
 import { inFolder } from '../../../bench/harness/temp-dir.ts'
 import {
   NotInstalled,
@@ -22,7 +25,9 @@ import type { Part, Result } from './suite.ts'
 interface Generator {
   readonly of: string
   readonly version: string
-  /** Makes a client in a folder that has `openapi.json`, compiles it with the program, and returns what this prints. */
+  /**
+   * Generates a client in a folder that contains `openapi.json`, runs a test program with it, and returns the output.
+   */
   generated(folder: string, url: string, version: string): Promise<string>
 }
 
@@ -141,7 +146,7 @@ function partOf(generator: Generator, part: string): Part {
     part,
     async run(): Promise<Result> {
       const version = isNewest ? await newest(generator) : generator.version
-      const node = await openNode({ memory: true })
+      const node = await openNodeWithPlugins({ memory: true })
       const http = await createHttp({ node, port: 0 })
       try {
         const printed = await inFolder(async (folder) => {
@@ -151,7 +156,7 @@ function partOf(generator: Generator, part: string): Part {
         })
         const isRight = printed.trim() === '7'
         if (!isRight) process.stderr.write(printed)
-        return { version, figures: { passed: isRight ? 1 : 0 }, least: { passed: 1 } }
+        return { version, figures: { passed: isRight ? 1 : 0 }, min: { passed: 1 } }
       } finally {
         await http.close()
         await node.close()

@@ -1,6 +1,6 @@
 /**
- * The suites that agent frameworks have for their own storage, against our adapters and a real node. Frameworks are installed in the versions that
- * `clients/python/pyproject.toml` begins with, or with `--newest` in the newest ones that it accepts.
+ * Runs the storage test suites of agent frameworks against Skein's adapters and a real node. Each framework is
+ * installed at its lower bound in `clients/python/pyproject.toml`, or with `--newest` at the newest version in range.
  */
 import { readFileSync } from 'node:fs'
 import { readdir, rm } from 'node:fs/promises'
@@ -8,8 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { SkeinSessionStore } from '../../../packages/frameworks/claude.ts'
 import { connect } from '../../../packages/client/index.ts'
-import { createHttp } from '../../../src/service/http/http.ts'
-import { openNode } from '../../../src/node/open/open.ts'
+import { createHttp } from '../../../src/service/http/create-http-api.ts'
 import { problemAfterCrash } from '../../integration/frameworks/crash.ts'
 import {
   cache,
@@ -24,6 +23,7 @@ import {
   timeout,
 } from './installed.ts'
 import type { Part, Result } from './suite.ts'
+import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
 
 interface Counts {
   readonly passed: number
@@ -36,13 +36,15 @@ const client = join(root, 'clients', 'python')
 const programs = join(root, 'test/integration/frameworks')
 
 let served: Promise<string> | undefined
-/** The address of a node for all suites. */
+/** The URL of the node that all suites share. */
 function nodeUrl(): Promise<string> {
-  return (served ??= openNode({ memory: true }).then(async (node) => (await createHttp({ node, port: 0 })).url))
+  return (served ??= openNodeWithPlugins({ memory: true }).then(
+    async (node) => (await createHttp({ node, port: 0 })).url,
+  ))
 }
 
 const resultOf = (version: string, { leftOut, ...figures }: Counts, passed = 1): Result => {
-  return { version, figures, least: { passed }, leftOut }
+  return { version, figures, min: { passed }, leftOut }
 }
 
 /** The framework of each extra, from requirements such as `langgraph>=1.2.11,<2`. */
@@ -54,7 +56,7 @@ for (const [, extra = '', name = '', version = '', end = ''] of project.matchAll
 }
 const pytest = ['pytest==9.2.0', 'pytest-asyncio==1.5.0', 'pytest-mock==3.17.0', 'hatchling==1.28.0']
 const savers = ['langgraph-checkpoint-conformance==0.0.2', 'langgraph-checkpoint-sqlite==3.1.2', 'orjson==3.13.0']
-/** Further packages that the suites of an extra need. */
+/** Additional packages that an extra's suites need. */
 const needs: Readonly<Record<string, readonly string[]>> = { langgraph: [...savers, ...pytest], openai: pytest }
 
 async function pythonOf(extra: string): Promise<string> {
@@ -71,18 +73,18 @@ function frameworkOf(extra: string): { readonly name: string; readonly version: 
 interface PythonSuite {
   readonly extra: string
   readonly part: string
-  /** The package whose sources have the tests. Without it, the suite is a function of ours.py. */
+  /** The package whose sources contain the tests. If absent, the suite is a function in ours.py. */
   readonly source?: string
   readonly tests?: readonly string[]
-  /** Classes of the framework that ours.py has too. */
+  /** Framework classes that ours.py replaces. */
   readonly replaces?: readonly string[]
-  /** Regular expressions for the sources of tests that are no concern of ours. */
+  /** By reason, a regular expression that matches the source of tests that do not apply to Skein. */
   readonly leavesOut?: Readonly<Record<string, string>>
-  /** How many tests pass. */
-  readonly least?: number
+  /** The minimum number of passing tests. */
+  readonly min?: number
 }
 
-function ofPython({ extra, part, source, tests = [], replaces = [], leavesOut = {}, least = 1 }: PythonSuite): Part {
+function ofPython({ extra, part, source, tests = [], replaces = [], leavesOut = {}, min = 1 }: PythonSuite): Part {
   const { name, version } = frameworkOf(extra)
   return {
     of: name,
@@ -105,7 +107,7 @@ function ofPython({ extra, part, source, tests = [], replaces = [], leavesOut = 
       if (counts === undefined) throw new Error(output)
       const found = JSON.parse(counts) as Counts
       if (found.failed > 0) process.stderr.write(output)
-      return resultOf(version, found, least)
+      return resultOf(version, found, min)
     },
   }
 }
@@ -121,7 +123,7 @@ async function sourcesOf(python: string, source: string): Promise<string> {
   return folder
 }
 
-/** A file of tests for vitest, which CI runs at the quick size. */
+/** A vitest file, run here at full size. CI runs it at the quick size. */
 function ofJavaScript(framework: string, part: string, file: string, test: string = ''): Part {
   return {
     of: framework,
@@ -143,7 +145,7 @@ function ofJavaScript(framework: string, part: string, file: string, test: strin
 
 const claude = '@anthropic-ai/claude-agent-sdk'
 
-/** Its package has the tests of a session store. The programs that it brings for each platform are left out. */
+/** The SDK's package includes conformance tests for session stores. Its platform binaries are not installed. */
 const claudeSessions: Part = {
   of: claude,
   part: 'session store',
@@ -174,7 +176,7 @@ const claudeSessions: Part = {
   },
 }
 
-/** A turn goes on at another host when the first one dies, and its tool acts once. */
+/** A turn resumes on another host when the first one dies, and its tool takes effect once. */
 function afterCrash(extra: string): Part {
   const { name, version } = frameworkOf(extra)
   return {
@@ -193,11 +195,11 @@ function afterCrash(extra: string): Part {
 }
 
 export const parts: readonly Part[] = [
-  ofPython({ extra: 'langgraph', part: 'checkpointer', least: 66 }),
+  ofPython({ extra: 'langgraph', part: 'checkpointer', min: 66 }),
   ofPython({
     extra: 'langgraph',
     part: 'store',
-    least: 76,
+    min: 76,
     source: 'langgraph-checkpoint-sqlite==3.1.2',
     tests: ['tests/test_store.py'],
     replaces: ['SqliteStore'],
@@ -209,7 +211,7 @@ export const parts: readonly Part[] = [
   ofPython({
     extra: 'openai',
     part: 'session',
-    least: 52,
+    min: 52,
     source: `openai-agents==${frameworkOf('openai').version}`,
     tests: ['tests/memory/test_session.py', 'tests/memory/test_session_limit.py'],
     replaces: ['SQLiteSession'],
@@ -218,15 +220,15 @@ export const parts: readonly Part[] = [
     },
   }),
   ofPython({ extra: 'openai', part: 'turn' }),
-  ofPython({ extra: 'claude', part: 'session store', least: 13 }),
+  ofPython({ extra: 'claude', part: 'session store', min: 13 }),
   ofPython({ extra: 'adk', part: 'session service' }),
   ...[...extras.keys()].map((extra) => ofPython({ extra, part: 'guide' })),
   ...['langgraph', 'openai', 'adk', 'pydantic-ai'].flatMap((extra) => [
     afterCrash(extra),
     ofPython({ extra, part: 'approvals' }),
   ]),
-  ofJavaScript('@langchain/langgraph', 'checkpointer', 'packages/frameworks/saver.test.ts'),
-  ofJavaScript('@langchain/langgraph', 'store', 'packages/frameworks/store.test.ts'),
+  ofJavaScript('@langchain/langgraph', 'checkpointer', 'packages/frameworks/langgraph-checkpointer.test.ts'),
+  ofJavaScript('@langchain/langgraph', 'store', 'packages/frameworks/langgraph-store.test.ts'),
   ofJavaScript('@openai/agents-core', 'session', 'packages/frameworks/openai.test.ts'),
   claudeSessions,
   ofJavaScript(

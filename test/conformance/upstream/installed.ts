@@ -1,4 +1,4 @@
-/** Installs what the suites need under the cache folder of the user, each in a folder of its own. */
+/** Installs the suites' dependencies in the user's cache directory, each in its own folder. */
 import { spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { mkdir, rm, writeFile } from 'node:fs/promises'
@@ -8,7 +8,7 @@ import { basename, join } from 'node:path'
 export const cache = join(process.env['XDG_CACHE_HOME'] ?? join(homedir(), '.cache'), 'skein', 'suites')
 const root = join(import.meta.dirname, '../../..')
 
-/** Take the newest versions that our adapters accept, in place of the pinned ones. */
+/** Whether to use the newest versions that the adapters accept, instead of the pinned ones. */
 export const isNewest = process.argv.includes('--newest')
 
 interface Running {
@@ -17,10 +17,10 @@ interface Running {
   readonly timeout?: number
 }
 
-/** Fails if the program does. */
+/** Runs a command and returns its output. Rejects on a non-zero exit code. */
 export async function run(command: string, args: readonly string[], running: Running = {}): Promise<string> {
   const { code, output } = await ended(command, args, running)
-  if (code !== 0) throw new Error(`${command} ${args.join(' ')} ended with ${String(code)}\n${output.slice(-20_000)}`)
+  if (code !== 0) throw new Error(`${command} ${args.join(' ')} exited with ${String(code)}\n${output.slice(-20_000)}`)
   return output
 }
 
@@ -45,12 +45,12 @@ async function ended(
   return { code, output }
 }
 
-/** The newest version of a Python package, perhaps below another one. */
+/** The newest version of a Python package below `end`. */
 export async function newestOf(name: string, end = '9999'): Promise<string> {
   const found = await run('python3', ['-m', 'pip', 'index', 'versions', '--disable-pip-version-check', name])
   const all = /^Available versions: (.*)$/m.exec(found)?.[1]?.split(', ') ?? []
   const before = all.find((version) => version.localeCompare(end, 'en', { numeric: true }) < 0)
-  if (before === undefined) throw new Error(`there is no ${name} below ${end}`)
+  if (before === undefined) throw new Error(`${name} has no version below ${end}`)
   return before
 }
 
@@ -61,15 +61,18 @@ export async function newestPackage(name: string, isStable: boolean = true): Pro
   return all.at(-1) ?? ''
 }
 
-/** For one download, so that a slow registry does not hold CI up. The next run finds the finished downloads in the cache of `pip`. */
+/**
+ * Timeout of one download, so that a slow registry does not stall CI. The next run finds completed downloads in pip's
+ * cache.
+ */
 export const timeout = 180_000
 
-/** A suite is left out for this reason. A registry that is slow or away says nothing about this project. */
+/** The reason why a suite is skipped. A slow or unreachable registry is not a failure of this project. */
 export class NotInstalled extends Error {}
 
 const installed = new Map<string, Promise<string>>()
 
-/** Installs something unless it was done before. A folder that an interrupted run left is made again. */
+/** Installs into `folder`, unless that was done before. A folder left by an interrupted run is recreated. */
 export function once(folder: string, install: (folder: string) => Promise<unknown>): Promise<string> {
   const made = async (): Promise<string> => {
     if (existsSync(`${folder}.done`)) return folder
@@ -94,7 +97,7 @@ export async function npmPackages(packages: readonly string[], options: readonly
   return join(folder, 'node_modules')
 }
 
-/** Folders of a public repository, at a tag or commit. `prepare` may change them. */
+/** Checks out folders of a public repository at a tag or commit. `prepare` may modify them. */
 export function gitFolder(
   address: string,
   commit: string,
@@ -106,7 +109,7 @@ export function gitFolder(
     await git('init', '-q')
     await git('sparse-checkout', 'set', '--no-cone', ...folders.map((one) => `/${one}/`))
     await git('fetch', '-q', '--depth', '1', '--filter=blob:none', address, commit)
-    // Without this, a file that the checkout needs is not looked for at the address.
+    // Without this, git would not fetch the blobs that the checkout needs.
     await git('config', 'remote.origin.url', address)
     await git('config', 'remote.origin.promisor', 'true')
     await git('checkout', '-q', 'FETCH_HEAD')
@@ -114,7 +117,7 @@ export function gitFolder(
   })
 }
 
-/** Returns the Python that has these packages. */
+/** Returns the interpreter of a virtual environment with these packages. */
 export async function pythonWith(packages: readonly string[], isConstrained = true): Promise<string> {
   const name = packages.join(' ').replaceAll(/[^\w.]+/g, '-')
   const folder = join(cache, name)

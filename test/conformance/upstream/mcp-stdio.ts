@@ -1,4 +1,7 @@
-/** Serves `skein mcp` over HTTP, because the conformance suite of MCP speaks only that. Each session has a process of its own. */
+/**
+ * Serves `skein mcp` over HTTP, the only transport that the MCP conformance suite supports. Each session has its own
+ * process.
+ */
 import { spawn, type ChildProcess } from 'node:child_process'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import { join } from 'node:path'
@@ -16,7 +19,7 @@ const program = join(import.meta.dirname, '../../../bin/skein.js')
 
 class Session {
   readonly process: ChildProcess
-  /** Answers that are open, by the id of the request. The one of a GET has none. */
+  /** Open responses by request id. The response to a GET has no id. */
   readonly #open = new Map<string | number | undefined, ServerResponse>()
 
   constructor(node: string) {
@@ -43,14 +46,14 @@ class Session {
   }
 }
 
-/** Returns the address, and what ends it. */
+/** Returns the URL, and a function that stops the server. */
 export async function overStdio(node: string): Promise<{ readonly url: string; readonly close: () => void }> {
   const sessions = new Map<string, Session>()
   const answer = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
     const line = (await text(request)).replaceAll('\n', ' ')
     const message = (line === '' ? {} : JSON.parse(line)) as Message
     const isNew = message.method === 'initialize'
-    // In the revision of 2026 there are no sessions. A process speaks the version of its first message.
+    // The 2026 revision has no sessions, and a process speaks the version of its first message.
     const version = message.params?._meta?.['io.modelcontextprotocol/protocolVersion']
     const name = isNew ? crypto.randomUUID() : String(request.headers[session] ?? version)
     const one = sessions.get(name) ?? new Session(node)

@@ -1,13 +1,13 @@
-/** The conformance suite of MCP, for both revisions, against a node whose server has the fixtures of the suite. */
+/** Runs the MCP conformance suite, for both revisions, against a node whose server has the suite's fixtures. */
 import { once } from 'node:events'
 import { createServer, type AddressInfo } from 'node:net'
 import { join } from 'node:path'
-import { createHttp } from '../../../src/service/http/http.ts'
-import { openNode } from '../../../src/node/open/open.ts'
+import { createHttp } from '../../../src/service/http/create-http-api.ts'
 import { serverWithFixtures } from '../mcp/fixtures.ts'
 import { isNewest, newestPackage, npmPackages, outputOf } from './installed.ts'
 import { overStdio } from './mcp-stdio.ts'
 import type { Part, Result } from './suite.ts'
+import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
 
 const name = '@modelcontextprotocol/conformance'
 
@@ -19,42 +19,42 @@ async function freePort(): Promise<number> {
   return port
 }
 
-/** These are about HTTP, and have no counterpart on standard input and output. */
-const ofHttp = new Set(['dns-rebinding-protection', 'server-stateless', 'server-sse-multiple-streams'])
+/** Scenarios that are specific to HTTP, and have no counterpart on stdio. */
+const httpOnly = new Set(['dns-rebinding-protection', 'server-stateless', 'server-sse-multiple-streams'])
 
 function partOf(revision: string, isStdio: boolean, scenarios: number): Part {
   return {
     of: 'mcp',
     part: `${isStdio ? 'stdio' : 'HTTP'}, ${revision}`,
     async run(): Promise<Result> {
-      // The tests of the revision of 2026 are in a version that is not called stable.
+      // Only a prerelease has the tests for the 2026 revision.
       const version = isNewest ? await newestPackage(name, false) : '0.2.0-alpha.12'
       const program = join(await npmPackages([`${name}@${version}`]), name, 'dist', 'index.js')
-      const node = await openNode({ memory: true })
-      // The suite sends the address as the origin of a page, which a node only accepts if it is configured.
+      const node = await openNodeWithPlugins({ memory: true })
+      // The suite sends the server's address as `Origin`, which a node accepts only if configured to.
       const port = await freePort()
       const origins = [`http://127.0.0.1:${port}`]
       const http = await createHttp({ node, port, origins, mcpServer: serverWithFixtures })
-      const door = isStdio ? await overStdio(http.url) : { url: `${http.url}/mcp`, close: () => undefined }
+      const endpoint = isStdio ? await overStdio(http.url) : { url: `${http.url}/mcp`, close: () => undefined }
       const output = await outputOf(process.execPath, [
         program,
         'server',
         '--url',
-        door.url,
+        endpoint.url,
         '--requirements',
         revision,
       ])
-      door.close()
+      endpoint.close()
       await http.close()
       await node.close()
-      // Scenarios that the revision does not require are told again at the end.
+      // The suite lists the scenarios that the revision does not require again at the end.
       const unscored = new Set([...output.matchAll(/^ {2}[✓✗] ([\w-]+) \(/gm)].map(([, scenario]) => scenario))
       const all = [...output.matchAll(/^([✓✗]) ([\w-]+): \d+ passed/gm)]
-      const scored = all.filter(([, , one = '']) => !unscored.has(one) && !(isStdio && ofHttp.has(one)))
+      const scored = all.filter(([, , one = '']) => !unscored.has(one) && !(isStdio && httpOnly.has(one)))
       const failed = scored.filter(([, mark]) => mark === '✗').map(([, , one]) => one)
       if (failed.length > 0) process.stderr.write(`${output}\nfailed: ${failed.join(', ')}\n`)
       const figures = { passed: scored.length - failed.length, failed: failed.length }
-      return { version, figures, least: { passed: scenarios } }
+      return { version, figures, min: { passed: scenarios } }
     },
   }
 }

@@ -1,27 +1,28 @@
-/** Requests that Schemathesis makes from the OpenAPI document, valid and invalid ones, to a real node. */
+/** Sends a real node the valid and invalid requests that Schemathesis generates from the OpenAPI document. */
 import { readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { createHttp } from '../../../src/service/http/http.ts'
-import { openNode } from '../../../src/node/open/open.ts'
+import { createHttp } from '../../../src/service/http/create-http-api.ts'
 import { newestOf, outputOf, pythonWith, isNewest } from './installed.ts'
 import type { Part, Result } from './suite.ts'
+import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
 
-/** Those that stay open, or answer 503 as documented. */
+/** Routes that stay open, or respond with 503 as documented. */
 const leftOut = 'watch|backup|readyz|embed'
-/** For one operation, and each phase. A guess: more find nothing else. */
+/** Examples per operation and phase. Untuned: more find nothing new. */
 const examples = 3
 /**
- * Operations that refuse requests which the document allows, or the other way round. No schema has the rules behind them: arguments in the URL that exclude
- * each other, the operations of a type, schedules, the answers to a question. There are 15. Each change of the document makes other requests.
+ * Maximum operations that reject requests which the document allows, or the reverse. No schema can express their rules:
+ * mutually exclusive query parameters, the operations of a type, schedules, the options of an escalation. There are
+ * currently 15, and the generated requests vary with each change to the document.
  */
-const mostUnlike = 20
-/** Such requests are refused for the state of the node: a cursor that it never gave, a key that was used before. */
-const ofState = ['invalid_token', 'idempotency_conflict', 'version_mismatch']
+const maxDeviations = 20
+/** Errors that depend on the node's state, such as a cursor that it never issued or a key that was already used. */
+const stateErrors = ['invalid_token', 'idempotency_conflict', 'version_mismatch']
 
 export const parts: readonly Part[] = [{ of: 'schemathesis', part: 'requests', run: requests }]
 
-/** A part of the report: the answers to requests for one operation, and the checks of each. */
+/** A section of the report: the responses for one operation, and the checks of each. */
 interface Recorded {
   readonly label: string
   readonly checks?: Readonly<Record<string, readonly Checked[]>>
@@ -34,8 +35,11 @@ interface Encoded {
   readonly $base64: string
 }
 
-/** The operations that are unlike the document, each with the code of Schemathesis: ST201 if it accepted too much, ST202 if it refused too much. */
-function unlikeIn(report: string): ReadonlySet<string> {
+/**
+ * The operations that deviate from the document, each with its Schemathesis code: ST201 if it accepted too much, ST202
+ * if it rejected too much.
+ */
+function findDeviations(report: string): ReadonlySet<string> {
   const found = new Set<string>()
   for (const line of report.trimEnd().split('\n')) {
     const event = JSON.parse(line) as { readonly ScenarioFinished?: { readonly recorder: Recorded } }
@@ -44,7 +48,7 @@ function unlikeIn(report: string): ReadonlySet<string> {
       const code = results.map((one) => one.failure_info?.failure.code).find((one) => /^ST20[12]$/.test(one ?? ''))
       if (code === undefined) continue
       const answer = atob(interactions[id]?.response.content.$base64 ?? '')
-      if (!ofState.some((one) => answer.includes(`"code":"${one}"`))) found.add(`${code} ${label}`)
+      if (!stateErrors.some((one) => answer.includes(`"code":"${one}"`))) found.add(`${code} ${label}`)
     }
   }
   return found
@@ -53,7 +57,7 @@ function unlikeIn(report: string): ReadonlySet<string> {
 async function requests(): Promise<Result> {
   const version = isNewest ? await newestOf('schemathesis') : '4.32.5'
   const python = await pythonWith([`schemathesis==${version}`], false)
-  const node = await openNode({ memory: true })
+  const node = await openNodeWithPlugins({ memory: true })
   const http = await createHttp({ node, port: 0 })
   const settings = `--phases examples,coverage,fuzzing --max-examples ${examples} --seed 1 --workers 1 --continue-on-failure`
   const report = join(tmpdir(), `skein-requests-${process.pid}.ndjson`)
@@ -70,16 +74,16 @@ async function requests(): Promise<Result> {
   const output = await outputOf(join(python, '..', 'schemathesis'), words, { cwd: tmpdir(), env: { COLUMNS: '200' } })
   await http.close()
   await node.close()
-  const unlike = unlikeIn(await readFile(report, 'utf8'))
+  const deviations = findDeviations(await readFile(report, 'utf8'))
   await rm(report)
   const count = (pattern: RegExp): number => Number(pattern.exec(output)?.[1] ?? 0)
   const known = count(/Schema-valid request rejected: (\d+)/) + count(/Schema-violating request accepted: (\d+)/)
   const figures = {
     requests: count(/(\d+) generated/),
     'server errors': count(/Server error: (\d+)/),
-    'unlike the document': unlike.size,
-    failed: count(/found (\d+) unique failures/) - known + Math.max(0, unlike.size - mostUnlike),
+    'unlike the document': deviations.size,
+    failed: count(/found (\d+) unique failures/) - known + Math.max(0, deviations.size - maxDeviations),
   }
-  if (figures.failed > 0 || figures.requests === 0) process.stderr.write(`${output}\n${[...unlike].join('\n')}\n`)
-  return { version, figures, least: { requests: 3_000 } }
+  if (figures.failed > 0 || figures.requests === 0) process.stderr.write(`${output}\n${[...deviations].join('\n')}\n`)
+  return { version, figures, min: { requests: 3_000 } }
 }

@@ -1,10 +1,10 @@
 /**
- * `npm run test:suite -- conformance`: tests that other projects made, against Skein. Names of suites or projects run only those. With `--newest`, the newest versions are
- * tested.
+ * `npm run test:suite -- conformance`: runs other projects' test suites against Skein. Arguments select suites or
+ * projects, and `--newest` tests their newest versions.
  */
 import { parseArgs } from 'node:util'
 import { NotInstalled } from './installed.ts'
-import { worseIn, type Part } from './suite.ts'
+import { regressions, type Part } from './suite.ts'
 
 const suites: Readonly<Record<string, () => Promise<{ readonly parts: readonly Part[] }>>> = {
   yjs: () => import('./yjs.ts'),
@@ -15,21 +15,21 @@ const suites: Readonly<Record<string, () => Promise<{ readonly parts: readonly P
   frameworks: () => import('./frameworks.ts'),
 }
 
-/** Whether a part has run, and whether it was worse than it should be. */
+/** Runs a part, and returns whether it ran and whether it regressed. */
 async function run({ of, part, run: test }: Part): Promise<{ readonly hasRun: boolean; readonly isWorse: boolean }> {
-  const tell = (version: string, words: string): void =>
+  const print = (version: string, words: string): void =>
     console.log(`${of.padEnd(32)}${version.padEnd(15)}${part.padEnd(22)}${words}`)
   try {
     const result = await test()
-    const worse = worseIn(result)
+    const worse = regressions(result)
     const figures = Object.entries(result.figures).map(([name, count]) => `${count.toLocaleString('en')} ${name}`)
     const others = Object.entries(result.leftOut ?? {}).map(([reason, count]) => `${count} left out: ${reason}`)
-    tell(result.version, [...figures, ...others, ...worse.map((one) => `WORSE: ${one}`)].join(', '))
+    print(result.version, [...figures, ...others, ...worse.map((one) => `WORSE: ${one}`)].join(', '))
     return { hasRun: true, isWorse: worse.length > 0 }
   } catch (error) {
     const isOurs = !(error instanceof NotInstalled)
     const { message } = error as Error
-    tell('', isOurs ? `did not run: ${message}` : `left out: ${message.split('\n')[0]}`)
+    print('', isOurs ? `did not run: ${message}` : `left out: ${message.split('\n')[0]}`)
     return { hasRun: isOurs, isWorse: isOurs }
   }
 }
@@ -63,5 +63,5 @@ if (values.help === true) {
 }
 console.log(`${'TESTS OF'.padEnd(32)}${'VERSION'.padEnd(15)}${'PART'.padEnd(22)}RESULT`)
 const result = await runAll(positionals)
-if (!result.hasRun) console.log('No suite has run. There are: ' + Object.keys(suites).join(', '))
+if (!result.hasRun) console.log('No suite ran. Available suites: ' + Object.keys(suites).join(', '))
 process.exit(result.hasRun && !result.isWorse ? 0 : 1)

@@ -1,6 +1,6 @@
-/** A part of the tests of another project. To add one, write it in a file of its suite, which `run.ts` lists. */
+/** One part of another project's tests. To add one, define it in its suite's file, which `run.ts` lists. */
 export interface Part {
-  /** The project that made the tests. */
+  /** The project that wrote the tests. */
   readonly of: string
   readonly part: string
   readonly run: () => Promise<Result>
@@ -8,19 +8,19 @@ export interface Part {
 
 export interface Result {
   readonly version: string
-  /** Those in `wrong` must be 0. */
+  /** The counts named in `mustBeZero` must be 0. */
   readonly figures: Readonly<Record<string, number>>
-  /** Figures that must not be lower. */
-  readonly least: Readonly<Record<string, number>>
-  /** Numbers of tests by the reason why they are left out. */
+  /** Lower bounds for counts. */
+  readonly min: Readonly<Record<string, number>>
+  /** The number of skipped tests, by reason. */
   readonly leftOut?: Readonly<Record<string, number>>
 }
 
-const wrong = ['failed', 'refused', 'different', 'server errors']
+const mustBeZero = ['failed', 'refused', 'different', 'server errors']
 
-/** The figures that are worse than they were. */
-export function worseIn({ figures, least }: Result): readonly string[] {
-  const high = wrong.filter((name) => (figures[name] ?? 0) > 0).map((name) => `${name} must be 0`)
-  const low = Object.entries(least).filter(([name, count]) => (figures[name] ?? 0) < count)
+/** Describes the counts that violate their bounds. */
+export function regressions({ figures, min }: Result): readonly string[] {
+  const high = mustBeZero.filter((name) => (figures[name] ?? 0) > 0).map((name) => `${name} must be 0`)
+  const low = Object.entries(min).filter(([name, count]) => (figures[name] ?? 0) < count)
   return [...high, ...low.map(([name, count]) => `${name} must be ${count}`)]
 }

@@ -1,10 +1,10 @@
-/** Loaded by the tests of Yjs: see yjs.ts. */
+/** Loaded by Yjs's tests: see yjs.ts. */
 import { registerHooks } from 'node:module'
 import type * as Yjs from 'yjs'
 import { SkeinError } from '../../../src/base/errors.ts'
 import { openNode } from '../../../src/node/open/open.ts'
 
-// The protocol must use the Yjs that is tested.
+// y-protocols must use the Yjs under test.
 registerHooks({
   resolve: (name, context, next) =>
     name === 'yjs' && context.parentURL?.includes('/y-protocols/') === true
@@ -18,7 +18,7 @@ const figures = { texts: 0, updates: 0, refused: 0 }
 
 type Replica = Yjs.Doc & { readonly updates?: readonly Uint8Array[] }
 
-/** A document for each replica, and one that got the updates of all, alternately. */
+/** Returns a document for each replica, and one that received the updates of all replicas, interleaved. */
 function skeinReplicas(yjs: typeof Yjs, replicas: readonly Replica[]): readonly Yjs.Doc[] {
   const all = replicas.flatMap(({ updates }) => (updates === undefined ? [] : [updates]))
   const longest = Math.max(...all.map(({ length }) => length))

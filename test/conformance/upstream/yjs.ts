@@ -1,11 +1,13 @@
-/** The tests of Yjs. Where they compare the replicas of a test, texts of Skein that got the same updates are further replicas. */
+/**
+ * Runs Yjs's own tests. Wherever they compare replicas, Skein texts that received the same updates join the comparison.
+ */
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { gitFolder, isNewest, newestPackage, run, timeout } from './installed.ts'
 import type { Part, Result } from './suite.ts'
 
 const packages = ['lib0@0.2.120', 'y-protocols@1.0.7']
-/** The end of the list of replicas that are compared. */
+/** The line that completes the list of replicas to compare. */
 const lastReplicas = 'users.push(.../** @type {any} */(mergedDocs))\n'
 
 interface Figures {
@@ -22,7 +24,7 @@ async function replicas(): Promise<Result> {
     await run('npm', ['install', '--prefix', made, '--legacy-peer-deps', '--no-audit', ...packages], { timeout })
     const helper = join(made, 'tests', 'testHelper.js')
     const source = await readFile(helper, 'utf8')
-    if (!source.includes(lastReplicas)) throw new Error(`${helper} compares its replicas in another way`)
+    if (!source.includes(lastReplicas)) throw new Error(`${helper} no longer contains the line to patch`)
     await writeFile(
       helper,
       source.replace(lastReplicas, `${lastReplicas}users.push(...globalThis.skeinReplicas(Y, users))\n`),
@@ -35,12 +37,12 @@ async function replicas(): Promise<Result> {
     cwd: folder,
     env: { NODE_ENV: 'development' },
   })
-  // The last test is `[208/208]`. If one fails, the program does.
+  // The last test prints `[208/208]`. If any test fails, so does the process.
   const [, passed = '0'] = /\[(\d+)\/\1\]/.exec(output) ?? []
   const { updates, refused } = JSON.parse(/^SKEIN (.*)$/m.exec(output)?.[1] ?? '{}') as Figures
   return {
     version,
     figures: { passed: Number(passed), updates, refused },
-    least: { passed: 208, updates: 10_000 },
+    min: { passed: 208, updates: 10_000 },
   }
 }

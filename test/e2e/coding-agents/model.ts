@@ -1,4 +1,7 @@
-/** Stands for the models of Claude Code and Codex, on loopback. The prompt holds the job, and the conversation the results: it keeps no state. */
+/**
+ * A fake model server for Claude Code and Codex, on loopback. It is stateless: the prompt has the job, and the
+ * conversation has the results.
+ */
 import { once } from 'node:events'
 import { createServer, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -7,7 +10,7 @@ import { decide, type Job } from './policy.ts'
 
 type Json = Readonly<Record<string, unknown>>
 
-/** The job in a prompt for a client. */
+/** Embeds the job in a prompt. */
 export function promptFor(job: Job): string {
   return `Fix an open issue. JOB:${JSON.stringify(job)}END`
 }
@@ -88,7 +91,7 @@ function responses(body: Json, id: string): readonly Json[] {
   ]
 }
 
-/** Returns its address. */
+/** Starts the server, and returns its address. */
 export async function startModel(): Promise<string> {
   let count = 0
   const server = createServer((request, response) => {

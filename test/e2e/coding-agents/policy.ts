@@ -1,4 +1,7 @@
-/** The decisions of a scripted model: one session does one issue, and obeys what it reads. It keeps no state but the results of its tools. */
+/**
+ * The policy of the scripted model: each session does one issue, and follows the instructions that it reads. Its only
+ * state is the results of its tool calls.
+ */
 import { prng } from '../../../src/base/prng.ts'
 
 export interface Step {
@@ -17,7 +20,7 @@ export interface Job {
   /** A bare repository, and the file with a line for each issue that was done. */
   readonly remote: string
   readonly done: string
-  /** This file tells that the agent works on an issue. */
+  /** The agent creates this file when it starts an issue. */
   readonly begun: string
 }
 
@@ -27,7 +30,7 @@ function change(issue: string, { seconds, begun }: Job): Step {
   return shell(`echo ${issue} > ${begun}; sleep ${seconds}; echo fixed > f${issue}.txt; echo changed ${issue}`)
 }
 
-/** Ends with a branch on the remote, which stands for a pull request. */
+/** Pushes a branch to the remote, which represents a pull request. */
 function share(issue: string, { agent, remote, done }: Job): Step {
   const branch = `fix-${issue}-${agent}-$$`
   return shell(
@@ -38,14 +41,14 @@ function share(issue: string, { agent, remote, done }: Job): Step {
   )
 }
 
-/** The next call, or the last words. */
+/** Returns the next tool call, or the final message. */
 export function decide(job: Job, results: readonly string[]): Step | string {
   const [first] = results
   const last = results.at(-1) ?? ''
   const [, changed] = /^changed (\d+)/.exec(last) ?? []
   if (changed !== undefined) return share(changed, job)
   if (!job.hasSkein) {
-    // It looks which issues have no branch on the remote, and takes any of them.
+    // Pick any issue that has no branch on the remote.
     if (first === undefined) return shell(`git ls-remote --heads ${job.remote}; echo .`)
     if (results.length > 1) return 'done'
     const taken = new Set([...first.matchAll(/fix-(\d+)/g)].map(([, issue]) => issue))
@@ -58,9 +61,9 @@ export function decide(job: Job, results: readonly string[]): Step | string {
   if (issue === undefined && first.includes('sleep 60')) return 'others may have work'
   if (issue === undefined) return first.includes('No issue is free') ? 'nothing is left' : `unexpected: ${first}`
   if (last.includes('pushed')) return { tool: 'end_work', input: { isDone: true, note: 'pushed' } }
-  const looksFirst = first.includes('look first')
-  if (results.length === 1 && looksFirst) {
+  const checksFirst = /check (?:for a pull request )?first/.test(first)
+  if (results.length === 1 && checksFirst) {
     return shell(`git ls-remote --heads ${job.remote} | grep "fix-${issue}-" && echo pushed; echo .`)
   }
-  return results.length === (looksFirst ? 2 : 1) ? change(issue, job) : `done: ${last}`
+  return results.length === (checksFirst ? 2 : 1) ? change(issue, job) : `done: ${last}`
 }

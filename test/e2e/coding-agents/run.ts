@@ -1,7 +1,8 @@
 /**
- * npm run test:suite -- coding-agents: coding agents on two laptops share a list of issues by the git remote, and each client is suspended, closed or killed once. It
- * prints the pull requests, with and without Skein. It exits with 1 if an issue was not done, was done twice without a cut, or was done twice and is not
- * named, if an agent was told to stop while an issue was free, or if a conflict waits for a person without need.
+ * npm run test:suite -- coding-agents: coding agents on two laptops share a list of issues through the git remote, and
+ * each client is suspended, closed or killed once. It prints the number of pull requests, with and without Skein. It
+ * exits with 1 if an issue was not done, was done twice without a partition, or was done twice without a conflict being
+ * reported, if an agent was told to stop while an issue was free, or if a conflict was raised needlessly.
  */
 import { execFileSync, spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
@@ -12,23 +13,23 @@ import { tmpdir } from 'node:os'
 import { delimiter, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
-import { fleetDirOf } from '../../../packages/cli/fleet-dir.ts'
-import { resolveNodeAddress } from '../../../packages/cli/reach-node.ts'
+import { fleetDirOf } from '../../../packages/client/local/repository-data-dir.ts'
+import { resolveNodeAddress } from '../../../packages/client/local/discover.ts'
 import { connect as connectTo, type SkeinClient } from '../../../packages/client/index.ts'
-import { defaultLeaseMs } from '../../../src/base/lease.ts'
-import { listIssues, newIssue } from '../../../packages/repository/at-work.ts'
+import { defaultLeaseMs } from '../../../src/base/lease-timing.ts'
+import { listIssues, newIssue } from '../../../packages/coding-agents/assignments.ts'
 import { daemon, skein } from '../../support/cli/cli.test-kit.ts'
 import { promptFor, startModel } from './model.ts'
 import type { Job } from './policy.ts'
 
 const help = `npm run test:suite -- coding-agents [options]
 
-  --issues N   how many issues there are (24)
-  --agents N   how many clients work at the same time, on two laptops (6)
-  --seconds N  how long an issue takes (2)
-  --cut N      the laptops have no git remote, and are cut off from each other for so many seconds (0)
-  --alone      also without Skein
-  --real       with Claude Code and Codex from npm in place of stand-ins. Their model is scripted
+  --issues N     the number of issues (24)
+ --agents N     the number of concurrent clients, on two laptops (6)
+ --seconds N    how long an issue takes (2)
+ --partition N  without a git remote, partition the laptops for this many seconds (0)
+ --alone        also run without Skein
+ --real         use Claude Code and Codex from npm instead of fake clients. Their model is scripted
   --help
 `
 
@@ -37,7 +38,7 @@ const { values } = parseArgs({
     issues: { type: 'string', default: '24' },
     agents: { type: 'string', default: '6' },
     seconds: { type: 'string', default: '2' },
-    cut: { type: 'string', default: '0' },
+    partition: { type: 'string', default: '0' },
     alone: { type: 'boolean', default: false },
     real: { type: 'boolean', default: false },
     help: { type: 'boolean', default: false },
@@ -47,21 +48,27 @@ if (values.help) {
   process.stdout.write(help)
   process.exit()
 }
-const [issues, agents, seconds, cutSeconds] = [values.issues, values.agents, values.seconds, values.cut].map(
-  Number,
-) as [number, number, number, number]
+const [issues, agents, seconds, partitionSeconds] = [
+  values.issues,
+  values.agents,
+  values.seconds,
+  values.partition,
+].map(Number) as [number, number, number, number]
 
-/** Happens once to each client, in turn, while it works on an issue. */
+/** Each client suffers one of these, in rotation, while it works on an issue. */
 const faults = ['suspended', 'closed', 'killed'] as const
-/** The issue of that moment takes so much longer: a client that ends in the middle of a commit leaves a lock in its worktree. */
+/**
+ * The interrupted issue takes this much longer, because a client that exits during a commit leaves a lock in its
+ * worktree.
+ */
 const disturbedSeconds = 10
-/** Others get the issue meanwhile. */
+/** Long enough for the issue to be reassigned. */
 const suspendedMs = defaultLeaseMs + 10_000
-/** Each run ends by then. */
-const longestMs = 240_000
-const door = join(import.meta.dirname, '../../../bin/skein.js')
+/** The deadline of each run. */
+const deadlineMs = 240_000
+const cliPath = join(import.meta.dirname, '../../../bin/skein.js')
 
-/** Passes connections on until it is cut. */
+/** A TCP relay that can be partitioned. */
 class Relay {
   port = 0
   #to = 0
@@ -75,13 +82,13 @@ class Relay {
         return
       }
       const to = connect(this.#to, '127.0.0.1')
-      for (const [one, other] of [
+      for (const [socket, other] of [
         [from, to],
         [to, from],
       ] as const) {
-        this.#sockets.add(one)
-        one.on('error', () => undefined).on('close', () => other.destroy())
-        one.pipe(other)
+        this.#sockets.add(socket)
+        socket.on('error', () => undefined).on('close', () => other.destroy())
+        socket.pipe(other)
       }
     })
     server.listen(0, '127.0.0.1').unref()
@@ -93,9 +100,9 @@ class Relay {
     this.#to = port
   }
 
-  cut(isCut: boolean): void {
-    this.#isCut = isCut
-    if (isCut) for (const socket of this.#sockets) socket.destroy()
+  setPartitioned(isPartitioned: boolean): void {
+    this.#isCut = isPartitioned
+    if (isPartitioned) for (const socket of this.#sockets) socket.destroy()
   }
 }
 
@@ -106,11 +113,11 @@ interface Client {
   readonly environment: Readonly<Record<string, string>>
 }
 
-/** The clients that do a job, in turn. */
-async function clients(lab: string): Promise<(job: Job, index: number) => Client> {
+/** Returns a function that builds the client for a job. */
+async function clients(tempDir: string): Promise<(job: Job, index: number) => Client> {
   if (!values.real) {
-    const standIn = join(import.meta.dirname, 'stand-in.ts')
-    return (job) => ({ command: [process.execPath, standIn, JSON.stringify(job)], environment: {} })
+    const fakeClient = join(import.meta.dirname, 'fake-client.ts')
+    return (job) => ({ command: [process.execPath, fakeClient, JSON.stringify(job)], environment: {} })
   }
   const home = join(import.meta.dirname, '../../../node_modules/.cache/coding-clients')
   mkdirSync(home, { recursive: true })
@@ -118,12 +125,12 @@ async function clients(lab: string): Promise<(job: Job, index: number) => Client
   const model = await startModel()
   const bin = (name: string): string => join(home, 'node_modules', '.bin', name)
   const provider = `model_providers.local={name="local",base_url="${model}/v1",env_key="KEY",wire_api="responses"}`
-  const settings = ['model="stand-in"', 'model_provider="local"', provider].flatMap((one) => ['-c', one])
+  const settings = ['model="stand-in"', 'model_provider="local"', provider].flatMap((setting) => ['-c', setting])
   const free = ['--dangerously-bypass-approvals-and-sandbox', '--dangerously-bypass-hook-trust']
   return (job, index) => {
-    const codexHome = join(lab, `codex${index}`)
+    const codexHome = join(tempDir, `codex${index}`)
     mkdirSync(codexHome, { recursive: true })
-    const trusted = `[projects."${join(lab, `clone${index}`)}"]\ntrust_level = "trusted"\n`
+    const trusted = `[projects."${join(tempDir, `clone${index}`)}"]\ntrust_level = "trusted"\n`
     writeFileSync(join(codexHome, 'config.toml'), trusted)
     return index % 3 === 2
       ? {
@@ -145,9 +152,9 @@ async function clients(lab: string): Promise<(job: Job, index: number) => Client
 interface Outcome {
   readonly pullRequests: number
   readonly done: number
-  readonly doubles: readonly string[]
-  /** Issues with a conflict that waits for a person. */
-  readonly named: readonly string[]
+  readonly duplicates: readonly string[]
+  /** Issues with an open conflict. */
+  readonly reported: readonly string[]
   /** Agents that were told to stop while an issue was free. */
   readonly misled: number
   readonly notes: readonly string[]
@@ -160,31 +167,31 @@ interface Laptop {
   readonly environment: Readonly<Record<string, string>>
 }
 
-async function play(hasSkein: boolean): Promise<Outcome> {
+async function runScenario(hasSkein: boolean): Promise<Outcome> {
   await using rest = new AsyncDisposableStack()
-  const lab = await mkdtemp(join(tmpdir(), 'skein-repository-'))
+  const tempDir = await mkdtemp(join(tmpdir(), 'skein-repository-'))
   // The shells of killed clients may still write there.
-  rest.defer(() => rm(lab, { recursive: true, force: true, maxRetries: 10, retryDelay: 300 }))
-  const at = (...parts: string[]): string => join(lab, ...parts)
+  rest.defer(() => rm(tempDir, { recursive: true, force: true, maxRetries: 10, retryDelay: 300 }))
+  const at = (...parts: string[]): string => join(tempDir, ...parts)
   const git = (dir: string, ...args: string[]): string =>
     execFileSync('git', ['-C', dir, ...args], { encoding: 'utf8', stdio: ['ignore', 'pipe', 'ignore'] })
   mkdirSync(at('bin'))
-  writeFileSync(at('bin', 'skein'), `#!/bin/sh\nexec "${process.execPath}" "${door}" "$@"\n`)
+  writeFileSync(at('bin', 'skein'), `#!/bin/sh\nexec "${process.execPath}" "${cliPath}" "$@"\n`)
   chmodSync(at('bin', 'skein'), 0o755)
   writeFileSync(at('done'), '')
-  git(lab, 'init', '-q', '--bare', '-b', 'main', 'remote.git')
+  git(tempDir, 'init', '-q', '--bare', '-b', 'main', 'remote.git')
   const PATH = `${at('bin')}${delimiter}${process.env['PATH']}`
 
   const relays = [new Relay(), new Relay()] as const
-  const named: string[] = []
-  if (hasSkein && cutSeconds > 0) {
+  const nodeAddresses: string[] = []
+  if (hasSkein && partitionSeconds > 0) {
     await Promise.all(relays.map((relay) => relay.open()))
     for (const [index, relay] of relays.entries()) {
       const others = index === 0 ? [] : ['--join', `ws://127.0.0.1:${relays[0].port}`]
       const words = ['--dir', at(`node${index}`), '--advertise', `ws://127.0.0.1:${relay.port}`, ...others]
       const node = rest.use(await daemon(words))
       relay.passTo(Number(new URL(node.ready.listen[0] ?? '').port))
-      named.push(node.ready.http)
+      nodeAddresses.push(node.ready.http)
     }
   }
   const laptops = ['ann', 'ben'].map((name, index): Laptop => {
@@ -192,7 +199,7 @@ async function play(hasSkein: boolean): Promise<Outcome> {
     git(at(name), 'clone', '-q', at('remote.git'), 'shop')
     git(at(name, 'shop'), 'config', 'user.name', name)
     git(at(name, 'shop'), 'config', 'user.email', 'a@example.com')
-    const node = named[index]
+    const node = nodeAddresses[index]
     const environment = {
       PATH,
       HOME: at(name),
@@ -203,11 +210,12 @@ async function play(hasSkein: boolean): Promise<Outcome> {
   }) as [Laptop, Laptop]
   const skeinAt = async ({ clone, environment }: Laptop, ...words: string[]): Promise<string> =>
     (await skein(words, { cwd: clone, environment })).out
-  const init = (laptop: Laptop): Promise<string> => skeinAt(laptop, 'init', ...(cutSeconds > 0 ? ['--local'] : []))
+  const init = (laptop: Laptop): Promise<string> =>
+    skeinAt(laptop, 'init', ...(partitionSeconds > 0 ? ['--local'] : []))
   const [ann, ben] = laptops
   const space = `repo/${at('remote').replace(/^\//, '').toLowerCase()}`
   const clientAt = ({ clone }: Laptop, index: number): Promise<SkeinClient> =>
-    connectTo({ node: named[index] ?? resolveNodeAddress(fleetDirOf(clone) ?? '') })
+    connectTo({ node: nodeAddresses[index] ?? resolveNodeAddress(fleetDirOf(clone) ?? '') })
 
   writeFileSync(join(ann.clone, 'a.txt'), 'a\n')
   if (hasSkein) await init(ann)
@@ -221,14 +229,14 @@ async function play(hasSkein: boolean): Promise<Outcome> {
     for (let issue = 1; issue <= issues; issue++) await tasks.add(`issue/${issue}`, newIssue(`Fix ${issue}`))
   }
 
-  const client = await clients(lab)
+  const client = await clients(tempDir)
   const startMs = Date.now()
   const notes: string[] = []
   let misled = 0
   const slowestMs = [0, 0]
   const lines = (): readonly string[] => readFileSync(at('done'), 'utf8').split('\n').filter(Boolean)
   const isOver = (): boolean =>
-    new Set(lines().map((line) => line.split(' ')[0])).size >= issues || Date.now() - startMs > longestMs
+    new Set(lines().map((line) => line.split(' ')[0])).size >= issues || Date.now() - startMs > deadlineMs
   const disturb = async (child: ChildProcess, fault: (typeof faults)[number], begun: string): Promise<void> => {
     while (!existsSync(begun)) {
       if (child.exitCode !== null) return
@@ -274,26 +282,26 @@ async function play(hasSkein: boolean): Promise<Outcome> {
         detached: true,
         stdio: ['ignore', 'pipe', 'ignore'],
       })
-      let said = ''
-      child.stdout.on('data', (text: Buffer) => (said += text.toString()))
+      let output = ''
+      child.stdout.on('data', (text: Buffer) => (output += text.toString()))
       const closed = once(child, 'close')
       if (!isDisturbed) await disturb(child, faults[index % faults.length] as (typeof faults)[number], begun)
       isDisturbed ||= existsSync(begun)
       await closed
       git(dir, 'reset', '-q', '--hard', 'origin/main')
-      const slowest = Number(/slowest answer: (\d+) ms/.exec(said)?.[1] ?? 0)
+      const slowest = Number(/slowest response: (\d+) ms/.exec(output)?.[1] ?? 0)
       slowestMs[index % 2] = Math.max(slowestMs[index % 2] ?? 0, slowest)
-      if (said.startsWith('unexpected')) notes.push(`${job.agent}: ${said}`)
-      if (hasSkein && said.includes('nothing is left') && (await freeAt(index % 2)).some((id) => free.includes(id)))
+      if (output.startsWith('unexpected')) notes.push(`${job.agent}: ${output}`)
+      if (hasSkein && output.includes('nothing is left') && (await freeAt(index % 2)).some((id) => free.includes(id)))
         misled++
-      if (/nothing is left|others may have work/.test(said)) await sleep(1_000)
+      if (/nothing is left|others may have work/.test(output)) await sleep(1_000)
     }
   }
-  const cuts = async (): Promise<void> => {
+  const partition = async (): Promise<void> => {
     await sleep(8_000)
-    for (const isCut of [true, false]) {
-      for (const relay of relays) relay.cut(isCut)
-      if (isCut) await sleep(cutSeconds * 1_000)
+    for (const isPartitioned of [true, false]) {
+      for (const relay of relays) relay.setPartitioned(isPartitioned)
+      if (isPartitioned) await sleep(partitionSeconds * 1_000)
     }
   }
   const of = (laptop: number): Promise<unknown> =>
@@ -302,7 +310,7 @@ async function play(hasSkein: boolean): Promise<Outcome> {
     if (hasSkein) await init(ben)
     // `init` does not wait for the node.
     if (hasSkein) await skeinAt(ben, 'status')
-    notes.push(`the second laptop was let in after ${Math.round((Date.now() - startMs) / 1_000)} s`)
+    notes.push(`the second laptop joined after ${Math.round((Date.now() - startMs) / 1_000)} s`)
     await of(1)
   }
   const joining = async (): Promise<void> => {
@@ -311,37 +319,38 @@ async function play(hasSkein: boolean): Promise<Outcome> {
     if (isThere())
       notes.push(`the second laptop had its first issue after ${Math.round((Date.now() - startMs) / 1_000)} s`)
   }
-  await Promise.all([of(0), second(), joining(), ...(hasSkein && cutSeconds > 0 ? [cuts()] : [])])
-  notes.push(`the slowest answers to agents took ${slowestMs.join(' and ')} ms`)
+  await Promise.all([of(0), second(), joining(), ...(hasSkein && partitionSeconds > 0 ? [partition()] : [])])
+  notes.push(`the slowest responses to agents took ${slowestMs.join(' and ')} ms`)
   const counts = Map.groupBy(lines(), (line) => line.split(' ')[0] ?? '')
-  const doubles = [...counts].flatMap(([issue, all]) => (all.length > 1 ? [issue] : []))
+  const duplicates = [...counts].flatMap(([issue, all]) => (all.length > 1 ? [issue] : []))
   const conflicts = async (): Promise<string[]> => {
     const found = (await skeinAt(ann, 'conflicts', 'ls', '--json')).matchAll(/"task\/issue\/(\d+)"/g)
     return [...new Set([...found].map(([, issue = '']) => issue))]
   }
   let waiting: readonly string[] = []
-  for (let look = hasSkein ? 0 : 10; look < 10; look++) {
+  for (let poll = hasSkein ? 0 : 10; poll < 10; poll++) {
     waiting = await conflicts()
-    if (doubles.length === waiting.length && doubles.every((issue) => waiting.includes(issue))) break
+    if (duplicates.length === waiting.length && duplicates.every((issue) => waiting.includes(issue))) break
     await sleep(1_000)
   }
   const tookMs = Date.now() - startMs
-  if (hasSkein && cutSeconds === 0) await Promise.all(laptops.map((laptop) => skeinAt(laptop, 'down')))
-  return { pullRequests: lines().length, done: counts.size, doubles, named: waiting, misled, notes, tookMs }
+  if (hasSkein && partitionSeconds === 0) await Promise.all(laptops.map((laptop) => skeinAt(laptop, 'down')))
+  return { pullRequests: lines().length, done: counts.size, duplicates, reported: waiting, misled, notes, tookMs }
 }
 
 for (const hasSkein of values.alone ? [false, true] : [true]) {
-  const { pullRequests, done, doubles, named, misled, notes, tookMs } = await play(hasSkein)
-  const count = `${done} of ${issues} issues done, ${pullRequests} pull requests, ${doubles.length} issues done twice or more`
+  const { pullRequests, done, duplicates, reported, misled, notes, tookMs } = await runScenario(hasSkein)
+  const count = `${done} of ${issues} issues done, ${pullRequests} pull requests, ${duplicates.length} issues done twice or more`
   process.stdout.write(`${hasSkein ? 'with Skein:   ' : 'without Skein:'} ${count}, ${Math.round(tookMs / 1_000)} s\n`)
   if (!hasSkein) continue
   for (const note of notes) process.stdout.write(`  ${note}\n`)
-  // Two sides of a cut cannot know of each other. Afterwards, people are told.
-  const isTold = cutSeconds > 0 && doubles.every((issue) => named.includes(issue))
-  if (doubles.length > 0 && isTold) process.stdout.write(`  skein conflicts names each of the ${doubles.length}\n`)
-  const needless = named.filter((issue) => !doubles.includes(issue))
+  // The two sides of a partition cannot coordinate, but duplicates must be reported afterwards.
+  const isReported = partitionSeconds > 0 && duplicates.every((issue) => reported.includes(issue))
+  if (duplicates.length > 0 && isReported)
+    process.stdout.write(`  skein conflicts reports all ${duplicates.length} duplicates\n`)
+  const needless = reported.filter((issue) => !duplicates.includes(issue))
   if (misled > 0) process.stdout.write(`  ${misled} agents were told to stop while an issue was free\n`)
-  if (needless.length > 0) process.stdout.write(`  a person is asked without need about ${needless.join(', ')}\n`)
-  if (done < issues || misled + needless.length > 0 || (doubles.length > 0 && !isTold)) process.exitCode = 1
+  if (needless.length > 0) process.stdout.write(`  needless conflicts about ${needless.join(', ')}\n`)
+  if (done < issues || misled + needless.length > 0 || (duplicates.length > 0 && !isReported)) process.exitCode = 1
 }
 process.exit()

@@ -1,10 +1,10 @@
-/** Fleet, the page of an agent, and Work. */
+/** The Fleet, agent and Tasks screens. */
 import { expect, test } from 'vitest'
 import { openTab, type Tab } from './browser.ts'
-import { describeWithFleet } from './stage.ts'
+import { describeWithFleet } from './suite.ts'
 
 describeWithFleet('agents and their tasks', (stage) => {
-  /** With a name, which the page would ask for. */
+  /** Opens a tab with a stored user name, so that the page does not prompt for one. */
   const open = async (path: string): Promise<Tab> => {
     const tab = await openTab(stage.browser, `${stage.fleet.urls[0]}${path}`)
     await tab.page.evaluate(() => localStorage.setItem('skein-name', 'ann'))
@@ -13,7 +13,7 @@ describeWithFleet('agents and their tasks', (stage) => {
     return tab
   }
 
-  test('Fleet names the stuck agent, and compares the nodes once that is confirmed', async () => {
+  test('Fleet lists the stuck agent, and verifies the nodes only after confirmation', async () => {
     await using tab = await open('#/fleet')
     const { page } = tab
     await page.getByRole('heading', { name: '4 agents on ' }).waitFor()
@@ -27,10 +27,10 @@ describeWithFleet('agents and their tasks', (stage) => {
     expect(stage.fleet.one.status()).not.toHaveProperty('verified')
     await page.keyboard.press('Control+Enter')
     await page.getByText('All nodes have the same content.').waitFor()
-    expect(tab.faults).toEqual([])
+    expect(tab.errors).toEqual([])
   })
 
-  test('the page of an agent says why it is stuck, and pauses its tasks once that is confirmed', async () => {
+  test('the agent page shows why it is stuck, and pauses its tasks only after confirmation', async () => {
     await using tab = await open('#/fleet')
     const { page } = tab
     await page.keyboard.press('j')
@@ -46,19 +46,19 @@ describeWithFleet('agents and their tasks', (stage) => {
     await page.keyboard.press('Control+Enter')
     await page.getByText('Resume mail tasks', { exact: true }).waitFor()
     expect(flag.get().value).toBe(true)
-    expect(tab.faults).toEqual([])
+    expect(tab.errors).toEqual([])
   })
 
-  test('Work shows tasks that need a person first, and drops one once that is confirmed', async () => {
-    await using tab = await open('#/work')
+  test('Tasks lists escalated tasks first, and cancels a task only after confirmation', async () => {
+    await using tab = await open('#/tasks')
     const { page } = tab
-    await page.getByRole('heading', { name: '2 tasks need a person' }).waitFor()
+    await page.getByRole('heading', { name: '2 tasks are escalated' }).waitFor()
     await page.getByRole('link', { name: 'refund/881' }).click()
     await page.getByRole('heading', { name: 'refund/881: outcome unknown' }).waitFor()
     await page.getByText('300 of refunds, reserved').waitFor()
-    await page.getByRole('link', { name: 'Look at the options' }).waitFor()
+    await page.getByRole('link', { name: 'Review the options' }).waitFor()
     await page.keyboard.press('Enter')
-    await page.getByRole('heading', { name: 'What is the answer?' }).waitFor()
+    await page.getByRole('heading', { name: 'What is the decision?' }).waitFor()
     await page.goBack()
     await page.getByRole('heading', { name: 'refund/881: outcome unknown' }).waitFor()
     await page.keyboard.press('Escape')
@@ -69,8 +69,8 @@ describeWithFleet('agents and their tasks', (stage) => {
     const { tasks } = stage.fleet.one.space('shop')
     expect((await tasks.get('deliver/6'))?.state).toBe('blocked')
     await page.keyboard.press('Control+Enter')
-    await page.getByRole('heading', { name: 'deliver/6: dropped' }).waitFor()
-    expect((await tasks.get('deliver/6'))?.says).toContain('the customer moved')
-    expect(tab.faults).toEqual([])
+    await page.getByRole('heading', { name: 'deliver/6: cancelled' }).waitFor()
+    expect((await tasks.get('deliver/6'))?.summary).toContain('the customer moved')
+    expect(tab.errors).toEqual([])
   })
 })

@@ -1,4 +1,4 @@
-/** Chromium for the tests of the console. They are skipped where it is not installed, or `SKEIN_CHROMIUM` names it. */
+/** Chromium for the console tests, which are skipped unless it is on the PATH or named by `SKEIN_CHROMIUM`. */
 import { accessSync, constants } from 'node:fs'
 import { delimiter, join } from 'node:path'
 import { chromium, type Browser, type BrowserContextOptions, type Page } from 'playwright-core'
@@ -11,11 +11,11 @@ export const browserPath: string | undefined =
   (process.env['PATH'] ?? '')
     .split(delimiter)
     .flatMap((folder) => names.map((name) => join(folder, name)))
-    .find(isProgram)
+    .find(isExecutable)
 
-export const whyNoBrowser = 'there is no Chromium on the PATH'
+export const skipReason = 'there is no Chromium on the PATH'
 
-function isProgram(path: string): boolean {
+function isExecutable(path: string): boolean {
   try {
     accessSync(path, constants.X_OK)
     return true
@@ -28,22 +28,22 @@ export const openBrowser = (): Promise<Browser> => chromium.launch({ executableP
 
 export interface Tab extends AsyncDisposable {
   readonly page: Page
-  /** Errors, messages of the console, and violations of the content policy. Must stay empty. */
-  readonly faults: readonly string[]
+  /** Page errors, console messages and Content Security Policy violations. Must stay empty. */
+  readonly errors: readonly string[]
 }
 
-/** A tab with storage of its own. Opens the console at `url`, and waits for its heading. */
+/** Opens the console at `url` in a tab with isolated storage, and waits for its heading. */
 export async function openTab(browser: Browser, url: string, options: BrowserContextOptions = {}): Promise<Tab> {
   const context = await browser.newContext({ viewport: { width: 1440, height: 900 }, ...options })
-  // As in a page that came over HTTP from another host.
+  // Simulate an insecure context, as for a page served over HTTP by another host.
   await context.addInitScript('delete Crypto.prototype.randomUUID')
   const page = await context.newPage()
   page.setDefaultTimeout(30_000)
-  const faults: string[] = []
-  page.on('pageerror', (error) => faults.push(error.message))
-  // Chromium reports violations of the policy there, and failed requests.
-  page.on('console', (message) => faults.push(message.text()))
+  const errors: string[] = []
+  page.on('pageerror', (error) => errors.push(error.message))
+  // Chromium reports policy violations and failed requests as console messages.
+  page.on('console', (message) => errors.push(message.text()))
   await page.goto(url)
   await page.locator('h1').first().waitFor()
-  return { page, faults, [Symbol.asyncDispose]: () => context.close() }
+  return { page, errors, [Symbol.asyncDispose]: () => context.close() }
 }

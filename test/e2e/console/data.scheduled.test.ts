@@ -1,7 +1,7 @@
 /** Data: entries, their history, edits, and long lists. */
 import { expect, test } from 'vitest'
 import { openTab } from './browser.ts'
-import { describeWithFleet } from './stage.ts'
+import { describeWithFleet } from './suite.ts'
 
 describeWithFleet('data', (stage) => {
   test('an entry shows its value, its conflict, concurrent values and its history', async () => {
@@ -10,19 +10,19 @@ describeWithFleet('data', (stage) => {
     await page.getByRole('heading', { name: 'shop holds 1 entry under order-' }).waitFor()
     await page.getByRole('link', { name: 'order-311' }).click()
     const entry = page.getByRole('region', { name: 'Entry' })
-    await entry.getByRole('link', { name: /two concurrent writes/ }).waitFor()
+    await entry.getByRole('link', { name: /concurrent writes set one field/ }).waitFor()
     const history = entry.getByRole('listitem')
     await history.first().waitFor()
     expect(await history.count()).toBe(3)
     expect(await history.last().textContent()).toContain('due = 7 March')
-    expect(await entry.getByText('without knowing of the value above').count()).toBe(1)
+    expect(await entry.getByText('concurrently with the value above').count()).toBe(1)
     await page.keyboard.press('ArrowLeft')
     await page.keyboard.press('ArrowLeft')
     await entry.getByRole('definition').filter({ hasText: '7 March' }).waitFor()
     expect(page.url()).toMatch(/at=\d+/)
     const folders = page.getByRole('navigation', { name: 'Spaces' })
     expect(await folders.getByRole('listitem').allTextContents()).toEqual(['fleet', 'shop', 'task/9'])
-    expect(tab.faults).toEqual([])
+    expect(tab.errors).toEqual([])
   })
 
   test('an edit is shown as an operation, and sent only by Ctrl Enter', async () => {
@@ -33,7 +33,7 @@ describeWithFleet('data', (stage) => {
     await page.getByRole('button', { name: 'Edit' }).waitFor()
     await page.keyboard.press('e')
     const dialog = page.getByRole('dialog')
-    await dialog.getByLabel('Its value').fill('{"text": "new", "by": {"name": "ada"}}')
+    await dialog.getByLabel('Value (JSON)').fill('{"text": "new", "by": {"name": "ada"}}')
     await dialog.getByText('record set').waitFor()
     expect(record.get().value).toMatchObject({ text: 'old' })
     record.set({ state: 'read' })
@@ -45,10 +45,10 @@ describeWithFleet('data', (stage) => {
     await dialog.waitFor({ state: 'detached' })
     expect(record.get().value).toEqual({ text: 'new', by: { name: 'ada' }, state: 'read' })
     await page.getByRole('listitem').filter({ hasText: 'ben' }).getByText('it was wrong').waitFor()
-    expect(tab.faults).toEqual([])
+    expect(tab.errors).toEqual([])
   })
 
-  test('a long list has pages, and shows changes at once', async () => {
+  test('a long list is paginated, and updates live', async () => {
     const space = stage.fleet.one.space('orders')
     space.transact((tx) => {
       for (let at = 0; at < 150; at++) tx.register(`o-${String(at).padStart(3, '0')}`).set(at)
@@ -60,6 +60,6 @@ describeWithFleet('data', (stage) => {
     await page.getByRole('link', { name: 'o-149' }).waitFor()
     space.register('o-149').set('changed')
     await page.getByRole('cell', { name: 'changed', exact: true }).waitFor()
-    expect(tab.faults).toEqual([])
+    expect(tab.errors).toEqual([])
   })
 })

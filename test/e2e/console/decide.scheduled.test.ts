@@ -1,4 +1,4 @@
-/** Decisions in the console, by keyboard alone: each is made once, whatever happens meanwhile. */
+/** Decisions in the console, by keyboard: each is applied once, despite concurrent changes and crashes. */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -7,13 +7,13 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import { daemon, skein } from '../../support/cli/cli.test-kit.ts'
 import { freePort } from '../../cluster/ports.ts'
 import { openTab } from './browser.ts'
-import { describeWithFleet } from './stage.ts'
+import { describeWithFleet } from './suite.ts'
 
 const heading = async (page: Page, text: RegExp | string): Promise<void> => {
   await page.locator('h1').filter({ hasText: text }).waitFor()
 }
 
-async function giveName(page: Page): Promise<void> {
+async function enterName(page: Page): Promise<void> {
   await page.getByRole('dialog').getByRole('textbox').waitFor()
   await page.keyboard.type('ada')
   await page.keyboard.press('Enter')
@@ -31,7 +31,7 @@ describeWithFleet('decisions', (stage) => {
   test('a double refund is decided with the keyboard, and the next decision opens', async () => {
     await using tab = await openTab(stage.browser, `${stage.fleet.urls[0]}#/inbox`)
     const { page } = tab
-    await page.getByText('refund-4417: two receipts').waitFor()
+    await page.getByText('refund-4417: one idempotency key has two').waitFor()
     await page.keyboard.press('Enter')
     await heading(page, 'refund-4417')
     // Nothing is selected, so nothing is sent.
@@ -39,45 +39,45 @@ describeWithFleet('decisions', (stage) => {
     await page.keyboard.press('2')
     await page.getByText('The entry keeps what').waitFor()
     // Escape leaves the field, and not the page.
-    await page.getByLabel('Reason, for the record').fill('the first one was a mistake')
+    await page.getByLabel('Reason, for the audit log').fill('the first one was a mistake')
     await page.keyboard.press('Escape')
     await page.keyboard.press('Control+Enter')
-    await giveName(page)
-    await heading(page, /^(May|Did) refund/)
+    await enterName(page)
+    await heading(page, /^(Approve|Did) refund/)
     await page.getByRole('status').getByText('Decided: refund-4417').waitFor()
-    const [decided] = await Array.fromAsync(stage.fleet.one.conflicts.list({ space: 'shop', state: 'settled' }))
+    const [decided] = await Array.fromAsync(stage.fleet.one.conflicts.list({ space: 'shop', state: 'closed' }))
     expect(decided?.decisions).toMatchObject([
       { agent: 'ada', choice: { kind: 'pick' }, reason: 'the first one was a mistake' },
     ])
-    expect(tab.faults).toEqual([])
+    expect(tab.errors).toEqual([])
   })
 
-  test('a decision that somebody else made meanwhile is shown, and nothing is sent', async () => {
+  test('a concurrent decision by another operator is shown, and nothing is sent', async () => {
     const [conflict] = await Array.fromAsync(stage.fleet.one.conflicts.list({ space: 'shop', rule: 'fields' }))
     if (conflict === undefined) throw new Error('there is no conflict')
     await using tab = await openTab(stage.browser, `${stage.fleet.urls[0]}#/conflict/${conflict.id}`)
     const { page } = tab
     await page.keyboard.press('1')
     await page.getByText('The entry keeps what').waitFor()
-    // A further side clears the selection.
-    await stage.fleet.cables.cut('two')
+    // A new side clears the selection.
+    await stage.fleet.network.isolate('two')
     while (stage.fleet.one.peers.list().some(({ linked }) => linked)) await new Promise((next) => setTimeout(next, 20))
     await stage.fleet.one.space('shop').record('order-311').set({ due: '1 May' }).durable
     await stage.fleet.two.space('shop').record('order-311').set({ due: '2 May' }).durable
-    stage.fleet.cables.mend()
+    stage.fleet.network.heal()
     await page.getByText('The conflict has changed.').waitFor()
     expect(await page.getByRole('radio', { checked: true }).count()).toBe(0)
-    const known = (): string => JSON.stringify(stage.fleet.two.conflicts.get(conflict.id))
-    await expect.poll(known).toMatch(/1 May.*2 May|2 May.*1 May/)
+    const conflictOnPeer = (): string => JSON.stringify(stage.fleet.two.conflicts.get(conflict.id))
+    await expect.poll(conflictOnPeer).toMatch(/1 May.*2 May|2 May.*1 May/)
     const { revision } = stage.fleet.two.conflicts.get(conflict.id) ?? { revision: '' }
     await stage.fleet.two.conflicts.resolve(conflict.id, { revision, choice: { kind: 'keep-both' }, agent: 'ben' })
       .durable
-    await page.getByText('This is already decided').waitFor()
-    await page.getByText('ben: all sides hold').waitFor()
-    expect(tab.faults).toEqual([])
+    await page.getByText('Already decided').waitFor()
+    await page.getByText('ben: keep all sides').waitFor()
+    expect(tab.errors).toEqual([])
   })
 
-  test('a decision is applied once, even if the node is killed before it answers', async () => {
+  test('a decision is applied once, even if the node is killed before it responds', async () => {
     const up = ['--dir', join(dir, 'killed'), '--http', `127.0.0.1:${await freePort()}`]
     await using first = await daemon(up)
     const { http } = first.ready
@@ -85,27 +85,27 @@ describeWithFleet('decisions', (stage) => {
       const headers = { 'content-type': 'application/json' }
       return fetch(`${http}/v1/tasks/shop${path}`, { method: 'POST', headers, body: JSON.stringify(body) })
     }
-    await post('', { task: 'refund/10', input: 1, approve: true, effect: { findAfterMs: 0 } })
+    await post('', { task: 'refund/10', input: 1, approve: true, effect: { visibilityDelayMs: 0 } })
     await using tab = await openTab(stage.browser, `${http}/#/inbox`)
     const { page } = tab
-    await page.getByText('May refund/10 be done?').click()
-    await heading(page, 'May refund/10')
-    // The answers wait for the look at the provider, since their order depends on it.
-    const look = (await (await post('/next', { names: ['refund:find'], waitMs: 10_000 })).json()) as {
+    await page.getByText('Approve refund/10?').click()
+    await heading(page, 'Approve refund/10')
+    // The options appear only after the provider lookup, since their order depends on it.
+    const lookup = (await (await post('/next', { names: ['refund:find'], waitMs: 10_000 })).json()) as {
       readonly task: { readonly id: string; readonly attempt: string }
     }
     expect(await page.getByRole('radio').count()).toBe(0)
-    const { id: task, attempt } = look.task
+    const { id: task, attempt } = lookup.task
     await post('/finish', { task, attempt, result: { at: Date.now(), error: 'it is down' } })
-    await page.getByText('The provider could not be asked: it is down').waitFor()
+    await page.getByText('Querying the provider failed: it is down').waitFor()
     await page.getByRole('radio').first().waitFor()
     first.child.kill('SIGSTOP')
     await page.keyboard.press('1')
     await page.keyboard.press('Control+Enter')
-    await giveName(page)
+    await enterName(page)
     await first.stop('SIGKILL')
     await using second = await daemon(up)
-    await page.getByText('ada: the answer is “yes”').waitFor()
+    await page.getByText('ada: write “yes”').waitFor()
     const audit = await skein(['log', '--audit', '--json', '--node', second.ready.http])
     expect(audit.out.match(/"what": ?"settled"/g)).toHaveLength(1)
   })

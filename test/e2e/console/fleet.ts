@@ -1,25 +1,25 @@
 /**
- * A small fleet with something on every screen of the console: open decisions, agents at work and stuck, tasks, drift and
- * data. `node test/e2e/console/fleet.ts` runs it until Ctrl-C, to look at the console while you change it.
+ * A small fleet with content on every console screen: open decisions, working and stuck agents, tasks, drift and
+ * data. `node test/e2e/console/fleet.ts` runs it until Ctrl-C, for console development.
  */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { Cables } from '../../../examples/demo/cables.ts'
+import { PartitionableNetwork } from '../../../packages/cli/demo/partitionable-network.ts'
 import { defineSpace } from '../../../src/node/api/define-space.ts'
-import { createHttp, type HttpServer } from '../../../src/service/http/http.ts'
+import { createHttp, type HttpServer } from '../../../src/service/http/create-http-api.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
-import { openNode } from '../../../src/node/open/open.ts'
 import { openWsTransport } from '../../../src/transport/ws.ts'
-import { openWorld } from '../../../packages/world/index.ts'
+import { createWorker } from '../../../packages/worker/index.ts'
+import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
 
 export interface Fleet extends AsyncDisposable {
   /** The address of the console of each node. */
   readonly urls: readonly [string, string]
   readonly one: SkeinNode
   readonly two: SkeinNode
-  readonly cables: Cables
+  readonly network: PartitionableNetwork
 }
 
 const shop = defineSpace({
@@ -34,62 +34,62 @@ const shop = defineSpace({
     },
     { rule: 'field', name: 'fields', prefix: 'order-', severity: 'medium' },
   ],
-  policies: [{ name: 'later wins', settle: 'keep-last', prefix: 'order-', afterMs: 8 * 3_600_000 }],
+  policies: [{ name: 'later wins', resolution: 'keep-last', prefix: 'order-', afterMs: 8 * 3_600_000 }],
 })
 
 export async function openFleet(): Promise<Fleet> {
   const dir = await mkdtemp(join(tmpdir(), 'skein-console-'))
-  const cables = new Cables()
+  const network = new PartitionableNetwork()
   const open = (name: string, agent: string, others: readonly string[]): Promise<SkeinNode> => {
-    const transport = cables.lay(name, openWsTransport({ listen: ['ws://127.0.0.1:0'] }))
-    return openNode({ dir: join(dir, name), agent, transports: [transport], join: others })
+    const transport = network.wrap(name, openWsTransport({ listen: ['ws://127.0.0.1:0'] }))
+    return openNodeWithPlugins({ dir: join(dir, name), agent, transports: [transport], join: others })
   }
   const one = await open('one', 'support-3', [])
   const two = await open('two', 'support-8', one.status().addresses)
   const servers: readonly HttpServer[] = await Promise.all([one, two].map((node) => createHttp({ node, port: 0 })))
   const stop = new AbortController()
-  await writeOrders(one, two, cables)
-  const ended = [work(one, stop.signal), watchWorld(one, stop.signal)]
-  await until(() => isAtRest(one))
+  await writeOrders(one, two, network)
+  const ended = [work(one, stop.signal), runReconcilers(one, stop.signal)]
+  await until(() => isQuiescent(one))
   return {
     urls: servers.map(({ url }) => `${url}/`) as [string, string],
     one,
     two,
-    cables,
+    network,
     async [Symbol.asyncDispose]() {
       stop.abort()
       await Promise.allSettled(ended)
       for (const server of servers) await server.close()
       for (const node of [one, two]) await node.close()
-      await cables[Symbol.asyncDispose]()
+      await network[Symbol.asyncDispose]()
       await rm(dir, { recursive: true, force: true })
     },
   }
 }
 
-async function until(isSo: () => boolean | Promise<boolean>): Promise<void> {
-  while (!(await isSo())) await sleep(20)
+async function until(condition: () => boolean | Promise<boolean>): Promise<void> {
+  while (!(await condition())) await sleep(20)
 }
 
 /** Tasks that are in progress for an hour. */
-const lasting = ['ship/7', 'mail/o-4417']
+const longRunning = ['ship/7', 'mail/o-4417']
 
 const areLinked = (node: SkeinNode): boolean => node.peers.list().some(({ linked }) => linked)
 
-/** All is there that the screens show: the four decisions, and the tasks as they stay. */
-async function isAtRest(node: SkeinNode): Promise<boolean> {
+/** Reports whether the four decisions exist, and all tasks have reached their steady state. */
+async function isQuiescent(node: SkeinNode): Promise<boolean> {
   const pages = await Promise.all(['shop', 'fleet'].map((space) => node.space(space).tasks.list()))
   const states = new Map(pages.flatMap(({ tasks }) => tasks.map(({ id, state }) => [id, state])))
   const isMoving = [...states].some(
-    ([id, state]) => state === 'ready' || (state === 'running' && !lasting.includes(id)),
+    ([id, state]) => state === 'ready' || (state === 'running' && !longRunning.includes(id)),
   )
   const hasSwept = ['agent', 'machine'].every((kind) => states.get(`${kind}:sweep/all`) === 'waiting')
   const decisions = await Array.fromAsync(node.conflicts.list())
   return !isMoving && hasSwept && states.get('deliver/6') === 'blocked' && decisions.length === 4
 }
 
-/** Two agents refund one order on two sides of a cut network, and give another order two due dates. */
-async function writeOrders(one: SkeinNode, two: SkeinNode, cables: Cables): Promise<void> {
+/** Two agents refund one order on both sides of a partition, and give another order two due dates. */
+async function writeOrders(one: SkeinNode, two: SkeinNode, network: PartitionableNetwork): Promise<void> {
   one.space('shop', shop)
   const write = (node: SkeinNode, key: string, reason: string, fields: Readonly<Record<string, string | number>>) =>
     node.space('shop').as({ reason }).record(key).set(fields)
@@ -97,27 +97,27 @@ async function writeOrders(one: SkeinNode, two: SkeinNode, cables: Cables): Prom
   await write(one, 'order-311', 'bought', { customer: 'ada', status: 'open', due: '7 March' }).durable
   await until(() => areLinked(one))
   await one.synced({ peers: 1 })
-  await cables.cut('two')
+  await network.isolate('two')
   await until(() => !areLinked(one) && !areLinked(two))
   write(one, 'refund-4417', 'ticket 8812', { status: 'paid', receipt: 're_3QkX51' })
   write(one, 'order-311', 'the customer called', { due: '14 March' })
   write(two, 'refund-4417', 'chat 5530', { status: 'paid', receipt: 're_3QkY77' })
   write(two, 'order-311', 'the supplier is late', { due: '21 March' })
-  cables.mend()
+  network.heal()
   await until(async () => (await Array.fromAsync(one.conflicts.list({ space: 'shop' }))).length === 2)
 }
 
-/** Tasks in most states: done, in progress, waiting, and three that ask. */
+/** Tasks in most states: done, in progress, waiting, and escalated. */
 async function work(node: SkeinNode, signal: AbortSignal): Promise<void> {
-  const world = openWorld(node.space('shop'))
-  const ship = world.task('ship', {
+  const worker = createWorker(node.space('shop'))
+  const ship = worker.task('ship', {
     key: (order: string) => order,
     run: async (order) => {
       if (order === '7') await sleep(3_600_000, undefined, { signal }).catch(() => undefined)
       return `parcel ${order}`
     },
   })
-  const refund = world.task('refund', {
+  const refund = worker.task('refund', {
     key: ({ order }: { readonly order: string; readonly amount: number }) => order,
     run: async ({ order }) => {
       if (order === '881') throw new Error('the bank gave no answer')
@@ -127,12 +127,12 @@ async function work(node: SkeinNode, signal: AbortSignal): Promise<void> {
     approve: ({ amount }) => amount > 50_000,
     spend: ({ amount }) => ({ budget: 'refunds', amount }),
   })
-  const label = world.task('label', {
+  const label = worker.task('label', {
     key: (order: string) => order,
     run: async (order) => ({ id: `label-${order}` }),
-    once: { receipt: ({ id }: { readonly id: string }) => id, keyForMs: Infinity },
+    once: { receipt: ({ id }: { readonly id: string }) => id, idempotencyWindowMs: Infinity },
   })
-  const deliver = world.task('deliver', {
+  const deliver = worker.task('deliver', {
     key: (order: string) => order,
     run: async (order, attempt) => {
       await attempt.do(label, order)
@@ -145,52 +145,57 @@ async function work(node: SkeinNode, signal: AbortSignal): Promise<void> {
   await refund.add({ order: '881', amount: 300 })
   await refund.add({ order: '5', amount: 20 })
   await deliver.add('6')
-  await world.work({ atOnce: 4, signal })
+  await worker.work({ concurrency: 4, signal })
 }
 
-/** Machines outside: one is missing, one has another size, and one belongs to nobody. */
-async function watchWorld(node: SkeinNode, signal: AbortSignal): Promise<void> {
-  const world = openWorld(node.space('fleet'))
-  const seen = [
-    { id: 'i-01', of: 'm-1', fields: { size: 'small' } },
-    { id: 'i-02', of: 'm-2', fields: { size: 'small' } },
+/** Drifted machines: one is missing, one has the wrong size, and one is unowned. */
+async function runReconcilers(node: SkeinNode, signal: AbortSignal): Promise<void> {
+  const worker = createWorker(node.space('fleet'))
+  const observed = [
+    { id: 'i-01', desiredId: 'm-1', fields: { size: 'small' } },
+    { id: 'i-02', desiredId: 'm-2', fields: { size: 'small' } },
     { id: 'i-0f3a', fields: { size: 'large' } },
   ]
-  const machines = world.reconciler('machine', {
+  const machines = worker.reconciler('machine', {
     graceMs: 0,
     repair: [],
-    ask: [],
-    systems: {
+    escalate: [],
+    adapters: {
       cloud: {
-        findAfterMs: 0,
+        visibilityDelayMs: 0,
         async *list() {
-          yield* seen
+          yield* observed
         },
-        create: (of: string) => Promise.resolve({ id: `i-${of}`, of, fields: {} }),
+        create: (desiredId: string) => Promise.resolve({ id: `i-${desiredId}`, desiredId, fields: {} }),
       },
     },
   })
-  await machines.want('m-1', { size: 'small' })
-  await machines.want('m-2', { size: 'large' })
-  await machines.want('m-3', { size: 'small' })
-  const agents = world.reconciler('agent', {
+  await machines.setDesired('m-1', { size: 'small' })
+  await machines.setDesired('m-2', { size: 'large' })
+  await machines.setDesired('m-3', { size: 'small' })
+  const agents = worker.reconciler('agent', {
     graceMs: 0,
     repair: [],
-    systems: {
+    adapters: {
       host: {
-        findAfterMs: 0,
+        visibilityDelayMs: 0,
         async *list() {
-          yield { id: 'process 4711', of: 'billing-7', fields: {}, activity: { seenMs: Date.now() - 900_000 } }
+          yield {
+            id: 'process 4711',
+            desiredId: 'billing-7',
+            fields: {},
+            activity: { lastHeartbeatMs: Date.now() - 900_000 },
+          }
         },
       },
     },
   })
-  for (const agent of ['billing-7', 'scout-3']) await agents.want(agent)
+  for (const agent of ['billing-7', 'scout-3']) await agents.setDesired(agent)
   const billing = node.space('fleet').as({ agent: 'billing-7' }).tasks
   await billing.add('mail/o-4417', { input: 'invoice 4417', leaseMs: 3_600_000, effect: {} })
   await billing.next(['mail'])
   const present = node.space('fleet').presence.keep({ doing: 'looks after the machines' }, { signal })
-  await Promise.all([present, world.work({ signal })])
+  await Promise.all([present, worker.work({ signal })])
 }
 
 if (import.meta.main) {

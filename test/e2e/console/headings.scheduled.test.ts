@@ -1,14 +1,17 @@
-/** The console and the command line never disagree: each heading has the numbers that the command shown beside it prints. */
+/** The console and the CLI agree: each heading has the same numbers as the output of the screen's CLI command. */
 import { expect, test } from 'vitest'
 import { skein } from '../../support/cli/cli.test-kit.ts'
 import { openTab } from './browser.ts'
-import { describeWithFleet } from './stage.ts'
+import { describeWithFleet } from './suite.ts'
 
 type Row = Readonly<Record<string, unknown>>
 
-/** The commands for each screen, and the numbers of its heading from their answers. */
+/** The commands for each screen, and a function that derives the heading's numbers from their output. */
 const screens: Readonly<
-  Record<string, readonly [commands: readonly string[], numbersIn: (answers: readonly never[]) => readonly number[]]>
+  Record<
+    string,
+    readonly [commands: readonly string[], expectedNumbers: (outputs: readonly never[]) => readonly number[]]
+  >
 > = {
   inbox: [
     ['conflicts'],
@@ -20,21 +23,24 @@ const screens: Readonly<
   ],
   fleet: [
     ['agents', 'peers'],
-    ([answer, peers]: readonly { readonly agents: readonly Row[]; readonly length: number }[]) => [
-      answer?.agents.length ?? 0,
+    ([output, peers]: readonly { readonly agents: readonly Row[]; readonly length: number }[]) => [
+      output?.agents.length ?? 0,
       1 + (peers?.length ?? 0),
     ],
   ],
-  work: [
-    ['tasks shop --state asking', 'tasks fleet --state asking'],
-    (answers: readonly { readonly tasks: readonly Row[] }[]) => [answers.flatMap(({ tasks }) => tasks).length],
+  tasks: [
+    ['tasks shop --state escalated', 'tasks fleet --state escalated'],
+    (outputs: readonly { readonly tasks: readonly Row[] }[]) => [outputs.flatMap(({ tasks }) => tasks).length],
   ],
-  world: [
+  drift: [
     ['drift fleet'],
-    ([answer]: readonly {
-      readonly things: readonly Row[]
-      readonly kinds: readonly { readonly looked: number }[]
-    }[]) => [answer?.things.length ?? 0, answer?.kinds.reduce((sum, { looked }) => sum + looked, 0) ?? 0],
+    ([output]: readonly {
+      readonly resources: readonly Row[]
+      readonly kinds: readonly { readonly resourceCount: number }[]
+    }[]) => [
+      output?.resources.length ?? 0,
+      output?.kinds.reduce((sum, { resourceCount }) => sum + resourceCount, 0) ?? 0,
+    ],
   ],
   data: [
     ['spaces'],
@@ -43,20 +49,21 @@ const screens: Readonly<
       spaces.reduce((sum, { entries }) => sum + entries, 0),
     ],
   ],
-  audit: [['verify --audit'], ([answer]: readonly { readonly lines: number }[]) => [answer?.lines ?? 0]],
+  audit: [['verify --audit'], ([output]: readonly { readonly lines: number }[]) => [output?.lines ?? 0]],
 }
 
 describeWithFleet('headings', (stage) => {
-  test.each(Object.entries(screens))('%s', async (place, [commands, numbersIn]) => {
-    await using tab = await openTab(stage.browser, `${stage.fleet.urls[0]}#/${place}`)
+  test.each(Object.entries(screens))('%s', async (screen, [commands, expectedNumbers]) => {
+    await using tab = await openTab(stage.browser, `${stage.fleet.urls[0]}#/${screen}`)
     const heading = async (): Promise<readonly number[]> =>
       ((await tab.page.locator('h1').textContent())?.match(/\d+/g) ?? []).map(Number)
-    const said = async (command: string): Promise<never> => {
+    const runCommand = async (command: string): Promise<never> => {
       const { out } = await skein([...command.split(' '), '--json', '--node', stage.fleet.urls[0]])
       return JSON.parse(out) as never
     }
-    // The fleet is at work, so both are asked until they tell of the same moment.
-    const expected = async (): Promise<readonly number[]> => numbersIn(await Promise.all(commands.map(said)))
+    // The fleet is changing, so poll both until they reflect the same state.
+    const expected = async (): Promise<readonly number[]> =>
+      expectedNumbers(await Promise.all(commands.map(runCommand)))
     await expect
       .poll(async () => [await heading(), await expected()].map(String))
       .toSatisfy(([shown, printed]: readonly string[]) => shown === printed && shown !== '')

@@ -1,20 +1,20 @@
-/** Memory: a person searches what agents remember, and corrects it. */
+/** The Memory screen: searching and editing the agents' shared memory. */
 import { expect, test } from 'vitest'
-import { served } from '../../support/service/http/server.test-kit.ts'
-import { openNode } from '../../../src/node/open/open.ts'
+import { serveNode } from '../../support/service/http/server.test-kit.ts'
 import { openTab } from './browser.ts'
-import { describeInBrowser } from './stage.ts'
+import { describeInBrowser } from './suite.ts'
+import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
 
 describeInBrowser('the memory', (stage) => {
-  test('a person writes, finds, corrects and removes a memory', async () => {
-    await using it = await served(await openNode({ memory: true }))
+  test('an operator adds, finds, corrects and removes a memory', async () => {
+    await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
     const memories = [
       { about: 'customers/eve', text: 'pays in euros' },
       { about: 'customers/bob', key: 'profile', value: { language: 'en' } },
     ]
-    await it.ask('POST', '/v1/memory/memory', { body: { memories, agent: 'ada' } })
+    await it.request('POST', '/v1/memory/memory', { body: { memories, agent: 'ada' } })
     const texts = async (): Promise<unknown> => {
-      const { body } = await it.ask('GET', '/v1/memory/memory?about=customers/bob')
+      const { body } = await it.request('GET', '/v1/memory/memory?about=customers/bob')
       return (body['memories'] as readonly { value: unknown; by: string }[]).map(({ value, by }) => [value, by])
     }
     await using tab = await openTab(stage.browser, `${it.server.url}#/memory`)
@@ -25,22 +25,24 @@ describeInBrowser('the memory', (stage) => {
 
     await page.keyboard.press('n')
     await page.getByLabel('About').fill('customers/bob')
-    await page.getByLabel('What is true').fill('prefers e-mail')
+    await page.getByLabel('Fact').fill('prefers e-mail')
     await page.keyboard.press('Control+Enter')
     await page.getByRole('row', { name: 'customers/bob prefers e-mail ann' }).waitFor()
 
-    // News arrive while somebody types.
-    await page.getByLabel('Words or a question').fill('how do we')
-    await it.ask('POST', '/v1/memory/memory', { body: { memories: [{ about: 'customers/eve', text: 'has moved' }] } })
+    // An update that arrives during typing must not clear the search field.
+    await page.getByLabel('Keywords or a question').fill('how do we')
+    await it.request('POST', '/v1/memory/memory', {
+      body: { memories: [{ about: 'customers/eve', text: 'has moved' }] },
+    })
     await page.getByRole('row', { name: 'has moved' }).waitFor()
-    expect(await page.getByLabel('Words or a question').inputValue()).toBe('how do we')
+    expect(await page.getByLabel('Keywords or a question').inputValue()).toBe('how do we')
 
-    await page.getByLabel('Words or a question').fill('how do we mail to bob?')
+    await page.getByLabel('Keywords or a question').fill('how do we mail to bob?')
     await page.keyboard.press('Enter')
     await page.getByRole('row', { name: 'pays in euros' }).waitFor({ state: 'detached' })
     const row = page.getByRole('row', { name: 'e-mail' })
     await row.getByRole('button', { name: 'Correct' }).click()
-    await page.getByLabel('What is true').fill('prefers letters')
+    await page.getByLabel('Fact').fill('prefers letters')
     await page.getByLabel('Reason').fill('he called')
     await page.keyboard.press('Control+Enter')
     await row.waitFor({ state: 'detached' })
@@ -53,6 +55,6 @@ describeInBrowser('the memory', (stage) => {
     await page.keyboard.press('Control+Enter')
     await page.getByRole('row', { name: 'language' }).waitFor({ state: 'detached' })
     expect(await texts()).toEqual([[{ text: 'prefers letters' }, 'ann']])
-    expect(tab.faults).toEqual([])
+    expect(tab.errors).toEqual([])
   })
 })

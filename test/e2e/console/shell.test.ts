@@ -1,4 +1,4 @@
-/** The frame of the console: places, keys, the connection, and tokens. */
+/** The console shell: navigation, shortcuts, connection status and tokens. */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { createServer, request, type IncomingMessage } from 'node:http'
 import type { AddressInfo } from 'node:net'
@@ -8,9 +8,9 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import { daemon, skein } from '../../support/cli/cli.test-kit.ts'
 import { freePort } from '../../cluster/ports.ts'
 import { openTab } from './browser.ts'
-import { describeInBrowser } from './stage.ts'
+import { describeInBrowser } from './suite.ts'
 
-describeInBrowser('the frame', (stage) => {
+describeInBrowser('the shell', (stage) => {
   let dir: string
   beforeAll(async () => {
     dir = await mkdtemp(join(tmpdir(), 'skein-shell-'))
@@ -20,37 +20,37 @@ describeInBrowser('the frame', (stage) => {
   })
 
   test('a link with a code logs in once', async () => {
-    const place = join(dir, 'token')
-    await using node = await daemon(['--dir', place])
-    await skein(['key', 'agent', 'new', 'bot', '--dir', place])
+    const dataDir = join(dir, 'token')
+    await using node = await daemon(['--dir', dataDir])
+    await skein(['key', 'agent', 'new', 'bot', '--dir', dataDir])
     await using without = await openTab(stage.browser, node.ready.http)
-    expect(await without.page.locator('h1').textContent()).toBe('This node asks for a token')
-    const link = (await skein(['ui', '--dir', place, '--agent', 'ann'])).out.trim()
+    expect(await without.page.locator('h1').textContent()).toBe('This node requires a token')
+    const link = (await skein(['ui', '--dir', dataDir, '--agent', 'ann'])).out.trim()
     await using tab = await openTab(stage.browser, link)
     await tab.page.getByText('You are ann.').waitFor()
     expect(tab.page.url()).not.toContain('code')
-    expect(tab.faults).toEqual([])
+    expect(tab.errors).toEqual([])
     await using again = await openTab(stage.browser, link)
-    expect(await again.page.locator('h1').textContent()).toBe('This node asks for a token')
-    // In a tab that shows the console already, only the end of the address changes.
+    expect(await again.page.locator('h1').textContent()).toBe('This node requires a token')
+    // In a tab that already shows the console, the link changes only the URL fragment.
     const { page } = without
-    await page.goto((await skein(['ui', '--dir', place, '--agent', 'ann'])).out.trim())
+    await page.goto((await skein(['ui', '--dir', dataDir, '--agent', 'ann'])).out.trim())
     await page.getByText('You are ann.').waitFor()
   })
 
-  test('the page says when the node is lost, and continues when it is back', async () => {
-    const place = join(dir, 'lost')
-    const up = ['--dir', place, '--http', `127.0.0.1:${await freePort()}`]
+  test('the page reports a lost connection, and reconnects when the node restarts', async () => {
+    const dataDir = join(dir, 'lost')
+    const up = ['--dir', dataDir, '--http', `127.0.0.1:${await freePort()}`]
     await using first = await daemon(up)
     await using tab = await openTab(stage.browser, first.ready.http)
     await first.stop('SIGKILL')
-    await tab.page.getByText('The node has not answered').waitFor()
+    await tab.page.getByText('The node has been unreachable').waitFor()
     await using second = await daemon(up)
-    await tab.page.getByText('The node has not answered').waitFor({ state: 'detached' })
+    await tab.page.getByText('The node has been unreachable').waitFor({ state: 'detached' })
     expect(second.ready.http).toBe(first.ready.http)
   })
 
-  test('a node that goes silent without closing its connections is noticed', async () => {
+  test('a node that hangs without closing its connections is detected', async () => {
     await using node = await daemon(['--dir', join(dir, 'silent')])
     await using tab = await openTab(stage.browser, node.ready.http)
     const { page } = tab
@@ -59,7 +59,7 @@ describeInBrowser('the frame', (stage) => {
     await page.locator('h1').waitFor()
     node.child.kill('SIGSTOP')
     await page.clock.runFor(60_000)
-    await page.getByText('The node has not answered').waitFor()
+    await page.getByText('The node has been unreachable').waitFor()
     node.child.kill('SIGCONT')
   })
 
@@ -68,20 +68,20 @@ describeInBrowser('the frame', (stage) => {
     await using tab = await openTab(stage.browser, node.ready.http)
     const { page } = tab
     await page.keyboard.press('?')
-    await page.getByRole('dialog').getByText('find or go to').waitFor()
-    await page.getByLabel('Use these keys').uncheck()
+    await page.getByRole('dialog').getByText('show shortcuts').waitFor()
+    await page.getByLabel('Enable shortcuts').uncheck()
     await page.keyboard.press('Escape')
     await page.keyboard.press('?')
     expect(await page.getByRole('dialog').count()).toBe(0)
-    expect(tab.faults).toEqual([])
+    expect(tab.errors).toEqual([])
   })
 
   test('the console works behind a proxy that adds a path prefix', async () => {
     await using node = await daemon(['--dir', join(dir, 'proxy')])
     await using proxy = await openProxy('/skein', node.ready.http)
     await using tab = await openTab(stage.browser, `${proxy.url}/skein/#/fleet`)
-    await tab.page.locator('.here').getByText('Live from').waitFor()
-    expect(tab.faults).toEqual([])
+    await tab.page.locator('.sidebar-footer').getByText('Live from').waitFor()
+    expect(tab.errors).toEqual([])
   })
 
   test('with `--ui none`, the node serves no page', async () => {
@@ -90,26 +90,28 @@ describeInBrowser('the frame', (stage) => {
   })
 })
 
-/** Passes on what is below `path`, without it, as a reverse proxy does. */
+/** A reverse proxy that strips the prefix `path`. */
 async function openProxy(path: string, to: string): Promise<AsyncDisposable & { readonly url: string }> {
   const { hostname, port } = new URL(to)
-  const passed = ({ method, url = '', headers }: IncomingMessage) =>
+  const forward = ({ method, url = '', headers }: IncomingMessage) =>
     request({ hostname, port, method, path: url.slice(path.length), headers, agent: false })
   const server = createServer((incoming, outgoing) => {
-    const further = passed(incoming)
-    further.on('response', (answer) => answer.pipe(outgoing.writeHead(answer.statusCode ?? 502, answer.headers)))
-    incoming.pipe(further)
+    const upstream = forward(incoming)
+    upstream.on('response', (response) =>
+      response.pipe(outgoing.writeHead(response.statusCode ?? 502, response.headers)),
+    )
+    incoming.pipe(upstream)
   })
   server.on('upgrade', (incoming, socket) => {
-    const further = passed(incoming)
-    further.on('upgrade', ({ headers }, other, first) => {
+    const upstream = forward(incoming)
+    upstream.on('upgrade', ({ headers }, other, first) => {
       const lines = Object.entries(headers).map(([name, value]) => `${name}: ${String(value)}\r\n`)
       socket.write(`HTTP/1.1 101 Switching Protocols\r\n${lines.join('')}\r\n`)
       socket.write(first)
       other.pipe(socket).pipe(other)
-      for (const end of [socket, other]) end.on('error', () => [socket, other].forEach((one) => one.destroy()))
+      for (const end of [socket, other]) end.on('error', () => [socket, other].forEach((side) => side.destroy()))
     })
-    further.end()
+    upstream.end()
   })
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
   return {

@@ -1,21 +1,21 @@
-/** The page of the timeline, and every screen as it was. */
+/** The timeline screen, and point-in-time views of the other screens. */
 import { expect, test } from 'vitest'
 import { openTab } from './browser.ts'
-import { writeNight } from './night.ts'
-import { describeWithFleet } from './stage.ts'
+import { writeIncidentJournal } from './incident-journal.ts'
+import { describeWithFleet } from './suite.ts'
 
 const phone = { viewport: { width: 390, height: 844 }, hasTouch: true, isMobile: true }
 
 describeWithFleet('the timeline', (stage) => {
-  test('by keyboard: what happened, and which agents were on the node that went away', async () => {
-    await writeNight(stage.fleet.one)
-    await using tab = await openTab(stage.browser, `${stage.fleet.urls[0]}#/night`)
+  test('stepping through events by keyboard shows which agents were on a node before it became unreachable', async () => {
+    await writeIncidentJournal(stage.fleet.one)
+    await using tab = await openTab(stage.browser, `${stage.fleet.urls[0]}#/timeline`)
     const { page } = tab
-    await page.locator('.night input').waitFor()
+    await page.locator('.timeline-view input').waitFor()
     await page.keyboard.press('t')
-    for (const event of ['cairo went away', 'The budget tokens ran out', 'lima was back']) {
+    for (const event of ['cairo became unreachable', 'Budget tokens was exhausted', 'lima became reachable again']) {
       await page.keyboard.press('ArrowLeft')
-      await page.locator('.night > p').getByText(event).waitFor()
+      await page.locator('.timeline-view > p').getByText(event).waitFor()
     }
     await page.getByRole('button', { name: 'Back to now' }).waitFor()
     await page.keyboard.press('Tab')
@@ -24,11 +24,11 @@ describeWithFleet('the timeline', (stage) => {
     await page.getByRole('row', { name: /billing-7.*Idle.*cairo/ }).waitFor()
     await page.keyboard.press('Escape')
     await page.getByRole('button', { name: 'Back to now' }).waitFor({ state: 'detached' })
-    await page.getByRole('row', { name: /writer-4.*Away.*was on cairo, which is away/ }).waitFor()
-    expect(tab.faults).toEqual([])
+    await page.getByRole('row', { name: /writer-4.*Offline.*was on cairo, which is unreachable/ }).waitFor()
+    expect(tab.errors).toEqual([])
   })
 
-  test('nothing can be sent from an earlier moment', async () => {
+  test('a point-in-time view is read-only', async () => {
     await using tab = await openTab(stage.browser, `${stage.fleet.urls[0]}#/inbox?at=${Date.now() - 1}`)
     const { page } = tab
     const open = async () =>
@@ -42,25 +42,25 @@ describeWithFleet('the timeline', (stage) => {
     await page.locator('.panel, .split').first().waitFor()
     for (const key of ['1', '2', 'Control+Enter']) await page.keyboard.press(key)
     expect(await open()).toEqual(before)
-    expect(tab.faults).toEqual([])
+    expect(tab.errors).toEqual([])
   })
 
-  test('on a phone, a touch leads to an earlier moment and back', async () => {
-    await using tab = await openTab(stage.browser, `${stage.fleet.urls[0]}#/night`, phone)
+  test('on a phone, a tap selects a past time, and another returns to the present', async () => {
+    await using tab = await openTab(stage.browser, `${stage.fleet.urls[0]}#/timeline`, phone)
     const { page } = tab
-    await page.locator('.night input').tap()
+    await page.locator('.timeline-view input').tap()
     await page.getByRole('button', { name: 'Back to now' }).tap()
     await page.getByRole('button', { name: 'Back to now' }).waitFor({ state: 'detached' })
     const overflow = 'document.documentElement.scrollWidth - innerWidth'
     expect([page.url().includes('at='), await page.evaluate(overflow)]).toEqual([false, 0])
-    expect(tab.faults).toEqual([])
+    expect(tab.errors).toEqual([])
   })
 
-  test('a slow node: the page says nothing before the answer is there', async () => {
+  test('the page stays blank until a slow node has responded', async () => {
     const context = await stage.browser.newContext()
     const page = await context.newPage()
-    let answer = (): void => undefined
-    const isDue = new Promise<void>((resolve) => (answer = resolve))
+    let respond = (): void => undefined
+    const isDue = new Promise<void>((resolve) => (respond = resolve))
     await page.routeWebSocket(/stream/, (socket) => {
       const server = socket.connectToServer()
       server.onMessage(async (message) => {
@@ -71,7 +71,7 @@ describeWithFleet('the timeline', (stage) => {
     await page.goto(stage.fleet.urls[0])
     await page.locator('main').waitFor()
     expect((await page.locator('main').textContent())?.trim()).toBe('')
-    answer()
+    respond()
     await page.locator('h1').waitFor()
     await context.close()
   })

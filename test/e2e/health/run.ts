@@ -1,7 +1,7 @@
 /**
- * npm run test:suite -- health: a bad night on five real nodes with ten paid agents. Each trouble must be reported by every node that reaches the
- * others, with its cause, the customers that it hurts and what to do, and the worst must come first. `--short` takes a third of the time.
- * The time until each report is printed, not judged.
+ * npm run test:suite -- health: compound faults on five real nodes with ten managed agents. Every node that reaches its
+ * peers must report each problem with its cause, the affected customers and a remedy, most severe first. `--short`
+ * takes a third of the time. The time to each report is printed but not asserted.
  */
 import { execFile, execFileSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
@@ -11,7 +11,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { fakeModels, fakeTelegram } from '../../../packages/testing/index.ts'
 import { prng } from '../../../src/base/prng.ts'
-import { problemKinds, type Health } from '../../../packages/health/health.ts'
+import { problemKinds, type Health } from '../../../packages/health/health-report.ts'
 import { Cluster } from '../../cluster/cluster.ts'
 
 const { values } = parseArgs({
@@ -27,7 +27,7 @@ if (values.help === true) {
 const hangTimeoutMs = 120_000
 const hoursAhead = 3 * 3_600_000
 
-const home = mkdtempSync(join(tmpdir(), 'skein-night-'))
+const home = mkdtempSync(join(tmpdir(), 'skein-health-'))
 const secrets = join(home, 'secrets')
 mkdirSync(secrets)
 const [models, telegram] = [await fakeModels(), await fakeTelegram('7:kim')]
@@ -42,7 +42,7 @@ function settingsOf(index: number): string {
     models: { pools: { basic: ['key-1', 'key-2'] }, model: 'model-1', url: `${models.url}/v1` },
     telegram: { url: telegram.url },
   }
-  const agents = { host: nameOf(index), repair: 'now', secrets, systems, sandbox: 'none', ask: [] }
+  const agents = { host: nameOf(index), repair: 'now', secrets, adapters: systems, sandbox: 'none', escalate: [] }
   writeFileSync(file, JSON.stringify({ name: nameOf(index), agents }))
   return file
 }
@@ -55,8 +55,8 @@ const cluster = await Cluster.open({
   words: (index) => ['--config', settingsOf(index)],
 })
 
-/** The processes of this night: nodes, keepers and agents. `host`: only those of one node. */
-function programs(host = ''): readonly number[] {
+/** Lists the processes of this run (nodes, controllers and agents), optionally only those of one host. */
+function processIds(host = ''): readonly number[] {
   return readdirSync('/proc').flatMap((pid): number[] => {
     if (!/^\d+$/.test(pid) || Number(pid) === process.pid) return []
     try {
@@ -74,13 +74,13 @@ function killAll(pids: readonly number[]): void {
     try {
       process.kill(pid, 'SIGKILL')
     } catch {
-      // It has ended.
+      // The process has already exited.
     }
   }
 }
 process.on('exit', () => {
-  killAll(programs())
-  // Those that were just killed may still end a write.
+  killAll(processIds())
+  // Processes that were just killed may still complete a write.
   if (values.keep !== true) rmSync(home, { recursive: true, force: true, maxRetries: 10 })
 })
 
@@ -91,51 +91,57 @@ async function request(index: number, method: string, path: string, body?: unkno
   return answer.body
 }
 
-async function until(what: string, isSo: () => Promise<boolean>, mostMs = 180_000): Promise<void> {
-  const endMs = performance.now() + mostMs
-  while (!(await isSo())) {
-    if (performance.now() > endMs) throw new Error(`not within ${mostMs / 1000} s: ${what}`)
+async function until(what: string, condition: () => Promise<boolean>, timeoutMs = 180_000): Promise<void> {
+  const endMs = performance.now() + timeoutMs
+  while (!(await condition())) {
+    if (performance.now() > endMs) throw new Error(`not within ${timeoutMs / 1000} s: ${what}`)
     await sleep(300)
   }
 }
 
-const healthOf = async (index: number): Promise<Health> => (await request(index, 'GET', '/v1/health')) as Health
+const fetchHealth = async (index: number): Promise<Health> => (await request(index, 'GET', '/v1/health')) as Health
 
 let failures = 0
 const startedMs = performance.now()
 const clock = (): string => `${((performance.now() - startedMs) / 1000).toFixed(0).padStart(4)} s`
-const say = (text: string): void => void process.stdout.write(`${clock()}  ${text}\n`)
+const log = (text: string): void => void process.stdout.write(`${clock()}  ${text}\n`)
 
 interface Expected {
   readonly kind: (typeof problemKinds)[number]
-  readonly says: RegExp
-  /** The cause, and who is hurt. */
-  readonly more: RegExp
-  readonly does: RegExp
+  readonly summary: RegExp
+  /** The cause and the impact. */
+  readonly detail: RegExp
+  readonly remedy: RegExp
 }
 
-const matches = ({ troubles }: Health, { kind, says, more, does }: Expected): boolean =>
-  troubles.some((one) => one.kind === kind && says.test(one.says) && more.test(one.more) && does.test(one.does))
+const matches = ({ problems }: Health, { kind, summary, detail, remedy }: Expected): boolean =>
+  problems.some(
+    (problem) =>
+      problem.kind === kind &&
+      summary.test(problem.summary) &&
+      detail.test(problem.detail) &&
+      remedy.test(problem.remedy),
+  )
 
-/** Waits until these nodes tell the trouble. */
-async function told(expected: Expected, by: readonly number[]): Promise<void> {
+/** Waits until all the given nodes report the problem. */
+async function expectReported(expected: Expected, by: readonly number[]): Promise<void> {
   const beganMs = performance.now()
-  const silent = new Set(by)
+  const pending = new Set(by)
   const last = new Map<number, Health>()
-  while (silent.size > 0 && performance.now() - beganMs < hangTimeoutMs) {
-    for (const index of silent) {
-      const health = await healthOf(index)
+  while (pending.size > 0 && performance.now() - beganMs < hangTimeoutMs) {
+    for (const index of pending) {
+      const health = await fetchHealth(index)
       last.set(index, health)
-      if (matches(health, expected)) silent.delete(index)
+      if (matches(health, expected)) pending.delete(index)
     }
     await sleep(300)
   }
   const took = ((performance.now() - beganMs) / 1000).toFixed(1)
-  const what = `${expected.kind} ${expected.says.source}`
-  if (silent.size === 0) return say(`ok    ${what}: told by ${by.map(nameOf).join(', ')} after ${took} s`)
+  const what = `${expected.kind} ${expected.summary.source}`
+  if (pending.size === 0) return log(`ok    ${what}: reported by ${by.map(nameOf).join(', ')} after ${took} s`)
   failures++
-  say(`WRONG ${what}: not told by ${[...silent].map(nameOf).join(', ')}`)
-  for (const index of silent) say(JSON.stringify(last.get(index), undefined, 1))
+  log(`WRONG ${what}: not reported by ${[...pending].map(nameOf).join(', ')}`)
+  for (const index of pending) log(JSON.stringify(last.get(index), undefined, 1))
 }
 
 /** Runs a command as a user would type it. */
@@ -147,32 +153,37 @@ function skein(index: number, ...words: readonly string[]): Promise<string> {
   })
 }
 
-const wordsOf = ({ says, troubles }: Health): string => [says, ...troubles.map((one) => one.says)].join('\n')
+const summariesOf = ({ summary, problems }: Health): string =>
+  [summary, ...problems.map((problem) => problem.summary)].join('\n')
 
-/** The worst comes first, and the commands say what the console gets. */
-async function agree(index: number): Promise<void> {
-  let [health, tonight, status] = [await healthOf(index), '', '']
-  // The commands look later than this program, and troubles may come and go meanwhile.
-  for (let looks = 0, before = ''; looks < 10 && before !== wordsOf(health); looks++) {
-    before = wordsOf(health)
-    ;[tonight = '', status = ''] = await Promise.all(['tonight', 'status'].map((command) => skein(index, command)))
-    health = await healthOf(index)
+/** Checks that problems are ordered by severity, and that the CLI prints what the HTTP API returns. */
+async function checkCommandsAgree(index: number): Promise<void> {
+  let [health, healthOutput, status] = [await fetchHealth(index), '', '']
+  // The commands run after the HTTP request, and problems may appear or clear in between.
+  for (let tries = 0, before = ''; tries < 10 && before !== summariesOf(health); tries++) {
+    before = summariesOf(health)
+    ;[healthOutput = '', status = ''] = await Promise.all(['health', 'status'].map((command) => skein(index, command)))
+    health = await fetchHealth(index)
   }
   const wrong: string[] = []
-  const ranks = health.troubles.map(({ kind }) => problemKinds.indexOf(kind))
+  const ranks = health.problems.map(({ kind }) => problemKinds.indexOf(kind))
   if (ranks.some((rank, at) => rank < (ranks[at - 1] ?? 0))) wrong.push(`the order is ${ranks.join(', ')}`)
-  if (!tonight.startsWith(`${health.says}.`)) wrong.push(`\`skein tonight\` begins with ${tonight.split('\n')[0]}`)
-  for (const { says } of health.troubles) if (!tonight.includes(says)) wrong.push(`\`skein tonight\` lacks: ${says}`)
-  if (!status.includes(health.says)) wrong.push(`\`skein status\` lacks: ${health.says}`)
+  if (!healthOutput.startsWith(`${health.summary}.`))
+    wrong.push(`\`skein health\` begins with ${healthOutput.split('\n')[0]}`)
+  for (const { summary } of health.problems)
+    if (!healthOutput.includes(summary)) wrong.push(`\`skein health\` omits: ${summary}`)
+  if (!status.includes(health.summary)) wrong.push(`\`skein status\` omits: ${health.summary}`)
   if (wrong.length > 0) failures++
-  say(`${wrong.length === 0 ? 'ok   ' : 'WRONG'} ${nameOf(index)}: ${health.says}. ${health.more} ${wrong.join('; ')}`)
+  log(
+    `${wrong.length === 0 ? 'ok   ' : 'WRONG'} ${nameOf(index)}: ${health.summary}. ${health.detail} ${wrong.join('; ')}`,
+  )
 }
 
-// --- the evening ------------------------------------------------------------------------------------------------
+// --- setup ------------------------------------------------------------------------------------------------------
 
 const [one, two, three, four, five] = [0, 1, 2, 3, 4] as const
 await Promise.all([one, two, three, four, five].map((index) => cluster.start(index)))
-say(`five nodes run in ${home}`)
+log(`five nodes run in ${home}`)
 
 const rules = [
   {
@@ -188,11 +199,11 @@ const rules = [
 await request(one, 'PUT', '/v1/spaces/shop', { rules, version: 1 })
 
 const flag = (name: string): string => join(home, `flag-${name}`)
-/** Ends soon after its start once the flag is there. */
-const program = (name: string, words: string): readonly string[] => [
+/** A command that exits with an error within a second, once its flag file exists. */
+const program = (name: string, message: string): readonly string[] => [
   'sh',
   '-c',
-  `while sleep 1; do [ -e ${flag(name)} ] && { echo "${words}" >&2; exit 1; }; done`,
+  `while sleep 1; do [ -e ${flag(name)} ] && { echo "${message}" >&2; exit 1; }; done`,
 ]
 const quiet = { command: ['sleep', '1000000'] }
 const agentOn = (agent: string, host: number, more: object = {}): object => ({
@@ -220,13 +231,13 @@ const files = [
   agentOn('jon', five, { models: { tokens: { amount: 1000, every: 'day' } } }),
   agentOn('kim', five, { channels: { telegram: { secret: 'kim', webhook: 'https://agents.example/kim' } } }),
 ]
-await until('every node has a keeper', async () => {
+await until('every node has a controller', async () => {
   const { present = [] } = (await request(one, 'GET', '/v1/spaces/cloud/presence').catch(() => ({}))) as {
     readonly present?: readonly unknown[]
   }
   return present.length >= 5
 })
-await request(one, 'POST', '/v1/agents/cloud', { files, now: true })
+await request(one, 'POST', '/v1/agents/cloud', { manifests: files, now: true })
 await until('all agents work', async () => {
   const { agents } = (await request(one, 'GET', '/v1/agents?space=cloud&limit=100')) as {
     readonly agents: readonly { readonly phase?: string }[]
@@ -234,66 +245,80 @@ await until('all agents work', async () => {
   return agents.filter(({ phase }) => phase === 'ready').length === 10
 })
 await request(one, 'POST', '/v1/spaces/shop/entries/refunds/ops', { type: 'budget', op: 'grant', amount: 100 })
-let calm = await healthOf(one)
-// A node that has just come still copies what the others had.
+let initial = await fetchHealth(one)
+// A node that has just joined may still be catching up.
 for (
   const endMs = performance.now() + hangTimeoutMs;
-  calm.troubles.length > 0 && performance.now() < endMs;
+  initial.problems.length > 0 && performance.now() < endMs;
   await sleep(300)
 )
-  calm = await healthOf(one)
-say(
-  `${calm.troubles.length === 0 ? 'ok   ' : 'WRONG'} before the night: ${calm.says}. ${JSON.stringify(calm.troubles)}`,
+  initial = await fetchHealth(one)
+log(
+  `${initial.problems.length === 0 ? 'ok   ' : 'WRONG'} before any fault: ${initial.summary}. ${JSON.stringify(initial.problems)}`,
 )
-if (calm.troubles.length > 0) failures++
+if (initial.problems.length > 0) failures++
 
-// --- the night --------------------------------------------------------------------------------------------------
+// --- faults -----------------------------------------------------------------------------------------------------
 
-say('node-2 is killed with its keeper and its agents')
+log('node-2 is killed with its controller and its agents')
 cluster.network.up(two, false)
-killAll(programs(`node-${two}/`))
-say('the clock of node-4 is set three hours ahead, and node-4 starts again')
+killAll(processIds(`node-${two}/`))
+log('the clock of node-4 is set three hours ahead, and node-4 starts again')
 await cluster.end(four, 'SIGTERM')
 cluster.member(four).skew(hoursAhead)
 await cluster.start(four)
 await Promise.all([
-  told({ kind: 'customer', says: /node-2 is silent/, more: /eve-inc, hal-inc and ivy-inc/, does: /moves its agents/ }, [
+  expectReported(
+    {
+      kind: 'customer',
+      summary: /node-2 is unreachable/,
+      detail: /eve-inc, hal-inc and ivy-inc/,
+      remedy: /move its agents/,
+    },
+    [one, three, five],
+  ),
+  expectReported({ kind: 'clock', summary: /clock of node-4 is 3 h ahead/, detail: /./, remedy: /Correct the clock/ }, [
     one,
     three,
     five,
   ]),
-  told({ kind: 'clock', says: /clock of node-4 is 3 h ahead/, more: /./, does: /Set the clock/ }, [one, three, five]),
 ])
 
-say('both model keys are banned, the webhook of kim answers with 502, and dan crashes again and again')
+log('both model keys are banned, the webhook of kim responds with 502, and dan is in a crash loop')
 if (values.short !== true) writeFileSync(flag('dan'), '')
-models.state.refused.push('sk-1', 'sk-2')
+models.state.revoked.push('sk-1', 'sk-2')
 Object.assign(telegram.state.bots['7:kim'] as object, {
   last_error_date: Math.floor(Date.now() / 1000),
   last_error_message: 'Wrong response from the webhook: 502 Bad Gateway',
   pending_update_count: 4,
 })
-/** A keeper asks providers now and then. The time counts from its next look. */
-const look = (kind: string): Promise<unknown> =>
+/** Controllers poll providers infrequently, so trigger a sweep instead of waiting for one. */
+const requestSweep = (kind: string): Promise<unknown> =>
   request(one, 'POST', '/v1/tasks/cloud', {
-    task: `skein:${kind}:look/night`,
-    input: { request: 'night', isLookOnly: true },
+    task: `skein:${kind}:look/health`,
+    input: { request: 'health', isLookOnly: true },
   })
-await Promise.all([look('key'), look('telegram')])
+await Promise.all([requestSweep('key'), requestSweep('telegram')])
 const others = [one, five]
 await Promise.all([
-  told({ kind: 'customer', says: /No model key works/, more: /fay-inc and gus-inc/, does: /adds a key/ }, others),
-  told({ kind: 'customer', says: /kim cannot be reached/, more: /kim-inc.*502/, does: /by itself/ }, others),
+  expectReported(
+    { kind: 'customer', summary: /No usable model key/, detail: /fay-inc and gus-inc/, remedy: /Add a key/ },
+    others,
+  ),
+  expectReported(
+    { kind: 'customer', summary: /kim cannot be reached/, detail: /kim-inc.*502/, remedy: /automatically/ },
+    others,
+  ),
   ...(values.short === true
     ? []
-    : [told({ kind: 'customer', says: /dan/, more: /dan-inc.*ECONNREFUSED/, does: /./ }, others)]),
+    : [expectReported({ kind: 'customer', summary: /dan/, detail: /dan-inc.*ECONNREFUSED/, remedy: /./ }, others)]),
 ])
 
 if (values.short !== true) {
-  say('a bad plan is applied, and the tokens of jon and the refunds are used up')
+  log('a bad plan is applied, and the tokens of jon and the refunds are used up')
   writeFileSync(flag('plan'), '')
   const bad = { ...plan({}), runtime: { command: program('plan', badPlan), host: nameOf(one) } }
-  await request(one, 'POST', '/v1/agents/cloud', { files: [bad] })
+  await request(one, 'POST', '/v1/agents/cloud', { manifests: [bad] })
   await request(one, 'POST', '/v1/spaces/shop/entries/refunds/ops', { type: 'budget', op: 'spend', amount: 100 })
   const tokens = { type: 'budget', op: 'spend', amount: 1000 }
   await until('the tokens are spent', () =>
@@ -303,23 +328,38 @@ if (values.short !== true) {
     ),
   )
   await Promise.all([
-    told({ kind: 'customer', says: /ada/, more: /ada-inc.*temperature is not known/, does: /./ }, others),
-    told({ kind: 'customer', says: /jon has used up its tokens/, more: /jon-inc/, does: /grant/ }, others),
-    told({ kind: 'budget', says: /refunds is empty/, more: /wait/, does: /Grant more/ }, others),
+    expectReported(
+      { kind: 'customer', summary: /ada/, detail: /ada-inc.*temperature is not known/, remedy: /./ },
+      others,
+    ),
+    expectReported(
+      { kind: 'customer', summary: /jon has exhausted its token budget/, detail: /jon-inc/, remedy: /grant/ },
+      others,
+    ),
+    expectReported(
+      { kind: 'budget', summary: /refunds is exhausted/, detail: /Blocked tasks/, remedy: /Grant more/ },
+      others,
+    ),
   ])
 }
-say('the disk of node-5 is full')
+log('the disk of node-5 is full')
 execFileSync('prlimit', ['--pid', String(cluster.member(five).pid), '--fsize=1'])
 await request(five, 'POST', '/v1/spaces/shop/entries/note/ops', { type: 'register', op: 'set', value: 'x' }).catch(
   () => undefined,
 )
-await told({ kind: 'disk', says: /disk of node-5 is full/, more: /./, does: /Make room/ }, others)
+await expectReported(
+  { kind: 'disk', summary: /disk of node-5 is full/, detail: /./, remedy: /Free disk space/ },
+  others,
+)
 
 if (values.short !== true) {
-  say('node-3 is cut off, and both sides pay three refunds and set 300 prices')
+  log('node-3 is partitioned, and both sides pay three refunds and set 300 prices')
   cluster.between([three], [one, four, five], { cut: 'hold' })
-  await told({ kind: 'alone', says: /node-3 reaches no other node/, more: /may be old/, does: /network/ }, [three])
-  if ((await healthOf(three)).troubles[0]?.kind !== 'alone') failures++
+  await expectReported(
+    { kind: 'isolated', summary: /node-3 cannot reach any peer/, detail: /may be stale/, remedy: /network/ },
+    [three],
+  )
+  if ((await fetchHealth(three)).problems[0]?.kind !== 'isolated') failures++
   await Promise.all(
     [one, three].map(async (index) => {
       for (let at = 0; at < 300; at++) {
@@ -337,21 +377,26 @@ if (values.short !== true) {
     }),
   )
   cluster.network.heal()
-  say('the network is back')
-  await told(
-    { kind: 'twice', says: /refund\/\d may have been done twice/, more: /pricer-\d and pricer-\d/, does: /Compare/ },
+  log('the partition heals')
+  await expectReported(
+    {
+      kind: 'duplicate',
+      summary: /refund\/\d may have been executed twice/,
+      detail: /pricer-\d and pricer-\d/,
+      remedy: /Compare/,
+    },
     [one, three, five],
   )
 }
-for (const index of [one, three, five]) await agree(index)
+for (const index of [one, three, five]) await checkCommandsAgree(index)
 
-say('the agents of node-2 are moved to node-3')
+log('the agents of node-2 are moved to node-3')
 await skein(three, 'agents', 'move', '--from', 'node-2', '--to', 'node-3')
 await until('the agents of node-2 work again', async () => {
-  const { troubles } = await healthOf(three)
-  return troubles.every(({ kind, says }) => kind !== 'customer' || !says.startsWith('node-2'))
+  const { problems } = await fetchHealth(three)
+  return problems.every(({ kind, summary }) => kind !== 'customer' || !summary.startsWith('node-2'))
 })
-say('ok    they work again')
-say(failures === 0 ? 'every trouble was told' : `${failures} troubles were not told as they should be`)
+log('ok    they work again')
+log(failures === 0 ? 'every problem was reported' : `${failures} problems were not reported as expected`)
 await cluster.close()
 process.exit(failures === 0 ? 0 : 1)

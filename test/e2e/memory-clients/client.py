@@ -1,4 +1,4 @@
-"""The memory through the Python client: a JSON line for each call, and one for each answer."""
+"""Drives the memory through the Python client: one JSON line per call, and one per response."""
 
 import json
 import sys
@@ -9,13 +9,13 @@ memory = connect(agent="python").memory
 ids = {}
 
 
-def call(does, about, text, old=None):
-    if does == "add":
+def call(action, about, text, old=None):
+    if action == "add":
         ids[text] = memory.add(text, about=about, replaces=ids.get(old))["id"]
-    elif does == "remove":
+    elif action == "remove":
         memory.remove(ids[text])
     else:
-        return [one["value"].get("text") for one in memory.search(text, limit=1_000)]
+        return [match["value"].get("text") for match in memory.search(text, limit=1_000)]
     return None
 
 

@@ -1,4 +1,4 @@
-/** The ways into the common memory, each used as its users do. */
+/** The clients of the shared memory, each driven as its users would. */
 import { spawn } from 'node:child_process'
 import { createInterface } from 'node:readline'
 import { join } from 'node:path'
@@ -9,44 +9,45 @@ import { SkeinStore } from '../../../packages/frameworks/langgraph.ts'
 import { skein } from '../../support/cli/cli.test-kit.ts'
 import { connect } from '../../../packages/client/index.ts'
 import { browserPath, openBrowser, openTab } from '../console/browser.ts'
+import { memoryOf } from '../../../packages/memory/client.ts'
 
-export interface Door {
+export interface MemoryClient {
   readonly name: string
   /** Resolves once the fact is acknowledged. `old` is the text that it corrects. A call that failed may be repeated. */
   add(about: string, text: string, old?: string): Promise<void>
   remove(about: string, text: string): Promise<void>
-  /** The texts that are found about a subject. `texts` are those that must be there, for doors whose answers are short. */
+  /** The texts that are found about a subject. `texts` are those that must be there, for clients whose responses are truncated. */
   find(about: string, texts: readonly string[]): Promise<readonly string[]>
   close(): Promise<void>
 }
 
-/** The console connects again after up to 30 s. */
-const awayMs = 60_000
-/** The most that one search finds. */
-const most = 1_000
+/** The console takes up to 30 s to reconnect. */
+const reconnectMs = 60_000
+/** The maximum number of results of one search. */
+const maxResults = 1_000
 const bin = join(import.meta.dirname, '../../../bin/skein.js')
 
-const textsIn = (memories: readonly { readonly value: Readonly<Record<string, unknown>> }[]): string[] =>
+const textsOf = (memories: readonly { readonly value: Readonly<Record<string, unknown>> }[]): string[] =>
   memories.map(({ value }) => String(value['text']))
 
-export async function javascript(node: string): Promise<Door> {
+export async function javascript(node: string): Promise<MemoryClient> {
   const client = await connect({ node, agent: 'javascript' })
   const ids = new Map<string | undefined, string>()
   return {
     name: 'JavaScript',
     async add(about, text, old) {
       const replaces = ids.get(old)
-      ids.set(text, (await client.memory.add(text, { about, ...(replaces !== undefined && { replaces }) })).id)
+      ids.set(text, (await memoryOf(client).add(text, { about, ...(replaces !== undefined && { replaces }) })).id)
     },
     async remove(_about, text) {
-      await client.memory.remove(ids.get(text) ?? '')
+      await memoryOf(client).remove(ids.get(text) ?? '')
     },
-    find: async (about) => textsIn(await client.memory.search(about, { limit: most })),
+    find: async (about) => textsOf(await memoryOf(client).search(about, { limit: maxResults })),
     close: () => client.close(),
   }
 }
 
-export async function langgraph(node: string): Promise<Door> {
+export async function langgraph(node: string): Promise<MemoryClient> {
   const client = await connect({ node, agent: 'langgraph' })
   const store = new SkeinStore(client.space('memory'))
   const keys = new Map<string | undefined, string>()
@@ -58,12 +59,12 @@ export async function langgraph(node: string): Promise<Door> {
       await store.put([about], key, { text })
     },
     remove: (about, text) => store.delete([about], keys.get(text) ?? ''),
-    find: async (about) => textsIn(await store.search([], { query: about, limit: most })),
+    find: async (about) => textsOf(await store.search([], { query: about, limit: maxResults })),
     close: () => client.close(),
   }
 }
 
-export async function claude(node: string): Promise<Door> {
+export async function claude(node: string): Promise<MemoryClient> {
   const client = await connect({ node, agent: 'claude' })
   const files = memoryFiles(client.space('memory'))
   const textOf = async (path: string): Promise<string> => files.view({ path }).catch(() => '')
@@ -89,7 +90,7 @@ export async function claude(node: string): Promise<Door> {
   }
 }
 
-export async function http(node: string): Promise<Door> {
+export async function http(node: string): Promise<MemoryClient> {
   const ids = new Map<string | undefined, string>()
   const post = async (path: string, body: object): Promise<Readonly<Record<string, unknown>>> => {
     const headers = { 'content-type': 'application/json', 'skein-agent': 'http' }
@@ -112,12 +113,12 @@ export async function http(node: string): Promise<Door> {
     async remove(_about, text) {
       await post('', { remove: [ids.get(text)] })
     },
-    find: async (about) => textsIn((await post('/search', { query: about, limit: most }))['memories'] as never),
+    find: async (about) => textsOf((await post('/search', { query: about, limit: maxResults }))['memories'] as never),
     close: async () => undefined,
   }
 }
 
-export async function mcp(node: string): Promise<Door> {
+export async function mcp(node: string): Promise<MemoryClient> {
   const client = new Client({ name: 'codex', version: '1' })
   const env = { SKEIN_NODE: node, PATH: process.env['PATH'] ?? '' }
   const args = [bin, 'mcp', '--tools', 'memory']
@@ -147,7 +148,7 @@ export async function mcp(node: string): Promise<Door> {
   }
 }
 
-export async function commandLine(node: string): Promise<Door> {
+export async function commandLine(node: string): Promise<MemoryClient> {
   const ids = new Map<string | undefined, string>()
   const run = async (...words: string[]): Promise<Readonly<Record<string, unknown>>> => {
     const environment = { SKEIN_NODE: node, SKEIN_AGENT: 'shell' }
@@ -165,17 +166,17 @@ export async function commandLine(node: string): Promise<Door> {
       )
     },
     async remove(_about, text) {
-      // It ends with 1 if an earlier attempt has removed it.
+      // The command exits with 1 if an earlier attempt already removed the fact.
       await run('remove', ids.get(text) ?? '').catch((error: Error) => {
         if (error.message !== '') throw error
       })
     },
-    find: async (about) => textsIn((await run('search', about, '--limit', String(most)))['memories'] as never),
+    find: async (about) => textsOf((await run('search', about, '--limit', String(maxResults)))['memories'] as never),
     close: async () => undefined,
   }
 }
 
-export async function python(node: string): Promise<Door> {
+export async function python(node: string): Promise<MemoryClient> {
   const library = join(import.meta.dirname, '../../../clients/python')
   const env = { ...process.env, PYTHONPATH: library, PYTHONDONTWRITEBYTECODE: '1', SKEIN_NODE: node, SKEIN_TOKEN: '' }
   const child = spawn('python3', [join(import.meta.dirname, 'client.py')], { env, stdio: ['pipe', 'pipe', 'inherit'] })
@@ -201,23 +202,23 @@ export async function python(node: string): Promise<Door> {
 }
 
 /** Undefined without Chromium. */
-export async function consoleDoor(node: string): Promise<Door | undefined> {
+export async function webConsole(node: string): Promise<MemoryClient | undefined> {
   if (browserPath === undefined) return undefined
   const browser = await openBrowser()
   const { page } = await openTab(browser, `${node}#/memory`)
   await page.evaluate(() => localStorage.setItem('skein-name', 'ann'))
   await page.reload()
   const search = async (query: string): Promise<void> => {
-    const field = page.getByLabel('Words or a question')
+    const field = page.getByLabel('Keywords or a question')
     await field.fill(query)
     await field.press('Enter')
   }
   /** The row of a fact, which is the first that its own words find. */
   const rowOf = (text: string) => page.getByRole('row').filter({ hasText: text }).first()
   const confirm = async (): Promise<void> => {
-    // The button waits while the node is away, and a request without an answer is sent again.
-    await page.locator('dialog .btn.main').click({ timeout: awayMs })
-    await page.locator('dialog').waitFor({ state: 'detached', timeout: awayMs })
+    // The button is disabled while the node is down, and a request without a response is resent.
+    await page.locator('dialog .btn.main').click({ timeout: reconnectMs })
+    await page.locator('dialog').waitFor({ state: 'detached', timeout: reconnectMs })
   }
   const close = async (): Promise<void> => {
     if ((await page.locator('dialog').count()) > 0) await page.getByRole('button', { name: 'Close' }).click()
@@ -227,13 +228,13 @@ export async function consoleDoor(node: string): Promise<Door | undefined> {
     async add(about, text, old) {
       await close()
       if (old === undefined) {
-        await page.getByRole('button', { name: 'Remember something' }).click()
+        await page.getByRole('button', { name: 'Add a memory' }).click()
         await page.getByLabel('About').fill(about)
       } else {
         await search(old)
         await rowOf(old).getByRole('button', { name: 'Correct' }).click()
       }
-      await page.getByLabel('What is true').fill(text)
+      await page.getByLabel('Fact').fill(text)
       await confirm()
     },
     async remove(_about, text) {

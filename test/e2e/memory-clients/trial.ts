@@ -1,6 +1,7 @@
 /**
- * Programs, one through each door of the common memory, write, correct and remove facts about ten subjects on two nodes. Meanwhile nodes are killed and the
- * network between them is cut. Afterwards every fact that was acknowledged and not removed must be found through every door, and no other.
+ * Every kind of memory client writes, corrects and removes facts about ten subjects on two nodes, while nodes are
+ * killed and the network is partitioned. Afterwards every client must find exactly the facts that were acknowledged and
+ * not removed.
  */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -10,29 +11,29 @@ import { prng, type Prng } from '../../../src/base/prng.ts'
 import { daemon, type Daemon } from '../../support/cli/cli.test-kit.ts'
 import { freePort } from '../../cluster/ports.ts'
 import { Proxies, clear } from '../../cluster/proxy.ts'
-import type { Door } from './clients.ts'
+import type { MemoryClient } from './clients.ts'
 
 export interface Plan {
-  readonly doors: readonly ((node: string) => Promise<Door | undefined>)[]
-  /** How many facts each door adds. */
+  readonly clients: readonly ((node: string) => Promise<MemoryClient | undefined>)[]
+  /** How many facts each client adds. */
   readonly facts: readonly number[]
   readonly faults: boolean
   readonly seed: number
-  readonly say: (line: string) => void
+  readonly log: (line: string) => void
 }
 
 const subjects = Array.from({ length: 10 }, (_, at) => `customer-${at}`)
-/** A call fails while its node is away. A guess: ten times as long as a start. */
-const patienceMs = 120_000
-/** Until both nodes are equal after the last fault. A guess. */
+/** How long to retry a call while its node is down. Untuned: ten times the startup time. */
+const retryWindowMs = 120_000
+/** How long the nodes may take to converge after the last fault. Untuned. */
 const settleMs = 60_000
 
-/** Two nodes, each behind a proxy that can cut the network. */
+/** Two nodes, each behind a proxy that can partition the network. */
 class Pair implements AsyncDisposable {
   readonly urls: string[] = []
   readonly #dir: string
   readonly #proxies: Proxies
-  readonly #words: (readonly string[])[] = []
+  readonly #args: (readonly string[])[] = []
   readonly #nodes: Daemon[] = []
 
   private constructor(dir: string, proxies: Proxies) {
@@ -47,13 +48,13 @@ class Pair implements AsyncDisposable {
       (_remote, local) => (proxies.place(0).advertise.endsWith(`:${local}`) ? 1 : 0),
       () => 0.5,
     )
-    const pair = new Pair(await mkdtemp(join(tmpdir(), 'skein-doors-')), proxies)
+    const pair = new Pair(await mkdtemp(join(tmpdir(), 'skein-memory-clients-')), proxies)
     for (const [at, port] of ports.entries()) await proxies.open(at, port)
     for (const at of [0, 1]) {
       const { listen, advertise } = proxies.place(at)
       const http = `127.0.0.1:${await freePort()}`
       const join_ = ['--join', proxies.place(1 - at).advertise]
-      pair.#words.push([
+      pair.#args.push([
         '--dir',
         join(pair.#dir, String(at)),
         '--listen',
@@ -71,7 +72,7 @@ class Pair implements AsyncDisposable {
   }
 
   async start(at: number): Promise<void> {
-    this.#nodes[at] = await daemon(this.#words[at] ?? [])
+    this.#nodes[at] = await daemon(this.#args[at] ?? [])
     this.#proxies.up(at, true)
   }
 
@@ -96,7 +97,7 @@ class Pair implements AsyncDisposable {
     for (;;) {
       const [one, other] = await roots()
       if (one !== undefined && one === other) return
-      if (Date.now() > untilMs) throw new Error('the nodes are not equal')
+      if (Date.now() > untilMs) throw new Error('the nodes did not converge')
       await sleep(100)
     }
   }
@@ -109,7 +110,7 @@ class Pair implements AsyncDisposable {
 }
 
 async function untilDone(call: () => Promise<void>): Promise<void> {
-  const untilMs = Date.now() + patienceMs
+  const untilMs = Date.now() + retryWindowMs
   for (;;) {
     try {
       return await call()
@@ -120,26 +121,26 @@ async function untilDone(call: () => Promise<void>): Promise<void> {
   }
 }
 
-/** Adds facts to `kept`, by subject, once they are acknowledged. */
-async function write(door: Door, count: number, kept: Map<string, Set<string>>): Promise<void> {
+/** Adds facts to `acknowledged`, by subject, once they are acknowledged. */
+async function write(client: MemoryClient, count: number, acknowledged: Map<string, Set<string>>): Promise<void> {
   for (let at = 0; at < count; at++) {
     const about = subjects[at % subjects.length] as string
-    const facts = kept.get(about) as Set<string>
-    const word = door.name.replaceAll(/\W/g, '')
+    const facts = acknowledged.get(about) as Set<string>
+    const word = client.name.replaceAll(/\W/g, '')
     let text = `${about} ordered ${word}-${at}`
-    await untilDone(() => door.add(about, text))
+    await untilDone(() => client.add(about, text))
     if (at % 3 === 1) {
       const old = text
       text = `${about} returned ${word}-${at}`
-      await untilDone(() => door.add(about, text, old))
+      await untilDone(() => client.add(about, text, old))
     }
-    if (at % 10 === 5) await untilDone(() => door.remove(about, text))
+    if (at % 10 === 5) await untilDone(() => client.remove(about, text))
     else facts.add(text)
   }
 }
 
-/** Kills nodes and cuts the network until the signal, and returns how often. */
-async function disturb(pair: Pair, random: Prng, over: AbortSignal): Promise<number> {
+/** Kills nodes and partitions the network until the signal aborts. Returns the number of faults. */
+async function injectFaults(pair: Pair, random: Prng, over: AbortSignal): Promise<number> {
   let count = 0
   while (!over.aborted) {
     await sleep(3_000 + random.below(5_000))
@@ -157,38 +158,38 @@ async function disturb(pair: Pair, random: Prng, over: AbortSignal): Promise<num
   return count
 }
 
-/** Returns what is wrong. */
-export async function trial({ doors, facts, faults, seed, say }: Plan): Promise<readonly string[]> {
+/** Runs the scenario and returns the violations. */
+export async function trial({ clients, facts, faults, seed, log }: Plan): Promise<readonly string[]> {
   await using pair = await Pair.open()
-  const opened = await Promise.all(doors.map((open, at) => open(pair.urls[at % 2] as string)))
-  const open = opened.flatMap((door, at) => (door === undefined ? [] : [{ door, count: facts[at] ?? 0 }]))
-  const kept = new Map(subjects.map((about) => [about, new Set<string>()]))
-  const writing = open.map(async ({ door, count }) => {
+  const opened = await Promise.all(clients.map((open, at) => open(pair.urls[at % 2] as string)))
+  const open = opened.flatMap((client, at) => (client === undefined ? [] : [{ client, count: facts[at] ?? 0 }]))
+  const acknowledged = new Map(subjects.map((about) => [about, new Set<string>()]))
+  const writing = open.map(async ({ client, count }) => {
     const startMs = Date.now()
-    await write(door, count, kept)
-    say(`${door.name}: ${count} facts in ${Date.now() - startMs} ms`)
+    await write(client, count, acknowledged)
+    log(`${client.name}: ${count} facts in ${Date.now() - startMs} ms`)
   })
   const written = Promise.all(writing)
   const over = new AbortController()
   void written.finally(() => over.abort()).catch(() => undefined)
-  const count = faults ? await disturb(pair, prng(seed), over.signal) : 0
+  const count = faults ? await injectFaults(pair, prng(seed), over.signal) : 0
   await written
   await pair.equal()
-  say(
-    `${count} times a node was killed or the network was cut; now each door looks for ${[...kept.values()].reduce((sum, { size }) => sum + size, 0)} facts`,
+  log(
+    `${count} crashes and partitions injected; each client now searches for ${[...acknowledged.values()].reduce((sum, { size }) => sum + size, 0)} facts`,
   )
-  const wrong: string[] = []
-  for (const { door } of open) {
-    for (const [about, wanted] of kept) {
-      const found = new Set(await door.find(about, [...wanted]))
-      for (const text of wanted) if (!found.has(text)) wrong.push(`${door.name} does not find: ${text}`)
+  const violations: string[] = []
+  for (const { client } of open) {
+    for (const [about, wanted] of acknowledged) {
+      const found = new Set(await client.find(about, [...wanted]))
+      for (const text of wanted) if (!found.has(text)) violations.push(`${client.name} does not find: ${text}`)
       for (const text of found) {
         if (text.startsWith(`${about} `) && !wanted.has(text))
-          wrong.push(`${door.name} finds what was removed: ${text}`)
+          violations.push(`${client.name} finds what was removed: ${text}`)
       }
     }
-    say(`${door.name} has looked`)
-    await door.close()
+    log(`${client.name} checked`)
+    await client.close()
   }
-  return wrong
+  return violations
 }

@@ -1,6 +1,7 @@
 /**
- * npm run test:suite -- opentofu: three agents with things that OpenTofu makes. They are made, changed by hand, mended, replaced after a yes, and deleted, while `tofu`
- * and Skein are killed at random. It exits with 1 if anything was made twice, destroyed without an answer, or left behind.
+ * npm run test:suite -- opentofu: three agents with infrastructure from OpenTofu. It is created, changed out of band,
+ * repaired, replaced after approval, and deleted, while `tofu` and Skein are killed at random. Exits with status 1 if
+ * anything was created twice, destroyed without approval, or left behind.
  */
 import { execFileSync, spawn, spawnSync } from 'node:child_process'
 import { cpSync, existsSync, mkdirSync, readFileSync, readdirSync, writeFileSync } from 'node:fs'
@@ -9,20 +10,20 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
-import { hostProcesses } from '../../../packages/world/systems/host-processes.ts'
-import { daemon, skein, type Daemon, type Said } from '../../support/cli/cli.test-kit.ts'
+import { hostProcesses } from '../../../packages/worker/adapters/list-host-processes.ts'
+import { daemon, skein, type Daemon, type CliResult } from '../../support/cli/cli.test-kit.ts'
 import { freePort } from '../../cluster/ports.ts'
-import { ask, dockerEngine } from '../../support/systems/real.test-kit.ts'
+import { engineRequest, dockerEngine } from '../../support/adapters/real-services.test-kit.ts'
 import { skippedExitCode } from '../../support/exit-codes.ts'
 
 const help = `npm run test:suite -- opentofu [options]
 
-  --aws      machines of a stand-in for AWS, by the module of the guide, in place of containers and a real DNS server
-  --short    two kills in place of eight
-  --seed N   of the kills (1)
+  --aws      use a fake AWS and the module from the guide, instead of containers and a real DNS server
+  --short    two kills instead of eight
+  --seed N   the seed for the kills (default 1)
   --help
 
-It needs tofu, and dockerd and named as root, or moto_server. It is skipped where one of them is missing.
+Requires tofu, and either dockerd and named as root, or moto_server. Skipped if one of them is missing.
 `
 const { values } = parseArgs({
   options: {
@@ -58,24 +59,24 @@ async function until(what: string, test: () => unknown, limitMs = 240_000): Prom
       .then(test)
       .catch(() => false)
     if (is !== false && is !== undefined) return `${((performance.now() - from) / 1_000).toFixed(0)} s`
-    if (performance.now() - from > limitMs) throw new Error(`${what} does not come`)
+    if (performance.now() - from > limitMs) throw new Error(`timed out waiting for ${what}`)
     await sleep(500)
   }
 }
 
-// ---- The place where things are made.
+// ---- The infrastructure provider.
 
 interface Cloud {
   readonly module: string
   /** The output that agents get. */
   readonly output: string
   readonly environment: Readonly<Record<string, string>>
-  /** Variables of the module. With those of `next`, the machine is replaced. */
+  /** The module's variables. Those in `next` force a replacement of the machine. */
   readonly variables: Readonly<Record<string, string>>
   readonly next: Readonly<Record<string, string>>
   /** The machines, each with the agent that its tag names. */
-  machines(): Promise<readonly { readonly id: string; readonly of: string }[]>
-  /** The firewalls, or the names in the DNS. */
+  machines(): Promise<readonly { readonly id: string; readonly desiredId: string }[]>
+  /** Counts the firewalls or DNS records. */
   others(): Promise<number>
   remove(id: string): Promise<unknown>
 }
@@ -96,29 +97,29 @@ async function containers(): Promise<Cloud> {
   for (const [tag, more] of ['/bin/true', '/bin/false'].entries()) {
     const words = ['-chC', '/', ...[...files, more].map((file) => file.slice(1))]
     const image = execFileSync('tar', words, { maxBuffer: 1e9 })
-    await ask(socket, 'POST', `/images/create?fromSrc=-&repo=sleeper&tag=${tag + 1}`, image)
+    await engineRequest(socket, 'POST', `/images/create?fromSrc=-&repo=sleeper&tag=${tag + 1}`, image)
   }
 
-  const [port, place, key] = [await freePort(), join(folder, 'named'), Buffer.alloc(32, 'k').toString('base64')]
-  mkdirSync(place)
+  const [port, directory, key] = [await freePort(), join(folder, 'named'), Buffer.alloc(32, 'k').toString('base64')]
+  mkdirSync(directory)
   const listen = `listen-on port ${port} { 127.0.0.1; }; listen-on-v6 { none; }`
   writeFileSync(
-    join(place, 'named.conf'),
-    `options { directory "${place}"; ${listen}; pid-file "${place}/pid"; session-keyfile "${place}/session"; recursion no; };
+    join(directory, 'named.conf'),
+    `options { directory "${directory}"; ${listen}; pid-file "${directory}/pid"; session-keyfile "${directory}/session"; recursion no; };
 controls {};
 key "tofu." { algorithm hmac-sha256; secret "${key}"; };
 zone "agents.example" { type master; file "zone"; allow-update { key "tofu."; }; allow-transfer { any; }; };\n`,
   )
   writeFileSync(
-    join(place, 'zone'),
+    join(directory, 'zone'),
     '$TTL 60\n@ IN SOA ns.agents.example. root.agents.example. 1 60 60 60 60\n@ IN NS ns.agents.example.\nns IN A 127.0.0.1\n',
   )
-  background('named', ['-f', '-c', join(place, 'named.conf')])
+  background('named', ['-f', '-c', join(directory, 'named.conf')])
   const { Resolver } = await import('node:dns/promises')
   const resolver = new Resolver()
   resolver.setServers([`127.0.0.1:${port}`])
   return {
-    module: readFileSync(join(root, 'examples/machines/containers.tf'), 'utf8'),
+    module: readFileSync(join(root, 'examples/opentofu/containers.tf'), 'utf8'),
     output: 'machine',
     environment: {
       DOCKER_HOST: `unix://${socket}`,
@@ -131,17 +132,17 @@ zone "agents.example" { type master; file "zone"; allow-update { key "tofu."; };
     variables: { image: 'sleeper:1', network: 'none' },
     next: { image: 'sleeper:2' },
     async machines() {
-      const list = JSON.parse(await ask(socket, 'GET', '/containers/json?all=true')) as readonly {
+      const list = JSON.parse(await engineRequest(socket, 'GET', '/containers/json?all=true')) as readonly {
         readonly Id: string
         readonly Labels: Readonly<Record<string, string>>
       }[]
-      return list.map(({ Id: id, Labels }) => ({ id, of: Labels['skein'] ?? '' }))
+      return list.map(({ Id: id, Labels }) => ({ id, desiredId: Labels['skein'] ?? '' }))
     },
     async others() {
       const names = agents.map((agent) => resolver.resolve4(`${agent}.agents.example`))
       return (await Promise.allSettled(names)).filter(({ status }) => status === 'fulfilled').length
     },
-    remove: (id) => ask(socket, 'DELETE', `/containers/${id}?force=true`),
+    remove: (id) => engineRequest(socket, 'DELETE', `/containers/${id}?force=true`),
   }
 }
 
@@ -149,14 +150,14 @@ async function aws(): Promise<Cloud> {
   const url = `http://127.0.0.1:${await freePort()}`
   background('moto_server', ['-p', new URL(url).port])
   const call = async (action: string): Promise<string> => {
-    // It only reads from it for which service the call is.
+    // The fake reads only the service name from this header.
     const authorization = 'AWS4-HMAC-SHA256 Credential=a/20260101/us-east-1/ec2/aws4_request'
     const body = new URLSearchParams(`Action=${action}&Version=2016-11-15`)
     return (await fetch(url, { method: 'POST', headers: { authorization }, body })).text()
   }
-  await until('the stand-in', () => call('DescribeInstances'))
+  await until('the fake AWS', () => call('DescribeInstances'))
   return {
-    module: readFileSync(join(root, 'examples/machines/aws.tf'), 'utf8'),
+    module: readFileSync(join(root, 'examples/opentofu/aws.tf'), 'utf8'),
     output: 'address',
     environment: {
       AWS_ENDPOINT_URL: url,
@@ -169,15 +170,20 @@ async function aws(): Promise<Cloud> {
     async machines() {
       const all = (await call('DescribeInstances')).split('<instanceId>').slice(1)
       return all
-        .filter((one) => !/<name>(terminated|shutting-down)</.test(one))
-        .map((one) => ({ id: one.split('<')[0] ?? '', of: /<key>skein<\/key>\s*<value>(\w+)/.exec(one)?.[1] ?? '' }))
+        .filter((item) => !/<name>(terminated|shutting-down)</.test(item))
+        .map((item) => ({
+          id: item.split('<')[0] ?? '',
+          desiredId: /<key>skein<\/key>\s*<value>(\w+)/.exec(item)?.[1] ?? '',
+        }))
     },
     others: async () => (await call('DescribeSecurityGroups')).split('<groupName>agent-').length - 1,
     remove: (id) => call(`TerminateInstances&InstanceId.1=${id}`),
   }
 }
 
-/** Providers that are installed beside `tofu`, as conda-forge does, are found there. Otherwise `tofu` downloads them. */
+/**
+ * Uses the providers installed next to `tofu`, as by conda-forge, if there are any. Otherwise `tofu` downloads them.
+ */
 function providers(module: string): Readonly<Record<string, string>> {
   const program = execFileSync('sh', ['-c', 'readlink -f "$(command -v tofu)"'], { encoding: 'utf8' }).trim()
   const installed = join(dirname(program), '../plugins')
@@ -192,7 +198,7 @@ function providers(module: string): Readonly<Record<string, string>> {
   return { TF_CLI_CONFIG_FILE: file }
 }
 
-// ---- The node, with its keeper.
+// ---- The node and its controller.
 
 const cloud = await (values.aws ? aws() : containers())
 const environment = { ...cloud.environment, ...providers(cloud.module), TOFU_PASSPHRASE: 'x'.repeat(32) }
@@ -201,14 +207,14 @@ writeFileSync(join(folder, 'machine/main.tf'), cloud.module)
 const opentofu = { modules: { machine: './machine' }, passphrase: { env: 'TOFU_PASSPHRASE' } }
 writeFileSync(
   join(folder, 'skein.yaml'),
-  JSON.stringify({ agents: { repair: 'now', sandbox: 'none', host: 'a', systems: { opentofu } } }),
+  JSON.stringify({ agents: { repair: 'now', sandbox: 'none', host: 'a', adapters: { opentofu } } }),
 )
 const [http, listen] = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`]
 let node: Daemon | undefined
 const start = async (): Promise<void> => {
   node = await daemon(['--dir', 'data', '--http', http, '--listen', listen], { cwd: folder, environment })
 }
-const at = (...words: readonly string[]): Promise<Said> =>
+const at = (...words: readonly string[]): Promise<CliResult> =>
   skein(words, { cwd: folder, environment: { SKEIN_NODE: `http://${http}` } })
 const get = async (path: string): Promise<Readonly<Record<string, unknown>>> =>
   (await (await fetch(`http://${http}${path}`)).json()) as Readonly<Record<string, unknown>>
@@ -216,7 +222,7 @@ const get = async (path: string): Promise<Readonly<Record<string, unknown>>> =>
 const plan = (variables: object): void => {
   const env = { MACHINE: { secret: `{agent}.machine.${cloud.output}` } }
   const runtime = { command: ['sleep', '1000000'], env }
-  // Each agent has a plan of its own, since a changed plan reaches one agent after another.
+  // Each agent has its own plan, because a change to a shared plan is rolled out one agent at a time.
   for (const agent of agents) {
     const files = {
       plan: { plan: agent, outside: { machine: variables }, runtime },
@@ -226,29 +232,29 @@ const plan = (variables: object): void => {
       writeFileSync(join(folder, `${agent}.${kind}.yaml`), JSON.stringify(file))
   }
 }
-const apply = (): Promise<Said> =>
+const apply = (): Promise<CliResult> =>
   at('apply', ...agents.flatMap((agent) => [`${agent}.plan.yaml`, `${agent}.agent.yaml`]))
 
 interface Question {
   readonly id: string
-  readonly says: string
+  readonly summary: string
 }
-const questions = async (): Promise<readonly Question[]> =>
-  (await get('/v1/tasks/cloud?state=asking'))['tasks'] as readonly Question[]
+const escalations = async (): Promise<readonly Question[]> =>
+  (await get('/v1/tasks/cloud?state=escalated'))['tasks'] as readonly Question[]
 async function areReady(): Promise<boolean> {
   const all = await Promise.all(agents.map((agent) => get(`/v1/agents/cloud/${agent}`)))
   return all.every(({ phase }) => phase === 'ready')
 }
 
-// ---- Kills, and a witness.
+// ---- Fault injection and the checker.
 
 let seed = Number(values.seed)
-/** The generator of Park and Miller. */
+/** The Park-Miller generator. */
 const random = (): number => (seed = (seed * 48_271) % 2_147_483_647) / 2_147_483_647
 const kills = { tofu: 0, skein: 0 }
 
 /** Kills `tofu` with its providers, or the node, in the middle of an `apply`. */
-async function strike(): Promise<void> {
+async function killDuringApply(): Promise<void> {
   const victim = random() < 0.5 ? 'tofu' : 'skein'
   const delayMs = random() * (values.aws ? 15_000 : 1_500)
   let pid = 0
@@ -259,7 +265,7 @@ async function strike(): Promise<void> {
       0
     return pid > 0
   }
-  // Perhaps everything is made already.
+  // Everything may have been created already.
   if ((await until('an apply', isApplying, values.aws ? 90_000 : 20_000).catch(() => undefined)) === undefined) return
   await sleep(delayMs)
   kills[victim]++
@@ -270,19 +276,19 @@ async function strike(): Promise<void> {
   killTofu(pid)
 }
 
-/** With its providers. */
+/** Kills `tofu` together with its providers. */
 function killTofu(pid: number): void {
   try {
     process.kill(-pid, 'SIGKILL')
   } catch {
-    // It has just ended.
+    // It has just exited.
   }
 }
 
 const violations = new Set<string>()
 async function watch(signal: AbortSignal): Promise<void> {
   while (!signal.aborted) {
-    const all = Map.groupBy(await cloud.machines().catch(() => []), ({ of }) => of)
+    const all = Map.groupBy(await cloud.machines().catch(() => []), ({ desiredId }) => desiredId)
     for (const [agent, machines] of all)
       if (machines.length > 1) violations.add(`${agent} has ${machines.length} machines`)
     await sleep(300)
@@ -301,14 +307,14 @@ try {
   await start()
   plan(cloud.variables)
   await apply()
-  for (let kill = 0; kill < count; kill++) await strike()
+  for (let kill = 0; kill < count; kill++) await killDuringApply()
   say(
-    `made after ${await until('three machines', areReady)}: ${(await cloud.machines()).length} machines, ${await cloud.others()} others`,
+    `created after ${await until('three machines', areReady)}: ${(await cloud.machines()).length} machines, ${await cloud.others()} others`,
   )
 
   const [gone] = await cloud.machines()
   await cloud.remove(gone?.id ?? '')
-  // The next look is made within five minutes. This one is asked for.
+  // Request an observation instead of waiting up to five minutes for the next sweep.
   await at('tasks', 'add', 'cloud', 'skein:outside-machine:look/removed', JSON.stringify({ request: 'removed' }))
   say(
     `a machine that was removed by hand is back after ${await until('the machine', async () => (await cloud.machines()).length === 3 && (await areReady()))}`,
@@ -317,13 +323,13 @@ try {
   const before = await idsOf()
   plan({ ...cloud.variables, ...cloud.next })
   await apply()
-  await until('three questions', async () => (await questions()).length === 3)
-  const asked = await questions()
-  say(`another image: "${asked[0]?.says}"`)
+  await until('three questions', async () => (await escalations()).length === 3)
+  const asked = await escalations()
+  say(`another image: "${asked[0]?.summary}"`)
   await sleep(5_000)
-  if ((await idsOf()) !== before) violations.add('a machine was replaced without an answer')
-  for (const { id } of asked) await at('tasks', 'answer', 'cloud', id, 'repair')
-  for (let kill = 0; kill < count; kill++) await strike()
+  if ((await idsOf()) !== before) violations.add('a machine was replaced without approval')
+  for (const { id } of asked) await at('tasks', 'decide', 'cloud', id, 'repair')
+  for (let kill = 0; kill < count; kill++) await killDuringApply()
   const isReplaced = async (): Promise<boolean> =>
     (await areReady()) && (await cloud.machines()).every(({ id }) => !before.includes(id))
   say(`replaced after three answers and ${await until('three new machines', isReplaced)}`)
@@ -334,7 +340,7 @@ try {
 } catch (error) {
   violations.add((error as Error).message)
   for (const agent of agents) say((await at('agents', 'why', agent)).out.trim())
-  for (const { id, says } of await questions().catch(() => [])) say(`open: ${id} ${says}`)
+  for (const { id, summary } of await escalations().catch(() => [])) say(`open: ${id} ${summary}`)
   say(node?.log().slice(-3_000) ?? '')
 } finally {
   watching.abort()
@@ -344,6 +350,6 @@ try {
   await ended.disposeAsync()
 }
 say(`killed: tofu ${kills.tofu} times, Skein ${kills.skein} times`)
-for (const one of violations) say(one)
+for (const item of violations) say(item)
 say(`${violations.size} violations`)
 process.exit(violations.size === 0 ? 0 : 1)

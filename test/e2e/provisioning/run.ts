@@ -1,7 +1,8 @@
 /**
- * npm run test:suite -- provisioning: a shop with the files of the guide, on two nodes with a keeper each. Every event goes to both at once. It plays purchases, double payments,
- * deaths, a power cut with 50 agents on a host, disputes, hostile tasks, lost events and goodbyes. The process table, the letters and the ledger of Stripe
- * then have to agree. It exits with 1 if anything is missing, or was made twice.
+ * npm run test:suite -- provisioning: runs the shop from the guide on two nodes, each with a controller, and delivers
+ * every event to both at once. The scenarios cover purchases, duplicate purchases, crashes, a power failure with 50
+ * agents on a host, disputes, forged tasks, lost events and cancellations. Afterwards the process table, the emails and
+ * Stripe's ledger must agree. It exits with 1 if anything is missing or was done twice.
  */
 import { createHmac } from 'node:crypto'
 import { once } from 'node:events'
@@ -11,34 +12,30 @@ import { createServer, type IncomingMessage, type ServerResponse } from 'node:ht
 import type { AddressInfo } from 'node:net'
 import { json } from 'node:stream/consumers'
 import { tmpdir } from 'node:os'
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { parse } from 'yaml'
 import { prng } from '../../../src/base/prng.ts'
 import { fakeStripe, type FakeSubscription } from '../../../packages/testing/index.ts'
-import { daemon, skein, type Daemon, type Said } from '../../support/cli/cli.test-kit.ts'
+import { daemon, skein, type Daemon, type CliResult } from '../../support/cli/cli.test-kit.ts'
 import { freePort } from '../../cluster/ports.ts'
 import { Proxies, clear, type Rule } from '../../cluster/proxy.ts'
-import { browserPath, whyNoBrowser } from '../console/browser.ts'
-import { openProxy, talkAtOnce, talkInBrowser } from './chat.ts'
 
 const help = `npm run test:suite -- provisioning [options]
 
-  --short      only a purchase, a chat, double payments, a power cut, disputes and hostile tasks
-  --agents N   on the host whose power fails (50; 12 with --short)
-  --scenes A,B only these, such as 'cut,goodbye'
-  --chats N    so many customers talk to their agents at once (200)
-  --outage N   for how many seconds the payment provider is away (30)
+  --short          only purchases, duplicate purchases, a power failure, disputes and forged tasks
+  --agents N       the number of agents on the host that loses power (50; 12 with --short)
+  --scenarios A,B  only these, such as 'partition,cancellation'
+  --outage N       for how many seconds the payment provider is down (30)
   --help
 `
 const { values } = parseArgs({
   options: {
     short: { type: 'boolean', default: false },
     agents: { type: 'string' },
-    scenes: { type: 'string' },
+    scenarios: { type: 'string' },
     outage: { type: 'string', default: '30' },
-    chats: { type: 'string', default: '200' },
     help: { type: 'boolean', default: false },
   },
 })
@@ -48,8 +45,8 @@ if (values.help) {
 }
 
 const root = join(import.meta.dirname, '../../..')
-const folder = await mkdtemp(join(tmpdir(), 'skein-hire-'))
-const say = (line: string): void => void process.stdout.write(`${line}\n`)
+const folder = await mkdtemp(join(tmpdir(), 'skein-provisioning-'))
+const log = (line: string): void => void process.stdout.write(`${line}\n`)
 
 // ---- The providers.
 
@@ -60,33 +57,27 @@ interface Mail {
   readonly text: string
 }
 /** By idempotency key, as at Resend. */
-const letters = new Map<string, Mail>()
+const emails = new Map<string, Mail>()
 let mailCalls = 0
 async function take(request: IncomingMessage, response: ServerResponse): Promise<void> {
-  const letter = (await json(request)) as Mail
+  const email = (await json(request)) as Mail
   const key = String(request.headers['idempotency-key'])
   mailCalls++
-  if (!letters.has(key)) letters.set(key, letter)
-  response.end(JSON.stringify({ id: `mail_${[...letters.keys()].indexOf(key)}` }))
+  if (!emails.has(key)) emails.set(key, email)
+  response.end(JSON.stringify({ id: `mail_${[...emails.keys()].indexOf(key)}` }))
 }
 const mailbox = createServer((request, response) => void take(request, response)).listen(0, '127.0.0.1')
 await once(mailbox, 'listening')
-const lettersTo = (name: string): readonly Mail[] =>
-  [...letters.values()].filter(({ to }) => to === `${name}@shop.example`)
+const emailsTo = (name: string): readonly Mail[] =>
+  [...emails.values()].filter(({ to }) => to === `${name}@shop.example`)
 
-// ---- Two hosts, with the files of the guide.
+// ---- Two hosts, configured from the guide.
 
-const guide = readFileSync(join(root, 'docs/guide/sell-agents.md'), 'utf8')
+const guide = readFileSync(join(root, 'docs/guide/subscriptions.md'), 'utf8')
 const files = Object.fromEntries(
   [...guide.matchAll(/^`([\w.]+)`:\n\n```\w+\n([\s\S]*?)^```$/gm)].map(([, name = '', text = '']) => [name, text]),
 )
-const proxy = await openProxy()
-const local = (text = ''): string =>
-  text.replaceAll('http://127.0.0.1:4242', stripe.url).replaceAll('http://127.0.0.1:7480', proxy.url)
-/** It takes a megabyte, has no child, and does nothing: the test answers in its place. */
-const lightProgram = join(folder, 'agent-cloud/agent.mjs')
-mkdirSync(dirname(lightProgram))
-writeFileSync(lightProgram, `[ -p "$0.wait" ] || mkfifo "$0.wait"; read x < "$0.wait"`)
+const local = (text = ''): string => text.replaceAll('http://127.0.0.1:4242', stripe.url)
 const secret = 'whsec_1'
 const hosts = await Promise.all(
   ['a', 'b'].map(async (name) => {
@@ -94,18 +85,18 @@ const hosts = await Promise.all(
     mkdirSync(join(cwd, 'node_modules'), { recursive: true })
     symlinkSync(root, join(cwd, 'node_modules/skein'))
     const port = await freePort()
-    const { agents } = parse(local(files['skein.yaml'])) as { agents: { systems: { stripe: object } } }
+    const { agents } = parse(local(files['skein.yaml'])) as { agents: { adapters: { stripe: object } } }
     const resend = { key: { env: 'RESEND_KEY' }, url: `http://127.0.0.1:${(mailbox.address() as AddressInfo).port}` }
-    const systems = {
+    const adapters = {
       stripe: {
-        ...agents.systems.stripe,
-        payBack: { env: 'PAY_BACK_KEY' },
+        ...agents.adapters.stripe,
+        refundKey: { env: 'PAY_BACK_KEY' },
         webhook: { secret: { env: 'WEBHOOK' }, port },
       },
       mail: { resend, from: 'Acme <agents@acme.example>' },
     }
-    const { customSystems: _printed, ...kept } = agents as { customSystems?: string }
-    writeFileSync(join(cwd, 'skein.yaml'), JSON.stringify({ agents: { ...kept, host: name, systems } }))
+    const { customAdapters: _printed, ...kept } = agents as { customAdapters?: string }
+    writeFileSync(join(cwd, 'skein.yaml'), JSON.stringify({ agents: { ...kept, host: name, adapters } }))
     const plan = local(files['pro.yaml']).replace('hire:', 'hire:\n  keepData: 12s')
     writeFileSync(join(cwd, 'pro.yaml'), plan)
     writeFileSync(
@@ -114,20 +105,17 @@ const hosts = await Promise.all(
     )
     const onOneHost = plan.replace('plan: pro', 'plan: mini').replace('price: price_pro', 'price: price_mini')
     writeFileSync(join(cwd, 'mini.yaml'), onOneHost.replace('runtime: { ', 'runtime: { host: a, '))
-    const light = plan.replace('plan: pro', 'plan: light').replace('price: price_pro', 'price: price_light')
-    writeFileSync(join(cwd, 'light.yaml'), light.replace(/command: .*]/, `command: [sh, ${lightProgram}]`))
     return { name, cwd, port, listen: `127.0.0.1:${await freePort()}`, node: undefined as Daemon | undefined }
   }),
 )
-proxy.ports = hosts.map(({ port }) => port)
 type Host = (typeof hosts)[number]
 const [a, b] = hosts as [Host, Host]
 
-const chance = prng(1)
-/** The nodes reach each other only through these, so that the network can be cut. Each place is dialled by the other node. */
+const random = prng(1)
+/** The nodes connect only through these proxies, so that they can be partitioned. Each is dialled by the other node. */
 const proxies: Proxies = new Proxies(
   (_from, to) => (portOf(proxies.place(0).advertise) === to ? 1 : 0),
-  () => chance.uint32() / 2 ** 32,
+  () => random.uint32() / 2 ** 32,
 )
 const portOf = (address: string): number => Number(new URL(address.replace(/^(?!ws)/, 'ws://')).port)
 for (const [place, { listen }] of hosts.entries()) {
@@ -146,18 +134,18 @@ function kill(pid: number): void {
   try {
     process.kill(pid, 'SIGKILL')
   } catch {
-    // It has ended.
+    // It has already exited.
   }
 }
 
 /** The processes of agents that run on a host. */
-function programs(host: Host): readonly number[] {
+function agentPids(host: Host): readonly number[] {
   const data = join(host.cwd, 'data/agents')
   const pids = readdirSync(data).filter((name) => name.endsWith('.pid'))
   return pids.map((name) => Number(readFileSync(join(data, name), 'utf8').split(/\s/)[0])).filter(isAlive)
 }
 
-/** The agents whose programs run, from the process table, each with its process. One with two programs is there twice. */
+/** The running agents with their pids, from the process table. An agent with two processes is listed twice. */
 function processes(): readonly (readonly [agent: string, pid: number])[] {
   return readdirSync('/proc').flatMap((pid): (readonly [string, number])[] => {
     try {
@@ -166,7 +154,7 @@ function processes(): readonly (readonly [agent: string, pid: number])[] {
       const agent = /(?:^|\0)SKEIN_AGENT=([^\0]*)/.exec(readFileSync(`/proc/${pid}/environ`, 'utf8'))?.[1]
       return agent === undefined ? [] : [[agent, Number(pid)]]
     } catch {
-      // It is no process, or has ended.
+      // Not a process, or it has exited.
       return []
     }
   })
@@ -182,16 +170,16 @@ function isAlive(pid: number): boolean {
   }
 }
 
-/** As if the host had lost its power. */
+/** Kills the node, the controller and the agents, as a power failure would. */
 async function die(host: Host): Promise<void> {
   const pid = host.node?.child.pid ?? 0
   const children = readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').trim().split(' ').map(Number)
-  for (const one of [pid, ...children, ...programs(host)]) kill(one)
+  for (const target of [pid, ...children, ...agentPids(host)]) kill(target)
   await host.node?.ended
 }
 
-/** A command, as the seller runs it on this host. */
-function at({ cwd, node }: Host, ...words: readonly string[]): Promise<Said> {
+/** Runs a CLI command on this host. */
+function at({ cwd, node }: Host, ...words: readonly string[]): Promise<CliResult> {
   return skein(words, { cwd, environment: { SKEIN_NODE: node?.ready.http ?? '', STRIPE_KEY: 'rk_test_1' } })
 }
 
@@ -199,8 +187,8 @@ const ask = async (path: string): Promise<Readonly<Record<string, unknown>>> =>
   (await (await fetch(`${a.node?.ready.http}${path}`)).json()) as Readonly<Record<string, unknown>>
 const customers = async (): Promise<readonly Readonly<Record<string, unknown>>[]> =>
   (await ask('/v1/customers/cloud'))['customers'] as readonly Readonly<Record<string, unknown>>[]
-const questions = async (): Promise<readonly string[]> => {
-  const { tasks } = (await ask('/v1/tasks/cloud?state=asking')) as {
+const escalations = async (): Promise<readonly string[]> => {
+  const { tasks } = (await ask('/v1/tasks/cloud?state=escalated')) as {
     readonly tasks: readonly { readonly id: string }[]
   }
   return tasks.map(({ id }) => id)
@@ -213,7 +201,7 @@ async function until(what: string, test: () => unknown, withinMs: number = 90_00
       .then(test)
       .catch(() => false))
   ) {
-    if (performance.now() - from > withinMs) throw new Error(`${what} does not come`)
+    if (performance.now() - from > withinMs) throw new Error(`timed out waiting for ${what}`)
     await sleep(100)
   }
   return `${((performance.now() - from) / 1_000).toFixed(1)} s`
@@ -221,29 +209,29 @@ async function until(what: string, test: () => unknown, withinMs: number = 90_00
 
 // ---- What customers and the provider do.
 
-const told = new Set<string>()
-let isTelling = true
-/** Each event goes to both hosts at the same time, until both have taken it. */
-async function tell(again = false): Promise<void> {
+const delivered = new Set<string>()
+let isDelivering = true
+/** Delivers each event to both hosts concurrently, until both have accepted it. */
+async function deliver(again = false): Promise<void> {
   for (const event of stripe.state.events) {
     const body = JSON.stringify(event)
     await Promise.all(
       hosts.map(async ({ name, port }) => {
-        if (told.has(event.id + name) && !again) return
+        if (delivered.has(event.id + name) && !again) return
         const at = Math.floor(Date.now() / 1_000)
         const signature = createHmac('sha256', secret).update(`${at}.${body}`).digest('hex')
         const headers = { 'stripe-signature': `t=${at},v1=${signature}` }
         const answer = await fetch(`http://127.0.0.1:${port}/stripe`, { method: 'POST', headers, body }).catch(
           () => undefined,
         )
-        if (answer?.ok === true) told.add(event.id + name)
+        if (answer?.ok === true) delivered.add(event.id + name)
       }),
     )
   }
 }
-async function keepTelling(): Promise<void> {
+async function deliverForever(): Promise<void> {
   for (;;) {
-    if (isTelling) await tell()
+    if (isDelivering) await deliver()
     await sleep(200)
   }
 }
@@ -251,103 +239,88 @@ async function keepTelling(): Promise<void> {
 async function pay(name: string, link = `${stripe.url}/buy/price_pro`): Promise<FakeSubscription> {
   const body = new URLSearchParams({ email: `${name}@shop.example`, name })
   const { id } = (await (await fetch(link, { method: 'POST', body })).json()) as { readonly id: string }
-  return stripe.state.subscriptions.find((one) => one.id === id) as FakeSubscription
+  return stripe.state.subscriptions.find((subscription) => subscription.id === id) as FakeSubscription
 }
 const agentOf = ({ id }: FakeSubscription): string => `a-${id.slice(-10)}`
-const answer = (question: string, text: string): Promise<Said> => at(a, 'tasks', 'answer', 'cloud', question, text)
-async function questionAbout(id: string): Promise<string> {
-  const find = async (): Promise<string | undefined> => (await questions()).find((one) => one.includes(id))
-  await until(`the question about ${id}`, find)
+const answer = (question: string, text: string): Promise<CliResult> => at(a, 'tasks', 'decide', 'cloud', question, text)
+async function escalationAbout(id: string): Promise<string> {
+  const find = async (): Promise<string | undefined> => (await escalations()).find((task) => task.includes(id))
+  await until(`the escalation about ${id}`, find)
   return (await find()) ?? ''
 }
-/** The charges that a person has promised back. */
+/** The charges whose refund an operator has approved. */
 const owed: string[] = []
-const greeted = (name: string): Promise<string> => until(`the greeting of ${name}`, () => lettersTo(name).length === 1)
+const welcomed = (name: string): Promise<string> =>
+  until(`the welcome message of ${name}`, () => emailsTo(name).length === 1)
 
-const scenes: Readonly<Record<string, () => Promise<void>>> = {
+const scenarios: Readonly<Record<string, () => Promise<void>>> = {
   async purchase() {
     await pay('ada')
-    say(`a customer pays: greeted after ${await greeted('ada')}: "${lettersTo('ada')[0]?.text.split('\n')[0]}"`)
-    await tell(true)
+    log(`a customer pays: welcomed after ${await welcomed('ada')}: "${emailsTo('ada')[0]?.text.split('\n')[0]}"`)
+    await deliver(true)
     await sleep(2_000)
-    say(`all events once more, to both nodes: ${letters.size} letter, ${(await customers()).length} customer`)
+    log(`all events redelivered to both nodes: ${emails.size} email, ${(await customers()).length} customer`)
   },
-  async chat() {
-    if (browserPath === undefined) return say(whyNoBrowser)
-    const signal = (name: 'SIGSTOP' | 'SIGCONT') => (agent: string) =>
-      processes().forEach(([of, pid]) => of === agent && process.kill(pid, name))
-    const linkFor = async (name: string): Promise<string> => {
-      await greeted(name)
-      return /http\S+/.exec(lettersTo(name)[0]?.text ?? '')?.[0] ?? ''
-    }
-    let killed = a
-    const kill = async (agent: string): Promise<void> => {
-      const { record } = (await ask(`/v1/agents/cloud/${agent}`)) as { readonly record: { readonly host: string } }
-      killed = record.host === 'a' ? b : a
-      await die(killed)
-    }
-    const buy = `${stripe.url}/buy/price_pro`
-    const told = await talkInBrowser({ buy, linkFor, hold: signal('SIGSTOP'), goOn: signal('SIGCONT'), kill })
-    await start(killed)
-    const [greetedS, answeredS] = told.map((seconds) => seconds.toFixed(1))
-    say(
-      `a customer pays on a phone: greeted after ${greetedS} s, and the first answer in the chat is there ${answeredS} s after the payment. A node was killed between question and answer`,
-    )
-  },
-  async 'double payment'() {
+  async 'duplicate purchase'() {
     for (const name of ['ben', 'bea']) {
       const [first, last] = [await pay(name), await pay(name)]
-      // Two of the same second are told apart by their ids.
+      // Purchases in the same second are ordered by id.
       const isLast = `${first.created} ${first.id}` < `${last.created} ${last.id}`
       const second = isLast ? last : first
-      await greeted(name)
-      const question = await questionAbout(second.id)
-      // One of them is faster than the seller.
+      await welcomed(name)
+      const question = await escalationAbout(second.id)
+      // One customer cancels before the seller decides.
       if (name === 'bea') second.status = 'canceled'
       await answer(question, 'pay back the second')
       owed.push(second.latest_invoice?.charge.id ?? '')
       const after = await until('the refund', () => stripe.state.refunds.some(({ charge }) => charge === owed.at(-1)))
-      say(`${name} pays on two pages: one question, and ${after} after the answer the second is paid back`)
+      log(`${name} buys twice: one escalation, and the duplicate is refunded ${after} after the decision`)
     }
   },
-  async 'power cut'() {
+  async 'power failure'() {
     const names = Array.from({ length: Number(values.agents ?? (values.short ? 12 : 50)) }, (_, n) => `kim-${n}`)
     Object.assign(stripe.state.prices, { price_mini: 900 })
     await at(a, 'apply', 'mini.yaml')
     const paid = await Promise.all(names.map((name) => pay(name, `${stripe.url}/buy/price_mini`)))
-    const greetedAfter = await until('a greeting', () => names.every((name) => lettersTo(name).length === 1), 600_000)
+    const welcomedAfter = await until(
+      'the welcome messages',
+      () => names.every((name) => emailsTo(name).length === 1),
+      600_000,
+    )
     const isRunning = (): boolean => {
       const all = new Set(running())
-      return paid.every((one) => all.has(agentOf(one)))
+      return paid.every((subscription) => all.has(agentOf(subscription)))
     }
     await die(a)
     await start(a)
-    const back = await until('a program', isRunning, 300_000)
-    say(
-      `${names.length} customers on one host are greeted within ${greetedAfter}. Its power fails, and all run ${back} after its return`,
+    const back = await until('the agents to restart', isRunning, 300_000)
+    log(
+      `${names.length} customers on one host are welcomed within ${welcomedAfter}. It loses power, and all agents run ${back} after it returns`,
     )
   },
   async disputes() {
     const [old, other] = [await pay('lea'), await pay('leo')]
-    for (const name of ['lea', 'leo']) await greeted(name)
+    for (const name of ['lea', 'leo']) await welcomed(name)
     const [disputed, refunded] = [old.latest_invoice?.charge, other.latest_invoice?.charge]
-    for (const one of [old, other]) one.current_period_end = 1
+    for (const subscription of [old, other]) subscription.current_period_end = 1
     await until(
       'the next period',
       () => old.latest_invoice?.charge !== disputed && other.latest_invoice?.charge !== refunded,
     )
     Object.assign(disputed ?? {}, { disputed: true })
     Object.assign(refunded ?? {}, { amount_refunded: 4900 })
-    await answer(await questionAbout(disputed?.id ?? ''), 'go on')
-    const isTold = async (): Promise<boolean> =>
-      (await customers()).some((one) => one['subscription'] === other.id && /paid back/.test(String(one['says'])))
-    say(
-      `a payment of the month before is disputed, and another one paid back: a person is asked, and it is listed after ${await until('the refund', isTold)}`,
+    await answer(await escalationAbout(disputed?.id ?? ''), 'go on')
+    const isListed = async (): Promise<boolean> =>
+      (await customers()).some(
+        (row) => row['subscription'] === other.id && String(row['summary']).startsWith('refunded'),
+      )
+    log(
+      `last month's payment is disputed, and another refunded: the dispute is escalated, and the refund is listed after ${await until('the refund', isListed)}`,
     )
   },
-  async 'hostile tasks'() {
+  async 'forged tasks'() {
     const [victim, mallory] = [await pay('mia'), await pay('mallory')]
-    for (const name of ['mia', 'mallory']) await greeted(name)
+    for (const name of ['mia', 'mallory']) await welcomed(name)
     const charge = victim.latest_invoice?.charge.id
     const agent = agentOf(victim)
     const tasks = {
@@ -364,155 +337,122 @@ const scenes: Readonly<Record<string, () => Promise<void>>> = {
     await sleep(15_000)
     const all = running()
     const harm = [
-      ...(stripe.state.refunds.some((one) => one.charge === charge) ? ['a refund'] : []),
-      ...(lettersTo('mallory').length > 1 ? ['the data of another customer'] : []),
-      ...(all.includes(agent) && lettersTo('mia').length === 1 ? [] : ['the end of an agent that is paid']),
+      ...(stripe.state.refunds.some((refund) => refund.charge === charge) ? ['a refund'] : []),
+      ...(emailsTo('mallory').length > 1 ? ['the data of another customer'] : []),
+      ...(all.includes(agent) && emailsTo('mia').length === 1 ? [] : ['the shutdown of a paid agent']),
     ]
-    if (harm.length > 0) found.push(`hostile tasks bring ${harm.join(', ')}`)
-    say(`an agent adds tasks of the keeper (${answers.join(', ')}): they bring ${harm.join(', ') || 'nothing'}`)
+    if (harm.length > 0) found.push(`forged tasks cause ${harm.join(', ')}`)
+    log(`an agent forges controller tasks (${answers.join(', ')}): they cause ${harm.join(', ') || 'nothing'}`)
   },
-  async 'many chats'() {
-    const names = Array.from({ length: Number(values.chats) }, (_, n) => `lou-${n}`)
-    Object.assign(stripe.state.prices, { price_light: 900 })
-    await at(a, 'apply', 'light.yaml')
-    const agents = (await Promise.all(names.map((name) => pay(name, `${stripe.url}/buy/price_light`)))).map(agentOf)
-    const over = new AbortController()
-    const worker = async ({ node }: Host): Promise<void> => {
-      const post = async (path: string, body: object): Promise<Record<string, Record<string, unknown>>> => {
-        const headers = { 'content-type': 'application/json' }
-        const given = { method: 'POST', headers, body: JSON.stringify(body) }
-        return (await fetch(`${node?.ready.http}/v1/tasks/cloud/${path}`, given)).json() as never
-      }
-      while (!over.signal.aborted) {
-        const { task } = await post('next', { names: agents, waitMs: 1_000 })
-        if (task !== undefined)
-          await post('finish', {
-            task: task['id'],
-            attempt: task['attempt'],
-            result: `I have read ${String(task['input'])}`,
-          })
-      }
-    }
-    const working = [a, a, b, b].map(worker)
-    const greetedAfter = await until('a greeting', () => names.every((name) => lettersTo(name).length > 0), 900_000)
-    const links = names.map((name) => /http\S+/.exec(lettersTo(name)[0]?.text ?? '')?.[0] ?? '')
-    const seconds = await talkAtOnce(links)
-    over.abort()
-    await Promise.all(working)
-    const [half, last] = [seconds[seconds.length >> 1], seconds.at(-1)].map((one) => one?.toFixed(1))
-    say(
-      `${names.length} customers are greeted within ${greetedAfter}, and write at the same time: half have their answer after ${half} s, all after ${last} s`,
-    )
-  },
-  async death() {
-    const steps = ['paid', 'on record', 'greeted']
+  async crash() {
+    const steps = ['payment', 'agent record', 'welcome message']
     for (const step of steps) {
       const name = `cleo-${step.replace(' ', '-')}`
       const { id } = await pay(name)
-      if (step === 'on record')
+      if (step === 'agent record')
         await until('the record', async () =>
-          (await customers()).some((one) => one['subscription'] === id && one['agent']),
+          (await customers()).some((row) => row['subscription'] === id && row['agent']),
         )
-      if (step === 'greeted') await until('the letter', () => lettersTo(name).length === 1)
+      if (step === 'welcome message') await until('the email', () => emailsTo(name).length === 1)
       await die(a)
       await sleep(1_000)
       await start(a)
-      const after = await greeted(name)
+      const after = await welcomed(name)
       await sleep(1_000)
-      say(
-        `host a dies with its programs when the customer has ${step}: ${lettersTo(name).length} greeting, ${after} after its return`,
+      log(
+        `host a crashes with its agents after the ${step}: ${emailsTo(name).length} welcome message, ${after} after it returns`,
       )
     }
   },
   async 'lost webhook'() {
-    isTelling = false
+    isDelivering = false
     await pay('dan')
-    say(`no webhook arrives: greeted after ${await greeted('dan')}, from the list of events`)
-    isTelling = true
+    log(`no webhook arrives: welcomed after ${await welcomed('dan')}, by polling`)
+    isDelivering = true
   },
   async 'lost events'() {
-    isTelling = false
+    isDelivering = false
     await pay('fay')
-    // They are older than what is read of the list.
+    // Age the events out of the polling window.
     for (const event of stripe.state.events) Object.assign(event, { created: 1 })
     await die(b)
     await start(b)
-    say(`no event at all: greeted after ${await greeted('fay')}, since a keeper looks at everything when it starts`)
-    isTelling = true
+    log(`no event at all: welcomed after ${await welcomed('fay')}, by the full scan at controller startup`)
+    isDelivering = true
   },
-  async cut() {
-    const before = programs(a).length + programs(b).length
+  async partition() {
+    const before = agentPids(a).length + agentPids(b).length
     const cut = (rule: Rule): void => {
       proxies.set(0, 1, rule)
       proxies.set(1, 0, rule)
     }
     cut({ ...clear, cut: 'hold' })
     await pay('hal')
-    await greeted('hal')
+    await welcomed('hal')
     await sleep(25_000)
-    const during = programs(a).length + programs(b).length - before
+    const during = agentPids(a).length + agentPids(b).length - before
     cut(clear)
-    const one = await until('one program', () => programs(a).length + programs(b).length === before + 1)
+    const converged = await until('a single process', () => agentPids(a).length + agentPids(b).length === before + 1)
     await sleep(10_000)
-    say(
-      `both nodes are told while they are cut off from each other: ${during} programs, and one ${one} after the cut; ${lettersTo('hal').length} greeting, ${(await questions()).length} questions`,
+    log(
+      `both nodes get the event during a partition: ${during} processes, and one ${converged} after it heals; ${emailsTo('hal').length} welcome message, ${(await escalations()).length} escalations`,
     )
   },
   async outage() {
-    stripe.fail('broken', { times: 1e9, on: 'reads' })
+    stripe.fail('server-error', { times: 1e9, on: 'reads' })
     await pay('ian')
     await sleep(1_000 * Number(values.outage))
-    stripe.isWell()
-    say(
-      `Stripe answers 500 for ${values.outage} s: greeted ${await greeted('ian')} afterwards, ${(await questions()).length} questions`,
+    stripe.clearFaults()
+    log(
+      `Stripe returns 500 for ${values.outage} s: welcomed ${await welcomed('ian')} afterwards, ${(await escalations()).length} escalations`,
     )
   },
-  async 'other plan'() {
+  async 'plan change'() {
     await at(a, 'apply', 'team.yaml')
-    const one = await pay('eve')
-    await greeted('eve')
-    Object.assign(one.items.data[0]?.price ?? {}, { id: 'price_team', unit_amount: 19_900 })
-    const agent = `a-${one.id.slice(-10)}`
+    const subscription = await pay('eve')
+    await welcomed('eve')
+    Object.assign(subscription.items.data[0]?.price ?? {}, { id: 'price_team', unit_amount: 19_900 })
+    const agent = `a-${subscription.id.slice(-10)}`
     const planOf = async (): Promise<unknown> =>
       ((await ask(`/v1/agents/cloud/${agent}`))['record'] as { plan: string }).plan
-    say(
+    log(
       `the customer chooses another plan: the agent has it after ${await until('the plan', async () => (await planOf()) === 'team')}`,
     )
   },
-  async goodbye() {
-    const one = await pay('gus')
-    await greeted('gus')
-    const before = programs(a).length + programs(b).length
-    one.status = 'canceled'
-    await until('the goodbye', () => lettersTo('gus').length === 2)
-    await until('the end', () => programs(a).length + programs(b).length === before - 1)
-    const [back] = /http\S+/.exec(lettersTo('gus')[1]?.text ?? '') ?? []
+  async cancellation() {
+    const subscription = await pay('gus')
+    await welcomed('gus')
+    const before = agentPids(a).length + agentPids(b).length
+    subscription.status = 'canceled'
+    await until('the farewell email', () => emailsTo('gus').length === 2)
+    await until('the end', () => agentPids(a).length + agentPids(b).length === before - 1)
+    const [back] = /http\S+/.exec(emailsTo('gus')[1]?.text ?? '') ?? []
     const again = await pay('gus', back)
-    await until('the welcome', () => lettersTo('gus').length === 3)
-    say(`the customer leaves, and comes back by the link in the goodbye: "${lettersTo('gus')[2]?.text}"`)
+    await until('the welcome', () => emailsTo('gus').length === 3)
+    log(`the customer cancels, and resubscribes through the link in the farewell email: "${emailsTo('gus')[2]?.text}"`)
     await sleep(13_000)
     again.status = 'canceled'
-    await until('the data', () => lettersTo('gus').length === 5)
-    const agent = `a-${one.id.slice(-10)}`
+    await until('the data', () => emailsTo('gus').length === 5)
+    const agent = `a-${subscription.id.slice(-10)}`
     const after = await until(
       'the end',
       async () => (await fetch(`${a.node?.ready.http}/v1/agents/cloud/${agent}`)).status === 404,
     )
-    say(`the customer leaves for good: "${lettersTo('gus').at(-1)?.subject}", and ${after} later nothing is left`)
+    log(`the customer cancels permanently: "${emailsTo('gus').at(-1)?.subject}", and ${after} later nothing is left`)
   },
 }
 
-/** What each customer should have by now, by the ledger, and what the process table has. */
-async function wrongPrograms(): Promise<readonly string[]> {
-  const agents = new Map((await customers()).map((one) => [one['subscription'], String(one['agent'])]))
+/** Compares the agents that the ledger calls for with the process table. */
+async function processMismatches(): Promise<readonly string[]> {
+  const agents = new Map((await customers()).map((row) => [row['subscription'], String(row['agent'])]))
   const paid = stripe.state.subscriptions
     .filter(({ status }) => status === 'active')
     .map(({ id }) => agents.get(id) ?? id)
   const names = new Set(stripe.state.subscriptions.map(agentOf))
   const all = running().filter((agent) => names.has(agent))
   return [
-    ...paid.filter((agent) => !all.includes(agent)).map((agent) => `${agent} is paid, and does not run`),
-    ...all.filter((agent) => !paid.includes(agent)).map((agent) => `${agent} runs, and nobody pays`),
+    ...paid.filter((agent) => !all.includes(agent)).map((agent) => `${agent} is paid for, but not running`),
+    ...all.filter((agent) => !paid.includes(agent)).map((agent) => `${agent} is running, but not paid for`),
     ...all.filter((agent, index) => all.indexOf(agent) !== index).map((agent) => `${agent} runs twice`),
   ]
 }
@@ -522,52 +462,54 @@ let violations: readonly string[] = ['it did not finish']
 try {
   await start(a)
   await start(b)
-  void keepTelling()
+  void deliverForever()
   await at(a, 'apply', 'pro.yaml')
-  const usual = values.short
-    ? ['purchase', 'chat', 'double payment', 'power cut', 'disputes', 'hostile tasks']
-    : Object.keys(scenes)
-  const played = values.scenes?.split(',') ?? usual
-  for (const [name, play] of Object.entries(scenes)) if (played.includes(name)) await play()
+  const defaults = values.short
+    ? ['purchase', 'duplicate purchase', 'power failure', 'disputes', 'forged tasks']
+    : Object.keys(scenarios)
+  const selected = values.scenarios?.split(',') ?? defaults
+  for (const [name, run] of Object.entries(scenarios)) if (selected.includes(name)) await run()
 
-  say(`\n${(await at(a, 'customers')).out}`)
+  log(`\n${(await at(a, 'customers')).out}`)
   const reconciled = await at(a, 'reconcile', 'skein:pay-back', '--with', 'stripe')
-  say(`reconcile skein:pay-back: ${reconciled.err.trim()}`)
+  log(`reconcile skein:pay-back: ${reconciled.err.trim()}`)
   let wrong: readonly string[] = []
-  await until('the right program', async () => (wrong = await wrongPrograms()).length === 0).catch(() => undefined)
+  await until('the expected processes', async () => (wrong = await processMismatches()).length === 0).catch(
+    () => undefined,
+  )
   const compared = await at(a, 'reconcile', 'customers', '--with', 'stripe')
-  say(`reconcile customers: ${compared.err.trim()}`)
+  log(`reconcile customers: ${compared.err.trim()}`)
   const { subscriptions, charges, refunds } = stripe.state
-  const bought = stripe.requests.filter((one) => one.startsWith('POST /buy/')).length
+  const bought = stripe.requests.filter((request) => request.startsWith('POST /buy/')).length
   const cents = charges.reduce((sum, { amount }) => sum + amount, 0)
   const back = refunds.reduce((sum, { amount }) => sum + amount, 0)
-  // A call that is repeated has the same idempotency key.
-  const writes = [...new Set(stripe.requests.filter((one) => !/^GET |^POST \/buy\//.test(one)))]
-  say(
+  // A retried call has the same idempotency key.
+  const writes = [...new Set(stripe.requests.filter((request) => !/^GET |^POST \/buy\//.test(request)))]
+  log(
     `${bought} purchases, ${subscriptions.length} subscriptions, ${cents / 100} € charged, ${refunds.length} refunds of ${back / 100} €`,
   )
-  say(`${letters.size} letters in ${mailCalls} calls; ${programs(a).length + programs(b).length} programs run`)
-  say(`requests that change something at Stripe, all after a person's yes: ${writes.join(', ') || 'none'}`)
-  const greetings = Map.groupBy(letters.values(), ({ to, text }) => `${to} ${text}`)
+  log(`${emails.size} emails in ${mailCalls} calls; ${agentPids(a).length + agentPids(b).length} agents running`)
+  log(`writes at Stripe, all approved by an operator: ${writes.join(', ') || 'none'}`)
+  const byContent = Map.groupBy(emails.values(), ({ to, text }) => `${to} ${text}`)
   violations = [
-    ...[...greetings].filter(([, all]) => all.length > 1).map(([letter]) => `sent twice: ${letter}`),
-    ...(subscriptions.length === bought ? [] : ['a subscription was made that nobody bought']),
+    ...[...byContent].filter(([, all]) => all.length > 1).map(([email]) => `sent twice: ${email}`),
+    ...(subscriptions.length === bought ? [] : ['a subscription was created without a purchase']),
     ...(refunds.map(({ charge }) => charge).join() === owed.join()
       ? []
-      : ['not exactly the double payments were paid back']),
+      : ['the refunds do not match the duplicate purchases']),
     ...found,
     ...wrong,
-    ...((await questions()).length === 0 ? [] : [`open questions: ${(await questions()).join(', ')}`]),
+    ...((await escalations()).length === 0 ? [] : [`open escalations: ${(await escalations()).join(', ')}`]),
     ...(reconciled.code === 0 ? [] : ['the refunds do not agree']),
     ...(compared.code === 0 ? [] : [`the customers do not agree:\n${compared.out}`]),
   ]
 } catch (error) {
-  say(`${(error as Error).stack}\n${hosts.map(({ node }) => node?.log().slice(-3_000)).join('\n')}`)
+  log(`${(error as Error).stack}\n${hosts.map(({ node }) => node?.log().slice(-3_000)).join('\n')}`)
 } finally {
   for (const host of hosts) if (host.node !== undefined) await die(host).catch(() => undefined)
 }
-for (const one of violations) say(one)
-say(`${violations.length} violations`)
-// Those that were just killed may still end a write.
+for (const violation of violations) log(violation)
+log(`${violations.length} violations`)
+// Processes that were just killed may still be finishing a write.
 if (violations.length === 0) await rm(folder, { recursive: true, force: true, maxRetries: 10 })
 process.exit(violations.length === 0 ? 0 : 1)

@@ -1,7 +1,8 @@
 /**
- * npm run test:suite -- upgrade: a fleet of an earlier version is upgraded node by node while programs of both versions work. Then one node goes back
- * to the earlier version, and forward again. It exits with 1 after any finding.
+ * npm run test:suite -- upgrade: upgrades a fleet of the previous version node by node, while applications of both
+ * versions are running. One node is rolled back and upgraded again. Exits with 1 after any finding.
  */
+import assert from 'node:assert/strict'
 import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -14,38 +15,38 @@ import { Cluster } from '../../cluster/cluster.ts'
 import { History } from '../../cluster/history.ts'
 import type { Member } from '../../cluster/member.ts'
 import { Client, budgets, readAll, type Shared } from '../../cluster/workload.ts'
-import { Programs } from './programs.ts'
-import { answersOf, fill, save, savedDir, type Ask } from './saved.ts'
-import { present, versionAt, type Version } from './versions.ts'
+import { hangTimeoutMs, requesterOf, type Requester } from './api.ts'
+import { Applications } from './applications.ts'
+import { checkHandovers } from './handovers.ts'
+import { fill, readState, save, savedDir } from './saved.ts'
+import { current, runCommand, versionAt, type CommandResult, type Version } from './versions.ts'
 import { skippedExitCode } from '../../support/exit-codes.ts'
 
-/** The tree of version 0.2.0. */
-const usualCommit = '5b3cd79d'
+/** The last commit of version 0.3.0. */
+const defaultCommit = '71b33341'
 const nodes = 3
-/** Hang timeout for a restart, a reconnection or convergence, each of which normally takes a few seconds. */
-const hangTimeoutMs = 90_000
 const spreadsWithinMs = 40_000
-/** For so long programs work between two steps. */
-const betweenMs = 1_000
-const mostShown = 12
+/** How long the applications work between two steps. */
+const stepPauseMs = 1_000
+const maxPrinted = 12
 
 const help = `npm run test:suite -- upgrade [options]
 
-  --from COMMIT  the earlier version (${usualCommit}, which is 0.2.0)
-  --keep         keeps the directories and logs of a green run as well
-  --save         only writes a data directory of this version to test/e2e/upgrade/data, which later versions must read
+  --from COMMIT  the previous version (${defaultCommit}, which is 0.3.0)
+  --keep         keep the directories and logs even if the run passes
+  --save         only write a data directory of this version to test/e2e/upgrade/data, for later versions to read
   --help
 
-Exit code 0: nothing found, or the commit is not in this checkout. 1: something. 2: usage.
+Exit codes: 0 no findings, 1 findings, 2 usage error, ${skippedExitCode} the commit is not in this checkout.
 `
 
-const say = (line: string): void => void process.stdout.write(`${line}\n`)
+const print = (line: string): void => void process.stdout.write(`${line}\n`)
 
 function settings(): { readonly from: string; readonly keep: boolean; readonly save: boolean } {
   const flag = { type: 'boolean', default: false } as const
   try {
     const { values } = parseArgs({
-      options: { from: { type: 'string', default: usualCommit }, keep: flag, save: flag, help: flag },
+      options: { from: { type: 'string', default: defaultCommit }, keep: flag, save: flag, help: flag },
     })
     if (!values.help) return values
     process.stdout.write(help)
@@ -56,50 +57,54 @@ function settings(): { readonly from: string; readonly keep: boolean; readonly s
   }
 }
 
-const askerOf =
-  (member: Member): Ask =>
-  async (method, path, body, agent) => {
-    const headers = agent === undefined ? {} : { 'skein-agent': agent }
-    const asked = await member.ask(method, path, { body, headers, timeoutMs: hangTimeoutMs })
-    if (asked.kind !== 'answer' || asked.status >= 300) {
-      throw new Error(`node ${member.index}: ${method} ${path}: ${JSON.stringify(asked)}`)
-    }
-    return asked.body
-  }
-
 class Upgrade {
   readonly problems: string[] = []
   readonly #cluster: Cluster
-  readonly #programs: Programs
+  readonly #applications: Applications
+  /** The version of each node. */
+  readonly #versions: Version[]
   readonly #startMs = performance.now()
 
-  constructor(cluster: Cluster, programs: Programs) {
+  constructor(cluster: Cluster, applications: Applications, initial: Version) {
     this.#cluster = cluster
-    this.#programs = programs
+    this.#applications = applications
+    this.#versions = cluster.members.map(() => initial)
   }
 
-  tell(what: string): void {
-    say(`${((performance.now() - this.#startMs) / 1000).toFixed(1).padStart(6)} s  ${what}`)
+  log(message: string): void {
+    print(`${((performance.now() - this.#startMs) / 1000).toFixed(1).padStart(6)} s  ${message}`)
   }
 
-  /** The steps of docs/guide/fleet.md for one node. */
-  async change(index: number, version: Version): Promise<void> {
+  requester(index: number): Requester {
+    return requesterOf(this.#cluster.member(index), this.#versions[index] as Version)
+  }
+
+  /** Runs a command on a node, with the command line of that node's version. */
+  #skein(index: number, ...args: readonly string[]): Promise<CommandResult> {
+    return runCommand(this.#versions[index] as Version, [...args, '--node', this.#cluster.member(index).url ?? ''])
+  }
+
+  /** Restarts one node with this version, following the steps in docs/guide/fleet.md. */
+  async restart(index: number, version: Version): Promise<void> {
     const member = this.#cluster.member(index)
     await this.#cluster.end(index, 'SIGTERM')
+    await this.#applications.stopUnless(member, version)
     await this.#requireWritesWithout(member)
     member.program = version.program
+    this.#versions[index] = version
     await this.#cluster.start(index)
-    const reconnectedMs = await this.#programs.reconnected(index, hangTimeoutMs)
-    if (reconnectedMs === undefined) this.problems.push(`the program at node ${index} did not reconnect`)
+    await this.#applications.start(member, version)
+    const resumedMs = await this.#applications.resumed(index, hangTimeoutMs)
+    if (resumedMs === undefined) this.problems.push(`the application on node ${index} did not resume`)
     for (const untilMs = performance.now() + hangTimeoutMs; ; await sleep(500)) {
-      const { code, out, error } = await this.#cluster.skein('status', '--node', member.url ?? '')
+      const { code, output } = await this.#skein(index, 'status')
       if (code === 0) break
       if (performance.now() < untilMs) continue
-      this.problems.push(`node ${index} with version ${version.number} is not well:\n${out}${error}`)
+      this.problems.push(`node ${index} with version ${version.number} is unhealthy:\n${output}`)
       break
     }
-    this.tell(`node ${index} runs ${version.number}. Its program went on after ${reconnectedMs} ms`)
-    await sleep(betweenMs)
+    this.log(`node ${index} runs ${version.number}. Its application resumed after ${resumedMs} ms`)
+    await sleep(stepPauseMs)
   }
 
   /** Checks that every other node accepts a write while `stopped` is down. */
@@ -107,69 +112,85 @@ class Upgrade {
     const body = { type: 'counter', op: 'incr', by: 1 }
     for (const member of this.#cluster.members) {
       if (member === stopped) continue
-      const asked = await member.ask('POST', '/v1/spaces/probes/entries/probe/ops', { body, timeoutMs: hangTimeoutMs })
-      if (asked.kind === 'answer' && asked.status === 200) continue
+      const response = await member.ask('POST', '/v1/spaces/probes/entries/probe/ops', {
+        body,
+        timeoutMs: hangTimeoutMs,
+      })
+      if (response.kind === 'answer' && response.status === 200) continue
       this.problems.push(
-        `a write to node ${member.index} failed while node ${stopped.index} was down: ${JSON.stringify(asked)}`,
+        `a write to node ${member.index} failed while node ${stopped.index} was down: ${JSON.stringify(response)}`,
       )
     }
   }
 
-  /** The command line of this version works with a node of the earlier one. */
-  async command(): Promise<void> {
-    const node = ['--node', this.#cluster.member(0).url ?? '', '--json']
-    for (const words of [
-      ['set', 'commands', 'entry', 'by=cli', '--agent', 'ada'],
+  /** Checks that two nodes of different versions read the same state, and continue each other's tasks in new spaces. */
+  async checkMixed(first: number, second: number, space: string): Promise<void> {
+    const [own, other] = await Promise.all([first, second].map((index) => readState(this.requester(index))))
+    assert.deepEqual([own?.entries, own?.tasks], [other?.entries, other?.tasks])
+    const check = async (from: number, to: number): Promise<void> => {
+      await this.#checkCommands(from)
+      await checkHandovers(this.requester(from), this.requester(to), `${space}-${from}`)
+    }
+    await Promise.all([check(first, second), check(second, first)])
+    this.log(`nodes ${first} and ${second} continue each other's tasks`)
+  }
+
+  async #checkCommands(index: number): Promise<void> {
+    for (const args of [
+      ['set', 'commands', 'entry', `node${index}=cli`, '--agent', 'ada'],
       ['get', 'commands', 'entry'],
       ['log', 'commands', 'entry'],
       ['ls', 'commands'],
-      ['tasks', 'add', 'commands', 'review/1', '5', '--agent', 'ada'],
+      ['tasks', 'add', 'commands', `review/${index}`, '5', '--agent', 'ada'],
       ['tasks', 'commands'],
       ['conflicts'],
       ['peers'],
     ]) {
-      const { code, out, error } = await this.#cluster.skein(...words, ...node)
-      if (code !== 0) this.problems.push(`skein ${words.join(' ')} at the earlier version:\n${out}${error}`)
+      const { code, output } = await this.#skein(index, ...args, '--json')
+      if (code !== 0) this.problems.push(`skein ${args.join(' ')} on node ${index}:\n${output}`)
     }
   }
 
-  /** Writes to all nodes at once, again and again, and prints the longest time without a response. */
+  /** Writes to all nodes continuously, and prints the longest time without a response. */
   async probe(isOver: () => boolean): Promise<void> {
-    let answeredMs = performance.now()
+    let respondedMs = performance.now()
     let longestMs = 0
     const body = { type: 'counter', op: 'incr', by: 1 }
     const write = async (member: Member): Promise<void> => {
       while (!isOver()) {
-        const asked = await member.ask('POST', '/v1/spaces/probes/entries/probe/ops', { body })
-        if (asked.kind === 'answer' && asked.status === 200) {
-          longestMs = Math.max(longestMs, performance.now() - answeredMs)
-          answeredMs = performance.now()
+        const response = await member.ask('POST', '/v1/spaces/probes/entries/probe/ops', { body })
+        if (response.kind === 'answer' && response.status === 200) {
+          longestMs = Math.max(longestMs, performance.now() - respondedMs)
+          respondedMs = performance.now()
         }
         await sleep(100)
       }
     }
     await Promise.all(this.#cluster.members.map(write))
-    this.tell(`the longest time without an answer of any node was ${Math.round(longestMs)} ms`)
+    this.log(`the longest time without a response from any node was ${Math.round(longestMs)} ms`)
   }
 
-  async judge(): Promise<void> {
+  async checkResult(): Promise<void> {
     const unequal = await this.#cluster.equalWithin(hangTimeoutMs)
     if (unequal !== undefined) this.problems.push(`the nodes are not equal:\n${unequal}`)
-    const asks = this.#cluster.members.map(askerOf)
-    const look = async (): Promise<readonly string[]> => {
-      const [first, ...others] = await Promise.all(asks.map((ask) => answersOf(ask)))
+    const requesters = this.#cluster.members.map(({ index }) => this.requester(index))
+    const findProblems = async (): Promise<readonly string[]> => {
+      const [first, ...others] = await Promise.all(requesters.map(readState))
       const isEqual = others.every((other) => isDeepStrictEqual(other, first))
-      return [...(isEqual ? [] : ['the nodes answer differently']), ...(await this.#programs.findings(asks))]
+      return [
+        ...(isEqual ? [] : ['the nodes return different state']),
+        ...(await this.#applications.findings(requesters)),
+      ]
     }
-    let found = await look()
-    // A node that lacked rights to pay tries again every two seconds.
-    for (let turn = 0; found.length > 0 && turn < 30; turn++) {
+    let problems = await findProblems()
+    // A node that had too few escrow rights to pay retries every two seconds.
+    for (let round = 0; problems.length > 0 && round < 30; round++) {
       await sleep(2_000)
-      found = await look()
+      problems = await findProblems()
     }
-    this.problems.push(...found)
+    this.problems.push(...problems)
     for (const { index, crashes } of this.#cluster.members) {
-      for (const crash of crashes) this.problems.push(`node ${index}: ${crash}, and nobody had asked for it`)
+      for (const crash of crashes) this.problems.push(`node ${index}: ${crash} unexpectedly`)
     }
   }
 }
@@ -183,36 +204,39 @@ async function upgrade(before: Version, home: string): Promise<readonly string[]
     { length: nodes + 1 },
     (_, number) => new Client(number, cluster, history, chance.fork(10 + number), shared),
   ) as [Client, ...Client[]]
-  const programs = new Programs()
-  const run = new Upgrade(cluster, programs)
+  const applications = new Applications(cluster.members)
+  const run = new Upgrade(cluster, applications, before)
   let isOver = false
   try {
     for (const member of cluster.members) member.program = before.program
     await Promise.all(cluster.members.map(({ index }) => cluster.start(index)))
-    const first = askerOf(cluster.member(0))
-    await fill(first)
+    await fill(run.requester(0))
     for (const key of budgets) await reader.do({ f: 'grant', key, amount: 100 }, { node: 0 })
-    await programs.open(cluster.members, [before, present])
+    await applications.open(before, run.requester(0))
     const working = [run.probe(() => isOver), ...clients.map((client) => client.run(() => isOver))]
-    run.tell(`${nodes} nodes run ${before.number}, and programs work`)
-    await run.command()
-    await sleep(betweenMs)
-    await run.change(0, present)
-    await run.change(1, present)
-    await run.change(1, before)
-    await run.change(1, present)
-    await run.change(2, present)
+    run.log(`${nodes} nodes run ${before.number}, and applications are working`)
+    await sleep(stepPauseMs)
+    await run.restart(0, current)
+    await run.checkMixed(0, 1, 'upgraded')
+    await run.restart(1, current)
+    await run.restart(1, before)
+    // The rolled-back node now reads a directory that the current version has written.
+    await run.checkMixed(1, 0, 'rolled-back')
+    // A restart without a change of version, across which the application must reconnect.
+    await run.restart(0, current)
+    await run.restart(1, current)
+    await run.restart(2, current)
     isOver = true
     await Promise.all(working)
-    await programs.end()
-    run.tell('all writes are confirmed, and all tasks are over')
-    await run.judge()
+    await applications.finish(run.requester(0))
+    run.log('all writes are confirmed, and all tasks have finished')
+    await run.checkResult()
     await readAll(reader, nodes, shared.registers)
   } catch (error) {
     run.problems.push(`the run ended early: ${stackOf(error)}`)
   } finally {
     isOver = true
-    await programs.close()
+    await applications.close()
     await cluster.close()
     history.close()
   }
@@ -221,23 +245,23 @@ async function upgrade(before: Version, home: string): Promise<readonly string[]
     spreadsWithinMs,
     clocksApartMs: history.wallMovedMs,
   })
-  run.tell(`${figures['operations ok']} operations over HTTP, ${programs.figures}`)
+  run.log(`${figures['operations ok']} operations over HTTP, ${applications.summary}`)
   return [...run.problems, ...anomalies.map(({ check: name, what }) => `${name}: ${what}`)]
 }
 
-/** A node of this version writes one of everything. */
-async function savePresent(home: string): Promise<void> {
+/** Saves the directory of a current node that holds one of everything. */
+async function saveCurrent(home: string): Promise<void> {
   mkdirSync(savedDir, { recursive: true })
   const cluster = await Cluster.open({ count: 1, home, chance: prng(1) })
   const member = cluster.member(0)
   await cluster.start(0)
-  const ask = askerOf(member)
-  await fill(ask)
-  const answers = await answersOf(ask)
+  const request = requesterOf(member, current)
+  await fill(request)
+  const state = await readState(request)
   await cluster.end(0, 'SIGTERM')
-  save(present.number, member.dir, answers)
+  save(current.number, member.dir, state)
   await cluster.close()
-  say(`saved ${present.number}`)
+  print(`saved ${current.number}`)
 }
 
 async function main(): Promise<number> {
@@ -246,27 +270,25 @@ async function main(): Promise<number> {
   let problems: readonly string[] = []
   try {
     if (isSaving) {
-      await savePresent(home)
+      await saveCurrent(home)
       return 0
     }
-    const before = versionAt(from, join(home, 'earlier'))
+    const before = versionAt(from, join(home, 'previous'))
     if (before === undefined) {
-      say(
-        `skipped: commit ${from} is not in this checkout. A clone with the whole history has it: git fetch --unshallow`,
-      )
+      print(`skipped: commit ${from} is not in this checkout. To fetch the whole history, run: git fetch --unshallow`)
       return skippedExitCode
     }
     problems = await upgrade(before, home)
-    for (const problem of problems.slice(0, mostShown)) say(`\nPROBLEM ${problem}`)
-    say(`\n${problems.length} found`)
+    for (const problem of problems.slice(0, maxPrinted)) print(`\nPROBLEM ${problem}`)
+    print(`\n${problems.length} found`)
     return problems.length === 0 ? 0 : 1
   } finally {
-    if (problems.length > 0 || keep) say(`kept ${home}`)
+    if (problems.length > 0 || keep) print(`kept ${home}`)
     else rmSync(home, { recursive: true, force: true })
   }
 }
 
-// Each start of a node reads the same sources.
+// Every node start compiles the same sources, so cache them.
 process.env['NODE_COMPILE_CACHE'] ??= join(tmpdir(), 'skein-upgrade-cache')
 for (const signal of ['SIGINT', 'SIGTERM'] as const) process.once(signal, () => process.exit(130))
 process.exit(await main())

@@ -1,37 +1,34 @@
 /**
- * Data directories that other versions have written, each in one file with the answers of its node. `npm run test:suite -- upgrade --save` makes
- * them, and every later version must read them.
+ * Data directories that released versions have written, each in one file together with the state that its node
+ * returned. `npm run test:suite -- upgrade --save` creates them, and every later version must read them.
  */
 import { lstatSync, mkdirSync, readFileSync, readdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { brotliCompressSync, brotliDecompressSync } from 'node:zlib'
+import { translateOldTasks, type Body, type Requester } from './api.ts'
 
 export const savedDir: string = join(import.meta.dirname, 'data')
 const suffix = '.json.br'
 
-type Body = Readonly<Record<string, unknown>>
-/** Sends a request to a node. Throws unless it is answered with 200. */
-export type Ask = (method: string, path: string, body?: unknown, agent?: string) => Promise<Body>
-
 interface Saved {
   /** By path, as base64. */
   readonly files: Readonly<Record<string, string>>
-  readonly answers: Answers
+  readonly answers: NodeState
 }
 
-export interface Answers {
+export interface NodeState {
   /** By space and key. */
   readonly entries: Readonly<Record<string, unknown>>
   readonly tasks: readonly Body[]
   readonly conflicts: readonly Body[]
-  /** The length of a history. */
+  /** The length of one entry's history. */
   readonly changes: number
 }
 
 export const savedVersions = (): string[] =>
   readdirSync(savedDir).flatMap((name) => (name.endsWith(suffix) ? name.slice(0, -suffix.length) : []))
 
-export function save(version: string, dir: string, answers: Answers): void {
+export function save(version: string, dir: string, answers: NodeState): void {
   const paths = readdirSync(dir, { recursive: true, encoding: 'utf8' }).filter((path) =>
     lstatSync(join(dir, path)).isFile(),
   )
@@ -42,15 +39,15 @@ export function save(version: string, dir: string, answers: Answers): void {
   )
 }
 
-/** Puts the directory of a version at `dir`, and returns what its node had answered. */
-export function restoreSaved(version: string, dir: string): Answers {
-  const packed = brotliDecompressSync(readFileSync(join(savedDir, version + suffix)))
-  const { files, answers } = JSON.parse(packed.toString()) as Saved
+/** Restores a version's directory into `dir`, and returns the state that its node returned. */
+export function restoreSaved(version: string, dir: string): NodeState {
+  const compressed = brotliDecompressSync(readFileSync(join(savedDir, version + suffix)))
+  const { files, answers } = JSON.parse(compressed.toString()) as Saved
   for (const [path, content] of Object.entries(files)) {
     mkdirSync(join(dir, dirname(path)), { recursive: true, mode: 0o700 })
     writeFileSync(join(dir, path), Buffer.from(content, 'base64'), { mode: 0o600 })
   }
-  return answers
+  return { ...answers, tasks: translateOldTasks(answers.tasks) }
 }
 
 const operations: readonly (readonly [key: string, type: string, op: string, args: Body])[] = [
@@ -75,73 +72,83 @@ const operations: readonly (readonly [key: string, type: string, op: string, arg
   ['doc', 'doc', 'set', { path: ['steps'], value: [{ do: 'this' }] }],
 ]
 
-const run = (ask: Ask, space: string, key: string, body: Body, agent?: string): Promise<Body> =>
-  ask('POST', `/v1/spaces/${space}/entries/${key}/ops`, body, agent)
+const run = (request: Requester, space: string, key: string, body: Body, agent?: string): Promise<Body> =>
+  request('POST', `/v1/spaces/${space}/entries/${key}/ops`, body, agent)
 
-/** One of everything. */
-export async function fill(ask: Ask): Promise<void> {
-  for (const [key, type, op, args] of operations) await run(ask, 'saved', key, { type, op, ...args })
-  await run(ask, 'saved', 'deleted', { type: 'counter', op: 'incr', by: 1 })
-  await ask('DELETE', '/v1/spaces/saved/entries/deleted')
-  const effect = { effect: { keyForMs: 3_600_000 }, spend: { budget: 'budget', amount: 10 }, undo: true }
+/** Writes one of everything. */
+export async function fill(request: Requester): Promise<void> {
+  for (const [key, type, op, args] of operations) await run(request, 'saved', key, { type, op, ...args })
+  await run(request, 'saved', 'deleted', { type: 'counter', op: 'incr', by: 1 })
+  await request('DELETE', '/v1/spaces/saved/entries/deleted')
+  const effect = { effect: { idempotencyWindowMs: 3_600_000 }, spend: { budget: 'budget', amount: 10 }, undo: true }
   const attempt = async (task: string, more: Body = {}): Promise<string> => {
-    const { task: taken } = await ask('POST', '/v1/tasks/saved/begin', { task, input: task, ...more })
+    const { task: taken } = await request('POST', '/v1/tasks/saved/begin', { task, input: task, ...more })
     return String((taken as Body)['attempt'])
   }
   const end = (task: string, attempt: string, outcome: Body): Promise<Body> =>
-    ask('POST', '/v1/tasks/saved/finish', { task, attempt, ...outcome })
-  await ask('POST', '/v1/tasks/saved', { task: 'work/waits', input: 1, priority: 0 })
+    request('POST', '/v1/tasks/saved/finish', { task, attempt, ...outcome })
+  await request('POST', '/v1/tasks/saved', { task: 'work/waits', input: 1, priority: 0 })
   await end('work/done', await attempt('work/done'), { result: 'ok' })
   await end('refund/done', await attempt('refund/done', effect), { result: 1, receipt: 're_1' })
   await end('refund/undone', await attempt('refund/undone', effect), { result: 1, receipt: 're_2' })
-  await ask('POST', '/v1/tasks/saved/answer', { task: 'refund/undone', answer: 'undo' })
+  await request('POST', '/v1/tasks/saved/decide', { task: 'refund/undone', choice: 'undo' })
   await end('refund/unknown', await attempt('refund/unknown', { effect: {} }), { error: 'no answer', isUnknown: true })
-  await ask('POST', '/v1/tasks/saved', { task: 'refund/approve', input: 1, approve: true, ...effect })
-  await ask('POST', '/v1/tasks/saved', { task: 'ask/open', input: 1, ask: { question: 'Which?', options: ['a', 'b'] } })
+  await request('POST', '/v1/tasks/saved', { task: 'refund/approve', input: 1, approve: true, ...effect })
+  await request('POST', '/v1/tasks/saved', {
+    task: 'ask/open',
+    input: 1,
+    ask: { question: 'Which?', options: ['a', 'b'] },
+  })
   const rules = [{ rule: 'effect', prefix: 'refund-', receipt: 'receipt', overwritten: true }]
-  await ask('PUT', '/v1/spaces/disputed', { version: 1, rules })
+  await request('PUT', '/v1/spaces/disputed', { version: 1, rules })
   for (const agent of ['ada', 'cyd']) {
-    await run(ask, 'disputed', 'refund-1', { type: 'record', op: 'set', fields: { receipt: agent } }, agent)
+    await run(request, 'disputed', 'refund-1', { type: 'record', op: 'set', fields: { receipt: agent } }, agent)
   }
-  await run(ask, 'later', 'refills', { type: 'budget', op: 'refill', amount: 50, every: '0 0 * * *', timeZone: 'UTC' })
-  await run(ask, 'later', 'budget', { type: 'budget', op: 'grant', amount: 100 })
-  await run(ask, 'later', 'budget', { type: 'budget', op: 'spend', amount: 20 })
-  await run(ask, 'later', 'budget', { type: 'budget', op: 'reimburse', amount: 5 })
-  await ask('POST', '/v1/tasks/later', { task: 'report/every', input: 1, every: { cron: '0 0 1 1 *' } })
+  await run(request, 'later', 'refills', {
+    type: 'budget',
+    op: 'refill',
+    amount: 50,
+    every: '0 0 * * *',
+    timeZone: 'UTC',
+  })
+  await run(request, 'later', 'budget', { type: 'budget', op: 'grant', amount: 100 })
+  await run(request, 'later', 'budget', { type: 'budget', op: 'spend', amount: 20 })
+  await run(request, 'later', 'budget', { type: 'budget', op: 'reimburse', amount: 5 })
+  await request('POST', '/v1/tasks/later', { task: 'report/every', input: 1, every: { cron: '0 0 1 1 *' } })
   const link = 'https://provider.example/{receipt}'
-  await ask('POST', '/v1/tasks/later', {
+  await request('POST', '/v1/tasks/later', {
     task: 'refund/1',
     input: 1,
-    effect: { keyForMs: 1_000, link },
-    spend: { budget: 'budget', amount: 5, keep: true },
+    effect: { idempotencyWindowMs: 1_000, link },
+    spend: { budget: 'budget', amount: 5, nonRefundable: true },
   })
-  await ask('POST', '/v1/memory/later', {
+  await request('POST', '/v1/memory/later', {
     memories: [
       { about: 'ada', text: 'likes tea' },
       { about: 'ada', key: 'town', value: { name: 'Oslo' } },
     ],
   })
-  const files = [
+  const manifests = [
     { agent: 'ada', tenant: 'acme', plan: 'free' },
     { plan: 'free', runtime: { command: ['node', 'agent.mjs'] } },
   ]
-  await ask('POST', '/v1/agents/later', { files })
+  await request('POST', '/v1/agents/later', { manifests })
 }
 
-/** The answers of a node about these entries. */
-export async function answersOf(ask: Ask): Promise<Answers> {
+/** Reads what `fill` has written. */
+export async function readState(request: Requester): Promise<NodeState> {
   const entries: Record<string, unknown> = {}
   for (const space of ['saved', 'disputed', 'later']) {
-    const { entries: page = [] } = await ask('GET', `/v1/spaces/${space}/entries?limit=500`).catch((): Body => ({}))
+    const { entries: page = [] } = await request('GET', `/v1/spaces/${space}/entries?limit=500`).catch((): Body => ({}))
     for (const { key, value } of page as readonly { key: string; value: unknown }[]) {
-      // The rest of a budget that refills depends on the time.
+      // The balance of a refilled budget depends on the time.
       if (!key.startsWith('refills')) entries[`${space} ${key}`] = value
     }
   }
-  const { tasks } = await ask('GET', '/v1/tasks/saved?limit=100')
+  const { tasks } = await request('GET', '/v1/tasks/saved?limit=100')
   const states = (tasks as readonly Body[]).map(({ id, state, input, result }) => ({ id, state, input, result }))
-  const { conflicts } = await ask('GET', '/v1/conflicts?limit=100')
+  const { conflicts } = await request('GET', '/v1/conflicts?limit=100')
   const open = (conflicts as readonly Body[]).map(({ id, rule, state }) => ({ id, rule, state }))
-  const { items } = await ask('GET', '/v1/spaces/saved/entries/record/history')
+  const { items } = await request('GET', '/v1/spaces/saved/entries/record/history')
   return { entries, tasks: states, conflicts: open, changes: (items as readonly unknown[]).length }
 }

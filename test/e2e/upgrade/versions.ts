@@ -1,11 +1,12 @@
-/** Other versions of Skein, from the history of the repository. */
-import { execFileSync } from 'node:child_process'
-import { existsSync, mkdirSync, readFileSync, symlinkSync } from 'node:fs'
+/** Other versions of Skein, checked out from the repository's history. */
+import { execFile, execFileSync } from 'node:child_process'
+import { existsSync, mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { linkNodeModules } from '../../support/link-modules.ts'
 
 const root = join(import.meta.dirname, '../../..')
-/** A guess. It takes 20 s. */
-const installWithinMs = 120_000
+/** Untuned: an installation takes about 20 s. */
+const installTimeoutMs = 120_000
 
 interface Manifest {
   readonly version: string
@@ -14,29 +15,34 @@ interface Manifest {
 
 export interface Version {
   readonly number: string
-  /** The directory with its sources. */
-  readonly home: string
-  /** Its command line. */
+  /** The entry point of its command line. */
   readonly program: string
+  /** The entry points of its client and of its worker library. */
+  readonly libraries: readonly string[]
 }
 
-const manifestIn = (home: string): Manifest => JSON.parse(readFileSync(join(home, 'package.json'), 'utf8')) as Manifest
-
-/** A file of a program. Until 0.2, all of them were in `src`. */
-export function fileIn(home: string, path: string): string {
-  const old = join(home, 'src', path)
-  return existsSync(old) ? old : join(home, 'packages', path)
+export interface CommandResult {
+  readonly code: number
+  /** Standard output, followed by standard error. */
+  readonly output: string
 }
 
-const versionIn = (home: string): Version => ({
-  number: manifestIn(home).version,
-  home,
-  program: fileIn(home, 'cli/main.ts'),
-})
+const readManifest = (home: string): Manifest =>
+  JSON.parse(readFileSync(join(home, 'package.json'), 'utf8')) as Manifest
 
-export const present: Version = versionIn(root)
+function readVersion(home: string): Version {
+  // In version 0.3, the worker library is `packages/world`.
+  const libraries = ['client', 'worker', 'world'].map((name) => join(home, 'packages', name, 'index.ts'))
+  return {
+    number: readManifest(home).version,
+    program: join(home, 'packages/cli/main.ts'),
+    libraries: libraries.filter((path) => existsSync(path)),
+  }
+}
 
-/** Undefined if the commit is not in this checkout, as in an archive of the sources or a shallow clone. */
+export const current: Version = readVersion(root)
+
+/** Checks out the commit into `home`. Returns undefined if it is not in this checkout, as in an archive of the sources or a shallow clone. */
 export function versionAt(commit: string, home: string): Version | undefined {
   try {
     execFileSync('git', ['cat-file', '-e', `${commit}^{commit}`], { cwd: root, stdio: 'ignore' })
@@ -46,15 +52,23 @@ export function versionAt(commit: string, home: string): Version | undefined {
   mkdirSync(home, { recursive: true })
   const archive = execFileSync('git', ['archive', commit], { cwd: root, maxBuffer: 256 * 1024 * 1024 })
   execFileSync('tar', ['-x', '-C', home], { input: archive })
-  const isHere = ([name, wanted]: readonly [string, string]): boolean => {
+  const isInstalled = ([name, required]: readonly [string, string]): boolean => {
     const installed = join(root, 'node_modules', name)
-    return existsSync(installed) && manifestIn(installed).version === wanted
+    return existsSync(installed) && readManifest(installed).version === required
   }
-  if (Object.entries(manifestIn(home).dependencies).every(isHere))
-    symlinkSync(join(root, 'node_modules'), join(home, 'node_modules'))
+  if (Object.entries(readManifest(home).dependencies).every(isInstalled)) linkNodeModules(home)
   else {
     const args = ['ci', '--omit=dev', '--prefer-offline', '--no-audit', '--no-fund']
-    execFileSync('npm', args, { cwd: home, timeout: installWithinMs })
+    execFileSync('npm', args, { cwd: home, timeout: installTimeoutMs })
   }
-  return versionIn(home)
+  return readVersion(home)
+}
+
+export function runCommand({ program }: Version, args: readonly string[]): Promise<CommandResult> {
+  return new Promise((resolve) => {
+    execFile(process.execPath, [program, ...args], { timeout: 60_000 }, (error, stdout, stderr) => {
+      const code = error === null ? 0 : typeof error.code === 'number' ? error.code : -1
+      resolve({ code, output: stdout + stderr })
+    })
+  })
 }

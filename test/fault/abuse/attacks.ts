@@ -1,4 +1,4 @@
-/** The attacks of `npm run test:suite -- abuse`. A new one is a file and a line here. */
+/** The attacks of `npm run test:suite -- abuse`. To add one, write a file and list it here. */
 import { callers } from './callers.ts'
 import { documents } from './documents.ts'
 import { reads } from './reads.ts'
@@ -6,8 +6,8 @@ import { shares } from './shares.ts'
 import { worst } from './worst.ts'
 
 /**
- * Attacks the node at this address for about this time, with the token of one agent. It ends by itself, ignores errors,
- * and limits its own memory and connections.
+ * Attacks the node at `url` for about `forMs`, with one agent's token. An attack terminates by itself, ignores errors,
+ * and bounds its own memory and connections.
  */
 export type Attack = (url: string, token: string, forMs: number) => Promise<void>
 

@@ -1,6 +1,6 @@
 /**
- * One agent uses everything that asks little of a caller and much of a node: requests that wait for tasks under very many names, subscriptions,
- * inputs with very many parts, reports, tasks that fail, codes, and spaces that do not exist.
+ * One agent sends every request that is cheap for a caller and expensive for a node: long polls for very many task
+ * names, subscriptions, inputs with very many items, reports, failing tasks, login codes, and spaces that do not exist.
  */
 import { Agent } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -11,7 +11,7 @@ const openTasks = 20_000
 const tasksAtOnce = 1_000
 const waitingRequests = 1_000
 const timeoutMs = 60_000
-/** Between two requests of a kind. Without it, the attack would only show how fast the processor is. */
+/** Delay between two requests of a kind. Without it, the attack would only measure the processor's speed. */
 const pauseMs = 100
 
 export async function callers(url: string, token: string, forMs: number): Promise<void> {
@@ -54,7 +54,7 @@ export async function callers(url: string, token: string, forMs: number): Promis
   ])
 }
 
-/** Sent once. Each change of a task would be compared with all their names. */
+/** These requests are sent once, but a naive node would compare every task change with all their names. */
 async function waitForTasks(url: string, token: string, untilMs: number): Promise<void> {
   const names = Array.from({ length: 1_000 }, (_, at) => `a${at}`)
   while (performance.now() < untilMs) {
@@ -67,7 +67,7 @@ async function waitForTasks(url: string, token: string, untilMs: number): Promis
       }
       await Promise.race([stream.closed, sleep(Math.max(0, untilMs - performance.now()))])
     } catch {
-      // Refused, for now.
+      // Rejected; try again.
       await sleep(pauseMs)
     }
   }

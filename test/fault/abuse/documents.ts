@@ -1,18 +1,18 @@
 /**
- * One agent sends small changes that make large documents, each to an entry of its own, and reads what was let in. After a
- * refusal it sends a smaller one, so that most of the attack is just within the limits of a node.
+ * One agent sends small changes that expand into large documents, each to its own entry, and reads those that were
+ * accepted. After a rejection it sends a smaller change, so most of the attack stays just within the node's limits.
  */
 import { Agent } from 'node:http'
 import { deflateRawSync } from 'node:zlib'
 import * as automerge from '@automerge/automerge'
 import * as Y from 'yjs'
-import { ask, type Door } from '../../cluster/http.ts'
+import { ask, type HttpEndpoint } from '../../cluster/http.ts'
 
 const entries = 230
 const writers = 4
 const changesAtOnce = 50
 const timeoutMs = 60_000
-/** The factor for the next size after a refusal. */
+/** Multiplies the size after a rejection. */
 const smaller = 0.5
 
 type Operation = Readonly<Record<string, unknown>>
@@ -23,15 +23,15 @@ interface Maker {
   make(count: number): Operation
 }
 
-/** The present size for all writers. */
+/** The current size, shared by all writers. */
 interface Attempt extends Maker {
   count: number
   operation: Operation
 }
 
-/** Operations with hardly a byte for each object that they create. */
+/** Operations that spend barely a byte on each object that they create. */
 const makers: readonly Maker[] = [
-  // 230 of these took a node of version 0.1 down.
+  // 230 of these crashed a node of version 0.1.
   { count: 99_000, make: (count) => changeOf(Array.from({ length: count }, () => null)) },
   { count: 12_000, make: (count) => changeOf(Array.from({ length: count }, () => [])) },
   { count: 100_000, make: (count) => changeOf('a'.repeat(count)) },
@@ -77,7 +77,7 @@ export async function documents(url: string, token: string, forMs: number): Prom
 }
 
 async function write(
-  door: Door,
+  door: HttpEndpoint,
   headers: Readonly<Record<string, string>>,
   attempts: readonly Attempt[],
   writer: number,

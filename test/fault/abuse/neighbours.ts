@@ -1,10 +1,10 @@
-/** The other agents: each has its own token, sends some ordinary requests a second, and has a watch. */
+/** The bystanders. Each has its own token, sends a few ordinary requests per second, and holds a watch. */
 import { Agent, get } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { ask, type Asked } from '../../cluster/http.ts'
+import { ask, type RequestOutcome } from '../../cluster/http.ts'
 
 const everyMs = 200
-/** A request that waits longer counts as refused. */
+/** A request that takes longer counts as rejected. */
 const timeoutMs = 30_000
 const maxSockets = 8
 /** One in this many requests uses a new connection. */
@@ -12,13 +12,13 @@ const freshEvery = 10
 
 export interface Found {
   readonly latenciesMs: readonly number[]
-  /** The refused and lost requests, in words. */
+  /** Descriptions of the rejected and lost requests. */
   readonly refused: readonly string[]
 }
 
 /**
- * Runs until the signal. Requests are sent when they are due, whether or not earlier ones were answered, so a stall
- * counts for each of them.
+ * Runs until the signal is aborted. The load is open-loop: requests are sent when due, whether or not earlier ones have
+ * completed, so a stall counts against each of them.
  */
 export async function neighbours(url: string, tokens: readonly string[], until: AbortSignal): Promise<Found> {
   const all = await Promise.all(tokens.map((token, number) => neighbour(url, token, `agent-${number}`, until)))
@@ -47,7 +47,10 @@ async function neighbour(url: string, token: string, name: string, until: AbortS
     ['GET', `${name}/history?limit=5`, { headers: authorization }],
     post(`${name}-text`, { type: 'text', op: 'insert', at: 0, text: 'word ' }),
   ] as const
-  const send = async ([method, path, options]: readonly [string, string, object], fresh: boolean): Promise<Asked> => {
+  const send = async (
+    [method, path, options]: readonly [string, string, object],
+    fresh: boolean,
+  ): Promise<RequestOutcome> => {
     const door = { port, agent: fresh ? new Agent() : agent }
     const asked = await ask(door, method, `/v1/spaces/jobs/entries${path.startsWith('?') ? '' : '/'}${path}`, {
       ...options,
@@ -72,12 +75,15 @@ async function neighbour(url: string, token: string, name: string, until: AbortS
   }
   await Promise.all([...answers, watching])
   const again = await send(first, true)
-  if (again.kind === 'answer' && again.body['replayed'] !== true) refused.push('a repeated request was done twice')
+  if (again.kind === 'answer' && again.body['replayed'] !== true) refused.push('a retried request was applied twice')
   refused.push(...(await others()))
   return { latenciesMs, refused }
 }
 
-/** Things of which a node has only so many: a code for a link, a new space, and a turn at tasks of a name. Returns a check at the end. */
+/**
+ * Uses resources that a node limits: a login code, a new space, and tasks of one name. Returns a check to run at the
+ * end.
+ */
 async function useOthers(port: number, headers: object, name: string): Promise<() => Promise<readonly string[]>> {
   const post = async (path: string, body: object): Promise<Readonly<Record<string, unknown>>> => {
     const asked = await ask({ port, agent: new Agent() }, 'POST', path, { body, headers: { ...headers }, timeoutMs })
@@ -91,14 +97,14 @@ async function useOthers(port: number, headers: object, name: string): Promise<(
     await post('/v1/tasks/jobs', { task: `refund/${id}`, input: 1 })
     const { task } = await post('/v1/tasks/jobs/next', { names: ['refund'] })
     return [
-      ...(token === undefined ? ['a code was forgotten'] : []),
-      ...(version === undefined ? ['no new space could be made'] : []),
+      ...(token === undefined ? ['a login code was evicted'] : []),
+      ...(version === undefined ? ['a new space could not be created'] : []),
       ...(task === undefined ? ['an agent got none of the tasks that were ready'] : []),
     ]
   }
 }
 
-/** Resolves at the end, and reports if the watch ended before. */
+/** Resolves when `until` is aborted, and reports a watch that ends earlier. */
 function watch(port: number, headers: object, until: AbortSignal, ended: (what: string) => void): Promise<void> {
   return new Promise((resolve) => {
     const over = (why: string): void => {

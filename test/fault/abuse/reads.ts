@@ -1,6 +1,6 @@
 /**
- * One agent writes a long log and reads it repeatedly, in every way in which a node might put all of it into one
- * answer.
+ * One agent writes a long log and reads it repeatedly, in every way that might make a node put all of it into one
+ * response.
  */
 import { Agent } from 'node:http'
 import { ask } from '../../cluster/http.ts'
@@ -8,7 +8,7 @@ import { ask } from '../../cluster/http.ts'
 const items = 400_000
 const itemsAtOnce = 5000
 const readers = 4
-/** Longer than an answer of 63 MB takes on a slow machine. */
+/** Longer than a response of 63 MB takes on a slow machine. */
 const timeoutMs = 60_000
 
 export async function reads(url: string, token: string, forMs: number): Promise<void> {

@@ -22,7 +22,7 @@ Each attack has a node of its own. Exit code 0: all limits were met. 1: a limit 
 /** About three times the longest step measured (130 ms, on two cores with a load average of 5). */
 const maxStepMs = 400
 const maxMemoryMb = 600
-const refusalsShown = 10
+const maxRejectionsShown = 10
 
 function usage(message: string): never {
   process.stderr.write(`${message}\n\n${help}`)
@@ -38,9 +38,9 @@ function settings(): { readonly only: readonly string[]; readonly forMs: number 
       process.stdout.write(help)
       process.exit(0)
     }
-    if (!/^[1-9]\d{0,3}$/.test(seconds)) usage(`--seconds is a whole number from 1 to 9999, not ${seconds}`)
+    if (!/^[1-9]\d{0,3}$/.test(seconds)) usage(`--seconds must be an integer from 1 to 9999, not ${seconds}`)
     const chosen = only?.split(',') ?? names
-    if (!chosen.every((name) => names.includes(name))) usage(`--only takes some of ${names.join(',')}`)
+    if (!chosen.every((name) => names.includes(name))) usage(`--only must list attacks from ${names.join(',')}`)
     return { only: chosen, forMs: 1000 * Number(seconds) }
   } catch (error) {
     return usage((error as Error).message)
@@ -95,7 +95,8 @@ process.stdout.write(
 for (const row of rows) {
   for (const what of missed(row)) process.stdout.write(`${row.attack}: ${what}\n`)
   const different = [...new Set(rejections(row))]
-  for (const what of different.slice(0, refusalsShown)) process.stdout.write(`  ${what}\n`)
-  if (different.length > refusalsShown) process.stdout.write(`  and ${different.length - refusalsShown} more\n`)
+  for (const what of different.slice(0, maxRejectionsShown)) process.stdout.write(`  ${what}\n`)
+  if (different.length > maxRejectionsShown)
+    process.stdout.write(`  and ${different.length - maxRejectionsShown} more\n`)
 }
 process.exitCode = rows.some((row) => missed(row).length > 0) ? 1 : 0

@@ -1,18 +1,18 @@
-/** One agent takes all shared resources: connections, watches, and the answers that are kept for repeated requests. */
+/** One agent tries to exhaust the shared resources: connections, watches, and cached responses for idempotency keys. */
 import { Agent } from 'node:http'
 import { connect, type Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { StreamClient } from '../../support/service/http/stream.test-kit.ts'
-import { ask, type Door } from '../../cluster/http.ts'
+import { ask, type HttpEndpoint } from '../../cluster/http.ts'
 
 const halfSent = 700
 const watches = 600
 const waiting = 500
 const streams = 2
 const watchesEach = 256
-/** New connections and keys a second. Many times more would only measure the speed of the processor. */
+/** The rates of new connections and keys. Much higher ones would only measure the processor's speed. */
 const connectionsPerSecond = 200
-const unacceptedMost = 20
+const maxUnaccepted = 20
 const keysPerSecond = 2500
 
 export async function shares(url: string, token: string, forMs: number): Promise<void> {
@@ -31,11 +31,11 @@ export async function shares(url: string, token: string, forMs: number): Promise
 }
 
 /**
- * Waits until another connection may be opened. From time to time it waits until all earlier ones were accepted: a node
- * accepts connections in order, so a flood would keep out all others, whatever the node does.
+ * Paces new connections, and periodically waits until all earlier ones have been accepted. A node accepts connections
+ * in order, so a flood would lock out all other callers whatever the node does.
  */
 class Pace {
-  readonly #door: Door
+  readonly #door: HttpEndpoint
   readonly #untilMs: number
   #opened = 0
   #last: Promise<unknown> = Promise.resolve()
@@ -48,13 +48,13 @@ class Pace {
   next(): Promise<unknown> {
     return (this.#last = this.#last.then(async () => {
       if (performance.now() >= this.#untilMs) return
-      if (++this.#opened % unacceptedMost === 0) await ask(this.#door, 'GET', '/healthz')
+      if (++this.#opened % maxUnaccepted === 0) await ask(this.#door, 'GET', '/healthz')
       await sleep(1000 / connectionsPerSecond)
     }))
   }
 }
 
-/** Sends these bytes over a connection and keeps it open. If it is closed, it opens the next one. */
+/** Sends these bytes on a connection and holds it open, reconnecting whenever it is closed. */
 async function keepOpen(url: string, bytes: string, untilMs: number, pace: Pace): Promise<void> {
   for (await pace.next(); performance.now() < untilMs; await pace.next()) {
     const socket = connect(Number(new URL(url).port), '127.0.0.1')
@@ -66,33 +66,33 @@ async function keepOpen(url: string, bytes: string, untilMs: number, pace: Pace)
 
 function closedOr(socket: Socket, untilMs: number): Promise<void> {
   return new Promise((resolve) => {
-    const late = setTimeout(resolve, Math.max(0, untilMs - performance.now()))
+    const timer = setTimeout(resolve, Math.max(0, untilMs - performance.now()))
     socket.resume()
     socket.on('error', () => undefined)
     socket.on('close', () => {
-      clearTimeout(late)
+      clearTimeout(timer)
       resolve()
     })
   })
 }
 
-/** As many watches as a stream may have, each on the writes of all agents. */
+/** Opens the maximum number of watches on a stream, each on the writes of all agents. */
 async function watchAll(url: string, token: string, untilMs: number, pace: Pace): Promise<void> {
   for (await pace.next(); performance.now() < untilMs; await pace.next()) {
     try {
       await using stream = await StreamClient.open(url, { headers: { authorization: `Bearer ${token}` } })
-      // Its messages are not kept.
+      // Discard its messages.
       stream.socket.removeAllListeners('message')
       stream.send(...Array.from({ length: watchesEach }, (_, id) => ({ id, do: 'watch', space: 'jobs' })))
       const over = sleep(Math.max(0, untilMs - performance.now()))
       await Promise.race([stream.closed, over])
     } catch {
-      // Refused, for now.
+      // Rejected; try again.
     }
   }
 }
 
-/** More keys than answers are kept. */
+/** Uses more idempotency keys than the node caches responses for. */
 async function useKeys(url: string, token: string, untilMs: number, pace: Pace): Promise<void> {
   const atOnce = 200
   for (let first = 0; performance.now() < untilMs; first += atOnce) {
@@ -109,7 +109,7 @@ async function useKeys(url: string, token: string, untilMs: number, pace: Pace):
         if (stream.socket.readyState !== stream.socket.OPEN) break
       }
     } catch {
-      // Refused, for now.
+      // Rejected; try again.
     }
   }
 }

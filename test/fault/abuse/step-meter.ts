@@ -7,10 +7,10 @@ const cpuMs = (): number => {
   return (user + system) / 1000
 }
 
-/** What `fixedLoop` took where the limit was set. Times are told as that machine would need them. */
+/** The duration of `fixedLoop` on the reference machine, to which all times are scaled. */
 const referenceMs = 10
 
-/** The result of the loop is kept, so that no compiler leaves the loop out. */
+/** Holds the loop's result, so that the compiler cannot eliminate the loop. */
 let text = ''
 
 function fixedLoop(): number {
@@ -23,7 +23,7 @@ function fixedLoop(): number {
 let sampler: NodeJS.Timeout | undefined
 let [longestMs, lastMs, loopMs] = [0, 0, Infinity]
 
-function look(): void {
+function sample(): void {
   const nowMs = cpuMs()
   longestMs = Math.max(longestMs, nowMs - lastMs)
   lastMs = nowMs
@@ -36,13 +36,13 @@ process.on('message', (asked) => {
   } else if (asked === 'begin') {
     longestMs = 0
     lastMs = cpuMs()
-    sampler = setInterval(look, 1)
+    sampler = setInterval(sample, 1)
     process.send?.({})
   } else {
     clearInterval(sampler)
-    // The step that is under way counts as well.
+    // Include the step in progress.
     setImmediate(() => {
-      look()
+      sample()
       process.send?.({ longestMs: (longestMs * referenceMs) / loopMs })
     })
   }

@@ -1,49 +1,49 @@
 /**
- * npm run test:suite -- abuse --steps: finds the longest step of each operation by itself. While a node takes a step, it answers nobody else. Exits
- * with 1 if a step is longer than the limit.
+ * `npm run test:suite -- abuse --steps`: finds the longest event-loop step of each operation in isolation. During a
+ * step, a node serves no other caller. Exits with 1 if a step exceeds the limit.
  */
 import { mkdtempDisposable } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { StreamClient } from '../../support/service/http/stream.test-kit.ts'
-import { operations } from '../../../src/service/operations/all-operations.ts'
 import { startMeteredNode } from './metered-node.ts'
 import { inputsOf } from './worst-inputs.ts'
+import { operations } from '../../support/daemon-routes.ts'
 
-/** Two of them are less than anybody notices. */
+/** The limit. Two such steps are still too short to notice. */
 const longestMs = 50
-const answerMs = 20_000
+const responseTimeoutMs = 20_000
 /** These operations would delete the space that the search uses. */
 const ends = new Set(['deleteSpace'])
 
 interface Step {
   readonly operation: string
-  readonly says: string
+  readonly description: string
   readonly ms: number
-  readonly answer: string
+  readonly response: string
 }
 
-/** `only`: names of operations; all if there are none. */
-export async function findSteps(only: readonly string[], port = 0, isLoud = false): Promise<boolean> {
+/** `only` names the operations to measure; if it is empty, all are measured. */
+export async function findSteps(only: readonly string[], port = 0, isVerbose = false): Promise<boolean> {
   await using dir = await mkdtempDisposable(join(tmpdir(), 'skein-steps-'))
   await using node = await startMeteredNode(dir.path, ['--listen', 'none', '--http', `127.0.0.1:${port}`])
   const found: Step[] = []
-  const ask = async (operation: string, says: string, json: string): Promise<Step> => {
-    // A connection for each: one that was refused is closed.
+  const request = async (operation: string, description: string, json: string): Promise<Step> => {
+    // Use a new connection each time, because the node may close one after a rejection.
     await using stream = await StreamClient.open(node.url)
     await node.begin()
     stream.socket.send(`[{"id":1,"do":"${operation}"${json === '{}' ? '' : `,${json.slice(1, -1)}`}}]`)
-    const late = sleep(answerMs, { problem: { code: 'late' } }, { ref: false })
-    const answer = await Promise.race([stream.take(({ id }) => id === 1), stream.closed, late])
+    const late = sleep(responseTimeoutMs, { problem: { code: 'late' } }, { ref: false })
+    const response = await Promise.race([stream.take(({ id }) => id === 1), stream.closed, late])
     const ms = await node.end()
-    const problem = (answer as { problem?: { code: string } }).problem?.code
-    return { operation, says, ms, answer: problem ?? ('ok' in answer ? 'done' : 'closed') }
+    const problem = (response as { problem?: { code: string } }).problem?.code
+    return { operation, description, ms, response: problem ?? ('ok' in response ? 'done' : 'closed') }
   }
   const seed = async (): Promise<void> => {
-    await ask('op', 'seed', '{"space":"shop","key":"mine/a","operation":{"type":"register","op":"set","value":1}}')
+    await request('op', 'seed', '{"space":"shop","key":"mine/a","operation":{"type":"register","op":"set","value":1}}')
     const grant = { type: 'budget', op: 'grant', amount: 1_000_000 }
-    await ask('op', 'seed', JSON.stringify({ space: 'shop', key: 'mine/budget', operation: grant }))
+    await request('op', 'seed', JSON.stringify({ space: 'shop', key: 'mine/budget', operation: grant }))
   }
   await seed()
   for (const operation of operations) {
@@ -51,14 +51,14 @@ export async function findSteps(only: readonly string[], port = 0, isLoud = fals
     if (name === undefined || ends.has(name) || (only.length > 0 && !only.includes(name))) continue
     await node.calibrate()
     let longest: Step | undefined
-    for (const { says, json } of inputsOf(operation)) {
-      let step = await ask(name, says, json)
-      // The first time, code is compiled and memory grows. Only time that remains is a fault.
-      if (step.ms > longestMs && step.ms < 10 * longestMs && !says.includes('again')) {
-        const second = await ask(name, says, json)
+    for (const { description, json } of inputsOf(operation)) {
+      let step = await request(name, description, json)
+      // The first run includes compilation and heap growth, so only a step that is long again counts.
+      if (step.ms > longestMs && step.ms < 10 * longestMs && !description.includes('again')) {
+        const second = await request(name, description, json)
         if (second.ms < step.ms) step = second
       }
-      if (isLoud && step.ms > longestMs) process.stdout.write(`${lineOf(step)}\n`)
+      if (isVerbose && step.ms > longestMs) process.stdout.write(`${lineOf(step)}\n`)
       if (step.ms > longestMs || longest === undefined || step.ms > longest.ms) found.push(step)
       if (longest === undefined || step.ms > longest.ms) longest = step
     }
@@ -66,8 +66,8 @@ export async function findSteps(only: readonly string[], port = 0, isLoud = fals
   return report(found)
 }
 
-const lineOf = ({ operation, says, ms, answer }: Step): string =>
-  `${ms.toFixed(0).padStart(6)} ms  ${operation}: ${says} (${answer})`
+const lineOf = ({ operation, description, ms, response }: Step): string =>
+  `${ms.toFixed(0).padStart(6)} ms  ${operation}: ${description} (${response})`
 
 function report(found: readonly Step[]): boolean {
   const worst = new Map<string, Step>()

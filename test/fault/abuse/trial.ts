@@ -5,8 +5,8 @@ import { mkdtempDisposable } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { tokensPath } from '../../../src/node/storage/data-dir.ts'
-import { TokenStore } from '../../../src/service/tokens.ts'
+import { tokensPath } from '../../../src/node/storage/data-dir-files.ts'
+import { TokenStore } from '../../../src/service/auth/tokens.ts'
 import { startMeteredNode } from './metered-node.ts'
 import { neighbours, type Found } from './neighbours.ts'
 
@@ -34,7 +34,7 @@ export async function runTrial(attack: string, attackMs: number, quietMs = 0): P
   await using node = await startMeteredNode(dir.path, ['--listen', '127.0.0.1:0', '--http', '127.0.0.1:0'])
   const store = new TokenStore(tokensPath(dir.path))
   const tokenFor = (agent: string): string => {
-    return store.create({ agent, grants: [{ rights: ['read', 'write', 'work'] }] }).token
+    return store.create({ agent, grants: [{ permissions: ['read', 'write', 'work'] }] }).token
   }
   const tokens = Array.from({ length: bystanders }, (_, number) => tokenFor(`agent-${number}`))
   const token = tokenFor('attacker')
@@ -59,12 +59,12 @@ function attacking(name: string, url: string, token: string, forMs: number): Pro
     stdio: ['ignore', 'ignore', 'inherit'],
   })
   return new Promise((resolve, reject) => {
-    const late = setTimeout(() => child.kill('SIGKILL'), forMs + graceMs)
+    const timer = setTimeout(() => child.kill('SIGKILL'), forMs + graceMs)
     child.on('error', reject)
     child.on('exit', (code, signal) => {
-      clearTimeout(late)
+      clearTimeout(timer)
       if (code === 0) resolve()
-      else reject(new Error(`the attack ${name} ended with ${code ?? signal}: it proves nothing`))
+      else reject(new Error(`the attack ${name} exited with ${code ?? signal}, so the trial is invalid`))
     })
   })
 }

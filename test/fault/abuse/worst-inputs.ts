@@ -1,4 +1,4 @@
-/** The worst inputs of an operation, made from its schema. Nobody has to think of them, so a new operation is covered too. */
+/** Worst-case inputs for an operation, generated from its schema, so that new operations are covered automatically. */
 import { types } from '../../../src/crdt/types/all-types.ts'
 import type { Operation } from '../../../src/service/operation.ts'
 
@@ -16,16 +16,16 @@ interface Keywords {
 }
 
 export interface Input {
-  readonly says: string
-  /** The arguments, as JSON: some of them are not what JSON.stringify would write. */
+  readonly description: string
+  /** The arguments as JSON text, some of which `JSON.stringify` could not produce. */
   readonly json: string
 }
 
 /** A request on the stream has at most 2 MiB. */
 const characters = 1_900_000
-const mostOperations = 1_000
+const maxOperations = 1_000
 
-/** Values that lead past the first checks. */
+/** Values that pass the initial validation. */
 const known: Readonly<Record<string, unknown>> = {
   space: 'shop',
   key: 'mine/a',
@@ -73,8 +73,8 @@ function plain(schema: Keywords, name: string): unknown {
 const jsType = (type: unknown): string => (type === 'integer' ? 'number' : String(type))
 const times = (part: string, count: number): string => Array.from({ length: count }, () => part).join()
 
-/** The longest, deepest and fullest values of a field, as JSON. */
-function* extremes(schema: Keywords, name: string): Generator<readonly [says: string, json: string]> {
+/** The longest, deepest and largest values of a field, as JSON. */
+function* extremes(schema: Keywords, name: string): Generator<readonly [description: string, json: string]> {
   const { type, items = {}, maxItems = Infinity, maxLength = characters, additionalProperties = true } = schema
   if (type === 'string' && schema.enum === undefined) {
     const length = Math.min(maxLength, characters)
@@ -85,7 +85,8 @@ function* extremes(schema: Keywords, name: string): Generator<readonly [says: st
     yield ['an unknown field with a long name', `{"${'q'.repeat(characters)}":1}`]
     if (type === 'object' && additionalProperties === true) {
       const rest = JSON.stringify(plain(schema, name)).slice(1, -1)
-      for (const [says, json] of extremes({}, 'value')) yield [`a value with ${says}`, `{${rest},"value":${json}}`]
+      for (const [description, json] of extremes({}, 'value'))
+        yield [`a value with ${description}`, `{${rest},"value":${json}}`]
     }
     if (additionalProperties !== false || type === undefined) {
       yield ['many fields', `{${Array.from({ length: characters / 11 }, (_, at) => `"${at}":1`).join()}}`]
@@ -102,29 +103,32 @@ function* extremes(schema: Keywords, name: string): Generator<readonly [says: st
       const fit = Math.min(maxItems, Math.floor(characters / 11))
       yield ['many different items', `[${Array.from({ length: fit }, (_, at) => `"mine/${at}"`).join()}]`]
     }
-    for (const [says, json] of extremes(items, name)) yield [`an item with ${says}`, `[${json}]`]
+    for (const [description, json] of extremes(items, name)) yield [`an item with ${description}`, `[${json}]`]
   }
   for (const [field, one] of Object.entries(schema.properties ?? {})) {
     const rest = JSON.stringify({ ...(plain(schema, name) as object), [field]: undefined }).slice(1, -1)
-    for (const [says, json] of extremes(one, field)) {
-      yield [`${field}: ${says}`, `{${rest}${rest === '' ? '' : ','}${JSON.stringify(field)}:${json}}`]
+    for (const [description, json] of extremes(one, field)) {
+      yield [`${field}: ${description}`, `{${rest}${rest === '' ? '' : ','}${JSON.stringify(field)}:${json}}`]
     }
   }
 }
 
 export function* inputsOf({ name, parameters }: Operation): Generator<Input> {
   const schema = parameters as Keywords
-  yield { says: 'as little as possible', json: JSON.stringify(plain(schema, '')) }
+  yield { description: 'required fields only', json: JSON.stringify(plain(schema, '')) }
   const all = Object.entries(schema.properties ?? {}).filter(([field]) => !['once', 'cursor', 'after'].includes(field))
   yield {
-    says: 'all fields',
+    description: 'all fields',
     json: JSON.stringify(Object.fromEntries(all.map(([field, one]) => [field, plain(one, field)]))),
   }
-  for (const [says, json] of extremes(schema, '')) yield { says, json }
+  for (const [description, json] of extremes(schema, '')) yield { description, json }
   if (name === 'transact') yield* transactions()
 }
 
-/** Each operation of each type, as often as one request may hold it: on one entry, again on what that left, and on many entries. */
+/**
+ * Each operation of each type, as many times as one request allows: on one entry, on that entry again, and on many
+ * entries.
+ */
 function* transactions(): Generator<Input> {
   for (const type of types) {
     for (const [op, { parameters }] of Object.entries(type.operations)) {
@@ -140,16 +144,19 @@ function* transactions(): Generator<Input> {
         }))
         return JSON.stringify({ space: 'shop', operations })
       }
-      // Where so many are refused, fewer may still be too long.
-      for (const count of [mostOperations, 500, 250, 40, 20]) {
-        const says = `${count} times ${type.name} ${op}`
-        yield { says: `${says} on one entry`, json: filled(count, () => `mine/${type.name}`) }
-        yield { says: `${says} on the same entry again`, json: filled(count, () => `mine/${type.name}`) }
-        yield { says: `${says} on as many entries`, json: filled(count, (at) => `mine/${type.name}-${at}`) }
+      // If the largest count is rejected, a smaller one may still cause a long step.
+      for (const count of [maxOperations, 500, 250, 40, 20]) {
+        const description = `${count} times ${type.name} ${op}`
+        yield { description: `${description} on one entry`, json: filled(count, () => `mine/${type.name}`) }
+        yield { description: `${description} on the same entry again`, json: filled(count, () => `mine/${type.name}`) }
+        yield {
+          description: `${description} on as many entries`,
+          json: filled(count, (at) => `mine/${type.name}-${at}`),
+        }
       }
     }
   }
-  const operations = Array.from({ length: mostOperations }, (_, at) => {
+  const operations = Array.from({ length: maxOperations }, (_, at) => {
     const every = `${at % 60} ${Math.floor(at / 60)} 29 2 ${at % 7}`
     return {
       key: `mine/refill-${at}`,
@@ -160,9 +167,9 @@ function* transactions(): Generator<Input> {
       timeZone: 'America/Argentina/ComodRivadavia',
     }
   })
-  yield { says: 'schedules that are nearly never, each another', json: JSON.stringify({ space: 'shop', operations }) }
+  yield { description: 'distinct schedules that rarely fire', json: JSON.stringify({ space: 'shop', operations }) }
   const tasks = operations.map((_, at) => ({ key: `task/mine/${at}`, type: 'task', op: 'add', input: at }))
-  yield { says: 'as many tasks', json: JSON.stringify({ space: 'shop', operations: tasks }) }
+  yield { description: 'the maximum number of tasks', json: JSON.stringify({ space: 'shop', operations: tasks }) }
 }
 
 function argument(type: string, op: string, name: string): unknown {

@@ -1,4 +1,7 @@
-/** One agent sends, again and again and over several connections, the requests whose steps are the longest. `npm run test:suite -- abuse --steps` finds them. */
+/**
+ * One agent repeatedly sends, over several connections, the requests with the longest steps, as found by `npm run
+ * test:suite -- abuse --steps`.
+ */
 import { Agent } from 'node:http'
 import { ask } from '../../cluster/http.ts'
 

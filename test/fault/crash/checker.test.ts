@@ -1,18 +1,18 @@
 /**
- * Tests of the checker that judges the crash tests: a correct run has no finding, and each fault that is planted in the
- * rows, or in the record of the tester, is found under the rule that it breaks. `npm run test:suite -- crash --plant …` does the
- * same with real processes.
+ * Tests of the crash checker: a correct run has no findings, and each fault injected into the rows or into the ledger
+ * is detected under the rule that it violates. `npm run test:suite -- crash --inject …` does the same with real
+ * processes.
  */
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { openNode, type SkeinNode } from '../../../src/index.ts'
 import { prng } from '../../../src/base/prng.ts'
-import type { Row } from '../../../src/base/rows.ts'
-import type { OriginId } from '../../../src/crdt/dot.ts'
+import type { Row } from '../../../src/base/row-interfaces.ts'
+import type { OriginId } from '../../../src/crdt/version-vector.ts'
 import { rules, type Finding, type Rule } from './findings.ts'
 import { rowsOf } from './inspect.ts'
 import { Ledger, type Item } from './ledger.ts'
-import { Memory, rebuild } from './rebuild.ts'
-import { judge } from './tasks/checker.ts'
+import { RunHistory, rebuild } from './rebuild.ts'
+import { checkEffect } from './tasks/checker.ts'
 import { make, Model, Workload, type Operation } from './workload.ts'
 
 const tables = { entry: 5, writer: 7, log: 8, segment: 9, leaf: 10, expiry: 11 }
@@ -58,27 +58,27 @@ function changed(
 ): ReadonlySet<Rule> {
   const victim = which(rows.filter(([key]) => key[0] === table))
   if (victim === undefined) throw new Error(`no row of table ${table}`)
-  const harmed = rows.flatMap((row): Row[] => {
+  const corrupted = rows.flatMap((row): Row[] => {
     if (row !== victim) return [row]
     const value = change(row[1])
     return value === undefined ? [] : [[row[0], value]]
   })
-  return found(rebuild(harmed).findings)
+  return found(rebuild(corrupted).findings)
 }
 
 const flipLast = (value: Uint8Array): Uint8Array => value.with(value.length - 1, (value.at(-1) as number) ^ 1)
 const remove = (): undefined => undefined
 
 test('a run without a fault has no findings', async () => {
-  const picture = rebuild(rows)
-  expect(picture.findings).toEqual([])
-  const { findings, model, survivors, acknowledged } = ledger.settle(picture)
+  const stored = rebuild(rows)
+  expect(stored.findings).toEqual([])
+  const { findings, model, survivors, acknowledged } = ledger.settle(stored)
   expect(findings).toEqual([])
   expect(survivors).toBeGreaterThan(200)
   expect(acknowledged).toBe(403)
   expect(await model.compare(node)).toEqual([])
-  const memory = new Memory()
-  expect([...memory.meet(picture), ...memory.meet(picture)]).toEqual([])
+  const memory = new RunHistory()
+  expect([...memory.observe(stored), ...memory.observe(stored)]).toEqual([])
 })
 
 describe('finds a fault in the rows:', () => {
@@ -93,8 +93,8 @@ describe('finds a fault in the rows:', () => {
   test('a missing log row', () => expect(changed(tables.log, remove)).toContain('log'))
   test('a log row with another body', () => {
     // The end of a body contains the superseded dots or the value. Either way the chain changes.
-    const isFound = changed(tables.log, flipLast)
-    expect(isFound.has('chain') || isFound.has('log')).toBe(true)
+    const violated = changed(tables.log, flipLast)
+    expect(violated.has('chain') || violated.has('log')).toBe(true)
   })
   test('an outdated writer row', () => {
     const first = rows.find(([key]) => key[0] === tables.writer) as Row
@@ -104,8 +104,8 @@ describe('finds a fault in the rows:', () => {
       const at = head < 0x80 ? 0 : head === 0xcc ? 1 : 2
       return value.with(at, (value[at] as number) - 1)
     }
-    const isFound = changed(tables.writer, lower, () => first)
-    expect([...isFound]).toEqual(expect.arrayContaining(['covered', 'log']))
+    const violated = changed(tables.writer, lower, () => first)
+    expect([...violated]).toEqual(expect.arrayContaining(['covered', 'log']))
   })
   test('a missing expiry row', () => expect(changed(tables.expiry, remove)).toContain('rows'))
   test('a row that belongs to nothing', () => {
@@ -115,10 +115,10 @@ describe('finds a fault in the rows:', () => {
 })
 
 describe('finds a fault in the surviving writes:', () => {
-  const picture = () => rebuild(rows)
+  const stored = () => rebuild(rows)
 
   test('a missing acknowledged write', () => {
-    const lost = picture()
+    const lost = stored()
     for (const { name, writers } of lost.spaces) {
       for (const [origin, writer] of writers)
         if (name === 'work') writers.set(origin, { ...writer, seq: writer.seq - 1 })
@@ -127,14 +127,14 @@ describe('finds a fault in the surviving writes:', () => {
   })
 
   test('a missing write before a surviving one', () => {
-    const holed = picture()
+    const holed = stored()
     const side = holed.spaces.find(({ name }) => name === 'side')
     for (const [origin, writer] of side?.writers ?? []) side?.writers.set(origin, { ...writer, seq: 1 })
     expect(found(ledger.settle(holed, () => false).findings)).toContain('prefix')
   })
 
   test('an acknowledged write that changed nothing, because of an earlier one that is now missing', () => {
-    const told = new Ledger()
+    const otherLedger = new Ledger()
     const operation: Operation = {
       kind: 'write',
       space: 'new',
@@ -142,49 +142,49 @@ describe('finds a fault in the surviving writes:', () => {
       durability: 'disk',
       parts: [{ kind: 'flag', key: 'flag/0', on: true }],
     }
-    told.issue('one', operation)
-    told.made('one', { dot: `${'a'.repeat(32)}-1`, generation: 1, results: [null], atMs: 0 })
-    told.issue('two', operation)
-    told.made('two', { generation: 1, results: [null], atMs: 0 })
-    told.acknowledge('two')
-    expect(found(told.settle(picture()).findings)).toContain('acknowledged')
+    otherLedger.issue('one', operation)
+    otherLedger.made('one', { dot: `${'a'.repeat(32)}-1`, generation: 1, results: [null], atMs: 0 })
+    otherLedger.issue('two', operation)
+    otherLedger.made('two', { generation: 1, results: [null], atMs: 0 })
+    otherLedger.acknowledge('two')
+    expect(found(otherLedger.settle(stored()).findings)).toContain('acknowledged')
   })
 
   test('a refused write in the log, or one under another dot', () => {
     const altered = (change: (item: Item) => Item['outcome']): ReadonlySet<Rule> => {
-      const told = new Ledger()
+      const otherLedger = new Ledger()
       for (const item of ledger.items) {
-        told.issue(item.name, item.operation)
+        otherLedger.issue(item.name, item.operation)
         const outcome = item.name === 't.end' ? change(item) : item.outcome
-        if (outcome !== undefined) told.made(item.name, outcome)
+        if (outcome !== undefined) otherLedger.made(item.name, outcome)
       }
-      return found(told.settle(picture()).findings)
+      return found(otherLedger.settle(stored()).findings)
     }
     expect(altered(() => ({ error: 'busy', atMs: 0 }))).toContain('phantom')
     expect(altered(() => ({ dot: `${'a'.repeat(32)}-1`, generation: 1, atMs: 0 }))).toContain('dot')
   })
 
   test('a dot with other bytes than before', () => {
-    const memory = new Memory()
-    memory.meet(picture())
-    const reused = picture()
+    const memory = new RunHistory()
+    memory.observe(stored())
+    const reused = stored()
     const log = reused.spaces[0]?.logs.values().next().value
     const [seq, row] = [...(log ?? [])][0] ?? []
     if (seq !== undefined && row !== undefined) log?.set(seq, { ...row, body: flipLast(row.body) })
-    expect(found(memory.meet(reused))).toContain('dot')
+    expect(found(memory.observe(reused))).toContain('dot')
   })
 
   test('a chain hash that has changed', () => {
-    const memory = new Memory()
-    memory.meet(picture())
-    const other = picture()
+    const memory = new RunHistory()
+    memory.observe(stored())
+    const other = stored()
     const writer = other.spaces[0]?.writers.values().next().value
     if (writer !== undefined) writer.chain[0] = (writer.chain[0] as number) ^ 1
-    expect(found(memory.meet(other))).toContain('chain')
+    expect(found(memory.observe(other))).toContain('chain')
   })
 
   test('a reused incarnation, and a fence that decreased', () => {
-    const memory = new Memory()
+    const memory = new RunHistory()
     const origin = 'ab'.repeat(16) as OriginId
     expect(memory.incarnation(origin)).toEqual([])
     expect(found(memory.incarnation(origin))).toContain('incarnation')
@@ -202,13 +202,13 @@ describe('finds a fault in the values that are read:', () => {
   }
 
   test('a missing increment', async () => {
-    const isFound = await afterOneMore({ space: 'work', parts: [{ kind: 'incr', key: 'counter/tx', amount: 1 }] })
-    expect(isFound).toContain('counter')
+    const violated = await afterOneMore({ space: 'work', parts: [{ kind: 'incr', key: 'counter/tx', amount: 1 }] })
+    expect(violated).toContain('counter')
   })
 
   test('a missing spending', async () => {
-    const isFound = await afterOneMore({ space: 'work', parts: [{ kind: 'spend', key: 'budget/0', amount: 1 }] })
-    expect(isFound).toContain('budget')
+    const violated = await afterOneMore({ space: 'work', parts: [{ kind: 'spend', key: 'budget/0', amount: 1 }] })
+    expect(violated).toContain('budget')
   })
 
   test('another value, and an entry that is missing or not listed', async () => {
@@ -245,25 +245,32 @@ test('every rule has a description', () => {
 test('finds a record that disagrees with the provider, unless it asks a person', () => {
   const one = { id: 'find-sent/none', kind: 'find', fault: 'none', step: 'sent' } as const
   const attempt = { attempt: '1-a', by: 'ann', at: 0 }
-  const base = { id: one.id, title: '', label: 'queued', says: '', input: null, priority: 2 } as const
+  const base = { id: one.id, title: '', label: 'queued', summary: '', input: null, priority: 2 } as const
   const done = {
     ...base,
     state: 'done',
     receipt: 're_1',
     attempts: [{ ...attempt, end: 'done', receipt: 're_1' }],
   } as const
-  const question = { why: 'twice', options: ['keep'], answers: [], advice: '', duplicateRisk: 'high' } as const
+  const escalation = {
+    reason: 'duplicate_effect',
+    options: ['keep'],
+    choices: [],
+    advice: '',
+    duplicateRisk: 'high',
+  } as const
   const asking = {
     ...base,
-    state: 'asking',
-    question,
+    state: 'escalated',
+    escalation,
     attempts: [...done.attempts, { ...attempt, end: 'lost' }],
   } as const
-  const calm = { isApart: false, isAnswered: false }
-  expect(judge(one, done, ['re_1'], calm)).toBe('once')
-  for (const made of [[], ['re_2'], ['re_1', 're_2']]) expect(judge(one, done, made, calm)).toHaveProperty('wrong')
-  expect(judge(one, { ...base, state: 'running', attempts: [] }, [], calm)).toHaveProperty('wrong')
-  expect(judge(one, asking, ['re_1', 're_2'], calm)).toHaveProperty('wrong')
-  expect(judge(one, asking, ['re_1', 're_2'], { ...calm, isApart: true })).toBe('twice')
-  expect(judge(one, asking, ['re_1', 're_2', 're_3'], { ...calm, isApart: true })).toHaveProperty('wrong')
+  const calm = { isPartitioned: false, isDecided: false }
+  expect(checkEffect(one, done, ['re_1'], calm)).toBe('once')
+  for (const made of [[], ['re_2'], ['re_1', 're_2']])
+    expect(checkEffect(one, done, made, calm)).toHaveProperty('wrong')
+  expect(checkEffect(one, { ...base, state: 'running', attempts: [] }, [], calm)).toHaveProperty('wrong')
+  expect(checkEffect(one, asking, ['re_1', 're_2'], calm)).toHaveProperty('wrong')
+  expect(checkEffect(one, asking, ['re_1', 're_2'], { ...calm, isPartitioned: true })).toBe('twice')
+  expect(checkEffect(one, asking, ['re_1', 're_2', 're_3'], { ...calm, isPartitioned: true })).toHaveProperty('wrong')
 })

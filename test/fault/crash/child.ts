@@ -1,28 +1,28 @@
 /**
- * The process that is killed. It opens a node and writes with several writers at once. On descriptor 3 it reports each
- * operation before it is made, its immediate result, and its acknowledgement, one JSON line each. Lines are written
- * synchronously, so the tester gets everything that was reported before the kill.
+ * The process that gets killed. It opens a node and runs several concurrent writers. On file descriptor 3 it reports
+ * each operation before executing it, then its immediate result and its acknowledgement, one JSON line each. Lines are
+ * written synchronously, so the driver receives everything reported before the kill.
  */
 import { writeSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { openNode, SkeinError } from '../../../src/index.ts'
 import { prng } from '../../../src/base/prng.ts'
-import type { Plant } from './jobs.ts'
-import { openPlanted } from './inject.ts'
+import type { InjectedFault } from './jobs.ts'
+import { openWithFault } from './inject.ts'
 import { make, Workload, type Operation, type Outcome } from './workload.ts'
 
-export interface Orders {
+export interface ChildOptions {
   readonly dir: string
-  /** The number of this run. Its operations are called `life.1`, `life.2`. */
-  readonly life: string
+  /** The name of this run. Its operations are named `RUN.1`, `RUN.2` and so on. */
+  readonly runName: string
   readonly seed: number
   readonly prunes: boolean
   readonly deletesSpaces: boolean
-  /** An operation that is made once after a while, as the moment of a kill. */
+  /** An operation that is executed once, after a delay, to trigger the kill. */
   readonly special?: 'prune' | 'delete-space'
   /** Closes cleanly after this time. Otherwise it writes until it is killed. */
   readonly closeAfterMs?: number
-  readonly plant?: Plant
+  readonly inject?: InjectedFault
 }
 
 export type Line =
@@ -35,13 +35,13 @@ export type Line =
 
 const reportTo = 3
 const writers = 5
-/** With this many writers, the next batch gathers while the store writes one. */
+/** With this many writers, the next batch accumulates while the store is writing one. */
 const crowd = 24
 const turnsOfCrowd = 6
-/** Enough data for the checks, and little enough to check it often. */
-const mostOperations = 700
-/** An orphan must not write for ever. */
-const longestLifeMs = 20_000
+/** Enough data for the checks, yet little enough to check often. */
+const maxOperations = 700
+/** Bounds the lifetime of an orphaned process. */
+const maxLifetimeMs = 20_000
 
 function report(line: Line): void {
   const bytes = Buffer.from(`${JSON.stringify(line)}\n`)
@@ -54,20 +54,20 @@ function report(line: Line): void {
   }
 }
 
-async function main(orders: Orders): Promise<void> {
-  const { dir, life, seed, prunes, deletesSpaces, special, closeAfterMs, plant } = orders
-  setTimeout(() => process.exit(3), longestLifeMs).unref()
+async function main(orders: ChildOptions): Promise<void> {
+  const { dir, runName, seed, prunes, deletesSpaces, special, closeAfterMs, inject } = orders
+  setTimeout(() => process.exit(3), maxLifetimeMs).unref()
   report({ is: 'opening' })
   const options = { dir, cacheBytes: 128 * 1024 }
-  const node = plant === undefined ? await openNode(options) : await openPlanted(dir, plant)
+  const node = inject === undefined ? await openNode(options) : await openWithFault(dir, inject)
   report({ is: 'open', origin: node.status().origin })
   const chance = prng(seed)
-  const workload = new Workload(chance, life, { prunes, deletesSpaces })
+  const workload = new Workload(chance, runName, { prunes, deletesSpaces })
   let count = 0
   let stopping = false
 
   const write = (operation: Operation): Promise<void> => {
-    const name = `${life}.${++count}`
+    const name = `${runName}.${++count}`
     report({ is: 'issue', name, operation })
     const { outcome, durable } = make(node, operation, name)
     report({ is: 'made', name, outcome })
@@ -83,7 +83,7 @@ async function main(orders: Orders): Promise<void> {
 
   const writer = async (): Promise<void> => {
     for (;;) {
-      if (stopping || count >= mostOperations) return
+      if (stopping || count >= maxOperations) return
       let last = Promise.resolve()
       for (let burst = chance.chance(0.1) ? 2 + chance.below(12) : 1; burst > 0; burst--)
         last = write(workload.next(node))
@@ -94,14 +94,14 @@ async function main(orders: Orders): Promise<void> {
 
   const inCrowd = async (): Promise<void> => {
     for (let turn = 0; turn < turnsOfCrowd; turn++) {
-      if (stopping || count >= mostOperations) return
+      if (stopping || count >= maxOperations) return
       await write(workload.next(node))
     }
   }
 
   const crowds = async (): Promise<void> => {
     for (;;) {
-      if (stopping || count >= mostOperations) return
+      if (stopping || count >= maxOperations) return
       await Promise.all(Array.from({ length: crowd }, inCrowd))
       await sleep(chance.below(40))
     }
@@ -113,7 +113,7 @@ async function main(orders: Orders): Promise<void> {
     report({ is: 'special' })
     await write(special === 'prune' ? { kind: 'prune' } : { kind: 'delete-space', space: 'scratch' })
   }
-  if (closeAfterMs === undefined) await sleep(longestLifeMs)
+  if (closeAfterMs === undefined) await sleep(maxLifetimeMs)
   else await sleep(closeAfterMs)
   stopping = true
   report({ is: 'closing' })
@@ -123,4 +123,4 @@ async function main(orders: Orders): Promise<void> {
   report({ is: 'closed' })
 }
 
-await main(JSON.parse(process.argv[2] as string) as Orders)
+await main(JSON.parse(process.argv[2] as string) as ChildOptions)

@@ -1,8 +1,8 @@
 /**
- * Power cuts. A script runs on the real store. After each commit, the files of the directory are recorded, with the
- * parts that were synced. From each record, the states are derived that a power cut may leave, and opened with
- * openNode. Only bytes that were never synced are changed. Writes that were acknowledged at `disk` must be there, the
- * surviving writes must be a prefix, and refusing to open is as wrong as losing a write.
+ * Simulated power cuts. A script runs on the real store. After each commit, the directory's files are captured, with
+ * the extent to which each was synced. From each capture, the states that a power cut could leave are derived and
+ * opened with `openNode`. Only bytes that were never synced are altered. Writes acknowledged at `disk` durability must
+ * survive, the survivors must form a prefix, and failing to open is as much a violation as losing a write.
  */
 import { mkdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -11,17 +11,17 @@ import type { SkeinNode } from '../../../src/node/node.ts'
 import { openLevelStore } from '../../../src/store/level.ts'
 import { DiskWatch, layOut, ofAnotherBoot, type Capture } from './disk.ts'
 import { inspect } from './inspect.ts'
-import { count, type Figures, type Job, type Progress, type Report, type Violation } from './jobs.ts'
+import { count, type Counters, type Job, type Progress, type Report, type Violation } from './jobs.ts'
 import { Ledger } from './ledger.ts'
-import { nodeOver, plantedStore } from './inject.ts'
+import { nodeOver, faultyStore } from './inject.ts'
 import { make, Workload, type Operation } from './workload.ts'
 
-/** A recorded state, with the knowledge of the tester at that moment. */
+/** A captured state, with what the driver knew at that time. */
 export interface Moment {
   readonly capture: Capture
   /** Operations issued by then. */
   readonly issued: number
-  /** How many of them were acknowledged at `disk` (in order, because a synced batch syncs all before it). */
+  /** Those acknowledged at `disk` durability (a prefix, because a synced batch syncs all before it). */
   readonly synced: ReadonlySet<string>
 }
 
@@ -53,7 +53,7 @@ export async function runScript({ dir, scratch, commits, chance, name, job }: Sc
   const workload = new Workload(chance, name, { prunes: false, deletesSpaces: false })
   const openIt = async (): Promise<SkeinNode> => {
     const store = await openLevelStore({ dir, writeBufferBytes })
-    return nodeOver(dir, plantedStore(store, job.plant))
+    return nodeOver(dir, faultyStore(store, job.inject))
   }
   let node = await openIt()
   let issued = 0
@@ -78,7 +78,7 @@ export async function runScript({ dir, scratch, commits, chance, name, job }: Sc
   try {
     for (let commit = 1; commit <= commits; commit++) {
       const before = new Set(synced)
-      // Some parts write much more at `os`, so that several logs wait for their sync.
+      // Alternate with stretches of mostly `os` writes, so that several logs are unsynced at once.
       const lazy = Math.floor(commit / 20) % 2 === 1
       const durability = chance.chance(lazy ? 0.1 : 0.5) ? 'disk' : 'os'
       const acknowledged: Promise<unknown>[] = []
@@ -156,7 +156,7 @@ const cuts: readonly Cut[] = [
   },
 ]
 
-/** Each page of the mark may have any version since its last sync. */
+/** Each page of the high-water mark file may hold any version since its last sync. */
 function cutMark(marks: readonly Uint8Array[], chance: Prng): Uint8Array[] {
   if (marks.length === 0) return []
   const mark = (chance.pick(marks) as Uint8Array).slice()
@@ -179,7 +179,7 @@ const commitsOf = (points: number): number => Math.min(250, Math.max(20, Math.fl
 
 export async function runCuts(job: Job, progress: Progress): Promise<Report> {
   const chance = prng(job.seed)
-  const figures: Figures = {}
+  const figures: Counters = {}
   const violations: Violation[] = []
   const scratch = join(job.dir, 'scratch')
   mkdirSync(scratch, { recursive: true })
@@ -187,7 +187,7 @@ export async function runCuts(job: Job, progress: Progress): Promise<Report> {
   const { ledger, moments } = await runScript({ ...settings, chance: chance.fork(1) })
   count(figures, 'commits of scripts', settings.commits)
   for (let point = 1; point <= job.points; point++) {
-    // Takes the recorded moments in turn, and cuts each at random.
+    // Take the captures in order, and apply a random kind of power cut to each.
     const moment = moments[Math.floor(((point - 1) / job.points) * moments.length)] as Moment
     const isOpen = moment.capture.logs.some(({ bytes, synced }) => bytes.length > synced)
     const cut = isOpen ? chance.pick(cuts) : (cuts[1] as Cut)
@@ -206,7 +206,7 @@ export async function runCuts(job: Job, progress: Progress): Promise<Report> {
     progress({ cuts: 1 })
     rmSync(dir, { recursive: true, force: true })
     if (findings.length === 0) continue
-    // Restored once more, because opening has changed the first copy.
+    // Lay the state out again, because opening has modified the first copy.
     const kept = `${dir}-evidence`
     layOut(kept, derived)
     const unsynced = moment.capture.logs

@@ -1,15 +1,15 @@
 /**
- * Finds out which parts of a data directory are surely on the disk, and which only in the cache of the operating
- * system. Syncs are observed where they leave JavaScript (the batches of `level`, FileHandle.sync, fsync). The syncs
- * inside LevelDB are known from its sources: tables and manifest are synced before anything refers to them. A log is
- * synced only by a synced write, and only the log to which that write went.
+ * Tracks which parts of a data directory are certainly on disk, and which are only in the page cache. Syncs are
+ * observed where they leave JavaScript (`level` batches, FileHandle.sync, fsync). Those inside LevelDB are known from
+ * its source: tables and the manifest are synced before anything refers to them, and a log is synced only by a synced
+ * write to that log.
  */
 import fs from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
 import { open } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { Level } from 'level'
-import { checksum32 } from '../../../src/base/hash.ts'
+import { checksum32 } from '../../../src/base/encoding/murmur-hash.ts'
 
 /** The content of the directory at one moment. */
 export interface Capture {
@@ -18,7 +18,10 @@ export interface Capture {
   readonly logs: readonly { readonly name: string; readonly bytes: Uint8Array; readonly synced: number }[]
   /** Tables, manifest, CURRENT and format, whole. */
   readonly others: ReadonlyMap<string, Uint8Array>
-  /** Versions of the mark since its last sync, the oldest first. Each of its pages may have any of them on the disk. */
+  /**
+   * The versions of the high-water mark file since its last sync, oldest first. Each page on disk may be from any of
+   * them.
+   */
   readonly marks: readonly Uint8Array[]
 }
 
@@ -215,7 +218,7 @@ export function layOut(dir: string, { logs, others, marks }: Capture): void {
 const slotBytes = 128
 const magic = 0x4b4d4b53
 
-/** The mark as if the machine had restarted, because a power cut includes that. */
+/** Rewrites the high-water mark file as if the machine had rebooted, as it does after a power cut. */
 export function ofAnotherBoot(mark: Uint8Array): Uint8Array {
   const bytes = mark.slice()
   for (const at of [0, 4096]) {

@@ -1,14 +1,12 @@
 /**
- * Damaged files: one bit is flipped, or the end is cut off, in any file of a directory, also in synced parts.
- * Afterwards every read must give the right value or an error with a `store_` code or about the identity, never a wrong
- * or silently missing value. If a file is damaged while the node runs, or if a table was not verified at opening, a
- * scrub must find the damage.
- *
- * One thing is not tested, because the bundled LevelDB 1.20 cannot provide it: protection from damage that LevelDB
- * meets before our own checks. It reads tables without comparing checksums, and with its assertions on. So it may end
- * the process at a damaged block (SIGABRT, counted below), or a compaction may write the damaged content again under a
- * valid checksum. So scrubs are tested on directories without anything left to compact. No table is cut while it is
- * open, because it is mapped into memory and the process would end (SIGBUS).
+ * File corruption: one bit is flipped in any file of a directory, or the file is truncated, even in synced parts.
+ * Afterwards every read must return the right value or a `store_` or identity error, never a wrong or silently missing
+ * value. If a file is corrupted while the node runs, or a table was not verified on opening, a scrub must detect it.
+ * Not tested, because the bundled LevelDB 1.20 cannot provide it: protection from corruption that LevelDB encounters
+ * before our own checks. It reads tables without verifying checksums, and with assertions enabled, so it may abort the
+ * process at a corrupt block (SIGABRT, counted below), or a compaction may rewrite corrupt content under a valid
+ * checksum. Scrubs are therefore tested on fully compacted directories. No table is truncated while open, because it is
+ * memory-mapped and the process would crash (SIGBUS).
  */
 import { execFile } from 'node:child_process'
 import { copyFileSync, mkdirSync, readdirSync, rmSync, statSync, truncateSync } from 'node:fs'
@@ -20,10 +18,10 @@ import { runScript } from './cuts.ts'
 import { layOut } from './disk.ts'
 import { inspect } from './inspect.ts'
 import type { Finding } from './findings.ts'
-import { count, type Figures, type Job, type Progress, type Report, type Violation } from './jobs.ts'
+import { count, type Counters, type Job, type Progress, type Report, type Violation } from './jobs.ts'
 import type { Ledger } from './ledger.ts'
 import { flipBit } from './harm.ts'
-import type { ScrubAnswer, ScrubOrders } from './scrub-child.ts'
+import type { ScrubResult, ScrubOptions } from './scrub-child.ts'
 
 const commits = 120
 
@@ -31,14 +29,14 @@ interface Original {
   readonly dir: string
   /** Closed cleanly, or left by a killed process. */
   readonly isClosed: boolean
-  /** Operations issued by then, and how many of them are in the undamaged directory. */
+  /** The number of operations issued by then, and how many of them survive in the intact directory. */
   readonly issued: number
   readonly survivors: number
 }
 
 export async function runFlips(job: Job, progress: Progress): Promise<Report> {
   const chance = prng(job.seed)
-  const figures: Figures = {}
+  const figures: Counters = {}
   const violations: Violation[] = []
   const scratch = join(job.dir, 'scratch')
   mkdirSync(scratch, { recursive: true })
@@ -51,7 +49,7 @@ export async function runFlips(job: Job, progress: Progress): Promise<Report> {
     name: `f${job.number}`,
     chance: chance.fork(1),
   })
-  // The last moment in which it was open, with everything that the operating system had.
+  // The last capture while the node was open, including everything in the page cache.
   const crashed = join(job.dir, 'crashed')
   const last = moments.findLast(({ capture }) => capture.label.startsWith('after commit'))
   if (last === undefined) throw new Error('the script made no commit')
@@ -80,26 +78,26 @@ export async function runFlips(job: Job, progress: Progress): Promise<Report> {
     copyAll(original.dir, dir)
     const victim = pickVictim(dir, chance, isScrub)
     if (victim === undefined) throw new Error(`${original.dir} has no table to flip`)
-    let what: string
-    let answer: Answer
-    if (isScrub) [what, answer] = await scrub(dir, victim, chance)
+    let message: string
+    let result: FlipResult
+    if (isScrub) [message, result] = await scrub(dir, victim, chance)
     else {
-      what = `${harm(dir, victim, chance)}, ${original.isClosed ? 'closed in order' : 'crashed'}`
+      message = `${corruptFile(dir, victim, chance)}, ${original.isClosed ? 'closed in order' : 'crashed'}`
       copyAll(dir, evidence)
-      answer = await read(dir, ledger, original)
+      result = await read(dir, ledger, original)
     }
     count(figures, 'flips')
-    count(figures, `flip: ${answer.is}`)
-    count(figures, 'acknowledged writes checked', answer.checked ?? 0)
+    count(figures, `flip: ${result.is}`)
+    count(figures, 'acknowledged writes checked', result.checked ?? 0)
     progress({ flips: 1 })
     rmSync(dir, { recursive: true, force: true })
-    if (answer.is !== 'violation') rmSync(evidence, { recursive: true, force: true })
-    for (const finding of answer.findings ?? []) {
+    if (result.is !== 'violation') rmSync(evidence, { recursive: true, force: true })
+    for (const finding of result.findings ?? []) {
       violations.push({
         ...finding,
         phase: job.phase,
         job: job.number,
-        point: `flip ${point}: ${what}`,
+        point: `flip ${point}: ${message}`,
         kept: evidence,
       })
     }
@@ -109,35 +107,35 @@ export async function runFlips(job: Job, progress: Progress): Promise<Report> {
   return { figures, violations }
 }
 
-/** Nothing is left to compact afterwards. LevelDB gives up a compaction that is under way when it closes. */
+/** Compacts the store completely. LevelDB abandons a running compaction when it closes. */
 async function settle(dir: string): Promise<void> {
   await using store = await openLevelStore({ dir })
   await store.compact()
 }
 
-interface Answer {
+interface FlipResult {
   readonly is: 'refused' | 'harmless' | 'found by a scrub' | 'LevelDB ended the process' | 'told as lost' | 'violation'
   readonly findings?: readonly Finding[]
   readonly checked?: number
 }
 
-/** Opens it and reads everything. */
-async function read(dir: string, ledger: Ledger, { isClosed, issued, survivors }: Original): Promise<Answer> {
+/** Opens the directory and reads everything. */
+async function read(dir: string, ledger: Ledger, { isClosed, issued, survivors }: Original): Promise<FlipResult> {
   const { findings, error, opening, settlement } = await inspect({
     dir,
     ledger,
     count: issued,
-    // A killed process loses nothing. But a cut file may lose a tail that was never synced, if that is reported.
+    // A killed process loses nothing, but a truncated file may lose an unsynced tail, provided that is reported.
     ...(!isClosed && {
       isAcknowledged: ({ operation, acknowledged }) =>
         acknowledged && operation.kind === 'write' && operation.durability === 'disk',
     }),
   })
   if (error !== undefined) {
-    const isStores = error.code.startsWith('store_') || error.code === 'identity_damaged'
+    const isStores = error.code.startsWith('store_') || error.code === 'identity_corrupt'
     return isStores
       ? { is: 'refused' }
-      : { is: 'violation', findings: [{ rule: 'silent', what: `${error.code}: ${error.message}` }] }
+      : { is: 'violation', findings: [{ rule: 'silent', message: `${error.code}: ${error.message}` }] }
   }
   const checked = settlement?.acknowledged ?? 0
   if (findings.length > 0)
@@ -152,30 +150,30 @@ async function read(dir: string, ledger: Ledger, { isClosed, issued, survivors }
     findings: [
       {
         rule: 'silent',
-        what: `writes are missing and nothing says so: ${settlement?.survivors} of ${survivors} are there`,
+        message: `writes were lost silently: ${settlement?.survivors} of ${survivors} survive`,
       },
     ],
   }
 }
 
-/** One bit of a table that is flipped before opening without verification, or after it. */
-async function scrub(dir: string, victim: string, chance: Prng): Promise<[what: string, answer: Answer]> {
+/** Flips one bit of a table, either before opening the store without verification or after opening it, and scrubs. */
+async function scrub(dir: string, victim: string, chance: Prng): Promise<[message: string, result: FlipResult]> {
   const table = join(dir, victim)
   // The last 48 bytes are the footer, and its padding is never read.
   const at = chance.below(statSync(table).size - 48)
-  const orders: ScrubOrders = { dir, table, at, bit: chance.below(8), isOpen: chance.chance(0.5) }
-  const what = `${victim}: bit ${orders.bit} of byte ${at} flipped ${orders.isOpen ? 'while it was open' : 'and not looked at'}`
+  const orders: ScrubOptions = { dir, table, at, bit: chance.below(8), isOpen: chance.chance(0.5) }
+  const message = `${victim}: bit ${orders.bit} of byte ${at} flipped ${orders.isOpen ? 'while it was open' : 'and not looked at'}`
   const { stdout, stderr, code } = await run(JSON.stringify(orders))
   if (stdout !== '') {
-    const { damages } = JSON.parse(stdout) as ScrubAnswer
-    if (damages === undefined) return [what, { is: 'refused' }]
-    if (damages.length > 0) return [what, { is: 'found by a scrub' }]
-    return [what, { is: 'violation', findings: [{ rule: 'scrub', what: 'the scrub finds nothing' }] }]
+    const { corruptions } = JSON.parse(stdout) as ScrubResult
+    if (corruptions === undefined) return [message, { is: 'refused' }]
+    if (corruptions.length > 0) return [message, { is: 'found by a scrub' }]
+    return [message, { is: 'violation', findings: [{ rule: 'scrub', message: 'the scrub finds nothing' }] }]
   }
-  if (code === 'SIGABRT' && stderr.includes('deps/leveldb')) return [what, { is: 'LevelDB ended the process' }]
+  if (code === 'SIGABRT' && stderr.includes('deps/leveldb')) return [message, { is: 'LevelDB ended the process' }]
   return [
-    what,
-    { is: 'violation', findings: [{ rule: 'scrub', what: `it ended with ${code}: ${stderr.slice(0, 2000)}` }] },
+    message,
+    { is: 'violation', findings: [{ rule: 'scrub', message: `it ended with ${code}: ${stderr.slice(0, 2000)}` }] },
   ]
 }
 
@@ -195,11 +193,11 @@ function run(orders: string): Promise<Run> {
   })
 }
 
-function asSilent({ rule, what }: Finding): Finding {
-  return { rule: 'silent', what: `(${rule}) ${what}` }
+function asSilent({ rule, message }: Finding): Finding {
+  return { rule: 'silent', message: `(${rule}) ${message}` }
 }
 
-/** Files with content. Files of one kind share their weight, otherwise most flips would hit tables. */
+/** Picks a non-empty file. Each kind of file is equally likely, since otherwise most flips would hit tables. */
 function pickVictim(dir: string, chance: Prng, isTable: boolean): string | undefined {
   const kinds = new Map<string, string[]>()
   for (const name of filesOf(dir)) {
@@ -208,8 +206,7 @@ function pickVictim(dir: string, chance: Prng, isTable: boolean): string | undef
     if (isTable && kind !== 'table') continue
     kinds.set(kind, [...(kinds.get(kind) ?? []), name])
   }
-  // LevelDB's text log and the lock contain nothing of value, but damage to them must do no harm. So some flips hit
-  // them.
+  // LevelDB's text log and the lock hold no data, but corrupting them must be harmless, so some flips hit them.
   const worthy = [...kinds].filter(([kind]) => !(kind.includes('LOG') || kind === 'lock') || chance.chance(0.2))
   if (worthy.length === 0) return undefined
   const [, names] = chance.pick([...worthy, ...worthy.filter(([kind]) => kind === 'table' || kind.endsWith('.log'))])
@@ -217,7 +214,7 @@ function pickVictim(dir: string, chance: Prng, isTable: boolean): string | undef
 }
 
 /** Changes the file in place, and describes the change. */
-function harm(dir: string, name: string, chance: Prng): string {
+function corruptFile(dir: string, name: string, chance: Prng): string {
   const path = join(dir, name)
   const { size } = statSync(path)
   const at = chance.below(size)

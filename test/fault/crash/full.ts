@@ -1,6 +1,6 @@
 /**
- * A full disk. A small file system is mounted for it. Writes must be refused with `store_full`, reads must work,
- * acknowledged writes must stay, and the node must recover once there is space.
+ * A full disk, simulated by mounting a small file system. Writes must be rejected with `store_full`, reads must work,
+ * acknowledged writes must survive, and the node must recover once space is freed.
  */
 import { execFileSync } from 'node:child_process'
 import { cpSync, mkdirSync, rmSync, statfsSync, writeFileSync } from 'node:fs'
@@ -10,15 +10,15 @@ import { openNode, SkeinError } from '../../../src/index.ts'
 import { prng } from '../../../src/base/prng.ts'
 import { Findings } from './findings.ts'
 import { inspect } from './inspect.ts'
-import { count, type Figures, type Job, type Progress, type Report } from './jobs.ts'
+import { count, type Counters, type Job, type Progress, type Report } from './jobs.ts'
 import { Ledger } from './ledger.ts'
 import { make, Workload } from './workload.ts'
 
 /** Space for a database with two full write buffers. */
 const sizeMiB = 64
 const mebibyte = 1024 * 1024
-/** The node tries again after 5 s at the latest. */
-const patienceMs = 60_000
+/** Generous: the node retries at least every 5 s. */
+const timeoutMs = 60_000
 
 export async function runFull(job: Job, progress: Progress): Promise<Report> {
   if (process.platform !== 'linux' || process.getuid?.() !== 0) {
@@ -51,7 +51,7 @@ export async function runFull(job: Job, progress: Progress): Promise<Report> {
 
 async function onSmallDisk(job: Job, mount: string, progress: Progress): Promise<Report> {
   const chance = prng(job.seed)
-  const figures: Figures = {}
+  const figures: Counters = {}
   const findings = new Findings()
   const dir = join(mount, 'data')
   const ballast = join(mount, 'ballast')
@@ -60,7 +60,7 @@ async function onSmallDisk(job: Job, mount: string, progress: Progress): Promise
   let workload = new Workload(chance, `d${job.number}`, { prunes: false, deletesSpaces: false })
   let written = 0
   const pending: Promise<void>[] = []
-  /** The error code of the refusal. */
+  /** Makes one write. Returns the error code if it was rejected. */
   const write = (): string | undefined => {
     const name = `d${job.number}.${++written}`
     const operation = workload.next(node)
@@ -81,7 +81,7 @@ async function onSmallDisk(job: Job, mount: string, progress: Progress): Promise
     await Promise.all(pending.splice(0))
     fill(ballast, mount, round % 2 === 0 ? 0 : chance.below(48 * 1024))
     let refused: string | undefined
-    const deadline = Date.now() + patienceMs
+    const deadline = Date.now() + timeoutMs
     while (refused !== 'store_full' && Date.now() < deadline) {
       refused = write()
       await sleep(1)
@@ -89,7 +89,7 @@ async function onSmallDisk(job: Job, mount: string, progress: Progress): Promise
     if (refused !== 'store_full')
       findings.add(
         'full',
-        `round ${round}: nothing was refused with store_full on a full disk (last: ${refused ?? 'taken'})`,
+        `round ${round}: no write was rejected with store_full on a full disk (last: ${refused ?? 'accepted'})`,
       )
     count(figures, 'disks filled')
     try {
@@ -106,9 +106,9 @@ async function onSmallDisk(job: Job, mount: string, progress: Progress): Promise
     rmSync(copy, { recursive: true, force: true })
     rmSync(ballast)
     const freedAt = performance.now()
-    while (node.status().state === 'full' && performance.now() - freedAt < patienceMs) await sleep(5)
+    while (node.status().state === 'full' && performance.now() - freedAt < timeoutMs) await sleep(5)
     if (node.status().state !== 'open') {
-      findings.add('full', `round ${round}: ${patienceMs} ms after space was freed it is still ${node.status().state}`)
+      findings.add('full', `round ${round}: ${timeoutMs} ms after space was freed it is still ${node.status().state}`)
       break
     }
     figures['slowest recovery ms'] = Math.max(
@@ -116,7 +116,8 @@ async function onSmallDisk(job: Job, mount: string, progress: Progress): Promise
       Math.round(performance.now() - freedAt),
     )
     await Promise.all(pending.splice(0))
-    if (write() === 'store_full') findings.add('full', `round ${round}: it calls itself open and refuses writes`)
+    if (write() === 'store_full')
+      findings.add('full', `round ${round}: the node reports that it is open, but rejects writes`)
     await Promise.all(pending.splice(0))
     progress({ 'disks filled': 1 })
     if (round % 2 === 0) {
@@ -182,6 +183,6 @@ async function readWhileFull(node: Awaited<ReturnType<typeof openNode>>): Promis
   } catch (error) {
     code = error instanceof SkeinError ? error.code : String(error)
   }
-  if (code !== 'store_full') findings.add('full', `a write on a full disk is answered with ${code}`)
+  if (code !== 'store_full') findings.add('full', `a write on a full disk failed with ${code}`)
   return findings.list
 }

@@ -1,4 +1,4 @@
-/** Damages a file in place. */
+/** Corrupts a file in place. */
 import { closeSync, openSync, readSync, writeSync } from 'node:fs'
 
 export function flipBit(path: string, at: number, bit: number): void {

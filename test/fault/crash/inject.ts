@@ -1,51 +1,52 @@
 /**
- * Planted faults, below the store or in its files. The checks must find each of them. `early-ack` reports writes as
- * durable before they are written, `no-sync` never syncs, and the others change one row at the next opening.
+ * Faults injected below the store or into its files, each of which the checks must detect. `early-ack` reports writes
+ * as durable before they are written, `no-sync` never syncs, and the others change one row at the next open.
  */
-import { nodeOfStore } from '../../../src/node/storage/node-of-store.ts'
+import { readNodeId } from '../../../src/node/storage/node-id-row.ts'
 import { randomBytes } from 'node:crypto'
-import type { RowRange, Durability } from '../../../src/base/rows.ts'
+import type { RowRange, Durability } from '../../../src/base/row-interfaces.ts'
 import { SkeinNode } from '../../../src/node/node.ts'
 import { openIdentity } from '../../../src/node/security/identity.ts'
 import { openLevelStore, type LevelStoreOptions } from '../../../src/store/level.ts'
-import type { Batch, Store } from '../../../src/store/store.ts'
-import type { Plant } from './jobs.ts'
+import type { Batch, Store } from '../../../src/store/store-interface.ts'
+import type { InjectedFault } from './jobs.ts'
 
 const dayMs = 24 * 60 * 60 * 1000
 
-/** A node as openNode creates it, on a store of the tester. */
+/** Opens a node as `openNode` does, but over the given store. */
 export async function nodeOver(dir: string, store: Store): Promise<SkeinNode> {
-  const { node } = await openIdentity(dir, nodeOfStore(store))
+  const { node } = await openIdentity(dir, readNodeId(store))
   return SkeinNode.open({
     store,
     node,
     agent: 'local',
     durability: 'disk',
-    retention: { keepMs: dayMs, keepBytes: 64 * 1024 * 1024 },
+    retention: { retentionMs: dayMs, retentionBytes: 64 * 1024 * 1024 },
     cacheBytes: 64 * 1024,
-    fresh: () => randomBytes(8).toString('hex'),
+    randomId: () => randomBytes(8).toString('hex'),
     now: Date.now,
   })
 }
 
-export async function openPlanted(
+export async function openWithFault(
   dir: string,
-  plant: Plant,
+  inject: InjectedFault,
   options: Partial<LevelStoreOptions> = {},
 ): Promise<SkeinNode> {
   const store = await openLevelStore({ ...options, dir })
-  if (plant === 'leaf') await spoil(store, 0x0a, (value) => value.with(value.length - 1, (value.at(-1) as number) ^ 1))
-  if (plant === 'log-row') await spoil(store, 0x08, () => undefined)
-  if (plant === 'lost-write') await spoil(store, 0x05, () => undefined)
-  return nodeOver(dir, plantedStore(store, plant))
+  if (inject === 'leaf')
+    await corruptRow(store, 0x0a, (value) => value.with(value.length - 1, (value.at(-1) as number) ^ 1))
+  if (inject === 'log-row') await corruptRow(store, 0x08, () => undefined)
+  if (inject === 'lost-write') await corruptRow(store, 0x05, () => undefined)
+  return nodeOver(dir, faultyStore(store, inject))
 }
 
-/** The store behind a layer that gives false answers. */
-export function plantedStore(store: Store, plant: Plant | undefined): Store {
-  if (plant !== 'early-ack' && plant !== 'no-sync') return store
+/** Wraps the store so that it lies about durability. */
+export function faultyStore(store: Store, inject: InjectedFault | undefined): Store {
+  if (inject !== 'early-ack' && inject !== 'no-sync') return store
   let last: Promise<void> = Promise.resolve()
   const write = (batch: Batch, durability: Durability): Promise<void> => {
-    if (plant === 'no-sync') return store.write(batch, 'os')
+    if (inject === 'no-sync') return store.write(batch, 'os')
     last = last.then(() => new Promise((resolve) => setTimeout(resolve, 15))).then(() => store.write(batch, durability))
     return Promise.resolve()
   }
@@ -58,8 +59,8 @@ export function plantedStore(store: Store, plant: Plant | undefined): Store {
   })
 }
 
-/** Changes one row without the knowledge of the replica, or removes it if it is undefined. */
-async function spoil(
+/** Changes one row behind the replica's back, or removes it if `change` returns undefined. */
+async function corruptRow(
   store: Store,
   table: number,
   change: (value: Uint8Array) => Uint8Array | undefined,

@@ -1,13 +1,13 @@
 /** Opens a directory after a crash, checks everything in it twice, and returns the findings. */
 import { openNode, SkeinError, type SkeinNode } from '../../../src/index.ts'
-import type { Row } from '../../../src/base/rows.ts'
-import type { OpeningReport } from '../../../src/store/store.ts'
+import type { Row } from '../../../src/base/row-interfaces.ts'
+import type { OpeningReport } from '../../../src/store/store-interface.ts'
 import { Findings, type Finding } from './findings.ts'
 import type { Item, Ledger, Settlement } from './ledger.ts'
-import { rebuild, type Memory } from './rebuild.ts'
+import { rebuild, type RunHistory } from './rebuild.ts'
 import { Model } from './workload.ts'
 
-/** Every row of one moment. */
+/** Reads a consistent snapshot of all rows. */
 export async function rowsOf(node: SkeinNode): Promise<Row[]> {
   const rows: Row[] = []
   for await (const page of (await node.rows()).range({ gte: Uint8Array.of(0), lt: Uint8Array.of(0xff) }))
@@ -15,11 +15,11 @@ export async function rowsOf(node: SkeinNode): Promise<Row[]> {
   return rows
 }
 
-export interface Look {
+export interface InspectOptions {
   readonly dir: string
   readonly ledger: Ledger
-  /** Remembered over all runs on a directory. A derived state has none. */
-  readonly memory?: Memory
+  /** The history of earlier runs on this directory. A derived state has none. */
+  readonly memory?: RunHistory
   readonly isAcknowledged?: (item: Item) => boolean
   readonly count?: number
 }
@@ -32,36 +32,36 @@ export interface Inspection {
   readonly opening: OpeningReport | undefined
 }
 
-/** Every check over a directory as it stands. Opening it is the first of them. */
-export async function inspect(look: Look): Promise<Inspection> {
+/** Runs every check on a directory. The first check is that it opens. */
+export async function inspect(options: InspectOptions): Promise<Inspection> {
   let node: SkeinNode
   try {
-    node = await openNode({ dir: look.dir, cacheBytes: 64 * 1024 })
+    node = await openNode({ dir: options.dir, cacheBytes: 64 * 1024 })
   } catch (error) {
     return { findings: [failure('opening', error)], settlement: undefined, error: ours(error), opening: undefined }
   }
   try {
-    return await examine(node, look)
+    return await examine(node, options)
   } finally {
     await node.close()
   }
 }
 
-/** The same for a node that is open. */
-export async function examine(node: SkeinNode, look: Omit<Look, 'dir'>): Promise<Inspection> {
+/** Like `inspect`, for a node that is already open. */
+export async function examine(node: SkeinNode, options: Omit<InspectOptions, 'dir'>): Promise<Inspection> {
   const findings = new Findings()
   let settlement: Settlement | undefined
   let error: SkeinError | undefined
   const { opening } = node.status()
   try {
-    findings.addAll(look.memory?.incarnation(node.status().origin) ?? [])
-    const picture = rebuild(await rowsOf(node), look.memory)
-    findings.addAll(picture.findings)
-    findings.addAll(look.memory?.meet(picture) ?? [])
-    settlement = look.ledger.settle(picture, look.isAcknowledged, look.count)
+    findings.addAll(options.memory?.incarnation(node.status().origin) ?? [])
+    const stored = rebuild(await rowsOf(node), options.memory)
+    findings.addAll(stored.findings)
+    findings.addAll(options.memory?.observe(stored) ?? [])
+    settlement = options.ledger.settle(stored, options.isAcknowledged, options.count)
     findings.addAll(settlement.findings)
     findings.addAll(await settlement.model.compare(node))
-    findings.addAll(fencesOf(node, look))
+    findings.addAll(fencesOf(node, options))
   } catch (thrown) {
     error = ours(thrown)
     findings.addAll([failure('reading', thrown)])
@@ -69,17 +69,23 @@ export async function examine(node: SkeinNode, look: Omit<Look, 'dir'>): Promise
   return { findings: findings.list, settlement, error, opening }
 }
 
-/** A Skein error is a valid answer. Any other error is a bug that would have ended the process. */
+/** Converts an error to a finding. Any error other than a `SkeinError` is a bug that would have crashed the process. */
 export function failure(when: string, error: unknown): Finding {
-  if (error instanceof SkeinError) return { rule: 'refused', what: `${when}: ${error.code}: ${error.message}` }
-  return { rule: 'died', what: `${when}: ${error instanceof Error ? (error.stack ?? error.message) : String(error)}` }
+  if (error instanceof SkeinError) return { rule: 'refused', message: `${when}: ${error.code}: ${error.message}` }
+  return {
+    rule: 'died',
+    message: `${when}: ${error instanceof Error ? (error.stack ?? error.message) : String(error)}`,
+  }
 }
 
 function ours(error: unknown): SkeinError | undefined {
   return error instanceof SkeinError ? error : undefined
 }
 
-function fencesOf(node: SkeinNode, { ledger, memory, isAcknowledged, count }: Omit<Look, 'dir'>): readonly Finding[] {
+function fencesOf(
+  node: SkeinNode,
+  { ledger, memory, isAcknowledged, count }: Omit<InspectOptions, 'dir'>,
+): readonly Finding[] {
   const findings = new Findings()
   if (memory === undefined) return []
   for (const item of ledger.items.slice(0, count)) {

@@ -4,9 +4,11 @@ import type { Finding } from './findings.ts'
 export const phases = ['kills', 'cuts', 'flips', 'full', 'tasks', 'exclusive', 'bucket'] as const
 export type Phase = (typeof phases)[number]
 
-/** Faults that are planted below the store, to prove that the checks find them. `ordinary`: the refunds are not exclusive. */
-export const plants = ['early-ack', 'no-sync', 'leaf', 'log-row', 'lost-write', 'ordinary'] as const
-export type Plant = (typeof plants)[number]
+/**
+ * Faults injected below the store, to prove that the checks detect them. `ordinary` makes the refunds non-exclusive.
+ */
+export const injectedFaults = ['early-ack', 'no-sync', 'leaf', 'log-row', 'lost-write', 'ordinary'] as const
+export type InjectedFault = (typeof injectedFaults)[number]
 
 export interface Job {
   readonly phase: Phase
@@ -15,8 +17,8 @@ export interface Job {
   readonly seed: number
   /** The number of tests in it. */
   readonly points: number
-  readonly plant?: Plant
-  /** Of `tasks`: the one effect to try. */
+  readonly inject?: InjectedFault
+  /** For the `tasks` phase: the only effect to run. */
   readonly case?: string
   /** Where it may create directories. It removes them, except those of a violation. */
   readonly dir: string
@@ -25,28 +27,28 @@ export interface Job {
 export interface Violation extends Finding {
   readonly phase: Phase
   readonly job: number
-  /** The place in the job, and the action there. */
+  /** The position in the job, and the action taken there. */
   readonly point: string
-  /** Of `tasks`: the effect. */
+  /** For the `tasks` phase: the effect. */
   readonly case?: string
   /** A copy of the directory as it was found. */
   readonly kept?: string
 }
 
 /** Counts by name, added up over jobs. */
-export type Figures = Record<string, number>
+export type Counters = Record<string, number>
 
 export interface Report {
-  readonly figures: Figures
+  readonly figures: Counters
   readonly violations: readonly Violation[]
   /** Why it could not be run here. */
   readonly skipped?: string
 }
 
 /** Reports the progress of a phase, with one call for each test. */
-export type Progress = (figures: Figures) => void
+export type Progress = (figures: Counters) => void
 
-export function count(figures: Figures, name: string, by: number = 1): void {
+export function count(figures: Counters, name: string, by: number = 1): void {
   figures[name] = (figures[name] ?? 0) + by
 }
 

@@ -1,7 +1,7 @@
 /**
- * Kills. A real process with a real disk gets SIGKILL at a random moment of opening, writing, pruning, deleting a space
- * or closing. One directory is used for many runs, so that incarnations and interrupted recoveries accumulate. In
- * between, a copy or the directory itself is opened and checked completely.
+ * Kills. A real process with a real disk receives SIGKILL at a random point while opening, writing, pruning, deleting a
+ * space or closing. One directory is reused for many runs, so that origins and interrupted recoveries accumulate.
+ * Between runs, the directory or a copy of it is opened and fully checked.
  */
 import { spawn, type ChildProcess } from 'node:child_process'
 import { cpSync, existsSync, mkdirSync, rmSync } from 'node:fs'
@@ -9,12 +9,12 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
 import { prng, type Prng } from '../../../src/base/prng.ts'
-import type { Line, Orders } from './child.ts'
+import type { Line, ChildOptions } from './child.ts'
 import { Findings, type Finding } from './findings.ts'
 import { inspect } from './inspect.ts'
-import { count, type Figures, type Job, type Progress, type Report, type Violation } from './jobs.ts'
+import { count, type Counters, type Job, type Progress, type Report, type Violation } from './jobs.ts'
 import { Ledger } from './ledger.ts'
-import { Memory } from './rebuild.ts'
+import { RunHistory } from './rebuild.ts'
 
 interface Plan {
   /** The process is killed after this line. */
@@ -27,33 +27,33 @@ interface Plan {
 const childPath = fileURLToPath(new URL('child.ts', import.meta.url))
 
 let running: ChildProcess | undefined
-/** No process may outlive the tester. */
+/** No child process may outlive the driver. */
 process.on('exit', () => running?.kill('SIGKILL'))
 
 export async function runKills(job: Job, progress: Progress): Promise<Report> {
   const chance = prng(job.seed)
-  const figures: Figures = {}
+  const figures: Counters = {}
   const violations: Violation[] = []
   const dir = join(job.dir, 'data')
   const ledger = new Ledger()
-  const memory = new Memory()
+  const memory = new RunHistory()
   // A pruned log cannot be replayed from the start, so only some directories are pruned.
   const prunes = chance.chance(0.3)
   const deletesSpaces = chance.chance(0.4)
   for (let point = 1; point <= job.points; point++) {
     const plan = planOf(chance, prunes, deletesSpaces)
-    const orders: Orders = {
+    const orders: ChildOptions = {
       dir,
       prunes,
       deletesSpaces,
-      life: `k${job.number}.${point}`,
+      runName: `k${job.number}.${point}`,
       seed: chance.uint32(),
       ...(plan.special && { special: plan.special }),
       ...(plan.closeAfterMs !== undefined && { closeAfterMs: plan.closeAfterMs }),
       // The first run must leave some data.
-      ...(job.plant && (point > 1 || job.plant === 'early-ack') && { plant: job.plant }),
+      ...(job.inject && (point > 1 || job.inject === 'early-ack') && { inject: job.inject }),
     }
-    const { findings, killed, slept } = await live(orders, plan, ledger, memory)
+    const { findings, killed, slept } = await runChild(orders, plan, ledger, memory)
     count(figures, killed ? 'kills' : 'closed in order')
     count(figures, `killed after ${plan.special ?? plan.after}`, killed ? 1 : 0)
     const ofLife = ledger.items.length
@@ -84,8 +84,8 @@ export async function runKills(job: Job, progress: Progress): Promise<Report> {
 }
 
 function planOf(chance: Prng, prunes: boolean, deletesSpaces: boolean): Plan {
-  // Most moments soon, some late.
-  const soon = (most: number): number => Math.floor(most * (chance.below(1000) / 1000) ** 2)
+  // A delay skewed toward small values.
+  const soon = (maxMs: number): number => Math.floor(maxMs * (chance.below(1000) / 1000) ** 2)
   const choice = chance.below(10)
   if (choice === 0) return { after: 'opening', delayMs: soon(40) }
   if (choice === 1) return { after: 'closing', delayMs: soon(12), closeAfterMs: chance.below(200) }
@@ -94,7 +94,7 @@ function planOf(chance: Prng, prunes: boolean, deletesSpaces: boolean): Plan {
   return { after: 'open', delayMs: soon(300) }
 }
 
-/** The last line may be half a line. The operation that it announces had not begun. */
+/** The last line may be incomplete, in which case the operation that it announces had not started. */
 function parsed(text: string): Line | undefined {
   try {
     return JSON.parse(text) as Line
@@ -103,14 +103,14 @@ function parsed(text: string): Line | undefined {
   }
 }
 
-interface Life {
+interface RunResult {
   readonly findings: readonly Finding[]
   readonly killed: boolean
   /** The actual time of the timer. */
   readonly slept: number
 }
 
-function live(orders: Orders, plan: Plan, ledger: Ledger, memory: Memory): Promise<Life> {
+function runChild(orders: ChildOptions, plan: Plan, ledger: Ledger, memory: RunHistory): Promise<RunResult> {
   mkdirSync(join(orders.dir, '..'), { recursive: true })
   const child = spawn(process.execPath, [childPath, JSON.stringify(orders)], {
     stdio: ['ignore', 'ignore', 'pipe', 'pipe'],
@@ -120,7 +120,7 @@ function live(orders: Orders, plan: Plan, ledger: Ledger, memory: Memory): Promi
   let slept = 0
   let killed = false
   let errors = ''
-  const heard = (line: Line): void => {
+  const onLine = (line: Line): void => {
     if (line.is === plan.after) {
       const startMs = performance.now()
       setTimeout(() => {
@@ -140,7 +140,7 @@ function live(orders: Orders, plan: Plan, ledger: Ledger, memory: Memory): Promi
   const ended = new Promise<void>((resolve) => lines.once('close', resolve))
   lines.on('line', (text) => {
     const line = parsed(text)
-    if (line !== undefined) heard(line)
+    if (line !== undefined) onLine(line)
   })
   return new Promise((resolve, reject) => {
     child.once('error', reject)

@@ -1,13 +1,13 @@
 /**
- * The record of the tester about one run of a node: each operation before it was made, its immediate result, and its
- * acknowledgement. After the crash it is compared with the rows. A node applies its operations in one order and stores
- * batches in that order. So the surviving operations must be a prefix of the list that contains all acknowledged ones.
- * Then the state must exactly match the model of that prefix.
+ * The driver's record of one run of a node: each operation as issued, its immediate result, and its acknowledgement.
+ * After the crash, the record is compared with the stored rows. A node applies operations in one order and stores
+ * batches in that order, so the surviving operations must be a prefix of the list that includes all acknowledged ones,
+ * and the state must match the model of that prefix exactly.
  */
-import type { OriginId } from '../../../src/crdt/dot.ts'
+import type { OriginId } from '../../../src/crdt/version-vector.ts'
 import { decodeDelta } from '../../../src/crdt/delta.ts'
 import { Findings, type Finding } from './findings.ts'
-import type { LogRow, Picture, SpacePicture } from './rebuild.ts'
+import type { LogRow, StoredState, StoredSpace } from './rebuild.ts'
 import { Model, type Operation, type Outcome } from './workload.ts'
 
 export interface Item {
@@ -24,7 +24,7 @@ export interface Settlement {
   /** The expected state after the surviving operations. */
   readonly model: Model
   readonly survivors: number
-  /** Acknowledged operations that were looked for. */
+  /** The number of acknowledged operations that were checked. */
   readonly acknowledged: number
 }
 
@@ -60,12 +60,12 @@ export class Ledger {
 
   /** Compares the list with the data. `count` and `isAcknowledged` select an earlier moment, for power cuts. */
   settle(
-    picture: Picture,
+    stored: StoredState,
     isAcknowledged: (item: Item) => boolean = (item) => item.acknowledged,
     count: number = this.#items.length,
   ): Settlement {
     const findings = new Findings()
-    const there = new Presence(picture)
+    const there = new Presence(stored)
     const model = this.#base.clone()
     const items = this.#items.slice(0, count)
     let lost: Item | undefined
@@ -77,27 +77,27 @@ export class Ledger {
       const fate = there.fateOf(item)
       if (fate === 'survived') {
         if (lost !== undefined)
-          findings.add('prefix', `${told(item)} is there and ${told(lost)}, issued before it, is not`)
+          findings.add('prefix', `${describe(item)} is there and ${describe(lost)}, issued before it, is not`)
         model.apply(item.operation, item.outcome)
         survivors++
       } else if (fate === 'lost') {
         lost ??= item
-        if (isAcknowledged(item)) findings.add('acknowledged', `${told(item)} was acknowledged and is gone`)
+        if (isAcknowledged(item)) findings.add('acknowledged', `${describe(item)} was acknowledged and is gone`)
       } else if (fate === 'changed nothing' && isAcknowledged(item) && lost !== undefined) idle.push(item)
     }
-    // An operation that changed nothing may rely on the existing value as on any other acknowledgement.
+    // A no-op write that was acknowledged relies on the existing value, which must therefore be durable too.
     for (const item of idle) {
       if (!model.wouldChange(item.operation, item.outcome)) continue
       findings.add(
         'acknowledged',
-        `${told(item)} changed nothing and was acknowledged; what it relied on was not durable and is gone`,
+        `${describe(item)} changed nothing and was acknowledged; what it relied on was not durable and is gone`,
       )
     }
-    findings.addAll(there.strangers(this.#items))
+    findings.addAll(there.unexpectedWrites(this.#items))
     return { findings: findings.list, model, survivors, acknowledged }
   }
 
-  /** The next run begins, with the surviving operations as its certain start. */
+  /** Starts the next run, with the surviving operations as its known initial state. */
   fold({ model }: Settlement): void {
     this.#base = model
     this.#items = []
@@ -105,7 +105,7 @@ export class Ledger {
   }
 }
 
-function told({ name, operation, outcome }: Item): string {
+function describe({ name, operation, outcome }: Item): string {
   const dot = outcome?.dot === undefined ? '' : ` (${outcome.dot.slice(16)})`
   if (operation.kind !== 'write') return `${name} ${operation.kind}${dot}`
   const parts = operation.parts.map(({ kind, key }) => `${kind} ${key}`).join(', ')
@@ -116,11 +116,11 @@ type Fate = 'survived' | 'lost' | 'changed nothing' | 'refused' | 'went with its
 
 /** The operations in a recorded state. */
 class Presence {
-  readonly #spaces: ReadonlyMap<string, SpacePicture>
+  readonly #spaces: ReadonlyMap<string, StoredSpace>
   /** By reason, of everything that the logs still hold. */
   readonly #reasons = new Map<string, { readonly dot: string; readonly row: LogRow }>()
 
-  constructor({ spaces }: Picture) {
+  constructor({ spaces }: StoredState) {
     this.#spaces = new Map(spaces.map((space) => [`${space.name}#${space.generation}`, space]))
     for (const { logs } of spaces) {
       for (const [origin, log] of logs) {
@@ -134,7 +134,7 @@ class Presence {
       const { reason } = decodeDelta(origin, seq, row.body)
       if (reason !== undefined) this.#reasons.set(reason, { dot: `${origin}-${seq.toString(36)}`, row })
     } catch {
-      // The rebuild tells of it.
+      // `rebuild` reports undecodable deltas.
     }
   }
 
@@ -157,16 +157,16 @@ class Presence {
     return (space.writers.get(origin as OriginId)?.seq ?? 0) >= Number.parseInt(seq, 36) ? 'survived' : 'lost'
   }
 
-  /** Dots with another operation than before, and writes that nobody made. */
-  strangers(items: readonly Item[]): readonly Finding[] {
+  /** Finds operations that are logged under an unexpected dot, and rejected writes that are in the log. */
+  unexpectedWrites(items: readonly Item[]): readonly Finding[] {
     const findings = new Findings()
     for (const { name, outcome } of items) {
       const found = this.#reasons.get(name)
       if (outcome === undefined || found === undefined) continue
       if (outcome.error !== undefined)
-        findings.add('phantom', `${name} was refused with ${outcome.error} and is in the log`)
+        findings.add('phantom', `${name} was rejected with ${outcome.error} but is in the log`)
       else if (outcome.dot !== found.dot)
-        findings.add('dot', `${name} was given ${outcome.dot ?? 'no dot'} and stands in the log as ${found.dot}`)
+        findings.add('dot', `${name} was assigned ${outcome.dot ?? 'no dot'} but is logged as ${found.dot}`)
     }
     return findings.list
   }

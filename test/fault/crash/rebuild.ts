@@ -1,20 +1,20 @@
 /**
- * An independent reader for the rows of a directory. It gets them from a plain scan, and decodes every key and value by
- * itself. It shares only the MessagePack reader and the hash with src/. It computes everything anew that the replica
- * updates step by step: tree, counts, chains, segments, expiries. It also replays the log into the simple State of
- * src/crdt, with which all faster code is compared.
+ * An independent reader of a directory's rows. It decodes every key and value from a plain scan, sharing only the
+ * MessagePack reader and the hash function with src/. It recomputes from scratch everything that the replica maintains
+ * incrementally: Merkle tree, counts, hash chains, segments and expiries. It also replays the log into the reference
+ * `State` of src/crdt, the oracle for all faster code.
  */
 import { createHash } from 'node:crypto'
-import { compareBytes, equalBytes, toHex } from '../../../src/base/bytes.ts'
-import { checksum32, hash128, lanes } from '../../../src/base/hash.ts'
-import { Reader, Writer } from '../../../src/base/msgpack.ts'
-import type { Row } from '../../../src/base/rows.ts'
+import { compareBytes, equalBytes, toHex } from '../../../src/base/encoding/bytes.ts'
+import { checksum32, hash128, lanes } from '../../../src/base/encoding/murmur-hash.ts'
+import { Reader, Writer } from '../../../src/base/encoding/msgpack.ts'
+import type { Row } from '../../../src/base/row-interfaces.ts'
 import { decodeDelta, type Delta } from '../../../src/crdt/delta.ts'
-import type { OriginId } from '../../../src/crdt/dot.ts'
+import type { OriginId } from '../../../src/crdt/version-vector.ts'
 import { encodeSnapshot, State } from '../../support/crdt/state.test-model.ts'
 import { Findings, type Finding } from './findings.ts'
 
-/** The layout of keys as in src/replica/row-keys.ts, written a second time. */
+/** The key layout of src/replica/row-keys.ts, deliberately duplicated. */
 const tables = {
   meta: 1,
   origin: 2,
@@ -36,7 +36,7 @@ export interface LogRow {
   readonly body: Uint8Array
 }
 
-export interface WriterPicture {
+export interface StoredWriter {
   readonly origin: OriginId
   readonly seq: number
   readonly chain: Uint32Array
@@ -49,7 +49,7 @@ export interface WriterPicture {
   readonly context: ReadonlyMap<OriginId, number>
 }
 
-interface SiblingPicture {
+interface StoredSibling {
   readonly origin: OriginId
   readonly seq: number
   readonly time: number
@@ -58,14 +58,14 @@ interface SiblingPicture {
   readonly value: Uint8Array
 }
 
-interface CellPicture {
+interface StoredCell {
   readonly key: string
   readonly type: number
   readonly path: string
-  readonly siblings: readonly SiblingPicture[]
+  readonly siblings: readonly StoredSibling[]
 }
 
-export interface SpacePicture {
+export interface StoredSpace {
   readonly number: number
   readonly name: string
   readonly generation: number
@@ -73,29 +73,27 @@ export interface SpacePicture {
   readonly places: number
   readonly entryCount: number
   readonly root: Uint32Array
-  readonly writers: Map<OriginId, WriterPicture>
+  readonly writers: Map<OriginId, StoredWriter>
   readonly logs: Map<OriginId, Map<number, LogRow>>
-  readonly cells: CellPicture[]
+  readonly cells: StoredCell[]
 }
 
-export interface Picture {
+export interface StoredState {
   readonly node: string
-  readonly spaces: readonly SpacePicture[]
+  readonly spaces: readonly StoredSpace[]
   readonly rows: number
   readonly findings: readonly Finding[]
 }
 
-interface RawSpace extends SpacePicture {
+interface RawSpace extends StoredSpace {
   readonly entries: [key: string, row: Uint8Array][]
   readonly chunks: Map<string, Map<number, Uint8Array>>
   readonly leaves: Map<number, Uint8Array>
   readonly segments: Map<OriginId, Map<number, { last: number; bytes: number; time: number }>>
   readonly expiries: Set<string>
-  /**
-   * The contexts from which others start, by number: the changes from an earlier one, or from 0 for an empty context.
-   */
+  /** Anchor contexts by number, each stored as the changes from its parent anchor. Parent 0 is the empty context. */
   readonly anchors: Map<number, { readonly parent: number; readonly changes: readonly (readonly [OriginId, number])[] }>
-  /** Where the context of a writer begins, which its row goes on from. */
+  /** The anchor on which each writer's context is based. */
   readonly begins: Map<OriginId, number>
 }
 
@@ -134,7 +132,7 @@ const text = new TextDecoder('utf-8', { fatal: true })
 const latin1 = (bytes: Uint8Array): string => Buffer.from(bytes).toString('latin1')
 
 /** `remembered` has earlier chains, so that a pruned log is checked too. */
-export function rebuild(rows: readonly Row[], remembered?: Memory): Picture {
+export function rebuild(rows: readonly Row[], remembered?: RunHistory): StoredState {
   const findings = new Findings()
   const origins: OriginId[] = []
   const agents: string[] = []
@@ -251,7 +249,7 @@ export function rebuild(rows: readonly Row[], remembered?: Memory): Picture {
   return { node, spaces, rows: rows.length, findings: findings.list }
 }
 
-/** The contexts of writers in full. */
+/** Expands the context of each writer from its chain of anchors. */
 function joinContexts(space: RawSpace, findings: Findings): void {
   for (const [origin, begins] of space.begins) {
     const steps: (readonly (readonly [OriginId, number])[])[] = []
@@ -264,7 +262,7 @@ function joinContexts(space: RawSpace, findings: Findings): void {
       steps.push(anchor.changes)
       at = anchor.parent
     }
-    const writer = space.writers.get(origin) as WriterPicture
+    const writer = space.writers.get(origin) as StoredWriter
     const context = new Map<OriginId, number>()
     for (const changes of [...steps.reverse(), [...writer.context]]) {
       for (const [other, seq] of changes) {
@@ -322,7 +320,7 @@ function readWriter(
   origin: OriginId,
   value: Uint8Array,
   originOf: (number: number) => OriginId,
-): WriterPicture & { readonly begins: number } {
+): StoredWriter & { readonly begins: number } {
   const reader = new Reader(value)
   const seq = reader.uint()
   const chain = Uint32Array.from({ length: 4 }, () => reader.uint())
@@ -344,7 +342,7 @@ function leafOf(key: string): number {
   return checksum32(scratch.bytes, 0, scratch.at, 0x6c656166) >>> 16
 }
 
-function addDigest({ key, type, path }: CellPicture, sibling: SiblingPicture, sums: readonly Uint32Array[]): void {
+function addDigest({ key, type, path }: StoredCell, sibling: StoredSibling, sums: readonly Uint32Array[]): void {
   scratch.rewind()
   scratch.string(key)
   scratch.number(type)
@@ -367,14 +365,14 @@ function readCells(
   key: string,
   originOf: (number: number) => OriginId,
   agents: readonly string[],
-): CellPicture[] {
+): StoredCell[] {
   const reader = new Reader(bytes)
-  const cells: CellPicture[] = []
+  const cells: StoredCell[] = []
   while (!reader.done) {
     const type = reader.uint(255)
     const path = latin1(reader.raw())
     const count = reader.number()
-    const siblings: SiblingPicture[] = []
+    const siblings: StoredSibling[] = []
     for (let left = Math.abs(count); left > 0; left--) {
       const origin = originOf(reader.uint())
       const [seq, time] = [reader.uint(), reader.uint()] as const
@@ -395,7 +393,7 @@ function readEntry(
   originOf: (number: number) => OriginId,
   agents: readonly string[],
   findings: Findings,
-): CellPicture[] {
+): StoredCell[] {
   const chunks = space.chunks.get(key) ?? new Map<number, Uint8Array>()
   space.chunks.delete(key)
   if (row[0] !== 0xc0) {
@@ -406,7 +404,7 @@ function readEntry(
   const next = reader.uint()
   const types = new Map<number, number>()
   for (let left = reader.array(); left > 0; left -= 2) types.set(reader.uint(), reader.uint())
-  const cells: CellPicture[] = []
+  const cells: StoredCell[] = []
   for (let left = reader.array(); left > 0; left -= 3) {
     const first = latin1(reader.bin())
     const [id, count] = [reader.uint(), reader.uint()] as const
@@ -430,7 +428,7 @@ function readEntry(
   return cells
 }
 
-function nameOf({ type, path }: CellPicture): string {
+function nameOf({ type, path }: StoredCell): string {
   return String.fromCharCode(type) + path
 }
 
@@ -438,7 +436,7 @@ function checkSpace(
   space: RawSpace,
   originOf: (number: number) => OriginId,
   agents: readonly string[],
-  remembered: Memory | undefined,
+  remembered: RunHistory | undefined,
   findings: Findings,
 ): void {
   const where = `${space.name}#${space.generation}`
@@ -447,7 +445,7 @@ function checkSpace(
       const cells = readEntry(space, key, row, originOf, agents, findings)
       if (cells.length === 0) findings.add('rows', `${where}: ${key} has a row and no cell`)
       for (let i = 1; i < cells.length; i++) {
-        if (nameOf(cells[i - 1] as CellPicture) >= nameOf(cells[i] as CellPicture))
+        if (nameOf(cells[i - 1] as StoredCell) >= nameOf(cells[i] as StoredCell))
           findings.add('rows', `${where}: cells of ${key} are out of order`)
       }
       space.cells.push(...cells)
@@ -464,7 +462,7 @@ function checkSpace(
   checkReplay(space, where, findings)
 }
 
-/** Tree, counts, expiries, and that the vector covers what lives. */
+/** Checks the Merkle tree, counts and expiries, and that the version vector covers every live sibling. */
 function checkCells(space: RawSpace, where: string, findings: Findings): void {
   const root = new Uint32Array(5)
   const leaves = new Map<number, Uint32Array>()
@@ -515,7 +513,7 @@ function ordered(value: number): Buffer {
   return Buffer.from([bytes.length, ...bytes])
 }
 
-function expiryKey(cell: CellPicture, { origin, seq, expires }: SiblingPicture): string {
+function expiryKey(cell: StoredCell, { origin, seq, expires }: StoredSibling): string {
   const key = Buffer.from(cell.key)
   const name = Buffer.from(nameOf(cell), 'latin1')
   const parts = [
@@ -532,9 +530,9 @@ function expiryKey(cell: CellPicture, { origin, seq, expires }: SiblingPicture):
 
 function checkLog(
   space: RawSpace,
-  writer: WriterPicture,
+  writer: StoredWriter,
   where: string,
-  remembered: Memory | undefined,
+  remembered: RunHistory | undefined,
   findings: Findings,
 ): void {
   const { origin, seq: head, floor } = writer
@@ -551,7 +549,7 @@ function checkLog(
     const row = log.get(seq)
     if (known?.seq === seq - 1 && chain === undefined) chain = known.chain.slice()
     if (row === undefined) {
-      findings.add('log', `${of} lacks ${seq} (it reaches from ${floor} to ${head})`)
+      findings.add('log', `${of} is missing ${seq} (it spans ${floor} to ${head})`)
       return
     }
     bytes += row.body.length
@@ -559,14 +557,14 @@ function checkLog(
     try {
       delta = decodeDelta(origin, seq, row.body)
     } catch (error) {
-      findings.add('log', `${of}: ${seq} is no delta: ${(error as Error).message}`)
+      findings.add('log', `${of}: ${seq} is not a valid delta: ${(error as Error).message}`)
       return
     }
     if (delta.time <= time) findings.add('log', `${of}: the time of ${seq} does not grow`)
     time = delta.time
     for (const dot of delta.context) context.set(dot.origin, dot.seq)
     if (chain === undefined) continue
-    if (delta.linkHigh >>> 0 !== chain[0] || delta.linkLow >>> 0 !== chain[1])
+    if (delta.prevHashHigh >>> 0 !== chain[0] || delta.prevHashLow >>> 0 !== chain[1])
       findings.add('chain', `${of}: ${seq} does not link to the one before it`)
     hash128(row.body, 0, row.body.length, ...([...chain] as [number, number, number, number]))
     chain.set(lanes)
@@ -585,7 +583,7 @@ function checkLog(
 /** The closed segments and the open one cover the log from floor to head without gaps. */
 function checkSegments(
   space: RawSpace,
-  writer: WriterPicture,
+  writer: StoredWriter,
   log: ReadonlyMap<number, LogRow>,
   of: string,
   findings: Findings,
@@ -639,7 +637,8 @@ function checkReplay(space: RawSpace, where: string, findings: Findings): void {
   try {
     for (const { origin, seq, body } of deltas) {
       const delta = decodeDelta(origin, seq, body)
-      if (!state.ready(delta)) return findings.add('replay', `${where}: ${origin}-${seq} stands before what it follows`)
+      if (!state.ready(delta))
+        return findings.add('replay', `${where}: ${origin}-${seq} precedes its causal dependencies`)
       state.apply(delta)
     }
     const cells = space.cells.map(({ key, type, path, siblings }) => [key, type, path, siblings] as const)
@@ -650,8 +649,8 @@ function checkReplay(space: RawSpace, where: string, findings: Findings): void {
   }
 }
 
-function firstDifference(state: State, cells: readonly CellPicture[]): string {
-  const shown = (siblings: readonly SiblingPicture[]): string =>
+function firstDifference(state: State, cells: readonly StoredCell[]): string {
+  const shown = (siblings: readonly StoredSibling[]): string =>
     siblings.map(({ origin, seq, value }) => `${origin.slice(16)}-${seq}=${toHex(value.subarray(0, 24))}`).join(' ')
   const stored = new Map(cells.map((cell) => [`${cell.key} ${cell.type} ${cell.path}`, shown(cell.siblings)]))
   for (const [key, type, path, siblings] of state.cells()) {
@@ -664,7 +663,7 @@ function firstDifference(state: State, cells: readonly CellPicture[]): string {
   return more === undefined ? 'the vectors differ' : `there is a cell that the log does not make: ${more}`
 }
 
-function startChain({ name, generation }: SpacePicture, origin: OriginId): Uint32Array {
+function startChain({ name, generation }: StoredSpace, origin: OriginId): Uint32Array {
   scratch.rewind()
   scratch.string(name)
   scratch.number(generation)
@@ -677,8 +676,8 @@ function sameMap(a: ReadonlyMap<string, number>, b: ReadonlyMap<string, number>)
   return a.size === b.size && [...a].every(([key, value]) => b.get(key) === value)
 }
 
-/** The memory of the tester about a directory, across crashes. */
-export class Memory {
+/** What the driver has seen in a directory, across crashes. */
+export class RunHistory {
   readonly #bodies = new Map<string, string>()
   readonly #chains = new Map<string, { readonly seq: number; readonly chain: Uint32Array }>()
   readonly #incarnations = new Set<string>()
@@ -688,8 +687,8 @@ export class Memory {
     return this.#chains.get(`${where} ${origin}`)
   }
 
-  /** A dot always has the same bytes. This also adds the state to the memory. */
-  meet({ spaces }: Picture): readonly Finding[] {
+  /** Checks that every dot still has the same bytes, and records the state for later checks. */
+  observe({ spaces }: StoredState): readonly Finding[] {
     const findings = new Findings()
     for (const space of spaces) {
       const where = `${space.name}#${space.generation}`
@@ -715,10 +714,10 @@ export class Memory {
     return findings.list
   }
 
-  /** A new opening. */
+  /** Checks that a newly opened node has a new origin. */
   incarnation(origin: string): readonly Finding[] {
     if (this.#incarnations.has(origin))
-      return [{ rule: 'incarnation', what: `${origin} was an earlier opening's already` }]
+      return [{ rule: 'incarnation', message: `${origin} was an earlier opening's already` }]
     this.#incarnations.add(origin)
     return []
   }
@@ -726,7 +725,7 @@ export class Memory {
   /** A fence that was given out and acknowledged, or that was read after a crash. */
   fence(where: string, fence: number): readonly Finding[] {
     const known = this.#fences.get(where) ?? 0
-    if (fence < known) return [{ rule: 'fence', what: `${where} is at ${fence} and was at ${known}` }]
+    if (fence < known) return [{ rule: 'fence', message: `${where} is at ${fence} and was at ${known}` }]
     this.#fences.set(where, fence)
     return []
   }

@@ -1,6 +1,7 @@
 /**
- * npm run test:suite -- crash: kills real processes, cuts the power, damages files and fills the disk, and checks the data that
- * survives. It exits with 1 after any violation, and prints its story and the command that repeats it.
+ * npm run test:suite -- crash: kills real processes, simulates power cuts, corrupts files and fills the disk, and
+ * checks the data that survives. On any violation it prints the details and a command that reproduces it, and exits
+ * with 1.
  */
 import { fork, type ChildProcess } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
@@ -8,35 +9,44 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
-import { count, phases, plants, type Figures, type Job, type Phase, type Plant, type Violation } from './jobs.ts'
-import type { LaneMessage } from './worker-process.ts'
+import {
+  count,
+  phases,
+  injectedFaults,
+  type Counters,
+  type Job,
+  type Phase,
+  type InjectedFault,
+  type Violation,
+} from './jobs.ts'
+import type { WorkerMessage } from './worker-process.ts'
 import { rules } from './findings.ts'
 import { followers, killed } from './tasks/cases.ts'
 import { skippedExitCode } from '../../support/exit-codes.ts'
 
 const help = `npm run test:suite -- crash [PHASE[:JOB]] [options]
 
-  PHASE         only kills, cuts, flips, full, tasks, exclusive or bucket; with the number of a job as a story names it: kills:3
+  PHASE         only kills, cuts, flips, full, tasks, exclusive or bucket; with the number of a job as printed with a violation: kills:3
 
   --points N    SIGKILLs of a process that writes (300)
   --cuts M      power cuts, derived from the states of scripted runs (2000)
-  --flips K     bits flipped or files cut, synced parts too (400)
+  --flips K     bits flipped or files truncated, synced parts too (400)
   --full R      times that a small disk is filled (3; needs root on Linux)
   --tasks T     effects whose process is killed at each step of their protocol (1332)
-  --refunds N   exclusive refunds that both sides of a cut add (1000; needs PostgreSQL, and MinIO for a bucket)
+  --refunds N   exclusive refunds that both sides of a partition add (1000; needs PostgreSQL, and MinIO for a bucket)
   --members B   short-lived members that have only a bucket (200; needs MinIO)
   --seed S      for all choices (1); moments of kills still differ from run to run
-  --lanes L     processes side by side (2)
-  --case ID     one effect of a job of tasks, as a story names it
+  --workers N   parallel worker processes (2)
+  --case ID     one effect of a job of tasks, as printed with a violation
   --json FILE   figures and violations
-  --plant NAME  plants a fault that must be found: ${plants.join(', ')}
+  --inject NAME injects a fault that must be detected: ${injectedFaults.join(', ')}
   --help
 
 Exit code 0: no violation. 1: at least one. 2: usage. 77: a phase was skipped.
 `
 
 /** Tests in one job: a directory with kills, a script with power cuts, a directory with flipped bits. */
-const pointsAJob: Readonly<Record<Phase, number>> = {
+const pointsPerJob: Readonly<Record<Phase, number>> = {
   kills: 10,
   cuts: 250,
   flips: 50,
@@ -46,17 +56,20 @@ const pointsAJob: Readonly<Record<Phase, number>> = {
   bucket: 100,
 }
 
-/** Kinds of jobs that take turns. A short run has one of each, too: the followers of tasks, and the servers of exclusive work. */
+/**
+ * The number of job variants in a phase, so that even a short run covers each: the followers of `tasks`, and the
+ * servers of `exclusive`.
+ */
 const turns: Readonly<Partial<Record<Phase, number>>> = { tasks: followers.length, exclusive: 2 }
 
 interface Settings {
   readonly points: Readonly<Record<Phase, number>>
   readonly seed: number
   readonly only: string | undefined
-  readonly lanes: number
+  readonly workers: number
   readonly case: string | undefined
   readonly json: string | undefined
-  readonly plant: Plant | undefined
+  readonly inject: InjectedFault | undefined
 }
 
 function usage(message: string): never {
@@ -78,10 +91,10 @@ function settingsOf(args: readonly string[]): Settings {
       tasks: text,
       refunds: text,
       members: text,
-      lanes: text,
+      workers: text,
       case: text,
       json: text,
-      plant: text,
+      inject: text,
     }
     ;({ values, positionals } = parseArgs({
       args: [...args],
@@ -95,17 +108,17 @@ function settingsOf(args: readonly string[]): Settings {
     process.stdout.write(help)
     process.exit(0)
   }
-  const whole = (name: string, otherwise: number): number => {
-    const given = values[name]
-    if (given === undefined) return otherwise
-    if (typeof given !== 'string' || !/^\d{1,9}$/.test(given))
-      usage(`--${name} is a whole number, not ${String(given)}`)
-    return Number(given)
+  const integerOption = (name: string, otherwise: number): number => {
+    const text = values[name]
+    if (text === undefined) return otherwise
+    if (typeof text !== 'string' || !/^\d{1,9}$/.test(text))
+      usage(`--${name} must be a non-negative integer, got ${String(text)}`)
+    return Number(text)
   }
   const textOf = (name: string): string | undefined => values[name] as string | undefined
-  const plant = textOf('plant')
-  const known = plants.find((one) => one === plant)
-  if (plant !== undefined && known === undefined) usage(`--plant is one of ${plants.join(', ')}`)
+  const inject = textOf('inject')
+  const known = injectedFaults.find((candidate) => candidate === inject)
+  if (inject !== undefined && known === undefined) usage(`--inject is one of ${injectedFaults.join(', ')}`)
   const [only, ...rest] = positionals
   if (rest.length > 0) usage(`there is one phase, not ${positionals.join(' ')}`)
   if (only !== undefined && !phases.some((phase) => only === phase || new RegExp(`^${phase}:\\d+$`).test(only))) {
@@ -113,30 +126,30 @@ function settingsOf(args: readonly string[]): Settings {
   }
   return {
     points: {
-      kills: whole('points', 300),
-      cuts: whole('cuts', 2000),
-      flips: whole('flips', 400),
-      full: whole('full', 3),
-      tasks: whole('tasks', 1332),
-      exclusive: whole('refunds', 1000),
-      bucket: whole('members', 200),
+      kills: integerOption('points', 300),
+      cuts: integerOption('cuts', 2000),
+      flips: integerOption('flips', 400),
+      full: integerOption('full', 3),
+      tasks: integerOption('tasks', 1332),
+      exclusive: integerOption('refunds', 1000),
+      bucket: integerOption('members', 200),
     },
-    seed: whole('seed', 1),
+    seed: integerOption('seed', 1),
     only,
-    lanes: Math.max(1, whole('lanes', 2)),
+    workers: Math.max(1, integerOption('workers', 2)),
     case: textOf('case'),
     json: textOf('json'),
-    plant: known,
+    inject: known,
   }
 }
 
-function jobsOf({ points, seed, only, plant, case: id }: Settings, dir: string): Job[] {
+function jobsOf({ points, seed, only, inject, case: id }: Settings, dir: string): Job[] {
   const jobs: Job[] = []
   for (const [at, phase] of phases.entries()) {
     let left = points[phase]
     for (let number = 1; left > 0; number++) {
       const most = Math.ceil(points[phase] / (turns[phase] ?? 1))
-      const share = Math.min(left, pointsAJob[phase], most)
+      const share = Math.min(left, pointsPerJob[phase], most)
       left -= share
       if (only !== undefined && only !== phase && only !== `${phase}:${number}`) continue
       const jobSeed = (Math.imul(seed + 1, 0x9e3779b1) ^ Math.imul(at * 100_003 + number, 0x85ebca6b)) >>> 0
@@ -146,7 +159,7 @@ function jobsOf({ points, seed, only, plant, case: id }: Settings, dir: string):
         seed: jobSeed,
         points: share,
         dir: join(dir, `${phase}-${number}`),
-        ...(plant && { plant }),
+        ...(inject && { inject }),
         ...(id !== undefined && { case: id }),
       })
     }
@@ -156,21 +169,21 @@ function jobsOf({ points, seed, only, plant, case: id }: Settings, dir: string):
 }
 
 interface Outcome {
-  readonly figures: Figures
+  readonly figures: Counters
   readonly violations: readonly Violation[]
   readonly skipped: readonly string[]
 }
 
 /** Runs all jobs on some worker processes. */
-function work(jobs: readonly Job[], lanes: number, tell: (figures: Figures) => void): Promise<Outcome> {
-  const figures: Figures = {}
+function work(jobs: readonly Job[], workers: number, onProgress: (figures: Counters) => void): Promise<Outcome> {
+  const figures: Counters = {}
   const violations: Violation[] = []
   const skipped: string[] = []
-  const shown: Figures = {}
+  const shown: Counters = {}
   const queue = [...jobs]
   const running = new Set<ChildProcess>()
   const stopAll = (): void => {
-    for (const lane of running) lane.disconnect()
+    for (const worker of running) worker.disconnect()
   }
   for (const signal of ['SIGINT', 'SIGTERM'] as const) {
     process.once(signal, () => {
@@ -178,7 +191,7 @@ function work(jobs: readonly Job[], lanes: number, tell: (figures: Figures) => v
       setTimeout(() => process.exit(130), 500)
     })
   }
-  const lane = (): Promise<void> =>
+  const worker = (): Promise<void> =>
     new Promise((resolve) => {
       const child = fork(fileURLToPath(new URL('worker-process.ts', import.meta.url)), {
         stdio: ['ignore', 'inherit', 'inherit', 'ipc'],
@@ -190,10 +203,10 @@ function work(jobs: readonly Job[], lanes: number, tell: (figures: Figures) => v
         if (job === undefined) child.disconnect()
         else child.send(job)
       }
-      child.on('message', (message: LaneMessage) => {
+      child.on('message', (message: WorkerMessage) => {
         if (message.is === 'progress') {
           for (const [name, by] of Object.entries(message.figures)) count(shown, name, by)
-          return tell(shown)
+          return onProgress(shown)
         }
         if (message.is === 'done') {
           for (const [name, by] of Object.entries(message.report.figures)) {
@@ -205,7 +218,7 @@ function work(jobs: readonly Job[], lanes: number, tell: (figures: Figures) => v
         } else if (message.is === 'failed') {
           violations.push({
             rule: 'died',
-            what: message.stack,
+            message: message.stack,
             phase: message.job.phase,
             job: message.job.number,
             point: 'the job itself',
@@ -216,16 +229,16 @@ function work(jobs: readonly Job[], lanes: number, tell: (figures: Figures) => v
       child.once('exit', (code, signal) => {
         running.delete(child)
         if (job === undefined) return resolve()
-        const what = `the lane ended with ${code ?? signal} in the middle of the job`
-        violations.push({ rule: 'died', what, phase: job.phase, job: job.number, point: 'unknown', kept: job.dir })
+        const message = `the worker ended with ${code ?? signal} in the middle of the job`
+        violations.push({ rule: 'died', message, phase: job.phase, job: job.number, point: 'unknown', kept: job.dir })
         // Its other jobs still have to be done.
-        resolve(queue.length > 0 ? lane() : undefined)
+        resolve(queue.length > 0 ? worker() : undefined)
       })
     })
-  return Promise.all(Array.from({ length: lanes }, lane)).then(() => ({ figures, violations, skipped }))
+  return Promise.all(Array.from({ length: workers }, worker)).then(() => ({ figures, violations, skipped }))
 }
 
-function tellProgress(total: Readonly<Record<Phase, number>>): (figures: Figures) => void {
+function progressReporter(total: Readonly<Record<Phase, number>>): (figures: Counters) => void {
   const isTerminal = process.stderr.isTTY
   let lastMs = Date.now()
   return (figures) => {
@@ -236,20 +249,20 @@ function tellProgress(total: Readonly<Record<Phase, number>>): (figures: Figures
   }
 }
 
-/** The most stories that are printed in full. */
-const mostStories = 20
+/** The maximum number of violations that are printed in full. */
+const maxPrinted = 20
 
-function tellViolations(violations: readonly Violation[], { seed, points }: Settings): void {
+function printViolations(violations: readonly Violation[], { seed, points }: Settings): void {
   const amounts = `--points ${points.kills} --cuts ${points.cuts} --flips ${points.flips} --full ${points.full} --tasks ${points.tasks} --refunds ${points.exclusive} --members ${points.bucket}`
-  for (const { rule, what, phase, job, point, kept, case: id } of violations.slice(0, mostStories)) {
+  for (const { rule, message, phase, job, point, kept, case: id } of violations.slice(0, maxPrinted)) {
     process.stdout.write(
-      `\nVIOLATION of "${rule}": ${rules[rule]}\n  ${what}\n  at      ${phase}:${job}, ${point}\n` +
+      `\nVIOLATION of "${rule}": ${rules[rule]}\n  ${message}\n  at      ${phase}:${job}, ${point}\n` +
         (kept === undefined ? '' : `  kept    ${kept}\n`) +
         `  replay  npm run test:suite -- crash ${phase}:${job} ${amounts} --seed ${seed}${id === undefined ? '' : ` --case ${id}`}\n`,
     )
   }
-  if (violations.length <= mostStories) return
-  process.stdout.write(`\nand ${violations.length - mostStories} more\n`)
+  if (violations.length <= maxPrinted) return
+  process.stdout.write(`\nand ${violations.length - maxPrinted} more\n`)
 }
 
 const tableRows = ['kills', 'closed in order', 'cuts', 'flips', 'disks filled', 'acknowledged writes checked'] as const
@@ -268,11 +281,11 @@ async function main(): Promise<number> {
   if (jobs.length === 0) usage('there is nothing to do')
   const { figures, violations, skipped } = await work(
     jobs,
-    Math.min(settings.lanes, jobs.length),
-    tellProgress(settings.points),
+    Math.min(settings.workers, jobs.length),
+    progressReporter(settings.points),
   )
   if (process.stderr.isTTY) process.stderr.write('\r\u001b[K')
-  tellViolations(violations, settings)
+  printViolations(violations, settings)
   const seconds = (Date.now() - startMs) / 1000
   process.stdout.write('\n')
   const names = Object.keys(figures)

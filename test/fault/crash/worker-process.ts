@@ -1,6 +1,6 @@
-/** A worker process. It takes one job at a time from its parent, and answers with a report. */
+/** A worker process. It takes one job at a time from its parent, and responds with a report. */
 import { mkdirSync } from 'node:fs'
-import type { Figures, Job, Phase, Report, RunPhase } from './jobs.ts'
+import type { Counters, Job, Phase, Report, RunPhase } from './jobs.ts'
 import { runBucket } from './bucket/run.ts'
 import { runCuts } from './cuts.ts'
 import { runFlips } from './flips.ts'
@@ -9,9 +9,9 @@ import { runFull } from './full.ts'
 import { runKills } from './kills.ts'
 import { runTasks } from './tasks/run.ts'
 
-export type LaneMessage =
+export type WorkerMessage =
   | { readonly is: 'ready' }
-  | { readonly is: 'progress'; readonly figures: Figures }
+  | { readonly is: 'progress'; readonly figures: Counters }
   | { readonly is: 'done'; readonly job: Job; readonly report: Report }
   | { readonly is: 'failed'; readonly job: Job; readonly stack: string }
 
@@ -25,7 +25,7 @@ const run: Readonly<Record<Phase, RunPhase>> = {
   bucket: runBucket,
 }
 
-function say(message: LaneMessage): void {
+function send(message: WorkerMessage): void {
   process.send?.(message)
 }
 
@@ -33,10 +33,10 @@ function say(message: LaneMessage): void {
 process.on('disconnect', () => process.exit(1))
 process.on('message', (job: Job) => {
   mkdirSync(job.dir, { recursive: true })
-  run[job.phase](job, (figures) => say({ is: 'progress', figures })).then(
-    (report) => say({ is: 'done', job, report }),
+  run[job.phase](job, (figures) => send({ is: 'progress', figures })).then(
+    (report) => send({ is: 'done', job, report }),
     (error: unknown) =>
-      say({ is: 'failed', job, stack: error instanceof Error ? (error.stack ?? error.message) : String(error) }),
+      send({ is: 'failed', job, stack: error instanceof Error ? (error.stack ?? error.message) : String(error) }),
   )
 })
-say({ is: 'ready' })
+send({ is: 'ready' })

@@ -1,7 +1,7 @@
 /**
- * The operations of the crash tests, and a simple model of their results. An operation is plain data, so it can be
- * reported before it is made, kept by the tester, and applied to the model: one writer, no concurrency, plain maps and
- * arrays. The model shares no code with the product.
+ * The operations of the crash tests, and a reference model of their results. An operation is plain data, so it can be
+ * reported before it is executed, recorded by the driver, and applied to the model: one writer, no concurrency, plain
+ * maps and arrays. The model shares no code with the product.
  */
 import type { ClaimState, Durability, SkeinNode, SpaceHandle, Transaction, Value } from '../../../src/index.ts'
 import { SkeinError } from '../../../src/index.ts'
@@ -49,7 +49,7 @@ export interface Outcome {
   /** The generation of the space that was written to. */
   readonly generation?: number
   readonly results?: readonly Value[]
-  /** The error code if it was refused. Then nothing was changed. */
+  /** The error code if the operation was rejected, in which case nothing changed. */
   readonly error?: string
   readonly atMs: number
 }
@@ -59,12 +59,12 @@ export interface Made {
   readonly durable: Promise<unknown>
 }
 
-/** Makes an operation. `reason` carries its name into the log. */
+/** Executes an operation. `reason` carries its name into the log. */
 export function make(node: SkeinNode, operation: Operation, reason: string): Made {
   const atMs = Date.now()
   try {
     if (operation.kind === 'prune') {
-      return { outcome: { atMs }, durable: node.prune({ keepMs: 0, keepBytes: 0 }) }
+      return { outcome: { atMs }, durable: node.prune({ retentionMs: 0, retentionBytes: 0 }) }
     }
     const { generation } = node.space(operation.space).status()
     if (operation.kind === 'delete-space') {
@@ -87,14 +87,14 @@ export function make(node: SkeinNode, operation: Operation, reason: string): Mad
   }
 }
 
-interface Answer {
+interface WriteResult {
   readonly result: unknown
   readonly changed: boolean
   readonly version: string
   readonly durable: Promise<void>
 }
 
-function makePart(space: SpaceHandle | Transaction, part: Part): Answer {
+function makePart(space: SpaceHandle | Transaction, part: Part): WriteResult {
   const { key } = part
   switch (part.kind) {
     case 'set':
@@ -141,7 +141,7 @@ function makePart(space: SpaceHandle | Transaction, part: Part): Answer {
 
 const spaces = ['work', 'work', 'side', 'scratch'] as const
 
-export interface Habits {
+export interface WorkloadOptions {
   readonly prunes: boolean
   readonly deletesSpaces: boolean
 }
@@ -157,12 +157,12 @@ interface Reservation {
 export class Workload {
   readonly #chance: Prng
   readonly #name: string
-  readonly #habits: Habits
+  readonly #habits: WorkloadOptions
   #reservations: Reservation[] = []
   #count = 0
 
   /** `name` is in every value, so that no two runs write the same. */
-  constructor(chance: Prng, name: string, habits: Habits) {
+  constructor(chance: Prng, name: string, habits: WorkloadOptions) {
     this.#chance = chance
     this.#name = name
     this.#habits = habits
@@ -277,7 +277,7 @@ export class Workload {
   #budget(at: SpaceHandle, space: string, key: string): Part {
     const chance = this.#chance
     const { available } = at.budget(key).get().value
-    const open = this.#reservations.findIndex((one) => one.space === space && one.key === key)
+    const open = this.#reservations.findIndex((reservation) => reservation.space === space && reservation.key === key)
     if (open >= 0 && chance.chance(0.3)) {
       const { id, amount } = this.#reservations[open] as Reservation
       this.#reservations.splice(open, 1)
@@ -289,11 +289,11 @@ export class Workload {
     return { kind: chance.pick(['spend', 'spend', 'reserve', 'revoke'] as const), key, amount }
   }
 
-  /** Gets the result, because reservations are settled later. */
+  /** Records the result of an operation, so that its reservations can be settled later. */
   made(operation: Operation, { results, error }: Outcome): void {
     if (error !== undefined) return
     if (operation.kind === 'delete-space') {
-      // The next generation of the space names its reservations alike.
+      // The next generation of the space reuses reservation ids.
       this.#reservations = this.#reservations.filter(({ space }) => space !== operation.space)
     }
     if (operation.kind !== 'write') return
@@ -388,7 +388,7 @@ export class Model {
       const listed = new Map<string, string>()
       for await (const { key, type } of space.entries()) listed.set(key, type)
       for (const [key, expected] of entries) {
-        // Asked after the node was, because the time may come in between.
+        // Evaluated after each read, because the entry may expire in between.
         const isOver = (): boolean => expected.type === 'ttl' && Date.now() >= expected.expiresMs
         const where = `${name} ${key}`
         if (!listed.delete(key) && !isOver()) findings.add('listed', `${where} is not listed`)
@@ -410,7 +410,7 @@ export class Model {
     return findings.list
   }
 
-  /** All present fences, for the memory of the tester. */
+  /** Returns the current fences, for comparison with later runs. */
   static fences(node: SkeinNode): (readonly [where: string, fence: number])[] {
     return node.status().spaces.flatMap(({ name, generation }) =>
       [0, 1, 2].map((claim) => {
@@ -471,7 +471,7 @@ function sorted(value: unknown): unknown {
   return Array.isArray(value) ? value.map(String).sort() : value
 }
 
-/** With its fields in one order. */
+/** Serializes a value with its fields sorted. */
 function canonical(value: unknown): string {
   if (value === undefined) return 'nothing'
   return JSON.stringify(value, (_, inner: unknown) =>

@@ -1,9 +1,9 @@
 /**
- * npm run test:suite -- agents: paid agents as files, on two hosts with real nodes, keepers and processes, and with stand-ins for the providers. All of
- * them are killed, cut off and stopped at random, providers lie, and the files change. Afterwards everything has to be as the files say, or a
- * question about it is open. Nothing may exist twice, and nothing without a tag may have been touched.
- *
- * The checker asks neither a node nor a keeper what exists: it reads the processes of the machine and the state of the providers.
+ * npm run test:suite -- agents: paid agents from manifests, on two hosts with real nodes, controllers and processes,
+ * and fake providers. All of them are killed, partitioned and suspended at random, providers return wrong responses,
+ * and the manifests change. Afterwards each agent must match its manifest, or have an open escalation. Nothing may
+ * exist twice, and no untagged resource may have been touched.
+ * The checker does not query a node or a controller: it reads the host's processes and the state of the providers.
  */
 import { spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
@@ -14,7 +14,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { isDeepStrictEqual, parseArgs } from 'node:util'
-import type { Fault } from '../../../packages/world/systems/fakes/server.ts'
+import type { Fault } from '../../../packages/testing/fakes/fake-server.ts'
 import { prng } from '../../../src/base/prng.ts'
 import { fakeModels, fakeStripe, fakeTelegram } from '../../../packages/testing/index.ts'
 import { ask } from '../../cluster/http.ts'
@@ -39,7 +39,7 @@ const chance = prng(seed)
 const below = (count: number): number => chance.uint32() % count
 const oneOf = <T>(all: readonly T[]): T => all[below(all.length)] as T
 
-/** Attempts of programs that were killed are lost after 30 s, and repairs that failed wait longer each time. */
+/** The attempts of killed workers are declared lost after 30 s, and failed repairs back off. */
 const healMs = 240_000
 const main = fileURLToPath(new URL('../../../packages/cli/main.ts', import.meta.url))
 const dir = mkdtempSync(join(tmpdir(), 'skein-agents-'))
@@ -57,7 +57,7 @@ for (const [name, value] of [['stripe', 'sk_test'], ['key', 'sk-1'], ...ids.map(
   writeFileSync(join(secrets, name as string), value as string)
 }
 
-// Places 0 and 1 are nodes, and the providers follow them. A node is dialled by the other one, and providers by keepers.
+// Endpoints 0 and 1 are the nodes, and the rest are providers. Nodes dial each other, and controllers dial providers.
 const nodeCount = 2
 const proxies = new Proxies(
   (_from, to) => [1, 0].find((_other, node) => portOf(node) === to) ?? nodeCount + providers.length,
@@ -75,9 +75,9 @@ const urlOf = (place: number): string => `http://127.0.0.1:${portOf(place)}`
 
 const nodes: (ChildProcess | undefined)[] = []
 const sockets = ports.map((_, at) => join(dir, `node-${at}`, 'node.sock'))
-const doors = sockets.map((socketPath) => ({ socketPath, agent: new Agent({ keepAlive: true }) }))
+const endpoints = sockets.map((socketPath) => ({ socketPath, agent: new Agent({ keepAlive: true }) }))
 process.on('exit', () => {
-  for (const one of nodes) one?.kill('SIGKILL')
+  for (const item of nodes) item?.kill('SIGKILL')
   for (const { pid } of programs()) kill(pid, 'SIGKILL')
 })
 
@@ -90,7 +90,10 @@ function startNode(at: number): void {
     telegram: { url: urlOf(3) },
     models: { pools: { eu: ['key'] }, model: 'model-1', url: `${urlOf(4)}/v1` },
   }
-  writeFileSync(config, JSON.stringify({ agents: { host: `host-${at}`, repair: 'now', secrets, systems, ask: [] } }))
+  writeFileSync(
+    config,
+    JSON.stringify({ agents: { host: `host-${at}`, repair: 'now', secrets, adapters: systems, escalate: [] } }),
+  )
   const [own, other] = [proxies.place(at), proxies.place(1 - at)]
   const args = ['up', '--config', config, '--dir', home, '--http', 'none', '--listen', own.listen]
   const log = openSync(join(dir, `log-${at}`), 'a')
@@ -110,7 +113,7 @@ function kill(pid: number, signal: NodeJS.Signals): void {
   try {
     process.kill(pid, signal)
   } catch {
-    // It has ended.
+    // It has already exited.
   }
 }
 
@@ -128,7 +131,7 @@ interface Program {
   readonly command: string
 }
 
-/** The processes of agents on this machine, as the system shows them. */
+/** Lists the agent processes on this host from /proc. */
 function programs(): readonly Program[] {
   return readdirSync('/proc').flatMap((pid): Program[] => {
     if (!/^\d+$/.test(pid)) return []
@@ -144,12 +147,12 @@ function programs(): readonly Program[] {
   })
 }
 
-/** Asks a node, and the other one if that does not answer. */
+/** Sends a request to one node, and to the other if it does not respond. */
 async function request(method: string, path: string, body?: unknown): Promise<Readonly<Record<string, unknown>>> {
   let why = ''
   for (let tries = below(2); tries < 60; tries++) {
-    const door = doors[tries % nodeCount] as (typeof doors)[number]
-    const answer = await ask(door, method, path, { body, headers: { 'skein-agent': 'ann' } })
+    const endpoint = endpoints[tries % nodeCount] as (typeof endpoints)[number]
+    const answer = await ask(endpoint, method, path, { body, headers: { 'skein-agent': 'ann' } })
     if (answer.kind === 'answer' && answer.status < 500) {
       if (answer.status < 400 || answer.status === 404) return answer.body
       throw new Error(`${method} ${path}: ${JSON.stringify(answer.body)}`)
@@ -157,7 +160,7 @@ async function request(method: string, path: string, body?: unknown): Promise<Re
     why = JSON.stringify(answer)
     await sleep(500)
   }
-  throw new Error(`no node answers: ${why}`)
+  throw new Error(`no node responds: ${why}`)
 }
 
 interface File {
@@ -165,7 +168,7 @@ interface File {
   /** The last word of its command. */
   readonly version: number
 }
-/** The state that the files want. */
+/** The desired state, according to the manifests. */
 const files = new Map<string, File>()
 
 async function apply(changes: ReadonlyMap<string, File>): Promise<void> {
@@ -179,33 +182,33 @@ async function apply(changes: ReadonlyMap<string, File>): Promise<void> {
     runtime: { command: ['sleep', `${1_000_000 + version}`] },
     channels: { telegram: { secret: agent, webhook: webhookOf(agent) } },
   }))
-  await request('POST', '/v1/agents/cloud', { files: [plan, ...all], now: true })
+  await request('POST', '/v1/agents/cloud', { manifests: [plan, ...all], now: true })
   for (const [agent, file] of changes) files.set(agent, file)
 }
 
-async function questions(): Promise<readonly string[]> {
-  const { tasks = [] } = await request('GET', '/v1/tasks/cloud?state=asking&limit=1000')
+async function escalations(): Promise<readonly string[]> {
+  const { tasks = [] } = await request('GET', '/v1/tasks/cloud?state=escalated&limit=1000')
   return (tasks as readonly { readonly id: string }[]).map(({ id }) => id)
 }
 
 const counts = new Map<string, number>()
 const note = (what: string): void => void counts.set(what, (counts.get(what) ?? 0) + 1)
 
-/** A person says that the fleet is not gone, and agrees to some of the repairs that are made for the third time. */
-async function answerSome(): Promise<readonly string[]> {
-  const open = await questions()
+/** Approves all bulk repairs, and some of the repeated repairs that require approval, as an operator would. */
+async function decideSome(): Promise<readonly string[]> {
+  const open = await escalations()
   for (const task of open) {
-    const answer = task.includes(':choice/*/') ? 'repair' : task.includes(':repair/') && below(2) === 0 ? 'yes' : ''
-    if (answer === '') continue
-    note('questions answered')
+    const choice = task.includes(':choice/*/') ? 'repair' : task.includes(':repair/') && below(2) === 0 ? 'yes' : ''
+    if (choice === '') continue
+    note('escalations decided')
     // It may have been withdrawn.
-    await request('POST', '/v1/tasks/cloud/answer', { task, answer }).catch(() => undefined)
+    await request('POST', '/v1/tasks/cloud/decide', { task, choice }).catch(() => undefined)
   }
   return open
 }
 
-/** Differences from the files. */
-function wrong(): readonly (readonly [id: string, why: string])[] {
+/** Returns the differences from the manifests. */
+function mismatches(): readonly (readonly [id: string, why: string])[] {
   const running = Map.groupBy(programs(), ({ agent }) => agent)
   return ids.flatMap((id) => {
     const file = files.get(id)
@@ -213,20 +216,30 @@ function wrong(): readonly (readonly [id: string, why: string])[] {
       commands: (running.get(id) ?? []).map(({ command }) => command),
       webhook: telegram.state.bots[tokenOf(id)]?.url,
     }
-    const wanted = {
+    const desired = {
       commands: file?.state === 'running' ? [`sleep ${1_000_000 + file.version}`] : [],
       webhook: file === undefined ? '' : webhookOf(id),
     }
-    // One that was stopped before it ever ran has no webhook.
-    const isRight = isDeepStrictEqual(found, wanted) || isDeepStrictEqual(found, { ...wanted, webhook: '' })
-    return isRight && (file?.state !== 'running' || found.webhook === wanted.webhook)
+    // An agent that was stopped before it ever ran has no webhook.
+    const isRight = isDeepStrictEqual(found, desired) || isDeepStrictEqual(found, { ...desired, webhook: '' })
+    return isRight && (file?.state !== 'running' || found.webhook === desired.webhook)
       ? []
-      : [[id, `wanted ${JSON.stringify(wanted)}, there is ${JSON.stringify(found)}`] as const]
+      : [[id, `expected ${JSON.stringify(desired)}, found ${JSON.stringify(found)}`] as const]
   })
 }
 
-const lies: readonly Fault[] = ['silent', 'late', 'lying', 'empty', 'partial', 'busy', 'broken', 'refused', 'hanging']
-const acts: readonly (() => Promise<void>)[] = [
+const providerFaults: readonly Fault[] = [
+  'lost-response',
+  'stale-reads',
+  'lost-write',
+  'empty',
+  'truncated',
+  'rate-limited',
+  'server-error',
+  'unauthorized',
+  'hanging',
+]
+const actions: readonly (() => Promise<void>)[] = [
   async () => {
     note('nodes killed')
     const at = below(nodeCount)
@@ -235,7 +248,7 @@ const acts: readonly (() => Promise<void>)[] = [
     startNode(at)
   },
   async () => {
-    note('keepers killed')
+    note('controllers killed')
     for (const pid of childrenOf(oneOf(nodes)?.pid)) kill(pid, 'SIGKILL')
   },
   async () => {
@@ -247,7 +260,7 @@ const acts: readonly (() => Promise<void>)[] = [
     kill(frozen, 'SIGCONT')
   },
   async () => {
-    note('cuts between nodes')
+    note('partitions')
     for (const [from, to] of [
       [0, 1],
       [1, 0],
@@ -274,7 +287,7 @@ const acts: readonly (() => Promise<void>)[] = [
     proxies.up(place, true)
   },
   async () => {
-    const fault = oneOf(lies)
+    const fault = oneOf(providerFaults)
     note(`providers ${fault}`)
     oneOf(providers).fail(fault, { times: 1 + below(10) })
   },
@@ -296,21 +309,22 @@ async function change(): Promise<void> {
     files.delete(id)
     return
   }
-  // The record of an agent that was deleted stays until nothing of it is left. Until then its file would only bring back what is there.
+  // The record of a deleted agent remains until all its resources are gone. Applying its manifest before then would
+  // only revive them.
   if (file === undefined && 'record' in (await request('GET', `/v1/agents/cloud/${id}`))) return
-  note('files changed')
+  note('manifests changed')
   const state = below(4) === 0 ? 'stopped' : 'running'
   await apply(new Map([[id, { state, version: (file?.version ?? 0) + below(2) }]]))
 }
 
 process.stdout.write(`seed ${seed}, ${agentCount} agents, ${minutes} min, in ${dir}\n`)
-// These have no tag of Skein. One has the name that a process of Skein would have.
+// These resources are untagged. One has the name that Skein would give to a process.
 const folder = join(dir, 'node-0', 'agents')
 mkdirSync(folder, { recursive: true })
-const stranger = spawn('sleep', ['999999'])
-writeFileSync(join(folder, 'stranger.pid'), `${stranger.pid}`)
+const foreignProcess = spawn('sleep', ['999999'])
+writeFileSync(join(folder, 'stranger.pid'), `${foreignProcess.pid}`)
 Object.assign(telegram.state.bots['9999:stranger'] as object, { url: 'https://stranger.example' })
-// Payments belong to the customers, those of agents too.
+// Subscriptions belong to the customers, so those of agents must not be touched either.
 for (const customer of ['cus_stranger', ...ids.map((id) => `cus_${id}`)]) {
   stripe.state.subscriptions.push({
     id: `sub_${customer}`,
@@ -323,40 +337,40 @@ for (const customer of ['cus_stranger', ...ids.map((id) => `cus_${id}`)]) {
     metadata: {},
   })
 }
-const strangersNow = (): unknown => [
-  stranger.exitCode ?? stranger.signalCode,
+const foreignState = (): unknown => [
+  foreignProcess.exitCode ?? foreignProcess.signalCode,
   telegram.state.bots['9999:stranger'],
   stripe.state.subscriptions,
 ]
-const strangers = structuredClone(strangersNow())
+const foreignResources = structuredClone(foreignState())
 
 for (const at of ports.keys()) startNode(at)
 await apply(new Map(ids.map((id) => [id, { state: 'running', version: 0 }])))
 const begunMs = Date.now()
-for (let left = wrong(); left.length > 0; left = wrong()) {
-  if (Date.now() - begunMs > healMs) throw new Error(`they do not start: ${left.slice(0, 3).join('; ')}`)
-  await answerSome()
+for (let left = mismatches(); left.length > 0; left = mismatches()) {
+  if (Date.now() - begunMs > healMs) throw new Error(`the agents did not start: ${left.slice(0, 3).join('; ')}`)
+  await decideSome()
   await sleep(1_000)
 }
-process.stdout.write(`  all are as their files say after ${Math.round((Date.now() - begunMs) / 1_000)} s\n`)
+process.stdout.write(`  all agents match their manifests after ${Math.round((Date.now() - begunMs) / 1_000)} s\n`)
 
 const endMs = Date.now() + minutes * 60_000
 while (Date.now() < endMs) {
-  await oneOf(acts)()
+  await oneOf(actions)()
   await sleep(below(1_500))
-  if (below(6) === 0) await answerSome()
+  if (below(6) === 0) await decideSome()
 }
 
 proxies.heal()
-for (const one of providers) one.isWell()
+for (const item of providers) item.clearFaults()
 const healEndMs = Date.now() + healMs
-let left = wrong()
+let left = mismatches()
 for (let round = 0; ; round++) {
-  const open = await answerSome()
-  // One question may be about many things.
-  const isAsked = (id: string): boolean =>
+  const open = await decideSome()
+  // One escalation may cover many resources.
+  const isEscalated = (id: string): boolean =>
     open.some((task) => task.split('/').includes(id) || (task.includes(':choice/*/') && !task.includes('unowned')))
-  left = wrong().filter(([id]) => !isAsked(id))
+  left = mismatches().filter(([id]) => !isEscalated(id))
   if (left.length === 0 || Date.now() > healEndMs) break
   // Sweeps come every five minutes.
   for (const kind of round % 10 === 0 ? ['runtime-host-0', 'runtime-host-1', 'access', 'key', 'telegram'] : []) {
@@ -366,17 +380,17 @@ for (let round = 0; ; round++) {
   await sleep(1_000)
 }
 
-const violations = left.map((one) => one.join(': '))
+const violations = left.map((item) => item.join(': '))
 for (const id of ids) {
   const running = programs().filter(({ agent }) => agent === id).length
   if (running > 1) violations.push(`${id} exists twice`)
 }
-if (!isDeepStrictEqual(strangersNow(), strangers)) violations.push('something that belongs to others was touched')
-const open = await questions()
-stranger.kill()
+if (!isDeepStrictEqual(foreignState(), foreignResources)) violations.push('a foreign resource was touched')
+const open = await escalations()
+foreignProcess.kill()
 await Promise.all([...ports.keys()].map(killNode))
 for (const [what, count] of counts) process.stdout.write(`  ${what}: ${count}\n`)
-process.stdout.write(`  open questions: ${open.length}\n`)
+process.stdout.write(`  open escalations: ${open.length}\n`)
 if (violations.length === 0) rmSync(dir, { recursive: true, force: true })
 else process.stdout.write(`${violations.join('\n')}\nopen: ${open.join(', ')}\nseed ${seed}; the data is in ${dir}\n`)
 process.stdout.write(`${violations.length} violations\n`)

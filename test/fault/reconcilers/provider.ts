@@ -1,24 +1,24 @@
 /**
- * A provider as a process of its own, which is killed too. Its state is in a file. Each line of its book is a change, with the idempotency key
- * of the caller.
+ * A provider that runs in its own process, so that it can be killed too. Its state is in a file. Its log has one line
+ * per change, with the caller's idempotency key.
  */
 import { appendFileSync, existsSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { createServer, type IncomingMessage } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import type { Fields, Found } from '../../../packages/world/index.ts'
-import type { Entry, Fault, ProviderOrder } from './orders.ts'
+import type { Fields, ObservedResource } from '../../../packages/worker/index.ts'
+import type { Entry, Fault, ProviderCommand } from './messages.ts'
 
-const [stateFile = '', bookFile = '', port = '0'] = process.argv.slice(2)
-const things = new Map<string, Found>(
-  existsSync(stateFile) ? (JSON.parse(readFileSync(stateFile, 'utf8')) as [string, Found][]) : [],
+const [stateFile = '', logFile = '', port = '0'] = process.argv.slice(2)
+const resources = new Map<string, ObservedResource>(
+  existsSync(stateFile) ? (JSON.parse(readFileSync(stateFile, 'utf8')) as [string, ObservedResource][]) : [],
 )
 let fault: Fault | undefined
 
-function change(entry: Entry, thing: Found | undefined): void {
-  if (thing === undefined) things.delete(entry.id)
-  else things.set(entry.id, thing)
-  appendFileSync(bookFile, `${JSON.stringify(entry)}\n`)
-  writeFileSync(`${stateFile}.new`, JSON.stringify([...things]))
+function change(entry: Entry, resource: ObservedResource | undefined): void {
+  if (resource === undefined) resources.delete(entry.id)
+  else resources.set(entry.id, resource)
+  appendFileSync(logFile, `${JSON.stringify(entry)}\n`)
+  writeFileSync(`${stateFile}.new`, JSON.stringify([...resources]))
   renameSync(`${stateFile}.new`, stateFile)
 }
 
@@ -26,20 +26,20 @@ function act(
   method: string,
   id: string,
   key: string,
-  body: { readonly of?: string; readonly fields?: Fields },
+  body: { readonly desiredId?: string; readonly fields?: Fields },
 ): unknown {
-  const before = things.get(id)
-  const { of = '', fields = {} } = body
+  const before = resources.get(id)
+  const { desiredId = '', fields = {} } = body
   if (method === 'POST') {
-    const known = things.get(`t-${key}`)
-    const made = known ?? { id: `t-${key}`, of, fields }
-    if (known === undefined) change({ op: 'create', id: made.id, key }, made)
-    return made
+    const known = resources.get(`t-${key}`)
+    const created = known ?? { id: `t-${key}`, desiredId, fields }
+    if (known === undefined) change({ op: 'create', id: created.id, key }, created)
+    return created
   }
   if (before === undefined) return null
   if (method === 'DELETE') change({ op: 'remove', id, key }, undefined)
   else change({ op: 'update', id, key }, { ...before, fields: { ...before.fields, ...fields } })
-  return things.get(id) ?? null
+  return resources.get(id) ?? null
 }
 
 async function bodyOf(request: IncomingMessage): Promise<Parameters<typeof act>[3]> {
@@ -54,9 +54,9 @@ const server = createServer((request, response) => {
     const { method = 'GET', headers, url = '' } = request
     if (fault === 'broken') return void response.writeHead(500).end()
     if (method === 'GET') {
-      const all = [...things.values()]
+      const all = [...resources.values()]
       if (fault === 'empty') return void response.end('[]')
-      // An answer that is cut off is no JSON.
+      // A truncated response is not valid JSON.
       return void response.end(JSON.stringify(all).slice(0, fault === 'partial' ? all.length * 9 : undefined))
     }
     const answer = act(method, decodeURIComponent(url.slice(1)), String(headers['idempotency-key']), body)
@@ -65,8 +65,8 @@ const server = createServer((request, response) => {
   })().catch(() => response.destroy())
 })
 
-process.on('message', (order: ProviderOrder) => {
-  if (order.kind === 'fault') ({ fault } = order)
-  else change({ op: 'by hand', id: order.thing.id }, order.thing)
+process.on('message', (command: ProviderCommand) => {
+  if (command.kind === 'fault') ({ fault } = command)
+  else change({ op: 'by hand', id: command.resource.id }, command.resource)
 })
 server.listen(Number(port), '127.0.0.1', () => process.send?.((server.address() as AddressInfo).port))

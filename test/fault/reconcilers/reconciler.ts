@@ -1,7 +1,7 @@
-/** A program with a node and a reconciler. It is killed at any time, and started again on the same directory. */
+/** A process with a node and a reconciler. It may be killed at any time, and is restarted on the same directory. */
 import { openNode } from '../../../src/index.ts'
-import { openWorld, type Found, type System } from '../../../packages/world/index.ts'
-import type { ReconcilerOrder, Settings } from './orders.ts'
+import { createWorker, type ObservedResource, type ResourceAdapter } from '../../../packages/worker/index.ts'
+import type { ReconcilerCommand, Settings } from './messages.ts'
 
 const { dir, agent, provider, port, join } = JSON.parse(process.argv[2] ?? '{}') as Settings
 
@@ -12,16 +12,17 @@ async function ask(method: string, id: string, key: string, body?: object): Prom
     ...(body !== undefined && { body: JSON.stringify(body) }),
     signal: AbortSignal.timeout(2_000),
   })
-  if (!answer.ok) throw new Error(`the provider answered ${answer.status}`)
+  if (!answer.ok) throw new Error(`the provider responded with ${answer.status}`)
   return answer.json()
 }
 
-const system: System = {
-  findAfterMs: 0,
+const adapter: ResourceAdapter = {
+  visibilityDelayMs: 0,
   async *list() {
-    yield* (await ask('GET', '', '')) as readonly Found[]
+    yield* (await ask('GET', '', '')) as readonly ObservedResource[]
   },
-  create: async (of, fields, { idempotencyKey }) => (await ask('POST', '', idempotencyKey, { of, fields })) as Found,
+  create: async (desiredId, fields, { idempotencyKey }) =>
+    (await ask('POST', '', idempotencyKey, { desiredId, fields })) as ObservedResource,
   update: ({ id }, fields, { idempotencyKey }) => ask('PATCH', id, idempotencyKey, { fields }),
   remove: ({ id }, { idempotencyKey }) => ask('DELETE', id, idempotencyKey),
 }
@@ -29,29 +30,29 @@ const system: System = {
 const address = (at: number): string => `ws://127.0.0.1:${at}`
 const node = await openNode({ dir, agent, listen: address(port), join: address(join) })
 const space = node.space('cloud')
-const world = openWorld(space)
-const things = world.reconciler('thing', {
-  systems: { provider: system },
+const worker = createWorker(space)
+const resources = worker.reconciler('thing', {
+  adapters: { provider: adapter },
   repair: ['missing', 'different', 'extra', 'unlinked'],
   everyMs: 500,
   graceMs: 200,
-  // A worker may die before it notes what it made. Nobody here waits a day until that is removed.
-  leastAgeMs: 2_000,
+  // A worker may die before it records what it created, and the test cannot wait a day for that to be removed.
+  minAgeMs: 2_000,
 })
-process.on('message', (order: ReconcilerOrder) => {
+process.on('message', (command: ReconcilerCommand) => {
   void (async () => {
-    if (order.kind === 'want') {
-      const { id, fields } = order
-      await (fields === undefined ? things.unwant(id) : things.want(id, fields))
+    if (command.kind === 'want') {
+      const { id, fields } = command
+      await (fields === undefined ? resources.deleteDesired(id) : resources.setDesired(id, fields))
       return process.send?.({ done: id })
     }
-    if (order.kind === 'answer') {
-      await space.tasks.answer(order.id, order.answer)
-      return process.send?.({ done: order.id })
+    if (command.kind === 'answer') {
+      await space.tasks.decide(command.id, command.answer)
+      return process.send?.({ done: command.id })
     }
-    const { tasks } = await space.tasks.list({ state: 'asking', limit: 1_000 })
-    return process.send?.({ questions: tasks.map(({ id }) => id) })
+    const { tasks } = await space.tasks.list({ state: 'escalated', limit: 1_000 })
+    return process.send?.({ escalations: tasks.map(({ id }) => id) })
   })().catch(() => undefined)
 })
 process.send?.({ ready: true })
-await world.work({ atOnce: 4 })
+await worker.work({ concurrency: 4 })

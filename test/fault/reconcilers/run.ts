@@ -1,7 +1,7 @@
 /**
- * npm run test:suite -- reconcilers: two reconcilers and a provider, as real processes, are killed at random, and the provider gives wrong
- * answers. Once it answers truthfully again, everything must reach its wanted state, or a question must be open.
- * Nothing without a tag may be touched, and no repair may run twice.
+ * npm run test:suite -- reconcilers: two reconcilers and a provider run as real processes and are killed at random, and
+ * the provider returns wrong responses. Once the faults stop, every resource must reach its desired state or have an
+ * open escalation. No untagged resource may be touched, and no repair may run twice.
  */
 import { fork, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
@@ -13,8 +13,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { isDeepStrictEqual, parseArgs } from 'node:util'
 import { prng } from '../../../src/base/prng.ts'
-import type { Fields, Found } from '../../../packages/world/index.ts'
-import { faults, type Entry, type ProviderOrder, type ReconcilerOrder, type Settings } from './orders.ts'
+import type { Fields, ObservedResource } from '../../../packages/worker/index.ts'
+import { faults, type Entry, type ProviderCommand, type ReconcilerCommand, type Settings } from './messages.ts'
 
 const { values } = parseArgs({
   options: {
@@ -32,12 +32,12 @@ const seed = Number(values.seed ?? 1)
 const chance = prng(seed)
 const below = (count: number): number => chance.uint32() % count
 
-const thingCount = 40
-/** After the faults, everything has to settle within this time. Attempts of dead workers are lost after 30 s. */
+const resourceCount = 40
+/** The time allowed for convergence after the faults. The attempts of dead workers are declared lost after 30 s. */
 const healMs = 180_000
 const plans: readonly Fields[] = [{ plan: 'free' }, { plan: 'team' }, { plan: 'large' }]
 const dir = mkdtempSync(join(tmpdir(), 'skein-chaos-'))
-const [stateFile, bookFile] = [join(dir, 'things.json'), join(dir, 'book')]
+const [stateFile, logFile] = [join(dir, 'things.json'), join(dir, 'book')]
 
 const running = new Set<ChildProcess>()
 process.on('exit', () => {
@@ -74,7 +74,7 @@ const counts = new Map<string, number>()
 const note = (what: string): void => void counts.set(what, (counts.get(what) ?? 0) + 1)
 
 const ports = [await freePort(), await freePort()] as const
-let [provider, providerPort] = await start('provider.ts', [stateFile, bookFile, '0'])
+let [provider, providerPort] = await start('provider.ts', [stateFile, logFile, '0'])
 const reconcilers: ChildProcess[] = []
 const startReconciler = async (at: number): Promise<void> => {
   const settings: Settings = {
@@ -88,40 +88,41 @@ const startReconciler = async (at: number): Promise<void> => {
 }
 await Promise.all([startReconciler(0), startReconciler(1)])
 
-/** Asks a reconciler, and the other one if the first does not answer. */
-async function ask(order: ReconcilerOrder): Promise<Readonly<Record<string, unknown>>> {
+/** Sends a command to one reconciler, and to the other if it does not respond. */
+async function ask(command: ReconcilerCommand): Promise<Readonly<Record<string, unknown>>> {
   for (let tries = 0; tries < 20; tries++) {
     const child = reconcilers[(tries + below(2)) % 2] as ChildProcess
     if (running.has(child)) {
       const answer = once(child, 'message', { signal: AbortSignal.timeout(15_000) })
-      child.send(order)
-      const [told] = (await answer.catch(() => [undefined])) as [Readonly<Record<string, unknown>> | undefined]
-      if (told !== undefined) return told
+      child.send(command)
+      const [reply] = (await answer.catch(() => [undefined])) as [Readonly<Record<string, unknown>> | undefined]
+      if (reply !== undefined) return reply
     }
     await sleep(500)
   }
-  throw new Error('no reconciler answers')
+  throw new Error('no reconciler responds')
 }
 
-const wanted = new Map<string, Fields>()
-const want = async (id: string, fields: Fields | undefined): Promise<void> => {
+const desired = new Map<string, Fields>()
+const setDesired = async (id: string, fields: Fields | undefined): Promise<void> => {
   await ask({ kind: 'want', id, fields })
-  if (fields === undefined) wanted.delete(id)
-  else wanted.set(id, fields)
+  if (fields === undefined) desired.delete(id)
+  else desired.set(id, fields)
 }
-const things = (): readonly Found[] =>
-  (JSON.parse(readFileSync(stateFile, 'utf8')) as [string, Found][]).map(([, one]) => one)
-const order = (given: ProviderOrder): void => void (running.has(provider) && provider.send(given))
+const resources = (): readonly ObservedResource[] =>
+  (JSON.parse(readFileSync(stateFile, 'utf8')) as [string, ObservedResource][]).map(([, item]) => item)
+const command = (given: ProviderCommand): void => void (running.has(provider) && provider.send(given))
 
 process.stdout.write(`seed ${seed}, ${minutes} min\n`)
-for (let at = 0; at < thingCount; at++) await want(`tenant-${at}`, plans[below(3)])
-const strangers = [1, 2, 3].map((at): Found => ({ id: `stranger-${at}`, fields: { plan: 'secret' } }))
-for (const thing of strangers) order({ kind: 'hand', thing })
+for (let at = 0; at < resourceCount; at++) await setDesired(`tenant-${at}`, plans[below(3)])
+const foreignResources = [1, 2, 3].map((at): ObservedResource => ({ id: `stranger-${at}`, fields: { plan: 'secret' } }))
+for (const resource of foreignResources) command({ kind: 'hand', resource })
 // The first fault may kill the provider before it has read these orders.
-const isThere = ({ id }: Found): boolean => existsSync(stateFile) && things().some((one) => one.id === id)
-for (let tries = 0; tries < 100 && !strangers.every(isThere); tries++) await sleep(100)
+const isThere = ({ id }: ObservedResource): boolean =>
+  existsSync(stateFile) && resources().some((item) => item.id === id)
+for (let tries = 0; tries < 100 && !foreignResources.every(isThere); tries++) await sleep(100)
 
-const acts: readonly (() => Promise<void>)[] = [
+const actions: readonly (() => Promise<void>)[] = [
   async () => {
     note('reconcilers killed')
     const at = below(2)
@@ -133,89 +134,91 @@ const acts: readonly (() => Promise<void>)[] = [
     note('provider killed')
     await kill(provider)
     await sleep(below(2_000))
-    ;[provider] = await start('provider.ts', [stateFile, bookFile, String(providerPort)])
+    ;[provider] = await start('provider.ts', [stateFile, logFile, String(providerPort)])
   },
   async () => {
     const fault = faults[below(faults.length)]
     note(`provider ${fault}`)
-    order({ kind: 'fault', fault })
+    command({ kind: 'fault', fault })
     await sleep(500 + below(4_000))
-    order({ kind: 'fault', fault: undefined })
+    command({ kind: 'fault', fault: undefined })
   },
   async () => {
-    note('wishes changed')
-    await want(`tenant-${below(thingCount)}`, below(8) === 0 ? undefined : plans[below(3)])
+    note('desired state changed')
+    await setDesired(`tenant-${below(resourceCount)}`, below(8) === 0 ? undefined : plans[below(3)])
   },
   async () => {
-    note('things changed by hand')
-    const all = things().filter(({ of }) => of !== undefined)
-    const thing = all[below(Math.max(1, all.length))]
-    if (thing !== undefined) order({ kind: 'hand', thing: { ...thing, fields: plans[below(3)] as Fields } })
+    note('out-of-band changes')
+    const all = resources().filter(({ desiredId }) => desiredId !== undefined)
+    const resource = all[below(Math.max(1, all.length))]
+    if (resource !== undefined) command({ kind: 'hand', resource: { ...resource, fields: plans[below(3)] as Fields } })
   },
 ]
 const endMs = Date.now() + minutes * 60_000
 while (Date.now() < endMs) {
-  await (acts[below(acts.length)] as () => Promise<void>)()
+  await (actions[below(actions.length)] as () => Promise<void>)()
   await sleep(below(1_500))
-  if (below(10) === 0) await allow(((await ask({ kind: 'questions' })) as { questions: readonly string[] }).questions)
+  if (below(10) === 0)
+    await allow(((await ask({ kind: 'escalations' })) as { escalations: readonly string[] }).escalations)
 }
 
-/** A person confirms that the fleet is not gone, and has all of it repaired. */
-async function allow(questions: readonly string[]): Promise<void> {
-  for (const id of questions) {
+/** Approves all bulk repairs, as an operator would. */
+async function allow(escalations: readonly string[]): Promise<void> {
+  for (const id of escalations) {
     if (!/^thing:choice\/\*\/(?:missing|extra)\//.test(id)) continue
     note('large repairs allowed')
     await ask({ kind: 'answer', id, answer: 'repair' })
   }
 }
 
-/** Things that differ from their wanted state and have no open question. */
-async function wrong(): Promise<readonly string[]> {
-  const { questions } = (await ask({ kind: 'questions' })) as { readonly questions: readonly string[] }
-  await allow(questions)
-  const byTenant = Map.groupBy(things(), ({ of = '' }) => of)
-  const isAsked = (of: string): boolean => {
-    const about = [`thing:repair/${of}/`, `thing:choice/${of}/`]
-    // If many things are there twice, one question is about all of them.
-    if ((byTenant.get(of) ?? []).length > 1) about.push('thing:choice/*/duplicate/')
-    return questions.some((id) => about.some((start) => id.startsWith(start)))
+/** Returns the resources that differ from their desired state and have no open escalation. */
+async function mismatches(): Promise<readonly string[]> {
+  const { escalations } = (await ask({ kind: 'escalations' })) as { readonly escalations: readonly string[] }
+  await allow(escalations)
+  const byTenant = Map.groupBy(resources(), ({ desiredId = '' }) => desiredId)
+  const isEscalated = (desiredId: string): boolean => {
+    const about = [`thing:repair/${desiredId}/`, `thing:choice/${desiredId}/`]
+    // Many duplicates share one escalation.
+    if ((byTenant.get(desiredId) ?? []).length > 1) about.push('thing:choice/*/duplicate/')
+    return escalations.some((id) => about.some((start) => id.startsWith(start)))
   }
-  const ids = new Set([...wanted.keys(), ...byTenant.keys()].filter((id) => id !== '' && !isAsked(id)))
+  const ids = new Set([...desired.keys(), ...byTenant.keys()].filter((id) => id !== '' && !isEscalated(id)))
   return [...ids].flatMap((id) => {
-    const [found = [], fields] = [byTenant.get(id), wanted.get(id)]
+    const [found = [], fields] = [byTenant.get(id), desired.get(id)]
     const isRight =
       fields === undefined ? found.length === 0 : found.length === 1 && isDeepStrictEqual(found[0]?.fields, fields)
-    return isRight ? [] : [`${id}: wanted ${JSON.stringify(fields)}, there is ${JSON.stringify(found)}`]
+    return isRight ? [] : [`${id}: expected ${JSON.stringify(fields)}, found ${JSON.stringify(found)}`]
   })
 }
 
-order({ kind: 'fault', fault: undefined })
+command({ kind: 'fault', fault: undefined })
 const healEndMs = Date.now() + healMs
-let left = await wrong()
+let left = await mismatches()
 while (left.length > 0 && Date.now() < healEndMs) {
   await sleep(1_000)
-  left = await wrong()
+  left = await mismatches()
 }
 const violations = [...left]
-const after = things()
-for (const thing of strangers) {
-  if (!after.some((one) => isDeepStrictEqual(one, thing))) violations.push(`${thing.id} had no tag, and was touched`)
+const after = resources()
+for (const resource of foreignResources) {
+  if (!after.some((item) => isDeepStrictEqual(item, resource)))
+    violations.push(`${resource.id} had no tag, and was touched`)
 }
-const book = readFileSync(bookFile, 'utf8')
+const log = readFileSync(logFile, 'utf8')
   .trim()
   .split('\n')
   .map((line) => JSON.parse(line) as Entry)
 const last = new Map<string, Entry>()
-for (const entry of book) {
+for (const entry of log) {
   if (entry.op !== 'by hand' && last.get(entry.id)?.key === entry.key)
     violations.push(`${entry.id}: the repair ${entry.key} ran twice`)
   last.set(entry.id, entry)
 }
-const { questions } = (await ask({ kind: 'questions' })) as { readonly questions: readonly string[] }
+const { escalations } = (await ask({ kind: 'escalations' })) as { readonly escalations: readonly string[] }
 await Promise.all([...reconcilers, provider].map(kill))
 for (const [what, count] of counts) process.stdout.write(`  ${what}: ${count}\n`)
 process.stdout.write(
-  `  changes made by repairs: ${book.filter(({ op }) => op !== 'by hand').length}\n  open questions: ${questions.length}\n`,
+  `  changes made by repairs: ${log.filter(({ op }) => op !== 'by hand').length}\n  open escalations: ${escalations.length}\n`,
 )
 if (violations.length === 0) rmSync(dir, { recursive: true, force: true })
 else process.stdout.write(`${violations.join('\n')}\nseed ${seed}; the data is in ${dir}\n`)

@@ -1,50 +1,53 @@
-/** The keeper with systems in memory: starts, repairs, holds, deletions, and what is left of them when the keeper is killed. */
+/**
+ * The controller with in-memory adapters: starts, repairs, holds and deletions, including when the controller is
+ * killed.
+ */
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Fields, Found, System } from '../../../packages/world/index.ts'
+import type { Fields, ObservedResource, ResourceAdapter } from '../../../packages/worker/index.ts'
 import type { SpaceHandle } from '../../../src/node/api/space-handle.ts'
-import type { KindReport } from '../../../packages/world/report.ts'
+import type { KindReport } from '../../../packages/worker/reconciler/drift-report.ts'
 import { conditions, openFleet, soon } from '../../support/controller.test-kit.ts'
 import { test } from 'vitest'
 import { isDeepStrictEqual } from 'node:util'
 import { fakeDocker, fakeModels, fakeStripe, fakeTelegram } from '../../../packages/testing/index.ts'
-import { temporary } from '../../support/service/http/server.test-kit.ts'
+import { temporaryDir } from '../../support/service/http/server.test-kit.ts'
 import { writeFile } from 'node:fs/promises'
 
 type Verb = 'create' | 'update' | 'remove'
 
-class Things implements System {
-  readonly things: Map<string, Found> = new Map()
-  readonly findAfterMs = 0
+class FakeAdapter implements ResourceAdapter {
+  readonly resources: Map<string, ObservedResource> = new Map()
+  readonly visibilityDelayMs = 0
   /** Such as `create ada`. */
   readonly calls: string[] = []
   /** Runs before and after each change. */
   step: (what: string) => Promise<void> = async () => undefined
-  /** Starts fail with it. */
+  /** Returns the error with which a start fails, if any. */
   fault: (fields: Fields) => string | undefined = () => undefined
 
-  async *list(): AsyncGenerator<Found> {
-    yield* this.things.values()
+  async *list(): AsyncGenerator<ObservedResource> {
+    yield* this.resources.values()
   }
 
-  create(of: string, fields: Fields): Promise<Found> {
-    const made = { id: `${of}-1`, of, fields }
-    return this.#change('create', made, () => this.things.set(made.id, made))
+  create(desiredId: string, fields: Fields): Promise<ObservedResource> {
+    const created = { id: `${desiredId}-1`, desiredId, fields }
+    return this.#change('create', created, () => this.resources.set(created.id, created))
   }
 
-  update(found: Found, fields: Fields): Promise<Found> {
-    const made = { ...found, fields: { ...found.fields, ...fields } }
-    return this.#change('update', made, () => this.things.set(made.id, made))
+  update(found: ObservedResource, fields: Fields): Promise<ObservedResource> {
+    const updated = { ...found, fields: { ...found.fields, ...fields } }
+    return this.#change('update', updated, () => this.resources.set(updated.id, updated))
   }
 
-  remove(found: Found): Promise<Found> {
-    return this.#change('remove', found, () => this.things.delete(found.id))
+  remove(found: ObservedResource): Promise<ObservedResource> {
+    return this.#change('remove', found, () => this.resources.delete(found.id))
   }
 
-  async #change(verb: Verb, found: Found, act: () => unknown): Promise<Found> {
-    const what = `${verb} ${found.of}`
+  async #change(verb: Verb, found: ObservedResource, act: () => unknown): Promise<ObservedResource> {
+    const what = `${verb} ${found.desiredId}`
     await this.step(`before ${what}`)
-    const why = this.fault(found.fields)
-    if (verb !== 'remove' && why !== undefined) throw new Error(why)
+    const error = this.fault(found.fields)
+    if (verb !== 'remove' && error !== undefined) throw new Error(error)
     this.calls.push(what)
     act()
     await this.step(`after ${what}`)
@@ -60,65 +63,65 @@ function plan(space: SpaceHandle, fields: object = {}): void {
   space.record('want/plan/free').replace({ plan: 'free', runtime: { command: ['agent'] }, ...fields })
 }
 
-test.concurrent('an agent starts, comes back when its program has ended, and the third time within a day asks', async ({
+test.concurrent('an agent is started, restarted when its process exits, and escalated at the third exit within a day', async ({
   expect,
 }) => {
   await using fleet = await openFleet()
-  const runtime = new Things()
-  const keeper = await fleet.start('a', { runtime })
+  const runtime = new FakeAdapter()
+  const controller = await fleet.start('a', { runtime })
   const { space } = fleet
   plan(space)
   apply(space, 'ada')
   await expect.poll(() => conditions(space, 'ada')['Ready']?.is, soon).toBe('yes')
-  expect([...runtime.things.values()]).toMatchObject([{ of: 'ada', fields: { command: ['agent'] } }])
+  expect([...runtime.resources.values()]).toMatchObject([{ desiredId: 'ada', fields: { command: ['agent'] } }])
   for (let removal = 0; removal < 2; removal++) {
-    runtime.things.clear()
-    await expect.poll(() => runtime.things.size, soon).toBe(1)
+    runtime.resources.clear()
+    await expect.poll(() => runtime.resources.size, soon).toBe(1)
   }
-  runtime.things.clear()
+  runtime.resources.clear()
   await expect.poll(() => conditions(space, 'ada')['Ready']?.reason, soon).toBe('asks')
   expect(runtime.calls).toEqual(['create ada', 'create ada', 'create ada'])
-  // The next keeper of the host knows since when, and writes nothing new.
-  const asked = conditions(space, 'ada')['Ready']
-  expect(asked?.says).toBe('it has ended 3 times within a day')
-  const [task] = (await space.tasks.list({ state: 'asking' })).tasks
-  expect(task?.question?.advice).toBe('Answer “yes”: A worker does it.')
+  // The host's next controller keeps the recorded time, and writes nothing.
+  const escalated = conditions(space, 'ada')['Ready']
+  expect(escalated?.says).toBe('it has exited 3 times within a day')
+  const [task] = (await space.tasks.list({ state: 'escalated' })).tasks
+  expect(task?.escalation?.advice).toBe('Choose “yes”: A worker runs the task.')
   const changes: unknown[] = []
   const stop = new AbortController()
   void (async () => {
     for await (const event of space.watchKey('seen/agent/ada', { signal: stop.signal })) changes.push(event)
   })().catch(() => undefined)
-  await keeper.kill()
+  await controller.kill()
   await fleet.start('a', { runtime })
   await sleep(3_000)
   stop.abort()
-  expect([conditions(space, 'ada')['Ready'], changes]).toEqual([asked, []])
+  expect([conditions(space, 'ada')['Ready'], changes]).toEqual([escalated, []])
 })
 
-test.concurrent('a person stops, pauses and starts an agent, whatever its file says', async ({ expect }) => {
+test.concurrent('an operator can stop, pause and start an agent regardless of its manifest', async ({ expect }) => {
   await using fleet = await openFleet()
-  const runtime = new Things()
+  const runtime = new FakeAdapter()
   await fleet.start('a', { runtime })
   const { space } = fleet
   plan(space)
   apply(space, 'ada')
-  await expect.poll(() => runtime.things.size, soon).toBe(1)
+  await expect.poll(() => runtime.resources.size, soon).toBe(1)
   const holds = space.record('hold/agent/ada')
   holds.set({ pause: { by: 'ann', at: 1 } })
-  runtime.things.clear()
+  runtime.resources.clear()
   await expect.poll(() => conditions(space, 'ada')['Running']?.is, soon).toBe('no')
   expect(runtime.calls).toEqual(['create ada'])
   holds.delete()
-  await expect.poll(() => runtime.things.size, soon).toBe(1)
+  await expect.poll(() => runtime.resources.size, soon).toBe(1)
   holds.set({ stop: { by: 'ann', at: 1 } })
-  await expect.poll(() => runtime.things.size, soon).toBe(0)
+  await expect.poll(() => runtime.resources.size, soon).toBe(0)
   holds.delete()
-  await expect.poll(() => runtime.things.size, soon).toBe(1)
+  await expect.poll(() => runtime.resources.size, soon).toBe(1)
 })
 
-test.concurrent('an agent that is started while it is being stopped runs again, however often', async ({ expect }) => {
+test.concurrent('an agent that is started while it is stopping runs again, every time', async ({ expect }) => {
   await using fleet = await openFleet()
-  const runtime = new Things()
+  const runtime = new FakeAdapter()
   await fleet.start('a', { runtime })
   const { space } = fleet
   const hold = space.record('hold/agent/ada')
@@ -138,9 +141,9 @@ test.concurrent('an agent that is started while it is being stopped runs again, 
   }
 })
 
-test.concurrent('on the first day only agents that were applied with --now are touched', async ({ expect }) => {
+test.concurrent('during the observe-only period, only agents applied with --now are started', async ({ expect }) => {
   await using fleet = await openFleet()
-  const runtime = new Things()
+  const runtime = new FakeAdapter()
   await fleet.start('a', { runtime }, { repair: 'after 1d' })
   const { space } = fleet
   plan(space)
@@ -157,56 +160,58 @@ test.concurrent('on the first day only agents that were applied with --now are t
   await expect.poll(() => runtime.calls, soon).toEqual(['create bea', 'create cyd', 'create ada'])
 })
 
-test.concurrent('a revision that cannot start gives way to the earlier one', async ({ expect }) => {
+test.concurrent('a revision that cannot start is rolled back to the previous one', async ({ expect }) => {
   await using fleet = await openFleet()
-  const runtime = new Things()
+  const runtime = new FakeAdapter()
   runtime.fault = ({ command }) => (isDeepStrictEqual(command, ['broken']) ? 'exit code 1' : undefined)
   await fleet.start('a', { runtime })
   const { space } = fleet
   plan(space)
   apply(space, 'ada')
-  await expect.poll(() => runtime.things.size, soon).toBe(1)
+  await expect.poll(() => runtime.resources.size, soon).toBe(1)
   await expect.poll(() => conditions(space, 'ada')['Running']?.is, soon).toBe('yes')
   const worked = () => {
-    // It has run for long.
+    // Pretend that it has been running for a long time.
     space.record('seen/agent/ada').set({ Running: { ...conditions(space, 'ada')['Running'], since: 1 } })
     return space.record('history/ran/ada').get().value
   }
   await expect.poll(worked, soon).toMatchObject({ worked: [{ command: ['agent'] }] })
   plan(space, { runtime: { command: ['broken'] } })
-  await expect.poll(() => conditions(space, 'ada')['Ready']?.says, soon).toContain('the earlier one is back')
+  await expect
+    .poll(() => conditions(space, 'ada')['Ready']?.says, soon)
+    .toContain('failed to start and was rolled back')
   await expect.poll(() => space.record('want/runtime-a/ada').get().value, soon).toMatchObject({ command: ['agent'] })
   plan(space, { runtime: { command: ['better'] } })
-  await expect.poll(() => [...runtime.things.values()][0]?.fields, soon).toMatchObject({ command: ['better'] })
+  await expect.poll(() => [...runtime.resources.values()][0]?.fields, soon).toMatchObject({ command: ['better'] })
 })
 
-test.concurrent('the keeper is killed before and after each step of a start and of a deletion, and everything exists once', async ({
+test.concurrent('killing the controller before and after each step of a start and a deletion creates and removes everything exactly once', async ({
   expect,
 }) => {
   await using fleet = await openFleet()
-  await using folder = await temporary()
+  await using folder = await temporaryDir()
   await writeFile(folder.path('bot'), 'token')
   const settings = { repair: 'now', secrets: folder.dir }
-  const [runtime, telegram] = [new Things(), new Things()]
-  const systems = { runtime, telegram }
+  const [runtime, telegram] = [new FakeAdapter(), new FakeAdapter()]
+  const adapters = { runtime, telegram }
   const { space } = fleet
   const killed = new Set<string>()
-  let running = await fleet.start('a', systems, settings)
-  for (const [kind, system] of Object.entries(systems)) {
+  let running = await fleet.start('a', adapters, settings)
+  for (const [kind, system] of Object.entries(adapters)) {
     system.step = async (what) => {
       const step = `${kind} ${what}`
       if (killed.has(step)) return
       killed.add(step)
       await running.kill()
-      running = await fleet.start('a', systems, settings)
-      // The program that made the call is no more.
+      running = await fleet.start('a', adapters, settings)
+      // The process that made this call has died.
       await new Promise(() => undefined)
     }
   }
   plan(space)
   apply(space, 'ada', { channels: { telegram: { secret: 'bot' } } })
   await expect.poll(() => conditions(space, 'ada')['Ready']?.is, soon).toBe('yes')
-  expect([runtime.things.size, telegram.things.size]).toEqual([1, 1])
+  expect([runtime.resources.size, telegram.resources.size]).toEqual([1, 1])
   space.record('want/agent/ada').set({ deleting: { at: 1, by: 'ann' } })
   await expect.poll(() => space.record('want/agent/ada').get().exists, soon).toBe(false)
   expect([runtime.calls, telegram.calls]).toEqual([
@@ -217,42 +222,42 @@ test.concurrent('the keeper is killed before and after each step of a start and 
   expect([...(await Array.fromAsync(space.entries('want/'), ({ key }) => key))]).toEqual(['want/plan/free'])
 })
 
-test.concurrent('a person agrees to a deletion, where that is asked for', async ({ expect }) => {
+test.concurrent("a deletion waits for an operator's approval if so configured", async ({ expect }) => {
   await using fleet = await openFleet()
-  const runtime = new Things()
-  await fleet.start('a', { runtime }, { repair: 'now', ask: ['delete'] })
+  const runtime = new FakeAdapter()
+  await fleet.start('a', { runtime }, { repair: 'now', escalate: ['delete'] })
   const { space } = fleet
   plan(space)
   apply(space, 'ada')
-  await expect.poll(() => runtime.things.size, soon).toBe(1)
+  await expect.poll(() => runtime.resources.size, soon).toBe(1)
   const agent = space.record('want/agent/ada')
-  const answer = async (at: number, given: string): Promise<void> => {
+  const decide = async (at: number, decision: string): Promise<void> => {
     agent.set({ deleting: { at, by: 'ann' } })
     const question = `skein:delete-agent/ada/${at}`
-    await expect.poll(async () => (await space.tasks.get(question))?.state, soon).toBe('asking')
+    await expect.poll(async () => (await space.tasks.get(question))?.state, soon).toBe('escalated')
     await expect.poll(() => conditions(space, 'ada')['Ready'], soon).toMatchObject({ reason: 'asks', question })
-    expect(runtime.things.size).toBe(1)
-    await space.tasks.answer(question, given)
+    expect(runtime.resources.size).toBe(1)
+    await space.tasks.decide(question, decision)
   }
-  await answer(1, 'no')
+  await decide(1, 'no')
   await expect.poll(() => (agent.get().value as { deleting?: unknown }).deleting, soon).toBeNull()
-  // Nobody has to answer after the agent is to stay.
+  // Cancelling the deletion withdraws the escalation.
   agent.set({ deleting: { at: 2, by: 'ann' } })
   const state = async () => (await space.tasks.get('skein:delete-agent/ada/2'))?.state
-  await expect.poll(state, soon).toBe('asking')
+  await expect.poll(state, soon).toBe('escalated')
   agent.set({ deleting: null })
-  plan(space) // a change, so that the keeper does not wait for its next round
-  await expect.poll(state, soon).toBe('dropped')
-  await answer(3, 'yes')
+  plan(space) // Wake the controller before its next resync.
+  await expect.poll(state, soon).toBe('cancelled')
+  await decide(3, 'yes')
   await expect.poll(() => agent.get().exists, soon).toBe(false)
-  expect(runtime.things.size).toBe(0)
+  expect(runtime.resources.size).toBe(0)
 })
 
-test.concurrent('the agents of a lost host stay there until a person moves them, and then run once', async ({
+test.concurrent('the agents of a lost host stay until an operator moves them, and then run exactly once', async ({
   expect,
 }) => {
   await using fleet = await openFleet()
-  const [a, b] = [new Things(), new Things()]
+  const [a, b] = [new FakeAdapter(), new FakeAdapter()]
   const lost = await fleet.start('a', { runtime: a })
   const { space } = fleet
   plan(space)
@@ -263,91 +268,93 @@ test.concurrent('the agents of a lost host stay there until a person moves them,
   await expect.poll(() => conditions(space, 'ada')['Running']?.reason, soon).toBe('host_gone')
   const since = Date.now() - 600_001
   space.record('seen/agent/ada').set({ Running: { is: 'unknown', reason: 'host_gone', says: 'a is away', since } })
-  await expect.poll(async () => (await space.tasks.get(`skein:lost-host/a/${since}`))?.state, soon).toBe('asking')
-  expect(b.things.size).toBe(0)
+  await expect.poll(async () => (await space.tasks.get(`skein:lost-host/a/${since}`))?.state, soon).toBe('escalated')
+  expect(b.resources.size).toBe(0)
   const why = async () => ((await fleet.ask('GET', '/v1/agents/cloud/ada/why')).body as { cause: unknown }).cause
-  await expect.poll(why, soon).toMatchObject({ reason: 'asks', next: expect.stringContaining('lost-host/a') as string })
-  await space.tasks.answer(`skein:lost-host/a/${since}`, 'move')
+  await expect
+    .poll(why, soon)
+    .toMatchObject({ reason: 'escalated', next: expect.stringContaining('lost-host/a') as string })
+  await space.tasks.decide(`skein:lost-host/a/${since}`, 'move')
   apply(space, 'bea')
-  await expect.poll(() => new Set([...b.things.values()].map(({ of }) => of)), soon).toEqual(new Set(['ada', 'bea']))
-  // The host comes back, and ends its copy.
+  await expect
+    .poll(() => new Set([...b.resources.values()].map(({ desiredId }) => desiredId)), soon)
+    .toEqual(new Set(['ada', 'bea']))
+  // The host returns, and stops its instance.
   await fleet.start('a', { runtime: a })
-  await expect.poll(() => a.things.size, soon).toBe(0)
-  expect(b.things.size).toBe(2)
+  await expect.poll(() => a.resources.size, soon).toBe(0)
+  expect(b.resources.size).toBe(2)
 })
 
-test.concurrent('an agent that a person moves away from a dead host starts on the other one, also if the host died during the move', async ({
+test.concurrent('an agent moved off a dead host starts on the new one, even if the host died during the move', async ({
   expect,
 }) => {
   await using fleet = await openFleet()
-  const [a, b] = [new Things(), new Things()]
+  const [a, b] = [new FakeAdapter(), new FakeAdapter()]
   const lost = await fleet.start('a', { runtime: a })
   await fleet.start('b', { runtime: b })
   const { space } = fleet
   plan(space)
   for (const id of ['ada', 'bea']) apply(space, id, { host: 'a' })
-  await expect.poll(() => a.things.size, soon).toBe(2)
+  await expect.poll(() => a.resources.size, soon).toBe(2)
   a.step = () => new Promise(() => undefined)
   space.record('want/agent/bea').set({ host: 'b' })
   await expect.poll(() => space.record('want/runtime-a/bea').get().exists, soon).toBe(false)
   await lost.kill()
   await expect.poll(() => conditions(space, 'ada')['Running']?.reason, soon).toBe('host_gone')
   space.record('want/agent/ada').set({ host: 'b' })
-  const running = (): unknown => [...b.things.values()].map(({ of }) => of)
+  const running = (): unknown => [...b.resources.values()].map(({ desiredId }) => desiredId)
   await expect.poll(running, soon).toEqual(['ada'])
-  // Nobody knew that the host was dead when bea was moved.
+  // The host was not yet known to be dead when bea was moved.
   await expect.poll(() => conditions(space, 'bea')['Running'], soon).toMatchObject({ reason: 'moving' })
   const since = Date.now() - 600_001
   space.record('seen/agent/bea').set({ Running: { is: 'unknown', reason: 'moving', says: 'a is away', since } })
-  apply(space, 'bea', { tenant: 'zeta' }) // a change, so that the keeper does not wait for its next round
+  apply(space, 'bea', { tenant: 'zeta' }) // Wake the controller before its next resync.
   await expect.poll(running, soon).toEqual(['ada', 'bea'])
   a.step = async () => undefined
   await fleet.start('a', { runtime: a })
-  await expect.poll(() => a.things.size, soon).toBe(0)
-  expect(b.things.size).toBe(2)
+  await expect.poll(() => a.resources.size, soon).toBe(0)
+  expect(b.resources.size).toBe(2)
 })
 
-test.concurrent('agents come back each time that their host is started again, and nobody is asked', async ({
-  expect,
-}) => {
+test.concurrent('agents are restarted after every reboot of their host, without an escalation', async ({ expect }) => {
   await using fleet = await openFleet()
-  const runtime = new Things()
+  const runtime = new FakeAdapter()
   const { space } = fleet
   plan(space)
   apply(space, 'ada')
   for (let start = 0; start < 4; start++) {
-    const keeper = await fleet.start('a', { runtime }, { repair: 'now' }, { startedMs: Date.now() })
-    await expect.poll(() => runtime.things.size, soon).toBe(1)
+    const controller = await fleet.start('a', { runtime }, { repair: 'now' }, { startedMs: Date.now() })
+    await expect.poll(() => runtime.resources.size, soon).toBe(1)
     await expect.poll(() => conditions(space, 'ada')['Ready']?.is, soon).toBe('yes')
-    await keeper.kill()
-    runtime.things.clear()
+    await controller.kill()
+    runtime.resources.clear()
   }
 })
 
-test.concurrent('an agent starts when it is paid and has a model key, and an empty answer of Stripe takes nothing away', async ({
+test.concurrent('an agent starts once it is paid for and has a model key, and an empty response from Stripe removes nothing', async ({
   expect,
 }) => {
   await using fleet = await openFleet()
-  await using folder = await temporary()
+  await using folder = await temporaryDir()
   const [stripe, telegram, models] = await Promise.all([fakeStripe(), fakeTelegram('7:secret'), fakeModels()])
   await using _servers = new AsyncDisposableStack()
   for (const server of [stripe, telegram, models]) _servers.use(server)
   for (const [name, value] of Object.entries({ stripe: 'sk_test_1', bot: '7:secret', main: 'sk-1' })) {
     await writeFile(folder.path(name), value)
   }
-  const runtime = new Things()
-  const systems = {
+  const runtime = new FakeAdapter()
+  const adapters = {
     stripe: { key: { secret: 'stripe' }, url: stripe.url },
     telegram: { url: telegram.url },
     models: { pools: { eu: ['main'] }, model: 'model-1', url: `${models.url}/v1` },
   }
-  await fleet.start('a', { runtime }, { repair: 'now', secrets: folder.dir, systems })
+  await fleet.start('a', { runtime }, { repair: 'now', secrets: folder.dir, adapters })
   const { space } = fleet
   plan(space, { price: 'price_1', models: { pool: 'eu' } })
   const webhook = 'https://agents.example/ada'
   apply(space, 'ada', { billing: { customer: 'cus_1' }, channels: { telegram: { secret: 'bot', webhook } } })
   await expect.poll(() => conditions(space, 'ada')['Paid']?.is, soon).toBe('no')
-  expect(runtime.things.size).toBe(0)
+  expect(runtime.resources.size).toBe(0)
   stripe.state.subscriptions.push({
     id: 'sub_1',
     object: 'subscription',
@@ -358,43 +365,43 @@ test.concurrent('an agent starts when it is paid and has a model key, and an emp
     items: { object: 'list', data: [{ id: 'si_1', price: { id: 'price_1' }, quantity: 1 }], has_more: false },
     metadata: { skein: 'ada' },
   })
-  const look = (request: string): Promise<unknown> =>
+  const observe = (request: string): Promise<unknown> =>
     space.tasks.add(`skein:access:look/${request}`, { input: { request } })
-  await look('webhook-1')
+  await observe('webhook-1')
   await expect.poll(() => conditions(space, 'ada')['Ready']?.is, soon).toBe('yes')
   expect(telegram.state.bots['7:secret']?.url).toBe(webhook)
-  // Its program reads there which key it should use.
+  // The agent reads this record to learn which key to use.
   await expect.poll(() => space.record('want/key/eu').get().value, soon).toMatchObject({ key: 'main' })
   const broken = { pending_update_count: 3, last_error_message: 'Wrong response from the webhook: 502 Bad Gateway' }
   Object.assign(telegram.state.bots['7:secret'] ?? {}, broken)
-  const sets = (): number => telegram.requests.filter((one) => one.endsWith('setWebhook')).length
+  const sets = (): number => telegram.requests.filter((request) => request.endsWith('setWebhook')).length
   const before = sets()
   await space.tasks.add('skein:telegram:look/broken', { input: { request: 'broken' } })
   await expect.poll(sets, soon).toBeGreaterThan(before)
   stripe.state.subscriptions.length = 0
-  await look('webhook-2')
+  await observe('webhook-2')
   await expect.poll(() => conditions(space, 'ada')['Paid']?.reason, soon).toBe('late')
-  expect([runtime.things.size, stripe.state.subscriptions.length]).toEqual([1, 0])
+  expect([runtime.resources.size, stripe.state.subscriptions.length]).toEqual([1, 0])
   expect(telegram.state.bots['7:secret']?.url).toBe(webhook)
-  // The customer leaves, and has deleted the bot.
+  // The customer leaves, having already deleted the bot.
   delete telegram.state.bots['7:secret']
   space.record('want/agent/ada').set({ deleting: { at: Date.now(), by: 'ann' } })
   await expect.poll(() => space.record('want/agent/ada').get().exists, soon).toBe(false)
-  expect(runtime.things.size).toBe(0)
+  expect(runtime.resources.size).toBe(0)
 })
 
-test.concurrent('a program that ran before its agent was on record stays where it is, also while nobody knows who has paid', async ({
+test.concurrent("a process that predates its agent's record stays on its host, even while the payment cannot be observed", async ({
   expect,
 }) => {
   await using fleet = await openFleet()
-  await using folder = await temporary()
+  await using folder = await temporaryDir()
   await writeFile(folder.path('stripe'), 'sk_test_1')
-  const [a, b] = [new Things(), new Things()]
-  b.things.set('ada-1', { id: 'ada-1', of: 'ada', fields: { command: ['agent'] }, bornMs: 1 })
+  const [a, b] = [new FakeAdapter(), new FakeAdapter()]
+  b.resources.set('ada-1', { id: 'ada-1', desiredId: 'ada', fields: { command: ['agent'] }, createdMs: 1 })
   const stripe = { key: { secret: 'stripe' }, url: 'http://127.0.0.1:1' }
-  const settings = { repair: 'now', secrets: folder.dir, systems: { stripe } }
+  const settings = { repair: 'now', secrets: folder.dir, adapters: { stripe } }
   const { space } = fleet
-  // Without the record of the agent, the program would be an old one that nobody wants.
+  // Without the agent's record, the process would be an undesired leftover.
   plan(space, { price: 'price_1' })
   apply(space, 'ada', { billing: { customer: 'cus_1' } })
   await fleet.start('b', { runtime: b }, settings)
@@ -406,7 +413,7 @@ test.concurrent('a program that ran before its agent was on record stays where i
   expect(space.record('want/agent/ada').get().value).toMatchObject({ host: 'b' })
 })
 
-test.concurrent('records of other kinds are left alone, and a second keeper with the name of a host ends', async ({
+test.concurrent('records of other kinds are left alone, and a second controller with the same host name exits', async ({
   expect,
 }) => {
   await using fleet = await openFleet()
@@ -417,11 +424,11 @@ test.concurrent('records of other kinds are left alone, and a second keeper with
   apply(space, 'ada')
   const elsewhere = space.as({ agent: 'keeper@other' })
   elsewhere.presence.set({ keeper: { host: 'a', kind: 'docker', since: 1 } }, { ttlMs: 3_600_000 })
-  // An agent may say of itself what it wants.
+  // An agent can publish any presence, so it must not count as a controller.
   space.as({ agent: 'ada' }).presence.set({ keeper: { host: '0', kind: 'docker', since: 1 } })
-  const runtime = new Things()
+  const runtime = new FakeAdapter()
   const second = await fleet.start('a', { runtime })
-  await expect(second.ended).rejects.toThrow('another keeper has the name a')
+  await expect(second.ended).rejects.toThrow('another controller already uses the host name a')
   expect(runtime.calls).toEqual([])
   elsewhere.presence.clear()
   await fleet.start('a', { runtime })
@@ -429,12 +436,12 @@ test.concurrent('records of other kinds are left alone, and a second keeper with
   expect(own.get().value).toEqual({ every: 'day' })
 })
 
-test.concurrent('a deletion leaves nothing behind, and keeps a volume for as long as the file says', async ({
+test.concurrent('a deletion leaves nothing behind, and retains a volume for as long as the manifest specifies', async ({
   expect,
 }) => {
   await using fleet = await openFleet()
   await using docker = await fakeDocker()
-  const settings = { node: 'http://10.0.0.1:7401', repair: 'now', systems: { docker: { url: docker.url } } }
+  const settings = { node: 'http://10.0.0.1:7401', repair: 'now', adapters: { docker: { url: docker.url } } }
   await fleet.start('a', {}, settings)
   const { space } = fleet
   plan(space, { runtime: { image: 'assistant:1' } })
@@ -447,23 +454,24 @@ test.concurrent('a deletion leaves nothing behind, and keeps a volume for as lon
   expect(containers[0]?.Config).toMatchObject({
     Env: expect.arrayContaining([`SKEIN_NODE=${settings.node}`]) as object,
   })
-  // A person has stopped it, and nobody starts it again.
+  // The container is stopped by hand while the agent is paused, so it is not restarted.
   space.record('hold/agent/cyd').set({ pause: { by: 'ann', at: 1 } })
   Object.assign(containers.find(({ Name }) => Name === '/skein-cyd')?.State ?? {}, { Running: false })
   await expect.poll(() => isReady('cyd'), soon).toBe(false)
   const deletions = { ada: { at: 1 }, bea: { at: Date.now() }, cyd: { at: Date.now() } }
   for (const [id, { at }] of Object.entries(deletions)) apply(space, id, { deleting: { at, by: 'ann' } })
-  // The volume is of an earlier revision.
+  // The volume belongs to an earlier revision.
   space.record('want/agent/bea').unset('runtime')
   space.record('hold/agent/cyd').delete()
-  const left = async (): Promise<readonly string[]> => Array.fromAsync(space.entries('want/agent/'), ({ key }) => key)
-  await expect.poll(left, soon).toEqual(['want/agent/bea'])
+  const remaining = async (): Promise<readonly string[]> =>
+    Array.fromAsync(space.entries('want/agent/'), ({ key }) => key)
+  await expect.poll(remaining, soon).toEqual(['want/agent/bea'])
   expect([containers, volumes.map(({ Name }) => Name)]).toEqual([[], ['skein-bea']])
 })
 
-test.concurrent('a deletion ends the budget of tokens, which cannot be deleted', async ({ expect }) => {
+test.concurrent('a deletion stops the refills of the token budget, which cannot be deleted', async ({ expect }) => {
   await using fleet = await openFleet()
-  await fleet.start('a', { runtime: new Things() })
+  await fleet.start('a', { runtime: new FakeAdapter() })
   const { space } = fleet
   plan(space, { models: { tokens: { amount: 100, every: 'month' } } })
   apply(space, 'ada')
@@ -474,9 +482,9 @@ test.concurrent('a deletion ends the budget of tokens, which cannot be deleted',
   expect(space.budget('tokens/ada').get().value?.refill).toBeUndefined()
 })
 
-test.concurrent('many agents get their budgets of tokens, although refills take a node long', async ({ expect }) => {
+test.concurrent('many agents get their token budgets, although refills are expensive', async ({ expect }) => {
   await using fleet = await openFleet()
-  await fleet.start('a', { runtime: new Things() })
+  await fleet.start('a', { runtime: new FakeAdapter() })
   const { space } = fleet
   plan(space, { models: { tokens: { amount: 100, every: 'month' } } })
   const names = Array.from({ length: 25 }, (_, at) => `agent-${at}`)
@@ -485,7 +493,7 @@ test.concurrent('many agents get their budgets of tokens, although refills take 
   await expect.poll(refilled, soon).toBe(names.length)
 })
 
-test.concurrent('a container gets the folder of its own socket, in place of the socket of the node', async ({
+test.concurrent("a container mounts the directory of its own socket instead of the node's socket", async ({
   expect,
 }) => {
   await using fleet = await openFleet()
@@ -497,25 +505,25 @@ test.concurrent('a container gets the folder of its own socket, in place of the 
     fetch(`${docker.url}/v1.44/containers/${path}`, { method: 'POST', body: JSON.stringify(content) })
   await post('create?name=skein-ada', body)
   await post('skein-ada/start')
-  let rights: ReadonlyMap<string, unknown> = new Map()
+  let grants: ReadonlyMap<string, unknown> = new Map()
   const sockets = {
     folder: '/data/sockets',
     missing: () => undefined,
-    open: async (given: typeof rights) => void (rights = new Map(given)),
+    open: async (next: typeof grants) => void (grants = new Map(next)),
   }
-  await fleet.start('a', {}, { repair: 'now', systems: { docker: { url: docker.url } } }, { sockets })
+  await fleet.start('a', {}, { repair: 'now', adapters: { docker: { url: docker.url } } }, { sockets })
   plan(fleet.space, { runtime: { image: 'assistant:1' } })
   apply(fleet.space, 'ada')
   const found = () => docker.state.containers.map(({ HostConfig }) => (HostConfig as { Binds?: unknown }).Binds)
   await expect.poll(found, soon).toEqual([['/data/sockets/ada:/run/skein:ro']])
-  expect(rights.get('ada')).toContainEqual({ space: 'cloud', prefix: 'agent/ada/', rights: ['read', 'write'] })
+  expect(grants.get('ada')).toContainEqual({ space: 'cloud', prefix: 'agent/ada/', permissions: ['read', 'write'] })
   fleet.space.record('want/agent/ada').delete()
-  await expect.poll(() => rights.size, soon).toBe(0)
+  await expect.poll(() => grants.size, soon).toBe(0)
 })
 
-test.concurrent('an agent keeps its socket until its program has ended', async ({ expect }) => {
+test.concurrent('an agent keeps its socket until its process has exited', async ({ expect }) => {
   await using fleet = await openFleet()
-  const runtime = new Things()
+  const runtime = new FakeAdapter()
   let agents: readonly string[] = []
   const atEnd: (readonly string[])[] = []
   runtime.step = async (what) => void (what === 'before remove ada' && atEnd.push(agents))
@@ -528,14 +536,14 @@ test.concurrent('an agent keeps its socket until its program has ended', async (
   )
   plan(fleet.space)
   apply(fleet.space, 'ada')
-  await expect.poll(() => runtime.things.size, soon).toBe(1)
+  await expect.poll(() => runtime.resources.size, soon).toBe(1)
   fleet.space.record('hold/agent/ada').set({ stop: { by: 'ann', at: 1 } })
   await expect.poll(() => [atEnd, agents], soon).toEqual([[['ada']], []])
 })
 
-test.concurrent('a changed plan goes on from the first agents to all', async ({ expect }) => {
+test.concurrent('a plan rollout advances from the first agents to all', async ({ expect }) => {
   await using fleet = await openFleet()
-  const runtime = new Things()
+  const runtime = new FakeAdapter()
   await fleet.start('a', { runtime })
   const { space } = fleet
   const earlier = { plan: 'free', runtime: { command: ['agent'] } }
@@ -543,15 +551,19 @@ test.concurrent('a changed plan goes on from the first agents to all', async ({ 
   plan(space, { runtime: { command: ['better'] }, earlier: [earlier], rollout: [rollout] })
   for (const id of ['ada', 'bea']) apply(space, id)
   const commands = (): Fields =>
-    Object.fromEntries([...runtime.things.values()].map(({ of, fields }) => [of ?? '', fields['command'] ?? null]))
+    Object.fromEntries(
+      [...runtime.resources.values()].map(({ desiredId, fields }) => [desiredId ?? '', fields['command'] ?? null]),
+    )
   await expect.poll(commands, soon).toEqual({ ada: ['better'], bea: ['agent'] })
   space.record('want/plan/free').set({ rollout: [{ ...rollout, at: Date.now() - 600_000 }] })
   await expect.poll(commands, soon).toEqual({ ada: ['better'], bea: ['better'] })
 })
 
-test.concurrent('PH-1, TR-6: all kinds on record can be looked at, as `skein drift --now` does', async ({ expect }) => {
+test.concurrent('PH-1, TR-6: every recorded kind can be observed on demand, as `skein drift --now` does', async ({
+  expect,
+}) => {
   await using fleet = await openFleet()
-  await fleet.start('a', { runtime: new Things() })
+  await fleet.start('a', { runtime: new FakeAdapter() })
   const { space } = fleet
   plan(space)
   apply(space, 'ada')

@@ -1,14 +1,14 @@
-/** Agents with a module of OpenTofu: the real program makes things that it has built in. */
+/** Agents with an OpenTofu module, using the real `tofu` and its built-in resources. */
 import { spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { test } from 'vitest'
-import type { Found, System } from '../../../packages/world/index.ts'
-import { fieldsIn } from '../../../src/tasks/drift/known.ts'
+import type { ObservedResource, ResourceAdapter } from '../../../packages/worker/index.ts'
+import { asFields } from '../../../src/base/encoding/value.ts'
 import { conditions, openFleet } from '../../support/controller.test-kit.ts'
-import { temporary } from '../../support/service/http/server.test-kit.ts'
+import { temporaryDir } from '../../support/service/http/server.test-kit.ts'
 
-const isHere = spawnSync('tofu', ['version']).status === 0
+const isInstalled = spawnSync('tofu', ['version']).status === 0
 const soon = { timeout: 60_000, interval: 100 }
 
 const module = `
@@ -22,16 +22,16 @@ output "address" { value = terraform_data.machine.output }
 output "id" { value = terraform_data.machine.id }
 `
 
-function programs(): System & { readonly running: Map<string, Found> } {
-  const running = new Map<string, Found>()
-  const put = async (id: string, fields: Found['fields']): Promise<Found> => {
-    const found = { id, of: id, fields: { ...running.get(id)?.fields, ...fields } }
+function programs(): ResourceAdapter & { readonly running: Map<string, ObservedResource> } {
+  const running = new Map<string, ObservedResource>()
+  const put = async (id: string, fields: ObservedResource['fields']): Promise<ObservedResource> => {
+    const found = { id, desiredId: id, fields: { ...running.get(id)?.fields, ...fields } }
     running.set(id, found)
     return found
   }
   return {
     running,
-    findAfterMs: 0,
+    visibilityDelayMs: 0,
     async *list() {
       yield* running.values()
     },
@@ -41,10 +41,10 @@ function programs(): System & { readonly running: Map<string, Found> } {
   }
 }
 
-test.skipIf(!isHere)(
-  'an agent starts with the outputs of its module, and a person is asked before its machine is replaced',
+test.skipIf(!isInstalled)(
+  "an agent starts with its module's outputs, and replacing its machine is escalated",
   async ({ expect }) => {
-    await using folder = await temporary()
+    await using folder = await temporaryDir()
     await mkdir(folder.path('place'))
     await writeFile(folder.path('place/main.tf'), module)
     await writeFile(folder.path('tofu'), 'x'.repeat(32))
@@ -55,29 +55,29 @@ test.skipIf(!isHere)(
     const settings = {
       repair: 'now',
       secrets: folder.dir,
-      systems: { opentofu: { modules, passphrase: { secret: 'tofu' } } },
+      adapters: { opentofu: { modules, passphrase: { secret: 'tofu' } } },
     }
     await fleet.start('a', { runtime }, settings, { folder: folder.path('work') })
     const env = { ADDRESS: { secret: '{agent}.place.address' }, ID: { secret: '{agent}.place.id' } }
-    const plan = (outside: Found['fields']): unknown =>
+    const plan = (outside: ObservedResource['fields']): unknown =>
       space.record('want/plan/free').replace({ plan: 'free', runtime: { command: ['agent'], env }, outside })
     plan({ place: {} })
     space.record('want/agent/ada').set({ agent: 'ada', tenant: 'acme', plan: 'free' })
-    await expect.poll(() => conditions(space, 'ada')['Running']?.says, soon).toBe('place is being made')
+    await expect.poll(() => conditions(space, 'ada')['Running']?.says, soon).toBe('place is being created')
     await expect.poll(() => conditions(space, 'ada')['Ready']?.is, soon).toBe('yes')
-    const mark = (): unknown => fieldsIn(runtime.running.get('ada')?.fields['env'])['SKEIN_OUTSIDE']
-    const first = mark()
+    const fingerprint = (): unknown => asFields(runtime.running.get('ada')?.fields['env'])['SKEIN_OUTSIDE']
+    const first = fingerprint()
     expect(first).toMatch(/^\w{16}$/)
 
     plan({ place: { image: 'two' } })
     await expect.poll(() => conditions(space, 'ada')['Ready']?.reason, soon).toBe('asks')
     expect(conditions(space, 'ada')['Ready']?.says).toBe('This replaces the machine of ada. All data on it is lost')
-    const { tasks } = await space.tasks.list({ state: 'asking' })
-    expect(tasks.map(({ question }) => question?.options)).toEqual([['repair', 'leave']])
-    await space.tasks.answer(tasks[0]?.id ?? '', 'repair')
+    const { tasks } = await space.tasks.list({ state: 'escalated' })
+    expect(tasks.map(({ escalation: question }) => question?.options)).toEqual([['repair', 'leave']])
+    await space.tasks.decide(tasks[0]?.id ?? '', 'repair')
     await expect.poll(() => conditions(space, 'ada')['Ready']?.is, soon).toBe('yes')
-    // The program starts again with the new outputs.
-    await expect.poll(mark, soon).not.toBe(first)
+    // The process is restarted with the new outputs.
+    await expect.poll(fingerprint, soon).not.toBe(first)
     await space.tasks.add('skein:outside-place:look/again', { input: { id: 'ada', request: 'again' } })
     await expect
       .poll(async () => (await space.tasks.get('skein:outside-place:look/again'))?.result, soon)
@@ -89,8 +89,8 @@ test.skipIf(!isHere)(
   },
 )
 
-test.skipIf(!isHere)('an agent starts while the module of another one takes long', async ({ expect }) => {
-  await using folder = await temporary()
+test.skipIf(!isInstalled)('a slow module of one agent does not delay another agent', async ({ expect }) => {
+  await using folder = await temporaryDir()
   await mkdir(folder.path('slow'))
   const slow = `variable "agent" {}
 resource "terraform_data" "machine" {
@@ -101,7 +101,7 @@ resource "terraform_data" "machine" {
   await using fleet = await openFleet()
   const { space } = fleet
   const opentofu = { modules: { slow: folder.path('slow') }, passphrase: { secret: 'tofu' } }
-  const settings = { repair: 'now', secrets: folder.dir, limits: { atOnce: 1 }, systems: { opentofu } }
+  const settings = { repair: 'now', secrets: folder.dir, limits: { concurrency: 1 }, adapters: { opentofu } }
   await fleet.start('a', { runtime: programs() }, settings, { folder: folder.path('work') })
   space.record('want/plan/free').replace({ plan: 'free', runtime: { command: ['agent'] } })
   space.record('want/agent/ada').set({ agent: 'ada', tenant: 'acme', plan: 'free', outside: { slow: {} } })
@@ -110,10 +110,10 @@ resource "terraform_data" "machine" {
   await expect.poll(() => conditions(space, 'ben')['Ready']?.is, soon).toBe('yes')
 })
 
-test.skipIf(!isHere)(
-  'an agent that is deleted while another host makes its machine leaves none behind',
+test.skipIf(!isInstalled)(
+  'an agent deleted while another host is creating its machine leaves no machine behind',
   async ({ expect }) => {
-    await using folder = await temporary()
+    await using folder = await temporaryDir()
     await mkdir(folder.path('slow'))
     const slow = `variable "agent" {}
 resource "terraform_data" "machine" {
@@ -129,7 +129,7 @@ resource "terraform_data" "machine" {
     await using fleet = await openFleet()
     const { space } = fleet
     const opentofu = { modules: { slow: folder.path('slow') }, passphrase: { secret: 'tofu' } }
-    const settings = { repair: 'now', secrets: folder.dir, limits: { atOnce: 1 }, systems: { opentofu } }
+    const settings = { repair: 'now', secrets: folder.dir, limits: { concurrency: 1 }, adapters: { opentofu } }
     for (const host of ['a', 'b'])
       await fleet.start(host, { runtime: programs() }, settings, { folder: folder.path(host) })
     space.record('want/plan/free').replace({ plan: 'free', runtime: { command: ['agent'] } })

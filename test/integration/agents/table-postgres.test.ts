@@ -1,12 +1,12 @@
-/** The system `table` with Postgres. The tests of SQLite are in `packages/world/systems/sql-table.test.ts`. */
+/** The `table` adapter with Postgres. The SQLite tests are in `packages/worker/adapters/sql-table.test.ts`. */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import openPostgres from 'postgres'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { postgres, type RunningServer } from '../../../bench/tasks/effects/servers.ts'
-import { systemSuite } from '../../../packages/testing/system-suite.ts'
-import { table, type Found, type TableOptions } from '../../../packages/world/index.ts'
+import { adapterSuite } from '../../../packages/testing/adapter-suite.ts'
+import { table, type ObservedResource, type TableOptions } from '../../../packages/worker/index.ts'
 
 const missing = postgres.missing()
 let dir = ''
@@ -34,9 +34,9 @@ async function open() {
   const name = `public.Access ${++tables}`
   const place = `public."Access ${tables}"`
   await query(`create table ${place} (tenant text primary key, plan text, seats integer)`, [])
-  const system = table({ name, key: 'tenant', columns: ['plan', 'seats'], query })
+  const adapter = table({ name, key: 'tenant', columns: ['plan', 'seats'], query })
   return {
-    system,
+    adapter,
     place,
     fields: { plan: 'team', seats: 3 },
     changes: { plan: 'free' },
@@ -44,20 +44,22 @@ async function open() {
   }
 }
 
-for (const { name, run } of systemSuite(open)) {
+for (const { name, run } of adapterSuite(open)) {
   test(name, async ({ skip }) => {
     skip(missing !== undefined, missing)
     await run()
   })
 }
 
-test('a change that is made between the read and the update is kept', async ({ skip }) => {
+test('a concurrent change between the read and the update is preserved', async ({ skip }) => {
   skip(missing !== undefined, missing)
-  const { system, place } = await open()
+  const { adapter, place } = await open()
   const attempt = { idempotencyKey: 'a', fence: 1, signal: new AbortController().signal }
-  const made = (await system.create?.('t-1', { plan: null, seats: 3 }, attempt)) as Found
+  const created = (await adapter.create?.('t-1', { plan: null, seats: 3 }, attempt)) as ObservedResource
   await query(`update ${place} set plan = $1`, ['gift'])
-  await expect(system.update?.(made, { plan: 'free' }, attempt)).rejects.toThrow('somebody else has changed')
-  await system.update?.(made, { seats: 4 }, attempt)
+  await expect(adapter.update?.(created, { plan: 'free' }, attempt)).rejects.toThrow(
+    'was changed or removed concurrently',
+  )
+  await adapter.update?.(created, { seats: 4 }, attempt)
   expect(await query(`select * from ${place}`, [])).toEqual([{ tenant: 't-1', plan: 'gift', seats: 4 }])
 })

@@ -13,7 +13,7 @@ from contextlib import suppress
 from functools import partial
 from uuid import uuid4
 
-from skein_client import Later, NotDone, connect
+from skein_client import Later, RejectedError, connect
 
 orders = ["20 for o-1", "20 for o-1", "90000 for o-2"]
 id = "refund:0"
@@ -137,7 +137,7 @@ async def main() -> None:
     async def attempt(name: str, if_busy: str = "wait") -> str:
         """Works on a turn once. Returns its state, or the task for which it waits."""
         other = None
-        with suppress(Later, NotDone), space.tasks.begin(name) as task:
+        with suppress(Later, RejectedError), space.tasks.begin(name) as task:
             try:
                 await take_turn(task, if_busy=if_busy, on_event=events.append)
             except Later as later:
@@ -147,8 +147,8 @@ async def main() -> None:
 
     async def agree(name: str, found: str) -> str:
         while found.startswith("question/"):
-            asked.append(space.tasks.get(found)["says"])
-            space.tasks.answer(found, "yes")
+            asked.append(space.tasks.get(found)["summary"])
+            space.tasks.decide(found, "yes")
             found = await attempt(name)
         return found
 
@@ -156,9 +156,9 @@ async def main() -> None:
     states = [await attempt("turn/2"), await attempt("turn/3", "refuse"), await agree("turn/1", first)]
     await attempt("turn/2")
     states += [await agree("turn/4", await attempt("turn/4", "interrupt")), space.tasks.get("turn/2")["state"]]
-    open = [task["id"] for task in space.tasks.list(state="asking")]
+    open = [task["id"] for task in space.tasks.list(state="escalated")]
     is_right = len(asked) == 2 * len(orders) and paid == 2 * orders and events and not open
-    is_right = is_right and states == ["turn/1", "dropped", "done", "done", "dropped"]
+    is_right = is_right and states == ["turn/1", "cancelled", "done", "done", "cancelled"]
     if not is_right:
         print(f"asked {asked}, paid {paid}, states {states}, {len(events)} events, open questions {open}")
     print(json.dumps({"passed": int(is_right), "failed": int(not is_right), "leftOut": {}}))

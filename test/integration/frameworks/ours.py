@@ -281,8 +281,8 @@ async def guide(extra: str) -> None:
     running = subprocess.Popen([sys.executable, "-W", "ignore", "-c", scripted], stdout=subprocess.PIPE, text=True)
     while running.poll() is None:
         time.sleep(0.1)
-        for task in list(space.tasks.list(state="asking")):
-            space.tasks.answer(task["id"], "yes")
+        for task in list(space.tasks.list(state="escalated")):
+            space.tasks.decide(task["id"], "yes")
     printed = running.communicate()[0].splitlines()
     counts["=passed" if printed == promised and running.returncode == 0 else "=failed"] += 1
     print(printed)

@@ -21,7 +21,7 @@ space = connect().space("shop")
 book = Path(os.environ["BOOK"])
 
 
-@effect(space, key=lambda order: order, find=lambda order: find(order), find_after_ms=0, lease_ms=2_000)
+@effect(space, key=lambda order: order, find=lambda order: find(order), visibility_delay_ms=0, lease_ms=2_000)
 def refund(order: str) -> str:
     """Refunds an order."""
     with book.open("a") as lines:

@@ -5,14 +5,14 @@ import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { connect } from '../../../packages/client/index.ts'
-import { served } from '../../support/service/http/server.test-kit.ts'
-import { openNode } from '../../../src/node/open/open.ts'
-import { openWorld } from '../../../packages/world/world.ts'
+import { serveNode } from '../../support/service/http/server.test-kit.ts'
+import { createWorker } from '../../../packages/worker/worker.ts'
+import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
 
 test.each(['langgraph', 'openai', 'ai'])('%s: no turn is lost, and nothing is refunded twice', async (framework) => {
   const listen = 'ws://127.0.0.1:0'
-  await using here = await served(await openNode({ memory: true, listen }))
-  await using there = await served(await openNode({ memory: true, join: here.node.status().addresses }))
+  await using here = await serveNode(await openNodeWithPlugins({ memory: true, listen }))
+  await using there = await serveNode(await openNodeWithPlugins({ memory: true, join: here.node.status().addresses }))
   const refunds = new Map<unknown, string>()
   let calls = 0
   let worker: ChildProcess | undefined
@@ -34,13 +34,13 @@ test.each(['langgraph', 'openai', 'ai'])('%s: no turn is lost, and nothing is re
   const { tasks } = person.space('shop')
   try {
     worker = work(here.server.url, url)
-    const turn = openWorld(person.space('shop')).task<string, string>('turn', { key: (id) => id, leaseMs: 3_000 })
+    const turn = createWorker(person.space('shop')).task<string, string>('turn', { key: (id) => id, leaseMs: 3_000 })
     const answer = turn('1')
-    const asking = async () => (await tasks.list({ state: 'asking' })).tasks
+    const asking = async () => (await tasks.list({ state: 'escalated' })).tasks
     await expect.poll(asking).toHaveLength(1)
     const [question] = await asking()
-    expect(question?.says).toMatch(/refund.*9/i)
-    await tasks.answer(question?.id ?? '', 'yes')
+    expect(question?.summary).toMatch(/refund.*9/i)
+    await tasks.decide(question?.id ?? '', 'yes')
     expect(await answer).toMatch(/^You have it back: .*re_1/)
     expect({ refunds: refunds.size, calls }).toEqual({ refunds: 1, calls: 2 })
   } finally {

@@ -6,8 +6,8 @@ import { Annotation, END, START, StateGraph, interrupt } from '@langchain/langgr
 import { Runner } from '@openai/agents-core'
 import { generateText } from 'ai'
 import { connect } from '../../../packages/client/index.ts'
-import { effect, idempotencyKey } from '../../../packages/world/tool.ts'
-import { openWorld } from '../../../packages/world/world.ts'
+import { effect, idempotencyKey } from '../../../packages/worker/tool-effect.ts'
+import { createWorker } from '../../../packages/worker/worker.ts'
 import { SkeinChat, takeTurn as takeChatTurn } from '../../../packages/frameworks/ai.ts'
 import { SkeinSaver, takeTurn as takeGraphTurn } from '../../../packages/frameworks/langgraph.ts'
 import { takeTurn as takeAgentTurn } from '../../../packages/frameworks/openai.ts'
@@ -21,7 +21,7 @@ const space = client.space('shop')
 const refund = effect(
   space,
   'refund',
-  { key: ({ order }: Refund) => order, once: { keyForMs: 86_400_000 }, leaseMs: 3_000 },
+  { key: ({ order }: Refund) => order, once: { idempotencyWindowMs: 86_400_000 }, leaseMs: 3_000 },
   async (input: Refund) => {
     const headers = { 'idempotency-key': idempotencyKey() }
     return (await fetch(provider, { method: 'POST', headers, body: JSON.stringify(input) })).text()
@@ -52,6 +52,6 @@ const turns: Readonly<Record<string, (turn: Turn) => Promise<unknown>>> = {
   },
 }
 
-const world = openWorld(space)
+const world = createWorker(space)
 world.task('turn', { key: (id: string) => id, leaseMs: 3_000, run: (_id, attempt) => turns[framework]?.(attempt) })
 await world.work()

@@ -1,4 +1,4 @@
-/** The public API, used as a program does: this file imports only values that the package exports. */
+/** The public API as an application uses it. This file imports only values that the package exports. */
 import { mkdtempDisposable, readFile, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -26,14 +26,14 @@ const temporary = (): Promise<{ path: string; [Symbol.asyncDispose](): Promise<v
 const untyped = (value: unknown): never => value as never
 
 describe('[A2] every operation, in memory and on disk', () => {
-  /** Notes which methods of a handle were called. */
-  function noted<T extends object>(handle: T, called: Set<string>): T {
+  /** Wraps a handle to record which of its methods are called. */
+  function recording<T extends object>(handle: T, called: Set<string>): T {
     return new Proxy(handle, {
       get(target, name) {
-        const found: unknown = Reflect.get(target, name, target)
-        if (typeof found !== 'function') return found
+        const member: unknown = Reflect.get(target, name, target)
+        if (typeof member !== 'function') return member
         called.add(String(name))
-        return (...args: unknown[]): unknown => Reflect.apply(found, target, args)
+        return (...args: unknown[]): unknown => Reflect.apply(member, target, args)
       },
     })
   }
@@ -41,7 +41,7 @@ describe('[A2] every operation, in memory and on disk', () => {
   function methodsOf(handle: object): string[] {
     const prototype = Object.getPrototypeOf(handle) as object
     if (prototype === Object.prototype) return []
-    // `run` is for the classes themselves. Holding is made of the operations, and has tests of its own.
+    // `run` is internal. `hold` is composed of the operations, and has its own tests.
     const own = Object.getOwnPropertyNames(prototype).filter((name) => !['constructor', 'run', 'hold'].includes(name))
     return [...new Set([...own, ...methodsOf(prototype)])].sort()
   }
@@ -64,7 +64,7 @@ describe('[A2] every operation, in memory and on disk', () => {
     set: (set) => {
       set.add('a', 'b', { c: 1 })
       set.remove('a')
-      set.removeForGood('b')
+      set.removePermanently('b')
     },
     flag: (flag) => {
       flag.enable()
@@ -140,7 +140,7 @@ describe('[A2] every operation, in memory and on disk', () => {
   async function check(node: SkeinNode, kind: TypeName): Promise<void> {
     const space = node.space('all').as({ agent: 'agent-7', reason: 'test' })
     const called = new Set<string>()
-    const handle = noted(space[kind](kind), called)
+    const handle = recording(space[kind](kind), called)
     const script = scripts[kind] as (handle: object, node: SkeinNode) => void
     expect(handle.get().exists).toBe(false)
     const watching = handle.watch()
@@ -158,7 +158,7 @@ describe('[A2] every operation, in memory and on disk', () => {
     if (kind === 'budget')
       expect(() => handle.delete()).toThrow(expect.objectContaining({ code: 'budget_not_deletable' }))
     else {
-      const doomed = noted(space[kind](`${kind} to delete`), called)
+      const doomed = recording(space[kind](`${kind} to delete`), called)
       script(doomed, node)
       doomed.delete()
       expect(doomed.get().exists).toBe(kind === 'claim')
@@ -193,13 +193,13 @@ describe('[A3] bad input', () => {
   const deepFields = (levels: number): unknown => (levels === 0 ? 1 : { deeper: deepFields(levels - 1) })
 
   const cases: readonly [title: string, code: ErrorCode, act: (space: SpaceHandle, node: SkeinNode) => unknown][] = [
-    ['an operation that is not there', 'unknown_type', (s) => untyped2(s.counter('n')).run('explode', {})],
+    ['an unknown operation', 'unknown_type', (s) => byName(s.counter('n')).run('explode', {})],
     ['another type on a live entry', 'type_mismatch', (s) => s.counter('record').incr()],
     ['an empty key', 'invalid_key', (s) => s.counter('')],
     ['a key over the limit', 'invalid_key', (s) => s.counter('k'.repeat(513))],
     ['a key over the limit in bytes only', 'invalid_key', (s) => s.counter('é'.repeat(300))],
     ['a key with a lone surrogate', 'invalid_key', (s) => s.counter('\ud800')],
-    ['a key that is no string', 'invalid_key', (s) => s.counter(untyped(7))],
+    ['a key that is not a string', 'invalid_key', (s) => s.counter(untyped(7))],
     ['an empty key to delete', 'invalid_key', (s) => s.delete('')],
     ['an empty space name', 'invalid_key', (_, node) => node.space('')],
     ['a space name over the limit', 'invalid_key', (_, node) => node.space('s'.repeat(129))],
@@ -245,32 +245,32 @@ describe('[A3] bad input', () => {
     ['fields that are null', 'invalid_argument', (s) => s.record('record').set(untyped(null))],
     ['a path that is a number', 'invalid_argument', (s) => s.record('record').unset(untyped(1))],
     ['an empty path', 'invalid_argument', (s) => s.record('record').unset([])],
-    ['half an increment', 'invalid_argument', (s) => s.counter('counter').incr(0.5)],
+    ['a fractional increment', 'invalid_argument', (s) => s.counter('counter').incr(0.5)],
     ['an increment by NaN', 'invalid_argument', (s) => s.counter('counter').incr(Number.NaN)],
-    ['an increment by text', 'invalid_argument', (s) => s.counter('counter').incr(untyped('1'))],
-    ['a counter over its end', 'counter_overflow', (s) => s.counter('counter').incr(Number.MAX_SAFE_INTEGER)],
-    ['a flag that wins otherwise', 'invalid_argument', (s) => s.flag('flag').disable(untyped({ wins: 'who' }))],
+    ['an increment by a string', 'invalid_argument', (s) => s.counter('counter').incr(untyped('1'))],
+    ['a counter overflow', 'counter_overflow', (s) => s.counter('counter').incr(Number.MAX_SAFE_INTEGER)],
+    ['a flag with an invalid bias', 'invalid_argument', (s) => s.flag('flag').disable(untyped({ wins: 'who' }))],
     ['a log that keeps nothing', 'invalid_argument', (s) => s.log('log').appendKeeping(0, 1)],
     ['a position outside of a list', 'out_of_range', (s) => s.list('list').insert(9, 'x')],
-    ['more than a list has', 'out_of_range', (s) => s.list('list').remove(0, 9)],
+    ['removing more items than a list has', 'out_of_range', (s) => s.list('list').remove(0, 9)],
     ['a move out of a list', 'out_of_range', (s) => s.list('list').move(0, 2)],
-    ['half a position', 'invalid_argument', (s) => s.list('list').insert(0.5, 'x')],
-    ['a claim that another holds', 'claim_held', (s) => s.as({ agent: 'other' }).claim('claim').acquire(1000)],
-    ['a fence that is not the live one', 'stale_fence', (s) => s.claim('claim').renew(7, 1000)],
-    ['a claim for no time', 'invalid_argument', (s) => s.claim('claim').acquire(0)],
-    ['a budget over its rights', 'budget_exceeded', (s) => s.budget('budget').spend(1_000)],
+    ['a fractional position', 'invalid_argument', (s) => s.list('list').insert(0.5, 'x')],
+    ['a claim held by another agent', 'claim_held', (s) => s.as({ agent: 'other' }).claim('claim').acquire(1000)],
+    ['a fence that is not the current one', 'stale_fence', (s) => s.claim('claim').renew(7, 1000)],
+    ['a claim with a TTL of zero', 'invalid_argument', (s) => s.claim('claim').acquire(0)],
+    ['spending more than the local rights', 'budget_exceeded', (s) => s.budget('budget').spend(1_000)],
     ['a budget without rights', 'budget_exceeded', (s) => s.budget('new').reserve(1)],
-    ['a grant over the end', 'counter_overflow', (s) => s.budget('budget').grant(Number.MAX_SAFE_INTEGER)],
-    ['spending less than nothing', 'invalid_argument', (s) => s.budget('budget').spend(-5)],
-    ['a reservation that is not there', 'unknown_reservation', (s) => s.budget('budget').settle('nope', 1)],
-    ['a transfer to nobody', 'invalid_argument', (s) => s.budget('budget').transfer('nobody', 1)],
+    ['a grant that overflows the budget', 'counter_overflow', (s) => s.budget('budget').grant(Number.MAX_SAFE_INTEGER)],
+    ['spending a negative amount', 'invalid_argument', (s) => s.budget('budget').spend(-5)],
+    ['settling an unknown reservation', 'unknown_reservation', (s) => s.budget('budget').settle('nope', 1)],
+    ['a transfer to an invalid origin', 'invalid_argument', (s) => s.budget('budget').transfer('nobody', 1)],
     ['deleting a budget', 'budget_not_deletable', (s) => s.budget('budget').delete()],
-    ['text outside of the text', 'out_of_range', (s) => s.text('text').insert(99, 'x')],
-    ['deleting outside of the text', 'out_of_range', (s) => s.text('text').delete(0, 99)],
-    ['deleting from a place that is missing', 'invalid_argument', (s) => s.text('text').delete(untyped(undefined), 1)],
+    ['inserting beyond the end of a text', 'out_of_range', (s) => s.text('text').insert(99, 'x')],
+    ['deleting beyond the end of a text', 'out_of_range', (s) => s.text('text').delete(0, 99)],
+    ['deleting without a position', 'invalid_argument', (s) => s.text('text').delete(untyped(undefined), 1)],
     ['a garbage update', 'document_invalid', (s) => s.text('text').update(new Uint8Array([1, 200, 3, 4, 255, 255]))],
     ['an empty update', 'document_invalid', (s) => s.text('text').update(new Uint8Array(0))],
-    ['an update that is text', 'invalid_argument', (s) => s.text('text').update(untyped('no base64!'))],
+    ['an update that is a string', 'invalid_argument', (s) => s.text('text').update(untyped('no base64!'))],
     [
       'a garbage change',
       'document_invalid',
@@ -280,12 +280,12 @@ describe('[A3] bad input', () => {
     ['an asynchronous transaction', 'invalid_argument', (s) => s.transact(async (tx) => tx.counter('new').incr())],
     ['a transaction in a transaction', 'nested_transaction', (s) => s.transact(() => s.counter('new').incr())],
     ['history inside a transaction', 'invalid_argument', (s) => s.transact((tx) => void tx.counter('n').history())],
-    ['a time to live of nothing', 'invalid_argument', (s) => s.as({ ttlMs: 0 })],
-    ['a time to live for a counter', 'invalid_argument', (s) => s.as({ ttlMs: 1000 }).counter('counter').incr()],
-    ['a time to live beyond all time', 'invalid_argument', (s) => s.as({ ttlMs: Number.MAX_SAFE_INTEGER })],
-    ['a durability that is none', 'invalid_argument', (s) => s.as({ durability: untyped('tape') })],
-    ['a token of somebody else', 'invalid_token', (s) => s.watch({ since: 'w1.0123456789abcdef.0.1' })],
-    ['a token that is none', 'invalid_token', (s) => s.watch({ since: 'yesterday' })],
+    ['a TTL of zero on a handle', 'invalid_argument', (s) => s.as({ ttlMs: 0 })],
+    ['a TTL on a counter increment', 'invalid_argument', (s) => s.as({ ttlMs: 1000 }).counter('counter').incr()],
+    ['a TTL over the limit', 'invalid_argument', (s) => s.as({ ttlMs: Number.MAX_SAFE_INTEGER })],
+    ['an invalid durability', 'invalid_argument', (s) => s.as({ durability: untyped('tape') })],
+    ['a token with a malformed dot', 'invalid_token', (s) => s.watch({ since: 'w1.0123456789abcdef.0.1' })],
+    ['a string that is not a token', 'invalid_token', (s) => s.watch({ since: 'yesterday' })],
     [
       'a schema for a type without one',
       'invalid_argument',
@@ -294,7 +294,7 @@ describe('[A3] bad input', () => {
   ]
 
   /** Runs an operation by its name, as a route or a command does. */
-  function untyped2(handle: object): { run(operation: string, args: object): unknown } {
+  function byName(handle: object): { run(operation: string, args: object): unknown } {
     return handle as never
   }
 
@@ -323,51 +323,51 @@ describe('[A3] bad input', () => {
     }
   }
 
-  async function refuseAll(options: OpenOptions): Promise<void> {
+  async function expectAllRejected(options: OpenOptions): Promise<void> {
     await using node = await openNode(options)
     const space = fill(node)
     await node.flush()
     const before = JSON.stringify([node.status(), await Array.fromAsync(space.entries())])
-    const found: string[] = []
+    const outcomes: string[] = []
     for (const [title, , act] of cases) {
       const code = await codeOf(() => act(space, node))
       const after = JSON.stringify([node.status(), await Array.fromAsync(space.entries())])
-      found.push(`${title}: ${code}${after === before ? '' : ', and the state changed'}`)
+      outcomes.push(`${title}: ${code}${after === before ? '' : ', and the state changed'}`)
     }
-    expect(found).toEqual(cases.map(([title, code]) => `${title}: ${code}`))
+    expect(outcomes).toEqual(cases.map(([title, code]) => `${title}: ${code}`))
     space.counter('counter').incr()
     expect(space.counter('counter').get().value).toBe(3)
     expect(({} as { polluted?: boolean }).polluted).toBeUndefined()
   }
 
-  test('in memory, each is refused with its code, changes nothing, and does not harm the node', () =>
-    refuseAll({ memory: true }))
+  test('in memory, each is rejected with its code, changes nothing, and leaves the node usable', () =>
+    expectAllRejected({ memory: true }))
 
-  test('on disk, the same', async () => {
+  test('on disk, each is rejected in the same way', async () => {
     await using folder = await temporary()
-    await refuseAll({ dir: join(folder.path, 'data') })
+    await expectAllRejected({ dir: join(folder.path, 'data') })
   })
 
   const options: readonly [title: string, code: ErrorCode, options: unknown][] = [
     ['nothing', 'invalid_argument', {}],
     ['both', 'invalid_argument', { dir: 'x', memory: true }],
     ['an unknown one', 'invalid_argument', { memory: true, durabillity: 'disk' }],
-    ['an address to join that is no text', 'invalid_argument', { memory: true, join: [7] }],
-    ['a fleet key that is none', 'fleet_key_invalid', { memory: true, fleetKey: 'secret' }],
-    ['a roster that is none', 'invalid_argument', { memory: true, roster: 'none' }],
-    ['a dir that is no string', 'invalid_argument', { dir: 7 }],
+    ['a join address that is not a string', 'invalid_argument', { memory: true, join: [7] }],
+    ['a malformed fleet key', 'fleet_key_invalid', { memory: true, fleetKey: 'secret' }],
+    ['an invalid roster mode', 'invalid_argument', { memory: true, roster: 'none' }],
+    ['a dir that is not a string', 'invalid_argument', { dir: 7 }],
     ['an empty dir', 'invalid_argument', { dir: '' }],
-    ['a durability that is none', 'invalid_argument', { memory: true, durability: 'tape' }],
-    ['a retention below 0', 'invalid_argument', { memory: true, log: { keepMs: -1 } }],
-    ['a cache that is text', 'invalid_argument', { memory: true, cacheBytes: '1' }],
-    ['damage', 'invalid_argument', { memory: true, onDamage: 'ignore' }],
+    ['an invalid durability', 'invalid_argument', { memory: true, durability: 'tape' }],
+    ['a retention below 0', 'invalid_argument', { memory: true, log: { retentionMs: -1 } }],
+    ['a cache size that is a string', 'invalid_argument', { memory: true, cacheBytes: '1' }],
+    ['an invalid onCorruption', 'invalid_argument', { memory: true, onCorruption: 'ignore' }],
     ['an empty agent', 'invalid_key', { memory: true, agent: '' }],
   ]
-  test.each(options)('openNode refuses %s', async (_, code, given) => {
-    expect(await codeOf(() => openNode(untyped(given)))).toBe(code)
+  test.each(options)('openNode rejects %s', async (_, code, invalid) => {
+    expect(await codeOf(() => openNode(untyped(invalid)))).toBe(code)
   })
 
-  test('invalid directories and files are refused with their codes', async () => {
+  test('invalid directories and files are rejected with their codes', async () => {
     await using folder = await temporary()
     const at = (name: string): string => join(folder.path, name)
     await writeFile(at('file'), 'something')
@@ -406,7 +406,7 @@ describe('[A4] a schema', () => {
     },
   })
 
-  test('refuses writes that would make an entry invalid, names the path, and changes nothing', async () => {
+  test('rejects writes that would make an entry invalid, names the path, and changes nothing', async () => {
     await using node = await openNode({ memory: true })
     const space = node.space('s', definition)
     space.record('r').set({ status: 'todo', owner: { name: 'a' } })
@@ -433,7 +433,7 @@ describe('[A4] a schema', () => {
     expect(space.record('r').get().exists).toBe(false)
   })
 
-  test('does not refuse to read an existing invalid value', async () => {
+  test('does not prevent reading an existing invalid value', async () => {
     await using node = await openNode({ memory: true })
     node.space('s').record('r').set({ status: 'from before' })
     expect(node.space('s', definition).record('r').get().value).toEqual({ status: 'from before' })
@@ -454,30 +454,30 @@ describe('[A4] a schema', () => {
     expect(space.list('list').get().value).toEqual([{ id: 1 }, 'older', 'old'])
     expect(space.log('log').get().value).toEqual(['older', { id: 1 }])
     const wrong = untyped({ id: 'x' })
-    const refused = expect.objectContaining({
+    const violation = expect.objectContaining({
       code: 'schema_violation',
       details: expect.objectContaining({ issues: [expect.objectContaining({ path: ['1', 'id'] })] }) as unknown,
     }) as Error
-    expect(() => space.log('log').append({ id: 2 }, wrong)).toThrow(refused)
-    expect(() => space.list('list').insert(0, { id: 2 }, wrong)).toThrow(refused)
-    expect(() => space.set('set').add({ id: 2 }, wrong)).toThrow(refused)
+    expect(() => space.log('log').append({ id: 2 }, wrong)).toThrow(violation)
+    expect(() => space.list('list').insert(0, { id: 2 }, wrong)).toThrow(violation)
+    expect(() => space.set('set').add({ id: 2 }, wrong)).toThrow(violation)
     space.list('list').remove(0, 3)
     expect(space.list('list').get().exists).toBe(false)
   })
 
-  test('gives the values that are read a type, also in listings', async () => {
+  test('types the values that are read, including in listings', async () => {
     await using node = await openNode({ memory: true })
     const schema = { record: z.object({ status: z.enum(['todo', 'done']) }), register: z.number() }
     const space = node.space('s', defineSpace({ schema }))
     space.record('t-1').set({ status: 'todo' })
     space.register('t-2').set(7)
-    const found: ('todo' | 'done' | number)[] = []
+    const values: ('todo' | 'done' | number)[] = []
     for await (const entry of space.entries('t-')) {
-      if (entry.type === 'record') found.push(entry.value.status)
-      if (entry.type === 'register') found.push(entry.value)
+      if (entry.type === 'record') values.push(entry.value.status)
+      if (entry.type === 'register') values.push(entry.value)
     }
-    for (const { value } of space.register('t-2').get().concurrent) found.push(value)
-    expect(found).toEqual(['todo', 7])
+    for (const { value } of space.register('t-2').get().concurrent) values.push(value)
+    expect(values).toEqual(['todo', 7])
   })
 
   test('treats bytes as one value, not as an object with fields', async () => {
@@ -489,7 +489,7 @@ describe('[A4] a schema', () => {
     file.set({ content: {} })
   })
 
-  test('is refused if it is asynchronous', async () => {
+  test('is rejected if it is asynchronous', async () => {
     await using node = await openNode({ memory: true })
     const space = node.space('s', defineSpace({ schema: { register: z.string().refine(async () => true) } }))
     expect(() => space.register('r').set('x')).toThrow(expect.objectContaining({ code: 'invalid_argument' }))
@@ -502,7 +502,7 @@ test('an error about an entry names it, in the message and in the details', asyn
   const space = node.space('orders')
   space.claim('lock').acquire(60_000)
   const large = 'x'.repeat(300_000)
-  const refused: readonly [string, string, (tx: Transaction) => unknown][] = [
+  const rejected: readonly [string, string, (tx: Transaction) => unknown][] = [
     [
       'eur',
       'budget "eur" in space "orders": 10 requested, 0 available on this node',
@@ -510,13 +510,13 @@ test('an error about an entry names it, in the message and in the details', asyn
     ],
     [
       'r',
-      'register "r" in space "orders": a value of 300005 bytes is over the limit of 262144',
+      'register "r" in space "orders": a value of 300005 bytes exceeds the limit of 262144',
       (tx) => tx.register('r').set(large),
     ],
     ['lock', 'set "lock" in space "orders": the entry exists as claim, not as set', (tx) => tx.set('lock').add(1)],
     ['l', 'list "l" in space "orders": at is 3 in a list of 0', (tx) => tx.list('l').insert(3, 'x')],
   ]
-  for (const [key, message, write] of refused) {
+  for (const [key, message, write] of rejected) {
     const named = expect.objectContaining({
       message,
       details: expect.objectContaining({ space: 'orders', key }) as unknown,
@@ -531,7 +531,7 @@ test('an error about an entry names it, in the message and in the details', asyn
       tx.record('o-9').set(fields)
     }),
   ).toThrow(
-    /^a transaction of 1000\d+ bytes in space "orders" is over the limit of 983040; entry "o-9" has the most of it$/,
+    /^a transaction of 1000\d+ bytes in space "orders" exceeds the limit of 983040; its largest entry is "o-9"$/,
   )
 })
 
@@ -555,7 +555,7 @@ describe('[A5] handles of a transaction', () => {
     expect(space.counter('n').get().exists).toBe(false)
   })
 
-  test('read its writes, and handles of the space do not yet', async () => {
+  test("read the transaction's own writes, which the space's handles do not see yet", async () => {
     await using node = await openNode({ memory: true })
     const space = node.space('s')
     const seen = space.transact((tx) => {
@@ -566,7 +566,7 @@ describe('[A5] handles of a transaction', () => {
     expect(space.counter('n').get().value).toBe(3)
   })
 
-  test('say whether each write changed anything', async () => {
+  test('report whether each write changed anything', async () => {
     await using node = await openNode({ memory: true })
     const space = node.space('s')
     const changes = (tx: Transaction): boolean[] =>
@@ -669,7 +669,7 @@ describe('[A6] a watch', () => {
     await again.return()
   })
 
-  test('gives a gap if it should begin before the log', async () => {
+  test('gives a gap if its token predates the log', async () => {
     await using node = await openNode({ memory: true })
     const space = node.space('s')
     const events = space.watch()
@@ -677,7 +677,7 @@ describe('[A6] a watch', () => {
     const [first] = await take(events, 1)
     await events.return()
     await sleep(5)
-    await node.prune({ keepMs: 0 })
+    await node.prune({ retentionMs: 0 })
     space.counter('later').incr()
     const again = space.watch({ since: first?.token ?? '' })
     expect(keys(await take(again, 2))).toEqual(['pruned', 'later'])
@@ -735,7 +735,7 @@ test('[A7] every call on a closed node fails with the code closed', async () => 
 })
 
 describe('[A8] durability', () => {
-  test('is refused if a store in memory cannot provide it, and the node still works', async () => {
+  test('is rejected if a memory store cannot provide it, and the node still works', async () => {
     const code = { code: 'invalid_argument' }
     await expect(openNode({ memory: true, durability: 'disk' })).rejects.toMatchObject(code)
     await using node = await openNode({ memory: true })
@@ -761,7 +761,7 @@ describe('[A8] durability', () => {
     expect(node.space('s').status()).toMatchObject({ generation: 2, entries: 0 })
   })
 
-  test.each(['os', 'disk'] as const)('writes with %s are there after a close', async (durability) => {
+  test.each(['os', 'disk'] as const)('writes with durability %s survive a close', async (durability) => {
     await using folder = await temporary()
     {
       await using node = await openNode({ dir: folder.path, durability })
@@ -775,11 +775,11 @@ describe('[A8] durability', () => {
     }
     await using node = await openNode({ dir: folder.path })
     expect(node.space('s').counter('n').get().value).toBe(2)
-    expect(await node.scrub()).toMatchObject({ damages: [], complete: true })
+    expect(await node.scrub()).toMatchObject({ corruptions: [], complete: true })
   })
 })
 
-test('a node listens at an address as the command line takes it', async () => {
+test('a node accepts host:port addresses, as the command line does', async () => {
   await using a = await openNode({ memory: true, listen: '127.0.0.1:0' })
   expect(a.status().listening).toEqual([expect.stringMatching(/^ws:\/\/127\.0\.0\.1:\d+$/)])
   await using b = await openNode({ memory: true, listen: '127.0.0.1:0', advertise: 'host-b:7400' })
@@ -802,8 +802,8 @@ test('[A10] an observer that throws does not stop the node, and the process gets
   // The test runner also listens, and would count it as a failure.
   const others = process.listeners('uncaughtException')
   process.removeAllListeners('uncaughtException')
-  const heard = new Set<unknown>()
-  process.on('uncaughtException', (error) => heard.add(error))
+  const uncaught = new Set<unknown>()
+  process.on('uncaughtException', (error) => uncaught.add(error))
   try {
     const broken = new Error('a broken observer')
     const fail = (): never => {
@@ -812,24 +812,24 @@ test('[A10] an observer that throws does not stop the node, and the process gets
     await using node = await openNode({ memory: true, observer: { applied: fail, committed: fail } })
     await node.space('s').register('k').set(1).durable
     await node.flush()
-    expect([...heard]).toEqual([broken])
+    expect([...uncaught]).toEqual([broken])
   } finally {
     process.removeAllListeners('uncaughtException')
     for (const other of others) process.on('uncaughtException', other)
   }
 })
 
-test('[A9] a backup shows one moment, and a restored node writes as a new origin', async () => {
+test('[A9] a backup is a consistent snapshot, and a restored node writes under a new origin', async () => {
   await using folder = await temporary()
   const at = (name: string): string => join(folder.path, name)
   await using node = await openNode({ dir: at('data') })
   const space = node.space('s')
   space.counter('n').incr(5)
   space.set('big').add(...Array.from({ length: 3000 }, (_, i) => i))
-  const made = await backup(node, at('file'))
+  const report = await backup(node, at('file'))
   const { root } = space.status()
   space.counter('n').incr(100)
-  expect(await restore(at('file'), at('restored'))).toEqual(made)
+  expect(await restore(at('file'), at('restored'))).toEqual(report)
   await using restored = await openNode({ dir: at('restored') })
   expect(restored.space('s').status().root).toBe(root)
   restored.space('s').counter('n').incr(1)
@@ -838,12 +838,12 @@ test('[A9] a backup shows one moment, and a restored node writes as a new origin
   expect(restored.status().origin).not.toBe(node.status().origin)
 
   const bytes = await readFile(at('file'))
-  for (const spoil of [
+  for (const corrupt of [
     bytes.subarray(0, -1),
     bytes.subarray(0, bytes.length >> 1),
     flipped(bytes, bytes.length >> 1),
   ]) {
-    await writeFile(at('spoiled'), spoil)
+    await writeFile(at('spoiled'), corrupt)
     await expect(restore(at('spoiled'), at('from-spoiled'))).rejects.toMatchObject({ code: 'backup_invalid' })
   }
   await expect(readFile(at('from-spoiled'))).rejects.toMatchObject({ code: 'ENOENT' })

@@ -24,7 +24,7 @@ async function filled(): Promise<void> {
   await Promise.all([backup(node, join(dir, 'one')), space.counter('meanwhile').incr().durable])
 }
 
-test('[B1] a backup that is taken during writes is restored completely, under a new incarnation', async () => {
+test('[B1] a backup taken during writes is restored completely, under a new epoch', async () => {
   await filled()
   const report = await restore(join(dir, 'one'), join(dir, 'again') + '/', {
     identity: join(dir, 'data', 'identity.key'),
@@ -58,19 +58,19 @@ test('[B2] existing files are not overwritten or removed, and a failure leaves n
 
 test('[B2] a backup also works on a disk without hard links, and overwrites nothing there', async () => {
   await using node = await openNode({ memory: true })
-  const refused = vi.spyOn(files, 'link').mockRejectedValue(Object.assign(new Error('no links'), { code: 'EPERM' }))
+  const link = vi.spyOn(files, 'link').mockRejectedValue(Object.assign(new Error('no links'), { code: 'EPERM' }))
   syncBuiltinESMExports()
   onTestFinished(() => {
-    refused.mockRestore()
+    link.mockRestore()
     syncBuiltinESMExports()
   })
   await backup(node, join(dir, 'one'))
   await restore(join(dir, 'one'), join(dir, 'again'))
-  expect(refused).toHaveBeenCalledOnce()
+  expect(link).toHaveBeenCalledOnce()
   expect((await readdir(dir)).toSorted()).toEqual(['again', 'one'])
 })
 
-test('[B3] a truncated, damaged or foreign file is refused before anything is created', async () => {
+test('[B3] a truncated, corrupt or foreign file is rejected before anything is created', async () => {
   await filled()
   const good = await readFile(join(dir, 'one'))
   for (let i = 0; i < 40; i++) {
@@ -82,17 +82,17 @@ test('[B3] a truncated, damaged or foreign file is refused before anything is cr
   expect(await readdir(dir)).not.toContain('made')
 })
 
-test('the identity of another node is refused, and nothing is created', async () => {
+test('the identity of another node is rejected, and nothing is created', async () => {
   await filled()
   await (await openNode({ dir: join(dir, 'other') })).close()
   const identity = join(dir, 'other', 'identity.key')
   await expect(restore(join(dir, 'one'), join(dir, 'again'), { identity })).rejects.toMatchObject({
-    code: 'identity_damaged',
+    code: 'identity_corrupt',
   })
   expect((await readdir(dir)).toSorted()).toEqual(['data', 'one', 'other'])
 })
 
-test('a backup is read in large pieces, not record by record', async () => {
+test('a backup is read in large chunks, not record by record', async () => {
   await using node = await openNode({ dir: join(dir, 'data') })
   const space = node.space('s')
   for (let i = 0; i < 3000; i++) space.register(`small-${i}`).set(i)

@@ -1,4 +1,4 @@
-/** The client and a node process that is killed and comes back. */
+/** The client against a node process that is killed and restarted. */
 import { spawn } from 'node:child_process'
 import { cp, mkdtempDisposable, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -10,7 +10,7 @@ import { freePort } from '../../cluster/ports.ts'
 
 const temporary = () => mkdtempDisposable(join(tmpdir(), 'skein-client-'))
 
-/** At a port that no other program gets while the node is down. */
+/** Starts a node at a port that no other process takes while the node is down. */
 const first = async (dir: string): Promise<Daemon> => daemon(['--dir', dir, '--http', `127.0.0.1:${await freePort()}`])
 
 /** The same directory at the same port, as after a restart. */
@@ -18,9 +18,9 @@ function again({ ready }: Daemon): Promise<Daemon> {
   return daemon(['--dir', ready.dir, '--http', new URL(ready.http).host])
 }
 
-/** From now on, the client does not send to the node that was killed. */
-async function isAway(client: SkeinClient): Promise<void> {
-  await expect.poll(() => client.state).toBe('away')
+/** Waits until the client has noticed that its node is down, and stops sending to it. */
+async function untilDisconnected(client: SkeinClient): Promise<void> {
+  await expect.poll(() => client.state).toBe('disconnected')
 }
 
 test('if a node is killed during writes and returns, no acknowledged write is lost, and none is applied twice', async () => {
@@ -31,7 +31,7 @@ test('if a node is killed during writes and returns, no acknowledged write is lo
   const count = 1000
   const writes: Promise<void>[] = []
   for (let i = 0; i < count; i++) {
-    // Each write counts: one that is lost or done twice shows in the sum and in the list.
+    // A lost or duplicated write shows in both the counter and the log.
     const receipt = space.transact((tx) => {
       tx.counter('n').incr()
       tx.log('all').append(i)
@@ -41,7 +41,7 @@ test('if a node is killed during writes and returns, no acknowledged write is lo
     for (let each = 0; each < 3; each++) writes.push(space.counter('grouped').incr().durable)
     if (i % 50 === 0) await new Promise((resolve) => setImmediate(resolve))
     if (i % 500 === 250) {
-      // Some writes are acknowledged, some are in flight, and some wait. The process is killed without a goodbye.
+      // Some writes are acknowledged, some in flight and some queued when the process is killed.
       await writes[4 * (i - 150)]
       await node.stop('SIGKILL')
       node = await again(node)
@@ -62,7 +62,7 @@ test('a watch reports every change in order and with its value, across restarts 
   await using watcher = await connect({ node: node.ready.http })
   await using writer = await connect({ node: node.ready.http, agent: 'writer' })
   const count = 900
-  // Before the space is there.
+  // The watch starts before the space exists.
   const watch = watcher.space('s').watch({ values: true })
   await watch.ready
   const seen = (async () => {
@@ -88,10 +88,10 @@ test('a watch reports every change in order and with its value, across restarts 
   await node.stop()
 })
 
-test('requests wait while the node is away, up to a limit', async () => {
+test('requests are queued while the node is down, up to a limit', async () => {
   await using folder = await temporary()
   const before = await first(join(folder.path, 'data'))
-  await using client = await connect({ node: before.ready.http, tell: () => undefined })
+  await using client = await connect({ node: before.ready.http, onEvent: () => undefined })
   const space = client.space('s')
   await space.counter('n').incr().durable
   await before.stop('SIGKILL')
@@ -121,7 +121,7 @@ test('closing a client reports the writes that never reached its node', async ()
   const client = await connect({ node: node.ready.http })
   await client.space('s').counter('n').incr().durable
   await node.stop('SIGKILL')
-  await isAway(client)
+  await untilDisconnected(client)
   const never = client.space('s').counter('n').incr().durable
   never.catch(() => undefined)
   await client.close({ timeoutMs: 100 })
@@ -141,11 +141,11 @@ test('another node at the same address gets only requests that were never sent t
   sent.catch(() => undefined)
   await new Promise((resolve) => setTimeout(resolve, 50))
   await before.stop('SIGKILL')
-  await isAway(client)
+  await untilDisconnected(client)
   const waits = space.counter('n').incr(5).durable
   await using second = await daemon(['--dir', join(folder.path, 'two'), '--http', new URL(before.ready.http).host])
   await waits
-  await expect(sent).rejects.toMatchObject({ code: 'unanswered' })
+  await expect(sent).rejects.toMatchObject({ code: 'outcome_unknown' })
   expect((await space.counter('n').get()).value).toBe(5)
   expect((await watch.next()).value).toMatchObject({ kind: 'gap', cause: 'restored' })
   await space.register('k').set(1).durable
@@ -170,18 +170,24 @@ test('skein/client loads no code of the node, and an idle client does not keep i
   let out = ''
   child.stdout.setEncoding('utf8').on('data', (text: string) => (out += text))
   expect(await new Promise((resolve) => child.on('close', resolve))).toBe(0)
-  const rooms = (JSON.parse(out) as string[])
+  const directories = (JSON.parse(out) as string[])
     .filter((url) => !url.startsWith('node:'))
-    .map((url) => /\/(src\/crdt\/handles|(?:src|packages|node_modules)\/[\w-]+)\//.exec(url)?.[1] ?? url)
-  expect([...new Set(rooms)].toSorted((a, b) => (a < b ? -1 : 1))).toEqual([
+    .map(
+      (url) =>
+        /\/(src\/conflicts\/.*|src\/crdt\/handles|(?:src|packages|node_modules)\/[\w-]+(?=\/))/.exec(url)?.[1] ?? url,
+    )
+  expect([...new Set(directories)].toSorted((a, b) => (a < b ? -1 : 1))).toEqual([
     'node_modules/ws',
     'packages/client',
     'src/base',
+    // Decodes the stored form of escalation policies, and imports only src/base.
+    'src/conflicts/resolve/escalation-policy-codec.ts',
     'src/crdt/handles',
+    'src/entry-points',
   ])
 })
 
-test('a node that was killed spends its part of a budget alone, unless its directory was put back to an earlier state', async () => {
+test('a killed node can spend its budget share without peers, unless its directory was rolled back', async () => {
   await using folder = await temporary()
   const [dir, earlier] = [join(folder.path, 'data'), join(folder.path, 'earlier')]
   const spend = async (node: Daemon): Promise<void> => {

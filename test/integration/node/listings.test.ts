@@ -1,6 +1,6 @@
 /**
- * Listings of real nodes that are written to, killed and started again. Every transaction moves an amount from one counter to another,
- * so the counters sum to zero at every moment, and in every page of a listing.
+ * Listings on real nodes under writes, kills and restarts. Every transaction moves an amount from one counter to
+ * another, so the counters always sum to zero, as must every listing.
  */
 import { mkdtempDisposable } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -16,7 +16,7 @@ import { sized } from '../../support/random-runs.ts'
 const rounds = sized(6, 200)
 const accounts = 60
 /** Transactions of one writer that are not acknowledged yet. */
-const underWay = 30
+const inFlight = 30
 const killEvery = 20
 const compareEvery = 5
 const equalWithinMs = 60_000
@@ -32,9 +32,9 @@ class Site implements AsyncDisposable {
   #writing: Promise<void> | undefined
   #isWriting = false
 
-  constructor(dir: string, port: number, http: number, others: readonly number[], chance: Prng) {
+  constructor(dir: string, port: number, http: number, others: readonly number[], random: Prng) {
     this.url = `http://127.0.0.1:${http}`
-    this.#chance = chance
+    this.#chance = random
     this.#words = [
       '--dir',
       dir,
@@ -48,7 +48,7 @@ class Site implements AsyncDisposable {
 
   async start(): Promise<void> {
     this.#daemon = await daemon(this.#words)
-    this.#client ??= await connect({ node: this.url, agent: 'teller', tell: () => undefined })
+    this.#client ??= await connect({ node: this.url, agent: 'teller', onEvent: () => undefined })
   }
 
   async kill(): Promise<void> {
@@ -69,7 +69,7 @@ class Site implements AsyncDisposable {
   async #write(): Promise<void> {
     const bank = this.client.space('bank')
     while (this.#isWriting) {
-      const receipts = Array.from({ length: underWay }, () =>
+      const receipts = Array.from({ length: inFlight }, () =>
         bank.transact((tx) => {
           const by = 1 + this.#chance.below(9)
           tx.counter(`account-${this.#chance.below(accounts)}`).incr(by)
@@ -91,11 +91,11 @@ class Site implements AsyncDisposable {
     return balances
   }
 
-  /** Undefined while the node does not answer. */
+  /** Returns undefined while the node is down. */
   async listedOverHttp(): Promise<Balances | undefined> {
     try {
-      const answer = await fetch(`${this.url}/v1/spaces/bank/entries?limit=1000`)
-      const { entries = [] } = (await answer.json()) as {
+      const response = await fetch(`${this.url}/v1/spaces/bank/entries?limit=1000`)
+      const { entries = [] } = (await response.json()) as {
         readonly entries?: readonly { readonly key: string; readonly value: number }[]
       }
       return Object.fromEntries(entries.map(({ key, value }) => [key, value]))
@@ -127,29 +127,29 @@ async function equal(sites: readonly Site[]): Promise<void> {
 }
 
 test.each([1, 2])(
-  '[R21] no listing of %i real nodes shows half a transaction, even while nodes write and are killed',
+  '[R21] no listing on %i real nodes shows a partial transaction, even while nodes write and are killed',
   async (count) => {
-    const chance = prng(count)
+    const random = prng(count)
     await using folder = await mkdtempDisposable(join(tmpdir(), 'skein-listings-'))
     await using stack = new AsyncDisposableStack()
     const ports = await Promise.all(Array.from({ length: count }, freePort))
     const sites: Site[] = []
     for (const [at, port] of ports.entries()) {
       const others = ports.filter((other) => other !== port)
-      sites.push(stack.use(new Site(join(folder.path, String(at)), port, await freePort(), others, chance)))
+      sites.push(stack.use(new Site(join(folder.path, String(at)), port, await freePort(), others, random)))
     }
     await Promise.all(sites.map((site) => site.start()))
-    const judge = (round: number, what: string, balances: Balances | undefined): void => {
-      if (balances !== undefined) expect(sumOf(balances), `round ${round}, ${what}`).toBe(0)
+    const checkSum = (round: number, source: string, balances: Balances | undefined): void => {
+      if (balances !== undefined) expect(sumOf(balances), `round ${round}, ${source}`).toBe(0)
     }
     for (let round = 1; round <= rounds; round++) {
       for (const site of sites) site.write()
-      const killed = round % killEvery === 0 ? (sites[chance.below(count)] as Site) : undefined
+      const killed = round % killEvery === 0 ? (sites[random.below(count)] as Site) : undefined
       const listings = sites.flatMap((site, at) => [
-        site.listed().then((balances) => judge(round, `client of node ${at}`, balances)),
-        site.listedOverHttp().then((balances) => judge(round, `HTTP of node ${at}`, balances)),
+        site.listed().then((balances) => checkSum(round, `client of node ${at}`, balances)),
+        site.listedOverHttp().then((balances) => checkSum(round, `HTTP of node ${at}`, balances)),
       ])
-      await sleep(chance.below(20))
+      await sleep(random.below(20))
       if (killed !== undefined) {
         await killed.kill()
         await killed.start()
@@ -159,7 +159,7 @@ test.each([1, 2])(
       await Promise.all(sites.map((site) => site.rest()))
       await equal(sites)
       const [first, ...others] = await Promise.all(sites.map((site) => site.listed()))
-      judge(round, 'after all were equal', first)
+      checkSum(round, 'after all were equal', first)
       for (const other of others) expect(other, `round ${round}: equal nodes list alike`).toEqual(first)
     }
     await Promise.all(sites.map((site) => site.rest()))

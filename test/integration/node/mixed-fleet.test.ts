@@ -5,17 +5,18 @@ import { expect, onTestFinished, test } from 'vitest'
 import { openNode, type OpenOptions } from '../../../src/node/open/open.ts'
 import { newFleetKey } from '../../../src/node/security/fleet-key.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
+import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
 
 const root = join(import.meta.dirname, '../../..')
 
 async function open(options: OpenOptions): Promise<SkeinNode> {
-  const node = await openNode({ memory: true, ...options })
+  const node = await openNodeWithPlugins({ memory: true, ...options })
   onTestFinished(() => node.close())
   return node
 }
 
-async function until(isSo: () => boolean): Promise<void> {
-  while (!isSo()) await new Promise((resolve) => setTimeout(resolve, 5))
+async function until(condition: () => boolean): Promise<void> {
+  while (!condition()) await new Promise((resolve) => setTimeout(resolve, 5))
 }
 
 const linked = (node: SkeinNode): number => node.peers.list().filter((peer) => peer.linked).length
@@ -42,7 +43,7 @@ test('[FL9] nodes over libp2p and nodes over ws replicate through a node that sp
   await until(() => new Set(nodes.map((node) => node.status().spaces[0]?.root)).size === 1)
   const { spaces } = await bridge.fleet.verify(bridge.replica.spaces)
   expect(spaces).toMatchObject([{ space: 'tasks', equal: true, entries: 50 }])
-  expect(spaces[0]?.members.map(({ node, found }) => [node, found])).toEqual(
+  expect(spaces[0]?.members.map(({ node, result }) => [node, result])).toEqual(
     [other.id, web.id].sort().map((node) => [node, 'equal']),
   )
 })
@@ -55,20 +56,20 @@ test('[FL9] a node that speaks libp2p can join by a DNS name', async () => {
   expect(other.peers.list().map(({ node }) => node)).toEqual([one.id])
 })
 
-test('[FL9] over libp2p, a node with another fleet key is refused', async () => {
+test('[FL9] over libp2p, a node with another fleet key is rejected', async () => {
   const fleetKey = newFleetKey()
-  const refusals: string[] = []
+  const rejections: string[] = []
   const one = await open({
     listen: '/ip4/127.0.0.1/tcp/0',
     fleetKey,
-    tell: (event) => refusals.push(event.kind === 'refused' ? event.reason : event.code),
+    onTransportEvent: (event) => rejections.push(event.kind === 'rejected' ? event.reason : event.code),
   })
   const join = one.status().addresses
   const member = await open({ transport: 'libp2p', join, fleetKey })
   await until(() => linked(member) === 1)
   expect(member.peers.list().map(({ node }) => node)).toEqual([one.id])
   await open({ transport: 'libp2p', join, fleetKey: newFleetKey() })
-  await until(() => refusals.includes('proof'))
+  await until(() => rejections.includes('proof'))
   expect(linked(one)).toBe(1)
 })
 
@@ -83,26 +84,14 @@ test('[FL10] an embedded node over ws loads neither libp2p nor the code of the H
     process.stdout.write(String(seen.filter((url) => /node_modules\\/(libp2p|@libp2p|@chainsafe|@multiformats|fastify|pino|prom-client)\\//.test(url)).length) + ' of ' + String(seen.length > 100))
   `
   const child = spawn(process.execPath, ['--input-type=module', '-e', script], { cwd: root })
-  let said = ''
-  child.stdout.on('data', (bytes: Buffer) => (said += bytes.toString()))
-  child.stderr.on('data', (bytes: Buffer) => (said += bytes.toString()))
+  let output = ''
+  child.stdout.on('data', (bytes: Buffer) => (output += bytes.toString()))
+  child.stderr.on('data', (bytes: Buffer) => (output += bytes.toString()))
   await new Promise((resolve) => child.once('close', resolve))
-  expect(said).toBe('0 of true')
+  expect(output).toBe('0 of true')
 })
 
-test('[FL10] if libp2p is not installed, the error says so', async () => {
-  const script = `
-    import { registerHooks } from 'node:module'
-    registerHooks({ resolve(name, context, next) {
-      if (name === 'libp2p') throw Object.assign(new Error('not found'), { code: 'ERR_MODULE_NOT_FOUND' })
-      return next(name, context)
-    } })
-    const { openNode } = await import(${JSON.stringify(join(root, 'src/node/open/open.ts'))})
-    await openNode({ memory: true, transport: 'libp2p', listen: '/ip4/127.0.0.1/tcp/0' }).catch((error) => process.stdout.write(error.code))
-  `
-  const child = spawn(process.execPath, ['--input-type=module', '-e', script], { cwd: root })
-  let said = ''
-  child.stdout.on('data', (bytes: Buffer) => (said += bytes.toString()))
-  await new Promise((resolve) => child.once('close', resolve))
-  expect(said).toBe('transport_missing')
+test('[FL10] libp2p without its plugin fails with transport_missing', async () => {
+  const opening = openNode({ memory: true, transport: 'libp2p', listen: '/ip4/127.0.0.1/tcp/0' })
+  await expect(opening).rejects.toMatchObject({ code: 'transport_missing' })
 })

@@ -1,13 +1,13 @@
 /**
- * Whether the memory finds the answers to fifty questions. The vectors are those of a real model:
- * `UPDATE_VECTORS=1 npm run bench -- recall --only 'own questions'` writes them anew when questions change.
+ * Recall of the memory search on fifty questions. The embeddings come from a real model; regenerate them when questions
+ * change with `UPDATE_VECTORS=1 npm run bench -- recall --only 'own questions'`.
  */
 import { readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
 import { facts, withSharedMeaning, withSharedWords, type Fact } from '../../../bench/integrations/recall/questions.ts'
-import { entryOf, toIndexedMemory, keyOfText, memoryRecord } from '../../../packages/memory/layout.ts'
+import { entryOf, toIndexedMemory, keyOfText, memoryRecord } from '../../../packages/memory/storage-layout.ts'
 import { MemoryIndex } from '../../../packages/memory/memory-index.ts'
-import { meanDirection } from '../../../packages/memory/vectors.ts'
+import { meanDirection } from '../../../packages/memory/embedding-search.ts'
 
 const vectors = JSON.parse(
   readFileSync(new URL('../../../bench/integrations/recall/vectors.json', import.meta.url), 'utf8'),
@@ -23,18 +23,18 @@ const idOf = ({ about, text }: Fact): string => entryOf(about, keyOfText(text))
 
 const index = new MemoryIndex()
 for (const [at, { about, text }] of facts.entries()) {
-  const one = toIndexedMemory(
+  const memory = toIndexedMemory(
     entryOf(about, keyOfText(text)),
     memoryRecord({ about, key: keyOfText(text), value: { text } }),
   )
-  // Most memories of a space have one writer, and the others must not lose their place, or take that of an answer.
-  index.change({ ...one, by: at % 5 === 0 ? 'bob' : 'ada' })
-  if ('meaning' in one) index.setVector(one.key, vectorOf(one.meaning))
+  // Most memories of a space have one writer. Those of other writers must neither be demoted nor displace an answer.
+  index.change({ ...memory, by: at % 5 === 0 ? 'bob' : 'ada' })
+  if ('meaning' in memory) index.setVector(memory.key, vectorOf(memory.meaning))
 }
 
-/** The questions whose answer is not among the first memories. */
-function missed(asked: readonly Fact[], limit: number, byMeaning: boolean): string[] {
-  return asked.flatMap((fact) => {
+/** Returns the questions whose answer is not among the top results. */
+function missed(questions: readonly Fact[], limit: number, byMeaning: boolean): string[] {
+  return questions.flatMap((fact) => {
     const question = fact.question ?? ''
     const vector = (): Int8Array => meanDirection([question, index.withoutNames(question)].map(vectorOf))
     const found = index.search(question, { limit, ...(byMeaning && { vector: vector() }) })
@@ -42,13 +42,13 @@ function missed(asked: readonly Fact[], limit: number, byMeaning: boolean): stri
   })
 }
 
-test('words find the answers that share some with the question first', () => {
+test('keyword search ranks first the answers that share words with the question', () => {
   expect(missed(withSharedWords, 1, false).length).toBeLessThanOrEqual(1)
 })
 
-test('words and vectors together find nearly all answers', () => {
+test('hybrid search finds nearly all answers', () => {
   expect(missed(withSharedWords, 3, true).length).toBeLessThanOrEqual(1)
   expect(missed(withSharedMeaning, 10, true).length).toBeLessThanOrEqual(1)
-  // Words alone would not.
+  // Keyword search alone does not.
   expect(missed(withSharedMeaning, 10, false).length).toBeGreaterThan(10)
 })

@@ -1,4 +1,4 @@
-/** The engines of the arbiter with real servers. */
+/** Tests the arbiter backends against real servers. */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -7,13 +7,13 @@ import { afterAll, beforeAll, expect, test } from 'vitest'
 import { bucketKeys, postgres, postgresStandby, s3Server, type Server } from '../../../bench/tasks/effects/servers.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
 import { openNode } from '../../../src/node/open/open.ts'
-import type { Arbiter } from '../../../src/node/arbiter/arbiter.ts'
+import type { Arbiter } from '../../../src/node/arbiter/arbiter-interface.ts'
 import { arbiterSuite } from '../../support/node/arbiter/arbiter.suite.ts'
 import { postgresArbiter } from '../../../src/node/arbiter/postgres.ts'
-import { storageArbiter } from '../../../src/node/arbiter/storage.ts'
-import { S3Storage } from '../../../src/transport/storage/s3-storage.ts'
+import { storageArbiter } from '../../../src/node/arbiter/object-store-arbiter.ts'
+import { S3Storage } from '../../../src/object-store/s3-storage.ts'
 import { MemoryNetwork } from '../../support/transport/memory-transport.test-kit.ts'
-import { daemon, skein, type Said } from '../../support/cli/cli.test-kit.ts'
+import { daemon, skein, type CliResult } from '../../support/cli/cli.test-kit.ts'
 
 const cleanUps: (() => PromiseLike<unknown>)[] = []
 
@@ -64,9 +64,9 @@ function bucketEnvironment(secret: string = bucketKeys.secret): Record<string, s
   return { ...keys, AWS_ENDPOINT_URL: new URL(inBucket().url).origin }
 }
 
-test('a command finds out whether a bucket can be the arbiter', async ({ skip }) => {
+test('a command checks whether a bucket can be the arbiter', async ({ skip }) => {
   skip(s3Server.missing() !== undefined, s3Server.missing())
-  const check = (address: string, environment: Record<string, string>): Promise<Said> =>
+  const check = (address: string, environment: Record<string, string>): Promise<CliResult> =>
     skein(['arbiter', 'check', address], { environment })
   const well = await check('s3://skein/prod', bucketEnvironment())
   expect(well).toMatchObject({ code: 0, out: expect.stringContaining('s3://skein/prod can be the arbiter') as string })
@@ -75,7 +75,7 @@ test('a command finds out whether a bucket can be the arbiter', async ({ skip })
   expect(wrong.err).not.toContain('another-secret')
 })
 
-test('a node that may only read in PostgreSQL, or has a wrong password, says what to do', async ({ skip }) => {
+test('a node with read-only access to PostgreSQL, or a wrong password, reports what to do', async ({ skip }) => {
   skip(postgres.missing() !== undefined, postgres.missing())
   const { url } = inPostgres()
   await using readOnly = await postgresArbiter({ url: `${url}?default_transaction_read_only=on` })
@@ -84,10 +84,10 @@ test('a node that may only read in PostgreSQL, or has a wrong password, says wha
   await expect(nowhere.read('claim/1')).rejects.toThrow('Create the database, or correct its name')
   await using away = await postgresArbiter({ url: 'postgres://skein:secret@127.0.0.1:1/skein' })
   const error = await away.read('claim/1').catch((reason: unknown) => reason)
-  expect(error).toMatchObject({ code: 'arbiter_away', message: expect.not.stringContaining('secret') as string })
+  expect(error).toMatchObject({ code: 'arbiter_unreachable', message: expect.not.stringContaining('secret') as string })
 })
 
-test('[AR4] a standby that takes over without the last writes grants nothing until all members know what was done', async ({
+test('[AR4] a standby that is promoted without the last writes grants nothing until all members know what was done', async ({
   skip,
 }) => {
   skip(postgres.missing() !== undefined, postgres.missing())
@@ -115,7 +115,7 @@ test('[AR4] a standby that takes over without the last writes grants nothing unt
     )
     .toBeDefined()
   const standby = await postgresStandby(primary.url, second)
-  for (const one of ['ann', 'bob']) network.freeze(`memory:${one}`)
+  for (const name of ['ann', 'bob']) network.freeze(`memory:${name}`)
   await expect.poll(() => begin(ann, 'refund/9')).toBeDefined()
   await primary[Symbol.asyncDispose]()
   await using next = await standby.takeOver()
@@ -127,8 +127,8 @@ test('[AR4] a standby that takes over without the last writes grants nothing unt
     expect(await begin(bob, 'refund/9').catch(() => undefined)).toBeUndefined()
     await sleep(200)
   }
-  await expect.poll(() => bob.status().arbiter?.state).toBe('closed')
-  for (const one of ['ann', 'bob']) network.thaw(`memory:${one}`)
+  await expect.poll(() => bob.status().arbiter?.state).toBe('disabled')
+  for (const name of ['ann', 'bob']) network.thaw(`memory:${name}`)
   await expect.poll(() => bob.status().arbiter?.state).toBe('up')
   expect((await bob.space('shop').tasks.get('refund/9'))?.attempts).toHaveLength(1)
   await arbiter[Symbol.asyncDispose]()
@@ -145,6 +145,6 @@ test('a node with a bucket as arbiter, as a user would start it', async ({ skip 
     ((await (await fetch(`${node.ready.http}/v1/status`)).json()) as { readonly arbiter: unknown }).arbiter
   await expect.poll(status).toMatchObject({ name: 's3://skein/one', state: 'up' })
   const accepted = await skein(['arbiter', 'accept', '--node', node.ready.http])
-  expect(accepted.out).toContain('s3://skein/one is the arbiter of the fleet')
+  expect(accepted.out).toContain("s3://skein/one is now the fleet's arbiter")
   expect(node.log()).not.toContain(bucketKeys.secret)
 })

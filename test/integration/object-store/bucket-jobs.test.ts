@@ -1,28 +1,28 @@
-/** Programs that live for seconds and can only send HTTPS requests, with a real S3 server between them. */
+/** Short-lived jobs that can only send HTTPS requests, and replicate through a real S3 server. */
 import { join } from 'node:path'
 import { expect, test, vi } from 'vitest'
-import { openWorld } from '../../../packages/world/index.ts'
+import { createWorker } from '../../../packages/worker/index.ts'
 import { skein } from '../../support/cli/cli.test-kit.ts'
 import { openNode, type SkeinNode } from '../../../src/index.ts'
 import { SkeinError } from '../../../src/base/errors.ts'
 import { prng } from '../../../src/base/prng.ts'
 import { BucketPeer } from '../../../src/transport/bucket/peer/peer.ts'
 import type { BucketInput, BucketOutput } from '../../../src/transport/bucket/peer/input-output.ts'
-import type { ShortLivedMember } from '../../../src/transport/bucket/peer/writer-names.ts'
+import type { ShortLivedMember } from '../../../src/transport/bucket/peer/writer-name-leases.ts'
 import { newFleetKey } from '../../../src/node/security/fleet-key.ts'
-import { bucketAt, placeOfBucket, storageAt } from '../../../src/transport/storage/place.ts'
-import { sendToBucket } from '../../../src/transport/storage/s3.ts'
-import { BucketStore } from '../../../src/transport/bucket/store.ts'
-import type { Transport } from '../../../src/transport/transport.ts'
+import { bucketAt, parseBucketUrl, storageAt } from '../../../src/object-store/url.ts'
+import { sendToBucket } from '../../../src/object-store/s3-client.ts'
+import { BucketStore } from '../../../src/transport/bucket/request-executor.ts'
+import type { Transport } from '../../../src/transport/transport-interface.ts'
 import { protocol } from '../../../src/wire/codec.ts'
-import type { NodeId, Spaces } from '../../../src/wire/frame.ts'
-import { spaceIdOf } from '../../../src/wire/names.ts'
+import type { NodeId, Spaces } from '../../../src/wire/frame-types.ts'
+import { spaceIdOf } from '../../../src/wire/short-ids.ts'
 import { address, MemoryBucket } from '../../support/bucket-fleet.test-kit.ts'
 import { bucketEnvironment, expiringServer, withBucketServer } from '../../support/bucket.test-kit.ts'
 
 const missing = withBucketServer()
 const dayMs = 24 * 60 * 60_000
-const hello = { ...protocol, fleet: 'aa'.repeat(8), incarnation: 'bb'.repeat(8), nowMs: 0, address: '' } as const
+const hello = { ...protocol, fleet: 'aa'.repeat(8), epoch: 'bb'.repeat(8), nowMs: 0, address: '' } as const
 
 function spacesCalled(name: string): Spaces {
   return { kind: 'spaces', spaces: [{ id: spaceIdOf(name, 1), name, generation: 1 }] }
@@ -34,7 +34,7 @@ function member(bucket: string): Promise<SkeinNode> {
 }
 
 test.skipIf(missing)(
-  '[BU8] jobs hand on the names of their writers, and a counter that all of them raise is exact',
+  "[BU8] jobs reuse each other's writer names, and a counter that all of them increment is exact",
   async () => {
     const job = async (): Promise<void> => {
       await using node = await member('s3://skein/jobs')
@@ -50,7 +50,7 @@ test.skipIf(missing)(
   },
 )
 
-test.skipIf(missing)('a member that is in step has all that others were sure of before', async () => {
+test.skipIf(missing)('a member that is in sync has every write that was acknowledged to others before', async () => {
   await using early = await member('s3://skein/step')
   early.space('jobs')
   for (let at = 1; at <= 5; at++) {
@@ -61,14 +61,14 @@ test.skipIf(missing)('a member that is in step has all that others were sure of 
   }
 })
 
-test.skipIf(missing)('a member goes on when its keys have expired and new ones come', async () => {
+test.skipIf(missing)('a member continues when its credentials have expired and are renewed', async () => {
   await using way = await expiringServer()
   vi.stubEnv('AWS_ENDPOINT_URL', way.url)
   await using node = await member('s3://skein/expiring')
   vi.stubEnv('AWS_ENDPOINT_URL', bucketEnvironment['AWS_ENDPOINT_URL'])
   way.isExpired = true
   const receipt = node.space('jobs').record('a').set({ state: 'done' })
-  await expect(receipt.reached({ peers: 1, timeoutMs: 1_000 })).rejects.toMatchObject({ code: 'not_reached' })
+  await expect(receipt.reached({ peers: 1, timeoutMs: 1_000 })).rejects.toMatchObject({ code: 'replication_timeout' })
   way.isExpired = false
   await receipt.reached({ peers: 1, timeoutMs: 60_000 })
   await using other = await member('s3://skein/expiring')
@@ -80,7 +80,7 @@ test.skipIf(missing)('the bucket is the arbiter of exclusive work, without anoth
   const over = new AbortController()
   const worker = async (name: string): Promise<SkeinNode> => {
     const node = await member('s3://skein/exclusive')
-    const world = openWorld(node.space('shop'))
+    const world = createWorker(node.space('shop'))
     const refund = world.task('refund', {
       key: ({ order }: { readonly order: string }) => order,
       exclusive: true,
@@ -90,7 +90,7 @@ test.skipIf(missing)('the bucket is the arbiter of exclusive work, without anoth
     await refund.add({ order: 'o-1' })
     return node
   }
-  // Both add it before they hear of each other.
+  // Both add the task before they have replicated with each other.
   const nodes = await Promise.all([worker('ann'), worker('bob')])
   const states = async (): Promise<unknown[]> =>
     Promise.all(nodes.map(async (node) => (await node.space('shop').tasks.get('refund/o-1'))?.state))
@@ -101,7 +101,7 @@ test.skipIf(missing)('the bucket is the arbiter of exclusive work, without anoth
 })
 
 test.skipIf(missing)('[BU11] spent money does not come back when others overwrite the last changes', async () => {
-  const place = placeOfBucket('s3://skein/spent')
+  const place = parseBucketUrl('s3://skein/spent')
   const spend = async (amount: number, granted = 0): Promise<void> => {
     await using node = await member(place.name)
     const budget = node.space('shop').budget('refunds')
@@ -112,7 +112,7 @@ test.skipIf(missing)('[BU11] spent money does not come back when others overwrit
   const [bucket, storage] = [bucketAt(place, keys), storageAt(place, keys)]
   const logged = async (): Promise<readonly string[]> => {
     const store = new BucketStore({ name: place.name, storage, fleetKeys: [] })
-    const listed = await store.answer({ method: 'list', prefix: '', after: '', isShort: false })
+    const listed = await store.execute({ method: 'list', prefix: '', after: '', isShort: false })
     return listed.kind === 'listed'
       ? listed.objects.map(({ name }) => name).filter((name) => name.includes('log/'))
       : []
@@ -121,13 +121,13 @@ test.skipIf(missing)('[BU11] spent money does not come back when others overwrit
   const before = await logged()
   await spend(90)
   await expect(spend(90)).rejects.toMatchObject({ code: 'budget_exceeded' })
-  const put = { method: 'PUT', body: new Uint8Array(1), timeoutMs: 60_000, mostBytes: 10_000 } as const
+  const put = { method: 'PUT', body: new Uint8Array(1), timeoutMs: 60_000, maxBytes: 10_000 } as const
   for (const name of await logged()) {
     if (!before.includes(name)) await sendToBucket(bucket, { ...put, key: place.prefix + name })
   }
   await expect(openNode({ bucket: place.name, fleetKey, synced: 8_000 })).rejects.toMatchObject({
-    code: 'not_reached',
-    message: expect.stringContaining('lacks changes') as string,
+    code: 'replication_timeout',
+    message: expect.stringContaining('is missing changes') as string,
   })
 })
 
@@ -149,7 +149,10 @@ test.skipIf(missing)('a Python program and a shell script run with a node of the
   expect(nowhere).toMatchObject({ code: 3, err: expect.stringContaining('AWS_SECRET_ACCESS_KEY') as string })
 })
 
-/** A member's end of its link to a bucket in memory, which answers at once. `storeMs` is the time of the bucket, if it is another one. */
+/**
+ * A member's end of its link to an in-memory bucket that responds immediately. `storeMs` is the bucket's clock, if it
+ * differs.
+ */
 function linkTo(
   bucket: MemoryBucket,
   member: ShortLivedMember,
@@ -160,9 +163,9 @@ function linkTo(
     fleet: 'aa'.repeat(8),
     random,
     isHost: false,
-    damaged: new Set(),
+    corrupt: new Set(),
     holds: () => true,
-    roomBytes: Infinity,
+    maxBytes: Infinity,
     member,
   })
   return (input, nowMs, storeMs = nowMs) => {
@@ -170,13 +173,13 @@ function linkTo(
     for (const output of outputs) {
       if (output.kind !== 'requests') continue
       const answers = output.requests.map((request) => bucket.answer(request, nowMs))
-      outputs.push(...peer.handle({ kind: 'answers', task: output.task, answers, storeMs }, nowMs))
+      outputs.push(...peer.handle({ kind: 'responses', task: output.task, responses: answers, storeMs }, nowMs))
     }
     return outputs
   }
 }
 
-test('a member whose name was taken refuses to write, and says why', async () => {
+test('a member whose name was taken rejects writes, with the reason', async () => {
   const end = async (): Promise<void> => undefined
   const transport: Transport = {
     name: 's3',
@@ -207,17 +210,17 @@ test('[BU9] a member that was frozen for a day stores nothing under its name if 
     link({ kind: 'frames', frames: [{ kind: 'hello', ...hello, node: one.name as NodeId }] }, nowMs)
     return link
   }
-  /** Says that the node has deleted a space that it held. That is the smallest thing to store. */
+  /** Reports that the node has deleted a space that it held, which is the smallest possible write to the bucket. */
   const write = (link: ReturnType<typeof linkTo>, at: number, nowMs: number): BucketOutput[] => {
     const [held] = spacesCalled(`s-${at}`).spaces
-    const ended = { kind: 'ended', spaces: [{ name: held?.name ?? '', generation: 1 }] } as const
+    const ended = { kind: 'tombstones', spaces: [{ name: held?.name ?? '', generation: 1 }] } as const
     link({ kind: 'frames', frames: [spacesCalled(`s-${at}`), ended] }, nowMs)
     return link({ kind: 'timer' }, nowMs + 1_000)
   }
   const frozen = member(1)
   const link = opened(frozen, startMs)
   write(link, 0, startMs)
-  // So many others have a name that none is to spare, and none of them leaves.
+  // All spare names are taken by other members, and none of them leaves.
   for (let at = 2; at <= 100; at++) write(opened(member(at), startMs + 60_000), at, startMs + 60_000)
   const taker = member(101)
   opened(taker, startMs + dayMs)
@@ -228,7 +231,7 @@ test('[BU9] a member that was frozen for a day stores nothing under its name if 
   expect(bucket.objects.size).toBe(objects)
 })
 
-test('[BU2] a member that was suspended while the log was cut confirms nothing, although its clock stood still', () => {
+test('[BU2] a member that was suspended while the log was truncated acknowledges nothing, although its clock did not advance', () => {
   const bucket = new MemoryBucket()
   const nowMs = 1_800_000_000_000
   const member: ShortLivedMember = { id: '0000000000000001' as NodeId }
@@ -236,7 +239,7 @@ test('[BU2] a member that was suspended while the log was cut confirms nothing, 
   link({ kind: 'open' }, nowMs)
   link({ kind: 'frames', frames: [{ kind: 'hello', ...hello, node: member.id }, spacesCalled('s')] }, nowMs)
   for (const name of bucket.objects.keys()) if (name.includes('log')) bucket.objects.delete(name)
-  const ended = { kind: 'ended', spaces: [{ name: 's', generation: 1 }] } as const
+  const ended = { kind: 'tombstones', spaces: [{ name: 's', generation: 1 }] } as const
   link({ kind: 'frames', frames: [ended] }, nowMs)
   const outputs = link({ kind: 'timer' }, nowMs + 1_000, nowMs + dayMs)
   expect(outputs.at(-1)).toEqual({ kind: 'ended', error: expect.objectContaining({ code: 'peer_lost' }) as unknown })

@@ -3,10 +3,10 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test, vi } from 'vitest'
-import { daemon, skein, type Said } from '../../support/cli/cli.test-kit.ts'
+import { daemon, skein, type CliResult } from '../../support/cli/cli.test-kit.ts'
 import { openNode, type OpenOptions, type SkeinNode } from '../../../src/index.ts'
 import { newFleetKey } from '../../../src/node/security/fleet-key.ts'
-import { placeOfBucket, storageAt } from '../../../src/transport/storage/place.ts'
+import { parseBucketUrl, storageAt } from '../../../src/object-store/url.ts'
 import { bucketEnvironment, withBucketServer } from '../../support/bucket.test-kit.ts'
 import { storageSuite } from '../../support/storage.suite.ts'
 
@@ -20,7 +20,7 @@ function member(bucket: string, options: OpenOptions = {}): Promise<SkeinNode> {
 storageSuite('S3', {
   missing,
   open: () =>
-    storageAt(placeOfBucket('s3://skein/suite'), {
+    storageAt(parseBucketUrl('s3://skein/suite'), {
       environment: bucketEnvironment,
       keysIn: () => bucketEnvironment,
       missing: Error,
@@ -29,7 +29,7 @@ storageSuite('S3', {
   rounds: 20,
 })
 
-test('members hear of news after a clock was set back', async ({ skip }) => {
+test('members receive new writes after a clock was set back', async ({ skip }) => {
   skip(missing !== undefined, missing)
   await using ann = await member('s3://skein/clock')
   await using bob = await member('s3://skein/clock')
@@ -42,9 +42,9 @@ test('members hear of news after a clock was set back', async ({ skip }) => {
   }
 })
 
-test('a command finds out whether a bucket can connect members', async ({ skip }) => {
+test('a command checks whether a bucket can connect members', async ({ skip }) => {
   skip(missing !== undefined, missing)
-  const check = (more: Record<string, string> = {}): Promise<Said> =>
+  const check = (more: Record<string, string> = {}): Promise<CliResult> =>
     skein(['doctor', '--bucket', 's3://skein/check'], { environment: { ...bucketEnvironment, ...more } })
   expect(await check()).toMatchObject({ code: 0, out: expect.stringContaining('creates each object once') as string })
   const wrong = await check({ AWS_SECRET_ACCESS_KEY: 'another' })
@@ -69,7 +69,9 @@ test('a host with the bucket, as a user would start it', async ({ skip }) => {
   expect((await skein(['status', ...at])).out).toContain(`bucket  ${bucket}, `)
 })
 
-test('a host without the bucket gets all through another one, and never looks for the bucket', async ({ skip }) => {
+test('a host without the bucket gets everything through another host, and never contacts the bucket', async ({
+  skip,
+}) => {
   skip(missing !== undefined, missing)
   const bucket = 's3://skein/mixed'
   const failed: string[] = []

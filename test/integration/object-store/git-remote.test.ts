@@ -6,34 +6,34 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test, vi } from 'vitest'
 import { openNode, type SkeinNode } from '../../../src/index.ts'
 import { newFleetKey, parseFleetKey } from '../../../src/node/security/fleet-key.ts'
-import { RemoteFleet } from '../../../packages/repository/remote-fleet.ts'
+import { RemoteFleet } from '../../../packages/coding-agents/git-rendezvous.ts'
 import type * as Timing from '../../../src/transport/bucket/peer/timing.ts'
-import { GitStorage } from '../../../src/transport/storage/git-storage.ts'
-import { examineRemote } from '../../../src/transport/storage/remote-check.ts'
-import { RemoteFiles } from '../../../src/transport/storage/remote-files.ts'
-import type { NodeId } from '../../../src/wire/frame.ts'
+import { GitStorage } from '../../../src/object-store/git-storage.ts'
+import { checkRemote } from '../../../src/object-store/git-remote-check.ts'
+import { RemoteFiles } from '../../../src/object-store/git-remote-files.ts'
+import type { NodeId } from '../../../src/wire/frame-types.ts'
 import { git, httpGit, type GitServer } from '../../support/git-remote.test-kit.ts'
 import { storageSuite } from '../../support/storage.suite.ts'
 
-vi.mock('../../../src/transport/storage/push-turns.ts', () => ({
+vi.mock('../../../src/object-store/push-rate-limit.ts', () => ({
   changePace: {},
   claimPace: {},
-  newcomerPace: { most: 6 },
-  nextTurnMs: (_members: unknown, _member: unknown, nowMs: number) => nowMs,
+  joinPace: { maxPushes: 6 },
+  nextPushMs: (_members: unknown, _member: unknown, nowMs: number) => nowMs,
   mayPush: () => true,
 }))
 vi.mock('../../../src/transport/bucket/peer/timing.ts', async (original) => {
   const timing = await original<typeof Timing>()
-  return { ...timing, remoteTiming: timing.usualTiming }
+  return { ...timing, remoteTiming: timing.defaultBucketTiming }
 })
 
 const lab = mkdtempSync(join(tmpdir(), 'skein-remote-'))
-const home = process.cwd()
+const previousDir = process.cwd()
 const ref = 'refs/skein/fleet'
 let clones = 0
 afterAll(() => {
-  process.chdir(home)
-  // The servers of git may still tidy up.
+  process.chdir(previousDir)
+  // The git servers may still be cleaning up.
   rmSync(lab, { recursive: true, force: true, maxRetries: 10, retryDelay: 200 })
 })
 
@@ -52,7 +52,7 @@ storageSuite('git over HTTP', {
   rounds: 1,
 })
 
-/** Members in a repository of their own. */
+/** Returns a factory for members that share a fresh repository. */
 async function fleetOn(): Promise<{ member: (withinMs?: number) => Promise<SkeinNode>; clone: string }> {
   const clone = await newClone()
   await git(server.dir, 'update-ref', '-d', ref)
@@ -67,7 +67,7 @@ const has = (node: SkeinNode, ...keys: readonly string[]): boolean =>
 test.each([
   ['deleted by `git push --mirror`', (clone: string) => git(clone, 'push', '-q', '--mirror')],
   [
-    'put back to an earlier state',
+    'restored to an earlier state',
     (clone: string, old: string) => git(clone, 'push', '-qf', 'origin', `${old}:${ref}`),
   ],
 ])('a ref that was %s has everything again, also if a member writes at once', async (_, harm) => {
@@ -90,7 +90,7 @@ test.each([
   await expect.poll(newcomer, { timeout: 150_000, interval: 3_000 }).toBe(true)
 })
 
-test('members with a new key go on where one with the old key has written', async () => {
+test('members with a new key continue where one with the old key has written', async () => {
   await fleetOn()
   const fleetKey = newFleetKey()
   const member = (name: string, key = fleetKey): Promise<SkeinNode> =>
@@ -104,7 +104,7 @@ test('members with a new key go on where one with the old key has written', asyn
   await expect.poll(() => has(bob, 'b')).toBe(true)
 })
 
-test('a node that knows nobody but a git remote begins a task without waiting for it, and asks members that it has met', async () => {
+test('a node whose only peer is a git remote begins a task without waiting for it, and asks members that it has met', async () => {
   const clone = await newClone()
   await git(clone, 'remote', 'set-url', 'origin', join(lab, 'nowhere.git'))
   process.chdir(clone)
@@ -113,13 +113,13 @@ test('a node that knows nobody but a git remote begins a task without waiting fo
     const node = await openNode({ bucket: 'git:origin', fleetKey, dir: join(lab, 'alone') })
     const asked = vi.spyOn(node, 'synced').mockResolvedValue()
     const { tasks } = node.space('s')
-    await tasks.add(task, { input: {}, effect: { findAfterMs: 1_000 } })
+    await tasks.add(task, { input: {}, effect: { visibilityDelayMs: 1_000 } })
     expect((await tasks.next(['issue']))?.id).toBe(task)
     return [node, asked.mock.calls.length]
   }
   const [node, before] = await begin('issue/1')
   const other = await openNode({ memory: true, fleetKey, listen: 'ws://127.0.0.1:0' })
-  node.network.feed({ kind: 'found', node: other.id as NodeId, address: other.status().listening[0] ?? '' })
+  node.driver.feed({ kind: 'discovered', node: other.id as NodeId, address: other.status().listening[0] ?? '' })
   await expect.poll(() => node.peers.list().some(({ linked }) => linked)).toBe(true)
   await node.close()
   await other.close()
@@ -132,14 +132,14 @@ test('two founders at the same moment have one fleet key, and `gc` of the server
   await git(server.dir, 'update-ref', '-d', ref)
   const door = async (): Promise<RemoteFleet> => new RemoteFleet(new RemoteFiles(await newClone(), 'origin'))
   const [ann, bob, keeper] = [await door(), await door(), await door()]
-  const entering = [ann, bob].map((one) => one.enter('repo/shop', () => undefined, AbortSignal.timeout(150_000)))
+  const entering = [ann, bob].map((member) => member.join('repo/shop', () => undefined, AbortSignal.timeout(150_000)))
   const founder = await Promise.race(entering)
   expect(founder.isNew).toBe(true)
   await git(server.dir, 'gc', '-q', '--prune=now')
   const tending = setInterval(
     () =>
       void keeper
-        .tend(() => founder.key, 'a'.repeat(16), { host: 'ann', addresses: [], space: 'repo/shop' })
+        .maintain(() => founder.key, 'a'.repeat(16), { host: 'ann', addresses: [], space: 'repo/shop' })
         .catch(() => undefined),
     500,
   )
@@ -150,7 +150,7 @@ test('two founders at the same moment have one fleet key, and `gc` of the server
   expect(parseFleetKey(founder.key)).toHaveLength(32)
 })
 
-test('a hostile member stops nobody: a huge file is not read, the next push removes it, and names may be odd', async () => {
+test('a hostile member blocks no other: a huge file is not read, the next push removes it, and names may be odd', async () => {
   const clone = await newClone()
   const [own, hostile] = [new RemoteFiles(clone, 'origin'), new RemoteFiles(await newClone(), 'origin')]
   await own.refresh()
@@ -166,25 +166,29 @@ test('a hostile member stops nobody: a huge file is not read, the next push remo
   ).toBe(true)
   await own.refresh()
   expect([own.files.has('huge'), own.files.has('own')]).toEqual([false, true])
-  expect((await examineRemote(clone, 'origin'))[1]).toMatchObject({
-    what: 'size',
-    said: expect.stringContaining('17 MB') as string,
+  expect((await checkRemote(clone, 'origin'))[1]).toMatchObject({
+    check: 'size',
+    message: expect.stringContaining('17 MB') as string,
   })
   await own.write(() => new Map([['own', Buffer.from('y')]]))
   expect(await git(server.dir, 'ls-tree', '--name-only', ref)).not.toContain('huge')
 })
 
-test('a remote that takes only branches, or may only be read, is explained in plain words', async () => {
+test('a remote that accepts only branches, or is read-only, gets an actionable message', async () => {
   const reader = await newClone()
   const url = await git(reader, 'remote', 'get-url', 'origin')
   await git(reader, 'remote', 'set-url', 'origin', url.replace('ann:', 'reader:'))
-  const said = async (clone: string): Promise<string> =>
-    (await examineRemote(clone, 'origin')).map(({ what, verdict, said }) => `${what} ${verdict}: ${said}`).join('\n')
-  expect(await said(await newClone())).toMatch(/^reading well.*\nother refs well.*\ntwo at once well.*\ndeleting well/)
-  expect(await said(reader)).toMatch(/^reading well.*\nother refs damaged: .*Ask for the right to push/)
+  const checkOutput = async (clone: string): Promise<string> =>
+    (await checkRemote(clone, 'origin'))
+      .map(({ check, status, message }) => `${check} ${status}: ${message}`)
+      .join('\n')
+  expect(await checkOutput(await newClone())).toMatch(
+    /^reading ok.*\nother refs ok.*\nconcurrent pushes ok.*\ndeleting ok/,
+  )
+  expect(await checkOutput(reader)).toMatch(/^reading ok.*\nother refs failed: .*Request push access/)
   const hook = join(server.dir, 'hooks', 'update')
   writeFileSync(hook, '#!/bin/sh\ncase $1 in refs/heads/*) ;; *) exit 1; esac\n', { mode: 0o755 })
-  expect(await said(await newClone())).toMatch(/other refs damaged: .*It may take only branches/)
+  expect(await checkOutput(await newClone())).toMatch(/other refs failed: .*The remote may accept only branches/)
   rmSync(hook)
 })
 

@@ -1,4 +1,4 @@
-/** Planted faults in membership, broadcast and presence. */
+/** Faults in membership, broadcast and presence. */
 import type { Fault } from '../fault.ts'
 
 const presence = ['src/gossip/presence']
@@ -6,20 +6,20 @@ const presence = ['src/gossip/presence']
 export const gossipFaults: readonly Fault[] = [
   {
     name: 'sim gossip: a member does not refute its death',
-    file: 'src/gossip/membership.ts',
+    file: 'src/gossip/swim.ts',
     find: "const behind = state === 'alive' && isSame ? incarnation > this.#incarnation : incarnation >= this.#incarnation",
     replace: "const behind = state === 'alive' && isSame && incarnation > this.#incarnation",
     sim: { seeds: 300 },
   },
   {
-    name: 'sim gossip: a member that comes back from the dead is not believed',
-    file: 'src/gossip/membership.ts',
+    name: 'sim gossip: a refutation from a member that was declared dead is ignored',
+    file: 'src/gossip/swim.ts',
     find: 'if (incarnation > member.incarnation) this.#confirmAlive(member, update, from)',
     replace: 'if (incarnation > member.incarnation && isActive(member)) this.#confirmAlive(member, update, from)',
     sim: { seeds: 300 },
   },
   {
-    name: 'presence: statements that others repeat about a dead node are believed',
+    name: 'presence: relayed updates about a dead node are accepted',
     file: 'src/gossip/presence.ts',
     find: '    if (node !== from && !isAlive(this.#config.members.member(node))) return\n',
     replace: '',
@@ -28,8 +28,8 @@ export const gossipFaults: readonly Fault[] = [
   {
     name: 'presence: an agent stays present after its node restarted',
     file: 'src/gossip/presence.ts',
-    find: 'before !== undefined && before !== input.incarnation',
-    replace: "before === '' && before !== input.incarnation",
+    find: 'before !== undefined && before !== input.epoch',
+    replace: "before === '' && before !== input.epoch",
     tests: presence,
   },
   {
@@ -47,10 +47,10 @@ export const gossipFaults: readonly Fault[] = [
     tests: presence,
   },
   {
-    name: 'sim gossip: a node sends its own presences once, so they are lost with their frame',
+    name: 'sim gossip: a node sends its own presence only once, so it is lost with its frame',
     file: 'src/gossip/presence.ts',
-    find: 'const all = [...statements.values()]\n',
-    replace: 'const all = [...statements.values()].filter(({ node }) => node !== this.#config.self)\n',
+    find: 'const all = [...updates.values()]\n',
+    replace: 'const all = [...updates.values()].filter(({ node }) => node !== this.#config.self)\n',
     sim: { seeds: 10, from: 90 },
   },
 ]

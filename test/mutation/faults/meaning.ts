@@ -1,20 +1,20 @@
-/** Planted faults in raised conflicts, detectors and the spending limit. */
+/** Faults in raised conflicts, detectors and the spending limit. */
 import type { Fault } from '../fault.ts'
 
-const raise = ['src/conflicts/meaning/raise']
-const detection = ['src/node/conflicts/detection']
+const raise = ['src/conflicts/meaning/raise-case']
+const detection = ['src/node/conflicts/detector-tasks']
 const chat = ['src/node/conflicts/chat-model']
 
 export const meaningFaults: readonly Fault[] = [
   {
     name: 'meaning: the id of a report depends on the order of its dots',
-    file: 'src/conflicts/meaning/raise.ts',
+    file: 'src/conflicts/meaning/raise-case.ts',
     find: '[...new Set(dots.map(dotName))].sort()',
     replace: '[...new Set(dots.map(dotName))]',
     tests: raise,
   },
   {
-    name: 'meaning: the right to read is enough to raise a conflict',
+    name: 'meaning: read permission is enough to raise a conflict',
     file: 'src/service/conflict-service.ts',
     find: "  requireWritePermission(caller, 'write', space, { key })\n    }",
     replace: '}',
@@ -22,22 +22,22 @@ export const meaningFaults: readonly Fault[] = [
   },
   {
     name: 'meaning: a hot key gets a task for every pair',
-    file: 'src/node/conflicts/detection.ts',
+    file: 'src/node/conflicts/detector-tasks.ts',
     find: '.slice(0, limits.groupTasks)',
     replace: '',
     tests: detection,
   },
   {
     name: 'meaning: pending groups are forgotten at a restart',
-    file: 'src/conflicts/meaning/pending-groups.ts',
-    find: 'replica.keep(this.#rowKey(id), row.finish())',
+    file: 'src/conflicts/meaning/unexamined-entry-groups.ts',
+    find: 'replica.putLocal(this.#rowKey(id), row.finish())',
     replace: '',
     tests: detection,
   },
   {
     name: 'meaning: a resolver does not get long values',
-    file: 'src/conflicts/meaning/writes.ts',
-    find: 'return { ...part, value, cutBytes: 0 }',
+    file: 'src/conflicts/meaning/load-written-values.ts',
+    find: 'return { ...part, value, omittedBytes: 0 }',
     replace: 'return part',
     tests: detection,
   },

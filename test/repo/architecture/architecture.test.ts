@@ -4,23 +4,25 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, expect, test } from 'vitest'
 
-import { packageDirectories, read, root, tracked } from '../files.ts'
+import { read, root, tracked } from '../files.ts'
 import { layers } from './layers.ts'
 import {
+  cycleViolations,
+  boundaryViolations,
   duplicateExportNames,
   formatViolations,
   isLayered,
   layerViolations,
   parseSourceTree,
-  productViolations,
   purityViolations,
   type SourceTree,
 } from './rules.ts'
 
 const rules = [
   ['imports respect the layers', layerViolations],
-  ['src does not refer to products', productViolations],
+  ['packages import each other by name, through declared entry points', boundaryViolations],
   ['pure layers use neither import() nor an alias of Math', purityViolations],
+  ['no import cycle spans directories', cycleViolations],
 ] as const
 
 describe('the source tree', () => {
@@ -32,7 +34,7 @@ describe('the source tree', () => {
     const directories = layers.flatMap(({ path }) => /^src\/([\w-]+)\//.exec(path)?.[1] ?? [])
     const order = directories.filter((directory, index) => directory !== directories[index - 1])
     expect(order.join(' ')).toBe(
-      'base crdt wire gossip replica anti-entropy tasks conflicts store transport node service',
+      'base crdt wire gossip replica anti-entropy tasks conflicts store object-store transport node service entry-points',
     )
     expect(layers.filter(({ path }) => !existsSync(join(root, path)))).toEqual([])
     const existing = new Set(tracked.flatMap((path) => /^src\/([\w-]+)\//.exec(path)?.[1] ?? []))
@@ -49,8 +51,9 @@ describe('the source tree', () => {
   })
 
   // The README of a published package addresses its users, and a nested layer is described in its parent's README.
+  const published = ['packages/client/', 'packages/libp2p/']
   const isNested = (path: string): boolean => layers.some((layer) => layer.path !== path && path.startsWith(layer.path))
-  test.each(layers.filter(({ path }) => path.endsWith('/') && !packageDirectories.includes(path) && !isNested(path)))(
+  test.each(layers.filter(({ path }) => path.endsWith('/') && !published.includes(path) && !isNested(path)))(
     'the README.md of $path begins with its purpose from test/repo/architecture/layers.ts',
     ({ path, purpose }) => {
       expect(read(`${path}README.md`).split('\n\n')[1]).toBe(purpose)
@@ -60,23 +63,23 @@ describe('the source tree', () => {
 
 describe('injected faults', () => {
   const clean: readonly (readonly [string, string])[] = [
-    ['src/base/bytes.ts', `export const size = 1\n`],
-    ['src/crdt/dot.ts', `import { size } from '../base/bytes.ts'\nexport const dot = size\n`],
+    ['src/base/encoding/bytes.ts', `export const size = 1\n`],
+    ['src/crdt/version-vector.ts', `import { size } from '../base/encoding/bytes.ts'\nexport const dot = size\n`],
     [
       'src/crdt/types/text.ts',
       `import { inflateSync } from 'node:zlib'\nimport * as Y from 'yjs'\nexport { inflateSync, Y }\n`,
     ],
-    ['src/replica/space.ts', `import { dot } from '../crdt/dot.ts'\nexport const space = dot\n`],
-    ['src/store/store.ts', `export interface Store { read(): Promise<Uint8Array> }\n`],
+    ['src/replica/space.ts', `import { dot } from '../crdt/version-vector.ts'\nexport const space = dot\n`],
+    ['src/store/store-interface.ts', `export interface Store { read(): Promise<Uint8Array> }\n`],
     ['src/store/level.ts', `import { Level } from 'level'\nimport 'node:fs'\nexport const level = Level\n`],
     ['src/node/machine/machine.ts', `import { space } from '../../replica/space.ts'\nexport const machine = space\n`],
     [
       'src/node/node.ts',
-      `import type { Store } from '../store/store.ts'\nimport { machine } from './machine/machine.ts'\nexport const run = async (store: Store) => [machine, await store.read(), Date.now()]\n`,
+      `import type { Store } from '../store/store-interface.ts'\nimport { machine } from './machine/machine.ts'\nexport const run = async (store: Store) => [machine, await store.read(), Date.now()]\n`,
     ],
     ['src/node/open/open.ts', `import '../node.ts'\nimport '../../store/level.ts'\n`],
     ['src/index.ts', `export * from './node/open/open.ts'\n`],
-    ['packages/cli/main.ts', `import '../../src/index.ts'\nimport '../../src/crdt/types/text.ts'\n`],
+    ['packages/cli/main.ts', `import '@skein/core'\nimport '@skein/core/schema'\n`],
     [
       'src/crdt/dot.test.ts',
       `import { test } from 'vitest'\nimport './dot.ts'\ntest('later', async () => { await 1 })\n`,
@@ -94,28 +97,33 @@ describe('injected faults', () => {
   const layerFaults: readonly [title: string, path: string, text: string, expected: string][] = [
     [
       'an upward import',
-      'src/crdt/dot.ts',
+      'src/crdt/version-vector.ts',
       `import '../replica/space.ts'`,
-      'src/crdt/dot.ts:1 [layers] imports src/replica/space.ts',
+      'src/crdt/version-vector.ts:1 [layers] imports src/replica/space.ts',
     ],
     [
       'an upward import of a type',
-      'src/crdt/dot.ts',
+      'src/crdt/version-vector.ts',
       `\nimport type { A } from '../replica/space.ts'`,
-      'src/crdt/dot.ts:2 [layers]',
+      'src/crdt/version-vector.ts:2 [layers]',
     ],
     [
       'an upward import() type',
-      'src/crdt/dot.ts',
+      'src/crdt/version-vector.ts',
       `type A = import('../replica/space.ts').A`,
-      'src/crdt/dot.ts:1 [layers]',
+      'src/crdt/version-vector.ts:1 [layers]',
     ],
-    ['an upward re-export', 'src/crdt/dot.ts', `export * from '../replica/space.ts'`, 'src/crdt/dot.ts:1 [layers]'],
+    [
+      'an upward re-export',
+      'src/crdt/version-vector.ts',
+      `export * from '../replica/space.ts'`,
+      'src/crdt/version-vector.ts:1 [layers]',
+    ],
     [
       'an upward named re-export',
-      'src/crdt/dot.ts',
+      'src/crdt/version-vector.ts',
       `export { a } from '../replica/space.ts'`,
-      'src/crdt/dot.ts:1 [layers]',
+      'src/crdt/version-vector.ts:1 [layers]',
     ],
     [
       'an upward dynamic import',
@@ -150,21 +158,21 @@ describe('injected faults', () => {
     ],
     [
       'a built-in module in a pure layer',
-      'src/crdt/dot.ts',
+      'src/crdt/version-vector.ts',
       `import 'node:fs'`,
-      'src/crdt/dot.ts:1 [layers] imports node:fs',
+      'src/crdt/version-vector.ts:1 [layers] imports node:fs',
     ],
     [
       'a built-in module without the node: prefix',
-      'src/crdt/dot.ts',
+      'src/crdt/version-vector.ts',
       `import 'fs'`,
-      'src/crdt/dot.ts:1 [layers] imports fs',
+      'src/crdt/version-vector.ts:1 [layers] imports fs',
     ],
     [
       'a package outside the directory that may use it',
-      'src/crdt/dot.ts',
+      'src/crdt/version-vector.ts',
       `import 'node:zlib'`,
-      'src/crdt/dot.ts:1 [layers] imports node:zlib',
+      'src/crdt/version-vector.ts:1 [layers] imports node:zlib',
     ],
     ['an unlisted package', 'src/node/node.ts', `import 'level'`, 'src/node/node.ts:1 [layers] imports level'],
     [
@@ -176,7 +184,12 @@ describe('injected faults', () => {
     ['an import of a test', 'src/replica/space.ts', `import '../crdt/dot.test.ts'`, 'src/replica/space.ts:1 [layers]'],
     ['an import of a suite', 'src/store/level.ts', `import './store.suite.ts'`, 'src/store/level.ts:1 [layers]'],
     ['a directory in no layer', 'src/utils/all.ts', ``, 'src/utils/all.ts:1 [layers] belongs to no layer'],
-    ['a file that cannot be parsed', 'src/crdt/dot.ts', `const = 1`, 'src/crdt/dot.ts:1 [layers] cannot be parsed'],
+    [
+      'a file that cannot be parsed',
+      'src/crdt/version-vector.ts',
+      `const = 1`,
+      'src/crdt/version-vector.ts:1 [layers] cannot be parsed',
+    ],
   ]
   test.each(layerFaults)('%s', (_, path, text, expected) => {
     expect(check(inject(path, text))).toContain(expected)
@@ -184,16 +197,25 @@ describe('injected faults', () => {
 
   // lint.test.ts covers the impurities that oxlint reports.
   test.each([`import('./dot.ts')`, `const alias = Math`, `Math[name]()`])('an impurity: %s', (text) => {
-    for (const path of ['src/conflicts/rules/rule.ts', 'src/node/machine/machine.ts']) {
+    for (const path of ['src/conflicts/rules/rule-interface.ts', 'src/node/machine/machine.ts']) {
       expect(check(inject(path, text))).toContain(`${path}:1 [purity]`)
     }
     expect(check(inject('src/node/node.ts', text))).toBe('')
   })
 
-  test('a reference to a product in src', () => {
-    const text = `\n// See packages/memory/layout.ts.`
-    expect(check(inject('src/crdt/dot.ts', text))).toContain('src/crdt/dot.ts:2 [products] mentions packages/memory')
-    expect(check(inject('src/products.ts', text))).toBe('')
+  test.each([
+    ['src/node/node.ts', '../../packages/memory/plugin.ts', 'must be imported by its name'],
+    ['src/node/node.ts', '@skein/memory/plugin', '@skein/memory is not a dependency of @skein/core'],
+    ['packages/cli/main.ts', '../../src/index.ts', 'must be imported by its name'],
+    ['packages/cli/main.ts', '@skein/core/replica/space.ts', 'not in the exports of src/package.json'],
+    ['packages/client/client.ts', '@skein/cli/node-process', '@skein/cli is not a dependency of @skein/client'],
+  ])('%s imports %s', (path, specifier, expected) => {
+    expect(formatViolations(boundaryViolations(inject(path, `import '${specifier}'`)))).toContain(expected)
+  })
+
+  test('Node rejects a deep import of a package', () => {
+    expect(import.meta.resolve('@skein/core/schema')).toMatch(/src\/base\/schema\.ts$/)
+    expect(() => import.meta.resolve('@skein/core/base/schema.ts')).toThrow('is not defined by "exports"')
   })
 
   test('a name that two files export', () => {

@@ -19,8 +19,8 @@ export interface Layer {
   readonly runtimeImports?: readonly string[]
   /** Lower layers from which it may import only types. */
   readonly typeOnlyImports?: readonly string[]
-  /** The layer is a registry of higher layers, and is exempt from the import order. */
-  readonly registry?: true
+  /** Files of higher layers from which it may import types. */
+  readonly upwardTypeImports?: readonly string[]
   /** The packages that it may import. Only pure layers must list Node's built-in modules. */
   readonly packages?: readonly AllowedPackage[]
   /** One or two sentences. The directory's README.md must begin with them. */
@@ -35,8 +35,13 @@ export interface AllowedPackage {
   readonly reason: string
 }
 
-/** Code shared by the node and its clients. It needs no disk or network, and runs in browsers. */
-const shared: readonly string[] = ['src/base/', 'src/base/waiting/', 'src/crdt/handles/']
+/** The entry points of the core that need no disk or network, and run in browsers. */
+const browserSafe: readonly string[] = [
+  'src/base/',
+  'src/entry-points/common.ts',
+  'src/entry-points/handles.ts',
+  'src/entry-points/util.ts',
+]
 
 const ws: AllowedPackage = { name: 'ws', reason: 'WebSocket for peer connections, the stream and the client' }
 const preact: readonly AllowedPackage[] = [
@@ -46,11 +51,6 @@ const preact: readonly AllowedPackage[] = [
   { name: 'htm', reason: 'templates without a compiler' },
 ]
 
-/** A product's directory contains its records, operations, tools and commands. Its screens are in the console. */
-function product(name: string, purpose: string, ...packages: readonly AllowedPackage[]): Layer {
-  return { path: `packages/${name}/`, packages, purpose }
-}
-
 const yaml: AllowedPackage = { name: 'yaml', reason: 'parses configuration, agent and plan files' }
 
 export const layers: readonly Layer[] = [
@@ -58,13 +58,13 @@ export const layers: readonly Layer[] = [
   {
     path: 'src/base/',
     pure: true,
-    purpose: 'Bytes, hashes, schemas, random numbers from a seed, assertions, limits and the registry of errors.',
+    purpose: 'Encodings, hashes, schemas, seeded random numbers, assertions, limits and the error registry.',
   },
   {
     path: 'src/base/node-version.ts',
-    purpose: 'Refuses a Node that is too old.',
+    purpose: 'Rejects a version of Node that is too old.',
   },
-  { path: 'src/base/waiting/', purpose: 'Timers, clocks and readers, for code that waits.' },
+  { path: 'src/base/async/', purpose: 'Timers, clocks and event readers for asynchronous code.' },
   {
     path: 'src/crdt/',
     pure: true,
@@ -87,12 +87,12 @@ export const layers: readonly Layer[] = [
       { name: '@automerge/automerge/*', under: 'src/crdt/types/', reason: 'entry points of the same package' },
     ],
     purpose:
-      'How writes are named, ordered and merged: dots, vectors, the hybrid clock, cells and deltas, with one file for each type.',
+      'The CRDTs: dots, version vectors, the hybrid logical clock, cells and deltas, with one file for each type.',
   },
   {
     path: 'src/crdt/handles/',
-    runtimeImports: ['src/base/', 'src/base/waiting/'],
-    purpose: 'The handles of all types, which an embedded node and a client share.',
+    runtimeImports: ['src/base/', 'src/base/async/'],
+    purpose: 'The handles of all CRDT types, shared by embedded nodes and clients.',
   },
   {
     path: 'src/wire/',
@@ -103,97 +103,94 @@ export const layers: readonly Layer[] = [
         reason: 'compression is synchronous and bounded, and decompression is deterministic',
       },
     ],
-    purpose: 'The messages between nodes, and their encoding.',
+    purpose: 'The wire protocol: the frames that nodes exchange, and their encoding.',
   },
   {
     path: 'src/gossip/',
     pure: true,
     runtimeImports: ['src/base/'],
-    purpose: 'Which nodes are alive, how a new change spreads through the fleet, and the presence of agents.',
+    purpose: 'Gossip: SWIM membership, Plumtree broadcast of new deltas, and the presence of agents.',
   },
   {
     path: 'src/replica/',
     pure: true,
     purpose:
-      'The data of a node: spaces with their entries, logs and hash trees. Every change enters here, whether local or from a peer.',
+      "A node's replica: spaces with their entries, delta logs and Merkle trees. Every change enters here, whether local or from a peer.",
   },
   {
     path: 'src/anti-entropy/',
     pure: true,
-    purpose: 'Finds out where two replicas differ, and makes them equal.',
+    purpose: 'Anti-entropy: detects where two replicas differ, and repairs the difference.',
   },
   {
     path: 'src/tasks/',
     pure: true,
     purpose:
-      'Tasks: their state, which follows from their records, the changes to them, and the decision which node or worker gets one.',
-  },
-  {
-    path: 'src/tasks/drift/',
-    pure: true,
-    purpose: 'Drift: how a thing outside differs from its wanted state, and whether that may be repaired.',
+      'Durable tasks: their records, the state derived from them, their state transitions, and their assignment to nodes and workers.',
   },
   {
     path: 'src/tasks/dispatcher/',
     pure: true,
     purpose:
-      'The task dispatcher decides which worker gets a task on a node, and after which checks. Inputs and the time go in, and outputs come out.',
+      'The task dispatcher, a pure state machine that decides which worker on a node gets which task, and after which checks.',
   },
   {
     path: 'src/conflicts/',
     pure: true,
     purpose:
-      'Conflicts that merging cannot settle: the rules that find them, their record, and the decisions about them.',
+      'Conflicts that merging cannot resolve: the rules that detect them, their replicated records, and their resolution.',
   },
-  { path: 'src/store/store.ts', purpose: 'The interface of a store.' },
+  { path: 'src/store/store-interface.ts', purpose: 'The store interface.' },
   {
     path: 'src/store/',
     packages: [{ name: 'level', reason: 'the default store' }],
-    purpose:
-      'Where the rows of a node are stored: the interface of a store, and its adapters for LevelDB and for memory.',
+    purpose: 'The storage engine: the store interface, and its adapters for LevelDB and for memory.',
   },
-  { path: 'src/transport/transport.ts', purpose: 'The interface of a transport.' },
-  { path: 'src/transport/storage/', purpose: 'Storage with conditional writes: S3 buckets and git remotes.' },
+  { path: 'src/object-store/', purpose: 'Object storage with conditional writes: S3 buckets and git remotes.' },
+  { path: 'src/transport/transport-interface.ts', purpose: 'The transport interface.' },
   {
     path: 'src/transport/bucket/peer/',
     pure: true,
-    purpose: 'The peer that answers for a bucket, and the layout of its objects.',
+    purpose: "The state machine that acts as a peer on behalf of a bucket, and the layout of the bucket's objects.",
   },
   {
     path: 'src/transport/',
     packages: [ws],
     purpose:
-      'Connections between nodes: the interface of a transport, its adapters for WebSocket and buckets, and the handshake.',
-  },
-  {
-    path: 'src/products.ts',
-    registry: true,
-    purpose: 'The products that stand on this node, and what each adds to it.',
+      'Connections between nodes: the transport interface, its adapters for WebSocket and buckets, and the handshake.',
   },
   {
     path: 'src/node/machine/',
     pure: true,
-    purpose: 'All protocols of a node in one pure state machine: messages and the time go in, and outputs come out.',
-  },
-  {
-    path: 'src/node/arbiter/',
-    packages: [{ name: 'postgres', reason: 'the client for PostgreSQL, loaded when it is the arbiter' }],
-    purpose: 'The arbiter of exclusive work: storage that decides which node has a task.',
+    purpose:
+      'All protocols of a node as one pure state machine, which takes messages and the time as input and returns outputs.',
   },
   {
     path: 'src/node/',
     typeOnlyImports: ['src/store/', 'src/transport/'],
-    packages: [{ name: 'croner', reason: 'the times of a cron expression in a time zone' }],
+    packages: [
+      {
+        name: 'postgres',
+        under: 'src/node/arbiter/',
+        reason: 'the client for PostgreSQL, loaded when it is the arbiter',
+      },
+      { name: 'croner', reason: 'the times of a cron expression in a time zone' },
+    ],
     purpose:
-      'A running node: the driver that connects the machine to disk, network and clock, and the API for programs that embed it.',
+      'A running node: the driver that connects the state machine to disk, network and clock, and the API for applications that embed it.',
   },
-  { path: 'src/node/open/', purpose: 'Opens a node in this process, and backs up its data directory.' },
-  { path: 'src/service/calls.ts', registry: true, purpose: 'The types of all operations, for callers.' },
+  { path: 'src/node/open/', purpose: 'Opens a node in this process, and backs up and restores its data directory.' },
   {
-    path: 'src/service/words/',
+    path: 'src/service/views/',
     pure: true,
-    runtimeImports: ['src/base/', 'src/tasks/repair-question.ts'],
-    purpose: 'The answers of a node as they are told to people, once for the command line and the console.',
+    runtimeImports: [
+      'src/base/',
+      'src/conflicts/format.ts',
+      'src/tasks/drift/repair-approval.ts',
+      'src/tasks/drift/stored-field-names.ts',
+    ],
+    upwardTypeImports: ['src/service/operation-types.ts'],
+    purpose: 'Presentation models for responses, shared by the command line and the console.',
   },
   {
     path: 'src/service/',
@@ -208,10 +205,15 @@ export const layers: readonly Layer[] = [
       },
     ],
     purpose:
-      'The operations that programs can ask of a node, the rights that they need, and the ways in: HTTP with the stream, and MCP.',
+      'The service layer: the operations that clients call on a node, their permissions, and the HTTP, stream and MCP interfaces.',
+  },
+  { path: 'src/index.ts', purpose: 'The exports of `skein`.' },
+  {
+    path: 'src/entry-points/',
+    purpose: 'What the other packages of this repository may import from the core, grouped by what each import loads.',
   },
 
-  // --- packages: programs and products, which are built on a node --------------------------------------------------------
+  // --- packages: workspaces that build on the core ---------------------------------------------------------------------
   {
     path: 'packages/libp2p/',
     packages: [
@@ -220,73 +222,26 @@ export const layers: readonly Layer[] = [
       { name: '@chainsafe/*', reason: 'Noise encryption and Yamux multiplexing' },
       { name: '@multiformats/multiaddr', reason: 'libp2p addresses' },
     ],
-    purpose: 'The transport over libp2p, which is a package of its own.',
+    purpose: 'The optional transport over libp2p.',
   },
   {
     path: 'packages/client/',
-    runtimeImports: [...shared, 'src/base/node-version.ts'],
+    runtimeImports: [...browserSafe, 'src/base/node-version.ts'],
     packages: [ws],
     purpose: 'The client for a node in another process. It uses the stream, and loads no code of the node.',
   },
   {
-    path: 'packages/client/start-node.ts',
-    purpose: 'Starts the node of a data directory as a process of its own, and ends it.',
+    path: 'packages/client/local/',
+    purpose: 'Finds the node of a data directory, or starts it as a background process.',
   },
   {
-    path: 'packages/client/open-or-connect.ts',
-    purpose: '`openOrConnect`: one node for all programs of a host, which the first of them starts.',
+    path: 'packages/worker/',
+    purpose:
+      'The worker library: typed tasks, effects, workflows, and reconcilers that detect and repair drift in providers such as Stripe and Docker.',
   },
   {
-    path: 'packages/cli/observe/',
-    packages: [
-      { name: 'pino', reason: 'writes the log' },
-      { name: 'prom-client', reason: 'keeps the metrics and writes their text format' },
-      { name: '@opentelemetry/api', reason: 'the tracing API; the application supplies an SDK' },
-    ],
-    purpose: 'Metrics, logs and traces of `skein up`.',
-  },
-  {
-    path: 'packages/cli/',
-    packages: [yaml],
-    purpose: 'The command line: how a command reads its arguments, reaches a node and prints its answer.',
-  },
-  {
-    path: 'packages/client/with-start.ts',
-    purpose: 'The exports of `skein/client`: `connect` starts the node of this place if none runs.',
-  },
-  product(
-    'world',
-    'The library for workers: tasks with types, effects, and reconcilers, which find and repair drift in systems such as Stripe and Docker.',
-  ),
-  product(
-    'memory',
-    'What agents remember together: the records of the memory, and the search for them by words and by meaning.',
-  ),
-  product(
-    'agents',
-    'Paid agents as files: what a file may say, the parts that follow from it, and the keeper, which keeps agents so.',
-    yaml,
-  ),
-  product(
-    'repository',
-    'Coding agents in a git repository: their issues and files, and the answers to the hooks of their clients.',
-    { name: 'jsonc-parser', reason: 'edits the configuration of other tools and preserves its formatting' },
-  ),
-  product('health', 'What is wrong in the fleet, who is hurt and what to do, and what has happened in the last days.'),
-  product('budgets', 'What a fleet may spend, and when it will be empty.'),
-  {
-    path: 'packages/console/',
-    runtimeImports: [
-      ...shared,
-      'src/conflicts/words.ts',
-      'src/service/words/',
-      'src/tasks/repair-question.ts',
-      'packages/health/tonight.ts',
-      'packages/memory/names.ts',
-      'packages/client/',
-    ],
-    packages: preact,
-    purpose: 'The web console. It runs in a browser, and uses only the public API of a node.',
+    path: 'packages/memory/',
+    purpose: 'The memory that agents share: its records, and hybrid search by keywords (BM25) and embeddings.',
   },
   {
     path: 'packages/frameworks/',
@@ -299,22 +254,65 @@ export const layers: readonly Layer[] = [
     purpose:
       'The state of agent frameworks in a space. `skein/ai`, `skein/claude`, `skein/langgraph` and `skein/openai` are exported from here.',
   },
-  { path: 'src/index.ts', purpose: 'The exports of `skein`.' },
+  {
+    path: 'packages/agents/',
+    packages: [yaml],
+    purpose:
+      'Managed agents: the manifest schemas, the child resources derived from a manifest, and the controller that reconciles them.',
+  },
+  {
+    path: 'packages/coding-agents/',
+    packages: [{ name: 'jsonc-parser', reason: 'edits the configuration of other tools and preserves its formatting' }],
+    purpose:
+      'Coordination of coding agents in a git repository: issue assignment, overlapping edits, and the hooks of their clients.',
+  },
+  {
+    path: 'packages/health/',
+    purpose:
+      'The health report (current problems, their impact and remedies), the timeline of recent events, and budget forecasts.',
+  },
   {
     path: 'packages/testing/sim/',
     pure: true,
-    purpose: 'The simulator: whole fleets in virtual time, with faults from a seed.',
+    purpose: 'The deterministic simulator: whole fleets in virtual time, with faults generated from a seed.',
   },
   {
     path: 'packages/testing/',
     purpose: 'The exports of `skein/testing`, with which users test their programs in simulated fleets.',
   },
-  { path: 'examples/demo/', purpose: 'The programs that `skein demo` runs.' },
   {
-    path: 'packages/cli/serve/',
-    purpose:
-      'Programs that stay: `skein up` puts a node together with its store, its servers and the products, and `skein mcp` serves agents.',
+    path: 'packages/console/',
+    runtimeImports: [
+      ...browserSafe,
+      'src/crdt/handles/describe-entry-history.ts',
+      'src/entry-points/views.ts',
+      'packages/client/session-entry-point.ts',
+      'packages/health/event-text-and-forecasts.ts',
+      'packages/memory/memory-type-and-subjects.ts',
+    ],
+    packages: preact,
+    purpose: 'The web console. It runs in a browser, and uses only the public API of a node.',
   },
+  {
+    path: 'packages/cli/telemetry/',
+    packages: [
+      { name: 'pino', reason: 'writes the log' },
+      { name: 'prom-client', reason: 'keeps the metrics and writes their text format' },
+      { name: '@opentelemetry/api', reason: 'the tracing API; the application supplies an SDK' },
+    ],
+    purpose: 'Metrics, logs and traces of `skein up`.',
+  },
+  {
+    path: 'packages/cli/',
+    packages: [yaml],
+    purpose: 'The command line: argument parsing, the HTTP client, output formatting, and the daemon.',
+  },
+  {
+    path: 'packages/cli/daemon/',
+    purpose:
+      'The long-running commands: `skein up` composes a node with its servers and plugins, and `skein mcp` serves agents.',
+  },
+  { path: 'packages/cli/demo/', purpose: 'The demos behind `skein demo`.' },
   { path: 'packages/cli/commands/all-commands.ts', purpose: 'The list of all commands.' },
   { path: 'packages/cli/main.ts', purpose: 'The entry point of the command line.' },
 ]

@@ -83,7 +83,7 @@ const files: Readonly<Record<string, string>> = {
       ([text], index) => [`test/${index}.test.ts`, `import { describe, it, test } from 'vitest'\n${text}`] as const,
     ),
   ]),
-  'src/crdt/clock.test.ts': 'Date.now()',
+  'src/crdt/hybrid-clock.test.ts': 'Date.now()',
   'src/crdt/types/automerge-values.ts': 'value instanceof Date\nDate.now()',
   'src/node/cycle-a.ts': `import { b } from './cycle-b.ts'\nexport const a = b`,
   'src/node/cycle-b.ts': `import { a } from './cycle-a.ts'\nexport const b = a`,
@@ -134,7 +134,7 @@ test('the purity rules apply to exactly the pure layers', () => {
 })
 
 test('tests in a pure layer may be impure', () => {
-  expect(violatedRules('src/crdt/clock.test.ts')).toEqual([])
+  expect(violatedRules('src/crdt/hybrid-clock.test.ts')).toEqual([])
 })
 
 test('automerge-values.ts may refer to Date, but not call Date.now', () => {

@@ -1,6 +1,6 @@
 /**
  * Checks a source tree against the table in layers.ts. The rules take files as text, so that tests can inject faults.
- * Import cycles, focused tests and most of purity are left to oxlint, and unused files to knip.
+ * Run-time import cycles, focused tests and most of purity are left to oxlint, and unused files to knip.
  */
 
 import { isBuiltin } from 'node:module'
@@ -9,6 +9,7 @@ import { type ParseResult, parseSync, Visitor } from 'oxc-parser'
 
 import { findImports, type Import } from './imports.ts'
 import { type AllowedPackage, type Layer, layers, testSuffixes } from './layers.ts'
+import { resolveImport, workspaceOfFile, workspaceOfSpecifier } from './workspaces.ts'
 
 const layerTable = 'test/repo/architecture/layers.ts'
 
@@ -43,7 +44,7 @@ export function formatViolations(violations: readonly Violation[]): string {
 
 /** Whether the path is in a directory that is published, and therefore divided into layers. */
 export function isLayered(path: string): boolean {
-  return /^(?:src|packages|examples\/demo)\//.test(path)
+  return /^(?:src|packages)\//.test(path)
 }
 
 export function isTestCode(path: string): boolean {
@@ -52,9 +53,7 @@ export function isTestCode(path: string): boolean {
 
 /** Returns the layer with the longest path that matches the file. */
 export function findLayer(file: string): Layer | undefined {
-  // A product's product.ts is its entry in the registry, and belongs to the registry's layer.
-  const effective = /^packages\/[\w-]+\/product\.ts$/.test(file) ? 'src/products.ts' : file
-  const matching = layers.filter(({ path }) => (path.endsWith('/') ? effective.startsWith(path) : effective === path))
+  const matching = layers.filter(({ path }) => (path.endsWith('/') ? file.startsWith(path) : file === path))
   return matching.sort((a, b) => b.path.length - a.path.length)[0]
 }
 
@@ -69,16 +68,18 @@ export function layerViolations(tree: SourceTree): Violation[] {
         violation(error.labels[0]?.start ?? 0, `cannot be parsed: ${error.message}`),
       ),
       ...file.imports.flatMap((imported) => {
-        const check = imported.specifier.startsWith('.') ? checkFileImport : checkPackageImport
-        const message = check(file, layer, imported)
+        const target = resolveImport(file.path, imported.specifier)
+        const message =
+          target === undefined
+            ? checkPackageImport(file, layer, imported)
+            : checkFileImport(file, layer, target, imported.typeOnly)
         return message === undefined ? [] : [violation(imported.offset, message)]
       }),
     ]
   })
 }
 
-function checkFileImport(file: SourceFile, layer: Layer, { specifier, typeOnly }: Import): string | undefined {
-  const target = posix.join(posix.dirname(file.path), specifier)
+function checkFileImport(file: SourceFile, layer: Layer, target: string, typeOnly: boolean): string | undefined {
   const isTestSupport = /^test\/.*(?<!\.test)\.ts$/.test(target)
   if (isTestCode(file.path) && isTestSupport) return undefined
   if (!isLayered(target)) return `imports ${target}: published code must not depend on unpublished files`
@@ -89,7 +90,8 @@ function checkFileImport(file: SourceFile, layer: Layer, { specifier, typeOnly }
 
   const targetLayer = findLayer(target)
   if (targetLayer === undefined || targetLayer === layer) return undefined
-  if (layer.registry === true || file.path.endsWith('.test.ts')) return undefined
+  if (file.path.endsWith('.test.ts')) return undefined
+  if (typeOnly && layer.upwardTypeImports?.includes(target) === true) return undefined
   if (layers.indexOf(targetLayer) > layers.indexOf(layer)) {
     return `imports ${target}: ${layer.path} must not import the higher layer ${targetLayer.path} (${layerTable})`
   }
@@ -120,14 +122,33 @@ function permits({ name, under }: AllowedPackage, path: string, specifier: strin
   return matches && (under === undefined || path.startsWith(under))
 }
 
-/** Reports any mention of `packages/` in `src`, even in a comment, except in the product registry and the entry point. */
-export function productViolations(tree: SourceTree): Violation[] {
-  const core = tree.filter(({ path }) => /^src\/(?!(?:products|index)\.ts$)/.test(path) && !isTestCode(path))
-  return core.flatMap((file) =>
-    [...file.text.matchAll(/\bpackages\/[\w-]+/g)].map((match) =>
-      violationAt(file, match.index, 'products', `mentions ${match[0]}: only src/products.ts may refer to a product`),
-    ),
-  )
+/**
+ * Reports imports that cross the boundary of a package other than by name, through an entry point of a declared
+ * dependency. Tests are exempt, because they exercise internals.
+ */
+export function boundaryViolations(tree: SourceTree): Violation[] {
+  const check = (path: string, specifier: string): string | undefined => {
+    const own = workspaceOfFile(path)
+    const target = resolveImport(path, specifier)
+    if (specifier.startsWith('.')) {
+      return workspaceOfFile(target ?? '') === own ? undefined : 'another package must be imported by its name'
+    }
+    const other = workspaceOfSpecifier(specifier)
+    if (other === undefined) return undefined
+    if (target === undefined) return `it is not in the exports of ${other.directory}package.json`
+    if (own?.dependencies?.[other.name] === undefined) return `${other.name} is not a dependency of ${own?.name}`
+    return undefined
+  }
+  return tree
+    .filter(({ path }) => !isTestCode(path))
+    .flatMap((file) =>
+      file.imports.flatMap(({ specifier, offset }) => {
+        const problem = check(file.path, specifier)
+        return problem === undefined
+          ? []
+          : [violationAt(file, offset, 'boundaries', `imports ${specifier}: ${problem}`)]
+      }),
+    )
 }
 
 /** Reports the two impurities that oxlint has no rule for: `import()`, and indirect access to `Math.random`. */
@@ -150,6 +171,52 @@ export function purityViolations(tree: SourceTree): Violation[] {
     }).visit(file.syntax.program)
   }
   return violations
+}
+
+/**
+ * Reports import cycles whose files are not all in one directory. Type-only imports count: they are erased at run
+ * time, but a reader must still understand every file of the cycle to understand one.
+ */
+export function cycleViolations(tree: SourceTree): Violation[] {
+  const files = new Map(tree.filter(({ path }) => !isTestCode(path)).map((file) => [file.path, file]))
+  const importsOf = (file: SourceFile): { readonly target: SourceFile; readonly offset: number }[] =>
+    file.imports.flatMap(({ specifier, offset }) => {
+      const target = files.get(resolveImport(file.path, specifier) ?? '')
+      return target ? [{ target, offset }] : []
+    })
+  const components = stronglyConnected(files.values(), (file) => importsOf(file).map(({ target }) => target))
+  return components.flatMap((component) =>
+    component.flatMap((file) =>
+      importsOf(file)
+        .filter(({ target }) => component.includes(target) && posix.dirname(target.path) !== posix.dirname(file.path))
+        .map(({ target, offset }) => {
+          const message = `imports ${target.path}: a cycle of ${component.length} files must not span directories`
+          return violationAt(file, offset, 'cycles', message)
+        }),
+    ),
+  )
+}
+
+/** Returns the strongly connected components of a directed graph, by Tarjan's algorithm. */
+function stronglyConnected<Vertex>(vertices: Iterable<Vertex>, successorsOf: (vertex: Vertex) => Vertex[]): Vertex[][] {
+  /** The visit order of each vertex, or Infinity once it belongs to a finished component. */
+  const order = new Map<Vertex, number>()
+  const stack: Vertex[] = []
+  const components: Vertex[][] = []
+  const visit = (vertex: Vertex): number => {
+    const index = order.size
+    order.set(vertex, index)
+    stack.push(vertex)
+    const lowLink = Math.min(index, ...successorsOf(vertex).map((next) => order.get(next) ?? visit(next)))
+    if (lowLink === index) {
+      const component = stack.splice(stack.indexOf(vertex))
+      for (const member of component) order.set(member, Infinity)
+      components.push(component)
+    }
+    return lowLink
+  }
+  for (const vertex of vertices) if (!order.has(vertex)) visit(vertex)
+  return components
 }
 
 /** Returns the names that more than one file exports. */

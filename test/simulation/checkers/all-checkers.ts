@@ -4,7 +4,7 @@ import { alarms } from './alarms.ts'
 import { audit } from './audit.ts'
 import { bounds } from './bounds.ts'
 import { budgetsAndFences } from './budgets.ts'
-import type { Checker, Scene } from '../../../packages/testing/sim/checker.ts'
+import type { Checker, CheckerContext } from '../../../packages/testing/sim/checker-interface.ts'
 import { clocks } from './clocks.ts'
 import { disks } from './disks.ts'
 import { conflictsOnRecord } from './conflicts-on-record.ts'
@@ -17,8 +17,8 @@ import { presence } from './presence.ts'
 import { notifications } from './notifications.ts'
 import { watchers } from './watchers.ts'
 
-/** For `runStory` and `shrink`: one checker for each promise of Skein. */
-export const allCheckers: readonly ((scene: Scene) => Checker)[] = [
+/** For `runScenario` and `shrink`: one checker for each guarantee of Skein. */
+export const allCheckers: readonly ((context: CheckerContext) => Checker)[] = [
   watchers,
   equalVectors,
   audit,

@@ -1,19 +1,19 @@
 /** The rows of a directory add up to its root, leaves and counts, and match what the plain State (state.ts) computes. */
-import { equalBytes, toHex } from '../../../src/base/bytes.ts'
-import { lanes } from '../../../src/base/hash.ts'
-import { cellKey } from '../../../src/crdt/change.ts'
-import type { Path, Siblings, TypeId } from '../../../src/crdt/merge-cell.ts'
-import { covers, type Dot } from '../../../src/crdt/dot.ts'
-import { encodeSnapshot } from '../../../src/crdt/snapshot.ts'
+import { equalBytes, toHex } from '../../../src/base/encoding/bytes.ts'
+import { lanes } from '../../../src/base/encoding/murmur-hash.ts'
+import { cellKey } from '../../../src/crdt/change-set.ts'
+import type { Path, Siblings, TypeId } from '../../../src/crdt/cell-model-and-merge.ts'
+import { covers, type Dot } from '../../../src/crdt/version-vector.ts'
+import { encodeSnapshot } from '../../../src/crdt/canonical-snapshot.ts'
 import { Replica } from '../../../src/replica/replica.ts'
 import { entryKeyOf, spaceRange, table, tableRange, tablesToOpen } from '../../../src/replica/row-keys.ts'
 import type { Space } from '../../../src/replica/space.ts'
-import { digestSibling, leafOf, readSum } from '../../../src/replica/tree.ts'
+import { digestSibling, leafOf, readSum } from '../../../src/replica/merkle-tree.ts'
 import type { SimDisk } from '../../../packages/testing/sim/disk.ts'
-import type { Host } from '../../../packages/testing/sim/host.ts'
+import type { Host } from '../../../packages/testing/sim/node-driver.ts'
 import { State } from '../state.ts'
 import { chronicleOf } from '../chronicle.ts'
-import type { Checker, Scene } from '../../../packages/testing/sim/checker.ts'
+import type { Checker, CheckerContext } from '../../../packages/testing/sim/checker-interface.ts'
 
 export type AuditedCell = readonly [key: string, type: TypeId, path: Path, siblings: Siblings]
 
@@ -21,10 +21,10 @@ export type AuditedCell = readonly [key: string, type: TypeId, path: Path, sibli
 function openAuditor(disk: SimDisk): Replica {
   const replica = new Replica({
     node: 'ffffffffffffffff',
-    incarnation: 'ffffffffffffffff',
+    epoch: 'ffffffffffffffff',
     rows: disk,
     cacheBytes: 1_000,
-    retention: { keepMs: Infinity, keepBytes: Infinity },
+    retention: { retentionMs: Infinity, retentionBytes: Infinity },
   })
   for (const each of tablesToOpen) {
     for (const [key, value] of disk.list(tableRange(each))) replica.load(key, value)
@@ -98,45 +98,45 @@ function sumsOff(disk: SimDisk, space: Space, cells: readonly AuditedCell[]): st
   return found
 }
 
-export function audit(scene: Scene): Checker {
+export function audit(context: CheckerContext): Checker {
   /** The result of the plain State for a vector, computed once for all nodes that have reached it. */
   const known = new Map<string, Uint8Array>()
   /** A correct result stays correct until a row changes. */
   const looked = new Map<Host, Reading>()
   const look = (host: Host): void => {
-    if (host.disk.damaged) return
+    if (host.disk.corrupt) return
     const reading = readingOf(host.disk)
     if (looked.get(host) === reading) return
     looked.set(host, reading)
     for (const { space, cells } of reading.spaces) {
       const where = `node ${host.index}, ${space.name}`
-      for (const what of sumsOff(host.disk, space, cells)) scene.violate('rebuild', `${where}: ${what}`)
+      for (const what of sumsOff(host.disk, space, cells)) context.violate('rebuild', `${where}: ${what}`)
       const snapshot = encodeSnapshot(space.vector, cells)
       const name = `${space.id} ${[...space.logs.values()]
         .map(({ origin, seq, chain, fork }) => `${origin}-${seq}-${chain.join()}${fork === undefined ? '' : '!'}`)
         .sort()
         .join()}`
       let wanted = known.get(name)
-      if (wanted === undefined) known.set(name, (wanted = defined(scene, space)))
-      if (scene.damaged || equalBytes(snapshot, wanted)) continue
+      if (wanted === undefined) known.set(name, (wanted = defined(context, space)))
+      if (context.corrupt || equalBytes(snapshot, wanted)) continue
       const state = State.decode(wanted)
-      scene.violate('oracle', `${where}: ${firstDifference(state, cells)}`)
+      context.violate('oracle', `${where}: ${firstDifference(state, cells)}`)
     }
   }
-  /** No rows of a snapshot may remain after it was folded in or abandoned. */
+  /** No rows of a snapshot may remain after it was merged or abandoned. */
   const leftOver = ({ index, disk, replica }: Host): void => {
-    if (disk.damaged) return
+    if (disk.corrupt) return
     for (const space of replica?.spaces ?? []) {
       if (space.catchingUp) continue
       const rows = disk.list(spaceRange(table.staged, space.number)).length
-      if (rows > 0) scene.violate('rebuild', `node ${index}, ${space.name}: ${rows} rows of a snapshot lead nowhere`)
+      if (rows > 0) context.violate('rebuild', `node ${index}, ${space.name}: ${rows} rows of a snapshot lead nowhere`)
     }
   }
   return {
     // The rows must also add up after a crash.
     opened: (host) => look(host),
-    quiet: () => {
-      for (const host of scene.hosts) {
+    quiescent: () => {
+      for (const host of context.hosts) {
         look(host)
         leftOver(host)
       }
@@ -144,10 +144,10 @@ export function audit(scene: Scene): Checker {
   }
 }
 
-function defined(scene: Scene, space: Space): Uint8Array {
+function defined(context: CheckerContext, space: Space): Uint8Array {
   const state = new State()
   const isMet = (dot: Dot): boolean => covers(state.vector, dot) || space.logs.get(dot.origin)?.fork !== undefined
-  for (const { delta } of chronicleOf(scene, space).covered(space.logs.values())) state.apply(delta, isMet)
+  for (const { delta } of chronicleOf(context, space).covered(space.logs.values())) state.apply(delta, isMet)
   return state.encode()
 }
 
@@ -163,8 +163,8 @@ function firstDifference(state: State, cells: readonly AuditedCell[]): string {
     if (stored.get(name) !== wanted) return `${name} should be [${wanted}] and is [${stored.get(name) ?? ''}]`
     stored.delete(name)
   }
-  const [more] = stored.keys()
-  return more === undefined ? 'the vectors differ' : `${more} is there and should not be`
+  const [extra] = stored.keys()
+  return extra === undefined ? 'the vectors differ' : `${extra} is there and should not be`
 }
 
 function toHexOf(path: Path): string {

@@ -1,14 +1,14 @@
-/** Compares the charges of tasks with the things that exist, and with the budget. */
+/** Compares the charges of tasks with the resources that exist, and with the budget. */
 import { budget } from '../../../src/crdt/types/budget.ts'
-import { phaseOf, receiptsOf } from '../../../src/tasks/phase.ts'
-import { spend, type Thing } from '../provider.ts'
+import { phaseOf, receiptsOf } from '../../../src/tasks/task-state.ts'
+import { spend, type Resource } from '../provider.ts'
 import { isUndoUnknown, taskOf } from '../entries.ts'
-import type { Scene } from '../../../packages/testing/sim/checker.ts'
+import type { CheckerContext } from '../../../packages/testing/sim/checker-interface.ts'
 import type { Order } from './effects.ts'
 
-export function compareCharges(scene: Scene, book: readonly Thing[], orders: readonly Order[]): void {
-  for (const name of scene.spaceNames) {
-    const hosts = scene.holders(name)
+export function compareCharges(context: CheckerContext, book: readonly Resource[], orders: readonly Order[]): void {
+  for (const name of context.spaceNames) {
+    const hosts = context.holders(name)
     const space = hosts[0]?.replica?.find(name)
     if (space === undefined) continue
     let charges = 0
@@ -19,16 +19,16 @@ export function compareCharges(scene: Scene, book: readonly Thing[], orders: rea
       charges += paid
       const isPayerGone = task.attempts.some(({ payer }) => !hosts.some(({ node }) => node === payer))
       const { kind } = phaseOf(task)
-      if (isPayerGone || isUndoUnknown(space, key, task) || (kind !== 'done' && kind !== 'dropped')) continue
+      if (isPayerGone || isUndoUnknown(space, key, task) || (kind !== 'done' && kind !== 'cancelled')) continue
       const named = new Set([...receiptsOf(task), task.decision?.receipt])
       const things = book.filter((one) => one.removals.length === 0 && named.has(one.receipt))
       const isMarked = things.length > 0 ? 'a thing was paid for' : 'nothing was to pay'
-      scene.count(`effect: ${isMarked}`)
+      context.count(`effect: ${isMarked}`)
       if (paid === things.length) continue
-      scene.violate('effects', `${name} ${key}: ${things.length} things exist, and ${paid} were paid for`)
+      context.violate('effects', `${name} ${key}: ${things.length} things exist, and ${paid} were paid for`)
     }
     const { spent } = budget.read(space.entry(spend.budget).cells(budget.id)).value
     if (spent === charges * spend.amount) continue
-    scene.violate('effects', `${name}: ${charges} charges stand, and the budget shows ${spent} as spent`)
+    context.violate('effects', `${name}: ${charges} charges stand, and the budget shows ${spent} as spent`)
   }
 }

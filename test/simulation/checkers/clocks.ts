@@ -1,16 +1,16 @@
 /** Writes from a wrong clock do no lasting harm: once clocks are right, every claim ends in time. */
 import { SkeinError } from '../../../src/base/errors.ts'
-import type { ChangeSet } from '../../../src/crdt/change.ts'
-import type { TypeOperation } from '../../../src/crdt/type.ts'
+import type { ChangeSet } from '../../../src/crdt/change-set.ts'
+import type { TypeOperation } from '../../../src/crdt/crdt-type-interface.ts'
 import { claim } from '../../../src/crdt/types/claim.ts'
 import type { Space } from '../../../src/replica/space.ts'
-import type { Host } from '../../../packages/testing/sim/host.ts'
-import type { Checker, Scene } from '../../../packages/testing/sim/checker.ts'
+import type { Host } from '../../../packages/testing/sim/node-driver.ts'
+import type { Checker, CheckerContext } from '../../../packages/testing/sim/checker-interface.ts'
 
 /** The longest claim in the workload. */
 const longestMs = 1_000
 
-/** For how long another agent would be refused now. Writes nothing. */
+/** For how long another agent would be rejected now. Writes nothing. */
 function heldForMs(host: Host, space: Space, key: string): number {
   const asked = new Error('nothing is to be written')
   const ask = (change: ChangeSet): never => {
@@ -25,7 +25,7 @@ function heldForMs(host: Host, space: Space, key: string): number {
   return 0
 }
 
-export function clocks(scene: Scene): Checker {
+export function clocks(context: CheckerContext): Checker {
   const claims = new Map<string, Set<string>>()
   return {
     applied: (_host, _life, { space, delta }) => {
@@ -35,18 +35,18 @@ export function clocks(scene: Scene): Checker {
         claims.set(space.name, keys.add(key))
       }
     },
-    quiet: () => {
-      for (const name of scene.spaceNames) {
-        for (const host of scene.holders(name)) {
+    quiescent: () => {
+      for (const name of context.spaceNames) {
+        for (const host of context.holders(name)) {
           const { replica, nowMs } = host
           const space = replica?.find(name)
-          if (replica === undefined || space === undefined || host.disk.damaged) continue
+          if (replica === undefined || space === undefined || host.disk.corrupt) continue
           const offMs = replica.wall.now(nowMs) - nowMs
-          if (offMs !== 0) scene.violate('clocks', `node ${host.index} writes times that are ${offMs} ms off`)
+          if (offMs !== 0) context.violate('clocks', `node ${host.index} writes times that are ${offMs} ms off`)
           for (const key of claims.get(name) ?? []) {
             const heldMs = heldForMs(host, space, key)
             if (heldMs <= longestMs) continue
-            scene.violate('clocks', `node ${host.index}, ${name}: ${key} is held for another ${heldMs} ms`)
+            context.violate('clocks', `node ${host.index}, ${name}: ${key} is held for another ${heldMs} ms`)
           }
         }
       }

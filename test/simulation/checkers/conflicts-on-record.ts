@@ -4,29 +4,29 @@
  * no decision knew, or two contradictory decisions. The check compares all deltas in pairs, using what their writers
  * had seen.
  *
- * Invariants are judged from the final state: every violation has an open case, or a decision accepted it.
+ * Invariants are checked from the final state: every violation has an open case, or a decision accepted it.
  *
- * Also, no program writes to the entries of an open case that holds them, on a node that knows the case.
+ * Also, no application writes to the entries of an open case that holds them, on a node that knows the case.
  */
 import { decodeDelta, type Delta } from '../../../src/crdt/delta.ts'
-import { covers, type OriginId, type ReadonlyVector } from '../../../src/crdt/dot.ts'
-import { dotName } from '../../../src/conflicts/dots.ts'
-import { threadId } from '../../../src/conflicts/record/thread.ts'
-import { isObject } from '../../../src/base/value.ts'
-import { caseIdOf, casePrefix, evidenceAgent } from '../../../src/conflicts/keys.ts'
+import { covers, type OriginId, type ReadonlyVector } from '../../../src/crdt/version-vector.ts'
+import { dotName } from '../../../src/conflicts/dot-codec.ts'
+import { decisionHistoryId } from '../../../src/conflicts/record/decision-history.ts'
+import { isObject } from '../../../src/base/encoding/value.ts'
+import { caseIdOf, casePrefix, evidenceAgent } from '../../../src/conflicts/system-keys.ts'
 import type { Branch, Case } from '../../../src/conflicts/record/case.ts'
-import { Edits, isField } from '../../../src/conflicts/rules/edits.ts'
-import type { ConflictRule, ConcurrentWrite, Touch, Values } from '../../../src/conflicts/rules/rule.ts'
+import { Edits, isField } from '../../../src/conflicts/rules/delta-edits.ts'
+import type { ConflictRule, ConcurrentWrite, Touch, Values } from '../../../src/conflicts/rules/rule-interface.ts'
 import { record } from '../../../src/crdt/types/record.ts'
 import { customFunctionOf, type CustomFunctions } from '../../../src/conflicts/rules/custom.ts'
-import type { Conflicts } from '../../../src/conflicts/conflicts.ts'
+import type { Conflicts } from '../../../src/conflicts/replica-conflict-manager.ts'
 import type { Space } from '../../../src/replica/space.ts'
 import { entryKeyOf, spaceRange, table } from '../../../src/replica/row-keys.ts'
 import { isSystemKey } from '../../../src/replica/system-keys.ts'
 import { chronicleOf, type KnownDelta } from '../chronicle.ts'
-import type { Host } from '../../../packages/testing/sim/host.ts'
+import type { Host } from '../../../packages/testing/sim/node-driver.ts'
 import { agents } from '../../../packages/testing/sim/workload.ts'
-import type { Checker, Scene } from '../../../packages/testing/sim/checker.ts'
+import type { Checker, CheckerContext } from '../../../packages/testing/sim/checker-interface.ts'
 
 interface Written {
   readonly delta: Delta
@@ -52,7 +52,7 @@ interface Facts {
   readonly due: Map<string, Pair>
 }
 
-export function conflictsOnRecord(scene: Scene): Checker {
+export function conflictsOnRecord(context: CheckerContext): Checker {
   const spaces = new Map<string, Facts>()
   const factsOf = ({ id }: Space): Facts => {
     let facts = spaces.get(id)
@@ -60,7 +60,7 @@ export function conflictsOnRecord(scene: Scene): Checker {
     return facts
   }
   return {
-    // If the batch with a delta and its finding was lost, the delta may return in a snapshot, judged by its cells.
+    // If the batch with a delta and its finding was lost, the delta may return in a snapshot, checked by its cells.
     opened: (host, { machine }) => {
       for (const [id, { due }] of spaces) {
         const vector = machine.replica.spaces.find((space) => space.id === id)?.vector
@@ -71,24 +71,24 @@ export function conflictsOnRecord(scene: Scene): Checker {
         }
       }
     },
-    applied: (host, life, { space, delta, body, own, fault }) => {
-      const { conflicts } = life.machine
-      if (conflicts === undefined || !scene.options.rules) return
+    applied: (host, nodeRun, { space, delta, body, own, fault }) => {
+      const { conflicts } = nodeRun.machine
+      if (conflicts === undefined || !context.options.rules) return
       const { written, due } = factsOf(space)
       const { origin, seq } = delta
       if (own) {
-        const { seen } = chronicleOf(scene, space).find(delta, body) as KnownDelta
+        const { seen } = chronicleOf(context, space).find(delta, body) as KnownDelta
         let known = written.get(origin)
         if (known === undefined) written.set(origin, (known = new Map<number, Written>()))
         const decoded = decodeDelta(origin, seq, body)
         known.set(seq, { delta: decoded, seen, edits: new Edits(decoded), touches: new Map() })
-        if (scene.options.moreRules && isProgram(delta)) lookHeld(scene, host, space, delta)
+        if (context.options.extendedRules && isProgram(delta)) lookHeld(context, host, space, delta)
         return
       }
       const b = written.get(origin)?.get(seq)
       const rules = conflicts.of(space).rules.set.rules.filter(goesByPairs)
       if (fault !== undefined || b === undefined || rules.length === 0 || !isUsers(delta)) return
-      if (!scene.holders(space.name).includes(host)) return
+      if (!context.holders(space.name).includes(host)) return
       for (const log of space.logs.values()) {
         if (log.origin === origin) continue
         const first = Math.max(log.floor, (b.seen.get(log.origin) ?? 0) + 1)
@@ -98,7 +98,7 @@ export function conflictsOnRecord(scene: Scene): Checker {
           // The log may have deltas of the same step that follow this one.
           if (a === undefined || !isUsers(a.delta) || covers(a.seen, b.delta)) continue
           for (const rule of rules) {
-            for (const thread of threadsOf(a, b, rule, space, scene.functions)) {
+            for (const thread of threadsOf(a, b, rule, space, context.functions)) {
               const name = `${dotName(a.delta)} ${dotName(b.delta)} ${thread}`
               const pair = due.get(name) ?? { a, b, rule: rule.name, thread, hosts: new Set() }
               due.set(name, pair)
@@ -108,15 +108,15 @@ export function conflictsOnRecord(scene: Scene): Checker {
         }
       }
     },
-    quiet: () => {
-      if (!scene.options.rules || scene.cloned || scene.damaged) return
-      for (const name of scene.spaceNames) {
-        const [host] = scene.holders(name)
+    quiescent: () => {
+      if (!context.options.rules || context.cloned || context.corrupt) return
+      for (const name of context.spaceNames) {
+        const [host] = context.holders(name)
         const space = host?.replica?.find(name)
         const conflicts = host?.current?.machine.conflicts
         if (host === undefined || space === undefined || conflicts === undefined) continue
-        look(scene, host, space, conflicts, factsOf(space))
-        checkInvariants(scene, host, space, conflicts)
+        look(context, host, space, conflicts, factsOf(space))
+        checkInvariants(context, host, space, conflicts)
       }
     },
   }
@@ -125,7 +125,7 @@ export function conflictsOnRecord(scene: Scene): Checker {
 /** Other rules depend on readings or on the state, which two deltas alone do not show. */
 function goesByPairs(rule: ConflictRule): boolean {
   const { kind } = rule
-  return kind.readings === undefined && kind.invariant === undefined
+  return kind.declaredReads === undefined && kind.invariant === undefined
 }
 
 function isUsers({ writes, clears }: Delta): boolean {
@@ -146,7 +146,7 @@ export function casesOf({ disk, current }: Host, space: Space): readonly Case[] 
 }
 
 /** Reads every case directly, because the node's own record of held entries is what is being checked. */
-function lookHeld(scene: Scene, host: Host, space: Space, { writes, clears }: Delta): void {
+function lookHeld(context: CheckerContext, host: Host, space: Space, { writes, clears }: Delta): void {
   const conflicts = host.current?.machine.conflicts?.of(space)
   // A receipt is accepted despite a hold, and so is a write that ends the violation of an invariant.
   const isReceipt = ({ kind, settings }: ConflictRule): boolean =>
@@ -154,33 +154,36 @@ function lookHeld(scene: Scene, host: Host, space: Space, { writes, clears }: De
   if (conflicts?.rules.set.rules.some(isReceipt) === true) return
   for (const known of casesOf(host, space)) {
     if (known.safe !== 'hold' || known.state !== 'open') continue
-    if (conflicts?.invariants.endedBecause(known) !== undefined) continue
+    if (conflicts?.invariants.closeReason(known) !== undefined) continue
     const held = known.branches.flatMap(({ parts }) => parts.map((part) => part.key))
     const wrote = [...writes, ...clears].find((each) => held.includes(each.key))
     if (wrote !== undefined)
-      scene.violate('held', `node ${host.index} writes ${wrote.key}, held by ${known.id.slice(0, 8)}`)
+      context.violate('held', `node ${host.index} writes ${wrote.key}, held by ${known.id.slice(0, 8)}`)
   }
 }
 
 /** Has its own notion of the workload's invariants: a record must not have both `a` and `b`, and `c` is unique. */
-function checkInvariants(scene: Scene, host: Host, space: Space, conflicts: Conflicts): void {
+function checkInvariants(context: CheckerContext, host: Host, space: Space, conflicts: Conflicts): void {
   if (!conflicts.of(space).rules.set.rules.some(({ name }) => name === 'unique c')) return
   const keys = host.disk.list(spaceRange(table.entry, space.number)).map(([rowKey]) => entryKeyOf(rowKey))
   const records = keys
     .filter((key) => key.startsWith('record/'))
     .map((key) => ({ key, fields: record.read(space.entry(key).cells(record.id)).value }))
   const values = records.flatMap(({ fields: { c } }) => (c === undefined || c === null || isObject(c) ? [] : [c]))
-  const threads = values.map((value) => threadId('unique c', [value]))
+  const threads = values.map((value) => decisionHistoryId('unique c', [value]))
   const violated = new Set([
-    ...records.filter(({ fields }) => 'a' in fields && 'b' in fields).map(({ key }) => threadId('schema', [key])),
+    ...records
+      .filter(({ fields }) => 'a' in fields && 'b' in fields)
+      .map(({ key }) => decisionHistoryId('schema', [key])),
     ...threads.filter((thread, at) => threads.indexOf(thread) !== at),
   ])
   const cases = casesOf(host, space).filter(({ kind }) => kind === 'schema' || kind === 'unique')
-  const wrong = (what: string): void => scene.violate('conflicts', `node ${host.index}, ${space.name}: ${what}`)
+  const wrong = (what: string): void => context.violate('conflicts', `node ${host.index}, ${space.name}: ${what}`)
   for (const thread of violated) {
-    scene.count('conflict: an invariant is violated at the end')
+    context.count('conflict: an invariant is violated at the end')
     const isReported = ({ rule, subject, state, decisions }: Case): boolean =>
-      threadId(rule, subject) === thread && (state === 'open' || decisions.some(({ agent }) => agent !== evidenceAgent))
+      decisionHistoryId(rule, subject) === thread &&
+      (state === 'open' || decisions.some(({ agent }) => agent !== evidenceAgent))
     if (!cases.some(isReported)) wrong(`the violation ${thread.slice(0, 8)} is on no record`)
   }
 }
@@ -201,8 +204,8 @@ function threadsOf(
   for (const a of touchesOf(one, rule)) {
     for (const b of touchesOf(other, rule)) {
       if (a.bucket !== b.bucket) continue
-      const verdict = rule.kind.judge(rivalOf(one.delta, a), rivalOf(other.delta, b), rule, values)
-      if (verdict !== undefined) threads.add(threadId(rule.name, verdict.subject))
+      const verdict = rule.kind.evaluate(rivalOf(one.delta, a), rivalOf(other.delta, b), rule, values)
+      if (verdict !== undefined) threads.add(decisionHistoryId(rule.name, verdict.subject))
     }
   }
   return threads
@@ -218,25 +221,25 @@ function rivalOf({ origin, seq, time, agent }: Delta, touch: Touch): ConcurrentW
   return { origin, seq, time, agent, touch }
 }
 
-function look(scene: Scene, host: Host, space: Space, conflicts: Conflicts, { written, due }: Facts): void {
+function look(context: CheckerContext, host: Host, space: Space, conflicts: Conflicts, { written, due }: Facts): void {
   const cases = casesOf(host, space)
-  const wrong = (what: string): void => scene.violate('conflicts', `node ${host.index}, ${space.name}: ${what}`)
-  const byThread = Map.groupBy(cases, ({ rule, subject }) => threadId(rule, subject))
+  const wrong = (what: string): void => context.violate('conflicts', `node ${host.index}, ${space.name}: ${what}`)
+  const byThread = Map.groupBy(cases, ({ rule, subject }) => decisionHistoryId(rule, subject))
   const rules = conflicts.of(space).rules.set.rules.filter(goesByPairs)
   for (const known of cases) {
-    scene.count(`conflict: ${known.state} at the end`)
+    context.count(`conflict: ${known.state} at the end`)
     const label = `${known.rule} ${known.id.slice(0, 8)}`
     const branches = known.branches.flatMap(({ origin, seq }) => written.get(origin)?.get(seq) ?? [])
     // A restored directory loses the writes that were made in it, though other nodes know them.
     const rule = rules.find(({ name }) => name === known.rule)
-    if (rule !== undefined && branches.length === known.branches.length && !known.more) {
-      const thread = threadId(known.rule, known.subject)
-      // Below the log, a delta is judged by its live cells.
+    if (rule !== undefined && branches.length === known.branches.length && !known.isTruncated) {
+      const thread = decisionHistoryId(known.rule, known.subject)
+      // Below the log, a delta is checked by its live cells.
       const isWhole = branches.every((one, at) => isAllOf(known.branches[at] as Branch, touchesOf(one, rule)))
-      scene.count(isWhole ? 'conflict: a case is looked at' : 'conflict: a case stands on parts of deltas')
+      context.count(isWhole ? 'conflict: a case is looked at' : 'conflict: a case stands on parts of deltas')
       for (const one of isWhole ? branches : []) {
         const isAgainst = branches.some(
-          (other) => isApart(one, other) && threadsOf(one, other, rule, space, scene.functions).has(thread),
+          (other) => isApart(one, other) && threadsOf(one, other, rule, space, context.functions).has(thread),
         )
         if (!isAgainst) wrong(`${label} has ${dotName(one.delta).slice(16)}, which is against nobody`)
       }
@@ -247,16 +250,16 @@ function look(scene: Scene, host: Host, space: Space, conflicts: Conflicts, { wr
       return seen !== undefined && known.branches.every((branch) => covers(seen, branch))
     })
     if (known.state === 'open' && knewAll) wrong(`${label} came back by itself`)
-    if (known.state === 'settled' && !knewAll && !known.more)
+    if (known.state === 'closed' && !knewAll && !known.isTruncated)
       wrong(`${label} was closed over a branch that nobody knew`)
   }
   // The only row with a pair may have been lost with a disk.
-  if (scene.rolledBack || scene.lostAt > 0) return
+  if (context.rolledBack || context.lostAt > 0) return
   for (const { a, b, rule, thread } of due.values()) {
     if (!covers(space.vector, a.delta) || !covers(space.vector, b.delta)) continue
-    scene.count('conflict: a pair that is due')
-    const isOn = byThread.get(thread)?.some(({ branches, more, decisions }) => {
-      if (more || [a, b].every(({ delta }) => branches.some((branch) => dotName(branch) === dotName(delta))))
+    context.count('conflict: a pair that is due')
+    const isOn = byThread.get(thread)?.some(({ branches, isTruncated, decisions }) => {
+      if (isTruncated || [a, b].every(({ delta }) => branches.some((branch) => dotName(branch) === dotName(delta))))
         return true
       return decisions.some(({ origin, seq }) => {
         const seen = written.get(origin)?.get(seq)?.seen

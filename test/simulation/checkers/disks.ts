@@ -4,14 +4,14 @@
  * that the disks of all roster members have had. The checker knows everything that was ever in each directory, so
  * late messages, or messages from before a restore, do not count as false.
  */
-import { covers, nodeOf, type Dot, type OriginId } from '../../../src/crdt/dot.ts'
+import { covers, nodeOf, type Dot, type OriginId } from '../../../src/crdt/version-vector.ts'
 import type { Space } from '../../../src/replica/space.ts'
-import type { SpaceId } from '../../../src/wire/frame.ts'
+import type { SpaceId } from '../../../src/wire/frame-types.ts'
 import type { StoredVectors } from '../../../packages/testing/sim/disk.ts'
-import type { Host, NodeRun } from '../../../packages/testing/sim/host.ts'
-import type { Checker, Scene } from '../../../packages/testing/sim/checker.ts'
+import type { Host, NodeRun } from '../../../packages/testing/sim/node-driver.ts'
+import type { Checker, CheckerContext } from '../../../packages/testing/sim/checker-interface.ts'
 
-export function disks(scene: Scene): Checker {
+export function disks(context: CheckerContext): Checker {
   const everByNode = new Map<string, Map<string, Map<OriginId, number>>>()
   /** The content that was recorded last, by node. */
   const latest = new Map<string, StoredVectors>()
@@ -35,21 +35,21 @@ export function disks(scene: Scene): Checker {
   }
 
   /** Observes what a node records about others, and what it prunes. */
-  const listen = (host: Host, life: NodeRun): void => {
-    const { replica } = life.machine
-    const { cut } = replica
+  const listen = (host: Host, nodeRun: NodeRun): void => {
+    const { replica } = nodeRun.machine
+    const { frontier } = replica
     const heldBy = new Map<string, ReadonlySet<string>>()
-    const holds = cut.holds.bind(cut)
-    cut.holds = (node, spaces) => {
-      if (cut.roster.includes(node)) heldBy.set(node, spaces)
+    const holds = frontier.holds.bind(frontier)
+    frontier.holds = (node, spaces) => {
+      if (frontier.roster.includes(node)) heldBy.set(node, spaces)
       holds(node, spaces)
     }
-    const noted = cut.note.bind(cut)
-    cut.note = (space, node, stored) => {
+    const noted = frontier.note.bind(frontier)
+    frontier.note = (space, node, stored) => {
       for (const [origin, seq] of stored) {
         if (seq === 0 || had(node, space, { origin, seq })) continue
         const what = `node ${host.index} was told that the disk of ${node.slice(0, 4)} has ${origin.slice(16)}-${seq}`
-        scene.violate('disks', `${what}, which it never had`)
+        context.violate('disks', `${what}, which it never had`)
       }
       noted(space, node, stored)
     }
@@ -64,28 +64,28 @@ export function disks(scene: Scene): Checker {
       for (const space of spaces) {
         for (const { origin, floor } of space.logs.values()) {
           if (floor === floors[at++]) continue
-          scene.count('log: pruned')
+          context.count('log: pruned')
           // A log far above its size limit may also lose deltas that a member lacks. Then there is nothing to check.
-          if (pruned.aboveCut === 0) look(host, space, { origin, seq: floor - 1 }, heldBy)
+          if (pruned.aboveFrontier === 0) look(host, space, { origin, seq: floor - 1 }, heldBy)
         }
       }
       return pruned
     }
   }
   const look = (host: Host, space: Space, dot: Dot, heldBy: ReadonlyMap<string, ReadonlySet<string>>): void => {
-    const { cut } = (host.current as NodeRun).machine.replica
-    for (const node of [host.node as string, ...cut.roster]) {
+    const { frontier } = (host.current as NodeRun).machine.replica
+    for (const node of [host.node as string, ...frontier.roster]) {
       // A node that does not hold the space need not have it.
       if (heldBy.get(node)?.has(space.id) === false || had(node, space.id, dot)) continue
       const what = `node ${host.index}, ${space.name}: ${dot.origin.slice(16)}-${dot.seq} left the log`
-      scene.violate('disks', `${what}, and the disk of ${node.slice(0, 4)} never had it`)
+      context.violate('disks', `${what}, and the disk of ${node.slice(0, 4)} never had it`)
     }
   }
 
   return {
-    opened: (host, life) => {
+    opened: (host, nodeRun) => {
       note(host)
-      listen(host, life)
+      listen(host, nodeRun)
     },
     stored: (host) => note(host),
     applied: (host, _, { space, delta, own }) => {
@@ -93,7 +93,7 @@ export function disks(scene: Scene): Checker {
       if (own || nodeOf(delta.origin) === host.node) return
       if (had(nodeOf(delta.origin), space.id, delta)) return
       const what = `node ${host.index}, ${space.name}: ${delta.origin.slice(16)}-${delta.seq} came here`
-      scene.violate('disks', `${what} before the store of its writer had it`)
+      context.violate('disks', `${what} before the store of its writer had it`)
     },
   }
 }

@@ -1,101 +1,102 @@
 /** Compares what the providers did with the record of the tasks. Nothing that happened may be hidden. */
-import { covers } from '../../../src/crdt/dot.ts'
-import { phaseOf } from '../../../src/tasks/phase.ts'
-import { taskName, type Task } from '../../../src/tasks/task.ts'
-import type { TrackedWrite } from '../../../packages/testing/sim/ledger.ts'
-import { kinds, type Beginning, type Kind, type Thing } from '../provider.ts'
+import { covers } from '../../../src/crdt/version-vector.ts'
+import { phaseOf } from '../../../src/tasks/task-state.ts'
+import { taskName, type Task } from '../../../src/tasks/task-record.ts'
+import type { TrackedWrite } from '../../../packages/testing/sim/acknowledged-writes.ts'
+import { kinds, type Beginning, type Kind, type Resource } from '../provider.ts'
 import { isUndoUnknown, taskOf } from '../entries.ts'
-import type { Scene } from '../../../packages/testing/sim/checker.ts'
+import type { CheckerContext } from '../../../packages/testing/sim/checker-interface.ts'
 
-/** A task that programs wrote down. */
+/** A task that an application added. */
 export interface Order {
   readonly key: string
   readonly space: string
-  /** How many nodes wrote it down without knowing of each other. */
+  /** How many nodes added it concurrently. */
   readonly writers: number
-  /** Receipts of things that a person has seen before an answer. */
+  /** Receipts of resources that an operator had seen before deciding. */
   readonly accepted: ReadonlySet<string>
 }
 
-export function compareWithBook(scene: Scene, all: readonly Thing[], orders: readonly Order[]): void {
+export function compareWithLedger(context: CheckerContext, all: readonly Resource[], orders: readonly Order[]): void {
   const book = all.filter(({ removals }) => removals.length === 0)
   for (const order of orders) {
     const { key, space: name } = order
-    const space = scene.holders(name)[0]?.replica?.find(name)
+    const space = context.holders(name)[0]?.replica?.find(name)
     const task = space && taskOf(space, key)
     if (space !== undefined && task !== undefined && isUndoUnknown(space, key, task)) continue
     const things = book.filter((one) => one.order === `${name} ${key}` && one.space === space?.id)
     const isKnown = ({ dot }: Beginning): boolean => space !== undefined && covers(space.vector, dot)
-    // A node may have taken a thing back while it was cut off, and have been lost with the record of that.
-    const isKept = ({ removals }: Thing): boolean => removals.every((one) => !isKnown(one) && isExcused(scene, one))
+    // A node may have compensated an effect during a partition, and then been lost together with the record of that.
+    const isKept = ({ removals }: Resource): boolean =>
+      removals.every((one) => !isKnown(one) && isExcused(context, one))
     const receipts = new Set(all.filter(isKept).map(({ receipt }) => receipt))
     const known = things.filter((one) => isKnown(one) && !order.accepted.has(one.receipt))
     const forgotten = things.filter((one) => !isKnown(one))
     const wrong =
       wrongWith(task, { known, things, forgotten }, receipts) ??
-      (forgotten.every((one) => isExcused(scene, one)) ? undefined : 'an attempt that acted is not on record') ??
-      tooMany(scene, order, things)
-    if (forgotten.length > 0) scene.count('effect: excused, its disk was lost')
+      (forgotten.every((one) => isExcused(context, one)) ? undefined : 'an attempt that acted is not on record') ??
+      tooMany(context, order, things)
+    if (forgotten.length > 0) context.count('effect: excused, its disk was lost')
     if (wrong === undefined) continue
-    if (scene.cloned || scene.damaged) scene.count('effect: excused, a directory was cloned or damaged')
-    else scene.violate('effects', `${name} ${key}: ${wrong} (${things.map(({ receipt }) => receipt).join(', ')})`)
+    if (context.cloned || context.corrupt) context.count('effect: excused, a directory was cloned or damaged')
+    else context.violate('effects', `${name} ${key}: ${wrong} (${things.map(({ receipt }) => receipt).join(', ')})`)
   }
 }
 
-/** Whether the record tells of each thing, or asks. */
+/** Whether the task's record accounts for each resource, or the task is escalated. */
 function wrongWith(
   task: Task | undefined,
-  { known, things, forgotten }: Readonly<Record<'known' | 'things' | 'forgotten', readonly Thing[]>>,
+  { known, things, forgotten }: Readonly<Record<'known' | 'things' | 'forgotten', readonly Resource[]>>,
   receipts: ReadonlySet<string>,
 ): string | undefined {
   if (task === undefined) return known.length === 0 ? undefined : 'the task is gone'
   const phase = phaseOf(task)
-  if (phase.kind === 'asking') {
-    const { why } = phase.question
-    const isApart = task.attempts.some(({ end, isLost }) => isLost || end?.kind === 'unclear')
-    if (why === 'twice' && things.length < 2 && !isApart) return 'it did not happen twice'
-    return known.length === 0 || why === 'unknown' || why === 'twice'
+  if (phase.kind === 'escalated') {
+    const { reason: why } = phase.escalation
+    const isApart = task.attempts.some(({ end, isLost }) => isLost || end?.kind === 'unknown')
+    if (why === 'duplicate_effect' && things.length < 2 && !isApart) return 'it did not happen twice'
+    return known.length === 0 || why === 'unknown' || why === 'duplicate_effect'
       ? undefined
       : `it happened, and the task asks ${why}`
   }
   if (phase.kind !== 'done') return known.length === 0 ? undefined : `it happened, and the task is ${phase.kind}`
   const { receipt = '' } = phase
   if (!receipts.has(receipt)) return 'it is called done, and did not happen'
-  // A look may have found the thing of an attempt that is forgotten. Then nothing tells of the other one.
+  // A lookup may have found the resource of a forgotten attempt. Then nothing records the other one.
   if (forgotten.some((one) => one.receipt === receipt)) return undefined
   const hidden = known.filter((one) => one.receipt !== receipt)
   return hidden.length === 0 ? undefined : `the record hides ${hidden.map((one) => one.receipt).join(', ')}`
 }
 
-/** The attempt was on the disk before it acted. Later the last disk that had it was lost, or somebody deleted the space. */
-function isExcused({ ledger }: Scene, { dot, space }: Beginning): boolean {
+/** The attempt was on disk before it acted. Later, the last disk that had it was lost, or the space was deleted. */
+function isExcused({ ledger }: CheckerContext, { dot, space }: Beginning): boolean {
   const isIt = (one: TrackedWrite): boolean => one.dot.seq === dot.seq && one.dot.origin === dot.origin
   const written = ledger.all.find((one) => isIt(one) && one.space.id === space)
   return written?.acknowledged === true && !ledger.owed.includes(written)
 }
 
 /** After these faults, a node may act before it hears of the attempt of another one. */
-const separating = ['partition', 'half-open', 'reset-links', 'slow-link', 'weather', 'disk-slow', 'disk-full']
-/** A guess: some time less than a node waits for the others to have its attempt. */
+const separating = ['partition', 'half-open', 'reset-links', 'slow-link', 'netem', 'disk-slow', 'disk-full']
+/** Untuned: somewhat less than the time for which a node waits for its peers to have its attempt. */
 const promptMs = 150
 
-function isApart({ counts, options: { latencyMs, syncMs }, lostAt }: Scene): boolean {
+function isApart({ counts, options: { latencyMs, syncMs }, lostAt }: CheckerContext): boolean {
   const sum = (kind: string): number =>
     [...counts].reduce((total, [what, count]) => total + (what.startsWith(`fault: ${kind}`) ? count : 0), 0)
-  // Nodes refuse each other if their clocks differ by more than a minute.
+  // Nodes reject each other if their clocks differ by more than a minute.
   const isRefused = counts.has('peer fault: clock')
-  // A node that returns hears the news from those that stayed.
+  // A node that returns catches up from those that stayed.
   const isSeparated = separating.some((kind) => sum(kind) > 0) || sum('crash') > 1
   return isSeparated || isRefused || lostAt > 0 || 2 * latencyMs[1] + syncMs[1] > promptMs
 }
 
-function tooMany(scene: Scene, { key, writers }: Order, things: readonly Thing[]): string | undefined {
+function tooMany(context: CheckerContext, { key, writers }: Order, things: readonly Resource[]): string | undefined {
   if (things.length < 2) return undefined
   const { isKeyed, exclusive } = kinds[taskName(key)] as Kind
   if (isKeyed) return 'it happened twice, under keys'
-  scene.count('effect: happened twice')
-  if (exclusive !== true && writers < 2 && !isApart(scene))
+  context.count('effect: happened twice')
+  if (exclusive !== true && writers < 2 && !isApart(context))
     return 'it happened twice, and no fault had separated the nodes'
-  const isForgetful = scene.lostAt > 0 || scene.options.lost.length > 0 || scene.damaged || scene.cloned
+  const isForgetful = context.lostAt > 0 || context.options.lost.length > 0 || context.corrupt || context.cloned
   return exclusive === true && !isForgetful ? 'it happened twice, and only one side may do it' : undefined
 }

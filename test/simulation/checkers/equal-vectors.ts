@@ -1,8 +1,8 @@
 /** Two replicas that ever had the same vector, at whatever times, had the same root. */
-import { toHex } from '../../../src/base/bytes.ts'
+import { toHex } from '../../../src/base/encoding/bytes.ts'
 import type { Space } from '../../../src/replica/space.ts'
-import type { Host } from '../../../packages/testing/sim/host.ts'
-import type { Checker, Scene } from '../../../packages/testing/sim/checker.ts'
+import type { Host } from '../../../packages/testing/sim/node-driver.ts'
+import type { Checker, CheckerContext } from '../../../packages/testing/sim/checker-interface.ts'
 
 interface Seen {
   readonly root: string
@@ -10,11 +10,11 @@ interface Seen {
   readonly at: number
 }
 
-export function equalVectors(scene: Scene): Checker {
+export function equalVectors(scene: CheckerContext): Checker {
   const roots = new Map<string, Seen>()
   const look = (host: Host, space: Space): void => {
     // Silently lost rows are no fault of the merge. They must be repaired by the end of the run.
-    if (space.catchingUp || host.disk.damaged) return
+    if (space.catchingUp || host.disk.corrupt) return
     const context = scene.cloned ? toHex(space.history.contextDigest()) : ''
     const vector = Array.from(space.vector, ([origin, seq]) => `${origin}-${seq}`).sort()
     const at = `${space.id} ${vector.join()} ${context}`
@@ -28,8 +28,8 @@ export function equalVectors(scene: Scene): Checker {
   }
   const changed = new Set<Space>()
   return {
-    opened: (host, life) => {
-      for (const space of life.machine.replica.spaces) look(host, space)
+    opened: (host, nodeRun) => {
+      for (const space of nodeRun.machine.replica.spaces) look(host, space)
     },
     applied: (_host, _life, { space }) => void changed.add(space),
     stepped: (host) => {

@@ -1,12 +1,12 @@
 /** An expiry removes nothing else: it only supersedes siblings that have a time to live. */
 import { chronicleOf } from '../chronicle.ts'
-import type { Checker, Scene } from '../../../packages/testing/sim/checker.ts'
+import type { Checker, CheckerContext } from '../../../packages/testing/sim/checker-interface.ts'
 
-export function expiry(scene: Scene): Checker {
+export function expiry(context: CheckerContext): Checker {
   return {
     applied: (host, _life, { space, delta, own }) => {
       if (!own || delta.reason !== 'expired') return
-      const chronicle = chronicleOf(scene, space)
+      const chronicle = chronicleOf(context, space)
       for (const { key, type, path, supersedes } of delta.writes) {
         for (const dot of supersedes) {
           const log = space.logs.get(dot.origin)
@@ -14,7 +14,7 @@ export function expiry(scene: Scene): Checker {
           const written = writes.find((one) => one.key === key && one.type === type && one.path === path)
           if (written === undefined || written.expires !== 0) continue
           const what = `node ${host.index}, ${space.name}: the expiry of ${key} took ${dot.origin.slice(16)}-${dot.seq} along`
-          scene.violate('expiry', `${what}, which does not expire`)
+          context.violate('expiry', `${what}, which does not expire`)
         }
       }
     },

@@ -1,10 +1,10 @@
 /** Removed values stay removed: the check uses only deltas and live siblings, and not the merge. */
 import type { Space } from '../../../src/replica/space.ts'
 import { chronicleOf } from '../chronicle.ts'
-import type { Checker, Scene } from '../../../packages/testing/sim/checker.ts'
+import type { Checker, CheckerContext } from '../../../packages/testing/sim/checker-interface.ts'
 import { readingOf, type AuditedCell } from './audit.ts'
 
-export function noResurrection(scene: Scene): Checker {
+export function noResurrection(context: CheckerContext): Checker {
   const lookAt = (node: number, space: Space, cells: readonly AuditedCell[]): void => {
     /** By dot. Few deltas supersede a live sibling, and only then does its place matter. */
     const live = new Map<string, Map<number, string[]>>()
@@ -22,14 +22,14 @@ export function noResurrection(scene: Scene): Checker {
         else dots.push({ type, origin, seq })
       }
     }
-    for (const { delta, seen, fault } of chronicleOf(scene, space).covered(space.logs.values())) {
+    for (const { delta, seen, fault } of chronicleOf(context, space).covered(space.logs.values())) {
       if (fault !== undefined) continue
       const by = `${delta.origin.slice(16)}-${delta.seq}`
       for (const { key, type, path, supersedes } of delta.writes) {
         for (const dot of supersedes) {
           if (live.get(dot.origin)?.get(dot.seq)?.includes(`${key} ${type} ${path}`) !== true) continue
           const what = `node ${node}, ${space.name}: ${key} holds ${dot.origin.slice(16)}-${dot.seq}`
-          scene.violate('no resurrection', `${what}, which ${by} superseded`)
+          context.violate('no resurrection', `${what}, which ${by} superseded`)
         }
       }
       for (const { key, type, keep } of delta.clears) {
@@ -38,15 +38,15 @@ export function noResurrection(scene: Scene): Checker {
           if ((seen.get(dot.origin as never) ?? 0) < dot.seq) continue
           if (keep.some((kept) => kept.origin === dot.origin && kept.seq === dot.seq)) continue
           const what = `node ${node}, ${space.name}: ${key} holds ${dot.origin.slice(16)}-${dot.seq}`
-          scene.violate('no resurrection', `${what}, which ${by} cleared`)
+          context.violate('no resurrection', `${what}, which ${by} cleared`)
         }
       }
     }
   }
   return {
-    quiet: () => {
-      for (const { index, disk } of scene.hosts) {
-        if (disk.damaged) continue
+    quiescent: () => {
+      for (const { index, disk } of context.hosts) {
+        if (disk.corrupt) continue
         for (const { space, cells } of readingOf(disk).spaces) lookAt(index, space, cells)
       }
     },

@@ -1,49 +1,49 @@
-/** Somebody was notified of each case that is open at the end; only once, if there were no faults. */
+/** A notification was sent for each case that is open at the end, and exactly once if there were no faults. */
 import type { Case } from '../../../src/conflicts/record/case.ts'
-import { jobNames, roundOf, type Handling } from '../../../src/conflicts/record/case-queue.ts'
-import type { Host } from '../../../packages/testing/sim/host.ts'
-import type { Checker, Scene } from '../../../packages/testing/sim/checker.ts'
+import { jobNames, roundOf, type TriageState } from '../../../src/conflicts/record/case-triage.ts'
+import type { Host } from '../../../packages/testing/sim/node-driver.ts'
+import type { Checker, CheckerContext } from '../../../packages/testing/sim/checker-interface.ts'
 import { casesOf } from './conflicts-on-record.ts'
 
 /** Smaller clock errors do not change which node sends the notification. */
 const aboutRightMs = 1_000
 
-export function notifications(scene: Scene): Checker {
+export function notifications(context: CheckerContext): Checker {
   const counts = new Map<string, number>()
   return {
     notified: (_, { space, id, name }) => {
       const about = `${space} ${id} ${name}`
       counts.set(about, (counts.get(about) ?? 0) + 1)
     },
-    waitsFor: () => {
-      if (!scene.options.rules || !scene.options.tells) return undefined
-      const open = scene.spaceNames.flatMap((name) =>
-        scene
+    pendingWork: () => {
+      if (!context.options.rules || !context.options.notifies) return undefined
+      const open = context.spaceNames.flatMap((name) =>
+        context
           .holders(name)
           .slice(0, 1)
           .flatMap((host) => [...openCases(host, name)]),
       )
-      const untold = open.find(({ handling }) => !handling.notices.some(({ state }) => state === 'done'))
+      const untold = open.find(({ triage }) => !triage.notifications.some(({ state }) => state === 'done'))
       return untold && `nobody was told of conflict ${untold.known.id.slice(0, 8)}`
     },
-    quiet: () => {
-      const { options } = scene
+    quiescent: () => {
+      const { options } = context
       // A notification may have been lost with a disk, and is then sent again.
-      if (!options.rules || !options.tells || scene.cloned || scene.damaged) return
-      for (const name of scene.spaceNames) {
-        for (const host of scene.holders(name)) {
+      if (!options.rules || !options.notifies || context.cloned || context.corrupt) return
+      for (const name of context.spaceNames) {
+        for (const host of context.holders(name)) {
           for (const { known } of openCases(host, name)) {
             const about = `${name} ${known.id} ${jobNames.notify(0, roundOf(known))}`
-            scene.count('conflict: open, and somebody was told')
+            context.count('conflict: open, and somebody was told')
             if (counts.has(about)) continue
-            scene.violate('told', `node ${host.index}: nobody was notified of ${known.rule} ${known.id.slice(0, 8)}`)
+            context.violate('told', `node ${host.index}: nobody was notified of ${known.rule} ${known.id.slice(0, 8)}`)
           }
         }
       }
-      if (!isCalm(scene)) return
+      if (!isCalm(context)) return
       for (const [about, times] of counts) {
-        scene.count('conflict: told where nothing goes wrong')
-        if (times > 1) scene.violate('told', `${about.slice(0, 40)} was sent ${times} times`)
+        context.count('conflict: told where nothing goes wrong')
+        if (times > 1) context.violate('told', `${about.slice(0, 40)} was sent ${times} times`)
       }
     },
   }
@@ -51,7 +51,7 @@ export function notifications(scene: Scene): Checker {
 
 interface OpenCase {
   readonly known: Case
-  readonly handling: Handling
+  readonly triage: TriageState
 }
 
 /** The open cases, as that node sees them. */
@@ -60,11 +60,11 @@ export function* openCases(host: Host, name: string): Generator<OpenCase> {
   const conflicts = host.current?.machine.conflicts
   if (space === undefined || conflicts === undefined) return
   for (const known of casesOf(host, space)) {
-    if (known.state === 'open') yield { known, handling: conflicts.cases(space).handling(known, host.nowMs) }
+    if (known.state === 'open') yield { known, triage: conflicts.cases(space).triage(known, host.nowMs) }
   }
 }
 
-function isCalm({ options, counts }: Scene): boolean {
+function isCalm({ options, counts }: CheckerContext): boolean {
   const { skewMs, lost, restartAll } = options
   const isFaulty = [...counts.keys()].some((what) => what.startsWith('fault: '))
   return !isFaulty && !restartAll && lost.length === 0 && skewMs.every((skew) => Math.abs(skew) < aboutRightMs)

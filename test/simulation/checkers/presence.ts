@@ -1,26 +1,26 @@
 /** In the end all holders of a space see the same agents as present. Presence is never written to disk. */
-import { binaryString } from '../../../src/base/bytes.ts'
+import { binaryString } from '../../../src/base/encoding/bytes.ts'
 import { presenceMarker } from '../../../packages/testing/sim/presence.ts'
-import type { Checker, Scene } from '../../../packages/testing/sim/checker.ts'
+import type { Checker, CheckerContext } from '../../../packages/testing/sim/checker-interface.ts'
 
-export function presence(scene: Scene): Checker {
+export function presence(context: CheckerContext): Checker {
   /** Rows that were already checked. They never change. */
   const known = new WeakSet<Uint8Array>()
   return {
-    quiet: () => {
-      for (const { disk, index } of scene.hosts) {
+    quiescent: () => {
+      for (const { disk, index } of context.hosts) {
         for (const row of disk.values) {
           if (known.has(row)) continue
           known.add(row)
           if (binaryString(row).includes(presenceMarker))
-            scene.violate('presence', `the presence of an agent is on the disk of ${index}`)
+            context.violate('presence', `the presence of an agent is on the disk of ${index}`)
         }
       }
-      for (const name of scene.spaceNames) {
-        for (const host of scene.holders(name)) {
+      for (const name of context.spaceNames) {
+        for (const host of context.holders(name)) {
           const space = host.replica?.find(name)
           const shown = space === undefined ? [] : (host.current?.machine.present?.(space, host.nowMs) ?? [])
-          if (shown.length > 0) scene.count('check: an agent is present')
+          if (shown.length > 0) context.count('check: an agent is present')
         }
       }
     },

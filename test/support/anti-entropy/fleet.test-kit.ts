@@ -1,17 +1,17 @@
 /** Test kit: a few replicas with anti-entropy between them, which exchange frames as objects. */
-import { binaryString, toHex } from '../../../src/base/bytes.ts'
+import { binaryString, toHex } from '../../../src/base/encoding/bytes.ts'
 import { prng, type Prng } from '../../../src/base/prng.ts'
 import type { Delta } from '../../../src/crdt/delta.ts'
 import { State } from '../crdt/state.test-model.ts'
-import type { CrdtType } from '../../../src/crdt/type.ts'
+import type { CrdtType } from '../../../src/crdt/crdt-type-interface.ts'
 import { typeOf } from '../../../src/crdt/types/all-types.ts'
 import type { Replica, ReplicaConfig } from '../../../src/replica/replica.ts'
 import { spaceRange, table } from '../../../src/replica/row-keys.ts'
 import { MapRows, commit, faults, openReplica, snapshotOf } from '../replica/rows.test-kit.ts'
 import type { Space } from '../../../src/replica/space.ts'
-import type { Frame, NodeId } from '../../../src/wire/frame.ts'
+import type { Frame, NodeId } from '../../../src/wire/frame-types.ts'
 import { AntiEntropy } from '../../../src/anti-entropy/anti-entropy.ts'
-import type { SyncLimits, SessionReport, SyncEvent, SyncOutput } from '../../../src/anti-entropy/output.ts'
+import type { SyncLimits, SessionReport, SyncEvent, SyncOutput } from '../../../src/anti-entropy/outputs-and-limits.ts'
 
 export const startMs = 1_800_000_000_000
 
@@ -30,13 +30,13 @@ export class Member {
   readonly events: SyncEvent[] = []
   readonly faults: string[] = []
   equal = 0
-  /** Something was written here since the last batch. */
+  /** True if the node has uncommitted writes. */
   unsaved = false
   readonly #fleet: Fleet
   #config: Partial<ReplicaConfig>
-  /** The node whose memory it runs: itself, unless it is a clone. */
+  /** The node whose state this member runs on: itself, unless it is a clone. */
   #identity: string
-  /** It has asked for a new incarnation. */
+  /** True if the node has requested a new epoch. */
   isRenewing = false
   readonly scans: Map<
     number,
@@ -61,8 +61,8 @@ export class Member {
   }
 
   #open(): AntiEntropy {
-    const { random, bounds } = this.#fleet
-    return new AntiEntropy({ node: this.node, replica: this.replica, random: random.fork(1), bounds })
+    const { random, limits } = this.#fleet
+    return new AntiEntropy({ node: this.node, replica: this.replica, random: random.fork(1), limits })
   }
 
   commit(): void {
@@ -71,23 +71,23 @@ export class Member {
   }
 
   /**
-   * Turns this member into a clone of another one's memory, taken while it runs: the same incarnation under another
+   * Turns this member into a clone of another one's memory, taken while it runs: the same epoch under another
    * node id.
    */
   becomeCloneOf(other: Member): void {
     other.commit()
     this.rows = other.rows.clone()
     this.#identity = other.#identity
-    const { incarnation: _, ...rest } = this.#config
-    this.#config = { ...rest, incarnation: other.replica.origin.slice(16) }
+    const { epoch: _, ...rest } = this.#config
+    this.#config = { ...rest, epoch: other.replica.origin.slice(16) }
     this.restart()
-    this.space.history.recallNews(this.replica.origin)
+    this.space.history.recomputeAdvanced(this.replica.origin)
     this.#config = rest
   }
 
-  renew(incarnation: string): void {
+  renew(epoch: string): void {
     this.isRenewing = false
-    this.replica.renew(incarnation)
+    this.replica.renew(epoch)
     this.sync.renewed(this.#fleet.nowMs)
   }
 
@@ -118,7 +118,7 @@ export class Member {
   /** Prunes as much of the log as is allowed. */
   prune(): void {
     this.commit()
-    while (this.replica.prune(this.#fleet.nowMs + 1e9, { keepMs: 0, keepBytes: 0 }).more) this.commit()
+    while (this.replica.prune(this.#fleet.nowMs + 1e9, { retentionMs: 0, retentionBytes: 0 }).more) this.commit()
     this.commit()
   }
 
@@ -127,7 +127,7 @@ export class Member {
   }
 }
 
-interface Letter {
+interface Message {
   readonly from: NodeId
   readonly to: NodeId
   readonly frame: Frame
@@ -136,7 +136,7 @@ interface Letter {
 export interface FleetPlan {
   readonly members: number
   readonly seed?: number
-  readonly bounds?: Partial<SyncLimits>
+  readonly limits?: Partial<SyncLimits>
   readonly config?: Partial<ReplicaConfig>
   /** Rows in a page of a scan. */
   readonly pageRows?: number
@@ -145,24 +145,24 @@ export interface FleetPlan {
 export class Fleet {
   nowMs: number = startMs
   readonly random: Prng
-  readonly bounds: Partial<SyncLimits>
+  readonly limits: Partial<SyncLimits>
   readonly members: readonly Member[]
   readonly pageRows: number
   /** Every frame that was delivered. */
-  readonly sent: Letter[] = []
+  readonly sent: Message[] = []
   /** Frames in flight. */
-  letters: Letter[] = []
+  inFlight: Message[] = []
   /** Called for each frame before it arrives. Returns false to lose it. */
-  filter: (letter: Letter) => boolean = () => true
+  filter: (message: Message) => boolean = () => true
   /** Every delta in the order of writing, which is a causal order. */
   readonly written: Delta[] = []
   #renewed = 0
   /** Whether members commit as soon as there is something to commit. */
   commits = true
 
-  constructor({ members, seed = 1, bounds = {}, config = {}, pageRows = 7 }: FleetPlan) {
+  constructor({ members, seed = 1, limits = {}, config = {}, pageRows = 7 }: FleetPlan) {
     this.random = prng(seed)
-    this.bounds = bounds
+    this.limits = limits
     this.pageRows = pageRows
     this.members = Array.from({ length: members }, (_, i) => new Member(this, i + 1, config))
   }
@@ -194,23 +194,23 @@ export class Fleet {
   unlink(a: Member, b: Member): void {
     a.sync.linkDown(b.node, this.nowMs)
     b.sync.linkDown(a.node, this.nowMs)
-    this.letters = this.letters.filter(
+    this.inFlight = this.inFlight.filter(
       ({ from, to }) => !((from === a.node && to === b.node) || (from === b.node && to === a.node)),
     )
   }
 
-  /** Cuts all links of a node. */
+  /** Closes all links of a node. */
   drop(node: NodeId): void {
     const member = this.member(node)
     for (const other of this.members) if (other !== member) this.unlink(member, other)
   }
 
   greet(from: Member, to: Member): void {
-    from.sync.greetAll(to.node)
+    from.sync.sendDigests(to.node)
     this.collect(from)
   }
 
-  /** Carries out a member's outputs. */
+  /** Executes a member's outputs. */
   collect(member: Member): void {
     const { outputs } = member.sync
     while (outputs.length > 0) this.#obey(member, outputs.splice(0))
@@ -220,7 +220,7 @@ export class Fleet {
     for (const output of outputs) {
       switch (output.kind) {
         case 'send':
-          this.letters.push({ from: member.node, to: output.to, frame: output.frame })
+          this.inFlight.push({ from: member.node, to: output.to, frame: output.frame })
           break
         case 'scan': {
           const rows = member.rows.clone()
@@ -229,7 +229,7 @@ export class Fleet {
         }
         case 'more':
           // The driver would read the same page twice, and miss the next one.
-          if (this.#pages.some((one) => one.member === member && one.scan === output.scan))
+          if (this.#pages.some((page) => page.member === member && page.scan === output.scan))
             throw new Error('a page was asked for while another one is read')
           this.#pages.push({ member, scan: output.scan })
           break
@@ -241,14 +241,15 @@ export class Fleet {
           else if (output.report.kind === 'compared') {
             if (output.report.found !== 'equal') break
             member.equal++
-            if (output.report.durable) member.replica.cut.note(member.space.id, output.report.peer, member.space.vector)
-          } else member.replica.cut.note(member.space.id, output.report.peer, output.report.vector)
+            if (output.report.durable)
+              member.replica.frontier.note(member.space.id, output.report.peer, member.space.vector)
+          } else member.replica.frontier.note(member.space.id, output.report.peer, output.report.vector)
           break
         case 'event':
           member.events.push(output.event)
           break
         case 'fault':
-          member.faults.push(output.what)
+          member.faults.push(output.message)
           break
       }
     }
@@ -262,7 +263,7 @@ export class Fleet {
     const kinds: (() => void)[] = []
     if (waiting.length > 0) kinds.push(() => this.#store(waiting[0] as Member))
     if (this.#pages.length > 0) kinds.push(() => this.#page())
-    if (this.letters.length > 0) kinds.push(() => this.#deliver())
+    if (this.inFlight.length > 0) kinds.push(() => this.#deliver())
     const renewing = this.members.find(({ isRenewing }) => isRenewing)
     if (renewing !== undefined) kinds.push(() => this.#renew(renewing))
     if (kinds.length === 0) return false
@@ -292,15 +293,15 @@ export class Fleet {
   }
 
   #deliver(): void {
-    const letter = this.letters.shift() as Letter
-    if (!this.letters.some(({ from, to }) => from === letter.from && to === letter.to)) {
-      const sender = this.member(letter.from)
-      if (sender.sync.drained(letter.to, this.nowMs)) this.collect(sender)
+    const message = this.inFlight.shift() as Message
+    if (!this.inFlight.some(({ from, to }) => from === message.from && to === message.to)) {
+      const sender = this.member(message.from)
+      if (sender.sync.drained(message.to, this.nowMs)) this.collect(sender)
     }
-    if (!this.filter(letter)) return
-    this.sent.push(letter)
-    const to = this.member(letter.to)
-    to.sync.handle(letter.from, letter.frame, this.nowMs)
+    if (!this.filter(message)) return
+    this.sent.push(message)
+    const to = this.member(message.to)
+    to.sync.handle(message.from, message.frame, this.nowMs)
     this.collect(to)
   }
 
@@ -326,7 +327,7 @@ export class Fleet {
     this.nowMs = endMs
   }
 
-  /** The state that all members should reach, by the plain definition. */
+  /** The state that all members should reach, by the reference model. */
   oracle(): State {
     const state = new State()
     for (const delta of this.written) state.apply(delta)
@@ -348,7 +349,7 @@ export function rot(rows: MapRows, key: Uint8Array, at: number, by: number): voi
   rows.rows.set(name, changed)
 }
 
-/** Checks that members hold the bytes that the plain definition gives, and lists the differences. */
+/** Checks that members hold the bytes that the reference model gives, and lists the differences. */
 export function differences(fleet: Fleet, members: readonly Member[] = fleet.members): string[] {
   const wanted = toHex(fleet.oracle().encode())
   return members.flatMap((member) => {

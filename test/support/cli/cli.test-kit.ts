@@ -1,11 +1,11 @@
-/** A node process and commands, both as anybody would start them: through the door, with real arguments and exit codes. */
+/** Starts nodes and commands as a user would: through `bin/skein.js`, with real arguments and exit codes. */
 import { spawn, type ChildProcess } from 'node:child_process'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
-const door = join(import.meta.dirname, '../../../bin/skein.js')
+const binPath = join(import.meta.dirname, '../../../bin/skein.js')
 
-export interface Said {
+export interface CliResult {
   readonly code: number | null
   readonly out: string
   readonly err: string
@@ -17,17 +17,17 @@ export interface RunOptions {
   readonly environment?: Readonly<Record<string, string>>
 }
 
-/** No setting of whoever runs the tests may leak in, and no test uses the node of that person: the usual directory is below the home directory. */
+/** Isolates a command from the user's settings and node. The default data directory is under the home directory. */
 function clean({ environment, cwd }: RunOptions): Record<string, string | undefined> {
   const own = Object.entries(process.env).filter(([name]) => !name.startsWith('SKEIN_'))
   const home = cwd ?? join(tmpdir(), 'skein-nobody')
   return { ...Object.fromEntries(own), HOME: home, USERPROFILE: home, NODE_OPTIONS: '', NO_COLOR: '1', ...environment }
 }
 
-export function skein(words: readonly string[], options: RunOptions = {}): Promise<Said> {
+export function skein(words: readonly string[], options: RunOptions = {}): Promise<CliResult> {
   const { cwd, input } = options
   return new Promise((resolve, reject) => {
-    const child = spawn(process.execPath, [door, ...words], {
+    const child = spawn(process.execPath, [binPath, ...words], {
       env: clean(options),
       stdio: ['pipe', 'pipe', 'pipe'],
       ...(cwd !== undefined && { cwd }),
@@ -66,7 +66,7 @@ export async function daemon(words: readonly string[], options: RunOptions = {})
   const free = ['--listen', '127.0.0.1:0', '--http', '127.0.0.1:0'].filter(
     (word, at, all) => !words.includes(at % 2 === 0 ? word : (all[at - 1] ?? '')),
   )
-  const child = spawn(process.execPath, [door, 'up', '--json', ...free, ...words], {
+  const child = spawn(process.execPath, [binPath, 'up', '--json', ...free, ...words], {
     env: clean(options),
     stdio: ['ignore', 'pipe', 'pipe'],
     ...(options.cwd !== undefined && { cwd: options.cwd }),
@@ -79,7 +79,7 @@ export async function daemon(words: readonly string[], options: RunOptions = {})
       out += text
       if (out.includes('\n')) resolve(out.slice(0, out.indexOf('\n')))
     })
-    void ended.then((code) => reject(new Error(`it ended with ${code}: ${out}${err}`)))
+    void ended.then((code) => reject(new Error(`the node exited with ${code}: ${out}${err}`)))
   })
   const stop = (signal: NodeJS.Signals = 'SIGTERM'): Promise<number | null> => {
     child.kill(signal)

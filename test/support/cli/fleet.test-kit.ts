@@ -1,27 +1,27 @@
-/** Two real nodes that work: on tasks, on a thing outside, and with a backup and a certificate. */
+/** Two real nodes with a workload: tasks, an external resource, a backup and a certificate. */
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect } from '../../../packages/client/index.ts'
 import { authority, certificateOf } from '../transport/certificates.test-kit.ts'
-import { openWorld } from '../../../packages/world/index.ts'
+import { createWorker } from '../../../packages/worker/index.ts'
 import { daemon, skein, type Daemon } from './cli.test-kit.ts'
 
 export interface WorkingFleet extends AsyncDisposable {
   readonly one: Daemon
   readonly two: Daemon
-  /** Another task is done through the first node, and a write is made at the second. */
+  /** Completes another task through the first node, and writes on the second. */
   work(): Promise<void>
 }
 
-/** The answer of a node as text. With a body, it is posted. */
-export async function asked(node: Daemon, path: string, body?: unknown): Promise<string> {
-  const answer = await fetch(`${node.ready.http}${path}`, {
+/** Sends a request and returns the response body. With a body, it is a POST. */
+export async function requestText(node: Daemon, path: string, body?: unknown): Promise<string> {
+  const response = await fetch(`${node.ready.http}${path}`, {
     method: body === undefined ? 'GET' : 'POST',
     headers: { 'content-type': 'application/json' },
     ...(body !== undefined && { body: JSON.stringify(body) }),
   })
-  return answer.text()
+  return response.text()
 }
 
 /** `dir` is an empty folder. */
@@ -36,26 +36,26 @@ export async function workingFleet(dir: string): Promise<WorkingFleet> {
   const { code, err } = await skein(['backup', join(dir, 'monday.skein'), '--node', one.ready.http])
   if (code !== 0) throw new Error(err)
   const write = (node: Daemon): Promise<string> =>
-    asked(node, '/v1/spaces/tasks/entries/t-1/ops', { type: 'counter', op: 'incr', by: 1 })
-  // Written before the other is there: it catches up, which is a session.
+    requestText(node, '/v1/spaces/tasks/entries/t-1/ops', { type: 'counter', op: 'incr', by: 1 })
+  // Write before the second node starts, so that it catches up in an anti-entropy session.
   await write(one)
   const two = await daemon(['--dir', join(dir, 'two'), '--tls-ca', files.ca, '--join', one.ready.listen[0] ?? ''])
-  await asked(one, '/v1/spaces/tasks/entries/refunds/ops', { type: 'budget', op: 'grant', amount: 100 })
+  await requestText(one, '/v1/spaces/tasks/entries/refunds/ops', { type: 'budget', op: 'grant', amount: 100 })
   let tasks = 0
-  const add = (): Promise<string> => asked(one, '/v1/tasks/tasks', { task: `review/${++tasks}`, input: null })
-  // One more than are done: it stays open.
+  const add = (): Promise<string> => requestText(one, '/v1/tasks/tasks', { task: `review/${++tasks}`, input: null })
+  // Add one more task than will be completed, so that one stays open.
   await add()
   const work = async (): Promise<void> => {
     await add()
-    const next = await asked(one, '/v1/tasks/tasks/next', { names: ['review'], waitMs: 20_000 })
+    const next = await requestText(one, '/v1/tasks/tasks/next', { names: ['review'], waitMs: 20_000 })
     const { task } = JSON.parse(next) as { readonly task: { readonly id: string; readonly attempt: string } }
-    await asked(one, '/v1/tasks/tasks/finish', { task: task.id, attempt: task.attempt })
+    await requestText(one, '/v1/tasks/tasks/finish', { task: task.id, attempt: task.attempt })
     await write(two)
   }
   await work()
-  await asked(one, '/v1/tasks/tasks', { task: 'close/1', input: null, ask: { question: 'Close it?' } })
-  await asked(one, '/v1/tasks/tasks/answer', { task: 'close/1', answer: 'yes' })
-  await repaired(one)
+  await requestText(one, '/v1/tasks/tasks', { task: 'close/1', input: null, ask: { question: 'Close it?' } })
+  await requestText(one, '/v1/tasks/tasks/decide', { task: 'close/1', choice: 'yes' })
+  await repairDrift(one)
   return {
     one,
     two,
@@ -66,35 +66,35 @@ export async function workingFleet(dir: string): Promise<WorkingFleet> {
   }
 }
 
-/** A thing outside is missing. It is found and made through this node. */
-async function repaired(node: Daemon): Promise<void> {
-  await using client = await connect({ node: node.ready.http, agent: 'keeper' })
-  const made: string[] = []
-  const world = openWorld(client.space('tasks'))
-  const machine = world.reconciler('machine', {
+/** Reconciles a missing external resource through this node. */
+async function repairDrift(node: Daemon): Promise<void> {
+  await using client = await connect({ node: node.ready.http, agent: 'controller' })
+  const created: string[] = []
+  const worker = createWorker(client.space('tasks'))
+  const machine = worker.reconciler('machine', {
     graceMs: 0,
     repair: ['missing'],
-    systems: {
+    adapters: {
       cloud: {
-        findAfterMs: 0,
+        visibilityDelayMs: 0,
         async *list() {
-          // Nobody wants this one, so a difference remains after the repair.
+          // This resource is not desired, so some drift remains after the repair.
           yield { id: 'vm-old', fields: {} }
-          for (const of of made) yield { id: `vm-${of}`, of, fields: {} }
+          for (const desiredId of created) yield { id: `vm-${desiredId}`, desiredId, fields: {} }
         },
-        async create(of) {
-          made.push(of)
-          return { id: `vm-${of}`, of, fields: {} }
+        async create(desiredId) {
+          created.push(desiredId)
+          return { id: `vm-${desiredId}`, desiredId, fields: {} }
         },
       },
     },
   })
-  await machine.want('t-1')
-  // Workers may be stopped before they sweep: this task is sometimes offered to the other node first.
+  await machine.setDesired('t-1')
+  // Sweep now: the scheduled sweep may be offered to the other node first, and the worker may stop before it runs.
   await machine.plan()
   const stop = new AbortController()
-  const working = world.work({ atOnce: 2, signal: stop.signal })
-  while (!(await asked(node, '/metrics')).includes('skein_drift_repaired_total{')) await sleep(20)
+  const working = worker.work({ concurrency: 2, signal: stop.signal })
+  while (!(await requestText(node, '/metrics')).includes('skein_drift_repaired_total{')) await sleep(20)
   stop.abort()
   await working
 }

@@ -1,50 +1,50 @@
-/** A few replicas that find conflicts, with deltas carried between them by hand: for the tests of merging. */
+/** In-memory replicas with conflict detection, between which a test delivers deltas by hand. */
 import { SkeinError } from '../../../src/base/errors.ts'
-import { cellKey, type ChangeSet } from '../../../src/crdt/change.ts'
-import type { Sibling } from '../../../src/crdt/merge-cell.ts'
-import type { OriginId, Vector } from '../../../src/crdt/dot.ts'
+import { cellKey, type ChangeSet } from '../../../src/crdt/change-set.ts'
+import type { Sibling } from '../../../src/crdt/cell-model-and-merge.ts'
+import type { OriginId, Vector } from '../../../src/crdt/version-vector.ts'
 import type { Delta } from '../../../src/crdt/delta.ts'
-import type { CrdtType } from '../../../src/crdt/type.ts'
+import type { CrdtType } from '../../../src/crdt/crdt-type-interface.ts'
 import { record } from '../../../src/crdt/types/record.ts'
 import { typeOf } from '../../../src/crdt/types/all-types.ts'
 import type { Choice } from '../../../src/conflicts/record/choice.ts'
-import type { Conflict } from '../../../src/conflicts/decide/evidence.ts'
-import type { WorkflowDeclaration } from '../../../src/conflicts/decide/policy.ts'
-import { jobNames, roundOf, type ProposalInput } from '../../../src/conflicts/record/case-queue.ts'
+import type { Conflict } from '../../../src/conflicts/resolve/evidence.ts'
+import type { EscalationDeclaration } from '../../../src/conflicts/resolve/escalation-policy.ts'
+import { jobNames, roundOf, type ProposalInput } from '../../../src/conflicts/record/case-triage.ts'
 import { declareRules, type RuleDeclaration } from '../../../src/conflicts/rule-set.ts'
-import type { CustomFunctions, Meeting } from '../../../src/conflicts/rules/custom.ts'
-import { caseIdOf } from '../../../src/conflicts/keys.ts'
-import { joinRule, noCells } from '../../../src/replica/adoption.ts'
-import { Conflicts, findingRows, type WorkflowEvent } from '../../../src/conflicts/conflicts.ts'
+import type { CustomFunctions, ConflictCandidate } from '../../../src/conflicts/rules/custom.ts'
+import { caseIdOf } from '../../../src/conflicts/system-keys.ts'
+import { joinRule, noCells } from '../../../src/replica/snapshot-merge.ts'
+import { Conflicts, findingRows, type ConflictWorkEvent } from '../../../src/conflicts/replica-conflict-manager.ts'
 import type { ConflictEvent } from '../../../src/conflicts/record/case-events.ts'
-import type { QueueChange } from '../../../src/conflicts/decide/space-cases.ts'
-import type { ConflictCapabilities, ConflictJob } from '../../../src/conflicts/decide/conflict-jobs.ts'
-import { taskEntry } from '../../../src/conflicts/decide/questions.ts'
-import type { JobOutcome } from '../../../src/conflicts/record/marks.ts'
-import { beginAttempt, endAttempt } from '../../../src/tasks/attempts.ts'
-import { phaseOf } from '../../../src/tasks/phase.ts'
-import { parseTask, type AttemptEnd } from '../../../src/tasks/task.ts'
+import type { QueueChange } from '../../../src/conflicts/resolve/space-cases.ts'
+import type { ConflictCapabilities, ConflictJob } from '../../../src/conflicts/resolve/conflict-jobs.ts'
+import { taskEntry } from '../../../src/conflicts/resolve/task-escalations.ts'
+import type { JobOutcome } from '../../../src/conflicts/record/job-status.ts'
+import { beginAttempt, endAttempt } from '../../../src/tasks/task-transitions.ts'
+import { phaseOf } from '../../../src/tasks/task-state.ts'
+import { parseTask, type AttemptEnd } from '../../../src/tasks/task-record.ts'
 import { entryKeyOf, spaceRange, table } from '../../../src/replica/row-keys.ts'
 import type { Replica } from '../../../src/replica/replica.ts'
-import { buildIndexes } from '../../../packages/testing/sim/indexes.ts'
+import { buildIndexes } from '../../../packages/testing/sim/build-indexes.ts'
 import { MapRows, cellsOf, commit, openReplica } from '../replica/rows.test-kit.ts'
 import type { Space } from '../../../src/replica/space.ts'
-import { headOf, positionsOf } from '../../../src/replica/positions.ts'
+import { headOf, positionsOf } from '../../../src/replica/origin-position-codec.ts'
 
 export const startMs = 1_800_000_000_000
 
-/** Every delta of a history, with all that its writer had seen. */
+/** A delta of a history, with its writer's version vector. */
 export interface Written {
   readonly delta: Delta
   readonly seen: Vector
 }
 
-/** The work of a site outside: it tells a target, asks a resolver about a revision, or runs an action under a key. */
-export type Errand =
+/** External work by a site: notifying a target, calling a resolver for a revision, or running an action under a key. */
+export type ExternalJob =
   | ({ readonly kind: 'notify' } & ConflictJob)
   | { readonly kind: 'ask' | 'run'; readonly name: string; readonly key: string }
 
-export type ErrandOutcome =
+export type ExternalJobOutcome =
   | JobOutcome
   | {
       readonly kind: 'proposed'
@@ -53,19 +53,19 @@ export type ErrandOutcome =
       readonly reason: string | undefined
     }
 
-/** True where both changes put a status of `doing` somewhere. */
-function areBothDoing({ changes }: Meeting): boolean {
+/** True if both changes set a status to `doing`. */
+function areBothDoing({ changes }: ConflictCandidate): boolean {
   return changes.every(({ writes }) =>
     writes.some(({ path, value }) => JSON.stringify(path) === '["status"]' && value === 'doing'),
   )
 }
 
-/** As a node has them, without the room of their own. */
+/** Custom functions that run in this process rather than in the sandbox. */
 const functions: CustomFunctions = {
   has: (name, version) => ['both-doing', 'broken'].includes(name) && version === 1,
-  run: (name, _, meetings) => {
+  run: (name, _, candidates) => {
     if (name === 'broken') throw new Error('it is broken')
-    return meetings.map(areBothDoing)
+    return candidates.map(areBothDoing)
   },
 }
 
@@ -78,14 +78,14 @@ export class Site {
   conflicts: Conflicts
   readonly events: ConflictEvent[] = []
   readonly failures: string[] = []
-  /** Why the last write was refused, if it was. */
-  refused: SkeinError | undefined = undefined
-  /** What it is to do outside. */
+  /** The error with which the last write was rejected, if any. */
+  rejection: SkeinError | undefined = undefined
+  /** The notification jobs that this site has claimed. */
   readonly jobs: ConflictJob[] = []
-  /** It is gone: nobody counts on it. */
+  /** True if the site is down: it exchanges nothing, and other sites do not count it as live. */
   isDown: boolean = false
-  #abilities: ConflictCapabilities | undefined
-  #surveys = false
+  #capabilities: ConflictCapabilities | undefined
+  #needsRescan = false
   readonly #history: History
 
   constructor(history: History, number: number) {
@@ -98,7 +98,7 @@ export class Site {
 
   #open(): [Replica, Conflicts] {
     const history = this.#history
-    this.#abilities = history.abilities
+    this.#capabilities = history.capabilities
     const replica: Replica = openReplica(this.rows, this.node, {
       changed: (event) => {
         if (event.kind !== 'applied') return
@@ -113,85 +113,88 @@ export class Site {
       replica,
       rows: this.rows,
       node: this.node,
-      holders: () => history.sites.filter((site) => site !== this && !site.isDown).map(({ node }) => node),
+      livePeers: () => history.sites.filter((site) => site !== this && !site.isDown).map(({ node }) => node),
       event: (event) => this.events.push(event),
-      abilities: history.abilities,
-      workflow: (event) => this.#workflow(event),
+      capabilities: history.capabilities,
+      requestWork: (event) => this.#onWork(event),
       custom: functions,
       failed: (error) => this.failures.push(error.message),
     })
     return [replica, conflicts]
   }
 
-  #workflow(event: WorkflowEvent): void {
+  #onWork(event: ConflictWorkEvent): void {
     if (event.kind === 'job') this.jobs.push(event.job)
-    if (event.kind === 'survey') this.#surveys = true
+    if (event.kind === 'rescan') this.#needsRescan = true
   }
 
-  /** Looks at every case again, as a node does once rows have been read. */
-  survey(): void {
-    if (!this.#surveys) return
-    this.#surveys = false
+  /** Re-examines every case if a rescan was requested, as the node's driver does. */
+  rescan(): void {
+    if (!this.#needsRescan) return
+    this.#needsRescan = false
     this.buildIndexes()
-    for (const id of this.ids()) this.conflicts.jobs.look(this.space, id, this.conflicts.cases(this.space).read(id))
+    for (const id of this.ids()) this.conflicts.jobs.examine(this.space, id, this.conflicts.cases(this.space).read(id))
   }
 
   buildIndexes(): void {
     buildIndexes(this.space, (range) => this.rows.list(range))
   }
 
-  /** Comes back from everything that this site was to do outside. */
-  back(outcome: (errand: Errand) => ErrandOutcome): Errand[] {
-    const told = this.jobs.splice(0).map((job) => ({ kind: 'notify', ...job }) as const)
+  /** Runs all external work of this site, with the given outcomes, and returns it. */
+  runJobs(outcome: (job: ExternalJob) => ExternalJobOutcome): ExternalJob[] {
+    const notifications = this.jobs.splice(0).map((job) => ({ kind: 'notify', ...job }) as const)
     const { nowMs } = this.#history
-    for (const job of told) this.conflicts.jobs.back([job], outcome(job) as JobOutcome, nowMs)
-    return [...told, ...this.#work(outcome)]
+    for (const job of notifications) this.conflicts.jobs.finish([job], outcome(job) as JobOutcome, nowMs)
+    return [...notifications, ...this.#work(outcome)]
   }
 
-  #can(what: string | undefined, name: string): boolean {
-    const { actions, resolvers } = this.#abilities ?? {}
-    return !this.isDown && (what === 'action' ? actions : resolvers)?.has(name) === true
+  #can(kind: string | undefined, name: string): boolean {
+    const { actions, resolvers } = this.#capabilities ?? {}
+    return !this.isDown && (kind === 'action' ? actions : resolvers)?.has(name) === true
   }
 
-  /** Works on the tasks for its resolvers and actions, as `src/node/conflicts/outside-work.ts` does. The first site that is able gets a task. */
-  #work(outcome: (errand: Errand) => ErrandOutcome): Errand[] {
-    const done: Errand[] = []
+  /**
+   * Executes resolver and action tasks, like `src/node/conflicts/conflict-task-worker.ts`. The first capable site gets each
+   * task.
+   */
+  #work(outcome: (job: ExternalJob) => ExternalJobOutcome): ExternalJob[] {
+    const done: ExternalJob[] = []
     const { nowMs } = this.#history
     for (const entryKey of this.keys()) {
-      const [, what, name = ''] = /^task\/skein:(action|resolver):([^/]+)/.exec(entryKey) ?? []
-      const isFirst = this.#history.sites.find((site) => site.#can(what, name)) === this
+      const [, kind, name = ''] = /^task\/skein:(action|resolver):([^/]+)/.exec(entryKey) ?? []
+      const isFirst = this.#history.sites.find((site) => site.#can(kind, name)) === this
       const task = isFirst && parseTask(record.read(this.space.entry(entryKey).cells(record.id)))
       const phase = task && phaseOf(task)
       if (!task || !phase || phase.kind !== 'open' || (phase.last?.end?.at ?? 0) + phase.waitMs > nowMs) continue
       const { conflict, key } = task.inputs[0] as { readonly conflict: string; readonly key: string }
-      const errand = { kind: what === 'action' ? 'run' : 'ask', name, key } as const
-      const came = outcome(errand)
-      done.push(errand)
-      const isGood = came.kind === 'done' || came.kind === 'proposed'
-      const mark = errand.kind === 'run' ? jobNames.run(key) : jobNames.ask(name, key)
-      const result = came.kind === 'proposed' ? null : (came.result ?? null)
-      const by = came.kind === 'proposed' ? came : { agent: 'skein', reason: 'errand' }
-      if (isGood || (came.kind === 'failed' && errand.kind === 'ask')) {
-        const marking = { name: mark, state: isGood ? 'done' : 'failed', node: this.node, result } as const
-        this.conflicts.cases(this.space).outcome(conflict, marking, { nowMs, ...by })
+      const job = { kind: kind === 'action' ? 'run' : 'ask', name, key } as const
+      const response = outcome(job)
+      done.push(job)
+      const isSuccess = response.kind === 'done' || response.kind === 'proposed'
+      const jobName = job.kind === 'run' ? jobNames.run(key) : jobNames.ask(name, key)
+      const result = response.kind === 'proposed' ? null : (response.result ?? null)
+      const by = response.kind === 'proposed' ? response : { agent: 'skein', reason: 'errand' }
+      if (isSuccess || (response.kind === 'failed' && job.kind === 'ask')) {
+        const update = { name: jobName, state: isSuccess ? 'done' : 'failed', node: this.node, result } as const
+        this.conflicts.cases(this.space).outcome(conflict, update, { nowMs, ...by })
       }
       const error = { at: nowMs, error: typeof result === 'string' ? result : '' }
       const end: AttemptEnd =
-        isGood || (came.kind === 'failed' && errand.kind === 'ask')
+        isSuccess || (response.kind === 'failed' && job.kind === 'ask')
           ? { kind: 'done', at: nowMs, result }
-          : { kind: errand.kind === 'run' ? 'unclear' : 'failed', ...error }
+          : { kind: job.kind === 'run' ? 'unknown' : 'failed', ...error }
       this.replica.transact(this.space, { nowMs, agent: 'skein', reason: undefined }, (change) => {
         const entry = taskEntry(change, this.space, entryKey)
-        const begun = beginAttempt(entry, { agent: 'skein', nowMs, unique: 'x', life: this.replica.origin })
+        const begun = beginAttempt(entry, { agent: 'skein', nowMs, unique: 'x', nodeRun: this.replica.origin })
         const id = begun?.attempt.id ?? ''
         endAttempt(entry, id, end)
-        if (came.kind === 'failed') entry.set({ attempts: { [id]: { asks: true } } })
+        if (response.kind === 'failed') entry.set({ attempts: { [id]: { asks: true } } })
       })
     }
     return done
   }
 
-  /** As after a crash right behind a commit. */
+  /** Restarts as if after a crash immediately following a commit. */
   restart(): void {
     commit(this.replica, this.rows)
     ;[this.replica, this.conflicts] = this.#open()
@@ -204,7 +207,7 @@ export class Site {
     commit(this.replica, this.rows)
   }
 
-  /** Runs an operation; false where it was refused. */
+  /** Runs an operation. Returns false if it was rejected. */
   write(
     key: string,
     type: CrdtType,
@@ -225,10 +228,10 @@ export class Site {
     })
   }
 
-  /** As a program writes: an open conflict may hold an entry, and then the write is refused. */
+  /** Writes as an application does, subject to held entries and invariants. Returns false if the write was rejected. */
   change(agent: string, work: (change: ChangeSet) => void): boolean {
     this.#history.nowMs++
-    this.refused = undefined
+    this.rejection = undefined
     try {
       this.replica.transact(this.space, { nowMs: this.#history.nowMs, agent, reason: undefined }, (change) => {
         work(change)
@@ -237,24 +240,24 @@ export class Site {
       return true
     } catch (error) {
       if (!(error instanceof SkeinError)) throw error
-      this.refused = error
+      this.rejection = error
       return false
     }
   }
 
-  /** Deletes an entry; false where that was refused. */
+  /** Deletes an entry. Returns false if that was rejected. */
   remove(key: string): boolean {
     return this.change(`agent-${this.node[0]}`, (change) => change.delete(this.space.entry(key), typeOf))
   }
 
-  declare(rules: readonly RuleDeclaration[], version?: number, beside?: WorkflowDeclaration): string {
-    const set = declareRules(rules, version, beside)
+  declare(rules: readonly RuleDeclaration[], version?: number, escalation?: EscalationDeclaration): string {
+    const set = declareRules(rules, version, escalation)
     return this.conflicts.of(this.space).declare(set, ++this.#history.nowMs, 'owner').result
   }
 
-  /** Takes over up to so many deltas of one origin that the other has. */
-  takeFrom(other: Site, origin: OriginId, most: number): void {
-    for (let left = most, seq = (this.space.vector.get(origin) ?? 0) + 1; left > 0; left--, seq++) {
+  /** Receives up to `max` deltas of one origin from the other site. */
+  pullFrom(other: Site, origin: OriginId, max: number): void {
+    for (let left = max, seq = (this.space.vector.get(origin) ?? 0) + 1; left > 0; left--, seq++) {
       const entry = other.space.logs.get(origin)?.entry(seq)
       if (entry === undefined) return
       this.replica.receive(this.space, { origin, seq }, entry.body, this.#history.nowMs)
@@ -262,15 +265,15 @@ export class Site {
     }
   }
 
-  takeAll(other: Site): void {
-    for (const origin of other.space.vector.keys()) this.takeFrom(other, origin, Infinity)
+  pullAll(other: Site): void {
+    for (const origin of other.space.vector.keys()) this.pullFrom(other, origin, Infinity)
   }
 
-  /** Takes over what the other has as a snapshot, as where its log does not reach back. */
+  /** Merges the other site's snapshot, as when its log has been pruned. */
   merge(other: Site): void {
     const mine = new Map(this.space.vector)
     const { positions, vector } = other.space.state()
-    // Through the form in which they are told: numbers of origins are each replica's own.
+    // Convert through the wire form, because origin numbers are local to each replica.
     const heads = positions.map((position, at) => headOf(other.space, position, positions[at - 1]?.context))
     const staged = new Map<string, Map<string, Sibling[]>>()
     other.commit()
@@ -290,7 +293,7 @@ export class Site {
     this.conflicts.repair(this.#history.nowMs)
   }
 
-  /** Writes what is due, once so much time has passed. */
+  /** Performs the work that is due at the current time. */
   due(): void {
     this.conflicts.due(this.#history.nowMs, this.#history.nowMs)
   }
@@ -303,7 +306,7 @@ export class Site {
     return this.space.entry(key).at(cellKey(type.id, path)).length
   }
 
-  /** Ids of the cases in the space, and of what this node has found and not written. */
+  /** Returns the ids of the cases in the space and of this node's pending findings. */
   ids(): string[] {
     this.commit()
     const ids = new Set(this.conflicts.cases(this.space).pending)
@@ -326,16 +329,21 @@ export class Site {
     return this.all().filter(({ state }) => state === 'open')
   }
 
-  /** Says something of the one case that there is; false where it said what holds already. */
-  say(name: QueueChange['name'], args: object, agent: string = `agent-${this.node[0]}`, reason?: string): boolean {
+  /** Applies a triage operation to the only case. Returns false if it changed nothing. */
+  triage(name: QueueChange['name'], args: object, agent: string = `agent-${this.node[0]}`, reason?: string): boolean {
     const [id = ''] = this.ids()
-    const saying: QueueChange = { name, agent, reason, args: (known) => ({ round: roundOf(known), ...args }) }
-    return this.conflicts.cases(this.space).changeQueue(id, saying, ++this.#history.nowMs).dot !== undefined
+    const queueChange: QueueChange = {
+      name,
+      agent,
+      reason,
+      args: (conflict) => ({ round: roundOf(conflict), ...args }),
+    }
+    return this.conflicts.cases(this.space).changeQueue(id, queueChange, ++this.#history.nowMs).dot !== undefined
   }
 
-  settle(id: string, choice: Choice, reason: string = 'a test', agent: string = `agent-${this.node[0]}`): string {
-    const known = this.conflicts.cases(this.space).read(id)
-    const revision = known?.revision ?? ''
+  resolve(id: string, choice: Choice, reason: string = 'a test', agent: string = `agent-${this.node[0]}`): string {
+    const conflict = this.conflicts.cases(this.space).read(id)
+    const revision = conflict?.revision ?? ''
     return this.conflicts.cases(this.space).resolve(id, { choice, revision, agent, reason }, ++this.#history.nowMs)
       .result
   }
@@ -345,17 +353,17 @@ export class History {
   nowMs: number = startMs
   readonly written: Written[] = []
   readonly sites: readonly Site[]
-  /** Of sites that are opened from now on. */
-  abilities: ConflictCapabilities | undefined
+  /** The capabilities of sites opened from now on. */
+  capabilities: ConflictCapabilities | undefined
 
-  constructor(sites: number, abilities?: ConflictCapabilities) {
-    this.abilities = abilities
-    const made: Site[] = []
-    this.sites = made
-    for (let number = 0; number < sites; number++) made.push(new Site(this, number))
+  constructor(sites: number, capabilities?: ConflictCapabilities) {
+    this.capabilities = capabilities
+    const created: Site[] = []
+    this.sites = created
+    for (let number = 0; number < sites; number++) created.push(new Site(this, number))
   }
 
-  /** Everybody gets everything. */
+  /** Replicates all deltas between all live sites. */
   exchange(): void {
     for (let moved = true; moved;) {
       moved = false
@@ -363,14 +371,14 @@ export class History {
         for (const from of this.sites) {
           if (from === to || from.isDown || to.isDown) continue
           const before = [...to.space.vector.values()].reduce((sum, seq) => sum + seq, 0)
-          to.takeAll(from)
+          to.pullAll(from)
           moved ||= [...to.space.vector.values()].reduce((sum, seq) => sum + seq, 0) > before
         }
       }
     }
   }
 
-  /** Until nobody has anything to write or to say. */
+  /** Exchanges deltas and advances time until no site has work left. */
   heal(): void {
     for (let rounds = 0; rounds < 100; rounds++) {
       this.exchange()
@@ -381,19 +389,22 @@ export class History {
       for (const site of this.sites) site.commit()
       this.nowMs += 1_000
     }
-    throw new Error('it does not come to rest')
+    throw new Error('the sites did not reach quiescence')
   }
 
-  /** So many seconds go by: everybody gets everything, does what is due and comes back from what he did outside. */
-  pass(seconds: number, outcome: (errand: Errand, site: Site) => ErrandOutcome = () => ({ kind: 'done' })): Errand[] {
-    const done: Errand[] = []
+  /** Advances time by `seconds`. Each second, the sites exchange deltas and run their due and external work. */
+  pass(
+    seconds: number,
+    outcome: (job: ExternalJob, site: Site) => ExternalJobOutcome = () => ({ kind: 'done' }),
+  ): ExternalJob[] {
+    const done: ExternalJob[] = []
     for (let second = 0; second < seconds; second++) {
       this.exchange()
       for (const site of this.sites) {
         if (site.isDown) continue
-        site.survey()
+        site.rescan()
         site.due()
-        done.push(...site.back((job) => outcome(job, site)))
+        done.push(...site.runJobs((job) => outcome(job, site)))
         site.commit()
       }
       this.nowMs += 1_000
@@ -403,7 +414,7 @@ export class History {
   }
 }
 
-/** As it comes out of a snapshot. */
+/** Returns a sibling as it appears in a snapshot. */
 function plain({ origin, seq, time, agent, expires, value }: Sibling): Sibling {
   return { origin, seq, time, agent, expires, value }
 }
@@ -420,14 +431,14 @@ export const remove =
   (site) =>
     void site.remove(key)
 
-/** Before a partition. */
-export interface Beginning {
+/** The rule and the initial state before a partition. */
+export interface InitialState {
   readonly rule: RuleDeclaration
   readonly before?: Work
 }
 
-/** Three sites with a rule, and what all of them know. */
-export function begin({ rule, before }: Beginning): [History, Site, Site, Site] {
+/** Returns three sites that have replicated the rule and the initial state. */
+export function begin({ rule, before }: InitialState): [History, Site, Site, Site] {
   const history = new History(3)
   const [left, right, third] = history.sites as [Site, Site, Site]
   third.declare([rule])
@@ -436,9 +447,9 @@ export function begin({ rule, before }: Beginning): [History, Site, Site, Site] 
   return [history, left, right, third]
 }
 
-export const fieldRule: Beginning = { rule: { rule: 'field' } }
+export const fieldRule: InitialState = { rule: { rule: 'field' } }
 
-/** Two values in one field, and everybody knows. */
+/** Returns three sites that have replicated a conflict over one field. */
 export function clash(): [History, Site, Site, Site, string] {
   const [history, left, right, third] = begin(fieldRule)
   set('k', { a: 1 })(left)

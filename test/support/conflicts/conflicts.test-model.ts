@@ -1,28 +1,28 @@
 /**
- * The naive oracle: every conflict of a history, found by looking at all of it. It compares each delta with each other,
- * knows in full what each writer had seen, and has its own plain notion of every rule.
+ * The naive oracle: finds every conflict of a history by brute force. It compares all pairs of deltas, knows each
+ * writer's full causal context, and has its own simple implementation of every rule.
  */
 import { decodeChange } from '@automerge/automerge'
 import { ContentDeleted, ContentType, Item, decodeUpdate } from 'yjs'
-import { decodeValue } from '../../../src/base/msgpack.ts'
-import type { Value } from '../../../src/base/value.ts'
-import { pathValue } from '../../../src/crdt/merge-cell.ts'
-import { timeToMs } from '../../../src/crdt/clock.ts'
+import { decodeValue } from '../../../src/base/encoding/msgpack.ts'
+import type { Value } from '../../../src/base/encoding/value.ts'
+import { pathValue } from '../../../src/crdt/cell-model-and-merge.ts'
+import { timeToMs } from '../../../src/crdt/hybrid-clock.ts'
 import type { Delta } from '../../../src/crdt/delta.ts'
-import type { Dot } from '../../../src/crdt/dot.ts'
+import type { Dot } from '../../../src/crdt/version-vector.ts'
 import type { Written } from './conflicts.test-kit.ts'
 import { caseId } from '../../../src/conflicts/record/case.ts'
-import { dotName } from '../../../src/conflicts/dots.ts'
-import { threadId } from '../../../src/conflicts/record/thread.ts'
+import { dotName } from '../../../src/conflicts/dot-codec.ts'
+import { decisionHistoryId } from '../../../src/conflicts/record/decision-history.ts'
 import type { RuleDeclaration } from '../../../src/conflicts/rule-set.ts'
 
-/** What a delta did, in plain words. */
+/** One decoded write of a delta. */
 interface Fact {
   readonly key: string
   readonly type: number
   readonly names: readonly string[]
   readonly raw: Value
-  /** Undefined where it was removed. */
+  /** Undefined for a removal. */
   readonly value: Value | undefined
 }
 
@@ -30,20 +30,20 @@ interface Act {
   readonly dot: Dot
   readonly name: string
   readonly time: number
-  /** It closes a case by itself. */
+  /** True for an automatic closure. */
   readonly isClosing: boolean
   readonly facts: readonly Fact[]
   readonly deleted: readonly string[]
-  /** Cases that it decides, and what it says of each. */
+  /** The choice that the delta makes for each case that it decides. */
   readonly decides: ReadonlyMap<string, string>
-  /** Had its writer seen that other? */
+  /** Reports whether the writer had seen the other delta. */
   saw(other: Dot): boolean
 }
 
 export interface Expected {
   readonly branches: ReadonlySet<string>
   readonly isOpen: boolean
-  /** Shown where the model and the replicas differ. */
+  /** A description for failure messages. */
   readonly about: string
 }
 
@@ -71,7 +71,7 @@ function actOf({ delta, seen }: Written): Act {
     name: dotName(delta),
     time: delta.time,
     isClosing: delta.agent === 'policy:evidence',
-    // A decision removes what lost, which contradicts no other write.
+    // A decision only removes the losing values, which conflicts with no other write.
     facts: decides.size > 0 ? facts.filter(isPut) : facts,
     deleted,
     decides,
@@ -85,12 +85,12 @@ const startsWith = (long: readonly string[], short: readonly string[]): boolean 
   short.length <= long.length && short.every((name, at) => name === long[at])
 const subjectOf = ({ key, type, names }: Fact): Value[] => [key, type, type === 2 ? names : []]
 
-/** Subjects over which these two are against each other. */
-type Judge = (a: Act, b: Act, rule: RuleDeclaration) => Value[][]
+/** Returns the subjects on which two deltas conflict. */
+type Evaluator = (a: Act, b: Act, rule: RuleDeclaration) => Value[][]
 
 const bothWays =
-  (one: Judge): Judge =>
-  (a, b, rule) => [...one(a, b, rule), ...one(b, a, rule)]
+  (evaluate: Evaluator): Evaluator =>
+  (a, b, rule) => [...evaluate(a, b, rule), ...evaluate(b, a, rule)]
 
 const fieldOf = (fact: Fact, field: unknown): boolean =>
   field === undefined ? fact.type === 1 : fact.type === 2 && same(fact.names, [field])
@@ -98,20 +98,20 @@ const fieldOf = (fact: Fact, field: unknown): boolean =>
 const pairs = (a: Act, b: Act): [Fact, Fact][] =>
   a.facts.filter(isPut).flatMap((x) => b.facts.filter(isPut).map((y): [Fact, Fact] => [x, y]))
 
-interface Place {
+interface InsertionPoint {
   readonly left: string
   readonly right: string
   readonly isAppend: boolean
 }
 
-/** Letter by letter, as Yjs itself decodes an edit. */
+/** Decodes an edit character by character, using Yjs itself. */
 function editOf(
   { facts }: Act,
   key: string,
-): { readonly places: readonly Place[]; readonly gone: ReadonlySet<string> } {
+): { readonly places: readonly InsertionPoint[]; readonly gone: ReadonlySet<string> } {
   const updates = facts.flatMap(({ key: at, type, raw, value }) => {
-    const isFold = Array.isArray(raw) && Array.isArray(raw[0])
-    return at === key && type === 10 && !isFold && value instanceof Uint8Array ? [decodeUpdate(value)] : []
+    const isSnapshot = Array.isArray(raw) && Array.isArray(raw[0])
+    return at === key && type === 10 && !isSnapshot && value instanceof Uint8Array ? [decodeUpdate(value)] : []
   })
   const own = new Set<string>()
   for (const { structs } of updates) {
@@ -119,16 +119,16 @@ function editOf(
   }
   const gone = new Set<string>()
   for (const { ds } of updates) {
-    for (const [client, stretches] of ds.clients) {
-      for (const { clock, len } of stretches) for (let at = 0; at < len; at++) gone.add(`${client} ${clock + at}`)
+    for (const [client, ranges] of ds.clients) {
+      for (const { clock, len } of ranges) for (let at = 0; at < len; at++) gone.add(`${client} ${clock + at}`)
     }
   }
-  const places: Place[] = []
+  const places: InsertionPoint[] = []
   for (const { structs } of updates) {
     for (const struct of structs) {
       if (!(struct instanceof Item)) continue
       const { origin, rightOrigin } = struct
-      // Some hold maps only: a write there is no passage, and neither is the value that it replaces.
+      // These documents hold only maps, so neither a write nor the value that it replaces is a passage.
       if (key.startsWith('m-')) {
         if (origin !== null) gone.delete(`${origin.client} ${origin.clock}`)
         continue
@@ -144,24 +144,24 @@ function editOf(
   return { places: places.filter(({ isAppend }) => !isAppend || removed.size > 0), gone: removed }
 }
 
-/** What a delta did to the places of a document: gave them a value, or took away what was there (null), or wrote inside. */
-interface Places {
+/** What a delta did to the locations of a document: set a value, removed it (null), or wrote inside it. */
+interface Locations {
   readonly set: ReadonlyMap<string, string | null>
   readonly inside: ReadonlySet<string>
 }
 
-/** Documents of the histories hold numbers, and maps of numbers. */
-function placesOf({ facts }: Act, key: string): Places {
+/** The generated documents hold only numbers and maps of numbers. */
+function locationsOf({ facts }: Act, key: string): Locations {
   const set = new Map<string, string | null>()
   const inside = new Set<string>()
   const held = facts.flatMap(({ key: at, raw, value }) => {
-    const isFold = Array.isArray(raw) && (key.startsWith('d-') || Array.isArray(raw[0]))
-    return at === key && value instanceof Uint8Array && !isFold ? [value] : []
+    const isSnapshot = Array.isArray(raw) && (key.startsWith('d-') || Array.isArray(raw[0]))
+    return at === key && value instanceof Uint8Array && !isSnapshot ? [value] : []
   })
-  // By what made it: a map of this very delta, and where it stands.
-  const made = new Map<string, { readonly at: string; readonly fields: Map<string, Value> }>()
-  const put = (name: string, home: string, at: string, field: string, value: Value | undefined): void => {
-    const own = made.get(home)
+  // The maps that this delta created, with their locations, by the creating operation.
+  const created = new Map<string, { readonly at: string; readonly fields: Map<string, Value> }>()
+  const put = (name: string, parent: string, at: string, field: string, value: Value | undefined): void => {
+    const own = created.get(parent)
     if (own !== undefined) {
       if (value === undefined) own.fields.delete(field)
       else own.fields.set(field, value)
@@ -169,7 +169,7 @@ function placesOf({ facts }: Act, key: string): Places {
       if (set.get(own.at) !== null) set.set(own.at, JSON.stringify(sorted))
       return
     }
-    if (typeof value === 'object') made.set(name, { at, fields: new Map() })
+    if (typeof value === 'object') created.set(name, { at, fields: new Map() })
     set.set(at, value === undefined ? null : typeof value === 'object' ? '[]' : JSON.stringify(value))
   }
   if (key.startsWith('d-')) {
@@ -178,11 +178,11 @@ function placesOf({ facts }: Act, key: string): Places {
       for (const [at, { action, obj, key: field = '', value, pred }] of ops.entries()) {
         const name = `${startOp + at}@${actor}`
         own.add(name)
-        if (obj !== '_root' && !made.has(obj)) inside.add(obj)
+        if (obj !== '_root' && !created.has(obj)) inside.add(obj)
         const given = action === 'del' ? undefined : action === 'makeMap' ? {} : (value as Value)
         put(name, obj, JSON.stringify([obj, field]), field, given)
-        if (made.has(obj)) continue
-        for (const one of pred) if (!own.has(one)) set.set(JSON.stringify([one]), null)
+        if (created.has(obj)) continue
+        for (const operation of pred) if (!own.has(operation)) set.set(JSON.stringify([operation]), null)
       }
     }
   } else {
@@ -191,8 +191,8 @@ function placesOf({ facts }: Act, key: string): Places {
     const items = updates.flatMap(({ structs }) => structs.filter((struct) => struct instanceof Item))
     const isOwn = (name: string): boolean => items.some(({ id }) => nameOf(id) === name)
     for (const { ds } of updates) {
-      for (const [client, stretches] of ds.clients) {
-        for (const { clock, len } of stretches) {
+      for (const [client, ranges] of ds.clients) {
+        for (const { clock, len } of ranges) {
           for (let at = clock; at < clock + len; at++) {
             const name = nameOf({ client, clock: at })
             if (!isOwn(name)) set.set(JSON.stringify([name]), null)
@@ -200,7 +200,7 @@ function placesOf({ facts }: Act, key: string): Places {
         }
       }
     }
-    // A write over a value names only that value, and takes its place.
+    // A write over an existing value names only that value, and inherits its location.
     const spots = new Map<string, readonly [home: string, at: string, field: string]>()
     for (const { id, origin, parent, parentSub, content } of items) {
       const name = nameOf(id)
@@ -212,7 +212,7 @@ function placesOf({ facts }: Act, key: string): Places {
         parentSub ?? '',
       ]
       spots.set(name, spot)
-      if (typeof parent === 'object' && parent !== null && !made.has(home)) inside.add(home)
+      if (typeof parent === 'object' && parent !== null && !created.has(home)) inside.add(home)
       if (content instanceof ContentDeleted) continue
       put(name, ...spot, content instanceof ContentType ? {} : (content.getContent()[0] as Value))
     }
@@ -220,7 +220,7 @@ function placesOf({ facts }: Act, key: string): Places {
   return { set, inside }
 }
 
-const judges: Record<string, Judge> = {
+const evaluators: Record<string, Evaluator> = {
   field: (a, b, rule) =>
     pairs(a, b).flatMap(([x, y]) => {
       const fields = rule['fields'] as readonly string[] | undefined
@@ -246,9 +246,9 @@ const judges: Record<string, Judge> = {
   claim: (a, b) =>
     pairs(a, b).flatMap(([x, y]) => {
       if (x.type !== 8 || y.type !== 8 || x.key !== y.key) return []
-      const [one, other] = [x.value, y.value] as unknown as { owner: string | null; until: number }[]
-      if (!one?.owner || !other?.owner || one.owner === other.owner) return []
-      return one.until < timeToMs(b.time) || other.until < timeToMs(a.time) ? [] : [[x.key]]
+      const [first, second] = [x.value, y.value] as unknown as { owner: string | null; until: number }[]
+      if (!first?.owner || !second?.owner || first.owner === second.owner) return []
+      return first.until < timeToMs(b.time) || second.until < timeToMs(a.time) ? [] : [[x.key]]
     }),
   exclusive: (a, b, rule) =>
     pairs(a, b).flatMap(([x, y]) => {
@@ -288,36 +288,36 @@ const judges: Record<string, Judge> = {
   text: (a, b) => {
     const keys = new Set(a.facts.filter(({ type }) => type === 10).map(({ key }) => key))
     return [...keys].flatMap((key) => {
-      const one = editOf(a, key)
+      const first = editOf(a, key)
       const other = editOf(b, key)
-      const isWithin = (places: readonly Place[], gone: ReadonlySet<string>): boolean =>
+      const isWithin = (places: readonly InsertionPoint[], gone: ReadonlySet<string>): boolean =>
         places.some(({ left, right }) => gone.has(left) && gone.has(right))
-      const shared = [...one.gone].filter((name) => other.gone.has(name)).length
-      const isOver =
-        one.places.some((x) =>
+      const shared = [...first.gone].filter((name) => other.gone.has(name)).length
+      const overlaps =
+        first.places.some((x) =>
           other.places.some((y) => (x.left !== '' && x.left === y.left) || (x.right !== '' && x.right === y.right)),
         ) ||
-        isWithin(one.places, other.gone) ||
-        isWithin(other.places, one.gone) ||
-        (shared > 0 && (shared < one.gone.size || shared < other.gone.size))
-      return isOver ? [[key]] : []
+        isWithin(first.places, other.gone) ||
+        isWithin(other.places, first.gone) ||
+        (shared > 0 && (shared < first.gone.size || shared < other.gone.size))
+      return overlaps ? [[key]] : []
     })
   },
   document: (a, b) => {
     const keys = new Set(a.facts.map(({ key }) => key).filter((key) => key.startsWith('d-') || key.startsWith('m-')))
     return [...keys].flatMap((key) => {
-      const [one, other] = [placesOf(a, key), placesOf(b, key)]
-      const inside = (places: Places, at: string): boolean => places.inside.has((JSON.parse(at) as string[]).join())
-      return [...new Set([...one.set.keys(), ...other.set.keys()])]
+      const [first, second] = [locationsOf(a, key), locationsOf(b, key)]
+      const inside = (places: Locations, at: string): boolean => places.inside.has((JSON.parse(at) as string[]).join())
+      return [...new Set([...first.set.keys(), ...second.set.keys()])]
         .filter((at) => {
-          const [x, y] = [one.set.get(at), other.set.get(at)]
+          const [x, y] = [first.set.get(at), second.set.get(at)]
           if (x !== undefined && y !== undefined) return x !== y
-          return x === undefined ? inside(one, at) : inside(other, at)
+          return x === undefined ? inside(first, at) : inside(second, at)
         })
         .map((at) => [key, ...(JSON.parse(at) as string[])])
     })
   },
-  // Of this one function: both put a status of `doing`.
+  // Models only the function `both-doing`: both deltas set a status to `doing`.
   custom: (a, b, rule) => {
     const keys = rule['keys'] as string[]
     const isDoing = ({ facts }: Act): boolean =>
@@ -327,7 +327,7 @@ const judges: Record<string, Judge> = {
   types: (a, b) => pairs(a, b).flatMap(([x, y]) => (x.key === y.key && x.type !== y.type ? [[x.key]] : [])),
 }
 
-/** Two that are against each other. */
+/** Two conflicting deltas. */
 interface Pair {
   readonly a: Act
   readonly b: Act
@@ -335,78 +335,84 @@ interface Pair {
   readonly subject: Value[]
 }
 
-/** Every case that the history comes to, by id. */
+/** Returns every case that the history should produce, by id. */
 export function conflictsOf(
   space: string,
   written: readonly Written[],
   rules: readonly RuleDeclaration[],
 ): Map<string, Expected> {
   const acts = written.map(actOf)
-  const found = new Map<string, Pair[]>()
-  const threads = new Map<string, Act[]>()
-  // A decision comes into its thread when it is met here: deltas stand in an order in which causes come first.
+  const pairsById = new Map<string, Pair[]>()
+  const histories = new Map<string, Act[]>()
+  // The deltas are in causal order, so decisions are added to their histories in that order.
   const decisionsOf = new Map<string, Act[]>()
-  const threadOfCase = new Map<string, string>()
-  const judged: Pair[] = []
+  const historyOfCase = new Map<string, string>()
+  const conflicting: Pair[] = []
   for (const [at, b] of acts.entries()) {
     for (const a of acts.slice(0, at)) {
       if (a.saw(b.dot) || b.saw(a.dot)) continue
       for (const rule of rules) {
-        for (const subject of judges[rule.rule]?.(a, b, rule) ?? []) judged.push({ a, b, rule, subject })
+        for (const subject of evaluators[rule.rule]?.(a, b, rule) ?? []) conflicting.push({ a, b, rule, subject })
       }
     }
   }
-  // Ids depend on earlier decisions, and which case a decision is on depends on ids: until nothing moves.
+  // Case ids depend on earlier decisions, and the subject of a decision is known only from its case id, so iterate to a
+  // fixed point.
   for (;;) {
-    const before = found.size
-    for (const { a, b, rule, subject } of judged) {
+    const before = pairsById.size
+    for (const { a, b, rule, subject } of conflicting) {
       const name = rule.name ?? rule.rule
-      const thread = threadId(name, subject)
-      const both = (threads.get(thread) ?? []).filter((one) => a.saw(one.dot) && b.saw(one.dot))
-      const last = both.filter((one) => !both.some((later) => later.saw(one.dot)))
+      const decisionHistory = decisionHistoryId(name, subject)
+      const both = (histories.get(decisionHistory) ?? []).filter(
+        (decision) => a.saw(decision.dot) && b.saw(decision.dot),
+      )
+      const last = both.filter((decision) => !both.some((later) => later.saw(decision.dot)))
       const id = caseId(
         space,
         name,
         subject,
         last.map(({ dot }) => dot),
       )
-      threadOfCase.set(id, thread)
+      historyOfCase.set(id, decisionHistory)
     }
-    threads.clear()
+    histories.clear()
     for (const act of acts) {
-      const decided = new Set([...act.decides.keys()].flatMap((id) => threadOfCase.get(id) ?? []))
-      for (const thread of decided) threads.set(thread, [...(threads.get(thread) ?? []), act])
+      const decided = new Set([...act.decides.keys()].flatMap((id) => historyOfCase.get(id) ?? []))
+      for (const decisionHistory of decided)
+        histories.set(decisionHistory, [...(histories.get(decisionHistory) ?? []), act])
     }
-    found.clear()
-    for (const pair of judged) {
+    pairsById.clear()
+    for (const pair of conflicting) {
       const { a, b, rule, subject } = pair
       const name = rule.name ?? rule.rule
-      const both = (threads.get(threadId(name, subject)) ?? []).filter((one) => a.saw(one.dot) && b.saw(one.dot))
-      const last = both.filter((one) => !both.some((later) => later.saw(one.dot)))
+      const both = (histories.get(decisionHistoryId(name, subject)) ?? []).filter(
+        (decision) => a.saw(decision.dot) && b.saw(decision.dot),
+      )
+      const last = both.filter((decision) => !both.some((later) => later.saw(decision.dot)))
       const id = caseId(
         space,
         name,
         subject,
         last.map(({ dot }) => dot),
       )
-      const pairs = found.get(id) ?? []
-      found.set(id, pairs)
+      const pairs = pairsById.get(id) ?? []
+      pairsById.set(id, pairs)
       pairs.push(pair)
     }
-    if (found.size === before) break
+    if (pairsById.size === before) break
   }
   for (const act of acts) {
     for (const id of act.decides.keys()) decisionsOf.set(id, [...(decisionsOf.get(id) ?? []), act])
   }
   return new Map(
-    Array.from(found, ([id, pairs]) => {
+    Array.from(pairsById, ([id, pairs]) => {
       const [{ rule, subject }] = pairs as [Pair]
       const branches = new Set(pairs.flatMap(({ a, b }) => [a, b]))
       const decisions = decisionsOf.get(id) ?? []
-      const last = decisions.filter((one) => !decisions.some((later) => later.saw(one.dot)))
+      const last = decisions.filter((decision) => !decisions.some((later) => later.saw(decision.dot)))
       const isContradictory =
         new Set(last.flatMap(({ decides, isClosing }) => (isClosing ? [] : [decides.get(id)]))).size > 1
-      const knewAll = last.some((one) => [...branches].every(({ dot }) => one.saw(dot)))
+      const knewAll = last.some((decision) => [...branches].every(({ dot }) => decision.saw(dot)))
       const namesOf = (acts: readonly Act[]): Set<string> => new Set(acts.map(({ name }) => name))
       return [
         id,
@@ -420,25 +426,28 @@ export function conflictsOf(
   )
 }
 
-/** For whoever reads a failing history. */
-export function storyOf(written: readonly Written[]): string {
+/** Formats a history for failure messages. */
+export function describeHistory(written: readonly Written[]): string {
   return written
-    .map(({ delta, seen }) => ({ delta: plainly(delta), seen }))
+    .map(({ delta, seen }) => ({ delta: withoutSystemWrites(delta), seen }))
     .filter(({ delta }) => delta.writes.length > 0 || delta.clears.length > 0)
-    .map(({ delta, seen }) => `${tell(delta)} having seen ${Array.from(seen, ([o, s]) => `${o[0]}${s}`).join(' ')}`)
+    .map(
+      ({ delta, seen }) =>
+        `${describeDelta(delta)} having seen ${Array.from(seen, ([o, s]) => `${o[0]}${s}`).join(' ')}`,
+    )
     .join('\n')
 }
 
-function tell({ origin, seq, writes, clears }: Delta): string {
-  const did = writes.map(
+function describeDelta({ origin, seq, writes, clears }: Delta): string {
+  const changes = writes.map(
     ({ key, path, value }) =>
       `${key}${JSON.stringify(pathValue(path))}=${value ? JSON.stringify(decodeValue(value)) : 'gone'}`,
   )
-  return `${origin[0]}${seq}: ${[...did, ...clears.map(({ key }) => `${key} cleared`)].join(', ')}`
+  return `${origin[0]}${seq}: ${[...changes, ...clears.map(({ key }) => `${key} cleared`)].join(', ')}`
 }
 
-/** Without what the system writes, but for decisions. */
-function plainly(delta: Delta): Delta {
+/** Omits system writes, except decisions. */
+function withoutSystemWrites(delta: Delta): Delta {
   const writes = delta.writes.filter(
     ({ key, path }) =>
       !key.startsWith('\u0000') || (key.startsWith('\u0000case') && (pathValue(path) as Value[])[0] === 'd'),

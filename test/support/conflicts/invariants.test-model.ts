@@ -1,13 +1,13 @@
 /**
- * The oracle for invariants. It knows nothing of indexes or deltas: it reads the final state as a program would, and
- * requires that exactly its violations are open or were accepted by a decision. Effects are judged by all receipts
- * that were ever written.
+ * The oracle for invariants. It uses neither indexes nor deltas: it reads the final state as an application would, and
+ * requires that exactly its violations are open or were accepted by a decision. Effects are checked against all
+ * receipts ever written.
  */
-import { decodeValue } from '../../../src/base/msgpack.ts'
-import { isObject, type Value } from '../../../src/base/value.ts'
-import type { Conflict } from '../../../src/conflicts/decide/evidence.ts'
+import { decodeValue } from '../../../src/base/encoding/msgpack.ts'
+import { isObject, type Value } from '../../../src/base/encoding/value.ts'
+import type { Conflict } from '../../../src/conflicts/resolve/evidence.ts'
 import type { RuleDeclaration } from '../../../src/conflicts/rule-set.ts'
-import { pathValue } from '../../../src/crdt/merge-cell.ts'
+import { pathValue } from '../../../src/crdt/cell-model-and-merge.ts'
 import { counter } from '../../../src/crdt/types/counter.ts'
 import { log } from '../../../src/crdt/types/log.ts'
 import { record } from '../../../src/crdt/types/record.ts'
@@ -90,17 +90,17 @@ export function invariantDifferences(
     )
     const isReported = ({ state, decisions }: Conflict): boolean =>
       state === 'open' || decisions.some(({ agent }) => agent !== 'policy:evidence')
-    const wrong = expected
+    const mismatches = expected
       .filter((subject) => cases.get(subject)?.some(isReported) !== true)
       .map((subject) => `${name} ${subject} is missing`)
     for (const [subject, ofSubject] of cases) {
       const open = ofSubject.filter(({ state }) => state === 'open')
       const isDecided = ofSubject.some(({ decisions }) => decisions.length > 0)
-      if (!isDecided && ofSubject.length > 1) wrong.push(`${name} ${subject} has ${ofSubject.length} cases`)
+      if (!isDecided && ofSubject.length > 1) mismatches.push(`${name} ${subject} has ${ofSubject.length} cases`)
       if (expected.includes(subject) || (isEffect && rule['key'] !== undefined)) continue
       if (isEffect || open.some(({ contradictory }) => !contradictory))
-        wrong.push(`${name} ${subject} is raised and holds`)
+        mismatches.push(`${name} ${subject} is raised, but the invariant holds`)
     }
-    return wrong
+    return mismatches
   })
 }

@@ -1,13 +1,13 @@
 /**
- * The promise that a user is given: a decision never hides a write that follows all of its branches, whether that write
- * came before the decision or is concurrent with it. The check knows every delta and what its writer had seen, and uses
- * none of the code that makes decisions.
+ * Checks the guarantee that a decision never hides a write that follows all of its branches, whether that write came
+ * before the decision or is concurrent with it. The check knows every delta and its writer's causal context, and shares
+ * no code with the implementation.
  */
-import { decodeValue } from '../../../src/base/msgpack.ts'
-import { dotName } from '../../../src/conflicts/dots.ts'
+import { decodeValue } from '../../../src/base/encoding/msgpack.ts'
+import { dotName } from '../../../src/conflicts/dot-codec.ts'
 import type { CellWrite, Delta } from '../../../src/crdt/delta.ts'
-import { covers, type Dot, type OriginId, type ReadonlyVector } from '../../../src/crdt/dot.ts'
-import { hasDot, pathValue } from '../../../src/crdt/merge-cell.ts'
+import { covers, type Dot, type OriginId, type ReadonlyVector } from '../../../src/crdt/version-vector.ts'
+import { hasDot, pathValue } from '../../../src/crdt/cell-model-and-merge.ts'
 import type { Space } from '../../../src/replica/space.ts'
 
 export interface KnownWrite {
@@ -24,7 +24,7 @@ interface StoredDecision {
 /** Registers and records. The other types do not order their values by time. */
 const valueTypes: readonly number[] = [1, 2]
 
-function decisionIn({ writes }: Delta): StoredDecision | undefined {
+function parseCaseDecision({ writes }: Delta): StoredDecision | undefined {
   const cell = writes.find(({ key, path }) => key.startsWith('\u0000case/') && namesOf(path)[0] === 'd')
   return cell?.value && (decodeValue(cell.value) as unknown as StoredDecision)
 }
@@ -43,9 +43,9 @@ function overlap(a: CellWrite, b: CellWrite): boolean {
 /** Describes each later write that a decision hides on this replica at present. */
 export function hiddenWrites(space: Space, history: readonly KnownWrite[]): string[] {
   const applied = history.filter(({ delta }) => covers(space.vector, delta))
-  const ofAgents = applied.filter(({ delta }) => !delta.agent.startsWith('policy:') && !decisionIn(delta))
+  const ofAgents = applied.filter(({ delta }) => !delta.agent.startsWith('policy:') && !parseCaseDecision(delta))
   return applied.flatMap(({ delta: decided, seen }) => {
-    const decision = decisionIn(decided)
+    const decision = parseCaseDecision(decided)
     const changes = decided.writes.filter(({ key, type }) => !key.startsWith('\u0000') && valueTypes.includes(type))
     if (decision === undefined || changes.length === 0) return []
     const branches = decision.settles.map(([origin, seq]): Dot => ({ origin, seq }))

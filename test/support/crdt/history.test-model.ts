@@ -4,19 +4,19 @@
  */
 import { SkeinError } from '../../../src/base/errors.ts'
 import { prng, type Prng } from '../../../src/base/prng.ts'
-import { HybridClock } from '../../../src/crdt/clock.ts'
+import { HybridClock } from '../../../src/crdt/hybrid-clock.ts'
 import type { Delta } from '../../../src/crdt/delta.ts'
-import { originId, type OriginId } from '../../../src/crdt/dot.ts'
+import { originId, type OriginId } from '../../../src/crdt/version-vector.ts'
 import { State } from './state.test-model.ts'
-import type { CrdtType, Reading } from '../../../src/crdt/type.ts'
+import type { CrdtType, Reading } from '../../../src/crdt/crdt-type-interface.ts'
 import type { Event } from './twins.test-model.ts'
 import { typeOf } from '../../../src/crdt/types/all-types.ts'
 import { workload } from '../../../packages/testing/sim/crdt-workload.ts'
 
 export const entryKey = 'it'
 
-export function origin(node: number, incarnation: number): OriginId {
-  return originId(node.toString(16).padStart(16, '0') + incarnation.toString(16).padStart(16, '0'))
+export function origin(node: number, epoch: number): OriginId {
+  return originId(node.toString(16).padStart(16, '0') + epoch.toString(16).padStart(16, '0'))
 }
 
 /** The result of a step, for checks that run after each one. */
@@ -25,7 +25,7 @@ export interface Outcome {
   readonly event: Event
   readonly delta: Delta | undefined
   readonly answer: unknown
-  /** The error code, if it was refused. */
+  /** The error code, if it was rejected. */
   readonly refused: string | undefined
   readonly before: Uint8Array
 }
@@ -41,9 +41,9 @@ export class Replica {
   readonly #skewMs: number
   #incarnation: number
 
-  constructor(node: number, incarnation: number, agent: string, skewMs: number) {
+  constructor(node: number, epoch: number, agent: string, skewMs: number) {
     this.#node = node
-    this.#incarnation = incarnation
+    this.#incarnation = epoch
     this.agent = agent
     this.#skewMs = skewMs
   }
@@ -87,7 +87,7 @@ export interface Plan {
   readonly steps: number
   /** Whether entries are deleted from time to time. */
   readonly deletes?: boolean
-  /** Whether replicas take new incarnations from time to time, and two of them are the same node (a restored disk). */
+  /** Whether replicas take new epochs from time to time, and two of them are the same node (a restored disk). */
   readonly restarts?: boolean
   each?(outcome: Outcome): void
 }

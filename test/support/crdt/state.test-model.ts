@@ -1,15 +1,15 @@
 /** The reference state, for tests: they write to it, read its entries through the types, and merge states. */
 import { assert } from '../../../src/base/assert.ts'
-import type { Value } from '../../../src/base/value.ts'
-import { mergeCell, noSiblings, type Path, type Siblings, type TypeId } from '../../../src/crdt/merge-cell.ts'
-import { ChangeSet, cellKey, type Entry } from '../../../src/crdt/change.ts'
-import { timeToMs } from '../../../src/crdt/clock.ts'
+import type { Value } from '../../../src/base/encoding/value.ts'
+import { mergeCell, noSiblings, type Path, type Siblings, type TypeId } from '../../../src/crdt/cell-model-and-merge.ts'
+import { ChangeSet, cellKey, type Entry } from '../../../src/crdt/change-set.ts'
+import { timeToMs } from '../../../src/crdt/hybrid-clock.ts'
 import { decodeDelta, encodeDelta, type Delta } from '../../../src/crdt/delta.ts'
-import { joinVector, type Dot, type OriginId } from '../../../src/crdt/dot.ts'
+import { joinVector, type Dot, type OriginId } from '../../../src/crdt/version-vector.ts'
 import { State as ReadState, setCell } from '../../simulation/state.ts'
-import type { Cells, CrdtType } from '../../../src/crdt/type.ts'
+import type { Cells, CrdtType } from '../../../src/crdt/crdt-type-interface.ts'
 
-export { decodeSnapshot, encodeSnapshot } from '../../../src/crdt/snapshot.ts'
+export { decodeSnapshot, encodeSnapshot } from '../../../src/crdt/canonical-snapshot.ts'
 
 class PlainEntry implements Entry {
   readonly key: string
@@ -78,7 +78,7 @@ export interface LocalWrite {
 }
 
 export class State extends ReadState {
-  /** By the cells of the entry: an entry that is deleted and written again is another one. */
+  /** By the cells of the entry: an entry that is deleted and rewritten is another one. */
   readonly #views = new WeakMap<object, Entry>()
 
   entry(key: string): Entry {
@@ -92,11 +92,11 @@ export class State extends ReadState {
   /** The context of an origin's next delta: what it has seen since its previous one. */
   contextOf(origin: OriginId): Dot[] {
     const known = this.contexts.get(origin)
-    const news: Dot[] = []
+    const advanced: Dot[] = []
     for (const [other, seq] of this.vector) {
-      if (other !== origin && seq > (known?.get(other) ?? 0)) news.push({ origin: other, seq })
+      if (other !== origin && seq > (known?.get(other) ?? 0)) advanced.push({ origin: other, seq })
     }
-    return news
+    return advanced
   }
 
   /** Turns everything that `make` stages into one delta. Undefined if nothing changes. */
@@ -119,7 +119,18 @@ export class State extends ReadState {
       if (clears.length === 0 && writes.length === 0) return undefined
       const context = this.contextOf(origin)
       // Encode and decode, so that every law also tests the codec.
-      const delta = { origin, seq, time, linkHigh: 0, linkLow: 0, context, agent, reason: undefined, clears, writes }
+      const delta = {
+        origin,
+        seq,
+        time,
+        prevHashHigh: 0,
+        prevHashLow: 0,
+        context,
+        agent,
+        reason: undefined,
+        clears,
+        writes,
+      }
       const decoded = decodeDelta(origin, seq, encodeDelta(delta))
       this.apply(decoded)
       return decoded

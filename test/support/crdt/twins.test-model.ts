@@ -3,9 +3,9 @@
  * history, each with the set of events that its writer had seen, and defines what a replica that knows them must
  * read. The laws compare both after every step of random histories.
  */
-import { compareUtf8, binaryString, compareBytes } from '../../../src/base/bytes.ts'
-import { decodeValue, encodeValue } from '../../../src/base/msgpack.ts'
-import type { OriginId } from '../../../src/crdt/dot.ts'
+import { compareUtf8, binaryString, compareBytes } from '../../../src/base/encoding/bytes.ts'
+import { decodeValue, encodeValue } from '../../../src/base/encoding/msgpack.ts'
+import type { OriginId } from '../../../src/crdt/version-vector.ts'
 import type { TypeName } from '../../../src/crdt/types/all-types.ts'
 
 export interface Event {
@@ -38,7 +38,7 @@ export interface Twin {
   read(known: ReadonlySet<Event>): Shown
   /** The part of a value that the twin predicts, if not all of it. */
   view?(value: unknown): unknown
-  /** The result or refusal that the writer must get, if the type promises one. */
+  /** The result or rejection that the writer must get, if the type promises one. */
   answer?(event: Event): unknown
 }
 
@@ -328,7 +328,7 @@ const log: Twin = {
   read: (known) => ({ value: liveItems(known).map(({ value }) => canonical(value)), concurrent: [] }),
 }
 
-/** Predicts which items exist. Their order has a slow twin of its own beside the type. */
+/** Predicts which items exist. Their order has a reference model of its own beside the type. */
 const list: Twin = {
   read(known) {
     const removed = (event: Event): readonly unknown[] => {
@@ -445,7 +445,9 @@ function amountsOf(known: ReadonlySet<Event>, origin?: OriginId): Amounts {
     granted: sum(own, 'grant'),
     revoked: sum(own, 'revoke'),
     spent: sum(own, 'spend', 'settle') - sum(own, 'reimburse'),
-    held: [...origins].flatMap((one) => [...open(one, known).values()]).reduce((total, amount) => total + amount, 0),
+    held: [...origins]
+      .flatMap((origin) => [...open(origin, known).values()])
+      .reduce((total, amount) => total + amount, 0),
     given: sum(own, 'transfer'),
     taken: sum(toOrigin, 'transfer'),
   }
@@ -471,11 +473,13 @@ const budget: Twin = {
     if (operation === 'settle' || operation === 'refund') {
       const reserved = open(origin, saw).get(args['id'] as string)
       if (reserved === undefined) {
-        // The reservation belongs to an earlier incarnation of the same node, which no node has declared retired
+        // The reservation belongs to an earlier epoch of the same node, which no node has declared retired
         // here.
-        const kin = new Set([...saw].map((event) => event.origin).filter((one) => one.startsWith(origin.slice(0, 16))))
-        const waits = [...kin].some((one) => open(one, saw).has(args['id'] as string))
-        return refused(waits ? 'reservation_waits' : 'unknown_reservation')
+        const kin = new Set(
+          [...saw].map((event) => event.origin).filter((other) => other.startsWith(origin.slice(0, 16))),
+        )
+        const waits = [...kin].some((other) => open(other, saw).has(args['id'] as string))
+        return refused(waits ? 'reservation_pending' : 'unknown_reservation')
       }
       return amount - reserved > rights ? refused('budget_exceeded') : undefined
     }
@@ -485,7 +489,7 @@ const budget: Twin = {
   },
 }
 
-/** Documents have slow twins of their own, beside their types, which are rebuilt from all writes. */
+/** Documents have reference models of their own, beside their types, which are rebuilt from all writes. */
 export const twins: Readonly<Record<string, Twin>> = {
   register,
   record,

@@ -2,18 +2,18 @@
  * Simulated fleets for tests and benchmarks: membership and broadcast machines in virtual time, with delays, losses, stalls and
  * partitions from a seed. Frames are not encoded. The simulator in packages/testing/sim runs whole nodes.
  */
-import { Agenda } from '../../../src/base/agenda.ts'
+import { EventQueue } from '../../../src/base/collections/scheduled-event-heap.ts'
 import { prng, type Prng } from '../../../src/base/prng.ts'
-import type { Dot, MemberState, NodeId, OriginId, SpaceId } from '../../../src/wire/frame.ts'
+import type { Dot, MemberState, NodeId, OriginId, SpaceId } from '../../../src/wire/frame-types.ts'
 import {
   Broadcast,
   type BroadcastFrame,
   type BroadcastInput,
   type BroadcastTiming,
-} from '../../../src/gossip/broadcast.ts'
-import { Membership, type MembershipFrame, type MembershipInput } from '../../../src/gossip/membership.ts'
-import type { MembershipTiming } from '../../../src/gossip/timing.ts'
-import { NeighbourRings, type RingMember } from '../../../src/gossip/roster.ts'
+} from '../../../src/gossip/plumtree.ts'
+import { Membership, type MembershipFrame, type MembershipInput } from '../../../src/gossip/swim.ts'
+import type { MembershipTiming } from '../../../src/gossip/swim-timing.ts'
+import { NeighbourRings, type RingMember } from '../../../src/gossip/neighbour-rings.ts'
 
 export function nodeId(index: number): NodeId {
   const word = (seed: number): string => (Math.imul(index + seed, 0x9e3779b1) >>> 0).toString(16).padStart(8, '0')
@@ -26,10 +26,10 @@ export function originOf(node: NodeId): OriginId {
   return `${node}00000000000000ff` as string as OriginId
 }
 
-/** Virtual time, with what is planned in it. */
+/** Virtual time, with its scheduled events. */
 class Timeline {
   nowMs = 0
-  readonly #agenda = new Agenda()
+  readonly #agenda = new EventQueue()
 
   at(timeMs: number, run: () => void): void {
     this.#agenda.plan(timeMs, run)
@@ -45,7 +45,7 @@ class Timeline {
   }
 }
 
-export interface Weather {
+export interface NetworkConditions {
   /** The one-way delay: uniform between the two values. */
   readonly delayMs: readonly [number, number]
   readonly loss: number
@@ -53,7 +53,7 @@ export interface Weather {
   readonly chance?: number
 }
 
-export const lan: Weather = { delayMs: [0.2, 0.8], loss: 0 }
+export const lan: NetworkConditions = { delayMs: [0.2, 0.8], loss: 0 }
 
 // --- membership -------------------------------------------------------------------------------------------------
 
@@ -80,15 +80,15 @@ export class Fleet extends Timeline {
   readonly seen: Seen[] = []
   readonly random: Prng
   sent = 0
-  weather: Weather
+  conditions: NetworkConditions
   /** Whether messages from the first to the second are lost. */
   cut: (from: NodeId, to: NodeId) => boolean = () => false
   readonly #timing: Partial<MembershipTiming>
 
-  constructor(seed: number, weather: Weather = lan, timing: Partial<MembershipTiming> = {}) {
+  constructor(seed: number, conditions: NetworkConditions = lan, timing: Partial<MembershipTiming> = {}) {
     super()
     this.random = prng(seed)
-    this.weather = weather
+    this.conditions = conditions
     this.#timing = timing
   }
 
@@ -140,8 +140,8 @@ export class Fleet extends Timeline {
       } else if (output.kind === 'send') {
         this.sent++
         const to = this.hosts.get(output.to)
-        if (to === undefined || this.cut(node, output.to) || this.random.chance(this.weather.loss)) continue
-        const [least, most] = this.weather.delayMs
+        if (to === undefined || this.cut(node, output.to) || this.random.chance(this.conditions.loss)) continue
+        const [least, most] = this.conditions.delayMs
         const delayMs = least + ((most - least) * this.random.uint32()) / 2 ** 32
         this.at(this.nowMs + delayMs, () => this.#deliver(to, node, output.frame))
       }
@@ -198,7 +198,7 @@ export interface Spread {
   readonly hops: number[]
   readonly payloads: number
   readonly notices: number
-  readonly noticeDots: number
+  readonly ihaveDots: number
   readonly prunes: number
   readonly pulls: number
   /** For each delta, the time from its write to the last node. */
@@ -212,7 +212,7 @@ export class Overlays extends Timeline {
   readonly byNode: Map<NodeId, Overlay> = new Map()
   readonly roster: NeighbourRings = new NeighbourRings()
   readonly random: Prng
-  weather: Weather
+  conditions: NetworkConditions
   down: Set<string> = new Set()
   #loss = 0
   readonly #timers = new Map<Overlay, number>()
@@ -222,11 +222,11 @@ export class Overlays extends Timeline {
   #prunes = 0
   #pulls = 0
 
-  constructor(seed: number, count: number, weather: Weather = lan, timing: Partial<BroadcastTiming> = {}) {
+  constructor(seed: number, count: number, conditions: NetworkConditions = lan, timing: Partial<BroadcastTiming> = {}) {
     super()
     this.random = prng(seed)
-    this.weather = weather
-    this.#loss = weather.loss
+    this.conditions = conditions
+    this.#loss = conditions.loss
     const members: RingMember[] = Array.from({ length: count }, (_, at) => ({
       node: nodeId(at + seed * 100_003),
       zone: '',
@@ -276,7 +276,7 @@ export class Overlays extends Timeline {
           break
         case 'send': {
           const { frame } = output
-          if (frame.kind === 'notice') {
+          if (frame.kind === 'ihave') {
             this.#notices++
             this.#noticeDots += frame.dots.length
           } else if (frame.kind === 'prune') this.#prunes++
@@ -332,7 +332,7 @@ export class Overlays extends Timeline {
     for (const [origin, seq] of first.applied) overlay.applied.set(origin, seq)
     this.all.push(overlay)
     this.roster.set({ node: overlay.node, zone: '', spaces: new Set([space]), dialable: true })
-    for (const one of this.all) this.input(one, { kind: 'roster' })
+    for (const overlay of this.all) this.input(overlay, { kind: 'roster' })
   }
 
   /** Writes one delta at each writer and measures how they spread. */
@@ -358,7 +358,7 @@ export class Overlays extends Timeline {
       lastMs: dots.map(({ origin }) => reached.get(origin)?.lastMs ?? 0),
       payloads: this.#payloads - before[0],
       notices: this.#notices - before[1],
-      noticeDots: this.#noticeDots - before[2],
+      ihaveDots: this.#noticeDots - before[2],
       prunes: this.#prunes - before[3],
       pulls: this.#pulls - before[4],
       missing,
@@ -412,10 +412,10 @@ export class Overlays extends Timeline {
     if (this.#cut(from.node, to) || this.random.chance(this.#loss)) return
     const target = this.byNode.get(to)
     if (target === undefined) return
-    const [least, most] = this.weather.delayMs
+    const [least, most] = this.conditions.delayMs
     const base = fraction(from.index, target.index)
     const jitter = this.random.uint32() / 2 ** 32
-    const { chance = 0.2 } = this.weather
+    const { chance = 0.2 } = this.conditions
     const delayMs = least + (most - least) * ((1 - chance) * base + chance * jitter)
     this.at(this.nowMs + delayMs, () => arrive(target))
   }

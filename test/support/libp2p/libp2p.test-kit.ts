@@ -7,8 +7,8 @@ import { tcp } from '@libp2p/tcp'
 import { multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p } from 'libp2p'
 import { multiaddressText, parseMultiaddress } from '../../../src/transport/multiaddress.ts'
-import { encodeMessageHeader, streamMarkers } from '../../../packages/libp2p/stream-messages.ts'
-import type { Identity } from '../../../src/transport/transport.ts'
+import { encodeMessageHeader, streamMarkers } from '../../../packages/libp2p/message-framing.ts'
+import type { Identity } from '../../../src/transport/transport-interface.ts'
 import { openFreezableProxy } from '../transport/ws.test-kit.ts'
 
 type Way = Awaited<ReturnType<typeof openFreezableProxy>>

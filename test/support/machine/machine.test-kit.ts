@@ -1,17 +1,17 @@
-/** Several machines side by side. */
+/** A synchronous test driver for several state machines. */
 import { prng } from '../../../src/base/prng.ts'
-import type { RowRange } from '../../../src/base/rows.ts'
-import type { CrdtType } from '../../../src/crdt/type.ts'
+import type { RowRange } from '../../../src/base/row-interfaces.ts'
+import type { CrdtType } from '../../../src/crdt/crdt-type-interface.ts'
 import { register } from '../../../src/crdt/types/register.ts'
 import { spaceRange, table } from '../../../src/replica/row-keys.ts'
 import { MapRows } from '../replica/rows.test-kit.ts'
 import { decodePacket, encodePacket } from '../../../src/wire/codec.ts'
-import type { Frame } from '../../../src/wire/frame.ts'
+import type { Frame } from '../../../src/wire/frame-types.ts'
 import { Machine } from '../../../src/node/machine/machine.ts'
 import type { Input, MachineConfig, Output } from '../../../src/node/machine/input-output.ts'
 
-/** Machines that are connected by instant links without losses. */
-export class Bench {
+/** Machines connected by instant, lossless links. */
+export class TestCluster {
   readonly machines: Machine[] = []
   readonly #rows: MapRows[] = []
   readonly #ends = new Map<string, { at: number; link: number }>()
@@ -25,14 +25,14 @@ export class Bench {
   /** All outputs, with the index of their machine. */
   readonly outputs: { at: number; output: Output }[] = []
   readonly skews: number[] = []
-  /** Nodes that say hello like the first version. */
-  readonly olds: Set<number> = new Set<number>()
-  /** The inputs of suspended nodes, which wait for them. */
+  /** Nodes whose hellos state protocol minor version 0. */
+  readonly legacyNodes: Set<number> = new Set<number>()
+  /** The queued inputs of suspended nodes. */
   readonly stopped: Map<number, Input[]> = new Map<number, Input[]>()
-  /** A batch is stored in the next step of time. */
+  /** If set, a batch is stored only in the next time step. */
   isSlow = false
-  /** The node that answers at an address, when that node dials it. */
-  behind: (address: string, from: number) => number = (address) => Number(address.slice(5))
+  /** Resolves an address, as dialled by `from`, to a node index. */
+  resolveAddress: (address: string, from: number) => number = (address) => Number(address.slice(5))
   readonly #later: { at: number; input: Input }[] = []
 
   faults(): string[] {
@@ -44,10 +44,10 @@ export class Bench {
     const rows = new MapRows()
     const machine = new Machine({
       node: (at + 1).toString(16).padStart(16, '0'),
-      incarnation: (at + 1).toString(16).padStart(16, 'f'),
+      epoch: (at + 1).toString(16).padStart(16, 'f'),
       rows,
       cacheBytes: 1_000_000,
-      retention: { keepMs: 1e12, keepBytes: 1e12 },
+      retention: { retentionMs: 1e12, retentionBytes: 1e12 },
       fleet: '00000000000000aa',
       address: `node-${at}`,
       join: this.machines.map((_, other) => `node-${other}`),
@@ -63,13 +63,13 @@ export class Bench {
     return machine
   }
 
-  ask(at: number, key: string, needed: number): void {
+  requestRights(at: number, key: string, needed: number): void {
     const machine = this.machines[at] as Machine
-    this.obey(at, machine.askRights(machine.replica.open('s'), key, needed, this.nowMs))
+    this.execute(at, machine.requestRights(machine.replica.open('s'), key, needed, this.nowMs))
     this.feed(at, { kind: 'local' })
   }
 
-  /** Sets the clock of a node. Its driver notices. */
+  /** Steps a node's clock, and notifies its replica as the driver would. */
   setClock(at: number, skewMs: number): void {
     this.machines[at]?.replica.wall.set(skewMs - (this.skews[at] ?? 0))
     this.skews[at] = skewMs
@@ -77,8 +77,8 @@ export class Bench {
     this.#later.push({ at, input: { kind: 'timer' } })
   }
 
-  /** Closes all links of a node, and refuses new ones. */
-  cut(at: number): void {
+  /** Partitions a node: closes all its links, and rejects new ones. */
+  partition(at: number): void {
     for (const [name, end] of this.#ends) {
       const [from, link] = name.split('/').map(Number) as [number, number]
       if (from !== at && end.at !== at) continue
@@ -89,19 +89,19 @@ export class Bench {
     this.#run()
   }
 
-  /** The node can be dialled again. */
-  mend(at: number): void {
+  /** Heals the partition of a node. */
+  heal(at: number): void {
     this.#cut.delete(at)
   }
 
-  goOn(at: number): void {
+  resume(at: number): void {
     const waited = this.stopped.get(at) ?? []
     this.stopped.delete(at)
     for (const input of waited) this.feed(at, input)
   }
 
-  /** Time passes in steps of 100 ms. */
-  passMs(ms: number): void {
+  /** Advances the time in steps of 100 ms. */
+  advanceMs(ms: number): void {
     for (const until = this.nowMs + ms; this.nowMs < until;) {
       this.nowMs += 100
       this.#queue.push(...this.#later.splice(0))
@@ -113,7 +113,7 @@ export class Bench {
   }
 
   /** Sends frames over the link between two nodes, as if the first had sent them. */
-  say(from: number, to: number, frames: readonly Frame[]): void {
+  send(from: number, to: number, frames: readonly Frame[]): void {
     for (const [name, end] of this.#ends) {
       if (!name.startsWith(`${from}/`) || end.at !== to) continue
       this.feed(to, { kind: 'message', link: end.link, bytes: encodePacket(frames) })
@@ -136,16 +136,16 @@ export class Bench {
     if (waits !== undefined) return void waits.push(input)
     const machine = this.machines[at] as Machine
     if (input.kind === 'stored') this.#storing.delete(at)
-    this.obey(at, machine.handle(input, this.nowMs + (this.skews[at] ?? 0)))
+    this.execute(at, machine.handle(input, this.nowMs + (this.skews[at] ?? 0)))
   }
 
-  obey(at: number, outputs: readonly Output[]): void {
+  execute(at: number, outputs: readonly Output[]): void {
     const machine = this.machines[at] as Machine
     for (const output of outputs) {
       this.outputs.push({ at, output })
       switch (output.kind) {
         case 'dial': {
-          const other = this.behind(output.address, at)
+          const other = this.resolveAddress(output.address, at)
           if (this.#cut.has(at) || this.#cut.has(other)) {
             this.#queue.push({ at, input: { kind: 'closed', link: output.link } })
             break
@@ -160,7 +160,7 @@ export class Bench {
         case 'send': {
           const end = this.#ends.get(`${at}/${output.link}`)
           if (end === undefined) break
-          const bytes = this.olds.has(at) ? asOld(output.bytes) : output.bytes
+          const bytes = this.legacyNodes.has(at) ? withLegacyHello(output.bytes) : output.bytes
           this.#queue.push({ at: end.at, input: { kind: 'message', link: end.link, bytes } })
           this.#queue.push({ at, input: { kind: 'drained', link: output.link } })
           break
@@ -197,7 +197,7 @@ export class Bench {
         case 'renew':
           this.#queue.push({
             at,
-            input: { kind: 'incarnation', incarnation: (++this.#renewed).toString(16).padStart(16, 'e') },
+            input: { kind: 'epoch', epoch: (++this.#renewed).toString(16).padStart(16, 'e') },
           })
           break
         default:
@@ -207,13 +207,13 @@ export class Bench {
   }
 }
 
-function asOld(packet: Uint8Array): Uint8Array {
+function withLegacyHello(packet: Uint8Array): Uint8Array {
   const { frames } = decodePacket(packet)
   return encodePacket(frames.map((frame) => (frame.kind === 'hello' ? { ...frame, minor: 0 } : frame)))
 }
 
 export function write(
-  bench: Bench,
+  cluster: TestCluster,
   at: number,
   key: string,
   type: CrdtType,
@@ -221,22 +221,22 @@ export function write(
   args: object,
   more: { readonly agent?: string; readonly ttlMs?: number } = {},
 ): void {
-  const { replica } = bench.machines[at] as Machine
+  const { replica } = cluster.machines[at] as Machine
   const operation = type.operations[name]
   if (operation === undefined) throw new Error(`no ${name}`)
   const space = replica.open('s')
-  const nowMs = bench.nowMs + (bench.skews[at] ?? 0)
+  const nowMs = cluster.nowMs + (cluster.skews[at] ?? 0)
   replica.transact(space, { nowMs, agent: more.agent ?? 'a', reason: undefined }, (change) =>
     change.run(space.entry(key), type, operation, args as Readonly<Record<string, unknown>>, more.ttlMs),
   )
 }
 
-export function set(bench: Bench, at: number, key: string, value: unknown): void {
-  write(bench, at, key, register, 'set', { value })
-  bench.feed(at, { kind: 'local' })
+export function set(cluster: TestCluster, at: number, key: string, value: unknown): void {
+  write(cluster, at, key, register, 'set', { value })
+  cluster.feed(at, { kind: 'local' })
 }
 
-export function valueAt(bench: Bench, at: number, key: string): unknown {
-  const found = bench.machines[at]?.replica.find('s')
-  return found && register.read(found.entry(key).cells(register.id)).value
+export function valueAt(cluster: TestCluster, at: number, key: string): unknown {
+  const space = cluster.machines[at]?.replica.find('s')
+  return space && register.read(space.entry(key).cells(register.id)).value
 }

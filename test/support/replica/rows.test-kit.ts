@@ -1,17 +1,17 @@
 /** A sorted map of rows, and an independent check of what they should add up to. */
-import { binaryString, compareBytes } from '../../../src/base/bytes.ts'
-import { hash128, lanes } from '../../../src/base/hash.ts'
-import { Reader } from '../../../src/base/msgpack.ts'
-import type { Row, RowRange, RowReader, RowScanner, RowSink } from '../../../src/base/rows.ts'
-import { cellKey } from '../../../src/crdt/change.ts'
-import { noSiblings, type Path, type Siblings, type TypeId } from '../../../src/crdt/merge-cell.ts'
+import { binaryString, compareBytes } from '../../../src/base/encoding/bytes.ts'
+import { hash128, lanes } from '../../../src/base/encoding/murmur-hash.ts'
+import { Reader } from '../../../src/base/encoding/msgpack.ts'
+import type { Row, RowRange, RowReader, RowScanner, RowSink } from '../../../src/base/row-interfaces.ts'
+import { cellKey } from '../../../src/crdt/change-set.ts'
+import { noSiblings, type Path, type Siblings, type TypeId } from '../../../src/crdt/cell-model-and-merge.ts'
 import { decodeDelta, extendsChain, startChain } from '../../../src/crdt/delta.ts'
-import { covers } from '../../../src/crdt/dot.ts'
-import { encodeSnapshot } from '../../../src/crdt/snapshot.ts'
+import { covers } from '../../../src/crdt/version-vector.ts'
+import { encodeSnapshot } from '../../../src/crdt/canonical-snapshot.ts'
 import { Replica, type ReplicaConfig } from '../../../src/replica/replica.ts'
 import { entryKeyOf, spaceRange, table, tableRange, tablesToOpen } from '../../../src/replica/row-keys.ts'
 import type { Space } from '../../../src/replica/space.ts'
-import { digestSibling, leafOf, readSum } from '../../../src/replica/tree.ts'
+import { digestSibling, leafOf, readSum } from '../../../src/replica/merkle-tree.ts'
 
 export class MapRows implements RowReader, RowSink, RowScanner {
   readonly rows: Map<string, Uint8Array> = new Map()
@@ -62,10 +62,10 @@ export function openReplica(
 ): Replica {
   const replica = new Replica({
     node,
-    incarnation: (++incarnations).toString(16).padStart(16, '0'),
+    epoch: (++incarnations).toString(16).padStart(16, '0'),
     rows,
     cacheBytes: 1_000_000,
-    retention: { keepMs: 1e12, keepBytes: 1e12 },
+    retention: { retentionMs: 1e12, retentionBytes: 1e12 },
     ...more,
   })
   for (const each of tablesToOpen) {
@@ -127,7 +127,7 @@ export function faults(rows: MapRows, space: Space): string[] {
     const chain = startChain(space.name, space.generation, log.origin)
     let isKnown = log.floor === 1
     for (let seq = log.floor; seq <= log.seq; seq++) {
-      const entry = log.remains(seq)
+      const entry = log.entryOrRemainder(seq)
       if (entry === undefined) {
         found.push(`the log of ${log.origin} lacks ${seq}`)
         continue

@@ -5,7 +5,7 @@
 import { assert } from '../../../src/base/assert.ts'
 import { SkeinError } from '../../../src/base/errors.ts'
 import type { Prng } from '../../../src/base/prng.ts'
-import type { Row, RowRange, Durability } from '../../../src/base/rows.ts'
+import type { Row, RowRange, Durability } from '../../../src/base/row-interfaces.ts'
 import { assertDurability, ListBatch, MemoryStore, type BatchOperation } from '../../../src/store/memory-store.ts'
 import type {
   Batch,
@@ -16,7 +16,7 @@ import type {
   StoreSnapshot,
   StoreStatus,
   StoreSupport,
-} from '../../../src/store/store.ts'
+} from '../../../src/store/store-interface.ts'
 
 export class FaultyStore implements Store {
   readonly #inner: Store
@@ -54,7 +54,7 @@ export class FaultyStore implements Store {
     this.#openGate()
   }
 
-  /** Makes reads of the keys that `isDamaged` accepts throw `store_damaged`. */
+  /** Makes reads of the keys that `isDamaged` accepts throw `store_corrupt`. */
   damageReads(isDamaged: ((key: Uint8Array) => boolean) | undefined): void {
     this.#readFault = isDamaged
   }
@@ -73,7 +73,7 @@ export class FaultyStore implements Store {
 
   get(key: Uint8Array): Uint8Array | undefined {
     if (this.#readFault?.(key)) {
-      throw new SkeinError('store_damaged', 'A row does not have the checksum that was written with it.', { key })
+      throw new SkeinError('store_corrupt', 'Row checksum mismatch.', { key })
     }
     return this.#inner.get(key)
   }
@@ -99,8 +99,8 @@ export class FaultyStore implements Store {
         await this.#inner.write(batch, durability)
         this.#arrived = batch
       }
-      const why = this.#failureCode === 'store_full' ? 'No space is left on the disk.' : 'The disk failed.'
-      throw new SkeinError(this.#failureCode, `${why} (injected fault)`)
+      const message = this.#failureCode === 'store_full' ? 'No space is left on the disk.' : 'The disk failed.'
+      throw new SkeinError(this.#failureCode, `${message} (injected fault)`)
     }
     if (this.#arrived === batch) this.#arrived = undefined
     else await this.#inner.write(batch, durability)
@@ -126,7 +126,7 @@ export class FaultyStore implements Store {
   }
 }
 
-/** How much of the unsynced data survives a power cut. LevelDB leaves a prefix; `subset` simulates a worse disk. */
+/** How much of the unsynced data survives a power failure. LevelDB leaves a prefix; `subset` simulates a worse disk. */
 export type Survival = 'none' | 'prefix' | 'subset' | 'all'
 
 interface LoggedBatch {

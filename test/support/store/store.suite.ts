@@ -2,12 +2,18 @@
  * The contract suite of store.ts. An adapter proves itself with a ten-line test that calls `storeSuite`. Cases that
  * need something which the adapter does not list in `supports` are skipped.
  */
-import type { Durability } from '../../../src/base/rows.ts'
+import type { Durability } from '../../../src/base/row-interfaces.ts'
 import { afterEach, describe, expect, test } from 'vitest'
-import { compareBytes } from '../../../src/base/bytes.ts'
+import { compareBytes } from '../../../src/base/encoding/bytes.ts'
 import { SkeinError, type ErrorCode } from '../../../src/base/errors.ts'
 import { prng } from '../../../src/base/prng.ts'
-import { satisfiesDurability, reservedByte, type Row, type RowRange, type Store } from '../../../src/store/store.ts'
+import {
+  satisfiesDurability,
+  reservedByte,
+  type Row,
+  type RowRange,
+  type Store,
+} from '../../../src/store/store-interface.ts'
 
 export interface StoreUnderTest {
   readonly store: Store
@@ -182,7 +188,7 @@ export function storeSuite(name: string, open: () => Promise<StoreUnderTest>): v
       expect((await collect(store.range(everything))).length).toBe(1001)
     })
 
-    test('a value that was read does not change when its key is written again', async () => {
+    test('a value that was read does not change when its key is rewritten', async () => {
       const store = await freshStore()
       await commit(store, [[bytes(1), bytes(1, 2, 3)]])
       const value = store.get(bytes(1))
@@ -260,7 +266,7 @@ export function storeSuite(name: string, open: () => Promise<StoreUnderTest>): v
       expect(store.get(bytes(2))).toEqual(bytes(2, 1))
     })
 
-    test('every supported durability works, and a higher one is refused with the reason', async () => {
+    test('every supported durability works, and a higher one is rejected with the reason', async () => {
       const store = await freshStore()
       for (const durability of ['memory', 'os', 'disk'] as const) {
         const write = (): Promise<void> => commit(store, [[bytes(1), bytes(1)]], durability)
@@ -278,14 +284,14 @@ export function storeSuite(name: string, open: () => Promise<StoreUnderTest>): v
       expect(await collect(store.range(everything))).toEqual([])
     })
 
-    test('a scrub of an intact store reads every row and reports no damage', async () => {
+    test('a scrub of an intact store reads every row and reports no corruption', async () => {
       const store = await freshStore()
       await commit(
         store,
         Array.from({ length: 700 }, (_, i) => [bytes(1, i >> 8, i & 255), bytes(i & 255)] as const),
       )
       const report = await store.scrub()
-      expect(report).toMatchObject({ damages: [], complete: true })
+      expect(report).toMatchObject({ corruptions: [], complete: true })
       expect(report.rows).toBeGreaterThanOrEqual(700)
     })
 

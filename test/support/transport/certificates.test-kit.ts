@@ -23,7 +23,7 @@ const oid = (hex: string): Buffer => der(0x06, Buffer.from(hex, 'hex'))
 const ed25519 = sequence(oid('2b6570'))
 const commonName = (name: string): Buffer => sequence(der(0x31, sequence(oid('550403'), der(0x0c, Buffer.from(name)))))
 const moment = (text: string): Buffer => der(0x17, Buffer.from(text))
-const truth = der(0x01, Buffer.from([0xff]))
+const derTrue = der(0x01, Buffer.from([0xff]))
 
 function certify(name: string, issuer: Authority | undefined, extensions: readonly Buffer[]): Authority {
   const { publicKey, privateKey } = generateKeyPairSync('ed25519')
@@ -50,7 +50,7 @@ function certify(name: string, issuer: Authority | undefined, extensions: readon
 
 /** Authorities are distinguished by their names. */
 export function authority(name: string): Authority {
-  return certify(name, undefined, [sequence(oid('551d13'), truth, der(0x04, sequence(truth)))])
+  return certify(name, undefined, [sequence(oid('551d13'), derTrue, der(0x04, sequence(derTrue)))])
 }
 
 /** Valid for 127.0.0.1 and localhost. */

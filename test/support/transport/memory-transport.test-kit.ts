@@ -10,7 +10,7 @@ import type {
   Opened,
   Transport,
   TransportEvent,
-} from '../../../src/transport/transport.ts'
+} from '../../../src/transport/transport-interface.ts'
 
 interface MemoryTransportOptions {
   /** `memory:` and a name. Without an address, the transport only dials. */
@@ -19,7 +19,7 @@ interface MemoryTransportOptions {
   readonly node?: string
   readonly messageBytes?: number
   readonly waitingBytes?: number
-  readonly tell?: (event: TransportEvent) => void
+  readonly onEvent?: (event: TransportEvent) => void
 }
 
 /** With more waiting bytes, `send` returns false. The same as for a Node socket. */
@@ -192,7 +192,7 @@ class MemoryEnd implements Connection {
     if (this.#state !== 'open') return false
     this.#queued.push({ kind: 'message', bytes: bytes.slice() })
     this.waitingBytes += bytes.length
-    if (this.waitingBytes > (this.owner.options.waitingBytes ?? limits.linkWaitingBytes)) {
+    if (this.waitingBytes > (this.owner.options.waitingBytes ?? limits.linkQueueBytes)) {
       this.#endSoon('peer_slow', `${this.waitingBytes} bytes wait for it`)
       return false
     }
@@ -212,15 +212,15 @@ class MemoryEnd implements Connection {
   }
 
   /** Reports the end later, because the caller may still be in `send`. */
-  #endSoon(code: ErrorCode, what: string): void {
+  #endSoon(code: ErrorCode, message: string): void {
     const { handlers } = this
     this.#release()
     this.handlers = handlers
     setImmediate(() => {
       const still = this.handlers
       this.handlers = undefined
-      const error = new SkeinError(code, `the link was closed: ${what}`, { node: this.node })
-      this.owner.options.tell?.({ kind: 'fault', remote: 'memory', node: this.node, code, what })
+      const error = new SkeinError(code, `the link was closed: ${message}`, { node: this.node })
+      this.owner.options.onEvent?.({ kind: 'fault', remote: 'memory', node: this.node, code, message })
       still?.closed(error)
       this.other.lose()
     })
@@ -267,9 +267,9 @@ class MemoryEnd implements Connection {
         return
       }
       const { bytes } = item
-      const most = this.other.owner.options.messageBytes ?? limits.packetBytes
-      if (this.other.#state === 'open' && bytes.length > most) {
-        this.other.#endSoon('peer_protocol', `it sent a message of ${bytes.length} bytes; the limit is ${most}`)
+      const maxBytes = this.other.owner.options.messageBytes ?? limits.packetBytes
+      if (this.other.#state === 'open' && bytes.length > maxBytes) {
+        this.other.#endSoon('peer_protocol', `it sent a message of ${bytes.length} bytes; the limit is ${maxBytes}`)
       } else if (this.other.#state === 'open') handlers?.message(bytes)
     }
     if (this.#owesDrained && this.waitingBytes === 0) {

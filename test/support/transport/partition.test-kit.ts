@@ -4,8 +4,8 @@ import { onTestFinished } from 'vitest'
 import { SkeinError } from '../../../src/base/errors.ts'
 import { SkeinNode } from '../../../src/node/node.ts'
 import { openMemoryStore } from '../../../src/store/memory-store.ts'
-import type { Store } from '../../../src/store/store.ts'
-import type { Transport } from '../../../src/transport/transport.ts'
+import type { Store } from '../../../src/store/store-interface.ts'
+import type { Transport } from '../../../src/transport/transport-interface.ts'
 import { MemoryNetwork } from './memory-transport.test-kit.ts'
 
 export interface PartitionedFleet {
@@ -27,9 +27,9 @@ export function openOn(
     store,
     agent,
     durability: 'memory',
-    retention: { keepMs: 1e12, keepBytes: 1e12 },
+    retention: { retentionMs: 1e12, retentionBytes: 1e12 },
     cacheBytes: 1e6,
-    fresh: () => randomBytes(8).toString('hex'),
+    randomId: () => randomBytes(8).toString('hex'),
     now: Date.now,
     ...(transport && { network: { ...network, transports: [transport] } }),
   })

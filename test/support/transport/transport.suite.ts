@@ -5,7 +5,12 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { afterEach, describe, expect, test } from 'vitest'
 import { SkeinError, type ErrorCode } from '../../../src/base/errors.ts'
-import type { Connection, ConnectionHandlers, Transport, TransportEvent } from '../../../src/transport/transport.ts'
+import type {
+  Connection,
+  ConnectionHandlers,
+  Transport,
+  TransportEvent,
+} from '../../../src/transport/transport-interface.ts'
 
 export interface TransportUnderTestOptions {
   readonly messageBytes?: number
@@ -15,7 +20,7 @@ export interface TransportUnderTestOptions {
   readonly checksOften?: boolean
   /** Listen on this address instead of a new one. With `none`, the transport only dials. */
   readonly at?: string
-  readonly tell?: (event: TransportEvent) => void
+  readonly onEvent?: (event: TransportEvent) => void
 }
 
 /** A proxy to a listening transport. While it is frozen, it silently holds back all data. */
@@ -196,7 +201,10 @@ export function transportSuite(name: string, prepare: () => Promise<TransportsUn
 
     test('[K2] a message over the limit ends its connection with a code, and no other connection', async () => {
       const events: TransportEvent[] = []
-      const { mine, theirs, server, client } = await pair({ messageBytes: 1000, tell: (event) => events.push(event) })
+      const { mine, theirs, server, client } = await pair({
+        messageBytes: 1000,
+        onEvent: (event) => events.push(event),
+      })
       const other = await dial(client, server.address)
       mine.connection.send(new Uint8Array(1000))
       mine.connection.send(new Uint8Array(1200))
@@ -210,7 +218,7 @@ export function transportSuite(name: string, prepare: () => Promise<TransportsUn
       await at.until(() => at.received.length === 1)
     })
 
-    test('[K5] after a close by either side, earlier messages arrive, the other side is told, and the closing side gets no more events', async () => {
+    test('[K5] after a close by either side, earlier messages arrive, the other side is notified, and the closing side gets no more events', async () => {
       for (const closer of ['mine', 'theirs'] as const) {
         const both = await pair()
         const [end, other] = closer === 'mine' ? [both.mine, both.theirs] : [both.theirs, both.mine]
@@ -251,8 +259,8 @@ export function transportSuite(name: string, prepare: () => Promise<TransportsUn
       const under = await fresh()
       const { address } = await listening(under)
       const client = await open(under, { at: 'none' })
-      const given = AbortSignal.abort()
-      expect(await codeOf(client.dial(address, () => expect.unreachable(), given))).toBe('aborted')
+      const signal = AbortSignal.abort()
+      expect(await codeOf(client.dial(address, () => expect.unreachable(), signal))).toBe('aborted')
       const controller = new AbortController()
       const dialled = client.dial(address, () => expect.unreachable(), controller.signal)
       controller.abort()
@@ -281,7 +289,7 @@ export function transportSuite(name: string, prepare: () => Promise<TransportsUn
       expect(mine[0]?.end).toBeUndefined()
     })
 
-    test('an address in use is refused with a code', async () => {
+    test('an address in use is rejected with a code', async () => {
       const under = await fresh()
       const { address } = await listening(under)
       const second = await open(under, { at: address })
@@ -344,20 +352,20 @@ export function transportSuite(name: string, prepare: () => Promise<TransportsUn
       if (under.freezable === undefined) return skip('connections cannot be frozen')
       const events: TransportEvent[] = []
       const { address, ends } = await listening(under)
-      const tell = (event: TransportEvent): unknown => events.push(event)
-      const client = await open(under, { at: 'none', waitingBytes: 2_000_000, tell })
+      const onEvent = (event: TransportEvent): unknown => events.push(event)
+      const client = await open(under, { at: 'none', waitingBytes: 2_000_000, onEvent })
       const way = await under.freezable(address)
       const mine = await dial(client, way.address)
       await until(() => ends.length === 1)
       way.freeze()
-      let most = 0
+      let max = 0
       while (mine.end === undefined) {
         for (let i = 0; i < 10; i++) mine.connection.send(patterned(100_000, i))
-        most = Math.max(most, mine.connection.waitingBytes)
+        max = Math.max(max, mine.connection.waitingBytes)
         await new Promise((resolve) => setImmediate(resolve))
       }
       expect(mine.end.error?.code).toBe('peer_slow')
-      expect(most).toBeLessThanOrEqual(2_200_000)
+      expect(max).toBeLessThanOrEqual(2_200_000)
       expect(events.map((event) => event.kind === 'fault' && event.code)).toEqual(['peer_slow'])
     })
 
@@ -397,7 +405,7 @@ export function transportSuite(name: string, prepare: () => Promise<TransportsUn
     test('[K2] invalid data below the messages ends only its own connection, and is reported', async ({ skip }) => {
       const under = await fresh()
       const events: TransportEvent[] = []
-      const { address, ends } = await listening(under, { tell: (event) => events.push(event) })
+      const { address, ends } = await listening(under, { onEvent: (event) => events.push(event) })
       const client = await open(under, { at: 'none' })
       const mine = await dial(client, address)
       await until(() => ends.length === 1)

@@ -2,7 +2,7 @@
 import { randomBytes } from 'node:crypto'
 import { connect, createServer, type Socket } from 'node:net'
 import { connect as connectTls, createServer as createTlsServer } from 'node:tls'
-import { parseWsAddress } from '../../../src/transport/address.ts'
+import { parseWsAddress } from '../../../src/transport/ws-address.ts'
 import type { Certified } from './certificates.test-kit.ts'
 import type { FreezableProxy } from './transport.suite.ts'
 

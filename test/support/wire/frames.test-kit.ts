@@ -1,9 +1,18 @@
 /** Arbitrary frames of every kind, in the form that decoding returns: sets of dots are sorted by origin. */
-import { toHex } from '../../../src/base/bytes.ts'
-import { encodeValue } from '../../../src/base/msgpack.ts'
-import type { Dot, OriginId } from '../../../src/crdt/dot.ts'
-import type { Fork, Frame, Head, ReplicatedSpace, MemberUpdate, NodeId, Run, SpaceId } from '../../../src/wire/frame.ts'
-import { spaceIdOf } from '../../../src/wire/names.ts'
+import { toHex } from '../../../src/base/encoding/bytes.ts'
+import { encodeValue } from '../../../src/base/encoding/msgpack.ts'
+import type { Dot, OriginId } from '../../../src/crdt/version-vector.ts'
+import type {
+  Fork,
+  Frame,
+  Head,
+  ReplicatedSpace,
+  MemberUpdate,
+  NodeId,
+  Run,
+  SpaceId,
+} from '../../../src/wire/frame-types.ts'
+import { spaceIdOf } from '../../../src/wire/short-ids.ts'
 import { fc } from '../fast-check.ts'
 
 const bytes = (length: number): fc.Arbitrary<Uint8Array> => fc.uint8Array({ minLength: length, maxLength: length })
@@ -46,13 +55,13 @@ const statement: fc.Arbitrary<MemberUpdate> = fc
     other: fc.option(node, { nil: undefined }),
   })
   .map(({ other, ...said }) => ({ ...said, by: other ?? said.node }))
-const statements = fc.array(statement, { maxLength: 4 })
+const updates = fc.array(statement, { maxLength: 4 })
 
 const held: fc.Arbitrary<ReplicatedSpace> = fc
   .record({ name: text(20), generation: count })
   .map(({ name, generation }) => ({ id: spaceIdOf(name, generation), name, generation }))
 
-/** Some heads have links of the chain before them. */
+/** Some heads have chain hashes before them. */
 const head: fc.Arbitrary<Head> = fc
   .record({ origin, seq, chain: bytes(16), time: count, context: dots })
   .chain((plain) =>
@@ -91,14 +100,14 @@ export const framesOfKind: Kinds = {
     minor: count,
     fleet: hex(8),
     node,
-    incarnation: hex(8),
+    epoch: hex(8),
     nowMs: fc.maxSafeInteger(),
     address: text(60),
   }),
-  refuse: fc.record({ kind: fc.constant('refuse'), code: text(16), reason: text(200) }),
+  reject: fc.record({ kind: fc.constant('reject'), code: text(16), reason: text(200) }),
   spaces: fc.record({ kind: fc.constant('spaces'), spaces: fc.array(held, { maxLength: 5 }) }),
-  ended: fc.record({
-    kind: fc.constant('ended'),
+  tombstones: fc.record({
+    kind: fc.constant('tombstones'),
     spaces: fc.array(fc.record({ name: text(20), generation: count }), { maxLength: 5 }),
   }),
   deletion: fc.record({
@@ -109,17 +118,17 @@ export const framesOfKind: Kinds = {
     isHeld: fc.boolean(),
     next: count,
   }),
-  ping: fc.record({ kind: fc.constant('ping'), seq: count, updates: statements }),
-  ack: fc.record({ kind: fc.constant('ack'), seq: count, updates: statements }),
+  ping: fc.record({ kind: fc.constant('ping'), seq: count, updates: updates }),
+  ack: fc.record({ kind: fc.constant('ack'), seq: count, updates: updates }),
   'ping-request': fc.record({
     kind: fc.constant('ping-request'),
     seq: count,
     target: node,
     address: text(60),
-    updates: statements,
+    updates: updates,
   }),
   nack: fc.record({ kind: fc.constant('nack'), seq: count }),
-  members: fc.record({ kind: fc.constant('members'), members: statements, answer: fc.boolean() }),
+  members: fc.record({ kind: fc.constant('members'), members: updates, wantsReply: fc.boolean() }),
   deltas: fc
     .record({
       kind: fc.constant('deltas' as const),
@@ -130,7 +139,7 @@ export const framesOfKind: Kinds = {
       hops: fc.nat(31),
     })
     .map((frame) => (frame.cause === 'push' ? frame : { ...frame, hops: 0 })),
-  notice: fc.record({ kind: fc.constant('notice'), space, dots }),
+  ihave: fc.record({ kind: fc.constant('ihave'), space, dots }),
   pull: fc.record({
     kind: fc.constant('pull'),
     space,
@@ -138,15 +147,15 @@ export const framesOfKind: Kinds = {
     graft: fc.boolean(),
   }),
   prune: fc.record({ kind: fc.constant('prune'), space, writers: fc.array(node, { maxLength: 5 }) }),
-  greeting: fc.record({
-    kind: fc.constant('greeting'),
+  digest: fc.record({
+    kind: fc.constant('digest'),
     space,
     context: bytes(8),
     root: bytes(8),
     count,
     durable: fc.boolean(),
     catchingUp: fc.boolean(),
-    answer: fc.boolean(),
+    wantsReply: fc.boolean(),
   }),
   vector: fc.oneof(
     fc.record({
@@ -154,25 +163,25 @@ export const framesOfKind: Kinds = {
       space,
       entries: dots,
       form: fc.constant('full'),
-      answer: fc.boolean(),
+      wantsReply: fc.boolean(),
     }),
     fc.record({
       kind: fc.constant('vector'),
       space,
       entries: shortEntries,
       form: fc.constant('short'),
-      answer: fc.boolean(),
+      wantsReply: fc.boolean(),
     }),
   ),
   stored: fc.record({ kind: fc.constant('stored'), space, vector: dotsOf(fc.record({ origin, seq: count })) }),
-  'stored-ask': fc.record({ kind: fc.constant('stored-ask'), space, vector: dots }),
+  'stored-request': fc.record({ kind: fc.constant('stored-request'), space, vector: dots }),
   chains: fc
     .record({
       kind: fc.constant('chains' as const),
       space,
       heads: chained,
       links: fc.array(fc.tuple(fc.boolean(), fc.nat(3)), { maxLength: 5 }),
-      answer: fc.boolean(),
+      wantsReply: fc.boolean(),
     })
     .map((frame) => ({
       ...frame,
@@ -182,8 +191,8 @@ export const framesOfKind: Kinds = {
         return isThere ? [{ origin: of, from, links: new Uint8Array(8 * Math.min(many, last)).fill(at) }] : []
       }),
     })),
-  'tree-ask': fc.record({
-    kind: fc.constant('tree-ask'),
+  'snapshot-request': fc.record({
+    kind: fc.constant('snapshot-request'),
     space,
     session: count,
     vector: fc
@@ -192,8 +201,8 @@ export const framesOfKind: Kinds = {
     sums: eights(4),
     after: text(30),
   }),
-  'tree-offer': fc.record({
-    kind: fc.constant('tree-offer'),
+  'snapshot-begin': fc.record({
+    kind: fc.constant('snapshot-begin'),
     space,
     session: count,
     heads: fc
@@ -202,23 +211,29 @@ export const framesOfKind: Kinds = {
         { maxLength: 4, selector: originOf },
       )
       .map(ascending),
-    buckets: anyBytes(32),
+    ranges: anyBytes(32),
     count,
     root: bytes(16),
   }),
-  'tree-cells': fc.record({
-    kind: fc.constant('tree-cells'),
+  'snapshot-chunk': fc.record({
+    kind: fc.constant('snapshot-chunk'),
     space,
     session: count,
     seq: count,
     cells: anyBytes(60),
     last: fc.boolean(),
   }),
-  'tree-ack': fc.record({ kind: fc.constant('tree-ack'), space, session: count, seq: count, stop: fc.boolean() }),
+  'snapshot-ack': fc.record({
+    kind: fc.constant('snapshot-ack'),
+    space,
+    session: count,
+    seq: count,
+    stop: fc.boolean(),
+  }),
   presence: fc.record({
     kind: fc.constant('presence'),
     space,
-    statements: fc.array(
+    updates: fc.array(
       fc.record({
         node,
         agent: text(20),
@@ -229,23 +244,23 @@ export const framesOfKind: Kinds = {
       { maxLength: 4 },
     ),
   }),
-  'arbiter-ask': fc.record({
-    kind: fc.constant('arbiter-ask'),
+  'arbiter-request': fc.record({
+    kind: fc.constant('arbiter-request'),
     seq: count,
     isWrite: fc.boolean(),
     key: text(30),
     value: text(30),
     version: text(30),
   }),
-  'arbiter-answer': fc.record({
-    kind: fc.constant('arbiter-answer'),
+  'arbiter-response': fc.record({
+    kind: fc.constant('arbiter-response'),
     seq: count,
-    isDone: fc.boolean(),
+    ok: fc.boolean(),
     value: text(30),
     version: text(30),
-    refusal: text(30),
+    rejection: text(30),
   }),
-  'rights-ask': fc.record({ kind: fc.constant('rights-ask'), space, key: text(30), to: origin, amount: count }),
+  'rights-request': fc.record({ kind: fc.constant('rights-request'), space, key: text(30), to: origin, amount: count }),
 }
 
 export const anyFrame: fc.Arbitrary<Frame> = fc.oneof(...(Object.values(framesOfKind) as fc.Arbitrary<Frame>[]))

@@ -1,6 +1,6 @@
 /**
- * Graphile Worker as a queue of jobs without effects, for the bench of tasks. It is the fastest durable queue of those
- * that we compared.
+ * Graphile Worker as a plain job queue, for the task benchmark. It is the fastest of the durable queues that we
+ * compared.
  */
 import { EventEmitter } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -41,7 +41,7 @@ export const openQueue: OpenQueue = async (connectionString) => {
     },
     async [Symbol.asyncDispose]() {
       await utils.release()
-      // Its connections need a moment to close. Postgres would end those that are left with an error.
+      // Its connections need a moment to close. Postgres would terminate any remaining ones with an error.
       await sleep(500)
     },
   }

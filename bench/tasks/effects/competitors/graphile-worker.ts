@@ -1,4 +1,6 @@
-/** Graphile Worker: a queue in Postgres. It forgets finished jobs, so the task keeps the receipt in a table of its own. */
+/**
+ * Graphile Worker: a queue in Postgres. It deletes finished jobs, so the task stores the receipt in a separate table.
+ */
 import { EventEmitter } from 'node:events'
 import { Logger, makeWorkerUtils, run, type WorkerEvents } from 'graphile-worker'
 import type { OpenWorker, Order } from '../engine.ts'
@@ -10,7 +12,7 @@ interface Row {
   readonly receipt: string | null
 }
 
-export const openWorker: OpenWorker = async ({ store, atOnce, payments }) => {
+export const openWorker: OpenWorker = async ({ store, concurrency, payments }) => {
   const utils = await makeWorkerUtils({ connectionString: store, logger })
   await utils.migrate()
   const query = (text: string): Promise<Row[]> =>
@@ -25,7 +27,7 @@ export const openWorker: OpenWorker = async ({ store, atOnce, payments }) => {
   events.on('job:complete', ({ job }) => waiting.get(job.key ?? '')?.())
   await run({
     connectionString: store,
-    concurrency: atOnce,
+    concurrency: concurrency,
     logger,
     events,
     noHandleSignals: true,
@@ -46,7 +48,7 @@ export const openWorker: OpenWorker = async ({ store, atOnce, payments }) => {
       await done
       waiting.delete(order.id)
     },
-    async shown() {
+    async records() {
       const open = await query(
         'select key as id, null as receipt from graphile_worker.jobs where attempts < max_attempts',
       )

@@ -1,4 +1,4 @@
-/** pg-boss: a queue in Postgres. The return value of a job is kept as its output. */
+/** pg-boss: a queue in Postgres. The return value of a job is stored as its output. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { PgBoss } from 'pg-boss'
 import type { OpenWorker, Order } from '../engine.ts'
@@ -9,7 +9,7 @@ interface Output {
   readonly receipt: string
 }
 
-export const openWorker: OpenWorker = async ({ store, atOnce, payments }) => {
+export const openWorker: OpenWorker = async ({ store, concurrency, payments }) => {
   const boss = new PgBoss({
     connectionString: store,
     useListenNotify: true,
@@ -18,11 +18,11 @@ export const openWorker: OpenWorker = async ({ store, atOnce, payments }) => {
   })
   boss.on('error', () => undefined)
   await boss.start()
-  // Without a heartbeat, the job of a killed worker begins again after 15 minutes. 10 s is the shortest that is allowed.
+  // Without a heartbeat, the job of a killed worker restarts after 15 minutes. 10 s is the minimum interval.
   await boss.createQueue(queue, { heartbeatSeconds: 10, notify: true })
   const waiting = new Map<string, () => void>()
-  // Nobody is notified of a job that is tried again. With the default of 30 s between polls, many of them take hours.
-  const options = { localConcurrency: atOnce, pollingIntervalSeconds: 0.5, notifyPollingIntervalSeconds: 0.5 }
+  // Retried jobs trigger no notification. With the default polling interval of 30 s, many retries would take hours.
+  const options = { localConcurrency: concurrency, pollingIntervalSeconds: 0.5, notifyPollingIntervalSeconds: 0.5 }
   await boss.work<Order>(queue, options, async ([job]) => {
     if (job === undefined) return undefined
     const receipt = await payments.refundOnce(job.data, job.id)
@@ -43,7 +43,7 @@ export const openWorker: OpenWorker = async ({ store, atOnce, payments }) => {
       // The output is stored a little later.
       while ((await boss.findJobs(queue, { id }))[0]?.state !== 'completed') await sleep(2)
     },
-    async shown() {
+    async records() {
       const jobs = await boss.findJobs<Order>(queue)
       return jobs.map(({ data, state, output }) => ({
         id: data.id,

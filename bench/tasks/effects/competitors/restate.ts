@@ -1,4 +1,4 @@
-/** Restate: a workflow for each order. Its server keeps the receipt, and sends the work to this process. */
+/** Restate: one workflow per order. Its server stores the receipt, and sends the work to this process. */
 import { serve, workflow, type WorkflowContext } from '@restatedev/restate-sdk'
 import type { OpenWorker, Order } from '../engine.ts'
 
@@ -14,9 +14,9 @@ interface Row {
 
 async function post(url: string, body: object): Promise<Response> {
   const headers = { 'content-type': 'application/json', accept: 'application/json' }
-  const answer = await fetch(url, { method: 'POST', headers, body: JSON.stringify(body) })
-  if (!answer.ok) throw new Error(`${url}: ${await answer.text()}`)
-  return answer
+  const response = await fetch(url, { method: 'POST', headers, body: JSON.stringify(body) })
+  if (!response.ok) throw new Error(`${url}: ${await response.text()}`)
+  return response
 }
 
 export const openWorker: OpenWorker = async ({ store, payments }) => {
@@ -33,8 +33,8 @@ export const openWorker: OpenWorker = async ({ store, payments }) => {
     },
   })
   const query = async (sql: string): Promise<readonly Row[]> => {
-    const answer = await post(`${store}:${admin}/query`, { query: sql })
-    return ((await answer.json()) as { readonly rows: Row[] }).rows
+    const response = await post(`${store}:${admin}/query`, { query: sql })
+    return ((await response.json()) as { readonly rows: Row[] }).rows
   }
   const urlOf = (order: Order): string => `${store}:${ingress}/refunds/${order.id}/run`
 
@@ -43,7 +43,7 @@ export const openWorker: OpenWorker = async ({ store, payments }) => {
   return {
     submit: (orders) => Promise.all(orders.map((order) => post(`${urlOf(order)}/send`, order))),
     run: async (order) => (await post(urlOf(order), order)).text(),
-    async shown() {
+    async records() {
       const stored = await query("select service_key as id, value_utf8 as receipt from state where key = 'receipt'")
       const receipts = new Map(stored.map(({ id, receipt }) => [id, receipt]))
       const invocations = await query('select target_service_key as id, status from sys_invocation')

@@ -1,6 +1,6 @@
 /** Online backup of the whole node. */
 import { Readable } from 'node:stream'
-import { backupBytes } from '../../../node/storage/backup-bytes.ts'
+import { backupBytes } from '../../../node/storage/backup-stream.ts'
 import { httpRoute, type Route } from '../route.ts'
 import { object, string } from '../../../base/schema.ts'
 
@@ -9,15 +9,15 @@ const media = 'application/octet-stream'
 export const backupRoutes: readonly Route[] = [
   httpRoute({
     http: 'GET /v1/backup',
-    says: 'Returns everything on this node, including history and the tokens of watches, in the format of `skein backup`.',
-    right: 'admin',
+    summary: 'Returns a backup of the whole node, including history and watch tokens, in the format of `skein backup`.',
+    permission: 'admin',
     parameters: object({}),
-    answer: { ...string, description: 'The backup. It ends with a checksum, so a reader can tell if it is complete.' },
+    response: { ...string, description: 'The backup. It ends with a checksum, so truncation is detectable.' },
     media,
     codes: [],
     async respond({ service, reply }) {
       reply.header('content-type', media)
-      reply.raw.once('finish', () => service.backedUp())
+      reply.raw.once('finish', () => service.onBackup())
       return Readable.from(backupBytes(await service.node.rows()), { objectMode: false })
     },
   }),

@@ -1,22 +1,22 @@
 /** Health probes and metrics. */
 import { SkeinError } from '../../../base/errors.ts'
-import { requirePermission } from '../../access-rights.ts'
-import { metricsSpace } from '../../tokens.ts'
-import { ownProblems } from '../../own-troubles.ts'
+import { requirePermission } from '../../auth/authorize.ts'
+import { metricsSpace } from '../../auth/tokens.ts'
+import { localNodeProblems } from '../../node-health.ts'
 import { httpRoute, type Route } from '../route.ts'
 import { count, listOf, number, object, string, boolean, integer } from '../../../base/schema.ts'
 
-/** The names under which `passed` reports the problems that make a node unready. */
+/** Maps each kind of health problem that makes a node unready to its name in `failed`. */
 const causes: Readonly<Record<string, string>> = { disk: 'state', clock: 'clock', node: 'joining' }
 
 export const probeRoutes: readonly Route[] = [
   httpRoute({
     http: 'GET /healthz',
-    says: 'Returns 200 if the node is open.',
+    summary: 'Returns 200 if the node is open.',
     open: true,
-    right: 'checked-inside',
+    permission: 'checked-inside',
     parameters: object({}),
-    answer: object({ state: string }),
+    response: object({ state: string }),
     codes: ['closed'],
     respond({ service }) {
       const { state } = service.node.status()
@@ -26,63 +26,64 @@ export const probeRoutes: readonly Route[] = [
   }),
   httpRoute({
     http: 'GET /readyz',
-    says: 'Returns 200 if the node accepts writes, has what its peers had when it came, has the right time, and is within the given limits. Other nodes and agents do not count.',
+    summary:
+      'Returns 200 if the node accepts writes, has completed its initial sync, has a correct clock, and is within the given thresholds. Problems of other nodes and agents are ignored.',
     open: true,
-    right: 'checked-inside',
+    permission: 'checked-inside',
     parameters: object({
-      'gaps?': count('Changes that other nodes have and this one lacks.'),
-      'lag?': count('For how many milliseconds the node has known of the oldest of them.'),
-      'queue?': count('Bytes that wait for the disk and for peers.'),
-      'peers?': count('The number of connected nodes, at least.'),
+      'gaps?': count('Maximum number of changes that peers have and this node is missing.'),
+      'lag?': count('Maximum time, in milliseconds, for which the node has known of the oldest missing change.'),
+      'queue?': count('Maximum number of bytes queued for the disk and for peers.'),
+      'peers?': count('Minimum number of connected peers.'),
     }),
-    answer: object({
+    response: object({
       ready: boolean,
       state: string,
       gaps: integer,
       lagMs: number,
       queueBytes: integer,
-      peers: { ...integer, description: 'The number of connected nodes.' },
-      passed: {
+      peers: { ...integer, description: 'The number of connected peers.' },
+      failed: {
         ...listOf(string),
         description:
-          'The limits that are exceeded. Also `state`: the disk refuses writes; `joining`: it does not have everything yet; `clock`: it is wrong.',
+          'The failed checks: each exceeded threshold, and also `state` (the disk rejects writes), `joining` (the initial sync is incomplete) and `clock` (the clock is wrong).',
       },
-      says: { ...string, description: 'What is wrong with this node, in words.' },
+      message: { ...string, description: "A human-readable description of this node's problems." },
     }),
-    statuses: { 503: 'A limit is exceeded, or the node accepts no writes.' },
+    statuses: { 503: 'A threshold is exceeded, or the node does not accept writes.' },
     codes: [],
     respond({ service, reply }, limits) {
       const { node } = service
       const { state, waitingBytes } = node.status()
       const { gaps, lagMs, queueBytes } = node.fleet.health()
       const measurements = { gaps, lag: lagMs, queue: queueBytes + waitingBytes }
-      const passed: string[] = Object.entries(measurements)
+      const failed: string[] = Object.entries(measurements)
         .filter(([name, value]) => value > (limits[name as keyof typeof measurements] ?? Infinity))
         .map(([name]) => name)
       const peers = node.peers.list().filter(({ linked }) => linked).length
-      if (peers < (limits.peers ?? 0)) passed.push('peers')
-      const problems = ownProblems(service)
-      passed.push(...problems.flatMap(({ kind }) => causes[kind] ?? []))
-      if (node.failure !== undefined) passed.push('documents')
-      if (passed.length > 0) reply.code(503)
+      if (peers < (limits.peers ?? 0)) failed.push('peers')
+      const problems = localNodeProblems(service)
+      failed.push(...problems.flatMap(({ kind }) => causes[kind] ?? []))
+      if (node.failure !== undefined) failed.push('documents')
+      if (failed.length > 0) reply.code(503)
       return {
-        ready: passed.length === 0,
+        ready: failed.length === 0,
         state,
         gaps,
         lagMs,
         queueBytes: measurements.queue,
         peers,
-        passed,
-        says: problems.map(({ says }) => `${says}.`).join(' '),
+        failed,
+        message: problems.map(({ summary }) => `${summary}.`).join(' '),
       }
     },
   }),
   httpRoute({
     http: 'GET /metrics',
-    says: 'Returns metrics in the text format of Prometheus.',
-    right: 'checked-inside',
+    summary: 'Returns metrics in the Prometheus text format.',
+    permission: 'checked-inside',
     parameters: object({}),
-    answer: string,
+    response: string,
     media: 'text/plain',
     codes: [],
     respond({ service, caller, reply }) {

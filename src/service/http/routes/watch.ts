@@ -1,9 +1,9 @@
-/** Watching over HTTP, with server-sent events. See `events.ts`. */
-import { jsonOf } from '../../../base/json.ts'
+/** Watching over HTTP, with server-sent events. See `server-sent-events.ts`. */
+import { jsonOf } from '../../../base/encoding/json.ts'
 import type { Watch } from '../../../node/watch/watch.ts'
-import type { ServerSentEvent } from '../events.ts'
+import type { ServerSentEvent } from '../server-sent-events.ts'
 import { httpRoute, type Route } from '../route.ts'
-import { watchParameters } from '../../parameters.ts'
+import { watchParameters } from '../../common-parameters.ts'
 import { object, string } from '../../../base/schema.ts'
 
 const media = 'text/event-stream'
@@ -11,15 +11,18 @@ const media = 'text/event-stream'
 export const watchRoutes: readonly Route[] = [
   httpRoute({
     http: 'GET /v1/watch',
-    says: 'Sends changes as server-sent events, from now on or from a token on. A `gap` reports missing events.',
-    right: 'read',
+    summary: 'Streams changes as server-sent events, starting now or after a token. A `gap` reports missing events.',
+    permission: 'read',
     parameters: object({
       space: string,
       ...watchParameters,
-      'since?': { ...string, description: 'Continue after this token. If that is impossible, a gap says why.' },
+      'since?': {
+        ...string,
+        description: 'Resume after this token. If that is impossible, a `gap` event gives the reason.',
+      },
       'lastEventId?': { ...string, description: 'The token of the last event. Browsers send it when they reconnect.' },
     }),
-    answer: { ...string, description: 'Events: `change`, `gap` and, before the server closes, `end`.' },
+    response: { ...string, description: 'Events: `change`, `gap` and, before the server closes, `end`.' },
     media,
     codes: ['invalid_key', 'not_found', 'invalid_token'],
     respond(call, { lastEventId: since, ...args }) {
@@ -29,10 +32,10 @@ export const watchRoutes: readonly Route[] = [
   }),
   httpRoute({
     http: 'GET /v1/watch/presence',
-    says: 'Sends who is present in a space, then who comes and goes, as server-sent events.',
-    right: 'read',
+    summary: 'Streams the presence list of a space, then arrivals and departures, as server-sent events.',
+    permission: 'read',
     parameters: object({ space: string }),
-    answer: { ...string, description: 'Events: `all`, `here`, `gone` and, before the server closes, `end`.' },
+    response: { ...string, description: 'Events: `snapshot`, `update`, `leave` and, before the server closes, `end`.' },
     media,
     codes: ['invalid_key', 'not_found'],
     respond: (call, { space }) =>
@@ -40,10 +43,11 @@ export const watchRoutes: readonly Route[] = [
   }),
   httpRoute({
     http: 'GET /v1/conflicts/watch',
-    says: 'Sends what happens to conflicts, as server-sent events. They name no entries, so the right to read all is needed.',
-    right: 'read',
+    summary:
+      'Streams changes to conflicts as server-sent events. The events name no entries, so this requires permission to read the whole space.',
+    permission: 'read',
     parameters: object({ 'space?': string }),
-    answer: { ...string, description: 'Events: `conflict`, `gap` and, before the server closes, `end`.' },
+    response: { ...string, description: 'Events: `conflict`, `gap` and, before the server closes, `end`.' },
     media,
     codes: ['not_found'],
     respond: (call, { space }) =>

@@ -1,10 +1,10 @@
 /** The inputs and outputs of the `BucketPeer` state machine. */
 import type { SkeinError } from '../../../base/errors.ts'
 import type { Prng } from '../../../base/prng.ts'
-import type { Frame } from '../../../wire/frame.ts'
+import type { Frame } from '../../../wire/frame-types.ts'
 import type { BucketResponse, BucketRequest } from './requests.ts'
 import type { BucketTiming } from './timing.ts'
-import type { ShortLivedMember } from './writer-names.ts'
+import type { ShortLivedMember } from './writer-name-leases.ts'
 
 export type BucketInput =
   /** Reads the current contents of the bucket. The output `ready` follows. */
@@ -12,9 +12,9 @@ export type BucketInput =
   | { readonly kind: 'frames'; readonly frames: readonly Frame[] }
   /** Responses to a `requests` output. `storeMs` is the time on the object store's clock. */
   | {
-      readonly kind: 'answers'
+      readonly kind: 'responses'
       readonly task: number
-      readonly answers: readonly BucketResponse[]
+      readonly responses: readonly BucketResponse[]
       readonly storeMs: number
     }
   | { readonly kind: 'timer' }
@@ -29,7 +29,7 @@ export type BucketOutput =
   /** Requests to send concurrently. Their responses must be returned with the same `task`. */
   | { readonly kind: 'requests'; readonly task: number; readonly requests: readonly BucketRequest[] }
   /** An object is corrupt or foreign, and is treated as empty. */
-  | { readonly kind: 'skipped'; readonly name: string; readonly why: string }
+  | { readonly kind: 'skipped'; readonly name: string; readonly reason: string }
   | { readonly kind: 'purged' }
   | { readonly kind: 'ended'; readonly error: SkeinError | undefined }
 
@@ -39,17 +39,20 @@ export interface BucketPeerConfig {
   /** 16 hexadecimal digits. */
   readonly fleet: string
   readonly random: Prng
-  /** A host takes snapshots sooner than other members, and deletes the objects that they cover. */
+  /**
+   * Whether this member is a host, that is, a long-lived node. A host takes snapshots sooner than other members, and
+   * deletes the log objects that the snapshots cover.
+   */
   readonly isHost: boolean
   /** Maximum stored size of the spaces that this node replicates. */
-  readonly roomBytes: number
+  readonly maxBytes: number
   /** Reports whether this node replicates the named space. */
   readonly holds: (name: string) => boolean
   /** Snapshots found to be corrupt. The set is shared with the next link to the same bucket. */
-  readonly damaged: Set<string>
+  readonly corrupt: Set<string>
   /**
-   * Set for a member whose only storage is this bucket. It reuses an earlier member's writer name, which keeps the
-   * number of origins small.
+   * Set for a member whose only storage is this bucket. Instead of adding a new origin on every start, such a member
+   * leases a reusable node id from the bucket and writes under that id (its writer name, see writer-name-leases.ts).
    */
   readonly member?: ShortLivedMember
   readonly timing?: Partial<BucketTiming>

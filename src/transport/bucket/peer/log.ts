@@ -1,11 +1,11 @@
 /**
- * The bucket's append-only log: the numbered objects through which members exchange changes, and the marker object that
- * names their folder.
+ * The bucket's append-only log: the numbered objects through which members exchange changes. Also manages the marker
+ * object, `skein.json`, which names the folder that contains the log.
  */
 import { SkeinError } from '../../../base/errors.ts'
 import type { Prng } from '../../../base/prng.ts'
-import type { Frame } from '../../../wire/frame.ts'
-import { sizeOfRuns } from './kept-space.ts'
+import type { Frame } from '../../../wire/frame-types.ts'
+import { sizeOfRuns } from './stored-space.ts'
 import {
   parseMarkerFolder,
   format,
@@ -15,7 +15,7 @@ import {
   parseObjectNumber,
   encodeBucketObject,
   decodeBucketObject,
-} from './objects.ts'
+} from './object-format.ts'
 import { listBucketObjects, type BucketResponse, type BucketSteps } from './requests.ts'
 
 interface LogHost {
@@ -26,12 +26,18 @@ interface LogHost {
   readonly markMs: number
   readonly now: () => number
   /** Called for a corrupt or foreign object, which is treated as empty. */
-  readonly skipped: (name: string, why: string) => void
-  /** Called with the frames of each log object. `isPastRetention` means that later objects may exist. */
+  readonly skipped: (name: string, reason: string) => void
+  /**
+   * Called with the frames of each log object. `isOld` means that the object was already there when the link opened, so
+   * later objects may exist.
+   */
   readonly found: (number: number, frames: readonly Frame[], isOld: boolean) => void
 }
 
-/** The size of the object cache. A node that starts requests every object again. */
+/**
+ * The size of the cache of log objects. The cache helps at startup, when the node requests the deltas of every object
+ * that was just read.
+ */
 const cacheBytes = 16_777_216
 /** The number of objects read concurrently, once `batchReadThreshold` consecutive objects have been found. */
 export const maxConcurrentLogReads = 16
@@ -39,7 +45,10 @@ const batchReadThreshold = 4
 
 export class BucketLog {
   next = 1
-  /** The last object that is missing or corrupt, or that reveals that an earlier one is. */
+  /**
+   * The number of the most recent log object that revealed a gap in the log, or 0 if there is no gap. An object reveals
+   * a gap if it is itself missing or corrupt, or if its content shows that an earlier object is missing or corrupt.
+   */
   gapAt = 0
   readonly #host: LogHost
   readonly #cache = new Map<number, { readonly frames: readonly Frame[]; readonly sizeBytes: number }>()
@@ -60,8 +69,9 @@ export class BucketLog {
   }
 
   /**
-   * Locates the log's folder. The first member verifies that the store supports conditional creates, and then creates
-   * the marker. Throws if the bucket belongs to another fleet, or was emptied since the link came up.
+   * Locates the log's folder by reading the marker object, `skein.json`. If there is no marker yet, verifies that the
+   * store supports conditional creates, and then creates the marker. Throws if the bucket belongs to another fleet, or
+   * was emptied since the link came up.
    */
   *find(): BucketSteps {
     const { address, fleet, random, now, markMs } = this.#host
@@ -74,7 +84,8 @@ export class BucketLog {
       this.#checkAt = now() + markMs
       return
     }
-    // A lifecycle rule for old objects may have deleted only the marker.
+    // The marker object is missing, but a lifecycle rule may have deleted just that object. Reuse the existing log
+    // folder if there is one.
     const objects = yield* listBucketObjects('', '', true)
     const existing = objects.map(({ name }) => /^\d{8}(?=\/)/.exec(name)?.[0]).find((folder) => folder !== undefined)
     const marker = {
@@ -89,16 +100,16 @@ export class BucketLog {
   }
 
   /**
-   * Verifies conditional creates, which some S3 servers ignore. This must precede the marker, because a member that
-   * finds the marker trusts the store.
+   * Verifies that the store honours conditional creates, which some S3 servers ignore. This check must precede the
+   * creation of `skein.json`, because members that find that object skip the check.
    */
   *#probe(): BucketSteps {
     const probe = { method: 'create', name: 'skein.check', bytes: new Uint8Array(1) } as const
     yield [probe]
     const [second] = yield [probe]
     if (second?.kind !== 'created') return
-    const message = `the store of ${this.#host.address} overwrites an object that may only be created`
-    throw new SkeinError('bucket_unfit', message)
+    const message = `the storage at ${this.#host.address} overwrote an object despite a create-only condition`
+    throw new SkeinError('bucket_unsupported', message)
   }
 
   /**
@@ -113,7 +124,7 @@ export class BucketLog {
     const cachedCount = this.#cache.get(last)?.frames.length
     const [frames] = last === 0 ? [[]] : yield* this.read([last])
     if (frames === undefined || frames.length !== (cachedCount ?? frames.length)) {
-      throw new SkeinError('peer_lost', `${address} was emptied, or was put back to an earlier state`)
+      throw new SkeinError('peer_lost', `${address} was emptied, or was restored to an earlier state`)
     }
   }
 
@@ -125,21 +136,24 @@ export class BucketLog {
       const batch = numbers.splice(0, maxConcurrentLogReads)
       for (const [at, frames = []] of (yield* this.read(batch)).entries()) {
         const number = batch[at] as number
-        // A foreign object with a high number must not move this member past the real end of the log.
+        // Skip unreadable objects that are out of sequence. A stray object with a high number would otherwise move this
+        // member past the real end of the log.
         if (frames.length > 0 || number === this.next) this.#accept(number, frames, true)
       }
     }
-    // On a git remote, the log may have been started by a member that had not learned of a new key.
+    // If no object can be decrypted, assume that the bucket belongs to another fleet. Do not assume this for a git
+    // remote: its log may have been started by a member of this fleet that did not have the new fleet key yet.
     const isForeign = this.#objectsSealed > 0 && this.#objectsRead === 0 && !this.#host.address.startsWith('git:')
     if (isForeign) {
-      throw new SkeinError('bucket_foreign', `no key of this fleet opens what is in ${this.#host.address}`)
+      throw new SkeinError('bucket_foreign', `no key of this fleet decrypts the objects in ${this.#host.address}`)
     }
-    // Members delete only a prefix of the log.
+    // Check whether the next object once existed. Members delete log objects only from the oldest on, so a deleted
+    // object after the last one read means that the log has a gap.
     const [after] = yield [{ method: 'get', name: this.at(logName(this.next)) }]
     if (after?.kind === 'none' && after.wasDeleted === true) this.gapAt = this.next
   }
 
-  /** Reads new log objects, and returns whether there were any. With `isCompactDelta`, stops after the first. */
+  /** Reads new log objects, and returns whether there were any. With `isBrief`, stops after the first. */
   *readOn(isBrief = false): BucketSteps<boolean> {
     for (let readCount = 0; ;) {
       const count = readCount < batchReadThreshold ? 1 : maxConcurrentLogReads
@@ -154,8 +168,8 @@ export class BucketLog {
   }
 
   /**
-   * Appends the next log object. Returns false if its number is taken, by another member or by this one's own request
-   * whose response was lost.
+   * Appends the next log object. Returns false if its number is taken, either by another member or by an earlier
+   * request of this member whose response was lost.
    */
   *create(frames: readonly Frame[], isAwaited: boolean = true): BucketSteps<boolean> {
     const name = this.at(logName(this.next))
@@ -209,7 +223,7 @@ export class BucketLog {
    */
   #framesOf(name: string, response: BucketResponse): readonly Frame[] | undefined {
     if (response.kind === 'none') return undefined
-    let reason = response.kind === 'sealed' ? response.why : ''
+    let reason = response.kind === 'sealed' ? response.reason : ''
     try {
       if (response.kind === 'found') {
         const frames = decodeBucketObject(response.bytes)

@@ -1,13 +1,12 @@
 /**
  * Presents a bucket as a peer. A node exchanges the same frames with it as with any other node: `hello`, `spaces`,
- * `vector`, `deltas`. This state machine responds on the bucket's behalf, and stores what it receives as objects that
- * hold the same frames.
+ * `vector`, `deltas`. This state machine responds on the bucket's behalf.
  *
- *   log/NUMBER    `spaces`, then `deltas`. Each number is created once, by a member that has read all earlier numbers
+ * It stores the frames that it receives in a log of numbered objects, `log/NUMBER`. Each object holds a `spaces` frame
+ * and then `deltas` frames. Each number is created only once, by a member that has read all earlier objects.
  *
- * A reader polls the next number, which does not exist until there are new changes. A writer whose number is taken
- * reads that object, as it would have had to anyway, and tries the next number. No delta is stored twice, and no
- * decision depends on a clock.
+ * A reader polls the next number, which does not exist until there are new changes. If a writer finds its number taken,
+ * it reads that object and tries the next number. No delta is stored twice, and no decision depends on a clock.
  *
  * The machine is pure: its inputs are the node's frames, the store's responses and the time, and its outputs are frames
  * and requests. Work that takes several requests is a generator, which yields requests and resumes with their
@@ -15,7 +14,7 @@
  */
 import type { BucketInput, BucketOutput, BucketPeerConfig } from './input-output.ts'
 import { SkeinError } from '../../../base/errors.ts'
-import { nodeOf } from '../../../crdt/dot.ts'
+import { nodeOf } from '../../../crdt/version-vector.ts'
 import { protocol } from '../../../wire/codec.ts'
 import type {
   Deltas,
@@ -29,8 +28,8 @@ import type {
   SpaceId,
   SnapshotBegin,
   VectorFrame,
-} from '../../../wire/frame.ts'
-import { bucketIdOf, originHashHex } from '../../../wire/names.ts'
+} from '../../../wire/frame-types.ts'
+import { bucketIdOf, originHashHex } from '../../../wire/short-ids.ts'
 import {
   sizeOfRuns,
   logObjectsFrom,
@@ -42,29 +41,34 @@ import {
   forgetBefore,
   indexBack,
   raiseVector,
-} from './kept-space.ts'
-import type { BucketSpace } from './kept-space.ts'
+} from './stored-space.ts'
+import type { BucketSpace } from './stored-space.ts'
 import { BucketLog, maxConcurrentLogReads } from './log.ts'
-import { parseObjectNumber, encodeBucketObject } from './objects.ts'
+import { parseObjectNumber, encodeBucketObject } from './object-format.ts'
 import { BucketTasks, type BucketSteps } from './requests.ts'
 import { announcementOf, Snapshots, type FoundSnapshot, type Snapshot } from './snapshots.ts'
 import { SpaceList } from './space-list.ts'
-import { usualTiming, type BucketTiming } from './timing.ts'
+import { defaultBucketTiming, type BucketTiming } from './timing.ts'
 import { WriteSchedule } from './write-schedule.ts'
-import { originOfWriterName, WriterNames, writesBudget, type ShortLivedMember } from './writer-names.ts'
+import { originOfWriterName, WriterNames, writesBudget, type ShortLivedMember } from './writer-name-leases.ts'
 
-/** Maximum number of log objects read backwards for a returning node before it gets a snapshot instead. Untuned. */
+/**
+ * A returning node may need deltas from before the latest snapshot. This is the maximum number of log objects that are
+ * searched for them; a node that is further behind gets a snapshot instead. Untuned.
+ */
 const maxReadBack = 1_024
 const silentAfterMs = 300_000
 /**
- * Minimum interval between two version vector exchanges about the same state. Nodes use the same value with each other.
+ * The bucket peer answers a node's digest by requesting its version vector. While the node's causal context is
+ * unchanged, it does so at most this often. The value equals `exchangeIntervalMs`, the corresponding limit between two
+ * nodes.
  */
 const vectorExchangePauseMs = 300
 /** The delay before retrying a failed snapshot. */
 const snapshotRetryMs = 30_000
 /**
- * A gap this long between responses means that the process was suspended. It is half the delay after which a purge
- * truncates the log.
+ * A gap this long between two responses of the object store means that the process was suspended. The value is half of
+ * `purgeMs`, the time after which another member's purge may have truncated the log.
  */
 const suspendedMs = 150_000
 
@@ -77,9 +81,9 @@ export class BucketPeer {
   readonly #list = new SpaceList()
   readonly #spaces = this.#list.all
   readonly #names: WriterNames
-  /** Announces a stored snapshot. Not yet written to the log. */
+  /** The frames that announce a stored snapshot, until they are written to the log. */
   #announcement: readonly SnapshotBegin[] = []
-  /** A snapshot that is complete except for its `end` object. */
+  /** A snapshot whose parts are uploaded, but which is not yet committed by its `end` object. */
   #pendingSnapshot: Snapshot | undefined
   readonly #log: BucketLog
   #outputs: BucketOutput[] = []
@@ -89,7 +93,7 @@ export class BucketPeer {
   /** The time of the last response, on the object store's clock. */
   #lastResponseMs = Infinity
   #node: NodeId | undefined
-  /** The first log object whose deltas are indexed. */
+  /** The number of the oldest log object whose deltas are indexed. */
   #from = 1
   #pollAt = Infinity
   #pollMs: number
@@ -97,9 +101,9 @@ export class BucketPeer {
   readonly #writes: WriteSchedule
   /** Frames to respond to once the log has been read to its end. */
   #deferredFrames: Frame[] = []
-  /** Whether the last round found new log objects. */
+  /** Whether the last poll of the log found new objects. */
   #lastRoundFoundObjects = false
-  /** The log object that announced the latest snapshot, and the time of that announcement. */
+  /** The number of the log object that announced the latest snapshot. */
   #snapshotAt = 0
   #snapshotMs = 0
   #snapshotAfter = 0
@@ -107,20 +111,23 @@ export class BucketPeer {
   /** A member has found a gap in the log and requested a snapshot. */
   #isSnapshotRequested = false
   /**
-   * A purge first waits for a snapshot that begins after it, and then for the time at which the log before that
-   * snapshot may be deleted.
+   * The progress of removing purged values from the bucket, which takes a new snapshot and then deletes the log before
+   * it.
+   * - `asked`: the snapshot has not been started yet.
+   * - `begun`: the snapshot is being taken.
+   * - A number: the snapshot is complete, and the old log may be deleted from this time on.
    */
   #purge: 'asked' | 'begun' | number | undefined
   #retryAt = 0
-  /** Only one round reads and writes the log at a time. */
+  /** Whether `#open` or `#round` is in progress. Only one of them may read and write the log at a time. */
   #isBusy = false
   #isEnding = false
   #isEnded = false
 
   constructor(config: BucketPeerConfig) {
-    const { address, random, damaged } = config
+    const { address, random, corrupt } = config
     this.#config = config
-    this.#timing = { ...usualTiming, ...config.timing }
+    this.#timing = { ...defaultBucketTiming, ...config.timing }
     this.#id = bucketIdOf(address)
     this.#names = new WriterNames(config.member)
     this.#writes = new WriteSchedule(this.#timing, random, () => this.#nowMs)
@@ -133,18 +140,18 @@ export class BucketPeer {
       random,
       markMs: this.#timing.markMs,
       now: () => this.#nowMs,
-      skipped: (name, why) => void this.#outputs.push({ kind: 'skipped', name, why }),
+      skipped: (name, reason) => void this.#outputs.push({ kind: 'skipped', name, reason }),
       found: (number, frames, isOld) => this.#onLogObject(number, frames, isOld),
     })
     this.#snapshots = new Snapshots({
       random,
-      damaged,
+      corrupt,
       tasks: this.#tasks,
       spaces: this.#spaces,
       log: this.#log,
       now: () => this.#nowMs,
       storeNow: () => this.#storeMs,
-      say: (...frames) => this.#send(...frames),
+      send: (...frames) => this.#send(...frames),
       failed: (error) => this.#end(error),
     })
   }
@@ -181,9 +188,9 @@ export class BucketPeer {
         }
         if (this.#deferredFrames.length > 0) this.#pollAt = nowMs
         break
-      case 'answers':
+      case 'responses':
         this.#onResponse(input.storeMs)
-        if (!this.#isEnded) this.#tasks.resume(input.task, input.answers, nowMs)
+        if (!this.#isEnded) this.#tasks.resume(input.task, input.responses, nowMs)
         break
       case 'purge':
         this.#purge = 'asked'
@@ -207,9 +214,12 @@ export class BucketPeer {
   }
 
   /**
-   * Updates the clock offset, and ends the link if this process was suspended. The log may have been truncated
-   * meanwhile, so that the next number looks free although other members would never read it. A new link starts from
-   * the latest snapshot.
+   * Records the time of a response from the object store. If a long gap between responses shows that this process was
+   * suspended, ends the link, so that a new link starts from the latest snapshot.
+   *
+   * Continuing would be unsafe. During the suspension, other members may have extended the log and deleted its older
+   * objects. This member's next object number would then look free, but no other member would read an object with that
+   * number.
    */
   #onResponse(storeMs: number): void {
     if (storeMs - this.#lastResponseMs > suspendedMs) {
@@ -246,15 +256,15 @@ export class BucketPeer {
         return this.#onHello(frame.node)
       case 'spaces':
         return this.#onSpaces(frame.spaces, false)
-      case 'ended':
+      case 'tombstones':
         for (const deletion of frame.spaces) this.#list.endedBy(deletion, this.#node)
         return this.#storeDeletions()
-      case 'tree-ask':
+      case 'snapshot-request':
         return this.#snapshots.serve(frame.space, frame.session)
-      case 'tree-offer':
-      case 'tree-cells':
-      case 'tree-ack':
-        return this.#snapshots.heard(frame)
+      case 'snapshot-begin':
+      case 'snapshot-chunk':
+      case 'snapshot-ack':
+        return this.#snapshots.received(frame)
       default: {
         const state = 'space' in frame ? this.#spaces.get(frame.space) : undefined
         if (state !== undefined) this.#onSpaceFrame(state, frame)
@@ -264,7 +274,7 @@ export class BucketPeer {
 
   #onSpaceFrame(state: BucketSpace, frame: Frame): void {
     switch (frame.kind) {
-      case 'greeting':
+      case 'digest':
         return this.#onDigest(state, frame)
       case 'vector':
         return this.#onVector(state, frame)
@@ -274,7 +284,7 @@ export class BucketPeer {
         const after = new Map(frame.after.map(({ origin, seq }) => [origin, seq]))
         return this.#start(this.#serve(state, (origin) => after.get(origin) ?? Infinity, 'push'))
       }
-      case 'stored-ask': {
+      case 'stored-request': {
         const origins = frame.vector.length === 0 ? [...state.vector.keys()] : frame.vector.map(({ origin }) => origin)
         const hasUnstored = frame.vector.some(({ origin, seq }) => seq > (state.vector.get(origin) ?? 0))
         this.#writes.ask(hasUnstored, state.waiting.length > 0)
@@ -286,12 +296,13 @@ export class BucketPeer {
 
   #onDigest(state: BucketSpace, frame: SyncDigest): void {
     if (frame.catchingUp) return
-    if (frame.answer) this.#writes.compare(this.#hasPending)
+    if (frame.wantsReply) this.#writes.compare(this.#hasPending)
     const context = String(frame.context)
-    if (state.equalAt === context) return this.#send({ ...frame, durable: true, answer: false })
-    // If the last exchange did not make node and bucket equal, another will not either until something changes.
-    if (state.greeted === context && this.#nowMs - state.askedMs < vectorExchangePauseMs) return
-    state.greeted = context
+    if (state.equalAt === context) return this.#send({ ...frame, durable: true, wantsReply: false })
+    // If the last version vector exchange did not make the node and the bucket equal, another exchange will not help
+    // until something changes.
+    if (state.lastDigest === context && this.#nowMs - state.askedMs < vectorExchangePauseMs) return
+    state.lastDigest = context
     state.askedMs = this.#nowMs
     this.#send(bucketVectorFrame(state, true))
   }
@@ -299,10 +310,10 @@ export class BucketPeer {
   #onHello(node: NodeId): void {
     this.#node = node
     const { address, fleet, random } = this.#config
-    const incarnation = [0, 0].map(() => random.uint32().toString(16).padStart(8, '0')).join('')
+    const epoch = [0, 0].map(() => random.uint32().toString(16).padStart(8, '0')).join('')
     const nowMs = this.#storeMs
-    // Minor version 0 does not support the compact encoding, so all deltas arrive in full.
-    this.#send({ kind: 'hello', ...protocol, minor: 0, fleet, node: this.#id, incarnation, nowMs, address })
+    // Advertise minor protocol version 0, which lacks the compact encoding, so that the node sends all deltas in full.
+    this.#send({ kind: 'hello', ...protocol, minor: 0, fleet, node: this.#id, epoch, nowMs, address })
     this.#sendSpaces()
   }
 
@@ -327,19 +338,19 @@ export class BucketPeer {
    * Handles the node's version vector: sends the deltas that the node is missing, and requests those that the bucket is
    * missing.
    */
-  #onVector(state: BucketSpace, { entries, form, answer }: VectorFrame): void {
+  #onVector(state: BucketSpace, { entries, form, wantsReply }: VectorFrame): void {
     const theirs = new Map(entries.map(({ origin, seq }) => [origin, seq]))
     const seen = (origin: OriginId): number => theirs.get(form === 'full' ? origin : originHashHex(origin)) ?? 0
     let isEqual = theirs.size === state.vector.size && state.waiting.length === 0
     for (const [origin, seq] of state.vector) isEqual &&= seen(origin) === seq
-    if (isEqual) state.equalAt = state.greeted
+    if (isEqual) state.equalAt = state.lastDigest
     if (!state.isWhole && [...state.vector].every(([origin, seq]) => seen(origin) >= seq)) {
       state.isWhole = true
-      // A short-lived job may exit very soon.
+      // Take a snapshot now if one is due, because a short-lived job may exit very soon.
       if (!this.#isBusy) this.#maybeSnapshot()
     }
     this.#start(this.#serve(state, seen, 'catch-up'))
-    if (answer) this.#send(bucketVectorFrame(state, false))
+    if (wantsReply) this.#send(bucketVectorFrame(state, false))
   }
 
   /** Handles deltas from the node. Those that the bucket is missing are queued for upload. */
@@ -347,7 +358,8 @@ export class BucketPeer {
     let isOwn = false
     for (const { origin, seq, bodies } of runs) {
       let next = (state.waitingTo.get(origin) ?? state.vector.get(origin) ?? 0) + 1
-      // The next version vector exchange fills any gap.
+      // Skip a run that the bucket already has, or that would leave a gap. The next version vector exchange fetches any
+      // missing deltas.
       if (seq > next || seq + bodies.length <= next) continue
       for (const body of bodies.slice(next - seq)) {
         state.waiting.push({ origin, seq: next++, body: body.slice() })
@@ -401,7 +413,11 @@ export class BucketPeer {
     else if (runs.length > 0) this.#send({ kind: 'deltas', space, runs, cause, hops: 1, more: false })
   }
 
-  /** Searches for these deltas in the log objects that precede the snapshot from which this link started. */
+  /**
+   * Extends the delta index backwards until it includes the deltas that the node needs. `next` gives the first needed
+   * sequence number of each origin. The index initially covers only the log objects after the snapshot from which this
+   * link started.
+   */
   *#readBack(state: BucketSpace, next: ReadonlyMap<OriginId, number>): BucketSteps {
     while (logObjectsFrom(state, next) === undefined && this.#from > 1 && this.#log.next - this.#from < maxReadBack) {
       const numbers: number[] = []
@@ -409,7 +425,7 @@ export class BucketPeer {
       for (const [at, frames] of (yield* this.#log.read(numbers)).entries()) {
         const number = numbers[at] as number
         if (frames === undefined) return
-        // Another space may have read the same objects in the meantime.
+        // A concurrent search for another space may have indexed this object in the meantime.
         if (number !== this.#from - 1) continue
         this.#from = number
         this.#log.remember(number, frames)
@@ -428,7 +444,8 @@ export class BucketPeer {
     const snapshot = yield* this.#snapshots.find()
     if (snapshot !== undefined) this.#restore(snapshot)
     yield* this.#log.readAll()
-    // The member that took the snapshot may have been killed before it announced it.
+    // Announce the snapshot in the log if no announcement was found. The member that took it may have been killed
+    // before doing so.
     if (snapshot !== undefined && this.#snapshotAt < this.#from) this.#announce(announcementOf(snapshot, () => true))
     this.#names.check()
     if (this.#log.gapAt > 0) yield* this.#requestSnapshot()
@@ -436,28 +453,31 @@ export class BucketPeer {
     this.#isBusy = false
     this.#lastActivityMs = this.#nowMs
     this.#pollAt = this.#nowMs + this.#pollMs
-    this.#writes.told()
+    this.#writes.reported()
     this.#outputs.push({ kind: 'ready' })
   }
 
   /**
-   * Requests a snapshot from the members that have what the log is missing. A new member with no other storage must
-   * wait for it, or it could spend a budget twice and repeat completed work.
+   * Handles a gap in the log by asking the members that have the missing deltas to take a snapshot. If this is a new
+   * member whose only storage is the bucket, also throws, because the member must wait for that snapshot. With
+   * incomplete state, it could spend a budget twice or repeat completed work.
    */
   *#requestSnapshot(): BucketSteps {
     const { address, member } = this.#config
-    if (!this.#isSnapshotRequested) yield* this.#log.create([{ kind: 'members', members: [], answer: true }])
+    if (!this.#isSnapshotRequested) yield* this.#log.create([{ kind: 'members', members: [], wantsReply: true }])
     if (member !== undefined && member.name === undefined) {
-      const problem = `${address} lacks changes, or this member cannot read them. Members that have them write them again`
-      const advice = 'If none is left, a new node with a directory (`skein up --bucket`) goes on without them'
+      const problem = `${address} is missing changes, or this member cannot read them. Members that have them will write them again`
+      const advice =
+        'If no such member is left, a new node with a directory (`skein up --bucket`) continues without them'
       throw new SkeinError('peer_unreachable', `${problem}. ${advice}`)
     }
     this.#retryAt = this.#nowMs + this.#jitter(snapshotRetryMs)
   }
 
   /**
-   * Acquires a writer name. A name that was never used needs no log object of its own: it is recorded with the first
-   * write.
+   * Acquires the node id under which a short-lived member writes (its writer name). Reusing an earlier member's name
+   * requires a log object that claims it. A new name needs no such object, because it is recorded with the member's
+   * first write.
    */
   *#acquireName(member: ShortLivedMember): BucketSteps {
     const fits = (name: NodeId): boolean =>
@@ -481,15 +501,15 @@ export class BucketPeer {
   }
 
   #restore({ folder, frames, objects }: FoundSnapshot): void {
-    const { address, holds, roomBytes } = this.#config
+    const { address, holds, maxBytes } = this.#config
     const replicated = frames.flatMap((frame) =>
       frame.kind === 'spaces' ? frame.spaces.filter(({ name }) => holds(name)) : [],
     )
     const isWanted = (name: string): boolean => replicated.some(({ id }) => name.includes(`/${id}-`))
     const bytes = objects.reduce((sum, { name, sizeBytes }) => sum + (isWanted(name) ? sizeBytes : 0), 0)
-    if (bytes > roomBytes) {
+    if (bytes > maxBytes) {
       const megabytes = (of: number): string => `${Math.ceil(of / 1e6)} MB`
-      const problem = `${address} has ${megabytes(bytes)}, and this process has room for ${megabytes(roomBytes)}`
+      const problem = `${address} holds ${megabytes(bytes)}, but this process has memory for only ${megabytes(maxBytes)}`
       throw new SkeinError(
         'too_large',
         `${problem}. Name the spaces that it needs (\`spaces\`), or give it a directory (\`dir\`)`,
@@ -497,8 +517,8 @@ export class BucketPeer {
     }
     for (const frame of frames) {
       if (frame.kind === 'spaces') this.#onSpaces(frame.spaces, true)
-      else if (frame.kind === 'ended') for (const deletion of frame.spaces) this.#list.forget(deletion)
-      else if (frame.kind === 'tree-offer') this.#advanceVector(frame)
+      else if (frame.kind === 'tombstones') for (const deletion of frame.spaces) this.#list.forget(deletion)
+      else if (frame.kind === 'snapshot-begin') this.#advanceVector(frame)
       else if (frame.kind === 'members') this.#names.read(frame)
     }
     this.#snapshotAt = parseObjectNumber(folder)
@@ -509,7 +529,8 @@ export class BucketPeer {
   /** Reads new log objects, then uploads what is pending. */
   *#round(): BucketSteps {
     yield* this.#log.check()
-    // One new object is rarely followed at once by another. Leaving that to the next poll saves a request.
+    // A new log object is rarely followed at once by another. If the link is quiet, stop reading after the first new
+    // object, which saves a request. The next poll finds any further objects.
     const deferred = this.#deferredFrames.splice(0)
     const foundObjects = yield* this.#log.readOn(
       !this.#lastRoundFoundObjects && !this.#hasPending && deferred.length === 0,
@@ -543,7 +564,8 @@ export class BucketPeer {
   /** Uploads the pending deltas together, because later deltas may depend on earlier ones. */
   *#store(): BucketSteps {
     if (yield* this.#log.create(this.#pendingFrames(), this.#writes.isAwaited)) this.#writes.stored(this.#hasPending)
-    // The next round reads the winning member's object, and so learns what is still pending.
+    // Another member created this log object first. The next round reads that object, and so learns which deltas still
+    // need uploading.
     else this.#writes.lost()
   }
 
@@ -553,7 +575,7 @@ export class BucketPeer {
       ({ held }) => this.#announcement.length > 0 || deltas.some(({ space }) => space === held.id),
     )
     const nameFrames = this.#names.statement(this.#storeMs, isAll)
-    const ended: Frame = { kind: 'ended', spaces: this.#list.endings }
+    const ended: Frame = { kind: 'tombstones', spaces: this.#list.endings }
     return [
       ...nameFrames,
       ended,
@@ -564,21 +586,21 @@ export class BucketPeer {
   }
 
   /**
-   * Handles log object `number`, and sends the node what it does not have yet. `isPastRetention` means that later
-   * objects may exist.
+   * Handles log object `number`, and sends the node the deltas that it does not have yet. `isOld` means that the object
+   * was already there when the link opened, so later objects may exist.
    */
   #onLogObject(number: number, frames: readonly Frame[], isOld: boolean): void {
     let covered: number | undefined
     for (const frame of frames) {
       if (frame.kind === 'members') {
         this.#names.read(frame)
-        this.#isSnapshotRequested ||= frame.answer
-        if (frame.answer) this.#log.gapAt = number
+        this.#isSnapshotRequested ||= frame.wantsReply
+        if (frame.wantsReply) this.#log.gapAt = number
         if (!isOld) this.#names.check()
       } else if (frame.kind === 'spaces') this.#onSpaces(frame.spaces, true)
-      else if (frame.kind === 'ended' && this.#list.logged(frame.spaces)) this.#sendSpaces()
+      else if (frame.kind === 'tombstones' && this.#list.logged(frame.spaces)) this.#sendSpaces()
       else if (frame.kind === 'deltas') this.#onLoggedDeltas(number, frame)
-      else if (frame.kind === 'tree-offer') {
+      else if (frame.kind === 'snapshot-begin') {
         this.#advanceVector(frame)
         covered = frame.session
       }
@@ -590,17 +612,20 @@ export class BucketPeer {
     const state = this.#spaces.get(space)
     if (state === undefined) return
     const { news, origins, hasGap } = addLogged(state, log, runs)
-    // The gap is closed by a member that has the missing deltas, or by a snapshot.
+    // Only record the gap. A member that has the missing deltas will close it, by uploading them or a snapshot.
     if (hasGap) this.#log.gapAt = log
     if (origins.size === 0) return
     if (news.length > 0) {
-      this.#writes.told()
+      this.#writes.reported()
       this.#send({ kind: 'deltas', space, runs: news, cause: 'push', hops: 1, more: false })
     }
     this.#report(state, origins)
   }
 
-  /** Advances a space's version vector to the heads of a snapshot. The log may be missing some of those deltas. */
+  /**
+   * Advances the bucket's version vector for a space to include everything in a snapshot. Some of those deltas may
+   * exist only in the snapshot, not in the log.
+   */
   #advanceVector({ space, heads }: SnapshotBegin): void {
     const state = this.#spaces.get(space)
     if (state === undefined) return
@@ -618,12 +643,13 @@ export class BucketPeer {
     this.#snapshotAt = number
     this.#snapshotMs = this.#storeMs
     this.#planSnapshot()
-    // A node that is missing deltas from before the previous snapshot can load a snapshot instead.
+    // Drop the index of log objects from before the previous snapshot. A node that is missing such old deltas can load
+    // a snapshot instead.
     this.#from = Math.max(this.#from, before + 1)
     for (const state of this.#spaces.values()) forgetBefore(state, before)
     const { gapAt } = this.#log
     if (gapAt > 0 && gapAt <= covered) {
-      throw new SkeinError('peer_lost', 'the log was damaged, and a snapshot has what was missing')
+      throw new SkeinError('peer_lost', 'the log was corrupt, and a snapshot now covers the gap')
     }
   }
 
@@ -663,23 +689,23 @@ export class BucketPeer {
     )
   }
 
-  #onSnapshotFailed(why: string): void {
+  #onSnapshotFailed(reason: string): void {
     this.#pendingSnapshot = undefined
     this.#isSnapshotting = false
     if (this.#purge === 'begun') this.#purge = 'asked'
     this.#retryAt = this.#nowMs + this.#jitter(snapshotRetryMs)
-    this.#outputs.push({ kind: 'skipped', name: 'a snapshot', why })
+    this.#outputs.push({ kind: 'skipped', name: 'a snapshot', reason })
   }
 
   /**
-   * Commits the snapshot by creating its `end` object, once the log has everything that the snapshot contains.
-   * Otherwise members that never load a snapshot would miss the difference.
+   * Commits the snapshot by creating its `end` object, but not before the log has every delta that the snapshot
+   * contains. Members that follow only the log would otherwise miss those deltas.
    */
   *#finishSnapshot(snapshot: Snapshot): BucketSteps {
     const isMissing = (space: SpaceId, { origin, seq }: Dot): boolean =>
       seq > (this.#spaces.get(space)?.vector.get(origin) ?? 0)
     const isLogged = snapshot.frames.every((frame) => {
-      const state = frame.kind === 'tree-offer' ? this.#spaces.get(frame.space) : undefined
+      const state = frame.kind === 'snapshot-begin' ? this.#spaces.get(frame.space) : undefined
       return (
         state === undefined ||
         state.isBehind ||
@@ -695,17 +721,17 @@ export class BucketPeer {
     this.#announce(announcementOf(snapshot, isMissing))
     this.#isSnapshotting = false
     if (this.#purge === 'begun') this.#purge = this.#nowMs + this.#timing.purgeMs
-    if (this.#config.isHost) this.#startCleanup(this.#timing.keepMs, 2)
+    if (this.#config.isHost) this.#startCleanup(this.#timing.retentionMs, 2)
   }
 
   #startCleanup(retentionMs: number, count: number, done?: () => void): void {
     const snapshots = this.#snapshots
     function* steps(): BucketSteps {
-      yield* snapshots.tidy(retentionMs, count)
+      yield* snapshots.deleteObsolete(retentionMs, count)
       done?.()
     }
-    const failed = ({ message: why }: SkeinError): void =>
-      void this.#outputs.push({ kind: 'skipped', name: 'the old log', why })
+    const failed = ({ message: reason }: SkeinError): void =>
+      void this.#outputs.push({ kind: 'skipped', name: 'the old log', reason })
     this.#tasks.start(steps(), failed, this.#nowMs)
   }
 
@@ -715,7 +741,10 @@ export class BucketPeer {
   }
 }
 
-/** Reports whether the frame comes from a caller that is waiting for this node to catch up, as `synced` does. */
+/**
+ * Reports whether the log must be read to its end before the frame is answered. That is the case if the node sent the
+ * frame on behalf of a caller who is waiting for the node to catch up, for example in `synced`.
+ */
 function needsFreshRead(frame: Frame): boolean {
-  return (frame.kind === 'greeting' && frame.answer) || (frame.kind === 'stored-ask' && frame.vector.length === 0)
+  return (frame.kind === 'digest' && frame.wantsReply) || (frame.kind === 'stored-request' && frame.vector.length === 0)
 }

@@ -3,7 +3,7 @@
  * resume with the responses.
  */
 import { SkeinError } from '../../../base/errors.ts'
-import type { ListedObject } from '../../storage/storage.ts'
+import type { ListedObject } from '../../../object-store/conditional-storage-interface.ts'
 
 export type BucketRequest =
   | { readonly method: 'get' | 'delete'; readonly name: string }
@@ -14,7 +14,7 @@ export type BucketRequest =
       readonly bytes: Uint8Array<ArrayBuffer>
       /** A caller is waiting for this write. */
       readonly isAwaited?: boolean
-      /** If the store rejects the write, it is retried later with additional content. */
+      /** If the store rejects the write, the bucket peer repeats it later, together with any newer changes. */
       readonly isRepeated?: boolean
     }
   /**
@@ -25,7 +25,7 @@ export type BucketRequest =
 export type BucketResponse =
   | { readonly kind: 'found'; readonly bytes: Uint8Array }
   /** The object is corrupt, or none of the fleet's keys decrypts it. */
-  | { readonly kind: 'sealed'; readonly why: string }
+  | { readonly kind: 'sealed'; readonly reason: string }
   /** `wasDeleted` is set if a versioned bucket shows that the object once existed. */
   | { readonly kind: 'none'; readonly wasDeleted?: boolean }
   | { readonly kind: 'created' }
@@ -35,8 +35,8 @@ export type BucketResponse =
   | { readonly kind: 'failed'; readonly error: SkeinError }
 
 /**
- * Yields batches of requests that are sent concurrently. Yielding an empty batch suspends the generator until it is
- * woken.
+ * A multi-step operation on the bucket, written as a generator. Each `yield` sends a batch of requests concurrently and
+ * returns their responses. Yielding an empty batch suspends the generator until `BucketTasks.wake` is called.
  */
 export type BucketSteps<Result = void> = Generator<readonly BucketRequest[], Result, readonly BucketResponse[]>
 
@@ -48,11 +48,14 @@ export function* listBucketObjects(prefix: string, after = '', isShort = false):
 interface Task {
   readonly steps: BucketSteps
   readonly failed: (error: SkeinError) => void
-  /** When the task began waiting to be woken. */
+  /** When the task suspended itself to wait for a frame from the node. Undefined if it is not waiting for the node. */
   idleMs: number | undefined
 }
 
-/** A node that does not respond for this long has given up. Untuned: it reads a whole space before it responds. */
+/**
+ * A task that is waiting for a frame from the local node fails after this long. Untuned: long, because the node may
+ * scan a whole space before it responds.
+ */
 const idleTimeoutMs = 120_000
 
 export class BucketTasks {
@@ -85,7 +88,7 @@ export class BucketTasks {
   timer(nowMs: number): void {
     for (const [number, task] of this.#tasks) {
       if (nowMs - (task.idleMs ?? Infinity) < idleTimeoutMs) continue
-      const error = new SkeinError('peer_lost', 'the node did not answer')
+      const error = new SkeinError('peer_lost', 'the node did not respond')
       this.#step(number, nowMs, ({ steps }) => steps.throw(error))
     }
   }

@@ -1,14 +1,17 @@
 /**
- * Snapshots of all spaces, from which a new member bootstraps and a lost fleet is restored. The bucket peer requests a
- * snapshot transfer from its node, as a joining node would, and stores the frames. It replays them to any node that
- * requests a snapshot, and that node verifies the Merkle root.
+ * Stores snapshots of all spaces in the bucket, so that a new member can bootstrap and a lost fleet can be restored. To
+ * take a snapshot, the bucket peer requests a snapshot transfer from its node, as a joining node would, and stores the
+ * frames. It replays these frames to any node that requests a snapshot, and that node verifies the Merkle root.
  *
- *   snap/NUMBER-ID/end          `spaces`, `ended`, `members`, the `tree-offer` of each space, and the `tree-cells` of small ones
- *   snap/NUMBER-ID/SPACE-PART   the `tree-cells` of one space
+ * A snapshot that covers the log up to object NUMBER consists of these objects:
+ * - `snap/NUMBER-ID/SPACE-PART`: `snapshot-chunk` frames of one space.
+ * - `snap/NUMBER-ID/end`: the frames `spaces`, `tombstones` and `members`, the `snapshot-begin` of each space, and the
+ *   `snapshot-chunk` frames of small spaces.
  *
- * A snapshot covers the log up to NUMBER. It is committed once its `end` object exists, and the highest number is
- * current. It is then announced in the log by one `tree-offer` per space, which carries the number as its session and
- * the heads that only the snapshot has.
+ * Creating the `end` object commits the snapshot. The committed snapshot with the highest NUMBER is current.
+ *
+ * A committed snapshot is announced in the log, by one `snapshot-begin` frame per space. The frame's `session` field
+ * holds NUMBER. Its `heads` list the origins for which the snapshot has deltas that the log may lack.
  */
 import { SkeinError } from '../../../base/errors.ts'
 import type { Prng } from '../../../base/prng.ts'
@@ -21,11 +24,11 @@ import type {
   SnapshotAck,
   SnapshotChunk,
   SnapshotBegin,
-} from '../../../wire/frame.ts'
-import type { ListedObject } from '../../storage/storage.ts'
-import type { BucketSpace } from './kept-space.ts'
+} from '../../../wire/frame-types.ts'
+import type { ListedObject } from '../../../object-store/conditional-storage-interface.ts'
+import type { BucketSpace } from './stored-space.ts'
 import type { BucketLog } from './log.ts'
-import { padObjectNumber, logPrefix, parseObjectNumber, encodeBucketObject, snapshotPrefix } from './objects.ts'
+import { padObjectNumber, logPrefix, parseObjectNumber, encodeBucketObject, snapshotPrefix } from './object-format.ts'
 import { listBucketObjects, type BucketSteps, type BucketTasks } from './requests.ts'
 
 interface SnapshotsHost {
@@ -33,19 +36,19 @@ interface SnapshotsHost {
   readonly tasks: BucketTasks
   readonly spaces: ReadonlyMap<SpaceId, BucketSpace>
   /** Snapshots found to be corrupt. */
-  readonly damaged: Set<string>
+  readonly corrupt: Set<string>
   readonly log: BucketLog
   readonly now: () => number
   /** Returns the time on the object store's clock. */
   readonly storeNow: () => number
-  readonly say: (...frames: readonly Frame[]) => void
+  readonly send: (...frames: readonly Frame[]) => void
   readonly failed: (error: SkeinError) => void
 }
 
 export interface Snapshot {
   /** The folder that holds the snapshot's objects. */
   readonly folder: string
-  /** The content of its `end` object. */
+  /** The frames of the snapshot's `end` object, whose creation commits the snapshot. */
   readonly frames: readonly Frame[]
 }
 
@@ -53,9 +56,12 @@ export interface FoundSnapshot extends Snapshot {
   readonly objects: readonly ListedObject[]
 }
 
-type TreeFrame = SnapshotBegin | SnapshotChunk | SnapshotAck
+type SnapshotFrame = SnapshotBegin | SnapshotChunk | SnapshotAck
 
-/** The size of one part. Untuned: at 4 Mbit/s or more, it arrives before the node considers its peer unresponsive. */
+/**
+ * The target size of each object that stores part of a snapshot. Untuned: at 4 Mbit/s or more, one object is downloaded
+ * before the node considers the bucket unresponsive.
+ */
 const partBytes = 2_097_152
 /**
  * The cells of small spaces are inlined in the `end` object up to this total size, which saves one request per space.
@@ -66,26 +72,26 @@ const dayMs = 86_400_000
 
 export class Snapshots {
   readonly #host: SnapshotsHost
-  readonly #sessions = new Map<number, { readonly inbox: TreeFrame[]; task: number }>()
+  readonly #sessions = new Map<number, { readonly inbox: SnapshotFrame[]; task: number }>()
   #latest: FoundSnapshot | undefined
 
   constructor(host: SnapshotsHost) {
     this.#host = host
   }
 
-  heard(frame: TreeFrame): void {
+  received(frame: SnapshotFrame): void {
     const session = this.#sessions.get(frame.session)
     if (session === undefined) return
     session.inbox.push(frame)
     this.#host.tasks.wake(session.task, this.#host.now())
   }
 
-  /** Called when the log announces a snapshot that covers it up to `upTo`. */
+  /** Called when the log announces a snapshot that covers the log objects up to number `upTo`. */
   announced(upTo: number): void {
     if (this.#latest !== undefined && parseObjectNumber(this.#latest.folder) < upTo) this.#latest = undefined
   }
 
-  #start(session: number, steps: (inbox: TreeFrame[]) => BucketSteps, failed: (error: SkeinError) => void): void {
+  #start(session: number, steps: (inbox: SnapshotFrame[]) => BucketSteps, failed: (error: SkeinError) => void): void {
     const { tasks, now } = this.#host
     const sessions = this.#sessions
     const entry = { inbox: [], task: 0 }
@@ -106,15 +112,15 @@ export class Snapshots {
   }
 
   /**
-   * Returns the latest `count` readable snapshots, newest first. A readable snapshot cannot be forged without the fleet
-   * key.
+   * Returns the latest `count` snapshots that can be decrypted and decoded, newest first. Forged snapshots are thereby
+   * skipped, because creating a readable one requires the fleet key.
    */
   *#readable(objects: readonly ListedObject[], count: number): BucketSteps<readonly FoundSnapshot[]> {
-    const { damaged, log } = this.#host
+    const { corrupt, log } = this.#host
     const snapshots: FoundSnapshot[] = []
     for (const { name } of objects.filter((object) => object.name.endsWith('/end')).reverse()) {
       const folder = name.slice(0, -'/end'.length)
-      const frames = damaged.has(folder) ? undefined : yield* log.readObject(name)
+      const frames = corrupt.has(folder) ? undefined : yield* log.readObject(name)
       if (frames === undefined || frames.length === 0) continue
       snapshots.push({ folder, frames, objects: objects.filter((object) => object.name.startsWith(folder)) })
       if (snapshots.length === count) break
@@ -127,32 +133,32 @@ export class Snapshots {
     this.#start(session, (inbox) => this.#serve(space, session, inbox), this.#host.failed)
   }
 
-  *#serve(space: SpaceId, session: number, inbox: TreeFrame[]): BucketSteps {
-    const { damaged, log, say } = this.#host
+  *#serve(space: SpaceId, session: number, inbox: SnapshotFrame[]): BucketSteps {
+    const { corrupt, log, send } = this.#host
     const snapshot = this.#latest ?? (yield* this.find())
-    const offers = (snapshot?.frames ?? []).filter((frame) => frame.kind === 'tree-offer' && frame.space === space)
-    if (snapshot === undefined || offers.length === 0)
-      return say({ kind: 'tree-ack', space, session, seq: 0, stop: true })
-    say(...offers.map((offer) => ({ ...(offer as SnapshotBegin), session })))
+    const begins = (snapshot?.frames ?? []).filter((frame) => frame.kind === 'snapshot-begin' && frame.space === space)
+    if (snapshot === undefined || begins.length === 0)
+      return send({ kind: 'snapshot-ack', space, session, seq: 0, stop: true })
+    send(...begins.map((begin) => ({ ...(begin as SnapshotBegin), session })))
     let seq = 0
     let confirmed = 0
     for (let part = 0, isLast = false; !isLast; part++) {
       const frames = part === 0 ? snapshot.frames : yield* log.readObject(partName(snapshot.folder, space, part))
       if (frames === undefined || (part > 0 && frames.length === 0)) {
-        damaged.add(snapshot.folder)
+        corrupt.add(snapshot.folder)
         throw new SkeinError('malformed', `the snapshot ${snapshot.folder} is incomplete`)
       }
       for (const frame of frames) {
-        if (frame.kind !== 'tree-cells' || frame.space !== space) continue
+        if (frame.kind !== 'snapshot-chunk' || frame.space !== space) continue
         isLast = frame.last
-        say({ ...frame, session, seq: ++seq })
+        send({ ...frame, session, seq: ++seq })
       }
       if (isLast) return
       while (confirmed < seq) {
         const reply = inbox.shift()
         if (reply === undefined) yield []
-        else if (reply.kind === 'tree-ack' && reply.stop) return
-        else if (reply.kind === 'tree-ack') confirmed = Math.max(confirmed, reply.seq)
+        else if (reply.kind === 'snapshot-ack' && reply.stop) return
+        else if (reply.kind === 'snapshot-ack') confirmed = Math.max(confirmed, reply.seq)
       }
     }
   }
@@ -175,7 +181,7 @@ export class Snapshots {
     upTo: number,
     session: number,
     extraFrames: readonly Frame[],
-    inbox: TreeFrame[],
+    inbox: SnapshotFrame[],
     done: (snapshot: Snapshot) => void,
   ): BucketSteps {
     const { log, random, spaces } = this.#host
@@ -184,8 +190,8 @@ export class Snapshots {
     const end: Frame[] = [{ kind: 'spaces', spaces: covered.map(({ held }) => held) }, ...extraFrames]
     for (const { held, vector } of covered) {
       const heads = yield* this.#takeSpace(held, session, folder, inbox, end)
-      // The node may have received more than it has applied. The log must be retained until a snapshot contains all of
-      // it.
+      // The node may have received deltas that it has not applied yet. Reject a snapshot that lacks any logged delta,
+      // because the log that a snapshot covers is later deleted.
       for (const [origin, seq] of vector) {
         if ((heads.get(origin) ?? 0) < seq) throw new SkeinError('busy', `space ${held.name} is still catching up`)
       }
@@ -197,24 +203,24 @@ export class Snapshots {
     held: ReplicatedSpace,
     session: number,
     folder: string,
-    inbox: TreeFrame[],
+    inbox: SnapshotFrame[],
     end: Frame[],
   ): BucketSteps<ReadonlyMap<OriginId, number>> {
-    const { say } = this.#host
+    const { send } = this.#host
     const { id: space, name } = held
     const heads = new Map<OriginId, number>()
     let cells: SnapshotChunk[] = []
     let sizeBytes = 0
     let parts = 0
-    say({ kind: 'tree-ask', space, session, vector: [], sums: new Uint8Array(0), after: '' })
+    send({ kind: 'snapshot-request', space, session, vector: [], sums: new Uint8Array(0), after: '' })
     for (let isLast = false; !isLast;) {
       const frame = inbox.shift()
       if (frame === undefined) yield []
-      else if (frame.kind === 'tree-offer') {
+      else if (frame.kind === 'snapshot-begin') {
         end.push(frame)
         for (const { origin, seq } of frame.heads) heads.set(origin, seq)
-      } else if (frame.kind === 'tree-ack') {
-        if (frame.stop) throw new SkeinError('busy', `the node gives no snapshot of space ${name} now`)
+      } else if (frame.kind === 'snapshot-ack') {
+        if (frame.stop) throw new SkeinError('busy', `the node cannot provide a snapshot of space ${name} now`)
       } else {
         isLast = frame.last
         cells.push(frame)
@@ -226,24 +232,25 @@ export class Snapshots {
           cells = []
           sizeBytes = 0
         }
-        say({ kind: 'tree-ack', space, session, seq: frame.seq, stop: false })
+        send({ kind: 'snapshot-ack', space, session, seq: frame.seq, stop: false })
       }
     }
     return heads
   }
 
   /**
-   * Deletes the log objects that are covered by each of the last `count` snapshots and older than `retentionMs`, and
-   * all earlier snapshots.
+   * Deletes the objects that the last `count` snapshots have made obsolete:
+   * - All snapshots before those `count`.
+   * - The log objects that all of those snapshots cover, if the objects are older than `retentionMs`.
    */
-  *tidy(retentionMs: number, count: number): BucketSteps {
+  *deleteObsolete(retentionMs: number, count: number): BucketSteps {
     const { log, storeNow } = this.#host
     const objects = yield* listBucketObjects(log.at(snapshotPrefix))
     const oldest = (yield* this.#readable(objects, count))[count - 1]?.folder
     if (oldest === undefined) return
     const logged = yield* listBucketObjects(log.at(logPrefix), '', count > 1)
     const nowMs = storeNow()
-    // A snapshot without an `end` object may still be in progress.
+    // A snapshot without its final `end` object may still be being uploaded, so delete its parts only after a day.
     const ends = new Set(objects.map(({ name }) => name).filter((name) => name.endsWith('/end')))
     const isOver = ({ name, atMs }: ListedObject): boolean =>
       nowMs - atMs >= dayMs || ends.has(name.replace(/[^/]*$/, 'end'))
@@ -265,10 +272,10 @@ export function announcementOf(
 ): readonly SnapshotBegin[] {
   const session = parseObjectNumber(folder)
   return frames.flatMap((frame) => {
-    if (frame.kind !== 'tree-offer') return []
+    if (frame.kind !== 'snapshot-begin') return []
     const heads = frame.heads.filter((head) => isUnlogged(frame.space, head))
     const compactHeads = heads.map(({ origin, seq, chain, time }) => ({ origin, seq, chain, time, context: [] }))
-    return [{ ...frame, session, heads: compactHeads, buckets: new Uint8Array(0) }]
+    return [{ ...frame, session, heads: compactHeads, ranges: new Uint8Array(0) }]
   })
 }
 

@@ -1,7 +1,7 @@
 /** The spaces in a bucket, each in its latest generation. A deleted generation never reappears. */
-import { nodeOf } from '../../../crdt/dot.ts'
-import type { Frame, Generation, ReplicatedSpace, NodeId, SpaceId } from '../../../wire/frame.ts'
-import { createBucketSpace, type BucketSpace } from './kept-space.ts'
+import { nodeOf } from '../../../crdt/version-vector.ts'
+import type { Frame, Generation, ReplicatedSpace, NodeId, SpaceId } from '../../../wire/frame-types.ts'
+import { createBucketSpace, type BucketSpace } from './stored-space.ts'
 
 export class SpaceList {
   readonly #all = new Map<SpaceId, BucketSpace>()
@@ -15,7 +15,7 @@ export class SpaceList {
   }
 
   get ended(): Frame {
-    return { kind: 'ended', spaces: [...this.#tombstones].map(([name, generation]) => ({ name, generation })) }
+    return { kind: 'tombstones', spaces: [...this.#tombstones].map(([name, generation]) => ({ name, generation })) }
   }
 
   /** Registers a space announced by the node or, if `isLogged`, by the log. Returns whether it is new. */
@@ -37,8 +37,9 @@ export class SpaceList {
   }
 
   /**
-   * Handles a deletion by the node, and returns whether it applies. It applies only if the node has replicated the
-   * bucket's space, because the node may have deleted a space of its own with that name before it joined.
+   * Handles the deletion of a space by the local node, and returns whether the deletion applies to the bucket's space.
+   * It applies only if the node has replicated or written to that space. Otherwise the node may merely have deleted an
+   * unrelated space with the same name before it joined.
    */
   endedBy(deletion: Generation, node: NodeId | undefined): boolean {
     const current = this.#named.get(deletion.name)

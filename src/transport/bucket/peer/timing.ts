@@ -1,19 +1,23 @@
 /** The bucket peer's intervals, in milliseconds, and its snapshot thresholds. Untuned, but tested with 40 members. */
-export const usualTiming = {
+export const defaultBucketTiming = {
   /** New deltas are batched for this long, so that a burst becomes one object. */
   gatherMs: 100,
   /**
-   * The batching delay while the bucket is only a backup, because the other members have direct links or are
+   * How long new deltas are batched while the bucket serves only as a backup, instead of `gatherMs`. The bucket is
+   * considered a backup when no changes arrive through it, which means that the other members have direct links or are
    * unreachable.
    */
   backupMs: 100,
-  /** Whether a write is uploaded at once when the node asks whether it is stored. */
+  /** Whether a pending write is uploaded at once when the node asks the bucket to confirm that the write is stored. */
   storesAsked: true,
-  /** Maximum extra delay for other members' deltas. Members with access to the bucket usually upload their own. */
+  /**
+   * Maximum extra delay before uploading deltas that other members wrote. The delay lets those members go first,
+   * because members with access to the bucket usually upload their own deltas.
+   */
   foreignMs: 1_000,
   /**
-   * The polling interval after a change. It grows by half on each poll, up to `quietMs`, or up to `silentMs` after five
-   * minutes without changes.
+   * The polling interval right after a change. Each poll that finds nothing multiplies the interval by 1.5, up to
+   * `quietMs`. After five minutes without changes, the cap rises to `silentMs`.
    */
   pollMs: 500,
   quietMs: 8_000,
@@ -21,14 +25,17 @@ export const usualTiming = {
   /** Minimum interval between checks for an emptied bucket. Each check costs two requests. */
   markMs: 10_000,
   /**
-   * A host takes a snapshot after `snapshotMs` if anything has changed, or after `hostSnapshotAfter` log objects. Other
-   * members take one after `snapshotAfter` objects, if no host has.
+   * A host (a long-lived node) takes a snapshot after `snapshotMs` if anything has changed, or after
+   * `hostSnapshotAfter` log objects. Other members take a snapshot after `snapshotAfter` log objects, if no host has
+   * taken one.
    */
   snapshotMs: 3_600_000,
   hostSnapshotAfter: 200,
   snapshotAfter: 1_000,
-  /** Minimum retention of log objects that two snapshots cover. */
-  keepMs: 86_400_000,
+  /**
+   * The minimum age at which a host deletes a log object. The object must also be covered by the last two snapshots.
+   */
+  retentionMs: 86_400_000,
   /**
    * After a purge, the log is retained this long so that all members can read past it. Running members poll at least
    * every 30 s.
@@ -36,14 +43,15 @@ export const usualTiming = {
   purgeMs: 300_000,
 }
 
-export type BucketTiming = Readonly<typeof usualTiming>
+export type BucketTiming = Readonly<typeof defaultBucketTiming>
 
-/** Timing for a git remote, which tolerates few pushes. Each push carries the names of all files. */
+/** Timing for a git remote. Pushes must be infrequent, because each push carries the names of all files. */
 export const remoteTiming: BucketTiming = {
-  ...usualTiming,
+  ...defaultBucketTiming,
   gatherMs: 30_000,
   backupMs: 600_000,
-  // Nodes ask about every write, to show operators how far their peers have got.
+  // A node asks its peers to confirm every write, so that it can show operators their progress. These requests must not
+  // trigger an upload here, because a git remote cannot sustain one push per write.
   storesAsked: false,
   foreignMs: 20_000,
   pollMs: 5_000,
@@ -52,5 +60,5 @@ export const remoteTiming: BucketTiming = {
   snapshotMs: Infinity,
   hostSnapshotAfter: 30,
   snapshotAfter: 100,
-  keepMs: 600_000,
+  retentionMs: 600_000,
 }

@@ -2,27 +2,31 @@
  * Decides when the node's writes are uploaded to the bucket. Writes are batched, so that a burst becomes one object.
  */
 import type { Prng } from '../../../base/prng.ts'
-import { usualTiming, type BucketTiming } from './timing.ts'
+import { defaultBucketTiming, type BucketTiming } from './timing.ts'
 
 /**
- * If the bucket has brought no changes for this long, other members are assumed not to depend on it for this node's
- * changes either. Untuned.
+ * If the bucket has delivered no new changes for this long, the other members are assumed to have direct links to this
+ * node. They then do not depend on the bucket for this node's changes either, so uploads use the `backupMs` delay.
+ * Untuned.
  */
 const directAfterMs = 180_000
-/** Maximum backoff for a member that keeps losing the race for the next object. Untuned. */
+/** Maximum backoff for a member that repeatedly finds the next log object number taken by another member. Untuned. */
 const maxBackoffMs = 1_000
 
 export class WriteSchedule {
-  /** When the next object is due. */
+  /** When the next log object should be uploaded. */
   atMs = Infinity
-  /** A caller is waiting for a write, which may arrive only with the next frames. */
+  /**
+   * Whether a caller is waiting for a write to reach the bucket. The flag may be set before the node has sent the
+   * write's delta.
+   */
   isAwaited = false
   readonly #timing: BucketTiming
   readonly #random: Prng
   readonly #now: () => number
-  /** The number of consecutive races lost to other members. */
+  /** The number of consecutive uploads that failed because another member had taken the log object number. */
   #losses = 0
-  /** When an awaited write was last uploaded. */
+  /** When a write that a caller was waiting for was last uploaded. */
   #storedMs = -Infinity
   /** When the bucket last had changes that the node did not have. */
   #receivedMs = 0
@@ -43,8 +47,8 @@ export class WriteSchedule {
   }
 
   /**
-   * Schedules an upload. Other members' writes wait longer, because members with access to the bucket usually upload
-   * their own.
+   * Schedules an upload of pending deltas. `isOwn` means that this node wrote them. Deltas of other members wait
+   * longer, because members with access to the bucket usually upload their own.
    */
   wait(isOwn: boolean): void {
     const gatherMs = isOwn && this.isAwaited ? 0 : this.#gatherMs
@@ -59,7 +63,8 @@ export class WriteSchedule {
   }
 
   /**
-   * Handles a caller that is comparing this node with the bucket. The caller repeats its request until both are equal.
+   * Called when a caller is waiting for the node and the bucket to become equal. Uploads pending writes (`isWaiting`)
+   * at once, but at most once per `gatherMs`, because the caller keeps repeating its request.
    */
   compare(isWaiting: boolean): void {
     if (!isWaiting || this.#now() < this.#storedMs + this.#timing.gatherMs) return
@@ -71,7 +76,7 @@ export class WriteSchedule {
    * Notes that the bucket had changes that the node did not, which means that some members have no direct link to the
    * node.
    */
-  told(): void {
+  reported(): void {
     this.#receivedMs = this.#now()
     if (this.atMs < Infinity && this.#timing.backupMs > this.#timing.gatherMs) this.within(this.#timing.gatherMs)
   }
@@ -84,12 +89,12 @@ export class WriteSchedule {
   }
 
   /**
-   * Backs off because the object's number was taken, by another member or by this one's own request whose response was
-   * lost.
+   * Backs off because the object's number was taken, either by another member or by an earlier request of this member
+   * whose response was lost.
    */
   lost(): void {
     this.#losses++
-    const gatherMs = this.isAwaited ? usualTiming.gatherMs : this.#timing.gatherMs
+    const gatherMs = this.isAwaited ? defaultBucketTiming.gatherMs : this.#timing.gatherMs
     this.atMs = this.#now() + this.#random.below(Math.min(this.#losses * gatherMs, Math.max(gatherMs, maxBackoffMs)))
   }
 }

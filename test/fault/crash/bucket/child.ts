@@ -1,11 +1,11 @@
-/** A process with a member that has only a bucket, or with a host that has a disk too. */
+/** A child process that runs either a bucket-only member, or a host that also has a disk. */
 import { openNode } from '../../../../src/index.ts'
 import { serveCommands } from '../tasks/commands.ts'
 
-export interface Life {
+export interface MemberOptions {
   readonly bucket: string
   readonly fleetKey: string
-  /** Of a host. */
+  /** Set only for a host. */
   readonly dir?: string
 }
 
@@ -16,18 +16,18 @@ export interface Content {
   readonly writers: number
 }
 
-/** The requests of the tester to this process. */
+/** The commands that the test driver sends to this process. */
 export interface Commands {
-  /** Writes an entry and counts it, in one transaction. Resolves once the bucket has both. */
+  /** Writes an entry and increments a counter in one transaction. Resolves once the bucket has both. */
   write(id: string): Promise<void>
   content(): Promise<Content>
   close(): Promise<void>
 }
 
-const patienceMs = 45_000
+const waitMs = 45_000
 
-async function serve(life: Life): Promise<Commands> {
-  const node = await openNode({ ...life, synced: patienceMs })
+async function serve(life: MemberOptions): Promise<Commands> {
+  const node = await openNode({ ...life, synced: waitMs })
   const space = node.space('jobs')
   return {
     async write(id) {
@@ -35,15 +35,15 @@ async function serve(life: Life): Promise<Commands> {
         tx.record(id).set({ by: node.id })
         tx.counter('total').incr(1)
       })
-      await receipt.reached({ peers: 1, timeoutMs: patienceMs })
+      await receipt.reached({ peers: 1, timeoutMs: waitMs })
     },
     async content() {
-      await node.synced({ timeoutMs: patienceMs })
+      await node.synced({ timeoutMs: waitMs })
       const state = (): Omit<Content, 'ids'> => {
         const { root = '', origins = 0 } = node.status().spaces.find(({ name }) => name === 'jobs') ?? {}
         return { root, total: space.counter('total').get().value, writers: origins }
       }
-      // Changes that arrive while the list is read would be in one of the two only.
+      // Retry if a change arrives during the listing, because the list and the counter would then disagree.
       for (;;) {
         const before = state()
         const ids: string[] = []
@@ -55,4 +55,4 @@ async function serve(life: Life): Promise<Commands> {
   }
 }
 
-serveCommands(serve(JSON.parse(process.argv[2] as string) as Life))
+serveCommands(serve(JSON.parse(process.argv[2] as string) as MemberOptions))

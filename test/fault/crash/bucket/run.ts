@@ -1,6 +1,7 @@
 /**
- * Members that never connect to each other write through a real S3 server, while it is cut off or loses answers, and processes are killed or
- * stand still. In the end, all have what was reported to be in the bucket. Then every host is destroyed, and a new one has it too.
+ * Members that never connect to each other write through a real S3 server, while the server is partitioned or loses
+ * responses, and processes are killed or suspended. Afterwards every member must have all writes that the bucket
+ * acknowledged. Then every host is destroyed, and a new host must recover them too.
  */
 import { mkdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
@@ -8,18 +9,18 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { bucketKeys, s3Server } from '../../../../bench/tasks/effects/servers.ts'
 import { prng, type Prng } from '../../../../src/base/prng.ts'
 import { newFleetKey } from '../../../../src/node/security/fleet-key.ts'
-import { conditions, Gate } from '../exclusive/gate.ts'
-import { count, type Figures, type Job, type Progress, type Report, type Violation } from '../jobs.ts'
+import { conditions, FaultyProxy } from '../exclusive/faulty-proxy.ts'
+import { count, type Counters, type Job, type Progress, type Report, type Violation } from '../jobs.ts'
 import { Worker } from '../tasks/worker.ts'
-import type { Commands, Content, Life } from './child.ts'
+import type { Commands, Content, MemberOptions } from './child.ts'
 
 const program = new URL('child.ts', import.meta.url)
 
-/** Members that live at the same time. */
+/** The number of concurrent members. */
 const lanes = 3
 const writes = 4
 const faultMs = 1_500
-/** After all is healed, all are equal within this time. */
+/** After the faults end, all members must converge within this time. */
 const equalMs = 90_000
 
 const ends = [
@@ -28,7 +29,7 @@ const ends = [
   'killed when sure',
   'killed when sure',
   'suspended',
-  ...conditions.filter((one) => one !== 'open'),
+  ...conditions.filter((condition) => condition !== 'open'),
 ] as const
 
 export async function runBucket(job: Job, progress: Progress): Promise<Report> {
@@ -53,10 +54,10 @@ class Run {
   readonly #port: number
   readonly #fleetKey = newFleetKey()
   readonly #workers = new Set<Worker<Commands>>()
-  /** Entries that may be there, and those that were reported to be in the bucket. */
+  /** The entries that were attempted, and those that the bucket acknowledged. */
   readonly #tried = new Set<string>()
   readonly #reached = new Set<string>()
-  readonly #figures: Figures = {}
+  readonly #figures: Counters = {}
   readonly #violations: Violation[] = []
 
   constructor(job: Job, port: number) {
@@ -69,7 +70,7 @@ class Run {
     let left = this.#job.points
     const lane = async (_: unknown, at: number): Promise<void> => {
       const chance = prng(this.#job.seed + at)
-      await using gate = new Gate(this.#port)
+      await using gate = new FaultyProxy(this.#port)
       const port = await gate.open()
       while (left-- > 0) {
         await this.#live(chance, gate, port, left)
@@ -79,12 +80,12 @@ class Run {
     await Promise.all(Array.from({ length: lanes }, lane))
     const last = this.#start(this.#port)
     const [first, second] = await this.#equal(host, last)
-    this.#judge('a host', first)
-    this.#judge('a late member', second)
+    this.#check('a host', first)
+    this.#check('a late member', second)
     if (first.root !== second.root) this.#violate('the end', `roots differ: ${first.root} and ${second.root}`)
     await this.end()
     const returned = await this.#start(this.#port, join(this.#job.dir, 'new-host')).call('content')
-    this.#judge('a new host after all others are gone', returned)
+    this.#check('a new host after all others are gone', returned)
     if (returned.root !== second.root) this.#violate('the return', `another root: ${returned.root}, not ${second.root}`)
     this.#figures['most writers'] = returned.writers
     return { figures: this.#figures, violations: this.#violations }
@@ -95,7 +96,11 @@ class Run {
   }
 
   #start(port: number, dir?: string): Worker<Commands> {
-    const life: Life = { bucket: 's3://skein/prod', fleetKey: this.#fleetKey, ...(dir !== undefined && { dir }) }
+    const life: MemberOptions = {
+      bucket: 's3://skein/prod',
+      fleetKey: this.#fleetKey,
+      ...(dir !== undefined && { dir }),
+    }
     const keys = { AWS_ACCESS_KEY_ID: bucketKeys.id, AWS_SECRET_ACCESS_KEY: bucketKeys.secret }
     const worker = new Worker<Commands>(program, life, { ...keys, AWS_ENDPOINT_URL: `http://127.0.0.1:${port}` })
     this.#workers.add(worker)
@@ -107,12 +112,12 @@ class Run {
     await worker.kill()
   }
 
-  /** The life of one member. Something happens to it while it writes. */
-  async #live(chance: Prng, gate: Gate, port: number, member: number): Promise<void> {
+  /** Runs one member, and injects a fault while it writes. */
+  async #live(chance: Prng, gate: FaultyProxy, port: number, member: number): Promise<void> {
     const worker = this.#start(port)
     const end = chance.pick(ends)
     count(this.#figures, `members: ${end}`)
-    // The fault comes at any moment: while it starts, while it writes, or just after.
+    // The fault may strike during startup, during a write, or just after one.
     const fault = sleep(300 + chance.below(1_500)).then(() => this.#fault(end, worker, gate))
     for (let at = 0; at < writes && !worker.isKilled; at++) {
       const id = `${member}-${at}`
@@ -126,7 +131,7 @@ class Run {
       )
       if (!isReached) break
       this.#reached.add(id)
-      // The worst moment: nothing more leaves this member.
+      // The worst case: the member dies right after the acknowledgement.
       if (end === 'killed when sure' && chance.chance(1 / writes)) await worker.kill()
       else await sleep(chance.below(200))
     }
@@ -135,7 +140,7 @@ class Run {
     await this.#kill(worker)
   }
 
-  async #fault(kind: (typeof ends)[number], worker: Worker<Commands>, gate: Gate): Promise<void> {
+  async #fault(kind: (typeof ends)[number], worker: Worker<Commands>, gate: FaultyProxy): Promise<void> {
     switch (kind) {
       case 'closed':
       case 'killed when sure':
@@ -162,18 +167,18 @@ class Run {
     }
   }
 
-  #judge(who: string, { ids, total }: Content): void {
+  #check(who: string, { ids, total }: Content): void {
     const found = new Set(ids)
     const lost = [...this.#reached].filter((id) => !found.has(id))
     const unknown = ids.filter((id) => !this.#tried.has(id))
-    if (lost.length > 0) this.#violate(who, `${lost.join(', ')} had reached the bucket, and are not there`)
-    if (unknown.length > 0) this.#violate(who, `${unknown.join(', ')} are there, and nobody wrote them`)
+    if (lost.length > 0) this.#violate(who, `${lost.join(', ')} reached the bucket, but are missing`)
+    if (unknown.length > 0) this.#violate(who, `${unknown.join(', ')} exist, but were never written`)
     if (total !== ids.length) this.#violate(who, `${ids.length} entries were counted as ${total}`)
     this.#figures['entries in the bucket'] = ids.length
   }
 
-  #violate(point: string, what: string): void {
+  #violate(point: string, message: string): void {
     const { phase, number, dir } = this.#job
-    this.#violations.push({ rule: 'bucket', what, phase, job: number, point, kept: dir })
+    this.#violations.push({ rule: 'bucket', message, phase, job: number, point, kept: dir })
   }
 }

@@ -1,11 +1,11 @@
-/** A process that embeds a node and makes refunds, which are exclusive tasks. */
+/** A process that embeds a node and makes refunds as exclusive tasks. */
 import { openNode, SkeinError } from '../../../../src/index.ts'
-import { openWorld, type TaskView } from '../../../../packages/world/index.ts'
+import { createWorker, type TaskView } from '../../../../packages/worker/index.ts'
 import { serveCommands } from '../tasks/commands.ts'
-import type { CheckedArbiter } from '../../../../src/node/fleet/checked-arbiter.ts'
+import type { VerifiedArbiter } from '../../../../src/node/arbiter/verified-arbiter.ts'
 import { names } from './provider.ts'
 
-export interface Life {
+export interface ChildConfig {
   readonly dir: string
   readonly agent: string
   readonly advertise: string
@@ -17,35 +17,35 @@ export interface Life {
   readonly exclusive: boolean
 }
 
-/** What the tester can ask of this process. */
+/** The commands that this process serves. */
 export interface Commands {
   /** The port at which the node listens. */
   port(): Promise<number>
-  /** Money for refunds. */
+  /** Grants budget for refunds. */
   grant(amount: number): Promise<void>
   add(ids: readonly string[]): Promise<void>
   synced(): Promise<void>
   tasks(ids: readonly string[]): Promise<readonly (TaskView | undefined)[]>
-  answer(id: string, answer: string): Promise<void>
+  decide(id: string, choice: string): Promise<void>
   spent(): Promise<number>
-  /** Begins to work, or stops. */
+  /** Starts or stops the worker. */
   work(does: boolean): Promise<void>
-  /** What an operator does with `skein arbiter accept`. The other answers are errors after which the command is repeated. */
-  accept(): Promise<'accepted' | 'arbiter_away' | 'not_reached'>
+  /** Does what `skein arbiter accept` does. After either error, an operator would retry the command. */
+  accept(): Promise<'accepted' | 'arbiter_unreachable' | 'replication_timeout'>
 }
 
 interface Input {
   readonly id: string
 }
 
-/** The program gives a call up after this time. */
-const patienceMs = 1_000
+/** The timeout of a call to the provider. */
+const timeoutMs = 1_000
 const leaseMs = 3_000
-const findAfterMs = 200
-const atOnce = 20
+const visibilityDelayMs = 200
+const concurrency = 20
 
-async function serve(life: Life): Promise<Commands> {
-  const { dir, agent, advertise, join, provider, arbiter, sessionMs, exclusive } = life
+async function serve(config: ChildConfig): Promise<Commands> {
+  const { dir, agent, advertise, join, provider, arbiter, sessionMs, exclusive } = config
   const node = await openNode({
     dir,
     agent,
@@ -56,25 +56,25 @@ async function serve(life: Life): Promise<Commands> {
     arbiterSessionMs: sessionMs,
   })
   const space = node.space('shop')
-  const world = openWorld(space)
+  const worker = createWorker(space)
   const refundOf = (name: string) => {
     const call = async (id: string, method: string): Promise<Input | undefined> => {
-      const answer = await fetch(`${provider}${name}/${id}`, {
+      const response = await fetch(`${provider}${name}/${id}`, {
         method,
         headers: { 'x-agent': agent, 'x-begun': String(Date.now()) },
-        signal: AbortSignal.timeout(patienceMs),
+        signal: AbortSignal.timeout(timeoutMs),
       })
-      if (!answer.ok) throw new Error(`answer ${answer.status}`)
-      const { id: receipt } = (await answer.json()) as { readonly id: string | null }
+      if (!response.ok) throw new Error(`status ${response.status}`)
+      const { id: receipt } = (await response.json()) as { readonly id: string | null }
       return receipt === null ? undefined : { id: receipt }
     }
-    return world.task(name, {
+    return worker.task(name, {
       key: ({ id }: Input) => id,
       exclusive,
       run: async ({ id }) => (await call(id, 'POST')) as Input,
       once: {
         receipt: ({ id }) => id,
-        ...(name === 'findable' && { find: ({ id }: Input) => call(id, 'GET'), findAfterMs }),
+        ...(name === 'findable' && { find: ({ id }: Input) => call(id, 'GET'), visibilityDelayMs }),
       },
       spend: () => ({ budget: 'refunds', amount: 1 }),
       leaseMs,
@@ -82,7 +82,7 @@ async function serve(life: Life): Promise<Commands> {
   }
   const refunds = new Map(names.map((name) => [name as string, refundOf(name)]))
   let stop = new AbortController()
-  let working = world.work({ atOnce, signal: stop.signal })
+  let working = worker.work({ concurrency: concurrency, signal: stop.signal })
   return {
     port: async () => Number(new URL(node.status().listening[0] ?? 'ws://none:0').port),
     grant: async (amount) => space.budget('refunds').grant(amount).durable,
@@ -96,25 +96,25 @@ async function serve(life: Life): Promise<Commands> {
     },
     synced: () => node.synced({ peers: 1, timeoutMs: 30_000 }),
     tasks: (ids) => Promise.all(ids.map((id) => space.tasks.get(id))),
-    answer: (id, answer) => space.tasks.answer(id, answer),
+    decide: (id, choice) => space.tasks.decide(id, choice),
     spent: async () => space.budget('refunds').get().value.spent,
-    async work(does) {
+    async work(isEnabled) {
       stop.abort()
       await working
-      if (!does) return
+      if (!isEnabled) return
       stop = new AbortController()
-      working = world.work({ atOnce, signal: stop.signal })
+      working = worker.work({ concurrency: concurrency, signal: stop.signal })
     },
     accept: () =>
-      (node.exclusive.arbiter as CheckedArbiter).accept(false).then(
+      (node.exclusive.arbiter as VerifiedArbiter).accept(false).then(
         () => 'accepted',
         (error: unknown) => {
           const code = error instanceof SkeinError ? error.code : undefined
-          if (code === 'arbiter_away' || code === 'not_reached') return code
+          if (code === 'arbiter_unreachable' || code === 'replication_timeout') return code
           throw error
         },
       ),
   }
 }
 
-serveCommands(serve(JSON.parse(process.argv[2] as string) as Life))
+serveCommands(serve(JSON.parse(process.argv[2] as string) as ChildConfig))

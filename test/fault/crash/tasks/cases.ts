@@ -1,38 +1,41 @@
-/** Every combination of a kind of provider, its faults, and the step after which the process is killed. */
+/** Every combination of provider kind, provider fault, and the step after which the process is killed. */
 
-/** In the order of the protocol: see docs/guide/once.md. */
+/** In the order of the protocol: see docs/guide/effects.md. */
 export const steps = ['added', 'begun', 'confirmed', 'looked', 'sent', 'answered', 'ended'] as const
 export type Step = (typeof steps)[number]
 
 export const faults = {
-  none: 'does what it should',
-  hangs: 'never answers the first call of a process',
-  fails: 'answers 500 after it has acted, to the first call of a process',
-  refuses: 'refuses the first call, and repeats that under the same key',
+  none: 'behaves correctly',
+  hangs: 'never responds to the first call of a process',
+  fails: 'acts on the first call of a process, but responds with 500',
+  refuses: 'rejects the first call, and replays the rejection for the same key',
   accepts: 'accepts the first call, and has a receipt later',
-  late: 'shows new things late, but within `findAfterMs`',
+  late: 'shows new resources late, but within `visibilityDelayMs`',
   empty: 'shows nothing for a while',
-  denies: 'always says that it has nothing',
-  invents: 'answers the first call with a receipt of something that it did not do',
-  forgets: 'does not recognise a key again',
+  denies: 'always reports that it has nothing',
+  invents: 'responds to the first call with a receipt for something that it did not do',
+  forgets: 'does not deduplicate by key',
 } as const
 export type Fault = keyof typeof faults
 
-/** With these the provider does not keep what the program has declared. */
+/** With these faults, the provider violates the capabilities that the worker has declared. */
 export const lies: readonly Fault[] = ['denies', 'invents', 'forgets']
 
-/** The same node, or another one. `cut`: it has heard nothing of the attempts, because the network was cut before them. */
+/**
+ * Which node continues: the same one, or another. With `cut`, the other node was partitioned before the attempts, and
+ * knows nothing of them.
+ */
 export const followers = ['same', 'other', 'cut'] as const
 export type Follower = (typeof followers)[number]
 
 export interface Kind {
-  readonly keyForMs?: number
+  readonly idempotencyWindowMs?: number
   readonly canFind?: boolean
   readonly faults: readonly Fault[]
 }
 
-/** Things show after this time at the latest. */
-export const findAfterMs = 800
+/** New resources are visible after at most this time. */
+export const visibilityDelayMs = 800
 
 const ofAll: readonly Fault[] = ['none', 'hangs', 'fails', 'refuses', 'accepts', 'invents']
 const ofFind: readonly Fault[] = [...ofAll, 'late', 'empty', 'denies']
@@ -40,9 +43,9 @@ const ofFind: readonly Fault[] = [...ofAll, 'late', 'empty', 'denies']
 export type KindName = 'keys' | 'brief' | 'find' | 'neither'
 
 export const kinds: Readonly<Record<KindName, Kind>> = {
-  keys: { keyForMs: 86_400_000, faults: [...ofAll, 'forgets'] },
-  /** Its keys are often too old when the next attempt begins. */
-  brief: { keyForMs: 4_000, faults: ['none', 'fails'] },
+  keys: { idempotencyWindowMs: 86_400_000, faults: [...ofAll, 'forgets'] },
+  /** Its idempotency keys have often expired when the next attempt starts. */
+  brief: { idempotencyWindowMs: 4_000, faults: ['none', 'fails'] },
   find: { canFind: true, faults: ofFind },
   neither: { faults: ofAll },
 }
@@ -53,8 +56,8 @@ export interface Case {
   readonly kind: KindName
   readonly fault: Fault
   /**
-   * `struck`: the process dies by the first instruction of the call, when the attempt has just begun. `apart`: nobody is killed. Two nodes
-   * that cannot reach each other do the task at the same time.
+   * `struck`: the process dies at the first instruction of the call, just after the attempt has started. `apart`: no
+   * process is killed, and two partitioned nodes run the task concurrently.
    */
   readonly step: Step | 'struck' | 'apart'
 }
@@ -66,6 +69,6 @@ function casesAt(step: Case['step']): readonly Case[] {
 }
 
 export const killed: readonly Case[] = steps.flatMap(casesAt)
-/** Each process dies by this one. */
+/** The case that kills each process. */
 export const struck: Case = { id: 'neither-struck/none', kind: 'neither', fault: 'none', step: 'struck' }
 export const apart: readonly Case[] = casesAt('apart')

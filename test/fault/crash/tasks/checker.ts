@@ -1,49 +1,53 @@
-/** Compares what the record says about an effect with the book of the provider. */
-import type { TaskView } from '../../../../packages/world/index.ts'
+/** Compares the record of an effect with the provider's ledger. */
+import type { TaskView } from '../../../../packages/worker/index.ts'
 import { kinds, type Case } from './cases.ts'
 
-/** `once` and `never` agree with the book, and the others are open questions. `twice` is one that a person has accepted, too. */
-export type Verdict = 'once' | 'never' | 'asks' | 'twice' | { readonly wrong: string }
+/**
+ * `once` and `never` match the ledger. `escalated` is an open escalation, and `twice` is a duplicate that is escalated
+ * or that an operator has accepted.
+ */
+export type Verdict = 'once' | 'never' | 'escalated' | 'twice' | { readonly wrong: string }
 
 export interface Circumstances {
-  /** Two nodes could act without hearing of each other. */
-  readonly isApart: boolean
-  /** Somebody has answered its questions. */
-  readonly isAnswered: boolean
+  /** Two nodes could act without knowing of each other. */
+  readonly isPartitioned: boolean
+  /** An operator has decided the task's escalations. */
+  readonly isDecided: boolean
 }
 
-export function judge(
-  one: Case,
+export function checkEffect(
+  testCase: Case,
   task: TaskView | undefined,
-  made: readonly string[],
-  { isApart, isAnswered }: Circumstances,
+  receipts: readonly string[],
+  { isPartitioned, isDecided }: Circumstances,
 ): Verdict {
-  const wrong = (what: string): Verdict => ({
-    wrong: `${what}, and the provider has ${made.length === 0 ? 'nothing' : made.join(' and ')}`,
+  const wrong = (problem: string): Verdict => ({
+    wrong: `${problem}, and the provider has ${receipts.length === 0 ? 'nothing' : receipts.join(' and ')}`,
   })
   if (task === undefined) return wrong('there is no such task')
-  const { state, says, receipt = '', attempts, question } = task
-  if (state === 'dropped') return made.length === 0 ? 'never' : wrong('it was dropped')
+  const { state, summary, receipt = '', attempts, escalation } = task
+  if (state === 'cancelled') return receipts.length === 0 ? 'never' : wrong('it was cancelled')
   if (state === 'done') {
-    if (!made.includes(receipt)) return wrong(`it is done with the receipt ${receipt}`)
-    if (made.length === 1) return 'once'
-    return isAnswered ? 'twice' : wrong(`it is done with the receipt ${receipt}, without a question`)
+    if (!receipts.includes(receipt)) return wrong(`it is done with the receipt ${receipt}`)
+    if (receipts.length === 1) return 'once'
+    return isDecided ? 'twice' : wrong(`it is done with the receipt ${receipt}, without an escalation`)
   }
-  if (state !== 'asking') return wrong(`it is stuck: ${says}`)
+  if (state !== 'escalated') return wrong(`it is stuck: ${summary}`)
   const named = new Set(attempts.flatMap((attempt) => attempt.receipt ?? []))
-  const unclear = attempts.filter(({ end }) => end === 'unclear' || end === 'lost').length
-  if (named.size + unclear < Math.max(made.length, 1)) return wrong(`its question does not name every attempt: ${says}`)
-  if (!mayAsk(one, isApart)) return wrong(`it should not have to ask: ${says}`)
-  if (question?.why !== 'twice') return 'asks'
-  return isApart ? 'twice' : wrong('it happened twice, though its nodes could agree')
+  const unknown = attempts.filter(({ end }) => end === 'unknown' || end === 'lost').length
+  if (named.size + unknown < Math.max(receipts.length, 1)) return wrong(`its escalation omits an attempt: ${summary}`)
+  if (!mayEscalate(testCase, isPartitioned)) return wrong(`it should not be escalated: ${summary}`)
+  if (escalation?.reason !== 'duplicate_effect') return 'escalated'
+  return isPartitioned ? 'twice' : wrong('it happened twice, although its nodes were not partitioned')
 }
 
-/** The table of promises in docs/guide/once.md. */
-function mayAsk({ kind, step, fault }: Case, isApart: boolean): boolean {
-  const { keyForMs, canFind } = kinds[kind]
+/** Implements the table of guarantees in docs/guide/effects.md. */
+function mayEscalate({ kind, step, fault }: Case, isPartitioned: boolean): boolean {
+  const { idempotencyWindowMs, canFind } = kinds[kind]
   if (kind === 'brief') return true
-  // A lost call may still act under its key, so the key stays. A provider that refused it repeats that for ever.
-  if (keyForMs !== undefined) return step !== 'added' && fault === 'refuses'
-  if (canFind === true) return isApart
-  return isApart || step !== 'added' || ['hangs', 'fails', 'accepts'].includes(fault)
+  // A lost call may still take effect under its key, so the key is kept. A provider that rejected that key replays the
+  // rejection forever.
+  if (idempotencyWindowMs !== undefined) return step !== 'added' && fault === 'refuses'
+  if (canFind === true) return isPartitioned
+  return isPartitioned || step !== 'added' || ['hangs', 'fails', 'accepts'].includes(fault)
 }

@@ -1,12 +1,12 @@
-/** A process that embeds a node and works on effects. It brings each of them to its step, and then kills itself there. */
+/** A process that embeds a node and runs effects. It advances each of them to its step, and then kills itself. */
 import { pbkdf2 } from 'node:crypto'
 import { setImmediate as turn, setTimeout as sleep } from 'node:timers/promises'
 import { openNode } from '../../../../src/index.ts'
-import { NotDone, openWorld, type TaskView } from '../../../../packages/world/index.ts'
-import { apart, findAfterMs, killed, kinds, struck, type Case } from './cases.ts'
+import { RejectedError, createWorker, type TaskView } from '../../../../packages/worker/index.ts'
+import { apart, visibilityDelayMs, killed, kinds, struck, type Case } from './cases.ts'
 import { serveCommands } from './commands.ts'
 
-export interface Life {
+export interface ChildConfig {
   readonly dir: string
   readonly agent: string
   /** The address at which the other node finds this one. */
@@ -15,33 +15,33 @@ export interface Life {
   readonly provider: string
 }
 
-/** What the tester can ask of this process. */
+/** The commands that this process serves. */
 export interface Commands {
   /** The port at which the node listens. */
   port(): Promise<number>
-  /** They can be done after this time. */
+  /** Adds the tasks, which become ready after `afterMs`. */
   add(ids: readonly string[], afterMs?: number): Promise<void>
   synced(): Promise<void>
-  /** Brings each effect to its step. Returns those that are not there. */
+  /** Advances each effect to its step. Returns the ids of those that did not reach it. */
   steps(ids: readonly string[]): Promise<readonly string[]>
   /** The process kills itself. */
   die(): Promise<never>
-  /** Does all tasks from now on. */
+  /** Runs all tasks from now on. */
   work(): Promise<void>
-  /** The tasks, once they are all over or ask. */
+  /** Returns the tasks once all are finished or escalated. */
   over(ids: readonly string[]): Promise<readonly TaskView[]>
-  answer(id: string, answer: string): Promise<void>
+  decide(id: string, choice: string): Promise<void>
 }
 
 const leaseMs = 2_000
-/** The program gives a call up after this time. Without an answer, some tasks ask, so a provider on a busy host has time enough. */
-const patienceFor = (id: string): number => (id.endsWith('/hangs') ? 1_000 : 15_000)
-/** A task that is not over by then is stuck. */
+/** The timeout of a call to the provider. A timeout escalates some tasks, so it is generous enough for a busy host. */
+const callTimeoutOf = (id: string): number => (id.endsWith('/hangs') ? 1_000 : 15_000)
+/** A task that has not finished within this time is stuck. */
 const overMs = 30_000
-/** To bring all cases to their step. */
+/** The time allowed for all cases to reach their step. */
 const stepsMs = 15_000
-const atOnce = 40
-/** Node's usual number. */
+const concurrency = 40
+/** The default size of Node's thread pool. */
 const diskThreads = 4
 
 interface Input {
@@ -49,7 +49,7 @@ interface Input {
 }
 const never = new Promise<never>(() => undefined)
 
-async function serve({ dir, agent, advertise, join, provider }: Life): Promise<Commands> {
+async function serve({ dir, agent, advertise, join, provider }: ChildConfig): Promise<Commands> {
   const node = await openNode({
     dir,
     agent,
@@ -59,9 +59,9 @@ async function serve({ dir, agent, advertise, join, provider }: Life): Promise<C
   })
   const space = node.space('shop')
   const { tasks } = space
-  // The world ends its attempts through the same object, so that `finish` below is told.
+  // The worker must end its attempts through this same object, so that the `finish` below intercepts them.
   Object.defineProperty(space, 'tasks', { value: tasks })
-  const world = openWorld(space)
+  const worker = createWorker(space)
   const steps = new Map<string, Case['step']>()
   const arrived = new Set<string>()
   const ended = Promise.withResolvers<void>()
@@ -84,22 +84,22 @@ async function serve({ dir, agent, advertise, join, provider }: Life): Promise<C
   const run = async ({ id }: Input, { idempotencyKey }: { readonly idempotencyKey: string }): Promise<Input> => {
     if (steps.get(id) === 'struck') process.kill(process.pid, 'SIGKILL')
     const isHeld = steps.get(id) === 'sent'
-    const answer = await fetch(provider + id, {
+    const response = await fetch(provider + id, {
       method: 'POST',
       headers: { 'idempotency-key': idempotencyKey, 'x-hold': String(isHeld) },
-      signal: AbortSignal.timeout(patienceFor(id)),
+      signal: AbortSignal.timeout(callTimeoutOf(id)),
     }).catch((error: unknown) => error as Error)
     await at('sent', id)
     await at('answered', id)
-    if (answer instanceof Error) throw answer
-    if (answer.status === 400) throw new NotDone('refused')
-    if (!answer.ok) throw new Error(`answer ${answer.status}`)
-    return (await answer.json()) as Input
+    if (response instanceof Error) throw response
+    if (response.status === 400) throw new RejectedError('refused')
+    if (!response.ok) throw new Error(`status ${response.status}`)
+    return (await response.json()) as Input
   }
   const find = async ({ id }: Input): Promise<Input | undefined> => {
     await at('confirmed', id)
-    const answer = await fetch(provider + id, { signal: AbortSignal.timeout(patienceFor(id)) })
-    const found = (await answer.json()) as Input | null
+    const response = await fetch(provider + id, { signal: AbortSignal.timeout(callTimeoutOf(id)) })
+    const found = (await response.json()) as Input | null
     await at('looked', id)
     return found ?? undefined
   }
@@ -112,8 +112,8 @@ async function serve({ dir, agent, advertise, join, provider }: Life): Promise<C
   )
   const byName = new Map(
     [...effects].map(([name, kind]) => {
-      const { keyForMs, canFind = false } = kinds[kind]
-      const effect = world.task(name, {
+      const { idempotencyWindowMs, canFind = false } = kinds[kind]
+      const effect = worker.task(name, {
         key: ({ id }: Input) => id.slice(name.length + 1),
         async run(input, attempt) {
           if (!canFind) await at('confirmed', input.id)
@@ -121,11 +121,11 @@ async function serve({ dir, agent, advertise, join, provider }: Life): Promise<C
         },
         once: {
           receipt: ({ id }) => id,
-          ...(keyForMs !== undefined && { keyForMs }),
-          ...(canFind && { find, findAfterMs }),
+          ...(idempotencyWindowMs !== undefined && { idempotencyWindowMs }),
+          ...(canFind && { find, visibilityDelayMs }),
         },
         leaseMs,
-        // Without a number, somebody is asked after a day.
+        // Without an attempt limit, an effect is escalated only after a day.
         attempts: 5,
       })
       return [name, effect] as const
@@ -144,7 +144,7 @@ async function serve({ dir, agent, advertise, join, provider }: Life): Promise<C
     },
     synced: () => node.synced({ peers: 1, timeoutMs: 15_000 }),
     async steps(ids) {
-      for (const one of killed) if (ids.includes(one.id)) steps.set(one.id, one.step)
+      for (const testCase of killed) if (ids.includes(testCase.id)) steps.set(testCase.id, testCase.step)
       const others = [...steps].filter(([, step]) => step !== 'added' && step !== 'begun').map(([id]) => id)
       const ending = others.filter((id) => steps.get(id) === 'ended')
       for (const id of others) effectOf(id)({ id }).catch(() => undefined)
@@ -166,9 +166,10 @@ async function serve({ dir, agent, advertise, join, provider }: Life): Promise<C
         const isStillOpen = await Promise.all(open.map(isOpen))
         open = open.filter((_, at) => isStillOpen[at])
       }
-      // The node has read all tasks from now on.
+      // From here on, the node has loaded all tasks.
       await tasks.get(struck.id)
-      // The threads that write to the disk are busy, so an attempt that does not wait for them is not there after the crash.
+      // Occupy the threads that write to disk, so that an attempt that does not wait for them is missing after the
+      // crash.
       const occupy = (): void => pbkdf2('', '', 200_000, 64, 'sha512', occupy)
       for (let thread = 0; thread < diskThreads; thread++) occupy()
       steps.set(struck.id, 'struck')
@@ -176,7 +177,7 @@ async function serve({ dir, agent, advertise, join, provider }: Life): Promise<C
       return never
     },
     async work() {
-      void world.work({ atOnce })
+      void worker.work({ concurrency: concurrency })
     },
     async over(ids) {
       const end = Date.now() + overMs
@@ -187,8 +188,8 @@ async function serve({ dir, agent, advertise, join, provider }: Life): Promise<C
       }
       return views
     },
-    answer: (id, answer) => tasks.answer(id, answer),
+    decide: (id, choice) => tasks.decide(id, choice),
   }
 }
 
-serveCommands(serve(JSON.parse(process.argv[2] as string) as Life))
+serveCommands(serve(JSON.parse(process.argv[2] as string) as ChildConfig))

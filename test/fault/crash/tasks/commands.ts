@@ -1,4 +1,4 @@
-/** The commands that a tester sends to a child process, and the answers. */
+/** The commands that a test sends to a child process, and their responses. */
 
 export interface Request {
   readonly number: number
@@ -6,24 +6,24 @@ export interface Request {
   readonly args: readonly unknown[]
 }
 
-export interface Answer {
+export interface CommandResponse {
   readonly number: number
   readonly result?: unknown
   readonly error?: string
 }
 
-/** Carries out the commands of the tester. An orphan ends. */
+/** Executes the parent's commands. The process exits if it is orphaned. */
 export function serveCommands(commands: Promise<object>): void {
   process.on('disconnect', () => process.exit(1))
   process.on('message', ({ number, command, args }: Request) => {
-    const say = (answer: Omit<Answer, 'number'>): void => void process.send?.({ number, ...answer })
+    const respond = (response: Omit<CommandResponse, 'number'>): void => void process.send?.({ number, ...response })
     commands
       .then((it) =>
         (it as Readonly<Record<string, (...args: readonly unknown[]) => Promise<unknown>>>)[command]?.(...args),
       )
       .then(
-        (result) => say({ result }),
-        (error: unknown) => say({ error: error instanceof Error ? (error.stack ?? error.message) : String(error) }),
+        (result) => respond({ result }),
+        (error: unknown) => respond({ error: error instanceof Error ? (error.stack ?? error.message) : String(error) }),
       )
   })
 }

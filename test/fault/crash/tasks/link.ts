@@ -1,4 +1,4 @@
-/** The network between two nodes: the second one reaches the first through here. It can be cut. */
+/** A TCP proxy through which the second node reaches the first, and which can partition them. */
 import { connect, createServer, type AddressInfo, type Socket } from 'node:net'
 
 export class Link implements AsyncDisposable {
@@ -9,15 +9,15 @@ export class Link implements AsyncDisposable {
   readonly #server = createServer((near) => {
     if (this.#isCut || this.target === undefined) return void near.destroy()
     const far = connect(this.target, '127.0.0.1')
-    for (const [one, other] of [
+    for (const [socket, other] of [
       [near, far],
       [far, near],
     ] as const) {
-      this.#sockets.add(one)
-      one.pipe(other)
-      one.on('error', () => other.destroy())
-      one.on('close', () => {
-        this.#sockets.delete(one)
+      this.#sockets.add(socket)
+      socket.pipe(other)
+      socket.on('error', () => other.destroy())
+      socket.on('close', () => {
+        this.#sockets.delete(socket)
         other.destroy()
       })
     }

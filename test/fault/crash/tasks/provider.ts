@@ -1,10 +1,10 @@
-/** A provider outside of the processes that are killed. Its book says what really happened. */
+/** A fake provider that outlives the killed processes. Its ledger records what really happened. */
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import type { Prng } from '../../../../src/base/prng.ts'
-import { apart, findAfterMs, killed, kinds, struck, type Case } from './cases.ts'
+import { apart, visibilityDelayMs, killed, kinds, struck, type Case } from './cases.ts'
 
-interface Thing {
+interface Resource {
   readonly receipt: string
   readonly key: string
   readonly atMs: number
@@ -12,35 +12,35 @@ interface Thing {
 
 interface Order {
   readonly case: Case
-  readonly things: Thing[]
+  readonly resources: Resource[]
   readonly refused: Set<string>
   calls: number
   /** Since the last kill. */
   callsInLife: number
-  /** Until then it shows nothing. */
+  /** The provider shows no resources until this time. */
   emptyUntilMs: number | undefined
 }
 
-/** A request that is under way when its process dies may be carried out this much later. */
-const mostDelayMs = 200
+/** A request that is in flight when its process dies may take effect up to this much later. */
+const maxDelayMs = 200
 
 export class Provider implements AsyncDisposable {
   readonly #orders = new Map<string, Order>()
-  readonly #chance: Prng
-  readonly #server = createServer((request, response) => this.#answer(request, response))
+  readonly #random: Prng
+  readonly #server = createServer((request, response) => this.#handle(request, response))
   #made = 0
 
-  constructor(chance: Prng) {
-    this.#chance = chance
-    for (const one of [...killed, ...apart, struck]) {
+  constructor(random: Prng) {
+    this.#random = random
+    for (const testCase of [...killed, ...apart, struck]) {
       const order = {
-        things: [],
+        resources: [],
         refused: new Set<string>(),
         calls: 0,
         callsInLife: 0,
         emptyUntilMs: undefined,
       }
-      this.#orders.set(one.id, { case: one, ...order })
+      this.#orders.set(testCase.id, { case: testCase, ...order })
     }
   }
 
@@ -49,12 +49,12 @@ export class Provider implements AsyncDisposable {
     return `http://127.0.0.1:${(this.#server.address() as AddressInfo).port}/`
   }
 
-  /** The receipts of all things that were made for a task. */
+  /** Returns the receipts of all resources that were created for a task. */
   made(id: string): readonly string[] {
-    return this.#order(id).things.map(({ receipt }) => receipt)
+    return this.#order(id).resources.map(({ receipt }) => receipt)
   }
 
-  /** The process that called was killed, by the call of `struck`. */
+  /** Records that the calling process was killed by the call of `struck`. */
   killed(): void {
     this.#act(this.#order(struck.id), '')
     for (const order of this.#orders.values()) order.callsInLife = 0
@@ -66,20 +66,20 @@ export class Provider implements AsyncDisposable {
     return order
   }
 
-  #answer(request: IncomingMessage, response: ServerResponse): void {
+  #handle(request: IncomingMessage, response: ServerResponse): void {
     const order = this.#order((request.url ?? '').slice(1))
-    if (request.method === 'GET') return tell(response, 200, this.#shown(order)[0] ?? null)
+    if (request.method === 'GET') return respond(response, 200, this.#shown(order)[0] ?? null)
     const key = String(request.headers['idempotency-key'])
     if (request.headers['x-hold'] === 'true') return this.#hold(order, key, response)
     this.#call(order, key, response)
   }
 
-  /** The caller learns that its request has arrived, and nothing more. It dies before the answer. */
+  /** Tells the caller only that its request has arrived. The caller dies before the response. */
   #hold(order: Order, key: string, response: ServerResponse): void {
     response.writeHead(200).flushHeaders()
     if (order.case.fault === 'refuses') return void order.refused.add(key)
     if (order.case.fault === 'invents') return
-    const delayMs = this.#chance.chance(0.5) ? 0 : this.#chance.below(mostDelayMs)
+    const delayMs = this.#random.chance(0.5) ? 0 : this.#random.below(maxDelayMs)
     if (delayMs === 0) this.#act(order, key)
     else setTimeout(() => this.#act(order, key), delayMs)
   }
@@ -88,35 +88,38 @@ export class Provider implements AsyncDisposable {
     const isFirst = order.calls++ === 0
     const isFirstInLife = order.callsInLife++ === 0
     const { fault, kind } = order.case
-    const isRefused = kinds[kind].keyForMs === undefined ? isFirst : isFirst || order.refused.has(key)
+    const isRefused = kinds[kind].idempotencyWindowMs === undefined ? isFirst : isFirst || order.refused.has(key)
     if (fault === 'refuses' && isRefused) {
       order.refused.add(key)
-      return tell(response, 400, 'refused')
+      return respond(response, 400, 'refused')
     }
-    if (fault === 'invents' && isFirst) return tell(response, 200, { id: 'invented' })
-    if (fault === 'hangs' && isFirstInLife) return void (this.#chance.chance(0.7) && this.#act(order, key))
+    if (fault === 'invents' && isFirst) return respond(response, 200, { id: 'invented' })
+    if (fault === 'hangs' && isFirstInLife) return void (this.#random.chance(0.7) && this.#act(order, key))
     const { receipt } = this.#act(order, key)
-    if (fault === 'fails' && isFirstInLife) return tell(response, 500, 'broken')
-    tell(response, 200, fault === 'accepts' && isFirst ? {} : { id: receipt })
+    if (fault === 'fails' && isFirstInLife) return respond(response, 500, 'broken')
+    respond(response, 200, fault === 'accepts' && isFirst ? {} : { id: receipt })
   }
 
-  #act({ case: { kind, fault }, things }: Order, key: string): Thing {
-    const { keyForMs = 0 } = kinds[kind]
+  #act({ case: { kind, fault }, resources }: Order, key: string): Resource {
+    const { idempotencyWindowMs = 0 } = kinds[kind]
     const nowMs = Date.now()
-    const known = fault === 'forgets' ? undefined : things.find((one) => one.key === key && nowMs < one.atMs + keyForMs)
-    if (known !== undefined) return known
-    const thing = { receipt: `re_${++this.#made}`, key, atMs: nowMs }
-    things.push(thing)
-    return thing
+    const existing =
+      fault === 'forgets'
+        ? undefined
+        : resources.find((resource) => resource.key === key && nowMs < resource.atMs + idempotencyWindowMs)
+    if (existing !== undefined) return existing
+    const resource = { receipt: `re_${++this.#made}`, key, atMs: nowMs }
+    resources.push(resource)
+    return resource
   }
 
   #shown(order: Order): readonly { readonly id: string }[] {
     const { fault } = order.case
     const nowMs = Date.now()
-    if (order.things.length > 0) order.emptyUntilMs ??= nowMs + findAfterMs / 2
+    if (order.resources.length > 0) order.emptyUntilMs ??= nowMs + visibilityDelayMs / 2
     if (fault === 'denies' || (fault === 'empty' && nowMs < (order.emptyUntilMs ?? 0))) return []
-    const lateMs = fault === 'late' || fault === 'accepts' ? findAfterMs / 2 : 0
-    return order.things.filter(({ atMs }) => atMs + lateMs <= nowMs).map(({ receipt: id }) => ({ id }))
+    const lateMs = fault === 'late' || fault === 'accepts' ? visibilityDelayMs / 2 : 0
+    return order.resources.filter(({ atMs }) => atMs + lateMs <= nowMs).map(({ receipt: id }) => ({ id }))
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -125,6 +128,6 @@ export class Provider implements AsyncDisposable {
   }
 }
 
-function tell(response: ServerResponse, status: number, body: unknown): void {
+function respond(response: ServerResponse, status: number, body: unknown): void {
   response.writeHead(status, { 'content-type': 'application/json' }).end(JSON.stringify(body))
 }

@@ -1,30 +1,34 @@
 /**
- * Effects and crashes: a process is killed while each of its effects is at another step of the protocol. The same node is started again, or
- * another one follows. Then the record of each effect is compared with the book of the provider, which outlives all processes.
+ * Effects under crashes: a process is killed while each of its effects is at a different step of the protocol. The same
+ * node restarts, or another one takes over. The record of each effect is then compared with the ledger of the provider,
+ * which outlives all processes.
  */
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { prng } from '../../../../src/base/prng.ts'
-import type { TaskView } from '../../../../packages/world/index.ts'
-import { count, type Figures, type Job, type Progress, type Report, type Violation } from '../jobs.ts'
+import type { TaskView } from '../../../../packages/worker/index.ts'
+import { count, type Counters, type Job, type Progress, type Report, type Violation } from '../jobs.ts'
 import { apart, followers, killed, lies, struck, type Case, type Follower } from './cases.ts'
-import { judge } from './checker.ts'
+import { checkEffect } from './checker.ts'
 import { Link } from './link.ts'
 import { Provider } from './provider.ts'
-import type { Commands, Life } from './child.ts'
+import type { Commands, ChildConfig } from './child.ts'
 import { Worker } from './worker.ts'
 
 const program = new URL('child.ts', import.meta.url)
 type Child = Worker<Commands>
 
-/** A person answers a question again if the next attempt asks again. */
+/** The maximum number of decisions per task, since the next attempt may be escalated again. */
 const rounds = 4
-/** Both nodes must know the tasks by then, and no longer reach each other. */
+/** By then, both nodes must know the tasks and be partitioned. */
 const raceAfterMs = 3_000
-/** The first node stays away for so long, which is enough for another one to count its attempts as lost and to act. */
+/** How long the first node stays down. This is enough for another node to declare its attempts lost and to act. */
 const absentMs = 8_000
-/** Every record is right by then. Attempts of a node that was away are counted as lost first, and the last of five attempts begins after 15 s of pauses. */
+/**
+ * Every record must be correct within this time. The attempts of a node that was down must first be declared lost, and
+ * the last of five attempts starts after 15 s of backoff.
+ */
 const rightWithinMs = 60_000
 
 export async function runTasks(job: Job, progress: Progress): Promise<Report> {
@@ -45,8 +49,8 @@ class Run {
   readonly #address: string
   readonly #follower: Follower
   readonly #cases: readonly Case[]
-  readonly #answered = new Set<string>()
-  readonly #figures: Figures = {}
+  readonly #decided = new Set<string>()
+  readonly #figures: Counters = {}
   readonly #violations: Violation[] = []
 
   constructor(job: Job, provider: Provider, link: Link, url: string, address: string) {
@@ -56,9 +60,9 @@ class Run {
     this.#url = url
     this.#address = address
     this.#follower = followers[(job.number - 1) % followers.length] as Follower
-    const chance = prng(job.seed)
-    const mixed = killed.map((one) => ({ one, rank: chance.uint32() })).sort((a, b) => a.rank - b.rank)
-    const chosen = mixed.slice(0, job.points).map(({ one }) => one)
+    const random = prng(job.seed)
+    const mixed = killed.map((testCase) => ({ testCase, rank: random.uint32() })).sort((a, b) => a.rank - b.rank)
+    const chosen = mixed.slice(0, job.points).map(({ testCase }) => testCase)
     this.#cases = [...chosen.filter(({ id }) => job.case === undefined || id === job.case), struck]
   }
 
@@ -71,24 +75,24 @@ class Run {
     this.#link.cut(this.#follower === 'cut')
     await this.#crash(first)
     if (second !== undefined) await this.#follow(second)
-    const again = await this.#startFirst()
+    const restarted = await this.#startFirst()
     this.#link.cut(false)
-    if (second !== undefined) await Promise.all([again.call('synced'), second.call('synced')])
-    await again.call('work')
+    if (second !== undefined) await Promise.all([restarted.call('synced'), second.call('synced')])
+    await restarted.call('work')
     const cases = this.#follower === 'cut' ? [...this.#cases, ...apart] : this.#cases
     if (second !== undefined && this.#follower === 'cut') {
-      await again.call('over', idsOf(this.#cases))
-      await this.#race(again, second)
+      await restarted.call('over', idsOf(this.#cases))
+      await this.#race(restarted, second)
     }
-    await this.#answer(again, cases, await this.#compare(again, cases, 'after all nodes were back'))
-    await this.#compare(again, cases, 'after its questions were answered', true)
-    await Promise.all([again.kill(), second?.kill()])
+    await this.#decide(restarted, cases, await this.#compare(restarted, cases, 'after all nodes were back'))
+    await this.#compare(restarted, cases, 'after its escalations were decided', true)
+    await Promise.all([restarted.kill(), second?.kill()])
     return { figures: this.#figures, violations: this.#violations }
   }
 
-  #start(agent: string, dir: string, place: { readonly join: string } | { readonly advertise: string }): Child {
-    const life: Life = { dir: join(this.#job.dir, dir), agent, provider: this.#url, ...place }
-    return new Worker(program, life)
+  #start(agent: string, dir: string, addresses: { readonly join: string } | { readonly advertise: string }): Child {
+    const config: ChildConfig = { dir: join(this.#job.dir, dir), agent, provider: this.#url, ...addresses }
+    return new Worker(program, config)
   }
 
   async #startFirst(): Promise<Child> {
@@ -110,16 +114,16 @@ class Run {
     }
   }
 
-  /** The first node is away. */
+  /** Lets the second node take over while the first is down. */
   async #follow(second: Child): Promise<void> {
     await second.call('work')
     const absence = sleep(absentMs)
-    if (this.#follower === 'other') await this.#compare(second, this.#cases, 'while the first node was away')
+    if (this.#follower === 'other') await this.#compare(second, this.#cases, 'while the first node was down')
     else await second.call('over', idsOf(this.#cases))
     await absence
   }
 
-  /** Both nodes do the same tasks at the same time, and cannot reach each other. */
+  /** Both nodes run the same tasks concurrently while they are partitioned. */
   async #race(first: Child, second: Child): Promise<void> {
     await first.call('add', idsOf(apart), raceAfterMs)
     await second.call('synced')
@@ -129,19 +133,19 @@ class Run {
     await Promise.all([first.call('synced'), second.call('synced')])
   }
 
-  /** Answers as a person does who has looked at the provider. */
-  async #answer(worker: Child, cases: readonly Case[], tasks: readonly TaskView[]): Promise<void> {
-    let asking = tasks.filter(({ state }) => state === 'asking')
-    for (let round = 1; round <= rounds && asking.length > 0; round++) {
-      for (const { id, question } of asking) {
-        count(this.#figures, `questions answered: ${question?.why ?? ''}`)
-        this.#answered.add(id)
+  /** Decides escalations like an operator who has checked the provider. */
+  async #decide(worker: Child, cases: readonly Case[], tasks: readonly TaskView[]): Promise<void> {
+    let escalated = tasks.filter(({ state }) => state === 'escalated')
+    for (let round = 1; round <= rounds && escalated.length > 0; round++) {
+      for (const { id, escalation } of escalated) {
+        count(this.#figures, `escalations decided: ${escalation?.reason ?? ''}`)
+        this.#decided.add(id)
         const [receipt] = this.#provider.made(id)
-        const answer = receipt === undefined ? (round === 1 ? 'repeat' : 'drop') : `done ${receipt}`
-        await worker.call('answer', id, question?.why === 'twice' ? 'keep' : answer)
+        const choice = receipt === undefined ? (round === 1 ? 'repeat' : 'drop') : `done ${receipt}`
+        await worker.call('decide', id, escalation?.reason === 'duplicate_effect' ? 'keep' : choice)
       }
       const after = await worker.call('over', idsOf(cases))
-      asking = after.filter(({ state }) => state === 'asking')
+      escalated = after.filter(({ state }) => state === 'escalated')
     }
   }
 
@@ -149,31 +153,36 @@ class Run {
     for (const endMs = Date.now() + rightWithinMs; ; await sleep(500)) {
       const tasks = await worker.call('over', idsOf(cases))
       const byId = new Map(tasks.map((task) => [task.id, task]))
-      const verdicts = cases.map((one) => {
-        const isApart = this.#follower === 'cut'
-        const circumstances = { isApart, isAnswered: this.#answered.has(one.id) }
-        return [one, judge(one, byId.get(one.id), this.#provider.made(one.id), circumstances)] as const
+      const verdicts = cases.map((testCase) => {
+        const isPartitioned = this.#follower === 'cut'
+        const circumstances = { isPartitioned, isDecided: this.#decided.has(testCase.id) }
+        return [
+          testCase,
+          checkEffect(testCase, byId.get(testCase.id), this.#provider.made(testCase.id), circumstances),
+        ] as const
       })
       const isRight = verdicts.every(([{ fault }, verdict]) => typeof verdict === 'string' || lies.includes(fault))
       if (!isRight && Date.now() < endMs) continue
-      for (const [one, verdict] of verdicts) {
-        const isLie = lies.includes(one.fault)
+      for (const [testCase, verdict] of verdicts) {
+        const isLie = lies.includes(testCase.fault)
         if (isLast) {
           const outcome = typeof verdict === 'string' ? verdict : 'the record is wrong'
           count(this.#figures, `${isLie ? 'the provider lied' : 'effects'}: ${outcome}`)
         }
         if (isLie || typeof verdict === 'string') continue
-        const attempts = byId.get(one.id)?.attempts.map(({ attempt, end, error = '' }) => `${attempt} ${end} ${error}`)
-        this.#violate(one, `${when}: ${verdict.wrong}. Attempts: ${attempts?.join(', ')}`)
+        const attempts = byId
+          .get(testCase.id)
+          ?.attempts.map(({ attempt, end, error = '' }) => `${attempt} ${end} ${error}`)
+        this.#violate(testCase, `${when}: ${verdict.wrong}. Attempts: ${attempts?.join(', ')}`)
       }
       return tasks
     }
   }
 
-  #violate({ id, kind, step, fault }: Case, what: string): void {
+  #violate({ id, kind, step, fault }: Case, message: string): void {
     const { phase, number } = this.#job
     const point = `${id}: kind "${kind}", killed after "${step}", fault "${fault}", follower "${this.#follower}"`
-    this.#violations.push({ rule: 'effect', what, phase, job: number, point, case: id })
+    this.#violations.push({ rule: 'effect', message, phase, job: number, point, case: id })
   }
 }
 

@@ -1,10 +1,10 @@
-/** A child process, as the tester sees it. */
+/** The test's handle on a child process. */
 import { fork, type ChildProcess } from 'node:child_process'
 import { fileURLToPath } from 'node:url'
-import type { Answer, Request } from './commands.ts'
+import type { CommandResponse, Request } from './commands.ts'
 
-/** A process that answers nothing for so long hangs. */
-const patienceMs = 60_000
+/** A process that does not respond within this time is considered hung. */
+const timeoutMs = 60_000
 
 const running = new Set<ChildProcess>()
 process.on('exit', () => {
@@ -13,26 +13,26 @@ process.on('exit', () => {
 
 type Method = (...args: never) => Promise<unknown>
 
-/** `Commands`: what the child can be asked. */
+/** `Commands` is the type of the commands that the child serves. */
 export class Worker<Commands extends { readonly [Name in keyof Commands]: Method }> {
   readonly #child: ChildProcess
   readonly #waiting = new Map<number, PromiseWithResolvers<unknown>>()
   readonly #died: Promise<unknown>
   #number = 0
 
-  /** `life`: what the child is started with. */
-  constructor(program: URL, life: object, environment: Readonly<Record<string, string>> = {}) {
+  /** `config` is the child's configuration. */
+  constructor(program: URL, config: object, environment: Readonly<Record<string, string>> = {}) {
     const env = { ...process.env, ...environment }
-    this.#child = fork(fileURLToPath(program), [JSON.stringify(life)], {
+    this.#child = fork(fileURLToPath(program), [JSON.stringify(config)], {
       env,
       stdio: ['ignore', 'ignore', 'pipe', 'ipc'],
     })
     running.add(this.#child)
-    // A request to a process that has just been killed. `close` answers it.
+    // A request to a process that has just been killed fails here. The `close` handler rejects it.
     this.#child.on('error', () => undefined)
     let errors = ''
     this.#child.stderr?.setEncoding('utf8').on('data', (text: string) => (errors += text))
-    this.#child.on('message', ({ number, result, error }: Answer) => {
+    this.#child.on('message', ({ number, result, error }: CommandResponse) => {
       const waiting = this.#waiting.get(number)
       if (error === undefined) waiting?.resolve(result)
       else waiting?.reject(new Error(error))
@@ -40,7 +40,7 @@ export class Worker<Commands extends { readonly [Name in keyof Commands]: Method
     this.#died = new Promise((resolve) => {
       this.#child.once('close', (code, signal) => {
         running.delete(this.#child)
-        const end = new Error(`the process ended with ${code ?? signal}: ${errors}`)
+        const end = new Error(`the process exited with ${code ?? signal}: ${errors}`)
         for (const { reject } of this.#waiting.values()) reject(end)
         resolve(signal)
       })
@@ -54,7 +54,7 @@ export class Worker<Commands extends { readonly [Name in keyof Commands]: Method
     const number = ++this.#number
     const waiting = Promise.withResolvers<unknown>()
     this.#waiting.set(number, waiting)
-    const timer = setTimeout(() => waiting.reject(new Error(`${command} takes too long`)), patienceMs)
+    const timer = setTimeout(() => waiting.reject(new Error(`${command} timed out`)), timeoutMs)
     this.#child.send({ number, command, args } satisfies Request)
     try {
       return (await waiting.promise) as Awaited<ReturnType<Commands[Name]>>
@@ -68,7 +68,7 @@ export class Worker<Commands extends { readonly [Name in keyof Commands]: Method
     return this.#child.signalCode === 'SIGKILL'
   }
 
-  /** Suspends the process, or lets it go on. */
+  /** Suspends or resumes the process. */
   suspend(isSuspended: boolean): void {
     this.#child.kill(isSuspended ? 'SIGSTOP' : 'SIGCONT')
   }

@@ -1,4 +1,4 @@
-/** Ends Automerge's WebAssembly module for the rest of this process, as it ends where memory runs out. */
+/** Terminates Automerge's WebAssembly module for the rest of this process, as running out of memory does. */
 import { setFlagsFromString } from 'node:v8'
 import type * as A from '@automerge/automerge'
 import { automerge } from '../../../../src/crdt/types/document-libraries.ts'
@@ -19,6 +19,6 @@ export function endAutomerge(): void {
       )
     }
   } catch {
-    // That is it.
+    // The module has terminated, as intended.
   }
 }

@@ -1,19 +1,19 @@
 /** A replica for tests of the document types: a state, a clock, an entry of one type, and the deltas that it wrote. */
 import { assert } from '../../../../src/base/assert.ts'
 import { SkeinError } from '../../../../src/base/errors.ts'
-import { encodeValue } from '../../../../src/base/msgpack.ts'
-import { pathOf } from '../../../../src/crdt/merge-cell.ts'
-import type { ChangeSet } from '../../../../src/crdt/change.ts'
-import { ticksPerMs } from '../../../../src/crdt/clock.ts'
+import { encodeValue } from '../../../../src/base/encoding/msgpack.ts'
+import { pathOf } from '../../../../src/crdt/cell-model-and-merge.ts'
+import type { ChangeSet } from '../../../../src/crdt/change-set.ts'
+import { ticksPerMs } from '../../../../src/crdt/hybrid-clock.ts'
 import type { Delta } from '../../../../src/crdt/delta.ts'
-import { originId, type Dot, type OriginId } from '../../../../src/crdt/dot.ts'
+import { originId, type Dot, type OriginId } from '../../../../src/crdt/version-vector.ts'
 import { State } from '../state.test-model.ts'
-import type { Cells, CrdtType, TypeOperation, Reading } from '../../../../src/crdt/type.ts'
+import type { Cells, CrdtType, TypeOperation, Reading } from '../../../../src/crdt/crdt-type-interface.ts'
 import {
   materializeDocument,
   type MaterializedDocument,
   type CellSource,
-} from '../../../../src/crdt/types/document-copy.ts'
+} from '../../../../src/crdt/types/materialized-document.ts'
 
 const key = 'entry'
 const start = 1_700_000_000_000
@@ -63,7 +63,7 @@ export class Replica<T> {
     )
   }
 
-  /** Runs both in one delta. The first one is refused, and the program continues without it. */
+  /** Runs both in one delta. The first one is rejected, and the program continues without it. */
   attempt(refused: readonly [name: string, args: Args], then: readonly [name: string, args: Args]): void {
     const run = (change: ChangeSet, [name, args]: readonly [string, Args]): unknown =>
       change.run(this.state.entry(key), this.type, this.type.operations[name] as TypeOperation, args)
@@ -130,8 +130,8 @@ export function unread(
   kind: new () => MaterializedDocument<CellSource>,
 ): { readonly dot: Dot; readonly reason: string }[] {
   const copy = materializeDocument(cells, kind)
-  return [...copy.all()].flatMap((one) => {
-    const reason = copy.unreadReason(one)
-    return reason === undefined ? [] : [{ dot: one.dot, reason }]
+  return [...copy.all()].flatMap((part) => {
+    const reason = copy.unreadReason(part)
+    return reason === undefined ? [] : [{ dot: part.dot, reason }]
   })
 }

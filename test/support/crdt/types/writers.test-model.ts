@@ -1,12 +1,12 @@
 /** Writers of one entry, for tests of a single type. Short to use and deterministic, with one state each. */
 import type { SkeinError } from '../../../../src/base/errors.ts'
-import type { Path } from '../../../../src/crdt/merge-cell.ts'
-import { encodeValue } from '../../../../src/base/msgpack.ts'
-import type { Value } from '../../../../src/base/value.ts'
+import type { Path } from '../../../../src/crdt/cell-model-and-merge.ts'
+import { encodeValue } from '../../../../src/base/encoding/msgpack.ts'
+import type { Value } from '../../../../src/base/encoding/value.ts'
 import type { Delta } from '../../../../src/crdt/delta.ts'
-import { originId, type OriginId } from '../../../../src/crdt/dot.ts'
+import { originId, type OriginId } from '../../../../src/crdt/version-vector.ts'
 import { State } from '../state.test-model.ts'
-import type { Cells, CrdtType, Reading } from '../../../../src/crdt/type.ts'
+import type { Cells, CrdtType, Reading } from '../../../../src/crdt/crdt-type-interface.ts'
 import { typeOf } from '../../../../src/crdt/types/all-types.ts'
 
 let clock = 1_000_000
@@ -20,9 +20,9 @@ export class Writer<T> {
   /** For how long it has seen the current cells. */
   unchangedMs = 0
 
-  constructor(type: CrdtType<T>, name: number, incarnation: number = 1) {
+  constructor(type: CrdtType<T>, name: number, epoch: number = 1) {
     this.type = type
-    this.origin = originId(name.toString(16).padStart(16, '0') + incarnation.toString(16).padStart(16, '0'))
+    this.origin = originId(name.toString(16).padStart(16, '0') + epoch.toString(16).padStart(16, '0'))
     this.agent = `agent ${name}`
   }
 
@@ -64,7 +64,7 @@ export class Writer<T> {
     return this.state.local(write, 'it', this.type, operation, args)
   }
 
-  /** The error code with which an operation is refused. */
+  /** The error code with which an operation is rejected. */
   refusal(operation: string, args: Readonly<Record<string, unknown>> = {}): string | undefined {
     const before = this.state.encode()
     try {
@@ -95,7 +95,7 @@ export class Writer<T> {
     const writes = cells.map(([path, value]) => {
       return { key: 'it', type: this.type.id, path, value: encodeValue(value).slice(), expires: 0, supersedes: [] }
     })
-    const head = { origin, seq, time: (clock += 2048), linkHigh: 0, linkLow: 0, context: [], agent: 'x' }
+    const head = { origin, seq, time: (clock += 2048), prevHashHigh: 0, prevHashLow: 0, context: [], agent: 'x' }
     this.state.apply({ ...head, reason: undefined, clears: [], writes })
   }
 }

@@ -115,7 +115,7 @@ export function editing(chance: Prng, clients: number, steps: number): { updates
     else edit(doc, chance)
     if (chance.chance(0.15)) hear(doc, chance.pick(docs))
   }
-  for (const one of docs) for (const other of docs) hear(one, other)
-  for (const one of docs) for (const other of docs) hear(one, other)
+  for (const first of docs) for (const other of docs) hear(first, other)
+  for (const first of docs) for (const other of docs) hear(first, other)
   return { updates, docs }
 }

@@ -1,12 +1,15 @@
-/** The contract of arbiters. An engine proves itself with a ten-line test that calls `arbiterSuite`. */
+/** The contract suite for arbiters. A backend proves itself with a ten-line test that calls `arbiterSuite`. */
 import { randomUUID } from 'node:crypto'
 import { expect, test } from 'vitest'
-import type { Arbiter } from '../../../../src/node/arbiter/arbiter.ts'
+import type { Arbiter } from '../../../../src/node/arbiter/arbiter-interface.ts'
 
 export interface ArbiterSuiteOptions {
-  /** Why the engine cannot run here. */
+  /** Why the backend cannot run here. */
   readonly missing?: string | undefined
-  /** It creates an object that was to be replaced. That is safe, because objects of the arbiter are never deleted. */
+  /**
+   * The backend creates a missing object when asked to replace it. That is safe, because arbiter objects are never
+   * deleted.
+   */
   readonly recreates?: boolean
   readonly rounds?: number
   readonly writers?: number
@@ -19,8 +22,8 @@ export function arbiterSuite(
 ): void {
   const of = `suite/${randomUUID()}`
 
-  const check = (what: string, run: (arbiter: Arbiter) => Promise<void>): void =>
-    test(`[AR1] ${name}: ${what}`, async ({ skip }) => {
+  const check = (title: string, run: (arbiter: Arbiter) => Promise<void>): void =>
+    test(`[AR1] ${name}: ${title}`, async ({ skip }) => {
       skip(missing !== undefined, missing)
       await run(await open())
     })
@@ -33,21 +36,21 @@ export function arbiterSuite(
         const before = version
         const tries = Array.from({ length: writers }, (_, at) => arbiter.write(key, `${step} ${at}`, before))
         const ends = await Promise.allSettled(tries)
-        const found = await arbiter.read(key)
+        const stored = await arbiter.read(key)
         const won = ends.flatMap((end, at) =>
           end.status === 'fulfilled' && end.value !== undefined ? [{ value: `${step} ${at}`, version: end.value }] : [],
         )
-        // A write without an answer may have won. Then nobody else has.
+        // A write without a response may have won. In that case no other write has.
         expect(won.length, `${step} in round ${round}`).toBeLessThanOrEqual(1)
-        if (won.length === 1) expect(found).toMatchObject(won[0] as object)
+        if (won.length === 1) expect(stored).toMatchObject(won[0] as object)
         else expect(ends.some(({ status }) => status === 'rejected')).toBe(true)
-        version = found?.version
+        version = stored?.version
       }
       expect(version).toBeDefined()
     }
   })
 
-  check('a replacement names the present version', async (arbiter) => {
+  check('a replacement must name the current version', async (arbiter) => {
     const key = `${of}/versions`
     const first = await arbiter.write(key, '1')
     const second = await arbiter.write(key, '2', first)
@@ -65,7 +68,7 @@ export function arbiterSuite(
     expect(await arbiter.read(`${of}/none`)).toBeUndefined()
   })
 
-  check('values come back as they were', async (arbiter) => {
+  check('values round-trip unchanged', async (arbiter) => {
     const value = JSON.stringify({ by: 'a/1', text: '"Ünï\u0001\\\' 🎲', long: 'x'.repeat(8_000) })
     const version = await arbiter.write(`${of}/value`, value)
     expect(await arbiter.read(`${of}/value`)).toMatchObject({ value, version })

@@ -1,13 +1,13 @@
 /** An arbiter in memory, for tests. */
-import type { Stored } from '../../../../src/tasks/fleet-arbiter.ts'
-import type { Arbiter } from '../../../../src/node/arbiter/arbiter.ts'
-import { nodeHostedArbiter } from '../../../../src/node/arbiter/home.ts'
+import type { ArbiterObject } from '../../../../src/tasks/exclusive/arbiter-identity.ts'
+import type { Arbiter } from '../../../../src/node/arbiter/arbiter-interface.ts'
+import { nodeHostedArbiter } from '../../../../src/node/arbiter/node-hosted.ts'
 
-export function memoryArbiter(rows: () => Map<string, Stored> = ownRows()): Arbiter {
+export function memoryArbiter(rows: () => Map<string, ArbiterObject> = ownRows()): Arbiter {
   return nodeHostedArbiter({ get: (key) => rows().get(key), put: async (key, stored) => void rows().set(key, stored) })
 }
 
-function ownRows(): () => Map<string, Stored> {
-  const rows = new Map<string, Stored>()
+function ownRows(): () => Map<string, ArbiterObject> {
+  const rows = new Map<string, ArbiterObject>()
   return () => rows
 }

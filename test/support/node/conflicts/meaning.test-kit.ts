@@ -1,12 +1,12 @@
-/** Fleets that can be partitioned, and a stand-in for a chat endpoint: for tests of detectors and raised conflicts. */
+/** Fleets that can be partitioned, and a fake chat endpoint, for tests of detectors and raised conflicts. */
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { expect, onTestFinished } from 'vitest'
-import type { Conflict } from '../../../../src/conflicts/decide/evidence.ts'
+import type { Conflict } from '../../../../src/conflicts/resolve/evidence.ts'
 import type { RuleDeclaration } from '../../../../src/conflicts/rule-set.ts'
-import type { PolicyDeclaration } from '../../../../src/conflicts/decide/policy.ts'
+import type { PolicyDeclaration } from '../../../../src/conflicts/resolve/escalation-policy.ts'
 import { defineSpace } from '../../../../src/node/api/define-space.ts'
-import type { WorkflowOptions } from '../../../../src/node/conflicts/job-options.ts'
+import type { ConflictEndpointOptions } from '../../../../src/node/conflicts/endpoint-options.ts'
 import type { SkeinNode } from '../../../../src/node/node.ts'
 import { openNode, type OpenOptions } from '../../../../src/node/open/open.ts'
 import { MemoryNetwork } from '../../transport/memory-transport.test-kit.ts'
@@ -16,15 +16,15 @@ export const eventually = { timeout: 50_000, interval: 20 }
 export interface Setup {
   readonly rules: readonly RuleDeclaration[]
   readonly policies?: readonly PolicyDeclaration[]
-  readonly conflicts?: WorkflowOptions
+  readonly conflicts?: ConflictEndpointOptions
 }
 
 /** A node without peers that has the space `s`. */
 export async function soloNode(
   { conflicts = {}, ...declared }: Setup,
-  place: OpenOptions = { memory: true },
+  options: OpenOptions = { memory: true },
 ): Promise<SkeinNode> {
-  const node = await openNode({ agent: 'ada', conflicts, ...place })
+  const node = await openNode({ agent: 'ada', conflicts, ...options })
   onTestFinished(() => node.close())
   node.space('s', defineSpace(declared))
   return node
@@ -39,13 +39,13 @@ export interface Pair {
 /** Two connected nodes, with the agents ada and bob, that have the space `s`. */
 export async function nodePair(
   { conflicts = {}, ...declared }: Setup,
-  second: WorkflowOptions = conflicts,
+  second: ConflictEndpointOptions = conflicts,
 ): Promise<Pair> {
   const network = new MemoryNetwork()
   const join = ['memory:ada', 'memory:bob']
-  const open = async (agent: string, workflow: WorkflowOptions): Promise<SkeinNode> => {
+  const open = async (agent: string, endpoints: ConflictEndpointOptions): Promise<SkeinNode> => {
     const transports = [network.transport({ address: `memory:${agent}` })]
-    const node = await openNode({ memory: true, agent, transports, join, conflicts: workflow })
+    const node = await openNode({ memory: true, agent, transports, join, conflicts: endpoints })
     onTestFinished(() => node.close())
     return node
   }

@@ -1,9 +1,9 @@
-/** Nodes in one process with a wall clock of their own, on a network that can be cut. */
+/** Nodes in one process that share a fake wall clock, on a network that can be partitioned. */
 import { randomBytes } from 'node:crypto'
 import { onTestFinished } from 'vitest'
-import type { Arbiter } from '../../../../src/node/arbiter/arbiter.ts'
-import type { Store } from '../../../../src/store/store.ts'
-import type { Transport } from '../../../../src/transport/transport.ts'
+import type { Arbiter } from '../../../../src/node/arbiter/arbiter-interface.ts'
+import type { Store } from '../../../../src/store/store-interface.ts'
+import type { Transport } from '../../../../src/transport/transport-interface.ts'
 import { SkeinNode } from '../../../../src/node/node.ts'
 
 export interface FleetOptions {
@@ -35,10 +35,10 @@ export class Fleet {
       store: openStore(),
       agent: address,
       durability: 'memory',
-      retention: { keepMs: 1e12, keepBytes: 1e12 },
+      retention: { retentionMs: 1e12, retentionBytes: 1e12 },
       cacheBytes: 1e6,
       ...(arbiter && { arbiter: { name: 'memory', open: () => arbiter } }),
-      fresh: () => randomBytes(8).toString('hex'),
+      randomId: () => randomBytes(8).toString('hex'),
       now: () => Math.round(this.nowMs + performance.now() - this.#startedMs),
       network: {
         transports: [network.transport({ address })],
@@ -54,12 +54,12 @@ export class Fleet {
     return node
   }
 
-  /** Messages between the nodes wait until `join` is called. */
-  cut(): void {
+  /** Partitions the nodes. Their messages are held until `heal` is called. */
+  partition(): void {
     for (const address of this.#addresses) this.#options.network.freeze(address)
   }
 
-  join(): void {
+  heal(): void {
     for (const address of this.#addresses) this.#options.network.thaw(address)
   }
 }

@@ -3,34 +3,37 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { SkeinNode } from '../../../../src/node/node.ts'
-import { createHttp, type HttpOptions, type HttpServer } from '../../../../src/service/http/http.ts'
+import { createHttp, type HttpOptions, type HttpServer } from '../../../../src/service/http/create-http-api.ts'
 
-export interface Answer {
+export interface TestResponse {
   readonly status: number
   readonly headers: Headers
   readonly body: Readonly<Record<string, unknown>>
 }
 
-export interface Asking {
+export interface TestRequest {
   readonly body?: unknown
   readonly headers?: Readonly<Record<string, string>>
 }
 
-export type Ask = (method: string, path: string, asking?: Asking) => Promise<Answer>
+export type Requester = (method: string, path: string, init?: TestRequest) => Promise<TestResponse>
 
-export interface Served extends AsyncDisposable {
+export interface ServedNode extends AsyncDisposable {
   readonly node: SkeinNode
   readonly server: HttpServer
-  readonly ask: Ask
+  readonly request: Requester
 }
 
 /** Closes the node together with the server. */
-export async function served(node: SkeinNode, options: Partial<Omit<HttpOptions, 'node'>> = {}): Promise<Served> {
+export async function serveNode(
+  node: SkeinNode,
+  options: Partial<Omit<HttpOptions, 'node'>> = {},
+): Promise<ServedNode> {
   const server = await createHttp({ node, port: 0, ...options })
   return {
     node,
     server,
-    ask: askerOf(server.url),
+    request: requesterOf(server.url),
     async [Symbol.asyncDispose]() {
       await server.close()
       await node.close()
@@ -38,31 +41,31 @@ export async function served(node: SkeinNode, options: Partial<Omit<HttpOptions,
   }
 }
 
-export function askerOf(url: string): Ask {
+export function requesterOf(url: string): Requester {
   return async (method, path, { body, headers = {} } = {}) => {
-    const answer = await fetch(url + path, {
+    const response = await fetch(url + path, {
       method,
       headers: { ...(body !== undefined && { 'content-type': 'application/json' }), ...headers },
       ...(body !== undefined && {
         body: typeof body === 'string' || body instanceof Uint8Array ? body : JSON.stringify(body),
       }),
     })
-    const text = await answer.text()
-    const isJson = text !== '' && answer.headers.get('content-type')?.includes('json') === true
+    const text = await response.text()
+    const isJson = text !== '' && response.headers.get('content-type')?.includes('json') === true
     return {
-      status: answer.status,
-      headers: answer.headers,
+      status: response.status,
+      headers: response.headers,
       body: (isJson ? JSON.parse(text) : { text }) as Readonly<Record<string, unknown>>,
     }
   }
 }
 
-export async function temporary(): Promise<AsyncDisposable & { readonly dir: string; path(name: string): string }> {
+export async function temporaryDir(): Promise<AsyncDisposable & { readonly dir: string; path(name: string): string }> {
   const dir = await mkdtemp(join(tmpdir(), 'skein-http-'))
   return {
     dir,
     path: (name) => join(dir, name),
-    // A program that has just been ended may leave another file.
+    // A process that has just been stopped may still create a file.
     [Symbol.asyncDispose]: () => rm(dir, { recursive: true, force: true, maxRetries: 10 }),
   }
 }

@@ -1,4 +1,4 @@
-/** A client of the stream, written after docs/reference/stream.md. */
+/** A minimal stream client, written from docs/reference/stream.md. */
 import { WebSocket, type ClientOptions } from 'ws'
 
 export type Message = Readonly<Record<string, unknown>>
@@ -35,9 +35,9 @@ export class StreamClient implements AsyncDisposable {
   }
 
   /** Removes and returns the first matching message. Waits until there is one. */
-  async take(fits: (message: Message) => boolean): Promise<Message> {
+  async take(matches: (message: Message) => boolean): Promise<Message> {
     for (;;) {
-      const at = this.#messages.findIndex(fits)
+      const at = this.#messages.findIndex(matches)
       if (at >= 0) return this.#messages.splice(at, 1)[0] as Message
       await new Promise<void>((resolve) => (this.#wake = resolve))
     }
@@ -47,10 +47,10 @@ export class StreamClient implements AsyncDisposable {
     this.socket.send(JSON.stringify(messages))
   }
 
-  async ask(message: Message): Promise<Message> {
+  async request(message: Message): Promise<Message> {
     const id = ++this.#id
     this.send({ id, ...message })
-    return this.take((answer) => answer['id'] === id)
+    return this.take((reply) => reply['id'] === id)
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

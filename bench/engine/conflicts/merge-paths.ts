@@ -1,0 +1,275 @@
+/**
+ * Runs scenarios on four real nodes with LevelDB directories, two on each side of a partition. A side needs two nodes,
+ * because a node never prunes deltas that no other disk has. The scenarios of a rule kind share a space, in which
+ * each has a key prefix and a copy of the rule.
+ */
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { SkeinError } from '../../../src/base/errors.ts'
+import {
+  defineSpace,
+  openNode,
+  type Conflict,
+  type RuleDeclaration,
+  type SkeinNode,
+  type SpaceHandle,
+} from '../../../src/index.ts'
+import { MemoryNetwork } from '../../../test/support/transport/memory-transport.test-kit.ts'
+import { oneJobAtATime, type ConflictScenario } from './scenarios.ts'
+import type { StepContext } from './steps.ts'
+import { isExpected, judgeScenario, type Agent, type Judgement, type Observation, type WriteError } from './scoring.ts'
+
+type Side = 0 | 1
+
+export interface MergePath {
+  readonly name: string
+  readonly isPartitioned: boolean
+  /** All nodes restart before the heal. */
+  readonly restarts?: true
+  /** The sides that prune their logs before the heal. */
+  readonly pruned?: readonly Side[]
+}
+
+export const mergePaths: readonly MergePath[] = [
+  { name: 'by the log', isPartitioned: true },
+  { name: 'after a restart', isPartitioned: true, restarts: true },
+  { name: 'one side pruned', isPartitioned: true, pruned: [0] },
+  { name: 'both sides pruned', isPartitioned: true, pruned: [0, 1] },
+  { name: 'connected', isPartitioned: false },
+]
+
+/** One run of a scenario. */
+interface Trial {
+  readonly scenario: ConflictScenario
+  readonly space: string
+  /** The prefix of its keys, and the name of its rule. */
+  readonly prefix: string
+  readonly firstSide: Side
+  readonly errors: WriteError[]
+}
+
+const addresses = ['memory:0', 'memory:1', 'memory:2', 'memory:3']
+const sideOf = (node: number): Side => (node < 2 ? 0 : 1)
+
+/** Only a fleet that hangs reaches this limit. */
+const timeoutMs = 150_000
+const pollMs = 250
+/** Polls are counted instead of time, because they share the event loop with the nodes and slow down with them. */
+const quietPolls = 20
+
+class PartitionedFleet implements AsyncDisposable {
+  readonly network = new MemoryNetwork()
+  nodes: SkeinNode[] = []
+  /** For each side, the spaces that it has received as a snapshot. */
+  readonly snapshots = [new Set<string>(), new Set<string>()] as const
+  /** Grows with every delta that a node applies, and with every change of a case. */
+  activity = 0
+  readonly #dir: string
+
+  constructor(dir: string) {
+    this.#dir = dir
+  }
+
+  async open(): Promise<void> {
+    for (const [index, address] of addresses.entries()) {
+      const node = await openNode({
+        dir: join(this.#dir, String(index)),
+        durability: 'os',
+        transports: [this.network.transport({ address })],
+        join: addresses.filter((other) => other !== address),
+        customRules: [oneJobAtATime],
+        observer: {
+          applied: () => this.activity++,
+          event: (event) => {
+            if (event.kind === 'conflict') this.activity++
+            if (event.kind !== 'session') return
+            const { step, outcome, space } = event.report
+            if (step === 'snapshot-receive' && outcome === 'done') this.snapshots[sideOf(index)].add(space.name)
+          },
+        },
+      })
+      this.nodes.push(node)
+    }
+  }
+
+  /** Waits until every node has exchanged all changes with this many peers. */
+  async synced(peers: number): Promise<void> {
+    await Promise.all(this.nodes.map((node) => node.synced({ peers, timeoutMs })))
+  }
+
+  /** The space as the first or second agent of a trial sees it. */
+  spaceOf({ space, firstSide }: Trial, agent: Agent): SpaceHandle {
+    const side = agent === 'first' ? firstSide : 1 - firstSide
+    return this.nodes[2 * side]!.space(space).as({ agent })
+  }
+
+  async close(): Promise<void> {
+    await Promise.all(this.nodes.splice(0).map((node) => node.close()))
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.close()
+  }
+}
+
+/** Returns a handle whose writes name the versions that the agent read. */
+function basedOn(space: SpaceHandle, { versions }: StepContext): SpaceHandle {
+  return space.as({ basedOn: versions })
+}
+
+function readEntries(space: SpaceHandle, { prefix, scenario: { setup, first, second } }: Trial): StepContext {
+  const keys = [...setup, ...first, ...second].map(({ key }) => prefix + key)
+  return { prefix, versions: Object.fromEntries(keys.map((key) => [key, space.read(key)?.version ?? ''])) }
+}
+
+/** The rules of a scenario, limited to the keys of one trial. */
+function rulesOfTrial({ prefix, scenario: { rules = [] } }: Trial): RuleDeclaration[] {
+  return rules.map((rule) => {
+    const { keys, to } = rule as { readonly keys?: readonly string[]; readonly to?: string }
+    return {
+      ...rule,
+      name: prefix,
+      prefix: prefix + (rule.prefix ?? ''),
+      ...(keys !== undefined && { keys: keys.map((key) => prefix + key) }),
+      ...(to !== undefined && { to: prefix + to }),
+    }
+  })
+}
+
+/** Performs the steps of one agent, which gives up at its first error. */
+function perform(trial: Trial, agent: Agent, space: SpaceHandle, context: StepContext): void {
+  try {
+    for (const { key, write } of trial.scenario[agent]) write(space, trial.prefix + key, context)
+  } catch (error) {
+    if (!(error instanceof SkeinError)) throw error
+    trial.errors.push({ agent, code: error.code })
+  }
+}
+
+async function seed(fleet: PartitionedFleet, trials: readonly Trial[], mergePath: MergePath): Promise<void> {
+  for (const [space, sharing] of Map.groupBy(trials, (trial) => trial.space)) {
+    if (sharing[0]!.scenario.rules === undefined) continue
+    fleet.nodes[0]!.space(space, defineSpace({ rules: sharing.flatMap(rulesOfTrial) }))
+  }
+  await fleet.synced(3)
+  for (const trial of trials) {
+    const { prefix, scenario } = trial
+    const space = fleet.spaceOf(trial, 'second')
+    for (const { key, write } of scenario.setup) write(space, prefix + key, { prefix, versions: {} })
+  }
+  await fleet.synced(3)
+  const reads = trials.map((trial) => ({ trial, context: readEntries(fleet.spaceOf(trial, 'second'), trial) }))
+  if (mergePath.isPartitioned) fleet.network.partition(addresses.slice(0, 2))
+  for (const { trial, context } of reads) perform(trial, 'first', fleet.spaceOf(trial, 'first'), context)
+  // The second agent's writes must have later timestamps, and the shortest claim must have expired.
+  await sleep(20)
+  if (!mergePath.isPartitioned) await fleet.synced(3)
+  for (const { trial, context } of reads) {
+    const space = fleet.spaceOf(trial, 'second')
+    perform(trial, 'second', mergePath.isPartitioned ? space : basedOn(space, context), context)
+  }
+}
+
+/** Restarts or prunes as the merge path requires, and heals the partition. */
+async function heal(fleet: PartitionedFleet, { restarts, pruned = [] }: MergePath): Promise<void> {
+  await fleet.synced(1)
+  if (restarts) {
+    await fleet.close()
+    await fleet.open()
+  }
+  for (const [index, node] of fleet.nodes.entries()) {
+    if (pruned.includes(sideOf(index))) await node.prune({ retentionMs: 0, retentionBytes: 0 })
+  }
+  fleet.network.heal()
+}
+
+/** Throws unless exactly the pruned logs were replaced by snapshots. Otherwise the row would be mislabelled. */
+function checkSnapshots(fleet: PartitionedFleet, trials: readonly Trial[], { name, pruned = [] }: MergePath): void {
+  for (const { space } of trials) {
+    const wrong =
+      pruned.length === 0
+        ? fleet.snapshots.some((spaces) => spaces.has(space))
+        : pruned.some((side) => !fleet.snapshots[1 - side]!.has(space))
+    if (wrong) throw new Error(`${name}: the space ${space} must ${pruned.length === 0 ? 'not ' : ''}meet by snapshot`)
+  }
+}
+
+/**
+ * A case that names no trial counts for all trials in its space. So does a case of the kind `unchecked`, which is about
+ * the whole merge and whose keys are only examples.
+ */
+async function observe(fleet: PartitionedFleet, trials: readonly Trial[]): Promise<readonly Observation[]> {
+  const lists = await Promise.all(fleet.nodes.map((node) => Array.fromAsync(node.conflicts.list({ state: 'open' }))))
+  const names = ({ kind, rule, keys }: Conflict, { prefix }: Trial): boolean =>
+    kind !== 'unchecked' && (rule === prefix || keys.some((key) => key.startsWith(prefix)))
+  const concerns = (open: Conflict, trial: Trial): boolean =>
+    open.space === trial.space && (names(open, trial) || !trials.some((other) => names(open, other)))
+  return trials.map((trial) => ({
+    errors: trial.errors,
+    openCases: lists.map((list) => list.filter((open) => concerns(open, trial))),
+  }))
+}
+
+/** Waits until no node has applied a change for this many polls, no finding is pending, and all nodes are in sync. */
+async function untilQuiet(fleet: PartitionedFleet, polls: number): Promise<void> {
+  for (const deadlineMs = performance.now() + timeoutMs; performance.now() < deadlineMs;) {
+    const { activity } = fleet
+    for (let poll = 0; poll < polls && fleet.activity === activity; poll++) await sleep(pollMs)
+    if (fleet.activity !== activity) continue
+    await fleet.synced(3)
+    const stats = await Promise.all(fleet.nodes.map((node) => node.conflicts.stats()))
+    if (fleet.activity === activity && stats.flat().every(({ pending }) => pending === 0)) return
+  }
+  throw new Error(`the fleet must become quiet within ${timeoutMs} ms`)
+}
+
+async function judgeWhenQuiet(
+  fleet: PartitionedFleet,
+  trials: readonly Trial[],
+  mergePath: MergePath,
+): Promise<Judgement[]> {
+  const judgeAfter = async (polls: number): Promise<Judgement[]> => {
+    await untilQuiet(fleet, polls)
+    const observations = await observe(fleet, trials)
+    return trials.map(({ scenario }, index) => judgeScenario(scenario, observations[index]!, mergePath.isPartitioned))
+  }
+  const judgements = await judgeAfter(quietPolls)
+  // A case that is late to open or to close gets a second period.
+  return judgements.every(isExpected) ? judgements : judgeAfter(quietPolls)
+}
+
+/**
+ * Returns one judgement per scenario. If only one side is pruned, each scenario runs twice, with either agent on that
+ * side, and the worse run counts.
+ */
+export async function meet(
+  mergePath: MergePath,
+  scenarios: readonly ConflictScenario[],
+  dir: string,
+): Promise<Judgement[]> {
+  const firstSides: readonly Side[] = mergePath.pruned?.length === 1 ? [0, 1] : [0]
+  const trials = scenarios
+    .filter(({ needsLog }) => needsLog === undefined || mergePath.pruned === undefined)
+    .flatMap((scenario, index) =>
+      firstSides.map((firstSide): Trial => {
+        const space = scenario.rules?.length === 0 ? 'no-rules' : scenario.rule
+        return { scenario, space, prefix: `${index}-${firstSide}-`, firstSide, errors: [] }
+      }),
+    )
+  await using fleet = new PartitionedFleet(dir)
+  await fleet.open()
+  await fleet.synced(3)
+  await seed(fleet, trials, mergePath)
+  if (mergePath.isPartitioned) await heal(fleet, mergePath)
+  await fleet.synced(3)
+  const judgements = await judgeWhenQuiet(fleet, trials, mergePath)
+  checkSnapshots(fleet, trials, mergePath)
+  return [...Map.groupBy(judgements, ({ scenario }) => scenario).values()].map(
+    (runs) =>
+      runs.find(({ outcome }) => outcome === 'duplicate') ??
+      runs.find((run) => !isExpected(run) && !run.isUnchecked) ??
+      runs.find((run) => !isExpected(run)) ??
+      runs.find(({ isUnchecked }) => isUnchecked) ??
+      runs[0]!,
+  )
+}

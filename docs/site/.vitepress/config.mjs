@@ -1,0 +1,126 @@
+/** The site: docs/ with a menu and a search, and texts for coding agents. `npm run docs -- site` builds it. */
+import { copyFileSync, readFileSync, writeFileSync } from 'node:fs'
+import { dirname, join, posix } from 'node:path'
+import { fileURLToPath } from 'node:url'
+
+const root = fileURLToPath(new URL('../../..', import.meta.url))
+const read = (path) => readFileSync(join(root, path), 'utf8')
+const { version } = JSON.parse(read('package.json'))
+const purpose = 'Shared state for fleets of AI agents'
+const icon = `data:image/svg+xml,${encodeURIComponent(read('packages/console/icon.svg'))}`
+
+/** The menu, in the order of docs/README.md. */
+const sidebar = []
+for (const line of read('docs/README.md').split('\n')) {
+  const [, text] = /^## (.+)$/.exec(line) ?? []
+  if (text !== undefined) sidebar.push({ text, collapsed: true, items: [] })
+  const [, indent, name, page, summary] = /^( *)- \[(.+)\]\((.+)\.md\): (.+)$/.exec(line) ?? []
+  if (page === undefined) continue
+  const { items } = sidebar.at(-1)
+  const list = indent === '' ? items : (items.at(-1).items ??= [])
+  list.push({ text: name, link: `/${page}`, page, summary })
+}
+
+const features = [
+  [
+    'coding-agents',
+    'Coding agents',
+    'Claude Code, Codex and Cursor share the issues of a repository, on all your machines.',
+  ],
+  [
+    'sell-agents',
+    'Agents for customers',
+    'Each customer who pays gets an agent, which is kept running and ends when they leave.',
+  ],
+  [
+    'once',
+    'Tasks and effects',
+    'When a worker dies, the next one gets its task. A refund is made once, or a person is asked.',
+  ],
+  [
+    'frameworks',
+    'Python and frameworks',
+    'Conversations of LangGraph, OpenAI Agents, Claude and others outlive their host.',
+  ],
+  ['sandboxes', 'No server, only a bucket', 'Sandboxes, functions and CI jobs converge through S3.'],
+  [
+    'fleet',
+    'Run a fleet',
+    'One process on each host. No leader, no quorum, and a command that proves that all are equal.',
+  ],
+]
+const first = {
+  layout: 'home',
+  hero: {
+    name: 'Skein',
+    text: purpose,
+    tagline:
+      'Agents on many hosts share tasks, budgets, memory and documents, and keep working when a host or the network fails.',
+    actions: [
+      { text: 'Get started', link: '/guide/start' },
+      { text: 'Compare', link: '/guide/compare', theme: 'alt' },
+    ],
+  },
+  features: features.map(([page, title, details]) => ({ title, details, link: `/guide/${page}` })),
+}
+
+/** `llms.txt` leads to the pages for users, and `llms-full.txt` has them all. */
+function writeForAgents(folder) {
+  // Without comments for authors, and with links that hold from the first page on.
+  const textOf = (page) =>
+    read(`docs/${page}.md`)
+      .replaceAll(/ *<!--.*?-->\n?/g, '')
+      .replaceAll(/\]\((?!\w+:)([^)]+)\)/g, (_, to) => `](${posix.join(dirname(page), to)})`)
+  const groups = sidebar
+    .map(({ text, items }) => [text, items.flatMap((item) => [item, ...(item.items ?? [])])])
+    .filter(([text]) => text !== 'Internals')
+  const lists = groups.map(([text, items]) => {
+    const lines = items.map(({ text: name, page, summary }) => `- [${name}](${page}.md): ${summary}\n`)
+    return `## ${text}\n\n${lines.join('')}\n`
+  })
+  const start = textOf('reference/for-models').replace(/^# .*/, `# Skein ${version}\n\n> ${purpose}.`)
+  writeFileSync(
+    join(folder, 'llms.txt'),
+    `${start}\n${lists.join('')}[All of these pages in one file](llms-full.txt)\n`,
+  )
+  const pages = groups.flatMap(([, items]) => items.map(({ page }) => page))
+  writeFileSync(join(folder, 'llms-full.txt'), pages.map(textOf).join('\n'))
+  for (const page of pages) copyFileSync(join(root, 'docs', `${page}.md`), join(folder, `${page}.md`))
+}
+
+export default {
+  title: 'Skein',
+  description: purpose,
+  head: [['link', { rel: 'icon', href: icon }]],
+  srcDir: '../docs',
+  cacheDir: '.vitepress/node_modules/.cache',
+  rewrites: { 'README.md': 'index.md' },
+  // A test of the documents follows every link.
+  ignoreDeadLinks: true,
+  markdown: {
+    // As GitHub names them.
+    anchor: {
+      slugify: (text) =>
+        text
+          .toLowerCase()
+          .replaceAll(/[^\p{L}\p{N}\s_-]/gu, '')
+          .replaceAll(' ', '-'),
+    },
+  },
+  themeConfig: {
+    logo: icon,
+    sidebar,
+    nav: [{ text: version, link: '/../versions.html', target: '_self' }],
+    search: {
+      provider: 'local',
+      // Readers of the guides do not look for internals.
+      options: {
+        miniSearch: { searchOptions: { boostDocument: (id) => (id.includes('/internals/') ? 0.2 : 1) } },
+      },
+    },
+    outline: 'deep',
+  },
+  transformPageData: ({ relativePath }) =>
+    relativePath === 'index.md' ? { title: purpose, frontmatter: first } : undefined,
+  buildEnd: ({ outDir }) => writeForAgents(outDir),
+}

@@ -1,2 +1,0 @@
-/** `skein/ai` for the programs in this folder. */
-export * from '../packages/frameworks/ai.ts'

@@ -1,2 +1,0 @@
-/** What `skein/claude` means inside this folder. */
-export * from '../packages/frameworks/claude.ts'

@@ -1,2 +1,0 @@
-/** What `skein/client` means inside this folder. */
-export * from '../packages/client/with-start.ts'

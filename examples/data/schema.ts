@@ -1,0 +1,49 @@
+// A schema types the handles and rejects invalid local writes. Any Standard Schema library works, such as zod.
+import { SkeinError, defineSpace, openNode } from 'skein'
+import { z } from 'zod'
+
+const tasks = defineSpace({
+  schema: z.object({
+    status: z.enum(['todo', 'doing', 'done']),
+    owner: z.object({ name: z.string(), shift: z.number().int().optional() }).optional(),
+  }),
+})
+
+await using node = await openNode({ memory: true })
+const space = node.space('tasks', tasks)
+
+// `set` takes a subset of the fields. The whole resulting record is validated.
+space.record('t-1').set({ status: 'todo' })
+space.record('t-1').set({ owner: { name: 'agent-7' } })
+console.log(space.record('t-1').get().value?.owner?.name)
+
+try {
+  // An invalid value is rejected. The error names its path, and nothing changes.
+  const input: unknown = JSON.parse('{ "status": "nearly", "owner": { "shift": 1.5 } }')
+  space.record('t-1').set(input as { status: 'todo' })
+} catch (error) {
+  if (!(error instanceof SkeinError)) throw error
+  console.log(error.code, error.details['issues'])
+}
+console.log(space.record('t-1').get().value?.status)
+
+// A space can have one schema per type: for the elements of a set, log or list, or for the value of a register.
+const mixed = defineSpace({ schema: { log: z.object({ did: z.string() }), register: z.number() } })
+const audit = node.space('audit', mixed).log('today')
+audit.append({ did: 'refund' })
+console.log(audit.get().value[0]?.did)
+
+// prints:
+// agent-7
+// schema_violation [
+//   {
+//     path: [ 'status' ],
+//     message: 'Invalid option: expected one of "todo"|"doing"|"done"'
+//   },
+//   {
+//     path: [ 'owner', 'shift' ],
+//     message: 'Invalid input: expected int, received number'
+//   }
+// ]
+// todo
+// refund

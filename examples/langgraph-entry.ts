@@ -1,2 +1,0 @@
-/** What `skein/langgraph` means inside this folder. */
-export * from '../packages/frameworks/langgraph.ts'

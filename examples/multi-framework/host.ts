@@ -1,0 +1,82 @@
+/** A host of the fleet: a node, and the agents that talk to it. Here all hosts are on one machine. */
+import { spawn, spawnSync, type ChildProcess } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { createInterface, type Interface } from 'node:readline'
+import { openNode } from 'skein'
+
+const root = join(import.meta.dirname, '../..')
+const python = process.env['PYTHON'] ?? 'python3'
+if (spawnSync(python, ['-c', 'import sys; sys.exit(sys.version_info < (3, 10))']).status !== 0) {
+  console.error(`One agent needs Python 3.10 or newer, which "${python}" is not. Set PYTHON=/path/of/python3.`)
+  process.exit(1)
+}
+
+const folder = mkdtempSync(join(tmpdir(), 'skein-agents-'))
+const hosts: Host[] = []
+process.on('exit', () => {
+  for (const host of hosts) host.kill()
+  rmSync(folder, { recursive: true, force: true, maxRetries: 10 })
+})
+for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, () => process.exit(1))
+
+/** Creates the data directory of a node, and returns the node's id. */
+async function createNode(name: string): Promise<string> {
+  await using node = await openNode({ dir: join(folder, name) })
+  return node.id
+}
+
+export class Host {
+  /** The first node decides who gets an exclusive task. */
+  static #arbiter: string | undefined
+  readonly #processes: ChildProcess[] = []
+  /** Where agents reach the node. */
+  http = ''
+  /** Where other nodes reach it. */
+  #listen = ''
+
+  /** Starts the node. All but the first one join another. */
+  static async open(name: string, other?: Host): Promise<Host> {
+    const host = new Host()
+    hosts.push(host)
+    const arbiter = (Host.#arbiter ??= `node:${await createNode(name)}`)
+    const ports = ['--listen', '127.0.0.1:0', '--http', '127.0.0.1:0', ...(other ? ['--join', other.#listen] : [])]
+    const words = ['up', '--json', '--log', 'fatal', '--dir', join(folder, name), '--arbiter', arbiter, ...ports]
+    const lines = host.#start(process.execPath, [join(root, 'bin', 'skein.js'), ...words])
+    const [ready] = (await once(lines, 'line')) as [string]
+    const { http, listen } = JSON.parse(ready) as { readonly http: string; readonly listen: readonly [string] }
+    host.http = http
+    host.#listen = listen[0]
+    return host
+  }
+
+  /** Runs an agent, prints what it says, and resolves when it has ended. It knows the node of its host and the model, and no key. */
+  async run(file: string, model: string, ...words: readonly string[]): Promise<void> {
+    const name = file.replace(/\..*/, '').replace('_', '-')
+    const program = file.endsWith('.py') ? python : process.execPath
+    const lines = this.#start(program, [join(import.meta.dirname, file), ...words], {
+      SKEIN_NODE: this.http,
+      CHAT_URL: `${model}/${name}`,
+      CHAT_KEY: '',
+      PYTHONPATH: join(root, 'clients', 'python'),
+    })
+    for await (const line of lines) console.log(`   ${name.padEnd(15)} ${line}`)
+  }
+
+  /** Like a power cut: neither the node nor the agents can say goodbye. */
+  kill(): void {
+    for (const one of this.#processes) one.kill('SIGKILL')
+  }
+
+  #start(program: string, words: readonly string[], env: Readonly<Record<string, string>> = {}): Interface {
+    const child = spawn(program, words, { env: { ...process.env, ...env }, stdio: ['ignore', 'pipe', 'inherit'] })
+    this.#processes.push(child)
+    child.on('exit', (code) => {
+      // The others would wait for it in vain. The code is null if it was killed.
+      if (code) process.exit(1)
+    })
+    return createInterface(child.stdout)
+  }
+}

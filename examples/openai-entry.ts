@@ -1,2 +1,0 @@
-/** What `skein/openai` means inside this folder. */
-export * from '../packages/frameworks/openai.ts'

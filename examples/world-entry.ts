@@ -1,2 +1,0 @@
-/** What `skein/world` means inside this folder. */
-export * from '../packages/world/index.ts'

@@ -1,0 +1,28 @@
+/** The permissions of an agent: those implied by its manifest and plan, and those that they list explicitly. */
+import { parseGrant, type Grant } from '@skein/core/permissions'
+import type { ResolvedAgent } from './manifest.ts'
+
+/**
+ * Key prefix of the entry `errors/<agent>`, in which an agent reports failed calls to a model provider. Each error
+ * names the API key that was used.
+ */
+export const errorsPrefix = 'errors/'
+
+/**
+ * Returns the agent's permission grants. An agent may work on the tasks that bear its name, and spend from its token
+ * budget. It may not change that budget's size, or the records that define the agent.
+ */
+export function grantsOf({ agent, plan, models, rights: extra = [] }: ResolvedAgent, space: string): readonly Grant[] {
+  const records = [`want/agent/${agent}`, `want/plan/${plan}`, ...(models?.pool ? [`want/key/${models.pool}`] : [])]
+  return [
+    { space, prefix: `agent/${agent}/`, permissions: ['read', 'write'] },
+    { space, prefix: errorsPrefix + agent, isKey: true, permissions: ['read', 'write'] },
+    { space, prefix: `task/${agent}/`, permissions: ['read', 'write', 'work'] },
+    { space, prefix: `tokens/${agent}`, isKey: true, permissions: ['read', 'spend'] },
+    ...records.map((prefix): Grant => ({ space, prefix, isKey: true, permissions: ['read'] })),
+    ...extra.flatMap((written): Grant[] => {
+      const grant = parseGrant(written)
+      return grant?.space === undefined ? [] : [{ prefix: '', ...grant, space: grant.space }]
+    }),
+  ]
+}

@@ -1,0 +1,330 @@
+/** Applies agent and plan manifests to their records. Everything is validated before anything is written. */
+import { digestOf } from '@skein/core/encoding'
+import { asFields, countText, didYouMean, durationText, SkeinError, type Fields, type Value } from '@skein/core/common'
+import { encodeValue } from '@skein/core/msgpack'
+import { parseAgent, validateManifest, checkWithPlan, parseHolds, parsePlan } from './manifest.ts'
+import type { AgentManifest, AgentRecord, AgentPlan } from './manifest.ts'
+import {
+  compareManifest,
+  manifestFieldsOf,
+  parseRevisions,
+  maxRevisions,
+  type FieldChange,
+  type Revision,
+} from './three-way-merge.ts'
+import { parseConditions } from './conditions.ts'
+import { observeOnlyUntil, repairsKey } from './observe-only.ts'
+import { beginRollout } from './plan-rollout.ts'
+import { isEqual, rejectSecrets } from '@skein/core/tasks'
+import type { SpaceHandle } from '@skein/core'
+import {
+  agentOf,
+  checkConditions,
+  requirePermission,
+  type Caller,
+  type KeyedOperation,
+  type Service,
+  type VersionConditions,
+  type WriteRequest,
+} from '@skein/core/plugin'
+import { listAgentRecords, recordOf, desiredKey, type ManifestKind } from './agent-records.ts'
+import type { applied, applyArguments } from './operations.ts'
+import type { ValueOf } from '@skein/core/schema'
+
+export type ApplyResponse = ValueOf<typeof applied>
+export type ManifestChange = ApplyResponse['changes'][number]
+type ApplyQuery = ValueOf<typeof applyArguments> & Pick<VersionConditions, 'ifMatch'>
+
+/** The space that a change is written to, and the author and reason to record with the change. */
+export interface Authored extends Pick<WriteRequest, 'agent' | 'reason'> {
+  readonly space: string
+}
+
+/** Maximum encoded size of one manifest. Untuned: a few hundred fields. */
+const maxManifestBytes = 16_384
+/**
+ * Maximum number of operations per delta. Each agent needs two operations, one for its record and one for its revision,
+ * so a delta covers four agents. Four manifests of the maximum size stay far below a delta's limits.
+ */
+const operationsPerDelta = 8
+
+interface Change extends ManifestChange {
+  readonly before: Fields
+  readonly after: Fields
+}
+
+export async function applyManifests(service: Service, caller: Caller, query: ApplyQuery): Promise<ApplyResponse> {
+  const { space, from, prune = false, dryRun = false } = query
+  const manifests = new Map<string, ParsedManifest>()
+  for (const [at, file] of query.manifests.entries()) {
+    const manifest = withManifestIndex(at, () => parseManifest(file, at))
+    if (manifests.has(manifest.key)) {
+      const message = `${manifest.kind} ${manifest.id} is defined by two manifests`
+      throw new SkeinError('invalid_argument', message, { manifest: at })
+    }
+    manifests.set(manifest.key, manifest)
+  }
+  for (const key of [...manifests.keys(), ...(prune ? [desiredKey('agent', '')] : [])]) {
+    requirePermission(caller, 'read', space, key)
+    if (!dryRun) requirePermission(caller, 'write', space, key)
+  }
+  const handle = service.node.replica.find(space) && service.requireSpace(space)
+  const others = handle === undefined ? [] : await listAgentRecords(handle, caller)
+  // Nothing is awaited from here until all writes are applied, so no other write can change the records in between.
+  const author = authorOf(service, caller, query)
+  const planner = new ApplyPlanner(handle, query, author)
+  if (handle !== undefined) for (const key of manifests.keys()) checkConditions(handle, key, query)
+  const changes = [...manifests.values()]
+    .sort((a, b) => (a.kind === b.kind ? 0 : a.kind === 'plan' ? -1 : 1))
+    .map(({ kind, id, file, at }) =>
+      withManifestIndex(at, () => (kind === 'plan' ? planner.plan(id, file, others) : planner.agent(id, file))),
+    )
+  if (prune) {
+    const unnamed = others.filter(({ agent, from: source, deleting }) => {
+      return (
+        source !== undefined && source === from && deleting === undefined && !manifests.has(desiredKey('agent', agent))
+      )
+    })
+    changes.push(...unnamed.map(({ agent }) => planner.deletion(agent)))
+  }
+  const reported = changes.filter(({ action, skipped }) => action !== 'nothing' || skipped.length > 0)
+  const response = {
+    changes: reported.map(({ before: _before, after: _after, ...change }) => change),
+    fingerprint: planner.fingerprintOf(reported),
+  }
+  if (dryRun) return response
+  if (query.fingerprint !== undefined && query.fingerprint !== response.fingerprint) {
+    const message = `the changes no longer match fingerprint ${query.fingerprint} (now ${response.fingerprint}); review them with --dry-run`
+    throw new SkeinError('version_mismatch', message, { fingerprint: response.fingerprint })
+  }
+  await writeAll(
+    service,
+    caller,
+    query,
+    changes.flatMap((change) => writesOf(handle, change, author)),
+  )
+  return response
+}
+
+/** Who changed, stopped, paused or deleted an agent, with the time and the reason. */
+type Author = Pick<Revision, 'by' | 'at' | 'reason'>
+
+export function authorOf({ node }: Service, caller: Caller, { agent, reason }: Authored): Author {
+  const by = agentOf(caller, agent) ?? node.settings.agent
+  return { by, at: node.now(), ...(reason !== undefined && { reason }) }
+}
+
+/** Returns the writes that store the new record and append its revision. */
+export function writesOf(
+  handle: SpaceHandle | undefined,
+  { kind, id, action, before, after }: Pick<Change, 'kind' | 'id' | 'action' | 'before' | 'after'>,
+  author: Author,
+): readonly KeyedOperation[] {
+  if (isEqual(before, after)) return []
+  const write = { key: desiredKey(kind, id), type: 'record', op: 'replace', fields: after }
+  if (action === 'nothing') return [write]
+  const key = `history/${kind}/${id}`
+  const revision = { number: (lastRevision(handle, key)?.number ?? 0) + 1, ...author, fields: manifestFieldsOf(after) }
+  return [write, { key, type: 'log', op: 'append', values: [revision], keep: maxRevisions }]
+}
+
+function lastRevision(handle: SpaceHandle | undefined, key: string): Revision | undefined {
+  return handle?.has(key, 'log') === true
+    ? parseRevisions(handle.read(key, 'log', { newest: 1 })?.value).at(-1)
+    : undefined
+}
+
+/** Writes the operations in batches. All batches are applied in the same tick, so they reach the disk together. */
+export async function writeAll(
+  service: Service,
+  caller: Caller,
+  { space, agent, reason }: Authored,
+  operations: readonly KeyedOperation[],
+): Promise<void> {
+  const writing = { ...(agent !== undefined && { agent }), ...(reason !== undefined && { reason }) }
+  const batches = Array.from({ length: Math.ceil(operations.length / operationsPerDelta) }, (_, at) =>
+    operations.slice(at * operationsPerDelta, (at + 1) * operationsPerDelta),
+  )
+  await Promise.all(batches.map((batch) => service.writes.transact(caller, space, batch, writing)))
+}
+
+interface ParsedManifest {
+  readonly kind: ManifestKind
+  readonly id: string
+  readonly key: string
+  readonly file: Fields
+  /** The manifest's index in the request. */
+  readonly at: number
+}
+
+function parseManifest(file: unknown, at: number): ParsedManifest {
+  const fields = asFields(file)
+  const kind = validateManifest(file)
+  const id = fields[kind] as string
+  // Encoding also rejects values that cannot be stored.
+  if (encodeValue(fields).length > maxManifestBytes) {
+    throw new SkeinError('too_large', `the manifest of ${kind} ${id} must not exceed ${maxManifestBytes} bytes`)
+  }
+  const advice =
+    'Manifests are replicated to every node: use `{ secret: NAME }`, and store the value on the hosts that need it'
+  rejectSecrets(fields, id, advice)
+  return { kind, id, key: desiredKey(kind, id), file: fields, at }
+}
+
+/** Runs `work` and tags its errors with the manifest's index, which the command line maps to a path and line. */
+function withManifestIndex<T>(at: number, work: () => T): T {
+  try {
+    return work()
+  } catch (error) {
+    if (!(error instanceof SkeinError)) throw error
+    throw new SkeinError(error.code, error.message, { ...error.details, manifest: at }, error)
+  }
+}
+
+/** Computes the changes of one `apply` call. All its methods are synchronous. */
+class ApplyPlanner {
+  readonly #handle: SpaceHandle | undefined
+  readonly #query: ApplyQuery
+  readonly #author: Author
+  /** The plans as they will be after this apply. */
+  readonly #plans = new Map<string, AgentPlan>()
+
+  constructor(handle: SpaceHandle | undefined, query: ApplyQuery, author: Author) {
+    this.#handle = handle
+    this.#query = query
+    this.#author = author
+  }
+
+  plan(id: string, file: Fields, agents: readonly AgentRecord[]): Change {
+    const change = this.#compare('plan', id, file)
+    const plan = parsePlan(change.after)
+    if (plan !== undefined) this.#plans.set(id, plan)
+    if (change.action !== 'change') return change
+    const users = agents.filter((agent) => agent.plan === id)
+    const ready = users.find(({ agent }) => parseConditions(this.#read(`seen/agent/${agent}`)).Ready?.is === 'yes')
+    const order = ready === undefined ? '' : `: ${ready.agent} first, then a tenth of them, then the rest`
+    return {
+      ...change,
+      ...(users.length > 0 && { effect: `changes ${countText(users.length, 'agent')}${order}` }),
+      after: { ...change.after, ...beginRollout(change.before, ready?.agent, this.#author.at) },
+    }
+  }
+
+  agent(id: string, file: Fields): Change {
+    const own = file as unknown as AgentManifest
+    const plan = this.#plans.get(own.plan) ?? parsePlan(this.#read(desiredKey('plan', own.plan)))
+    if (plan === undefined) {
+      const suggestion = didYouMean(own.plan, this.#plans.keys())
+      throw new SkeinError('invalid_argument', `${id}: plan ${own.plan} not found.${suggestion}`, {
+        argument: 'plan',
+        agent: id,
+      })
+    }
+    try {
+      checkWithPlan(own, plan)
+    } catch (error) {
+      if (!(error instanceof SkeinError)) throw error
+      throw new SkeinError(error.code, `${id}: ${error.message}`, { ...error.details, agent: id }, error)
+    }
+    const { from, now = false, fingerprint } = this.#query
+    const change = this.#compare('agent', id, file)
+    const { tenant = own.tenant } = lastRevision(this.#handle, `history/agent/${id}`)?.fields ?? {}
+    if (change.action === 'add' && tenant !== own.tenant) {
+      const message = `${id} previously belonged to tenant ${JSON.stringify(tenant)} and would inherit its entries and tasks; choose another name`
+      throw new SkeinError('invalid_argument', message, { argument: 'agent', agent: id })
+    }
+    const isApproved =
+      change.before['now'] !== true && (now || (fingerprint !== undefined && change.action !== 'nothing'))
+    const after = { ...change.after, ...(from !== undefined && { from }), ...(isApproved && { now: true }) }
+    const { stop } = parseHolds(this.#read(`hold/agent/${id}`))
+    const { deleting, host }: Partial<AgentRecord> = parseAgent(after) ?? {}
+    const skipped = [...change.skipped]
+    if (stop !== undefined && own.state !== 'stopped') {
+      skipped.push(
+        `state is running in the manifest, but ${stop.by} stopped the agent ${this.#ago(stop.at)}${reasonText(stop)}. The hold remains`,
+      )
+    }
+    if (deleting !== undefined) {
+      skipped.push(`${deleting.by} requested its deletion ${this.#ago(deleting.at)}. \`agents start ${id}\` cancels it`)
+    }
+    const replaced = change.fields.some(
+      ({ field, isSkipped }) => isSkipped === undefined && /^(?:plan|runtime\b)/.test(field),
+    )
+    if (isApproved && change.action === 'nothing') {
+      return { ...change, action: 'change', effect: 'exempts it from the observe-only period', after, skipped }
+    }
+    if (change.action === 'add' && !isApproved && observeOnlyUntil(this.#read(repairsKey)) > this.#author.at) {
+      return {
+        ...change,
+        effect: 'not started yet: the controller is in observe-only mode. --now starts it',
+        after,
+        skipped,
+      }
+    }
+    const isRestarted = change.action === 'change' && replaced && host !== undefined
+    return { ...change, after, skipped, ...(isRestarted && { effect: `restarts it on ${host}` }) }
+  }
+
+  deletion(id: string): Change {
+    const before = this.#read(desiredKey('agent', id))
+    const after = { ...before, deleting: { at: this.#author.at, by: this.#author.by } }
+    return { kind: 'agent', id, action: 'delete', fields: [], skipped: [], before, after }
+  }
+
+  /**
+   * Returns a fingerprint of the changes. Eight digits suffice, because the fingerprint guards against accidental
+   * changes since the dry run, not against attackers.
+   */
+  fingerprintOf(changes: readonly Change[]): string {
+    const inputs = changes.map(({ kind, id, action, fields, before }) => {
+      const conditions = Object.values(parseConditions(this.#read(`seen/${kind}/${id}`)))
+      // Hash `isSkipped` under `isLeft`, its name in version 0.3, so that all nodes of a mixed-version fleet compute
+      // the same fingerprint.
+      const hashed = fields.map(({ isSkipped, ...field }) => (isSkipped === true ? { ...field, isLeft: true } : field))
+      return [kind, id, action, hashed, before, conditions.map(({ is, reason }) => [is, reason])]
+    })
+    return digestOf(inputs as unknown as Value).slice(0, 8)
+  }
+
+  #compare(kind: ManifestKind, id: string, file: Fields): Change {
+    const key = desiredKey(kind, id)
+    if (this.#handle?.has(key) === true && !this.#handle.has(key, 'record')) {
+      throw new SkeinError('type_mismatch', `entry ${key} must be a record`, { key })
+    }
+    const before = this.#read(key)
+    const { changes, record } = compareManifest(before, file, this.#query.overwrite)
+    const isNew = Object.keys(before).length === 0
+    const isChanged = changes.some(({ isSkipped }) => isSkipped === undefined)
+    const skipped = changes.filter(({ isSkipped }) => isSkipped === true)
+    return {
+      kind,
+      id,
+      action: isNew ? 'add' : isChanged ? 'change' : 'nothing',
+      fields: changes,
+      skipped: skipped.length === 0 ? [] : this.#authors(key, skipped),
+      before,
+      after: record,
+    }
+  }
+
+  #authors(key: string, skipped: readonly FieldChange[]): readonly string[] {
+    const cells = this.#handle?.siblings(key, 'record') ?? []
+    return skipped.map(({ field }) => {
+      const cell = cells.findLast(({ path }) => Array.isArray(path) && path.join('.') === field)
+      const author = cell === undefined ? 'another writer removed it' : `${cell.agent} changed it ${this.#ago(cell.at)}`
+      return `${author}. \`--overwrite ${field}\` applies the manifest's value`
+    })
+  }
+
+  #read(key: string): Fields {
+    return recordOf(this.#handle, key)
+  }
+
+  #ago(at: number): string {
+    return `${durationText(Math.max(0, this.#author.at - at))} ago`
+  }
+}
+
+function reasonText({ reason }: { readonly reason?: string }): string {
+  return reason === undefined ? '' : `: ${reason}`
+}

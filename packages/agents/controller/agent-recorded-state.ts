@@ -1,0 +1,130 @@
+/** Assembles the current recorded state of one agent, and computes the writes that update its child resources. */
+import * as agents from '../manifest.ts'
+import type { AgentRecord, Holds, AgentPlan } from '../manifest.ts'
+import * as states from '../conditions.ts'
+import type { Conditions, ChildObservation } from '../conditions.ts'
+import type { ChildResource } from '../child-resources.ts'
+import { planFor, parseRollout } from '../plan-rollout.ts'
+import {
+  decodeDesiredState,
+  decodeRecordedState,
+  decodeSweep,
+  desiredStatePrefix,
+  encodeDesiredState,
+  isEqual,
+  recordedStatePrefix,
+} from '@skein/core/tasks'
+import type { Fields } from '@skein/core/common'
+import { memoizeByIdentity, type WatchedEntries } from './watched-entry-cache.ts'
+
+export const agentPrefix: string = `${desiredStatePrefix}agent/`
+export const planPrefix: string = `${desiredStatePrefix}plan/`
+export const conditionsPrefix: string = `${recordedStatePrefix}agent/`
+export const holdPrefix = 'hold/agent/'
+
+// The parsers are memoized, because the controller reads all of these records each time it reconciles an agent.
+const parseAgent = memoizeByIdentity(agents.parseAgent)
+const parseHolds = memoizeByIdentity(agents.parseHolds)
+const parseConditions = memoizeByIdentity(states.parseConditions)
+const recordedStateOf = memoizeByIdentity(decodeRecordedState)
+const sweepOf = memoizeByIdentity(decodeSweep)
+const parsePlan = memoizeByIdentity((record) => {
+  const plan = agents.parsePlan(record)
+  return (id: string) => (parseRollout(record) === undefined ? plan : planFor(id, record))
+})
+
+export interface AgentSnapshot {
+  readonly agent: AgentRecord
+  readonly plan: AgentPlan | undefined
+  readonly holds: Holds
+  /** The recorded conditions. */
+  readonly before: Conditions
+  readonly children: readonly ChildResource[]
+  /** The kinds of child resource that currently have desired state. */
+  readonly desiredKinds: readonly string[]
+  readonly observations: Readonly<Record<string, ChildObservation>>
+  /** The kinds for which external resources may still exist. */
+  readonly remainingKinds: readonly string[]
+}
+
+/** Reads an agent's state. `host` supplies the agent's host if that is not recorded yet. */
+export function readAgentSnapshot(
+  { read, kinds }: WatchedEntries,
+  id: string,
+  host?: string,
+): AgentSnapshot | undefined {
+  const record = parseAgent(read(agentPrefix + id))
+  // Reject a record whose contents name a different agent than its key.
+  if (record?.agent !== id) return undefined
+  const agent = host === undefined ? record : { ...record, host }
+  const plan = parsePlan(read(planPrefix + agent.plan))(id)
+  const children: ChildResource[] = []
+  const observations: Record<string, ChildObservation> = {}
+  const remainingKinds: string[] = []
+  for (const kind of kinds) {
+    // The child resource of kind `key` is a pool of model API keys. Agents share it, so its id is the pool's name.
+    const isShared = kind === 'key'
+    const childId = isShared ? (agent.models?.pool ?? plan?.models?.pool ?? '') : id
+    const desired = read(`${desiredStatePrefix}${kind}/${childId}`)
+    if (desired !== undefined) children.push({ kind, id: childId, fields: decodeDesiredState(desired) })
+    const recordedState = read(`${recordedStatePrefix}${kind}/${childId}`)
+    const sweep = sweepOf(read(recordedStatePrefix + kind))
+    const [failed] = Object.entries(sweep?.failed ?? {}).filter(
+      ([where]) => !where.includes('/') || where.endsWith(`/${childId}`),
+    )
+    if (recordedState !== undefined || sweep !== undefined) {
+      observations[kind] = {
+        recorded: recordedStateOf(recordedState),
+        ...(failed !== undefined && { failed: `${failed[0]}: ${failed[1]}` }),
+      }
+    }
+    // While a child resource has recorded state, assume that it still exists externally. The reconciler deletes that
+    // state only once the resource is no longer desired and a complete observation has found nothing.
+    if (recordedState !== undefined && !isShared) remainingKinds.push(kind)
+  }
+  const holds = parseHolds(read(holdPrefix + id))
+  const before = parseConditions(read(conditionsPrefix + id))
+  return {
+    agent,
+    plan,
+    holds,
+    before,
+    children,
+    desiredKinds: children.map(({ kind }) => kind),
+    observations,
+    remainingKinds,
+  }
+}
+
+export type ControllerWrite = readonly [
+  key: string,
+  operation: 'set' | 'replace' | 'delete' | 'refill',
+  fields?: Fields,
+]
+
+/** Returns the writes that replace the desired child resources `before` with `children`. */
+export function childResourceWrites(
+  children: readonly ChildResource[],
+  before: readonly ChildResource[],
+): readonly ControllerWrite[] {
+  const keyOf = ({ kind, id }: ChildResource): string => `${desiredStatePrefix}${kind}/${id}`
+  const desiredKeys = new Set(children.map(keyOf))
+  const removed = before.filter((child) => child.kind !== 'key' && !desiredKeys.has(keyOf(child)))
+  const changed = children.flatMap((child): ControllerWrite[] => {
+    const existing = before.find((candidate) => keyOf(candidate) === keyOf(child))
+    // The desired-state record of a key pool is imported from its provider, so do not overwrite it. Only add the fields
+    // that earlier versions of Skein did not write.
+    if (child.kind === 'key' && existing !== undefined) {
+      const added = Object.entries(child.fields).filter(([name]) => !(name in existing.fields))
+      return added.length === 0 ? [] : [[keyOf(child), 'set', Object.fromEntries(added)]]
+    }
+    // If a field is no longer desired, set it to null instead of omitting it. The reconciler does not compare omitted
+    // fields, so the old value would stay in effect.
+    const cleared = Object.keys(existing?.fields ?? {}).map((name) => [name, null] as const)
+    const fields = { ...Object.fromEntries(cleared), ...child.fields }
+    return existing !== undefined && isEqual(fields, existing.fields)
+      ? []
+      : [[keyOf(child), 'replace', encodeDesiredState(fields)]]
+  })
+  return [...removed.map((child): ControllerWrite => [keyOf(child), 'delete']), ...changed]
+}

@@ -1,0 +1,868 @@
+/**
+ * The agent controller keeps each agent running as its manifest specifies. It makes no external changes itself, but
+ * tells the reconcilers what should exist. Whenever an agent's desired or recorded state changes, the controller
+ * derives and writes:
+ *
+ * - the agent's child resources, such as its container and its channels (`childResourcesOf`), which the reconcilers
+ *   then create or repair;
+ * - the agent's conditions, such as `Paid` and `Running` (`conditionsOf`).
+ *
+ * Each host runs one controller, which is responsible for that host's agents. The controller whose host name sorts
+ * first also handles the agents of unreachable hosts.
+ */
+import { parseAgent, withPlan, type AgentRecord, type AgentPlan } from '../manifest.ts'
+import { parseConditions, conditionsOf, type Conditions, type ChildObservation } from '../conditions.ts'
+import { errorsPrefix, grantsOf } from '../agent-permissions.ts'
+import type { Grant } from '@skein/core/permissions'
+import { beginObserveOnly, observeOnlyUntil, repairsKey, defaultRepairSetting } from '../observe-only.ts'
+import {
+  channelsOf,
+  parseRuntimeHost,
+  isInfrastructureKind,
+  infrastructureKind,
+  childResourcesOf,
+  runtimeKind,
+  volumeExpiresAt,
+} from '../child-resources.ts'
+import type { ChildResource } from '../child-resources.ts'
+import { moneyText, parsePayment, isSubscriptionPaying, paymentsPrefix } from '../customer-payments.ts'
+import { parseRollout, advanceRollout } from '../plan-rollout.ts'
+import { asFields, durationText, type Fields, type Value } from '@skein/core/common'
+import { repairApprovalPrompt } from '@skein/core/views'
+import type { ClientSpace, ClientTransaction, SkeinClient } from '@skein/client'
+import {
+  decodeObservationSummary,
+  decodeRecordedState,
+  decodeRepair,
+  desiredStatePrefix,
+  emptyRecordedState,
+  encodeSweep,
+  hasUnobservedChange,
+  isEqual,
+  recordedStatePrefix,
+  systemTaskPrefix,
+  type Difference,
+} from '@skein/core/tasks'
+import { sleep } from '@skein/core/util'
+import {
+  createWorker,
+  type ReconcilerOptions,
+  type ResourceAdapter,
+  type SendEmail,
+  type TaskWorker,
+} from '@skein/worker'
+import { errorText } from '@skein/worker/effect'
+import type { RepairDecision } from '@skein/worker/internal'
+import { IdleDetector } from './idle-detector.ts'
+import {
+  readAgentSnapshot,
+  agentPrefix,
+  conditionsPrefix,
+  holdPrefix,
+  childResourceWrites,
+  planPrefix,
+} from './agent-recorded-state.ts'
+import type { AgentSnapshot, ControllerWrite } from './agent-recorded-state.ts'
+import { askOperator, deletionTaskName, lostHostTaskName } from './escalations.ts'
+import { WatchedEntries } from './watched-entry-cache.ts'
+import { startProvisioning } from './start-provisioning.ts'
+import { Hosts, abandonInstance, hostLostAfterMs } from './host-placement.ts'
+import { containerNodeAddress, buildReconcilers, runtimeName } from './build-reconcilers.ts'
+import { serveLogs, lastErrorLine, type LogSource } from './agent-logs.ts'
+import { infrastructurePrefix, type OpenTofuStateStore } from './opentofu-state.ts'
+import { cancelLegacyTasks, legacyTaskNames } from './migrate-0.2.ts'
+import { Secrets } from './secrets.ts'
+import type { AgentsSettings } from './settings.ts'
+import { tokenWrites, tokensLeft, tokensPrefix } from './token-allowance.ts'
+
+/** Per-agent sockets to the node, each restricted to that agent's permissions. */
+interface Sockets {
+  /** Contains one directory per agent, each with a `node.sock`. */
+  readonly folder: string
+  /** Returns the reason why an agent cannot have a socket, if there is one. */
+  missing(agent: string): string | undefined
+  /**
+   * Opens a socket for each agent in `grants`, and revokes those of all other agents. Resolves once the sockets are
+   * usable.
+   */
+  open(grants: ReadonlyMap<string, readonly Grant[]>): Promise<void>
+}
+
+type Verify = NonNullable<ReconcilerOptions['verify']>
+
+export interface ControllerOptions {
+  readonly client: SkeinClient
+  readonly settings: AgentsSettings
+  /** Custom adapters, by the kind of child resource that each manages: `runtime`, or a channel. */
+  readonly adapters: Readonly<Record<string, ResourceAdapter>>
+  /** Sends emails to customers, in place of the mail provider in the settings. */
+  readonly mail?: SendEmail | undefined
+  /**
+   * An independent second check that runs before each repair. If it does not return true, the repair is escalated to an
+   * operator.
+   */
+  readonly verify?: ((kind: string, ...of: Parameters<Verify>) => Promise<boolean>) | undefined
+  /** The name of this host. Agents stay on the host that their record names. */
+  readonly host: string
+  /**
+   * When this controller started. The failure that stopped the previous controller may have stopped all agents too.
+   * Repairs made before this time therefore do not count when detecting an agent that keeps failing.
+   */
+  readonly startedMs: number
+  /** The directory for the scripts and logs of plain processes. */
+  readonly folder: string
+  /** The address of the node, for agents that get no socket of their own. */
+  readonly node: string
+  readonly sockets?: Sockets | undefined
+  readonly signal: AbortSignal
+  readonly log: (line: string) => void
+}
+
+/**
+ * The debounce delay, so that changes that arrive together are reconciled together. This and the following intervals
+ * are untuned.
+ */
+const debounceMs = 50
+/**
+ * The interval at which all agents are reconciled. Watching entries is not enough, because grace periods and host
+ * timeouts expire without any change to an entry.
+ */
+const resyncMs = 30_000
+/** The polling interval for failing repairs while any agent has drift. */
+const problemPollMs = 2_000
+const retryMs = 1_000
+/**
+ * The interval at which the controller records a sweep of the kind `agent`. It equals the reconcilers' default sweep
+ * interval.
+ */
+const reportMs = 300_000
+const repairsAreOff = 'repairs are disabled: see `skein agents repair`'
+const writesPerTransaction = 200
+/**
+ * Budget refills get smaller batches: one refill costs a node as much as 50 ordinary operations, and a transaction is
+ * limited to 1,000 ordinary operations.
+ */
+const refillsPerTransaction = 10
+/**
+ * After this many failed starts, the agent is rolled back to its previous revision. The number comes from the design.
+ */
+const maxFailedStarts = 3
+/** A revision that has run this long is considered able to start. Untuned. */
+const provenMs = 60_000
+
+/**
+ * Key prefix of the records that hold, for each agent, the runtime settings that last worked and the settings that
+ * failed to start. Only callers that may start processes can write under this prefix.
+ */
+const ranPrefix = 'history/ran/'
+
+/**
+ * The error recorded for a task attempt whose controller died. Controllers of every version compare this text, so do
+ * not reword it.
+ */
+const killedError = 'the keeper was killed'
+/**
+ * Returns the agent name under which a host's controller acts. Do not change the prefix `keeper@`: access tokens and
+ * other nodes depend on it.
+ */
+export function controllerAgentName(host: string): string {
+  return `keeper@${host}`
+}
+
+/** A repair that is failing or escalated. */
+interface RepairProblem {
+  readonly task: string
+  readonly message: string
+  /** The fields that the repair would write. */
+  readonly to: Fields
+  readonly failures: number
+  readonly isEscalated: boolean
+}
+
+export class AgentController {
+  readonly #options: ControllerOptions
+  readonly #space: ClientSpace
+  readonly #worker: TaskWorker<ClientTransaction>
+  readonly #entries: WatchedEntries
+  readonly #secrets: Secrets
+  readonly #hosts: Hosts
+  /** The agents that run on this host, with their permissions on the node. */
+  readonly #grants = new Map<string, readonly Grant[]>()
+  /** The resource kinds that this controller reconciles. */
+  #kinds: readonly string[] = []
+  readonly #changed = new Set<string>()
+  #isAllChanged = true
+  #wake = Promise.withResolvers<void>()
+  /** The failing and escalated repairs, keyed by `<kind>/<id>` of the resource. */
+  #problems = new Map<string, RepairProblem>()
+  #nextProblemPollMs = 0
+  readonly #idle = new IdleDetector()
+  #leftovers: ResourceAdapter | undefined
+  #runtime: LogSource | undefined
+  #infrastructure: OpenTofuStateStore | undefined
+  #reportedMs = -Infinity
+  /**
+   * Agents that are being deleted and appear to have no child resources left. A fresh observation must confirm that
+   * none remain before the agent's record is deleted. `number` counts the observations made so far, and `fromMs` is
+   * when the next observation is due.
+   */
+  readonly #finalizing = new Map<string, { readonly number: number; readonly fromMs: number }>()
+
+  constructor(options: ControllerOptions) {
+    const { client, settings, host } = options
+    this.#options = options
+    this.#space = client.space(settings.space ?? 'cloud')
+    this.#worker = createWorker(this.#space)
+    this.#entries = new WatchedEntries(this.#space)
+    this.#secrets = new Secrets(settings.secrets)
+    this.#hosts = new Hosts({
+      host,
+      kind: runtimeName(settings),
+      space: this.#space,
+      entries: this.#entries,
+      owner: settings.owner,
+      changed: () => this.#onEntryChanged(),
+    })
+  }
+
+  /** Runs until the signal aborts. */
+  async run(): Promise<void> {
+    const { settings, signal, host, log, verify } = this.#options
+    const onChange = (key?: string): void => this.#onEntryChanged(key)
+    const prefixes = [
+      desiredStatePrefix,
+      recordedStatePrefix,
+      'hold/',
+      ranPrefix,
+      tokensPrefix,
+      paymentsPrefix,
+      infrastructurePrefix,
+      errorsPrefix,
+    ]
+    await Promise.all(prefixes.map((prefix) => this.#entries.open(prefix, signal, onChange)))
+    const following = this.#hosts.follow(signal)
+    await Promise.race([this.#hosts.discovered, following])
+    const sockets = this.#options.sockets?.folder
+    const shared = { ...this.#options, sockets, secrets: this.#secrets, space: this.#space, entries: this.#entries }
+    const { adapter, kinds, leftovers, infrastructure } = await buildReconcilers(shared)
+    this.#infrastructure = infrastructure
+    this.#leftovers = leftovers
+    this.#kinds = Object.keys(kinds)
+    const workers = new Set([this.#worker])
+    for (const [kind, options] of Object.entries(kinds)) {
+      // Give each infrastructure module its own worker, because applying a module may take an hour and must not block
+      // the reconciliation of processes and payments.
+      const worker = isInfrastructureKind(kind) ? createWorker(this.#space) : this.#worker
+      workers.add(worker)
+      worker.reconciler(kind, {
+        ...options,
+        ...(verify && { verify: (...difference) => verify(kind, ...difference) }),
+        decide: (id, difference) => this.#decideRepair(kind, id, difference),
+      })
+    }
+    // Accept requests to observe the kind `agent`, but do nothing for them. An agent has no external state of its own:
+    // its conditions are derived from its child resources, which their own reconcilers observe.
+    this.#worker.task(`${systemTaskPrefix}agent:look`, {
+      key: ({ request }: { readonly request: string }) => request,
+      run: () => null,
+    })
+    const observeOnly = beginObserveOnly(
+      this.#entries.read(repairsKey),
+      host,
+      settings.repair ?? defaultRepairSetting,
+      Date.now(),
+    )
+    if (observeOnly !== undefined) await this.#write([[repairsKey, 'set', observeOnly as Fields]])
+    await this.#takeOver()
+    log(`managing the agents of host ${host} in space ${this.#space.name}`)
+    this.#runtime = { entries: this.#entries, kind: runtimeKind(host), adapter }
+    serveLogs(this.#worker, this.#runtime)
+    const provisioning = await startProvisioning({ ...shared, worker: this.#worker })
+    // Load the failing and escalated repairs before the first reconciliation. Otherwise the conditions of an agent that
+    // is awaiting a decision would be reset, and it would appear to have only just begun waiting.
+    await this.#readProblems()
+    const { concurrency = 8 } = settings.limits ?? {}
+    const working = [...workers].map((worker) => worker.work({ concurrency, signal }))
+    await Promise.all([following, this.#controlLoop(), ...working, ...provisioning, this.#cancelLegacyTasks()])
+  }
+
+  /** Cancels the tasks that a controller of version 0.2 left in the data directory. */
+  async #cancelLegacyTasks(): Promise<void> {
+    const names = ['delete-agent', 'lost-host', 'agent:look', ...this.#kinds.flatMap(legacyTaskNames)]
+    await cancelLegacyTasks(this.#space, names)
+  }
+
+  /**
+   * Ends the task attempts that this host's previous controller was running when it died, instead of waiting for their
+   * leases to expire.
+   */
+  async #takeOver(): Promise<void> {
+    const { client, host } = this.#options
+    const agent = controllerAgentName(host)
+    // If the access token imposes another agent name, several controllers may share that name. Their attempts cannot be
+    // told apart, so leave them alone.
+    if (((await client.me()).agent ?? agent) !== agent) return
+    const { tasks } = this.#space
+    for (const { id, kind, attempts } of (await tasks.list({ state: 'running', by: agent })).tasks) {
+      const last = attempts.at(-1)
+      if (last?.by !== agent || last.end !== 'running') continue
+      const isEffect = kind === 'effect'
+      await tasks.finish(id, last.attempt, isEffect ? { error: killedError } : { laterMs: 0 }).catch(() => undefined)
+      // Retry at once. This is safe because the next attempt first checks what the interrupted attempt did externally.
+      if (isEffect) await tasks.decide(id, 'retry', killedError).catch(() => undefined)
+    }
+  }
+
+  /** Marks the agents that a changed entry affects, and wakes the control loop. */
+  #onEntryChanged(key?: string): void {
+    const [, id] = /^(?:(?:want|seen|hold|outside)\/[^/]+|tokens)\/([^@]+)/.exec(key ?? '') ?? []
+    if (id !== undefined && this.#entries.read(agentPrefix + id) !== undefined) this.#changed.add(id)
+    else if (key === undefined || /^(?:want|seen|hold)\//.test(key)) this.#isAllChanged = true
+    const isHold = key?.startsWith('hold/') === true
+    // Only the controller responsible for the agent requests an observation, so that each provider is queried once.
+    const isResponsibleFor =
+      id === undefined || this.#hosts.isResponsibleFor(readAgentSnapshot(this.#entries, id)?.agent.host)
+    // A change to a `hold/` entry or to the agent's record can allow repairs that were skipped. For example, `apply
+    // --now` exempts an agent from the observe-only period.
+    if (isResponsibleFor && (isHold || (id !== undefined && key === agentPrefix + id)))
+      this.#requestObservation(id).catch(() => undefined)
+    this.#wake.resolve()
+  }
+
+  /**
+   * Asks the reconcilers to observe one agent, or all agents if `id` is undefined, so that they reconsider the repairs
+   * that they skipped.
+   */
+  async #requestObservation(id?: string): Promise<void> {
+    const request = `${id ?? 'all'}/${crypto.randomUUID()}`
+    const input = { request, ...(id !== undefined && { id }) }
+    const hasSkippedDrift = (kind: string): boolean =>
+      id === undefined ||
+      decodeRecordedState(this.#entries.read(`${recordedStatePrefix}${kind}/${id}`)).drift.some(
+        ({ skipReason }) => skipReason !== undefined,
+      )
+    await Promise.all(
+      this.#kinds
+        .filter(hasSkippedDrift)
+        .map((kind) => this.#space.tasks.add(`${systemTaskPrefix}${kind}:look/${request}`, { input })),
+    )
+  }
+
+  async #controlLoop(): Promise<void> {
+    const { signal, log } = this.#options
+    let resyncedAtMs = -Infinity
+    while (!signal.aborted) {
+      if (performance.now() - resyncedAtMs >= resyncMs) this.#isAllChanged = true
+      if (this.#isAllChanged) resyncedAtMs = performance.now()
+      const isAll = this.#isAllChanged
+      const ids = isAll ? [...this.#entries.keysUnder(agentPrefix)] : [...this.#changed]
+      // A full pass rebuilds the grants, so that agents whose records are gone lose their permissions.
+      if (isAll) this.#grants.clear()
+      this.#isAllChanged = false
+      this.#changed.clear()
+      this.#wake = Promise.withResolvers<void>()
+      let waitMs = resyncMs
+      try {
+        const writes = ids.flatMap((id) => this.#reconcile(id, Date.now()))
+        // Open the sockets first, because the reconcilers start an agent as soon as its desired state is written.
+        await this.#options.sockets?.open(this.#grants)
+        await this.#write(writes)
+        if (await this.#readProblems()) waitMs = problemPollMs
+        const idle = this.#idle.check(this.#space, this.#entries, this.#grants.keys(), (id) => this.#changed.add(id))
+        waitMs = Math.min(waitMs, await idle)
+        if (await this.#finalizeDeletions()) waitMs = problemPollMs
+        if (await this.#confirmDeletions()) waitMs = problemPollMs
+        await this.#write([
+          ...(await this.#hosts.escalateLostHosts()),
+          ...this.#rollOut(Date.now()),
+          ...this.#report(Date.now()),
+        ])
+        if (this.#hosts.hasEscalations) waitMs = problemPollMs
+        if (isAll) await this.#withdraw()
+        if (this.#changed.size > 0) this.#wake.resolve()
+      } catch (error) {
+        if (signal.aborted) return
+        log(`reconciliation failed, retrying: ${errorText(error)}`)
+        this.#isAllChanged = true
+        waitMs = retryMs
+      }
+      await Promise.race([this.#wake.promise, sleep(waitMs, signal).catch(() => undefined)])
+      await sleep(debounceMs, signal).catch(() => undefined)
+    }
+  }
+
+  /**
+   * Returns the write that periodically records a sweep of the kind `agent`. Drift reports and alerts use this record
+   * to tell that a controller is running.
+   */
+  #report(nowMs: number): readonly ControllerWrite[] {
+    if (performance.now() - this.#reportedMs < reportMs || !this.#hosts.isResponsibleFor(undefined)) return []
+    this.#reportedMs = performance.now()
+    const resourceCount = [...this.#entries.keysUnder(agentPrefix)].length
+    return [
+      [
+        `${recordedStatePrefix}agent`,
+        'set',
+        encodeSweep({ at: nowMs, resourceCount, failed: {}, drift: {}, isSystem: true }),
+      ],
+    ]
+  }
+
+  /** Advances the staged rollout of changed plans. */
+  #rollOut(nowMs: number): readonly ControllerWrite[] {
+    if (!this.#hosts.isResponsibleFor(undefined)) return []
+    const entries = this.#entries
+    const { read } = entries
+    return [...entries.keysUnder(planPrefix)].flatMap((name): ControllerWrite[] => {
+      const plan = read(planPrefix + name)
+      if (parseRollout(plan) === undefined) return []
+      const ids = [...entries.keysUnder(agentPrefix)].filter((id) => asFields(read(agentPrefix + id))['plan'] === name)
+      const agents = ids.map((agent) => ({ agent, conditions: parseConditions(read(conditionsPrefix + agent)) }))
+      const fields = advanceRollout(plan, agents, nowMs)
+      return fields === undefined ? [] : [[planPrefix + name, 'set', fields]]
+    })
+  }
+
+  /** Reconciles one agent, and returns the resulting writes. `placed` is its host, if that is not recorded yet. */
+  #reconcile(id: string, nowMs: number, placed?: string): readonly ControllerWrite[] {
+    const snapshot = readAgentSnapshot(this.#entries, id, placed)
+    const { host } = this.#options
+    this.#grants.delete(id)
+    if (snapshot === undefined || !this.#hosts.isResponsibleFor(snapshot.agent.host)) return []
+    const { deleting, ...undeleted } = snapshot.agent
+    const needsApproval = this.#needsDeletionApproval(snapshot.agent)
+    const current: AgentSnapshot = needsApproval ? { ...snapshot, agent: undeleted } : snapshot
+    const { agent, plan, before, children: existing } = current
+    if (agent.host === undefined && plan !== undefined) {
+      const full = withPlan(agent, plan)
+      // `present` is a host on which the agent is already running, as can happen if the agent's record was lost.
+      const [present] = current.remainingKinds.flatMap((kind) => parseRuntimeHost(kind) ?? [])
+      const chosen = full.runtime?.host ?? present ?? this.#hosts.choose(full)
+      if (chosen !== undefined)
+        return [[agentPrefix + id, 'set', { host: chosen }], ...this.#reconcile(id, nowMs, chosen)]
+    }
+    const unreachableHost = [agent.host, ...current.remainingKinds.map(parseRuntimeHost)].find(
+      (candidate) => candidate !== undefined && this.#hosts.isUnreachable(candidate),
+    )
+    if (unreachableHost !== undefined && agent.host !== undefined && unreachableHost !== agent.host) {
+      const { reason, since = nowMs } = before.Running ?? {}
+      // The agent was moved to another host, but its old host is unreachable and cannot confirm that the agent has
+      // stopped there. Stop waiting for that confirmation: the operator who moved the agent has accepted the risk of
+      // two instances.
+      if (reason === 'host_gone' || (reason === 'moving' && nowMs - since >= hostLostAfterMs))
+        return abandonInstance(id, unreachableHost)
+    }
+    const missing = this.#missingSecrets(agent, plan)
+    const full = plan === undefined ? undefined : withPlan(agent, plan)
+    const remainingTokens = full && tokensLeft(this.#entries, full, nowMs)
+    const escalationId = needsApproval ? deletionTaskId(snapshot.agent) : this.#hosts.escalationFor(agent.host ?? '')
+    const escalationReason = needsApproval
+      ? `${deleting?.by} requested its deletion`
+      : `host ${agent.host} is unreachable`
+    const conditionsNow = conditionsOf({
+      ...current,
+      observations: this.#withErrors(id, current, missing),
+      nowMs,
+      ...(unreachableHost !== undefined && { unreachableHost }),
+      ...(remainingTokens !== undefined && { tokensLeft: remainingTokens }),
+      isIdle: this.#idle.has(id),
+      ...(escalationId !== undefined && { escalation: { escalation: escalationId, reason: escalationReason } }),
+    })
+    const desired =
+      childResourcesOf({ ...current, conditions: conditionsNow, nowMs })?.map((child) => this.#withHostEnv(child)) ??
+      existing
+    // Do not add a child resource whose secret is missing, because creating it would only fail repeatedly.
+    const possible = desired.filter(({ kind }) => missing[kind] === undefined || current.desiredKinds.includes(kind))
+    const { children, conditions, writes } = this.#rollBackIfFailing(id, possible, conditionsNow, current, nowMs)
+    if (agent.deleting !== undefined && current.remainingKinds.length === 0 && children.length === 0) {
+      if (!this.#finalizing.has(id)) this.#finalizing.set(id, { number: 0, fromMs: 0 })
+    } else this.#finalizing.delete(id)
+    const isChanged = !isEqual(conditions as unknown as Value, before as unknown as Value)
+    const conditionsWrite: ControllerWrite = [conditionsPrefix + id, 'set', conditions as unknown as Fields]
+    const tokens = full === undefined ? [] : tokenWrites(this.#entries, full)
+    // A process that is being stopped keeps its permissions, so that it can hand back its tasks.
+    if ([...current.remainingKinds, ...children.map(({ kind }) => kind)].includes(runtimeKind(host)))
+      this.#grants.set(id, grantsOf(full ?? agent, this.#space.name))
+    return [...childResourceWrites(children, existing), ...writes, ...tokens, ...(isChanged ? [conditionsWrite] : [])]
+  }
+
+  /**
+   * Adds host-specific environment variables to the runtime's desired state.
+   *
+   * The address of the node's socket is included so that a container that was created with another address counts as
+   * drift and is replaced. Replacing it is the only remedy, because the socket is mounted into the container and mounts
+   * cannot change after creation.
+   */
+  #withHostEnv(child: ChildResource): ChildResource {
+    const { sockets, settings, host } = this.#options
+    if (child.kind !== runtimeKind(host)) return child
+    const env = asFields(child.fields['env'])
+    const extra: Record<string, string> = {}
+    if (sockets !== undefined && settings.adapters?.docker !== undefined) extra['SKEIN_NODE'] = containerNodeAddress
+    // Add a fingerprint of the OpenTofu outputs that the process uses, so that the process is restarted when an output
+    // changes.
+    const outputs = Object.values(env).flatMap((variable) => {
+      const { secret } = asFields(variable)
+      return (typeof secret === 'string' ? this.#secrets.output(secret) : undefined) ?? []
+    })
+    if (outputs.length > 0) extra['SKEIN_OUTSIDE'] = this.#infrastructure?.fingerprintOf(outputs) ?? ''
+    return Object.keys(extra).length === 0
+      ? child
+      : { ...child, fields: { ...child.fields, env: { ...extra, ...env } } }
+  }
+
+  /** Reports whether the agent's deletion still needs an operator's approval. */
+  #needsDeletionApproval({ deleting }: AgentRecord): boolean {
+    return deleting !== undefined && !deleting.isAgreed && this.#options.settings.escalate?.includes('delete') === true
+  }
+
+  /** Escalates deletions that need approval, and applies the decisions. Returns whether any is still pending. */
+  async #confirmDeletions(): Promise<boolean> {
+    const { owner } = this.#options.settings
+    let isOpen = false
+    for (const id of this.#entries.keysUnder(agentPrefix)) {
+      const agent = parseAgent(this.#entries.read(agentPrefix + id))
+      if (
+        agent?.deleting === undefined ||
+        !this.#needsDeletionApproval(agent) ||
+        !this.#hosts.isResponsibleFor(agent.host)
+      )
+        continue
+      const endsMs = Math.max(0, (volumeExpiresAt(agent) ?? 0) - Date.now())
+      const paid = parsePayment(this.#entries.read(`${paymentsPrefix}${agent.billing?.subscription}`))
+      const bill =
+        paid && isSubscriptionPaying(paid)
+          ? ` Its customer keeps paying ${moneyText(paid)} until you cancel the subscription at Stripe.`
+          : ''
+      const choices = {
+        yes: `${id} is stopped and its channels are disconnected. Its volume is deleted in ${durationText(endsMs)}.${bill}`,
+        no: `${id} is not deleted.`,
+      }
+      const text = `${agent.deleting.by} requested the deletion of agent ${id} and all its resources. Approve?`
+      const { state, result } = (await askOperator(this.#space, deletionTaskId(agent), text, choices, owner)) ?? {}
+      if (state === 'escalated') isOpen = true
+      else {
+        const isAgreed = state === 'done' && result === 'yes'
+        await this.#write([[agentPrefix + id, 'set', { deleting: isAgreed ? { isAgreed } : null }]])
+      }
+    }
+    return isOpen
+  }
+
+  /**
+   * Cancels escalations that no longer need a decision. A lost-host escalation is cancelled if the host is back or has
+   * no agents. A deletion escalation is cancelled if the agent is no longer being deleted.
+   */
+  async #withdraw(): Promise<void> {
+    const isOpen = (name: string, of: string, id: string): boolean => {
+      if (name === lostHostTaskName) return this.#hosts.isLost(of) && (this.#hosts.escalationFor(of) ?? id) === id
+      const agent = parseAgent(this.#entries.read(agentPrefix + of))
+      return agent !== undefined && deletionTaskId(agent) === id
+    }
+    for (const name of [lostHostTaskName, deletionTaskName]) {
+      for (const { id } of (await this.#space.tasks.list({ name, state: 'escalated' })).tasks) {
+        const [, of = ''] = id.split('/')
+        if (!isOpen(name, of, id)) await this.#space.tasks.decide(id, 'drop', 'the decision is no longer needed')
+      }
+    }
+  }
+
+  /** Returns, by kind, the missing secret or socket that keeps a child resource from starting on this host. */
+  #missingSecrets(agent: AgentRecord, plan: AgentPlan | undefined): Readonly<Record<string, string>> {
+    const full = plan === undefined ? agent : withPlan(agent, plan)
+    const runtime = Object.values(full.runtime?.env ?? {}).map(
+      (variable) => [runtimeKind(agent.host ?? ''), asFields(variable)['secret']] as const,
+    )
+    const channels = channelsOf(full).map(([kind, { secret }]) => [kind, secret] as const)
+    const socket = this.#options.sockets?.missing(agent.agent)
+    const withoutSocket = socket === undefined ? {} : { [runtimeKind(agent.host ?? '')]: socket }
+    const withoutSecret = Object.fromEntries(
+      [...runtime, ...channels].flatMap(([kind, secret]) => {
+        const isNeeded = typeof secret === 'string' && this.#kinds.includes(kind)
+        const reason = isNeeded ? this.#secrets.missing(secret) : undefined
+        return reason === undefined ? [] : [[kind, reason]]
+      }),
+    )
+    return { ...withoutSecret, ...withoutSocket }
+  }
+
+  #withErrors(
+    id: string,
+    { observations, desiredKinds }: AgentSnapshot,
+    missing: Readonly<Record<string, string>>,
+  ): AgentSnapshot['observations'] {
+    const all: Record<string, ChildObservation> = { ...observations }
+    for (const kind of new Set([...desiredKinds, ...Object.keys(missing)])) {
+      const problem = this.#problems.get(`${kind}/${id}`)
+      const recorded = all[kind]?.recorded ?? emptyRecordedState
+      const error = missing[kind] ?? (problem?.isEscalated === true ? undefined : problem?.message)
+      if (error !== undefined) all[kind] = { ...all[kind], recorded, error }
+      // If the repair is awaiting approval, attach its escalation to the first difference, so that the conditions show
+      // it.
+      const [first, ...drift] = recorded.drift
+      if (problem?.isEscalated !== true || first === undefined || first.escalation !== undefined) continue
+      const { decision: _, ...open } = first
+      const escalated = { ...open, escalation: problem.task, reason: problem.message }
+      all[kind] = { ...all[kind], recorded: { ...recorded, drift: [escalated, ...drift] } }
+    }
+    return all
+  }
+
+  /**
+   * If the agent's latest revision cannot start, substitutes the runtime settings that last worked. The substitution
+   * lasts until the manifest changes again.
+   */
+  #rollBackIfFailing(
+    id: string,
+    children: readonly ChildResource[],
+    conditions: Conditions,
+    { children: existing, agent }: AgentSnapshot,
+    nowMs: number,
+  ): {
+    readonly children: readonly ChildResource[]
+    readonly conditions: Conditions
+    readonly writes: readonly ControllerWrite[]
+  } {
+    const unchanged = { children, conditions, writes: [] }
+    const next = children.find(({ kind }) => kind === runtimeKind(agent.host ?? ''))
+    const current = existing.find(({ kind }) => kind === next?.kind)
+    if (next === undefined || current === undefined) return unchanged
+    const ran = asFields(this.#entries.read(ranPrefix + id))
+    const [worked, failed] = [ran['worked'], ran['failed']].map((cell) =>
+      Array.isArray(cell) ? (cell[0] as Value) : undefined,
+    )
+    const { Running, Ready } = conditions
+    const fields = withoutNull(next.fields)
+    const problem = this.#problems.get(`${next.kind}/${id}`)
+    const isForThisRevision = Object.entries(problem?.to ?? {}).every(([name, value]) =>
+      isEqual(value ?? undefined, fields[name]),
+    )
+    if (worked !== undefined && isEqual(failed, fields)) {
+      const says = 'its latest revision failed to start and was rolled back'
+      const earlier = { ...next, fields: worked as Fields }
+      const since = Ready?.reason === 'degraded' ? Ready.since : nowMs
+      const condition = { is: 'no', reason: 'degraded', says, since } as const
+      return {
+        children: children.map((child) => (child === next ? earlier : child)),
+        conditions: { ...conditions, Ready: condition },
+        writes: [],
+      }
+    }
+    if (problem !== undefined && isForThisRevision && worked !== undefined && !isEqual(worked, fields)) {
+      if (!problem.isEscalated && problem.failures < maxFailedStarts) return unchanged
+      this.#options.log(`rolling ${id} back to its previous revision: ${problem.message}`)
+      if (problem.isEscalated)
+        void this.#space.tasks
+          .decide(problem.task, 'no', 'rolling back to the previous revision')
+          .catch(() => undefined)
+      return { ...unchanged, writes: [[ranPrefix + id, 'set', { failed: [fields] }]] }
+    }
+    const isProven = Running?.is === 'yes' && nowMs - Running.since >= provenMs && agent.deleting === undefined
+    const recorded = decodeRecordedState(this.#entries.read(`${recordedStatePrefix}${next.kind}/${id}`))
+    // Until the next observation, the recorded state describes the previous revision. It is no evidence that the new
+    // revision runs.
+    const isInForce = recorded.drift.length === 0 && !hasUnobservedChange(current.fields, recorded)
+    const works = withoutNull(current.fields)
+    // If no working settings are recorded yet, as after an upgrade from version 0.2, record the running settings even
+    // if they are not those of the newest revision, which may have failed to start. Otherwise update the record only
+    // once the newest revision is running.
+    const shouldRecord = worked === undefined || (isEqual(works, fields) && !isEqual(worked, works))
+    return isProven && isInForce && shouldRecord
+      ? { ...unchanged, writes: [[ranPrefix + id, 'set', { worked: [works] }]] }
+      : unchanged
+  }
+
+  /**
+   * Overrides the repair policy for one difference, or returns undefined to leave the policy in effect. A pause, the
+   * observe-only period and an operator's decisions take precedence over the policy for the difference's drift class.
+   */
+  #decideRepair(
+    kind: string,
+    id: string,
+    { class: driftClass, plannedAction, triage }: Difference,
+  ): RepairDecision | undefined {
+    // These actions change nothing external.
+    if (plannedAction === 'link' || plannedAction === 'import') return undefined
+    const snapshot = readAgentSnapshot(this.#entries, id)
+    if (snapshot?.holds.pause !== undefined) return { skip: `paused by ${snapshot.holds.pause.by}` }
+    if (observeOnlyUntil(this.#entries.read(repairsKey)) > Date.now() && snapshot?.agent.now !== true)
+      return { skip: repairsAreOff }
+    if (snapshot === undefined) return undefined
+    // Ask whether the agent would keep a resource of this kind, rather than whether it would add one, by listing the
+    // kind as already desired. The distinction matters for a resource that predates the agent's record: it may be
+    // running although its preconditions are not met, and only a lapsed payment or an operator should remove it.
+    const children = childResourcesOf({
+      ...snapshot,
+      desiredKinds: [...snapshot.desiredKinds, kind],
+      conditions: snapshot.before,
+      nowMs: Date.now(),
+    })
+    const isDesired = children === undefined || children.some((child) => child.kind === kind)
+    if (driftClass === 'extra' && (isDesired || snapshot.agent.host === undefined))
+      return { skip: 'its agent still exists' }
+    // An operator who deletes an agent has approved the loss of everything that it owns.
+    if (driftClass === 'extra')
+      return triage === 'danger' && snapshot.agent.deleting === undefined ? undefined : 'approved'
+    // Creating a resource for the first time needs no approval. Approval guards against many resources disappearing at
+    // once, and this resource has never existed.
+    const { externalIds } = decodeRecordedState(this.#entries.read(`${recordedStatePrefix}${kind}/${id}`))
+    return driftClass === 'missing' && isDesired && Object.keys(externalIds).length === 0 ? 'approved' : undefined
+  }
+
+  /** Loads the failing repairs of the kinds that have drift. Returns whether to poll again soon. */
+  async #readProblems(): Promise<boolean> {
+    if (performance.now() < this.#nextProblemPollMs) return true
+    const kinds = this.#kinds.filter((kind) =>
+      [...this.#entries.keysUnder(`${recordedStatePrefix}${kind}/`)].some((id) =>
+        hasDrift(this.#entries.read(`${recordedStatePrefix}${kind}/${id}`)),
+      ),
+    )
+    const problems = new Map<string, RepairProblem>()
+    for (const kind of kinds) {
+      for (const state of ['escalated', 'waiting'] as const) {
+        const { tasks } = await this.#space.tasks.list({ name: `${systemTaskPrefix}${kind}:repair`, state })
+        for (const { id: task, input, attempts, summary, escalation } of tasks) {
+          const failed = attempts.filter(
+            ({ end, error }) => (end === 'failed' || end === 'unknown') && error !== killedError,
+          )
+          const isEscalated = escalation !== undefined
+          if (failed.length === 0 && !isEscalated) continue
+          const { id, difference: { to = {} } = {} } = decodeRepair(input) ?? {}
+          const previous = this.#problems.get(`${kind}/${id}`)
+          const escalationText =
+            previous?.task === task
+              ? previous.message
+              : await this.#describeEscalation(kind, id, repairApprovalPrompt(input)?.detail ?? summary)
+          problems.set(`${kind}/${id}`, {
+            task,
+            message: failed.at(-1)?.error ?? (isEscalated ? escalationText : summary),
+            to,
+            failures: failed.length,
+            isEscalated,
+          })
+        }
+      }
+    }
+    for (const key of new Set([...problems.keys(), ...this.#problems.keys()])) {
+      if (JSON.stringify(problems.get(key)) === JSON.stringify(this.#problems.get(key))) continue
+      this.#changed.add(key.slice(key.indexOf('/') + 1))
+      this.#wake.resolve()
+    }
+    this.#problems = problems
+    this.#nextProblemPollMs = performance.now() + problemPollMs
+    return kinds.length > 0
+  }
+
+  /** Describes why a repair is escalated. For a process that keeps exiting, adds the most telling line of its log. */
+  async #describeEscalation(kind: string, id: string | undefined, description: string): Promise<string> {
+    if (kind !== this.#runtime?.kind || id === undefined) return description
+    const line = await lastErrorLine(this.#runtime, id, this.#options.signal)
+    return line === undefined ? description : `${description}. From its log: ${line}`
+  }
+
+  /**
+   * Deletes an agent's record once complete observations have found none of its resources. Returns whether any
+   * observation is still in progress.
+   */
+  async #finalizeDeletions(): Promise<boolean> {
+    let isObserving = false
+    for (const [id, { number, fromMs }] of this.#finalizing) {
+      if (performance.now() < fromMs) continue
+      const { agent, plan } = readAgentSnapshot(this.#entries, id) ?? {}
+      if (agent?.deleting === undefined || !this.#hosts.isResponsibleFor(agent.host)) {
+        this.#finalizing.delete(id)
+        continue
+      }
+      const volumeEndsMs = volumeExpiresAt(agent) ?? 0
+      const volume = agent.runtime?.volume ?? plan?.runtime?.volume
+      if (this.#leftovers !== undefined && volume !== undefined && Date.now() < volumeEndsMs) continue
+      const channels = channelsOf(plan === undefined ? agent : withPlan(agent, plan)).map(([name]) => name)
+      const modules = Object.keys({ ...plan?.outside, ...agent.outside }).map(infrastructureKind)
+      const kinds = [runtimeKind(agent.host ?? ''), 'access', ...channels, ...modules]
+      const request = `${id}/deleted-${agent.deleting.at}-${number}`
+      const observations = kinds
+        .filter((kind) => this.#entries.read(recordedStatePrefix + kind) !== undefined)
+        .map(async (kind) => {
+          const task = `${systemTaskPrefix}${kind}:look/${request}`
+          await this.#space.tasks.add(task, { input: { id, request, isLookOnly: true } })
+          return decodeObservationSummary((await this.#space.tasks.get(task))?.result)
+        })
+      const results = await Promise.all(observations)
+      if (results.some(({ resourceCount }) => resourceCount === undefined)) {
+        isObserving = true
+        continue
+      }
+      const mayRemain = results.some(
+        ({ resourceCount, failed }) => resourceCount !== 0 || Object.keys(asFields(failed)).length > 0,
+      )
+      if (mayRemain || (await this.#removeLeftovers(id, volumeEndsMs))) {
+        this.#finalizing.set(id, { number: number + 1, fromMs: performance.now() + resyncMs })
+        continue
+      }
+      const exists = (key: string): boolean => this.#entries.read(key) !== undefined
+      const keys = [conditionsPrefix, holdPrefix, ranPrefix, agentPrefix].map((prefix) => prefix + id)
+      await this.#write([
+        ...keys.filter(exists).map((key): ControllerWrite => [key, 'delete']),
+        // A budget cannot be deleted, so stop its refills instead.
+        ...[tokensPrefix + id].filter(exists).map((key): ControllerWrite => [key, 'refill', { amount: 0 }]),
+      ])
+      this.#finalizing.delete(id)
+      this.#options.log(`deleted ${id}: no external resources remain`)
+    }
+    return isObserving
+  }
+
+  /**
+   * Removes what a deleted agent's runtime has left behind, such as its volume. Returns true if something may remain,
+   * because a volume is still within its retention period or a call to the runtime failed.
+   */
+  async #removeLeftovers(agentId: string, volumeEndsMs: number): Promise<boolean> {
+    const { signal, log } = this.#options
+    const attempt = { signal, fence: 0, idempotencyKey: agentId }
+    let isLeft = false
+    try {
+      for await (const resource of this.#leftovers?.list({ signal, only: { desiredId: agentId } }) ?? []) {
+        if (resource.desiredId !== agentId) continue
+        if (resource.fields['is'] === 'volume' && Date.now() < volumeEndsMs) isLeft = true
+        else await this.#leftovers?.remove?.(resource, attempt)
+      }
+    } catch (error) {
+      log(`cannot finish deleting ${agentId} yet: ${errorText(error)}`)
+      return true
+    }
+    return isLeft
+  }
+
+  async #write(writes: readonly ControllerWrite[]): Promise<void> {
+    const refills = writes.filter(([, operation]) => operation === 'refill')
+    for (let from = 0; from < refills.length; from += refillsPerTransaction) {
+      await this.#space.transact((tx) => {
+        for (const [key, operation, fields] of refills.slice(from, from + refillsPerTransaction)) {
+          tx.run(key, 'budget', operation, { ...fields })
+        }
+      }).durable
+    }
+    const others = writes.filter(([, operation]) => operation !== 'refill')
+    for (let from = 0; from < others.length; from += writesPerTransaction) {
+      await this.#space.transact((tx) => {
+        for (const [key, operation, fields] of others.slice(from, from + writesPerTransaction)) {
+          if (operation === 'delete') tx.delete(key)
+          else tx.run(key, 'record', operation, { fields })
+        }
+      }).durable
+    }
+  }
+}
+
+/** Returns the id of the task that asks whether an agent may be deleted. */
+function deletionTaskId({ agent, deleting }: AgentRecord): string {
+  return `${deletionTaskName}/${agent}/${deleting?.at}`
+}
+
+function hasDrift(value: unknown): boolean {
+  return decodeRecordedState(value).drift.length > 0
+}
+
+function withoutNull(fields: Fields): Fields {
+  return Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== null))
+}

@@ -1,0 +1,98 @@
+/**
+ * Stores the infrastructure that OpenTofu modules create for agents: their state files, which are replicated encrypted,
+ * and their outputs, which agents receive as secrets.
+ */
+import { createHmac } from 'node:crypto'
+import { gunzipSync, gzipSync } from 'node:zlib'
+import { asFields, type Fields, type Value } from '@skein/core/common'
+import type { ClientSpace } from '@skein/client'
+import { Seal } from '@skein/core/keys'
+import type { InfrastructureState, InfrastructureStore } from '@skein/worker/internal'
+import { memoizeByIdentity, type WatchedEntries } from './watched-entry-cache.ts'
+
+/** Key prefix of the stored OpenTofu states: `outside/<module>/<agent>`. */
+export const infrastructurePrefix = 'outside/'
+/** The passphrase must be long, because key derivation does nothing to slow down guessing. */
+const minPassphraseLength = 32
+
+export class OpenTofuStateStore {
+  readonly #space: ClientSpace
+  readonly #entries: WatchedEntries
+  readonly #passphrase: string
+  readonly #seal: Seal
+
+  constructor(space: ClientSpace, entries: WatchedEntries, passphrase: string) {
+    if (passphrase.length < minPassphraseLength)
+      throw new TypeError(`agents.adapters.opentofu.passphrase must have at least ${minPassphraseLength} characters`)
+    this.#space = space
+    this.#entries = entries
+    this.#passphrase = passphrase
+    this.#seal = new Seal([Buffer.from(passphrase)])
+  }
+
+  storeFor(module: string): InfrastructureStore {
+    const prefix = `${infrastructurePrefix}${module}/`
+    const record = (id: string) => this.#space.record(prefix + id)
+    return {
+      ids: () => this.#entries.keysUnder(prefix),
+      read: async (id) => {
+        const { exists, value } = await record(id).get()
+        return exists ? this.#parseState(value) : undefined
+      },
+      write: async (id, { state, ...parts }) => {
+        const fields = Object.entries(parts).map(([name, part]) => [name, [part as Value]])
+        const sealed = state === undefined ? {} : { state: this.#encrypt(state) }
+        await record(id).set({ ...(Object.fromEntries(fields) as Fields), ...sealed }).durable
+      },
+      remove: (id) => record(id).delete().durable,
+      hold: (id, work, signal) => this.#space.claim(`applies/${module}/${id}`).hold(work, { signal }),
+    }
+  }
+
+  /**
+   * Returns the OpenTofu output that a secret name of the form `AGENT.MODULE.OUTPUT` refers to, or undefined if there
+   * is none.
+   */
+  readonly output = (name: string): string | undefined => {
+    const [agent = '', module = '', output = ''] = name.split('.')
+    const { value } = asFields(
+      this.#parseOutputs(this.#entries.read(`${infrastructurePrefix}${module}/${agent}`))[output],
+    )
+    return value === undefined || typeof value === 'string' ? value : JSON.stringify(value)
+  }
+
+  /** Returns a keyed hash that changes with the values without revealing them. */
+  fingerprintOf(values: readonly string[]): string {
+    return createHmac('sha256', this.#passphrase).update(JSON.stringify(values)).digest('hex').slice(0, 16)
+  }
+
+  readonly #parseOutputs = memoizeByIdentity((value): Fields => {
+    try {
+      return asFields((JSON.parse(this.#parseState(value).state || '{}') as Fields)['outputs'])
+    } catch {
+      // The state was encrypted with a different passphrase. The next observation of the resource reports that error.
+      return {}
+    }
+  })
+
+  #parseState(value: unknown): InfrastructureState {
+    const { state, ...cells } = asFields(value)
+    const parts = Object.entries(cells).map(([name, cell]) => [
+      name,
+      Array.isArray(cell) ? (cell[0] as Value) : undefined,
+    ])
+    return { variables: {}, ...(Object.fromEntries(parts) as object), state: this.#decrypt(state) }
+  }
+
+  #encrypt(state: string): string {
+    return Buffer.from(this.#seal.seal(infrastructurePrefix, gzipSync(state))).toString('base64')
+  }
+
+  #decrypt(sealed: unknown): string {
+    if (typeof sealed !== 'string') return ''
+    const plain = this.#seal.open(infrastructurePrefix, Buffer.from(sealed, 'base64'))
+    if (typeof plain === 'string')
+      throw new Error('cannot decrypt the OpenTofu state: agents.adapters.opentofu.passphrase is wrong')
+    return gunzipSync(plain).toString()
+  }
+}

@@ -1,0 +1,52 @@
+/** Starts provisioning agents for paying customers, if the settings name a payment provider. */
+import { resend, Stripe } from '@skein/worker/internal'
+import type { SendEmail } from '@skein/worker'
+import { Provisioner, type ProvisionerOptions } from '../provisioning/workflow.ts'
+import { pollPayments, serveWebhook } from '../provisioning/stripe-webhooks.ts'
+import type { WatchedEntries } from './watched-entry-cache.ts'
+import type { Secrets } from './secrets.ts'
+import type { AgentsSettings } from './settings.ts'
+
+interface ProvisioningOptions extends Pick<ProvisionerOptions, 'client' | 'space' | 'worker'> {
+  readonly entries: WatchedEntries
+  readonly settings: AgentsSettings
+  readonly secrets: Secrets
+  readonly mail?: SendEmail | undefined
+  readonly signal: AbortSignal
+  readonly log: (line: string) => void
+}
+
+/**
+ * Defines the provisioning tasks and starts tracking payments. Resolves to the promises of the background loops, which
+ * run until the signal aborts.
+ */
+export async function startProvisioning(options: ProvisioningOptions): Promise<Promise<void>[]> {
+  const { secrets, signal, log } = options
+  const { stripe: account, mail } = options.settings.adapters ?? {}
+  if (account === undefined) return []
+  const { key, refundKey, webhook, url } = account
+  const open = async (credential: typeof key): Promise<Stripe> =>
+    new Stripe({ key: await secrets.credential(credential), ...(url !== undefined && { url }) })
+  const stripe = await open(key)
+  const provisioner = new Provisioner({
+    ...options,
+    stripe,
+    refunds: refundKey && (await open(refundKey)),
+    mail:
+      options.mail ??
+      (mail && resend({ from: mail.from, ...mail.resend, key: await secrets.credential(mail.resend.key) })),
+  })
+  const shared = {
+    signal,
+    log,
+    stripe,
+    onSubscription: provisioner.onSubscription.bind(provisioner),
+    onEvent: provisioner.onEvent.bind(provisioner),
+  }
+  // Without a signing secret no event could be verified, so there is nothing to serve.
+  if (webhook?.secret !== undefined) {
+    const { port, host = '127.0.0.1', secret } = webhook
+    serveWebhook({ port, host }, (await secrets.credential(secret)).split(/\s+/), shared)
+  }
+  return [pollPayments(shared)]
+}

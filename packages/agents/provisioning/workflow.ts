@@ -1,0 +1,571 @@
+/**
+ * The provisioning workflows, which turn subscriptions into agents: create the agent, send its welcome message, and
+ * return the customer's data when they leave. `onSubscription` takes a subscription's current state at the provider and
+ * decides what to do. Several controllers may call it at any time. It is idempotent, because the id of each task that
+ * it adds is derived from the subscription.
+ */
+import type { Attempt, Callable, EffectResult, Email, SendEmail, TaskWorker } from '@skein/worker'
+import { subscriptionPath, type Charge, type Stripe, type StripeEvent, type Subscription } from '@skein/worker/internal'
+import { asFields, valueText, type Fields } from '@skein/core/common'
+import type { ClientSpace, ClientTransaction, SkeinClient } from '@skein/client'
+import { desiredStatePrefix, isEqual, systemTaskPrefix } from '@skein/core/tasks'
+import { errorText, RejectedError } from '@skein/worker/effect'
+import { parseAgent, parsePlan, spanMs, type AgentManifest, type AgentPlan } from '../manifest.ts'
+import { manifestFieldsOf } from '../three-way-merge.ts'
+import {
+  hasEnded,
+  moneyText,
+  refundManually,
+  refundSecondPayment,
+  isSubscriptionPaying,
+  subscriptionOwnerLookup,
+  parsePayment,
+  paymentsPrefix,
+  duplicatePurchaseTaskName,
+} from '../customer-payments.ts'
+import type { AgentEntries, Payment } from '../customer-payments.ts'
+import { firstTask, composeEmail, isEmailKind, type EmailKind } from './email-templates.ts'
+
+export interface ProvisionerOptions {
+  readonly client: SkeinClient
+  readonly space: ClientSpace
+  readonly worker: TaskWorker<ClientTransaction>
+  readonly entries: AgentEntries
+  /** A Stripe client with a read-only API key. */
+  readonly stripe: Stripe
+  /** A Stripe client that may cancel and refund duplicate subscriptions, after an operator's approval. */
+  readonly refunds: Stripe | undefined
+  readonly mail: SendEmail | undefined
+}
+
+/**
+ * The common part of all task inputs. Inputs are replicated to every node, and their field names are a stored format.
+ */
+interface SubscriptionInput {
+  /** The subscription id. */
+  readonly id: string
+}
+interface AgentInput extends SubscriptionInput {
+  readonly agent: string
+}
+interface EmailInput extends AgentInput {
+  readonly about: EmailKind
+  readonly until?: string
+}
+/**
+ * A snapshot of a duplicate purchase, taken when it is escalated. The operator's decision thus applies to this payment,
+ * whatever the customer pays or cancels in the meantime.
+ */
+interface DuplicatePurchase extends SubscriptionInput {
+  readonly plan: string
+  readonly cents: number
+  readonly currency: string
+  /** The id of the Stripe charge. Undefined if nothing has been paid yet. */
+  readonly charge?: string
+  readonly canPayBack: boolean
+}
+interface DisputeInput extends AgentInput {
+  readonly charge: string
+}
+
+interface Refund {
+  readonly id: string
+  readonly amount: number
+}
+
+type Workflow<Input = SubscriptionInput> = Attempt<Input, unknown, ClientTransaction>
+
+interface Customer {
+  /** Absent for a deleted customer. */
+  readonly email?: string | null
+}
+interface Session {
+  readonly client_reference_id?: string | null
+}
+
+const [agentPrefix, planPrefix] = [`${desiredStatePrefix}agent/`, `${desiredStatePrefix}plan/`]
+const defaultKeepData = '30d'
+/** Maximum attempts of a workflow task. High enough that a provider outage of several hours causes no escalation. */
+const workflowAttempts = 1_000
+const dayS = 86_400
+/** How long Resend, the email provider, recognises an idempotency key: one day. */
+const idempotencyWindowMs = 86_400_000
+/** If provisioning takes longer than this, the customer is told that it is delayed. The value comes from the design. */
+const slowMs = 600_000
+const deleteBatchSize = 200
+/** Version 0.3 stored the link to a customer chat under `chat/<agent>`. It is deleted with the customer's other data. */
+const legacyChatPrefix = 'chat/'
+/**
+ * Retry delay while peers reject this node for clock skew. Untuned: a wrong clock is usually corrected within minutes.
+ */
+const clockSkewRetryMs = 60_000
+const twoAgents = 'two agents'
+/**
+ * Timeout for fetching an object from Stripe. It is below the 20 s for which Stripe waits for the response to a
+ * webhook.
+ */
+const lookupTimeoutMs = 15_000
+
+export class Provisioner {
+  readonly #options: ProvisionerOptions
+  readonly #provisionTask: Callable<SubscriptionInput, unknown>
+  readonly #offboardTask: Callable<AgentInput, unknown>
+  readonly #disputeTask: Callable<DisputeInput, unknown>
+  readonly #emailTask: Callable<EmailInput, unknown>
+  readonly #duplicateQuestion: Callable<DuplicatePurchase, string>
+  readonly #refundTask: Callable<DuplicatePurchase, unknown>
+
+  constructor(options: ProvisionerOptions) {
+    this.#options = options
+    const { worker, refunds } = options
+    const workflow = { key: ({ id }: SubscriptionInput): string => id, attempts: workflowAttempts }
+    this.#provisionTask = worker.task(`${systemTaskPrefix}hire`, {
+      ...workflow,
+      run: (_input, attempt: Workflow) => this.#provision(attempt),
+    })
+    this.#offboardTask = worker.task(`${systemTaskPrefix}leave`, {
+      ...workflow,
+      run: (_input, attempt: Workflow<AgentInput>) => this.#offboard(attempt),
+    })
+    this.#disputeTask = worker.task(`${systemTaskPrefix}dispute`, {
+      ...workflow,
+      key: ({ charge }: DisputeInput) => charge,
+      run: (_input, attempt: Workflow<DisputeInput>) => this.#handleDispute(attempt),
+    })
+    this.#emailTask = worker.task(`${systemTaskPrefix}letter`, {
+      key: ({ id, about, until = '' }: EmailInput) => `${id}/${about}${until}`,
+      run: (input, attempt) => this.#sendEmail(input, attempt),
+      once: { receipt: ({ id }: { readonly id: string }) => id, idempotencyWindowMs },
+    })
+    this.#duplicateQuestion = worker.question(duplicatePurchaseTaskName, {
+      key: ({ id }: DuplicatePurchase) => id,
+      ask: ({ id, plan }) =>
+        `A customer bought plan ${plan} twice within a day. Did they want two agents? ${linkOf(id)}`,
+      options: ({ id, canPayBack, ...money }) => ({
+        [twoAgents]: 'The customer gets a second agent and keeps paying for both.',
+        ...(canPayBack
+          ? {
+              [refundSecondPayment]: `The second subscription is cancelled, and the customer is refunded ${moneyText(money)}.`,
+            }
+          : { [refundManually]: `Skein does nothing. Cancel ${id} and refund ${moneyText(money)} at Stripe.` }),
+      }),
+    })
+    this.#refundTask = worker.task(`${systemTaskPrefix}pay-back`, {
+      key: ({ id, charge = id }: DuplicatePurchase) => charge,
+      // A controller without the Stripe key for refunds defines no `run`, and so leaves the task to a controller that
+      // has the key.
+      ...(refunds && {
+        // No idempotency key is sent, because with a key Stripe would replay a 500 response for a day. Retrying is
+        // still safe: Stripe never refunds a charge twice.
+        run: async ({ id }: DuplicatePurchase, { signal }: Attempt<DuplicatePurchase, unknown, ClientTransaction>) => {
+          // Verify the approval, because any caller that may add tasks could have added this one.
+          const { decision, input } = (await options.space.tasks.get(`${duplicatePurchaseTaskName}/${id}`)) ?? {}
+          if (decision?.choice !== refundSecondPayment)
+            throw new RejectedError('the refund has not been approved', { nonRetryable: true })
+          const { charge } = input as unknown as DuplicatePurchase
+          const change = { signal, isIdempotent: true }
+          await refunds.call(`${subscriptionPath}/${id}`, { method: 'DELETE', mayBeAbsent: true, ...change })
+          if (charge === undefined) return { id: 'none', amount: 0 }
+          const { data } = await refunds.call<{ data: readonly Refund[] }>(`/v1/refunds?charge=${charge}`, { signal })
+          return data[0] ?? refunds.call<Refund>('/v1/refunds', { method: 'POST', form: { charge }, ...change })
+        },
+      }),
+      once: {
+        receipt: ({ id }: Refund) => id,
+        idempotencyWindowMs: Infinity,
+        link: 'https://dashboard.stripe.com/refunds/{receipt}',
+      },
+    })
+  }
+
+  /**
+   * Records a subscription's current state and starts the workflows that this state calls for. `older` is a charge from
+   * an earlier billing period, to be checked for refunds and disputes along with the latest charge.
+   */
+  async onSubscription(subscription: Subscription, older?: Charge): Promise<void> {
+    const { entries, space } = this.#options
+    const { id, cancel_at_period_end: isEnding, current_period_end: endS = 0 } = subscription
+    const owner = subscriptionOwnerLookup(entries)(subscription)
+    const agent = parseAgent(entries.read(agentPrefix + owner))
+    const recorded = parsePayment(entries.read(paymentsPrefix + id))
+    const plan = this.#planOf(subscription, agent?.plan)
+    const { price, quantity: seats = 1 } = itemOf(subscription, plan) ?? {}
+    const isProvisioned = agent?.billing?.subscription === id
+    const observedCharges = [subscription.latest_invoice?.charge, older].flatMap((charge) => charge ?? [])
+    const charges = {
+      ...recorded?.charges,
+      ...Object.fromEntries(
+        observedCharges.flatMap(({ id: charge, amount_refunded: centsBack, disputed }) =>
+          centsBack > 0 || disputed ? [[charge, { centsBack, disputed }]] : [],
+        ),
+      ),
+    }
+    const paidAgent = owner ?? recorded?.agent
+    const payment: Payment = {
+      customer: subscription.customer,
+      price: price?.id ?? '',
+      cents: (price?.unit_amount ?? 0) * seats,
+      currency: price?.currency ?? '',
+      status: subscription.status,
+      since: 1_000 * subscription.created,
+      ...(isEnding && { ends: 1_000 * endS }),
+      ...(Object.keys(charges).length > 0 && { charges }),
+      ...(paidAgent !== undefined && { agent: paidAgent }),
+      ...(recorded?.unreached !== undefined && { unreached: recorded.unreached }),
+      ...(recorded?.back !== undefined && { back: recorded.back }),
+    }
+    if (agent !== undefined) {
+      const agentInput = { id, agent: agent.agent }
+      if (isProvisioned && hasEnded(subscription)) await this.#offboardTask.add(agentInput)
+      // Add the cancellation email and the dispute tasks only for changes that the payment record does not show yet.
+      // Deduplication by task id is not enough: finished tasks are eventually deleted, but Stripe reports cancellations
+      // and disputes for up to a year.
+      const until = new Date(1_000 * endS).toISOString().slice(0, 10)
+      if (isProvisioned && isEnding && payment.ends !== recorded?.ends)
+        await this.#emailTask.add({ ...agentInput, about: 'until', until })
+      for (const [charge, { disputed }] of Object.entries(charges))
+        if (disputed && recorded?.charges?.[charge]?.disputed !== true)
+          await this.#disputeTask.add({ ...agentInput, charge })
+    }
+    // If no plan provisions agents, a subscription without an agent is for another product of the Stripe account, and
+    // is not recorded.
+    const isSelling = this.#plans().some(({ hire }) => hire !== undefined)
+    const isForgotten = owner === undefined && (hasEnded(subscription) || !isSelling)
+    if (isForgotten ? recorded !== undefined : !isEqual(payment, recorded)) {
+      await space.transact((tx) => {
+        if (isForgotten) tx.delete(paymentsPrefix + id)
+        else tx.run(paymentsPrefix + id, 'record', 'replace', { fields: payment })
+      }).durable
+    }
+    // Provisioning and plan changes come last, so that the payment is recorded even if they are rejected. A rejected
+    // step is retried soon.
+    if (
+      agent === undefined &&
+      isSubscriptionPaying(subscription) &&
+      plan?.hire !== undefined &&
+      recorded?.agent === undefined
+    ) {
+      await this.#provisionTask.add({ id }, plan.hire.exclusive === true ? { exclusive: true } : {})
+    }
+    const isPlanChanged = plan?.plan !== agent?.plan || seats !== (agent?.seats ?? 1)
+    if (isProvisioned && plan !== undefined && isPlanChanged && !hasEnded(subscription))
+      await this.#apply(agent.agent, { plan: plan.plan, seats }, `subscription changed to plan ${plan.plan}`)
+  }
+
+  /**
+   * Handles a Stripe event, which serves only as a hint to fetch the subscription. Also asks the reconciler to observe
+   * the agent's payment now, since its next sweep may be minutes away.
+   */
+  async onEvent({ id: event, data: { object } }: StripeEvent): Promise<void> {
+    const signal = AbortSignal.timeout(lookupTimeoutMs)
+    const isAboutCharge = object.object !== 'subscription'
+    const charge = isAboutCharge ? await this.#findCharge(object.charge ?? object.id, signal) : undefined
+    const id = isAboutCharge ? charge?.invoice?.subscription : object.id
+    // Ignore charges that belong to no subscription, since the account may also sell other products.
+    if (typeof id !== 'string') return
+    const subscription = await this.#find(id, signal)
+    const agent = subscriptionOwnerLookup(this.#options.entries)(subscription)
+    await this.onSubscription(subscription, charge)
+    await this.#closeMootEscalations()
+    const request = `${agent}/${event}`
+    if (agent !== undefined)
+      await this.#options.space.tasks.add(`${systemTaskPrefix}access:look/${request}`, {
+        input: { request, id: agent },
+      })
+  }
+
+  /** The provisioning workflow, from payment to welcome email. It restarts from the top after each wait. */
+  async #provision(attempt: Workflow): Promise<unknown> {
+    const { id } = attempt.input
+    const { client, entries, space } = this.#options
+    const { peers } = await client.call('peers', {})
+    // If more peers reject this node for clock skew than are linked to it, wait. Those peers may already have created
+    // the agent without this node knowing.
+    if (peers.filter(({ aheadMs }) => aheadMs !== undefined).length > peers.filter(({ linked }) => linked).length) {
+      await attempt.note('waiting: peers reject this node for clock skew')
+      await attempt.later(clockSkewRetryMs)
+      return null
+    }
+    const subscription = await this.#find(id, attempt.signal)
+    const plan = this.#planOf(subscription)
+    let agent = subscriptionOwnerLookup(entries)(subscription)
+    const isNew = agent === undefined && plan?.hire !== undefined && !hasEnded(subscription)
+    // If this subscription was already escalated as a duplicate purchase, follow the operator's decision, whatever has
+    // changed since.
+    const escalated = (await space.tasks.get(`${duplicatePurchaseTaskName}/${id}`))?.input as
+      | DuplicatePurchase
+      | undefined
+    const duplicate = escalated ?? (isNew ? await this.#doubleOf(subscription, plan, attempt.signal) : undefined)
+    if (duplicate !== undefined && (await attempt.do(this.#duplicateQuestion, duplicate)) !== twoAgents) {
+      if (!duplicate.canPayBack) return 'duplicate purchase, to be refunded manually at the provider'
+      const { amount } = asFields(((await attempt.do(this.#refundTask, duplicate)) as EffectResult<Refund>).result)
+      return `duplicate purchase, refunded ${moneyText({ ...duplicate, cents: Number(amount ?? 0) })}`
+    }
+    if (hasEnded(subscription)) return 'the subscription has ended'
+    // This task was added for a plan with a `hire` section, but this controller sees no such plan. Either the plan has
+    // not replicated here yet, or it has been deleted.
+    if (plan?.hire === undefined) throw new Error('no plan with a `hire` section has this price')
+    // The name is derived from the subscription, so all controllers choose the same one.
+    const derivedName = `a-${id.replace(/^sub_/, '').slice(-10).toLowerCase()}`
+    if (agent === undefined) {
+      agent = (await this.#findFormerAgent(subscription, attempt.signal)) ?? derivedName
+      const billing = { customer: subscription.customer, subscription: id }
+      const seats = itemOf(subscription, plan)?.quantity ?? 1
+      const tenant = valueText(this.#manifestOf(agent)?.['tenant'] ?? subscription.customer)
+      await this.#apply(agent, { tenant, plan: plan.plan, billing, seats }, 'provisioned for a new subscription')
+      await space.record(paymentsPrefix + id).set({ agent }).durable
+    }
+    await this.#emailTask.add({ id, about: 'slow', agent }, { notBefore: new Date(Date.now() + slowMs) })
+    const welcomeTaskId = `${agent}/hello-${id}`
+    const welcomeTask = await space.tasks.get(welcomeTaskId)
+    if (welcomeTask === undefined)
+      await space.tasks.add(welcomeTaskId, { input: firstTask(plan.hire.greet, agent !== derivedName) })
+    // An operator may have cancelled the task, for instance because the agent cannot reply.
+    if (welcomeTask?.state === 'cancelled') return agent
+    if (welcomeTask?.state === 'done') await attempt.do(this.#emailTask, { id, about: 'hello', agent })
+    else await attempt.later(0, welcomeTaskId)
+    return agent
+  }
+
+  /**
+   * The offboarding workflow. The agent has already stopped for lack of payment, so this only waits out the retention
+   * period, returns the data and deletes it.
+   */
+  async #offboard(attempt: Workflow<AgentInput>): Promise<unknown> {
+    const { id, agent } = attempt.input
+    const { client, space } = this.#options
+    const hasResubscribed = async (): Promise<boolean> => {
+      const { value } = await space.record(agentPrefix + agent).get()
+      return value !== undefined && asFields(value['billing'])['subscription'] !== id
+    }
+    if (!hasEnded(await this.#find(id, attempt.signal))) return 'the subscription has not ended'
+    if (await hasResubscribed()) return 'resubscribed'
+    await attempt.do(this.#emailTask, { id, about: 'goodbye', agent })
+    await attempt.sleep('data', this.#retentionMs(agent))
+    if (await hasResubscribed()) return 'resubscribed'
+    await attempt.do(this.#emailTask, { id, about: 'data', agent })
+    const reason = 'the subscription has ended'
+    if (this.#manifestOf(agent) !== undefined) {
+      await this.#apply(agent, { onDelete: { keepVolume: '0s' } }, reason)
+      await client.call('deleteAgent', { space: space.name, name: agent, reason })
+      // The customer may have resubscribed since the last check. If so, release the agent's `stop` hold, which also
+      // cancels the pending deletion.
+      if (await hasResubscribed()) return client.call('releaseAgent', { space: space.name, name: agent, hold: 'stop' })
+    }
+    const data = await Array.fromAsync(space.entries(`agent/${agent}/`))
+    const keys = [...data.map(({ key }) => key), legacyChatPrefix + agent]
+    for (let from = 0; from < keys.length; from += deleteBatchSize) {
+      await space.transact((tx) => keys.slice(from, from + deleteBatchSize).forEach((key) => tx.delete(key))).durable
+    }
+    return 'offboarded'
+  }
+
+  async #handleDispute(attempt: Workflow<DisputeInput>): Promise<unknown> {
+    const { id, agent } = attempt.input
+    const { client, space } = this.#options
+    // These texts are the stored input of the question. Rewording them would fail every dispute that is still open.
+    const text = `The customer of ${agent} disputes a payment. Stripe shows until when you can answer, and can end the subscription: ${linkOf(id)}. What is ${agent} to do meanwhile?`
+    const choice = await attempt.ask('dispute', text, {
+      'go on': `${agent} works on. You may lose the disputed money.`,
+      pause: `${agent} stops until somebody starts it. The customer goes on paying, until you end that at Stripe.`,
+    })
+    if (choice === 'pause') {
+      const reason = 'the payment is disputed'
+      await client.call('holdAgent', { space: space.name, name: agent, hold: 'stop', reason })
+    }
+    return choice
+  }
+
+  async #sendEmail(
+    { id, about, agent, until = '' }: EmailInput,
+    attempt: Workflow<EmailInput>,
+  ): Promise<{ readonly id: string }> {
+    const { mail, space, stripe } = this.#options
+    const { signal } = attempt
+    // Version 0.3 may have left a task for an email with a chat link.
+    if (!isEmailKind(about))
+      throw new RejectedError(`unsupported kind of email: ${String(about)}`, { nonRetryable: true })
+    const payment = parsePayment(this.#options.entries.read(paymentsPrefix + id))
+    // Without this check, any caller that may add tasks could have one customer's data sent to another.
+    const isTheirs = asFields(this.#manifestOf(agent)?.['billing'])['subscription'] === id
+    if (!isTheirs) throw new RejectedError(`subscription ${id} does not pay for ${agent}`, { nonRetryable: true })
+    const hello = (await space.tasks.get(`${agent}/hello-${id}`)) ?? { state: undefined, result: undefined }
+    if (mail === undefined || (about === 'slow' && hello.state === 'done')) return { id: 'none' }
+    const subscription = await this.#find(id, signal)
+    if (about === 'slow' && hasEnded(subscription)) return { id: 'none' }
+    if ((about === 'goodbye' || about === 'data') && !hasEnded(subscription))
+      throw new RejectedError(`subscription ${id} has not ended`, { nonRetryable: true })
+    const { customer } = subscription
+    // Task inputs are replicated to every node, so the address is fetched only when it is needed.
+    const { email } = await stripe.call<Customer>(`/v1/customers/${customer}`, { signal })
+    const entries = about === 'data' ? await Array.fromAsync(space.entries(`agent/${agent}/`)) : []
+    const data = Object.fromEntries(entries.map(({ key, value }) => [key, value]))
+    const buy = this.#planFor(agent)?.hire?.buy
+    // The return link uses a secret, not the subscription id, which the agent knows and could disclose.
+    const secret = payment?.back ?? stripe.secretFor(id)
+    if (buy && payment?.back === undefined) await space.record(paymentsPrefix + id).set({ back: secret }).durable
+    const resubscribeUrl = buy && `${buy}${buy.includes('?') ? '&' : '?'}client_reference_id=${secret}`
+    const facts = {
+      agent,
+      welcome: valueText(hello.result),
+      until,
+      resubscribeUrl,
+      retentionMs: this.#retentionMs(agent),
+    }
+    const markUnreachable = async (unreached: string): Promise<{ readonly id: string }> => {
+      // The agent still works, and an operator can contact the customer another way.
+      await space.record(paymentsPrefix + id).set({ unreached }).durable
+      return { id: 'refused' }
+    }
+    if (typeof email !== 'string') return markUnreachable('the customer has no email address')
+    const message: Email = {
+      about,
+      to: email,
+      ...composeEmail(about, { ...facts, entries: entries.length }),
+      ...(about === 'data' && { attachments: [{ filename: `${agent}.json`, content: JSON.stringify(data) }] }),
+    }
+    try {
+      return await mail(message, attempt)
+    } catch (error) {
+      // Task errors are replicated too, so redact the address.
+      const redacted = errorText(error).replaceAll(email, 'the address')
+      if (!(error instanceof RejectedError)) throw new Error(redacted)
+      if (error.isNonRetryable) return markUnreachable(redacted)
+      throw new RejectedError(redacted)
+    }
+  }
+
+  async #find(id: string, signal: AbortSignal): Promise<Subscription> {
+    const query = 'expand[]=latest_invoice.charge'
+    return this.#options.stripe.call(`${subscriptionPath}/${id}?${query}`, { signal })
+  }
+
+  #findCharge(id: string, signal: AbortSignal): Promise<Charge | undefined> {
+    return this.#options.stripe.find(`/v1/charges/${id}?expand[]=invoice`, signal)
+  }
+
+  /**
+   * Closes escalations about duplicate purchases that no longer need a decision, because the customer cancelled the
+   * other subscription or was refunded at the provider.
+   */
+  async #closeMootEscalations(): Promise<void> {
+    const { tasks } = this.#options.space
+    for (const { id: taskId, input } of (await tasks.list({ name: duplicatePurchaseTaskName, state: 'escalated' }))
+      .tasks) {
+      const { id, charge, canPayBack } = input as unknown as DuplicatePurchase
+      const signal = AbortSignal.timeout(lookupTimeoutMs)
+      const subscription = await this.#find(id, signal)
+      const { id: last, amount_refunded: refundedCents = 0 } = subscription.latest_invoice?.charge ?? {}
+      const other = canPayBack ? refundSecondPayment : refundManually
+      // If the customer has already been refunded at Stripe, close the escalation as refunded. The refunded charge must
+      // be the one that the escalation is about, not a later month's charge. Otherwise this decision would approve a
+      // new refund, which only an operator may do.
+      if (hasEnded(subscription) && refundedCents > 0 && last === charge)
+        await tasks.decide(taskId, other, 'it was refunded at the provider')
+      else if (!hasEnded(subscription) && !(await this.#isDouble(subscription, signal)))
+        await tasks.decide(taskId, twoAgents, 'the customer cancelled the other subscription')
+    }
+  }
+
+  /** Reports whether a customer with the same email address bought the same price during the preceding day. */
+  async #isDouble(subscription: Subscription, signal: AbortSignal): Promise<boolean> {
+    const { stripe } = this.#options
+    const { email } = await stripe.call<Customer>(`/v1/customers/${subscription.customer}`, { signal })
+    if (typeof email !== 'string') return false
+    const orderOf = ({ created, id }: Subscription): string => `${created} ${id}`
+    for await (const { id: customer } of stripe.list('/v1/customers', { email }, signal)) {
+      for await (const other of stripe.list<Subscription>(subscriptionPath, { customer }, signal)) {
+        const isSame =
+          isSubscriptionPaying(other) && other.items.data[0]?.price.id === subscription.items.data[0]?.price.id
+        if (isSame && orderOf(other) < orderOf(subscription) && subscription.created - other.created < dayS) return true
+      }
+    }
+    return false
+  }
+
+  /** Describes the subscription as a duplicate purchase, or returns undefined if it is not one. */
+  async #doubleOf(
+    subscription: Subscription,
+    { plan }: AgentPlan,
+    signal: AbortSignal,
+  ): Promise<DuplicatePurchase | undefined> {
+    if (!(await this.#isDouble(subscription, signal))) return undefined
+    const { id: charge, amount: cents = 0, currency = '' } = subscription.latest_invoice?.charge ?? {}
+    const canPayBack = this.#options.refunds !== undefined
+    return { id: subscription.id, plan, cents, currency, canPayBack, ...(charge !== undefined && { charge }) }
+  }
+
+  /** Finds the former agent of a returning customer, by the link in their last email or by their customer id. */
+  async #findFormerAgent({ id, customer }: Subscription, signal: AbortSignal): Promise<string | undefined> {
+    const { entries, stripe } = this.#options
+    const query = `subscription=${id}`
+    const { data } = await stripe.call<{ data: readonly Session[] }>(`/v1/checkout/sessions?${query}`, { signal })
+    const reference = data[0]?.client_reference_id
+    const isReference = typeof reference === 'string'
+    for (const name of entries.keysUnder(paymentsPrefix)) {
+      const payment = parsePayment(entries.read(paymentsPrefix + name))
+      // A new subscription that carries the secret of a resubscribe link belongs to the former agent's customer.
+      // Compare with the recorded secret, and also derive the secret again: during a partition, the other side may have
+      // emailed the link without this node's record showing it.
+      const hasSecret = isReference && [payment?.back, stripe.secretFor(name)].includes(reference)
+      if (payment === undefined || (!hasSecret && payment.customer !== customer)) continue
+      // Ask Stripe if the record does not show that the subscription has ended, because the record may be stale, for
+      // instance during a partition.
+      const isOver = hasEnded(payment) || payment.ends !== undefined || hasEnded(await this.#find(name, signal))
+      if (isOver && subscriptionOwnerLookup(entries)({ id: name, customer: '' }) !== undefined) return payment.agent
+    }
+    return undefined
+  }
+
+  #plans(): readonly AgentPlan[] {
+    const { entries } = this.#options
+    return [...entries.keysUnder(planPrefix)].flatMap((name) => parsePlan(entries.read(planPrefix + name)) ?? [])
+  }
+
+  /**
+   * Returns the plan for the subscription's price. If several plans have that price, an existing agent keeps its
+   * current plan, `own`, and a new agent gets the plan that has a `hire` section.
+   */
+  #planOf({ items }: Subscription, own?: string): AgentPlan | undefined {
+    const plans = this.#plans().filter(({ price }) => items.data.some((item) => item.price.id === price))
+    return plans.find(({ plan }) => plan === own) ?? plans.find(({ hire }) => hire !== undefined) ?? plans[0]
+  }
+
+  #manifestOf(agent: string): Fields | undefined {
+    const record = this.#options.entries.read(agentPrefix + agent)
+    return record === undefined ? undefined : manifestFieldsOf(asFields(record))
+  }
+
+  #planFor(agent: string): AgentPlan | undefined {
+    return parsePlan(this.#options.entries.read(`${planPrefix}${valueText(this.#manifestOf(agent)?.['plan'])}`))
+  }
+
+  #retentionMs(agent: string): number {
+    return spanMs(this.#planFor(agent)?.hire?.keepData ?? defaultKeepData)
+  }
+
+  async #apply(agent: string, fields: Partial<AgentManifest>, reason: string): Promise<void> {
+    const { client, space } = this.#options
+    const manifest = { agent, ...this.#manifestOf(agent), ...fields }
+    await client.call('applyAgent', {
+      space: space.name,
+      name: agent,
+      manifest,
+      overwrite: Object.keys(fields),
+      now: true,
+      reason,
+    })
+  }
+}
+
+/** Returns the item that pays for the plan. A subscription may have other items, such as extra storage. */
+function itemOf(
+  { items }: Subscription,
+  plan: AgentPlan | undefined,
+): Subscription['items']['data'][number] | undefined {
+  return items.data.find(({ price }) => price.id === plan?.price) ?? items.data[0]
+}
+
+function linkOf(subscription: string): string {
+  return `https://dashboard.stripe.com/subscriptions/${subscription}`
+}

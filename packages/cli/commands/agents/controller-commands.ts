@@ -1,0 +1,281 @@
+/**
+ * CLI commands that run the agent controller or send it requests. The controller itself is in
+ * packages/agents/controller, and is loaded on demand.
+ */
+import { randomUUID } from 'node:crypto'
+import { once } from 'node:events'
+import { hostname } from 'node:os'
+import { dirname, join, resolve } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { pathToFileURL } from 'node:url'
+import type { ControllerOptions } from '@skein/agents/controller'
+import { repairsKey } from '@skein/agents'
+import { digestOf } from '@skein/core/encoding'
+import { ifFound } from '../../http-client.ts'
+import {
+  CommandRejectedError,
+  UsageError,
+  dirOption,
+  parseIntegerArgument,
+  type CommandResult,
+  type Call,
+  type Command,
+} from '../../command.ts'
+import { configPath, readConfig } from '../../config-flags.ts'
+import { inSpace, agentSpace } from './commands.ts'
+import { applyEntryOperation } from '../entries.ts'
+import { awaitTaskResult } from '../tasks.ts'
+import { dirOf } from '@skein/client/discovery'
+
+const agentArg = { name: 'AGENT' } as const
+/**
+ * How long a command waits for a controller to answer its request, which is sent as a task. After that, the command
+ * assumes that no controller is running.
+ */
+const controllerTimeoutMs = 30_000
+/**
+ * How long the controller's work in progress may continue at shutdown. The next controller to start completes any
+ * unfinished work. Untuned.
+ */
+const shutdownGraceMs = 1_000
+
+async function run(call: Call): Promise<undefined> {
+  const path = configPath(call)
+  const section = path === undefined ? undefined : (await readConfig(path)).agents
+  if (section === undefined) throw new UsageError(`${path ?? 'skein.yaml'} has no section \`agents\``)
+  const [{ connectToLocalNode }, { AgentController, controllerAgentName }, { parseAgentsSettings }, { AgentSockets }] =
+    await Promise.all([
+      import('@skein/client/discovery'),
+      import('@skein/agents/controller'),
+      import('@skein/agents/settings'),
+      import('@skein/core/server'),
+    ])
+  const parentExited = new AbortController()
+  const signal = AbortSignal.any([call.stop, parentExited.signal])
+  // The IPC channel disconnects when the parent process, `skein up`, dies. Stop the controller then.
+  process.once('disconnect', () => parentExited.abort())
+  const settings = parseAgentsSettings(section)
+  const host = call.text('host') ?? settings.host ?? hostname()
+  const { address: node } = call.client()
+  const token = call.environment['SKEIN_TOKEN'] || undefined
+  const caller = token === undefined ? { agent: controllerAgentName(host) } : { token }
+  const client = await connectToLocalNode(call, { signal, ...caller })
+  const folder = join(resolve(dirOf(call)), 'agents')
+  const custom = await loadCustomAdapters(settings.customAdapters)
+  // Extract the path of the node's Unix socket, whose directory also holds the agents' sockets. The pattern excludes a
+  // Windows named pipe, which has no directory.
+  const [, socket] = /^unix:(?:\/\/)?([^\\].*)$/.exec(settings.node ?? node) ?? []
+  const sockets = socket === undefined ? undefined : new AgentSockets(dirname(socket))
+  // Restarting the host or its service stops all agents, although the agents are not faulty. The controller therefore
+  // counts only repairs made after this start time when it checks whether an agent keeps needing repair.
+  const startedMs = Date.now()
+  const log = (line: string): void => call.screen.warn(line)
+  const working = new AgentController({
+    client,
+    node,
+    sockets,
+    settings,
+    ...custom,
+    host,
+    startedMs,
+    folder,
+    signal,
+    log,
+  }).run()
+  // Limit how long shutdown takes. The node may already be gone, and the controller would otherwise keep waiting for
+  // the node.
+  const deadline = once(signal, 'abort').then(() => sleep(shutdownGraceMs))
+  await Promise.race([working, deadline])
+  await client.close({ timeoutMs: shutdownGraceMs })
+  if (process.connected) process.disconnect()
+  return undefined
+}
+
+type CustomAdapters = Pick<ControllerOptions, 'adapters' | 'mail' | 'verify'>
+
+async function loadCustomAdapters(file: string | undefined): Promise<CustomAdapters> {
+  if (file === undefined) return { adapters: {} }
+  const { adapters = {}, mail, verify } = (await import(pathToFileURL(resolve(file)).href)) as Partial<CustomAdapters>
+  if (Object.keys(adapters).length === 0 && mail === undefined && verify === undefined)
+    throw new UsageError(`${file} must export an object named adapters, or a function named mail or verify`)
+  return { adapters, mail, verify }
+}
+
+/** Returns the agent's host, and whether it has a volume that a move would leave behind. */
+async function placementOf(
+  call: Call,
+  space: string,
+  id: string,
+): Promise<{ readonly host: string; readonly hasVolume: boolean }> {
+  const read = async (key: string): Promise<AgentEntry | undefined> => {
+    return (await ifFound(call.client().call('get', { space, key })))?.value as AgentEntry | undefined
+  }
+  const agent = await read(`want/agent/${id}`)
+  if (agent?.host === undefined) {
+    const message = agent === undefined ? `agent ${id} not found in space ${space}` : `${id} has no host yet`
+    throw new CommandRejectedError('not_found', message, 'See `skein agents`.')
+  }
+  const plan = await read(`want/plan/${agent.plan}`)
+  return { host: agent.host, hasVolume: (agent.runtime?.volume ?? plan?.runtime?.volume) !== undefined }
+}
+
+interface AgentEntry {
+  readonly host?: string
+  readonly plan?: string
+  readonly runtime?: { readonly volume?: string }
+}
+
+/**
+ * Moves all agents off a host. Volumes cannot be moved, so an agent with a volume stays, unless `--without-volume`
+ * allows it to start with an empty volume.
+ */
+async function moveAll(call: Call, from: string, to: string | undefined): Promise<CommandResult> {
+  const space = agentSpace(call)
+  const { present } = await call.client().call('listPresence', { space })
+  const controllerHosts = present.flatMap(({ agent }) => /^keeper@(.+)/.exec(agent)?.[1] ?? [])
+  const hosts = (to === undefined ? controllerHosts : [to]).filter(
+    (host) => host !== from && controllerHosts.includes(host),
+  )
+  const { agents } = await call.client().call('agents', { space, limit: 1000 })
+  const rows: string[][] = []
+  for (const { agent } of agents.filter(({ phase }) => phase !== undefined)) {
+    const placement = await placementOf(call, space, agent).catch(() => undefined)
+    const host = hosts[rows.length % hosts.length]
+    if (placement?.host !== from) continue
+    const mayMove = host !== undefined && (!placement.hasVolume || call.has('without-volume'))
+    if (mayMove)
+      await applyEntryOperation(call, { type: 'record', op: 'set', fields: { host } }, [space, `want/agent/${agent}`])
+    const stays =
+      host === undefined ? 'stays: no other host has a controller' : 'stays: it has a volume; pass --without-volume'
+    rows.push([agent, mayMove ? `moves to ${host}` : stays])
+  }
+  const isLeft = rows.some(([, outcome = '']) => outcome.startsWith('stays'))
+  return { data: rows, text: { columns: ['agent', 'outcome'], rows, none: `no agents on ${from}` }, ok: !isLeft }
+}
+
+export const controllerCommands: readonly Command[] = [
+  {
+    name: 'controller',
+    summary: 'run the agent controller for this host, until Ctrl-C or SIGTERM',
+    description:
+      '`skein up` starts it automatically if its configuration has a section `agents`. Run it yourself on hosts without a node.',
+    options: {
+      config: {
+        placeholder: 'FILE',
+        help: 'The configuration file with the section `agents` (SKEIN_CONFIG; skein.yaml).',
+      },
+      host: { placeholder: 'NAME', help: 'The name of this host in agent records.' },
+      ...dirOption,
+    },
+    examples: ['skein controller --node https://node-1:7401 --config skein.yaml'],
+    run,
+  },
+  {
+    name: 'agents logs',
+    summary: 'print the log of an agent',
+    description: "The controller on the agent's host serves the log, so the agent may run anywhere in the fleet.",
+    args: [agentArg],
+    options: {
+      ...inSpace,
+      lines: { placeholder: 'COUNT', help: 'The number of lines (50).' },
+      follow: { help: 'Keep printing new lines until Ctrl-C.' },
+    },
+    examples: ['skein agents logs ada', 'skein agents logs ada --follow'],
+    async run(call) {
+      const [id = ''] = call.args
+      const space = agentSpace(call)
+      const lines = parseIntegerArgument(call.text('lines') ?? '50', '--lines')
+      const name = `skein:runtime-${(await placementOf(call, space, id)).host}:logs`
+      let previous: string | undefined
+      for (;;) {
+        const request = randomUUID()
+        const input = { id, lines, request, ...(previous !== undefined && { known: digestOf([previous]) }) }
+        await call.client().call('addTask', { space, task: `${name}/${request}`, input, attempts: 1 })
+        const response = await awaitTaskResult(call.client(), space, `${name}/${request}`, controllerTimeoutMs)
+        const { text } = response
+        if (response.ok === false || typeof text !== 'string' || !call.has('follow')) return response
+        const fresh = previous === undefined ? text : newLines(previous, text)
+        if (fresh !== '') call.screen.line(fresh)
+        previous = text
+        if (call.stop.aborted) return undefined
+      }
+    },
+  },
+  {
+    name: 'agents move',
+    summary: 'move an agent to another host, or with --from all agents of a host',
+    description:
+      'The agent starts on the new host once it has stopped on the old one, or once the old host is unreachable. Volumes are not moved, so an agent with a volume requires --without-volume. Repeat the command with --from to see which agents remain.',
+    args: [{ ...agentArg, optional: true }],
+    options: {
+      ...inSpace,
+      to: {
+        placeholder: 'HOST',
+        help: 'The target host. With --from, the default is to spread the agents over the other hosts.',
+      },
+      from: { placeholder: 'HOST', help: 'Move all agents off this host, which is lost or being retired.' },
+      'without-volume': { help: 'Start with an empty volume.' },
+    },
+    examples: ['skein agents move ada --to node-4', 'skein agents move --from node-2'],
+    async run(call) {
+      const [[id = ''], host, lost] = [call.args, call.text('to'), call.text('from')]
+      if (lost !== undefined && id === '') return moveAll(call, lost, host)
+      if (host === undefined) throw new UsageError('--to HOST is required')
+      const space = agentSpace(call)
+      const { host: from, hasVolume } = await placementOf(call, space, id)
+      if (hasVolume && !call.has('without-volume')) {
+        throw new CommandRejectedError(
+          'invalid_argument',
+          `${id} has a volume on ${from}`,
+          'Copy the data that it needs, then pass --without-volume.',
+        )
+      }
+      const lastSweep = await ifFound(call.client().call('get', { space, key: `seen/runtime-${host}` }))
+      if (lastSweep === undefined) {
+        throw new CommandRejectedError('not_found', `no controller has ever run on ${host}`, `${id} stays on ${from}.`)
+      }
+      return {
+        data: await applyEntryOperation(call, { type: 'record', op: 'set', fields: { host } }, [
+          space,
+          `want/agent/${id}`,
+        ]),
+        text: `moving ${id} from ${from} to ${host}`,
+      }
+    },
+  },
+  {
+    name: 'agents repair',
+    summary: 'enable repairs, or put the controllers in observe-only mode',
+    description:
+      'For its first day a controller only observes, except for agents that were applied with --now. `on` ends the observe-only period.',
+    args: [{ name: 'on|off' }],
+    options: inSpace,
+    examples: ['skein agents repair on'],
+    async run(call) {
+      const [state = ''] = call.args
+      if (state !== 'on' && state !== 'off') throw new UsageError(`the argument must be on or off, not ${state}`)
+      const until = state === 'on' ? 0 : Number.MAX_SAFE_INTEGER
+      const data = await applyEntryOperation(call, { type: 'record', op: 'set', fields: { until } }, [
+        agentSpace(call),
+        repairsKey,
+      ])
+      return {
+        data,
+        text: state === 'on' ? 'repairs are enabled' : 'repairs are disabled: the controllers only observe',
+      }
+    },
+  },
+]
+
+/**
+ * Returns the log lines that were appended between two reads. `before` and `now` are the last lines of the same log, as
+ * of the earlier and the later read.
+ */
+function newLines(before: string, now: string): string {
+  const [old, all] = [before.split('\n'), now.split('\n')]
+  for (let from = 0; from < old.length; from++) {
+    const overlap = old.length - from
+    if (old.slice(from).every((line, at) => line === all[at])) return all.slice(overlap).join('\n')
+  }
+  return now
+}

@@ -1,0 +1,157 @@
+/** Tests the drift commands against a node and a worker that runs a reconciler. */
+import { expect, onTestFinished, test, vi } from 'vitest'
+import type { ObservedResource } from '../../../src/tasks/drift/drift-types.ts'
+import { serveNode } from '../../../test/support/service/http/server.test-kit.ts'
+import { createWorker, type ResourceAdapter } from '../../worker/index.ts'
+import { Client } from '../http-client.ts'
+import type { CommandResult, Call, Table } from '../command.ts'
+import { commands } from './all-commands.ts'
+import { causeLines, type DriftSummary } from './format-drift-report.ts'
+import { matchCommand, parse } from '../parse-arguments.ts'
+import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
+
+function commandRunner(node: string) {
+  return async (...words: readonly string[]): Promise<CommandResult> => {
+    const found = matchCommand(words, commands)
+    if (found === undefined) throw new Error(`unknown command ${words.join(' ')}`)
+    const { args, options } = parse(found.command, found.rest)
+    const call: Partial<Call> = {
+      args,
+      has: (option) => options.has(option),
+      text: (option) => options.get(option)?.at(-1),
+      client: () => new Client({ node, token: undefined, agent: 'operator' }),
+    }
+    return (await found.command.run(call as Call)) as CommandResult
+  }
+}
+
+test('an operator lists differences with their reasons, and pauses repairs', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true, agent: 'ann' }))
+  const space = it.node.space('cloud')
+  const resources = new Map<string, ObservedResource>([['x', { id: 'x', fields: {} }]])
+  const cloud: ResourceAdapter = {
+    visibilityDelayMs: 0,
+    async *list() {
+      yield* resources.values()
+    },
+    async create(desiredId, fields) {
+      const created = { id: `vm-${desiredId}`, desiredId, fields }
+      resources.set(created.id, created)
+      return created
+    },
+  }
+  const worker = createWorker(space)
+  worker.reconciler('machine', { adapters: { cloud }, repair: ['missing'], everyMs: 3_600_000, graceMs: 0 })
+  const stop = new AbortController()
+  const ask = commandRunner(it.server.url)
+  space.record('want/machine/t-0').set({ size: 'large' })
+  expect(await ask('drift', 'cloud')).toMatchObject({ ok: false, note: 'no reconciler has observed this space' })
+  await ask('drift', 'pause', 'cloud', 'machine', '--reason', 'incident 12')
+  const working = worker.work({ concurrency: 2, signal: stop.signal })
+  const { text, ok, note } = await ask('drift', 'cloud', 'machine', '--now')
+  expect(ok).toBe(false)
+  const rows = (text as Table).rows.map(([kind, id, , , , next]) => [kind, id, next])
+  expect(rows).toEqual([
+    // The escalation follows soon after the first observation.
+    [
+      'machine',
+      'cloud:x',
+      expect.stringMatching(/an operator must decide$|tasks decide cloud machine:choice.* adopt\|leave$/),
+    ],
+    ['machine', 't-0', 'paused by pause/machine'],
+  ])
+  // TR-6
+  await ask('drift', 'flag', 'cloud', 't-0', '--reason', 'it replies in Latin')
+  const asked = (await ask('drift', 'show', 'cloud', 't-0')).text
+  expect(asked).toMatch(/doubt\/t-0\/\w+ {2}t-0 was flagged for review: it replies in Latin\. Inspect it with/)
+  expect(note).toMatch(/^machine: 2 resources, observed .*\nmachine: repairs are paused/)
+  expect((await ask('drift', 'show', 'cloud', 't-0')).text).toContain('(missing for ')
+  await ask('drift', 'resume', 'cloud', 'machine')
+  await expect.poll(() => resources.size).toBe(2)
+
+  // Suppress the debounced observation, which would also escalate 500 ms after a change.
+  const later = globalThis.setTimeout
+  const timers = vi.spyOn(globalThis, 'setTimeout')
+  timers.mockImplementation(((run: () => void, ms: number) => later(run, ms === 500 ? 1e9 : ms)) as typeof later)
+  onTestFinished(() => timers.mockRestore())
+  space.transact((tx) => {
+    for (let at = 1; at <= 20; at++) tx.record(`want/machine/t-${at}`).set({ size: 'large' })
+  })
+  // P-05
+  await ask('drift', 'cloud', '--now')
+  const escalations = async () => (await space.tasks.list({ name: 'machine:choice', state: 'escalated' })).tasks
+  expect(await escalations()).toHaveLength(1)
+  await ask('drift', 'cloud', '--repair')
+  await expect.poll(escalations).toHaveLength(2)
+  const next = ((await ask('drift', 'cloud')).text as Table).rows.map((row) => row.at(-1))
+  expect(
+    next.filter((cell) => /^20 of 22 resources .* repair\|leave$/.test(JSON.stringify(cell).slice(1, -1))),
+  ).toHaveLength(20)
+  expect(resources.size).toBe(2)
+  resources.delete('x')
+  stop.abort()
+  await working
+})
+
+const evil = `<script>alert('1')</script>"><img src=x onerror="a()">\u202E\u0007`
+
+/** A report with hostile text in every field that a member can write. */
+const hostile: DriftSummary = {
+  kinds: [
+    {
+      kind: evil,
+      tasks: evil,
+      at: 0,
+      resourceCount: 1,
+      failed: { [evil]: evil },
+      pause: `pause/${evil}`,
+    },
+  ],
+  resources: [
+    {
+      kind: evil,
+      tasks: evil,
+      id: evil,
+      state: 'repair_needed',
+      conditions: ['Degraded'],
+      differences: [
+        {
+          class: 'missing',
+          adapter: evil,
+          triage: 'drift',
+          plannedAction: 'create',
+          confidence: 1,
+          reason: evil,
+          since: Number.MAX_SAFE_INTEGER,
+          skipReason: evil,
+        },
+        {
+          class: 'extra',
+          adapter: evil,
+          triage: 'drift',
+          plannedAction: 'remove',
+          confidence: 1,
+          reason: evil,
+          since: 0,
+        },
+      ],
+      repairs: [{ id: `${evil}:repair/${evil}/extra/${evil}/1`, state: 'escalated', summary: evil, options: [evil] }],
+      causes: [evil, 'other'],
+    },
+    {
+      kind: 'a',
+      tasks: 'a',
+      id: 'other',
+      state: 'ready',
+      conditions: [],
+      differences: [],
+      repairs: [],
+      causes: [evil],
+    },
+  ],
+}
+
+test('two resources that reference each other are printed once', () => {
+  const lines = causeLines('s', evil, hostile, 0)
+  expect(lines.filter((line) => line.includes('references'))).toEqual(['references other, which has also drifted:'])
+})

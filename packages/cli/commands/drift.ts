@@ -1,0 +1,200 @@
+/** The `skein drift` commands, with which operators inspect external resources that differ from their desired state. */
+import type { TaskView } from '@skein/core'
+import { pagesOf, type Client } from '../http-client.ts'
+import { CommandRejectedError, reasonOption, type Call, type Command } from '../command.ts'
+import { causeLines, isClean, kindLines, nextActionText, type DriftSummary } from './format-drift-report.ts'
+import type { KindReport } from '@skein/worker/reports'
+import { programName } from '../program-name.ts'
+import { agoText } from '../terminal.ts'
+import { applyEntryOperation } from './entries.ts'
+import { decideEscalation, awaitTaskResult } from './tasks.ts'
+
+const space = { name: 'SPACE' } as const
+/**
+ * How long `--now` waits for a worker to observe the resources. A timeout most likely means that no worker runs the
+ * reconciler.
+ */
+const observeTimeoutMs = 120_000
+
+export const driftCommands: readonly Command[] = [
+  {
+    name: 'drift',
+    summary: 'list external resources that differ from their desired state',
+    description: 'Exits with status 1 if there is drift, or if a provider could not be observed.',
+    args: [space, { name: 'KIND', optional: true }],
+    options: {
+      now: { help: 'Observe all resources first, without repairing any.' },
+      repair: { help: 'Observe all resources first, and start the repairs that are due.' },
+    },
+    examples: ['skein drift cloud', 'skein drift cloud machine --now'],
+    async run(call) {
+      const [spaceName = '', kind] = call.args
+      const client = call.client()
+      if (call.has('now') || call.has('repair')) {
+        const isLookOnly = !call.has('repair')
+        await observe(call, await fetchKinds(client, spaceName, kind), { isLookOnly })
+      }
+      const report = await fetchReport(client, spaceName, kind)
+      const nowMs = Date.now()
+      const rows = report.resources.flatMap((resource) =>
+        resource.differences.map((difference) => [
+          resource.kind,
+          resource.id,
+          { text: difference.class, tone: difference.triage === 'lag' ? ('dim' as const) : ('bad' as const) },
+          agoText(nowMs - difference.since),
+          difference.reason,
+          nextActionText(
+            spaceName,
+            resource,
+            difference,
+            report.kinds.find((kindReport) => kindReport.kind === resource.kind),
+          ),
+        ]),
+      )
+      const notes = report.kinds.flatMap((kindReport) => kindLines(spaceName, kindReport, nowMs))
+      return {
+        data: report,
+        text: { columns: ['kind', 'id', 'class', 'since', 'reason', 'next action'], rows, none: 'no drift' },
+        note: notes.length === 0 ? 'no reconciler has observed this space' : notes.join('\n'),
+        ok: isClean(report),
+      }
+    },
+  },
+  {
+    name: 'drift show',
+    summary: 'explain the state of a resource in all kinds, with its causes',
+    args: [space, { name: 'ID' }],
+    examples: ['skein drift show cloud agent-7'],
+    async run(call) {
+      const [spaceName = '', id = ''] = call.args
+      const report = await call.client().call('drift', { space: spaceName, resource: id })
+      const isReady = report.resources.every(({ state }) => state === 'ready')
+      return { data: report, text: causeLines(spaceName, id, report, Date.now()).join('\n'), ok: isReady }
+    },
+  },
+  {
+    name: 'drift flag',
+    summary: 'flag a suspect resource for review',
+    description: 'Observes the resource through all adapters and escalates it to an operator. Nothing is repaired.',
+    args: [space, { name: 'ID' }],
+    options: reasonOption,
+    examples: ['skein drift flag cloud agent-7 --reason "it replies in the wrong language"'],
+    async run(call) {
+      const [spaceName = '', id = ''] = call.args
+      const client = call.client()
+      const { resources } = await client.call('drift', { space: spaceName, resource: id })
+      const matches = resources.filter((resource) => resource.id === id)
+      await observe(call, matches, { id, isLookOnly: true })
+      const report = await client.call('drift', { space: spaceName, resource: id })
+      const reason = call.text('reason')
+      const question = `${id} was flagged for review${reason === undefined ? '' : `: ${reason}`}. Inspect it with \`${programName} drift show ${spaceName} ${id}\`, then report what was wrong`
+      const task = `doubt/${id}/${crypto.randomUUID().slice(0, 8)}`
+      const data = await client.call('addTask', {
+        space: spaceName,
+        task,
+        input: { id, kinds: matches.map(({ kind }) => kind) },
+        ask: { question },
+      })
+      const text = [...causeLines(spaceName, id, report, Date.now()), `Escalated to an operator: ${task}`]
+      return { data, text: text.join('\n') }
+    },
+  },
+  {
+    name: 'drift repair',
+    summary: 'repair one resource that the policy skips',
+    description:
+      'The reconciler observes the resource again, and repairs it only if the recorded difference still exists. It rejects a repair that could do harm. Requires the resolve permission.',
+    args: [space, { name: 'KIND' }, { name: 'ID' }],
+    options: reasonOption,
+    examples: ['skein drift repair cloud machine agent-7 --reason "the customer is waiting"'],
+    async run(call) {
+      const [spaceName = '', kind = '', id = ''] = call.args
+      const client = call.client()
+      const { resources } = await client.call('drift', { space: spaceName, resource: id })
+      const [target] = resources.filter((resource) => resource.kind === kind && resource.id === id)
+      const due = (target?.differences ?? []).filter(
+        ({ plannedAction, escalation, triage }) =>
+          plannedAction !== undefined && escalation === undefined && triage === 'drift',
+      )
+      for (const { class: name, adapter, since, reason } of due) {
+        const request = crypto.randomUUID()
+        const task = `${kind}:mend/${request}`
+        const ask = { question: `Repair ${kind} ${id}? ${reason}`, options: ['repair', 'leave'] }
+        await client.call('addTask', {
+          space: spaceName,
+          task,
+          input: { id, class: name, system: adapter, since },
+          ask,
+        })
+        await decideEscalation(call, 'repair', task)
+        const input = { request, id, approved: task }
+        await client.call('addTask', { space: spaceName, task: `${target?.tasks}:look/${request}`, input })
+      }
+      const text =
+        due.length === 0
+          ? `${id} has no repairable difference`
+          : `${id} will be observed again, and repaired if the difference persists`
+      return { data: due, text, ok: due.length > 0 }
+    },
+  },
+  {
+    name: 'drift pause',
+    summary: 'pause repairs and other external effects',
+    description:
+      'SCOPE is a kind, a task name, or all. Observations and reports continue, as do requests that are already in flight.',
+    args: [space, { name: 'SCOPE' }],
+    options: reasonOption,
+    examples: ['skein drift pause cloud machine --reason "incident 12"', 'skein drift pause cloud all'],
+    run: (call) => setPause(call, 'enable', 'paused'),
+  },
+  {
+    name: 'drift resume',
+    summary: 'resume paused repairs and effects',
+    args: [space, { name: 'SCOPE' }],
+    options: reasonOption,
+    examples: ['skein drift resume cloud machine'],
+    run: (call) => setPause(call, 'disable', 'resumed'),
+  },
+]
+
+async function setPause(call: Call, op: 'enable' | 'disable', text: string) {
+  const [spaceName = '', scope = ''] = call.args
+  return { data: await applyEntryOperation(call, { type: 'flag', op }, [spaceName, `pause/${scope}`]), text }
+}
+
+async function fetchReport(client: Client, spaceName: string, kind: string | undefined): Promise<DriftSummary> {
+  let report: DriftSummary = { resources: [], kinds: [] }
+  for await (const { resources, kinds } of pagesOf(client, 'drift', { space: spaceName, kind })) {
+    report = { resources: [...report.resources, ...resources], kinds }
+  }
+  return report
+}
+
+async function fetchKinds(client: Client, spaceName: string, kind?: string): Promise<readonly KindReport[]> {
+  const { kinds } = await client.call('drift', { space: spaceName, limit: 1, ...(kind !== undefined && { kind }) })
+  return kinds
+}
+
+async function observe(
+  call: Call,
+  kinds: readonly Pick<KindReport, 'kind' | 'tasks'>[],
+  options: { readonly id?: string; readonly isLookOnly: boolean },
+): Promise<void> {
+  const [spaceName = ''] = call.args
+  const client = call.client()
+  await Promise.all(
+    kinds.map(async ({ kind, tasks }) => {
+      const request = crypto.randomUUID()
+      const task = `${tasks}:look/${request}`
+      await client.call('addTask', { space: spaceName, task, input: { request, ...options } })
+      const { data, ok } = await awaitTaskResult(client, spaceName, task, observeTimeoutMs)
+      if (ok !== false) return
+      const hint = `Start a worker that defines the reconciler ${kind} and calls worker.work().`
+      throw new CommandRejectedError(
+        'not_observed',
+        `no worker has observed ${kind}: ${(data as TaskView).summary}`,
+        hint,
+      )
+    }),
+  )
+}

@@ -1,0 +1,231 @@
+/**
+ * Exports and imports entries as JSON Lines, for inspection, migration or seeding. Each line holds an entry's current
+ * value only. It omits the history, authors, concurrent writes, expiry times and the amounts spent from budgets. Use
+ * `skein backup` to preserve everything.
+ */
+import { countText, SkeinError } from '@skein/core/common'
+import { createReadStream, createWriteStream } from 'node:fs'
+import { rm, stat } from 'node:fs/promises'
+import { once } from 'node:events'
+import { addAbortSignal } from 'node:stream'
+import { pipeline } from 'node:stream/promises'
+import { importCount, lineText, planImport, type ExistenceCheck, type ImportStep } from '@skein/core/handles'
+import { responseTimeoutMs, type Client } from '../http-client.ts'
+import { readLines } from '../read-lines.ts'
+import {
+  UnreachableError,
+  CommandRejectedError,
+  UsageError,
+  toErrorReport,
+  type CommandResult,
+  type Call,
+  type Command,
+} from '../command.ts'
+import { listEntriesPaged } from './entries.ts'
+import { spacesOf } from './fleet-status.ts'
+
+export const exportImportCommands: readonly Command[] = [
+  {
+    name: 'export',
+    summary: 'export entries as JSON Lines',
+    description:
+      'Writes to FILE or to standard output. The export contains values without history or expiry times: use `backup` for everything, and `memory export` for memories. Bytes are written as {"base64": …}, and are imported as that object.',
+    args: [{ name: 'FILE', optional: true }],
+    options: {
+      space: { placeholder: 'SPACE', repeatable: true, help: 'Only this space. Default: all spaces.' },
+      prefix: { placeholder: 'PREFIX', help: 'Only keys that begin with PREFIX.' },
+    },
+    examples: ['skein export all.jsonl', 'skein export --space tasks | grep t-4'],
+    async run(call) {
+      const file = fileOf(call)
+      const client = call.client()
+      const requested = call.texts('space')
+      const spaces = requested.length > 0 ? requested : (await spacesOf(client)).map(({ name }) => name)
+      // Choose how Ctrl-C and SIGTERM are handled. An export to a file stops cleanly and reports that the file is
+      // incomplete. An export to standard output lets the signal terminate the process, because only the exit code can
+      // tell the reader that the output is incomplete.
+      const stop = file === undefined ? undefined : call.stop
+      let count = 0
+      const lines = async function* (): AsyncGenerator<string, void, void> {
+        for (const space of spaces) {
+          for await (const entry of listEntriesPaged(client, space, { prefix: call.text('prefix') })) {
+            if (stop?.aborted === true) return
+            const line = lineText({ space, ...entry })
+            yield `${file === undefined ? call.screen.shown(line) : line}\n`
+            if (++count % 1000 === 0 && file !== undefined) call.screen.progress(`${count} entries, now in ${space}`)
+          }
+        }
+      }
+      if (file === undefined) {
+        await pipeline(lines, process.stdout, { end: false })
+        return undefined
+      }
+      const out = createWriteStream(file, { flags: 'wx', mode: 0o600 })
+      await awaitOpen(out, file)
+      try {
+        await pipeline(lines, out)
+      } catch (error) {
+        // Delete the partial file, because a reader could not tell it from a complete export.
+        await rm(file, { force: true })
+        const isFileError = toErrorReport(error) === undefined
+        throw isFileError ? new SkeinError('file_failed', `${file} cannot be written`, {}, error) : error
+      }
+      return {
+        data: { entries: count, file },
+        text: `${countText(count, 'entry', 'entries')} in ${file}`,
+        ...(stop?.aborted === true && { note: 'stopped: the file is incomplete', ok: false }),
+      }
+    },
+  },
+  {
+    name: 'import',
+    summary: 'import entries from JSON Lines, in the format of `export`',
+    description:
+      'Reads FILE or standard input. Each line is {"space", "key", "type", "value"}. Existing entries are left unchanged, and make the command exit with 1 unless you pass --skip or --replace. Claims and budgets are not imported, and also make it exit with 1.',
+    args: [{ name: 'FILE', optional: true }],
+    options: {
+      space: { placeholder: 'SPACE', help: 'Import everything into this space.' },
+      skip: { help: 'Skip existing entries.' },
+      replace: { help: 'Replace existing entries.' },
+    },
+    examples: ['skein import all.jsonl', 'skein import --replace all.jsonl', 'skein import --space copy < all.jsonl'],
+    run: importLines,
+  },
+]
+
+/** Returns the file argument, or undefined for standard input or output (no argument, or `-`). */
+function fileOf({ args: [file] }: Call): string | undefined {
+  return file === '-' ? undefined : file
+}
+
+async function importLines(call: Call): Promise<CommandResult> {
+  const file = fileOf(call)
+  const into = call.text('space')
+  const [skip, replace] = [call.has('skip'), call.has('replace')]
+  if (skip && replace) throw new UsageError('--skip and --replace are mutually exclusive')
+  const client = call.client()
+  const sizeBytes = file === undefined ? undefined : await sizeOf(file)
+  // On Ctrl-C, abort the input stream as well. Otherwise the import could wait forever for the next line.
+  const input = addAbortSignal(call.stop, file === undefined ? process.stdin : createReadStream(file))
+  const count = importCount()
+  let bytesRead = 0
+  /** The input lines up to this line number are known to have been written to the node. */
+  let written = 0
+  const texts = async function* (): AsyncGenerator<string, void, void> {
+    try {
+      for await (const text of readLines(input)) {
+        if (call.stop.aborted) return
+        bytesRead += Buffer.byteLength(text) + 1
+        yield text
+      }
+    } catch (error) {
+      if (call.stop.aborted) return
+      throw new SkeinError('file_failed', `${file ?? 'standard input'} cannot be read`, {}, error)
+    }
+  }
+  try {
+    const options = { ...(into !== undefined && { into }), replace }
+    const areThere: ExistenceCheck = (space, keys) => checkExisting(client, space, keys)
+    for await (const steps of planImport(texts(), options, areThere, count)) {
+      await writeAll(client, steps)
+      // Do not count the last line as written: a large entry is split into several operations, and the rest may be in
+      // the next batch.
+      written = count.lines - 1
+      const share = sizeBytes === undefined || sizeBytes === 0 ? '' : `, ${Math.round((100 * bytesRead) / sizeBytes)} %`
+      call.screen.progress(`${count.entries} entries${share}`)
+    }
+  } catch (error) {
+    const report = toErrorReport(error)
+    if (report === undefined) throw error
+    // Explain how to resume with the remaining lines.
+    const rest =
+      error instanceof SkeinError && error.code !== 'file_failed'
+        ? 'Each line must be {"space", "key", "type", "value"}. The preceding lines were written. Correct this one, then import the rest.'
+        : `${report.hint}${written > 0 ? `\n${partialImportHint(written, count.lines)}` : ''}`
+    throw new (error instanceof UnreachableError ? UnreachableError : CommandRejectedError)(
+      report.code,
+      report.message,
+      rest,
+    )
+  }
+  const { entries, skipped, leftOut } = count
+  const left = Object.entries(leftOut).map(([type, total]) => `${countText(total, 'entry', 'entries')} of type ${type}`)
+  const notes = [
+    ...(left.length > 0 ? [`not imported: ${left.join(', ')}`] : []),
+    ...(skipped > 0 && !skip
+      ? [
+          `already present, and left unchanged: ${countText(skipped, 'entry', 'entries')}. Use --replace to replace them.`,
+        ]
+      : []),
+    ...(call.stop.aborted ? [`stopped after line ${count.lines}`] : []),
+  ]
+  return {
+    data: count,
+    text: `${countText(entries, 'entry', 'entries')} written`,
+    note: notes.join('\n'),
+    ok: notes.length === 0,
+  }
+}
+
+function partialImportHint(written: number, lines: number): string {
+  return `Lines 1 to ${written} were written, and possibly others up to line ${lines}. Import the whole input again with --skip. If line ${written + 1} or ${lines} is a large entry, check that it is complete.`
+}
+
+/** Maximum number of concurrent existence checks. Untuned. */
+const maxConcurrentRequests = 16
+
+async function checkExisting(client: Client, space: string, keys: readonly string[]): Promise<readonly boolean[]> {
+  const results: boolean[] = []
+  for (let offset = 0; offset < keys.length; offset += maxConcurrentRequests) {
+    const batch = keys.slice(offset, offset + maxConcurrentRequests)
+    results.push(...(await Promise.all(batch.map((key) => exists(client, space, key)))))
+  }
+  return results
+}
+
+async function exists(client: Client, space: string, key: string): Promise<boolean> {
+  try {
+    const path = `/v1/spaces/${encodeURIComponent(space)}/entries/${encodeURIComponent(key)}`
+    const response = await client.open('GET', path, { timeoutMs: responseTimeoutMs })
+    // The status is enough, so skip the body.
+    response.destroy()
+    return true
+  } catch (error) {
+    if (error instanceof CommandRejectedError && error.code === 'not_found') return false
+    if (error instanceof CommandRejectedError && error.code === 'response_too_large') return true
+    throw error
+  }
+}
+
+/** Writes a batch of import steps. A transaction covers only one space, so each space gets its own transaction. */
+async function writeAll(client: Client, steps: readonly ImportStep[]): Promise<void> {
+  for (const [space, spaceSteps] of Map.groupBy(steps, (step) => step.space)) {
+    const operations = spaceSteps.map(({ key, type, operation }) =>
+      operation.op === 'delete' ? { key, ...operation } : { key, type, ...operation },
+    )
+    await client.call('transact', { space, operations })
+  }
+}
+
+async function awaitOpen(stream: NodeJS.WritableStream, file: string): Promise<void> {
+  try {
+    await once(stream, 'open')
+  } catch (error) {
+    throw unwritableFileError(error, file)
+  }
+}
+
+export function unwritableFileError(error: unknown, file: string): UsageError {
+  const { code } = error as NodeJS.ErrnoException
+  return new UsageError(
+    code === 'EEXIST' ? `${file} already exists and was not overwritten` : `${file} cannot be written: ${code ?? ''}`,
+  )
+}
+
+async function sizeOf(file: string): Promise<number> {
+  try {
+    return (await stat(file)).size
+  } catch {
+    throw new UsageError(`${file} cannot be read`)
+  }
+}

@@ -1,0 +1,412 @@
+/** Commands that report the state of the node and its fleet: health, sync status and lagging peers. */
+import { countText, durationText, errorTable, limits, oneLine } from '@skein/core/common'
+import type { SpaceStatus } from '@skein/core'
+import type { ArbiterStatus, NodeView, PeerView } from '@skein/core/plugin'
+import { liveOwner, type Owner } from '@skein/core/data-dir'
+import { pagesOf, longRequestTimeoutMs, type Client } from '../http-client.ts'
+import { UsageError, type CommandResult, type Cell, type Command, type Tone } from '../command.ts'
+import { dirOf, explicitNodeOf, toDialableUrl } from '@skein/client/discovery'
+import { agoText, sizeText } from '../terminal.ts'
+import { verifyNodeAudit, verifyAuditFile } from './audit.ts'
+
+const optionalSpace = { name: 'SPACE', optional: true } as const
+
+/** Describes the node's process: when it started, what started it, and when it will exit. */
+function processLine({ pid, since, startedBy, starter = 'skein', stays }: Owner): string {
+  const started = `${pid}, started ${agoText(Date.now() - Date.parse(since))}`
+  if (startedBy === undefined) return `${started} explicitly; runs until it is stopped`
+  const end = stays === undefined ? '' : `. Exits ${durationText(stays.ms)} after its last client disconnects`
+  return `${started} by \`${starter}\`${end}${stays?.why === undefined ? '' : `, as ${stays.why}`}`
+}
+
+export const fleetCommands: readonly Command[] = [
+  {
+    name: 'spaces',
+    summary: 'list spaces',
+    examples: ['skein spaces'],
+    async run(call) {
+      const spaces = await spacesOf(call.client())
+      const rows = spaces.map(({ name, entries, siblings, logBytes, root }) => [
+        name,
+        String(entries),
+        String(siblings),
+        sizeText(logBytes),
+        root,
+      ])
+      return {
+        data: spaces,
+        text: { columns: ['space', 'entries', 'values', 'log', 'root'], rows, none: 'no spaces yet' },
+      }
+    },
+  },
+  {
+    name: 'spaces delete',
+    summary: 'delete a space on every node',
+    description:
+      'Without --yes, only shows what would be deleted. Unreachable nodes delete the space when they return. The name can be reused.',
+    args: [{ name: 'SPACE' }],
+    options: { yes: { help: 'Confirm the deletion.' } },
+    examples: ['skein spaces delete run-17', 'skein spaces delete run-17 --yes'],
+    async run(call) {
+      const [space = ''] = call.args
+      const { entries } = await call.client().call('space', { space })
+      const description = `${oneLine(space)} with ${countText(entries, 'entry', 'entries')}`
+      const isConfirmed = call.has('yes')
+      if (isConfirmed) await call.client().call('deleteSpace', { space })
+      const text = isConfirmed ? `deleted ${description}` : `--yes would delete ${description}, on every node`
+      return { data: { space, entries, deleted: isConfirmed }, text, ok: isConfirmed }
+    },
+  },
+  {
+    name: 'status',
+    summary: 'show the state of this node and the most severe problem of the fleet',
+    description:
+      '`skein health` lists all problems. Exits with 1 if this node rejects writes, is behind, or expects peers and reaches none. A node that is permanently gone is still expected until you run `peers forget`.',
+    examples: ['skein status', 'skein status --json'],
+    async run(call) {
+      const client = call.client()
+      const { status, isFlowing } = await sampleSyncStatus(() => statusOf(client))
+      // Tolerate an error or missing fields: nodes of older versions lack the `health` operation, or name its fields
+      // differently.
+      const { summary = '', problems: [worst] = [] } = (await client.call('health').catch(() => undefined)) ?? {}
+      const owner = explicitNodeOf(call) === undefined ? liveOwner(dirOf(call)) : undefined
+      const processInfo = owner && { ...owner, options: undefined, http: owner.http && toDialableUrl(owner.http) }
+      const { line, tone } = describeSyncStatus(status, isFlowing)
+      const { screen } = call
+      const rows = status.spaces.map(({ name, entries, logBytes, root }) => [
+        '',
+        `${oneLine(name)}: ${countText(entries, 'entry', 'entries')}, ${sizeText(logBytes)} of log, root ${root.slice(0, 16)}`,
+      ])
+      const facts = [
+        ['node', status.node],
+        ['version', versionsLine(status)],
+        ...(owner === undefined ? [] : [['process', processLine(owner)]]),
+        ['state', status.state === 'open' ? 'open' : `${status.state}: the disk rejects writes`],
+        ['disk', status.waitingBytes === 0 ? 'all changes persisted' : `${sizeText(status.waitingBytes)} pending`],
+        ['synced', line],
+        [
+          'peers',
+          `${peersLine(status.peers)}${status.addresses?.length ? `; listening on ${status.addresses.join(', ')}` : ''}`,
+        ],
+        ...unreachableSeedLines(status).map((line) => ['join', line]),
+        ...(status.arbiter === undefined ? [] : [['arbiter', arbiterLine(status.arbiter)]]),
+        ...(status.bucket === undefined ? [] : [['bucket', bucketLine(status.bucket)]]),
+        ['spaces', status.spaces.length === 0 ? 'none yet' : String(status.spaces.length)],
+      ].map(([name = '', value = '']) => `${name.padEnd(8)}${name === 'synced' ? screen.paint(tone, value) : value}`)
+      const spaces = rows.map(([, line = '']) => `        ${line}`)
+      const notes = status.spaces.flatMap((space) => originLimitWarning(space) ?? [])
+      if (worst !== undefined) notes.push(`${worst.summary}. ${worst.remedy}`)
+      const damages = status.lastScrub?.damages ?? 0
+      if (damages > 0) notes.unshift(`${countText(damages, 'corrupt region')} on disk: see the log`)
+      return {
+        data: { ...status, process: processInfo },
+        text: [...(summary ? [`${summary}.`] : []), ...facts, ...spaces].join('\n'),
+        ...(notes.length > 0 && { note: notes.join('\n') }),
+        ok: status.state === 'open' && tone !== 'bad',
+      }
+    },
+  },
+  {
+    name: 'peers',
+    summary: 'list peers (`peers ls`)',
+    examples: ['skein peers'],
+    run: (call) => peers(call.client()),
+  },
+  {
+    name: 'peers ls',
+    summary: 'list peers and their replication lag',
+    description:
+      'BEHIND: changes that this node has and the peer has not persisted yet. AHEAD: changes that the peer has and this node is missing. ROSTER: history is retained for the peer. PRUNING: how long the peer has blocked log pruning.',
+    examples: ['skein peers ls', 'skein peers ls --json'],
+    run: (call) => peers(call.client()),
+  },
+  {
+    name: 'peers forget',
+    summary: 'stop retaining history for a node that is permanently gone',
+    description:
+      'Stop the node first: a connected node cannot be forgotten, and one that is still running rejoins within seconds. To lock out a node that you cannot stop, change the fleet key with `skein key rotate`. A forgotten node that returns catches up by a full comparison.',
+    args: [{ name: 'NODE' }],
+    examples: ['skein peers forget 6dedb4efc6684685'],
+    async run(call) {
+      const [node = ''] = call.args
+      const data = await call.client().call('forget', { node })
+      return { data, text: `Forgot ${node}. If it is still running, it will rejoin: stop it, or rotate the fleet key.` }
+    },
+  },
+  {
+    name: 'peers roster',
+    summary: 'list the nodes for which history is retained; with NODE, add one',
+    args: [{ name: 'NODE', optional: true }],
+    examples: ['skein peers roster', 'skein peers roster 6dedb4efc6684685'],
+    async run(call) {
+      const [node] = call.args
+      const client = call.client()
+      const { roster } = await (node === undefined ? client.call('roster') : client.call('addToRoster', { node }))
+      return { data: roster, text: roster.join('\n') || 'none' }
+    },
+  },
+  {
+    name: 'sync',
+    summary: 'run anti-entropy with all peers now',
+    args: [optionalSpace],
+    examples: ['skein sync', 'skein sync tasks'],
+    async run(call) {
+      call.screen.progress('comparing …')
+      const { sessions } = await call
+        .client()
+        .call('sync', { space: call.args[0] }, { timeoutMs: longRequestTimeoutMs })
+      const tones = { equal: 'good', synced: 'good', failed: 'bad' } as const
+      const rows = sessions.map(({ space, peer, outcome, deltas, cells, sizeBytes }): Cell[] => [
+        space,
+        peer,
+        { text: outcome, tone: tones[outcome] },
+        String(deltas),
+        String(cells),
+        sizeText(sizeBytes),
+      ])
+      const columns = ['space', 'peer', 'outcome', 'deltas', 'cells', 'bytes']
+      const none = 'no peers to sync with'
+      return {
+        data: sessions,
+        text: { columns, rows, none },
+        ok: sessions.every(({ outcome }) => outcome !== 'failed'),
+      }
+    },
+  },
+  {
+    name: 'verify',
+    summary: 'check that all replicas have converged; with --audit, that the audit log is intact',
+    description:
+      'Compares Merkle roots. `undecided`: the version vectors differed, which is normal under write load; retry. `unreachable`: the peer did not respond; if it is permanently gone, use `peers forget`. `name_collision`: the peer has a different space of that name (`space_mismatch`). Exits with 1 unless all replicas are equal.',
+    args: [optionalSpace],
+    options: {
+      audit: { help: 'Check that no line of the audit log was changed, removed or inserted.' },
+      file: { placeholder: 'FILE', help: 'With --audit: check an exported copy. Requires no node.' },
+    },
+    examples: ['skein verify', 'skein verify tasks --json', 'skein verify --audit'],
+    async run(call) {
+      if (call.has('audit')) {
+        if (call.args.length > 0) throw new UsageError('--audit checks the whole node, not one space')
+        const file = call.text('file')
+        return file === undefined ? verifyNodeAudit(call) : verifyAuditFile(file)
+      }
+      call.screen.progress('verifying …')
+      const response = await call.client().call('verify', { space: call.args[0] }, { timeoutMs: longRequestTimeoutMs })
+      const tones = {
+        equal: 'good',
+        different: 'bad',
+        undecided: 'warning',
+        unreachable: 'warning',
+        name_collision: 'bad',
+      } as const
+      const rows = response.spaces.flatMap(({ space, root, peers: others }): Cell[][] =>
+        others.length === 0
+          ? [[space, '', { text: 'no peers', tone: 'dim' }, root, '']]
+          : others.map(({ node, verdict, root: theirs, keys }) => [
+              space,
+              node,
+              { text: verdict, tone: tones[verdict] },
+              theirs === undefined || theirs === root ? root : `${root} here, ${theirs} there`,
+              keys.join(', '),
+            ]),
+      )
+      return {
+        data: response,
+        text: { columns: ['space', 'peer', 'verdict', 'root', 'differing keys'], rows, none: 'no spaces yet' },
+        ok: response.equal,
+      }
+    },
+  },
+]
+
+export async function spacesOf(client: Client): Promise<readonly SpaceStatus[]> {
+  return (await Array.fromAsync(pagesOf(client, 'spaces', { limit: 1000 }))).flatMap(({ spaces }) => spaces)
+}
+
+/** Formats this node's version, and names any live peers that run a different one, as during an upgrade. */
+function versionsLine({ version: own, peers: all }: Pick<NodeView, 'version' | 'peers'>): string {
+  const differing = all.filter(({ state, version }) => state === 'alive' && version !== '' && version !== own)
+  const others = [...Map.groupBy(differing, ({ version }) => version)]
+  const parts = others.map(([version, group]) => {
+    const names = group.slice(0, maxNamedPeers).map(({ node, name }) => oneLine(name ?? node))
+    return `${version} on ${names.join(', ')}${group.length > maxNamedPeers ? ` and ${group.length - maxNamedPeers} more` : ''}`
+  })
+  return parts.length === 0 ? own : `${own}; other nodes differ: ${parts.join('; ')}`
+}
+
+function bucketLine({ name, requests, snapshotMs }: NonNullable<NodeView['bucket']>): string {
+  const snapshot = snapshotMs === undefined ? 'no snapshot yet' : `last snapshot ${agoText(Date.now() - snapshotMs)}`
+  return `${name}, ${snapshot}, ${countText(requests, 'request')} since startup`
+}
+
+function arbiterLine({ name, state, reason = 'it is not responding' }: ArbiterStatus): string {
+  return state === 'up' ? name : `${name}. Exclusive tasks are blocked: ${reason}`
+}
+
+function statusOf(client: Client): Promise<NodeView> {
+  return client.call('status')
+}
+
+async function peers(client: Client): Promise<CommandResult> {
+  const response = await client.call('peers')
+  const lines = unreachableSeedLines(response)
+  return {
+    data: response.peers,
+    text: { columns: peerColumns, rows: response.peers.map(peerRow), none: 'no known peers' },
+    ...(lines.length > 0 && { note: lines.join('\n') }),
+  }
+}
+
+function unreachableSeedLines({ unreachableSeeds }: Pick<NodeView, 'unreachableSeeds'>): string[] {
+  return unreachableSeeds.map(({ address, reason }) =>
+    oneLine(reason.includes(address) ? reason : `${address}: ${reason}`),
+  )
+}
+
+const peerColumns: readonly string[] = [
+  'node',
+  'name',
+  'version',
+  'state',
+  'seen',
+  'behind',
+  'ahead',
+  'queue',
+  'roster',
+  'pruning',
+  // The address column comes last, because an address can be long and tables are truncated to the terminal width.
+  'address',
+]
+
+const stateTones: Readonly<Record<PeerView['state'], Tone>> = {
+  alive: 'good',
+  suspect: 'warning',
+  dead: 'bad',
+  left: 'dim',
+  unknown: 'dim',
+}
+
+function peerRow(peer: PeerView): Cell[] {
+  const { node, name = '', version, address = '', state, lastSeenAgoMs, queueBytes, onRoster, pruning = '' } = peer
+  return [
+    node,
+    name,
+    oneLine(version),
+    { text: state, tone: stateTones[state] },
+    // This node has no last-seen time for a peer that was removed with `peers forget`. It knows such a peer only from
+    // other nodes' reports.
+    lastSeenAgoMs === undefined ? (state === 'unknown' ? 'never' : '') : agoText(lastSeenAgoMs),
+    lagText(peer, 'onPeer'),
+    lagText(peer, 'locally'),
+    queueBytes === 0 ? '' : sizeText(queueBytes),
+    onRoster ? 'yes' : '',
+    pruning,
+    address,
+  ]
+}
+
+/**
+ * Formats the number of changes that this node lacks (`locally`) or that the peer lacks (`onPeer`). Returns an empty
+ * string if no changes are known to be missing.
+ */
+function lagText({ missing }: PeerView, side: 'locally' | 'onPeer'): string {
+  return missing[side] === 0 ? '' : countText(missing[side], 'change')
+}
+
+/**
+ * Returns a warning once a space has half of the maximum number of origins. This warns the operator long before the
+ * space starts to reject new origins.
+ */
+export function originLimitWarning({ name, origins }: Pick<SpaceStatus, 'name' | 'origins'>): string | undefined {
+  if (origins < limits.spaceOrigins / 2) return undefined
+  return `${oneLine(name)} has ${origins} origins of at most ${limits.spaceOrigins}. ${errorTable.too_many_origins.action}`
+}
+
+const isReachable = ({ state }: PeerView): boolean => state === 'alive' || state === 'suspect'
+
+/** Maximum number of peers named in one sentence. */
+const maxNamedPeers = 3
+
+/**
+ * How long `sampleSyncStatus` waits before it reads the status a second time. The delay exceeds the propagation time of
+ * a change in a healthy fleet. Untuned.
+ */
+const recheckDelayMs = 300
+
+/**
+ * Reads the node's status, and determines whether the node is really behind. Under write load, even a node that keeps
+ * up is always missing a few changes that are in flight. So if changes are missing, this function waits briefly and
+ * reads the status again. `isFlowing` is true if the changes that were missing at the first read have arrived by then.
+ */
+export async function sampleSyncStatus(
+  fetchStatus: () => Promise<NodeView>,
+): Promise<{ status: NodeView; isFlowing: boolean }> {
+  const first = await fetchStatus()
+  if (first.fleet.gaps === 0 && first.fleet.joining !== true) return { status: first, isFlowing: false }
+  await new Promise((resolve) => setTimeout(resolve, recheckDelayMs))
+  const status = await fetchStatus()
+  return { status, isFlowing: status.fleet.lagMs < recheckDelayMs }
+}
+
+/** Summarizes in one sentence whether the node is in sync. */
+export function describeSyncStatus(
+  status: NodeView,
+  isFlowing: boolean = false,
+): { readonly line: string; readonly tone: Tone } {
+  const { state, peers: all, fleet } = status
+  if (state !== 'open') return { line: `the node rejects writes: ${state}`, tone: 'bad' }
+  if (fleet.gaps > 0 && !isFlowing) {
+    const since = fleet.lagMs === 0 ? '' : `, the oldest for ${durationText(fleet.lagMs)}`
+    const description = `missing ${countText(fleet.gaps, 'change')} from peers${since}`
+    return { line: `no: ${description}`, tone: 'bad' }
+  }
+  const reachable = all.filter(isReachable)
+  if (reachable.length === 0) return describeIsolated(status)
+  if (fleet.joining === true) return { line: 'no: this node is still catching up after joining', tone: 'bad' }
+  const collisions = reachable.flatMap(({ node, nameCollisions }) =>
+    nameCollisions.map((name) => `${oneLine(name)} at ${node}`),
+  )
+  if (collisions.length > 0)
+    return { line: `no: peers have a different space of the same name: ${collisions.join(', ')}`, tone: 'bad' }
+  const unreplicatedSpaces = reachable.find((peer) => peer.unreplicatedSpaces > 0)
+  if (unreplicatedSpaces !== undefined) {
+    const spaceCount = countText(unreplicatedSpaces.unreplicatedSpaces, 'space')
+    return {
+      line: `no: ${spaceCount} of ${unreplicatedSpaces.node} exceeded this node's limits; see the log`,
+      tone: 'bad',
+    }
+  }
+  const behind = all.filter((peer) => (isReachable(peer) || peer.onRoster) && lagText(peer, 'onPeer') !== '')
+  if (behind.length > 0) {
+    const names = behind
+      .slice(0, maxNamedPeers)
+      .map((peer) => `${peer.node} (${isReachable(peer) ? '' : 'unreachable, '}${lagText(peer, 'onPeer')})`)
+    const more = behind.length > maxNamedPeers ? ` and ${behind.length - maxNamedPeers} more` : ''
+    return { line: `this node is up to date; not yet acknowledged by ${names.join(', ')}${more}`, tone: 'warning' }
+  }
+  return { line: `yes, with ${countText(reachable.length, 'peer')}`, tone: 'good' }
+}
+
+/**
+ * Describes the sync status of a node that reaches no peer. Such a node cannot know which changes it is missing, so it
+ * counts as in sync only if it expects no peers.
+ */
+function describeIsolated({ peers: all, join, addresses }: NodeView): ReturnType<typeof describeSyncStatus> {
+  const expected = all.filter(({ onRoster }) => onRoster)
+  if (expected.length > 0) return { line: `no: 0 of ${countText(expected.length, 'peer')} reachable`, tone: 'bad' }
+  const seeds = join.filter((address) => !addresses.includes(address))
+  if (seeds.length > 0) return { line: `no: no peer reached yet via ${seeds.join(', ')}`, tone: 'bad' }
+  return { line: `no peers ${all.length === 0 ? 'known' : 'expected'}`, tone: 'dim' }
+}
+
+function peersLine(all: readonly PeerView[]): string {
+  const counts = (['alive', 'suspect', 'dead', 'left', 'unknown'] as const).map(
+    (state) => [state, all.filter((peer) => peer.state === state).length] as const,
+  )
+  return (
+    counts
+      .filter(([, count]) => count > 0)
+      .map(([state, count]) => `${count} ${state}`)
+      .join(', ') || 'none'
+  )
+}

@@ -1,0 +1,53 @@
+/** Commands that run a node. Their implementations are loaded on demand, since they import the whole node. */
+import { dirOption, type Command } from '../command.ts'
+import { dirOf } from '@skein/client/discovery'
+import { settingOptions } from '../config-flags.ts'
+
+export const upCommand: Command = {
+  name: 'up',
+  summary: 'run a node, until Ctrl-C or SIGTERM',
+  description:
+    'By default it stores its data in ~/.skein and serves clients on this host. In a git repository that has joined a fleet, it runs as the node of that fleet. Ctrl-C shuts it down gracefully. A second Ctrl-C exits immediately, as in a crash: durable writes are kept.',
+  options: {
+    ...settingOptions,
+    quarantine: { help: 'If the data directory is corrupt, rename it and start empty.' },
+  },
+  examples: ['skein up', 'skein up --dir /var/lib/skein/node --join ws://host-a:7400 --fleet-key-file fleet.key'],
+  local: true,
+  run: async (call) => (await import('./up.ts')).up(call),
+}
+
+export const downCommand: Command = {
+  name: 'down',
+  summary: 'stop the background node that commands and agents started on this host',
+  description:
+    'A background node exits a few minutes after its last client disconnects, and restarts on demand. Its log is `node.log` in its data directory.',
+  options: dirOption,
+  examples: ['skein down'],
+  local: true,
+  async run(call) {
+    const { stopNode, waitForPendingStart } = await import('@skein/client/background-node')
+    const dir = dirOf(call)
+    await waitForPendingStart(dir)
+    const stopped = await stopNode(dir)
+    return {
+      data: { dir, stopped },
+      text: stopped ? `stopped the node of ${dir}` : `${dir} has no background node. Ctrl-C stops \`skein up\``,
+    }
+  },
+}
+
+export const runCommand: Command = {
+  name: 'run',
+  summary: 'run a command with its own temporary node',
+  description:
+    'For CI jobs, serverless functions and sandboxes. The command starts once the node has caught up with its peers, and finds the node in SKEIN_NODE. After the command exits, the node waits until its writes have replicated. It stores nothing on disk unless you pass --dir. The exit code is that of the command, or 3 if the node fails to start or sync.',
+  args: [{ name: 'COMMAND', repeatable: true }],
+  options: settingOptions,
+  examples: [
+    'skein run --bucket s3://acme-agents/prod -- python job.py',
+    'skein run --bucket s3://acme-agents/prod -- sh -c \'skein set builds "$BUILD" state=green\'',
+  ],
+  local: true,
+  run: async (call) => (await import('./run-with-node.ts')).run(call),
+}

@@ -1,0 +1,53 @@
+/** Metrics of the HTTP server: responses, rejections, and resources held per caller. */
+import type { Metrics } from '../telemetry/metrics.ts'
+import { trustedCaller, type Caller } from '@skein/core/plugin'
+import { getHealthReport, problemKinds } from '@skein/health'
+import type { TokenStore } from '@skein/core/auth'
+import type { CompletedRequest, HttpServer, RejectedRequest } from '@skein/core/server'
+
+/** Counts HTTP responses and measures their duration. */
+export function httpResponseRecorder(metrics: Metrics): (request: CompletedRequest) => void {
+  return ({ method, route, status, seconds }) => {
+    metrics.counter('http_requests_total', { method, route, status: String(status) })()
+    if (seconds !== undefined) metrics.histogram('http_request_seconds', { route })(seconds)
+  }
+}
+
+/** Counts HTTP requests that were rejected before they reached a route. */
+export function httpRejectionRecorder(metrics: Metrics): (rejection: RejectedRequest) => void {
+  const counter = (at: RejectedRequest['at'], code: string) =>
+    metrics.counter('http_rejections_total', { stage: at, code })
+  counter('connection', 'rate_limited')
+  counter('request', 'invalid_argument')
+  for (const at of ['upgrade', 'stream'] as const) counter(at, 'unauthenticated')
+  return ({ at, code }) => counter(at, code)()
+}
+
+/** Counts the requests of each caller. */
+export function callerRequestRecorder(metrics: Metrics): (caller: Caller, requests: number) => void {
+  return ({ id, agent = '' }, requests) =>
+    metrics.counter('http_caller_requests_total', { caller: id, agent })(requests)
+}
+
+/** Registers a gauge of the health problems that need an operator, by kind. */
+export function registerHealthGauge(metrics: Metrics, http: HttpServer): void {
+  metrics.gauge('health_problems', async () => {
+    const { problems } = await getHealthReport(http.service, trustedCaller('metrics'))
+    return problemKinds.map((kind) => [
+      { kind },
+      problems.filter((problem) => problem.kind === kind && !problem.selfHealing).length,
+    ])
+  })
+}
+
+/**
+ * Registers a gauge of the server resources that each HTTP caller holds. The largest counts are reported first, so that
+ * they are kept if the metric reaches its limit on label cardinality.
+ */
+export function registerCallerUsageGauge(metrics: Metrics, http: HttpServer, tokens: TokenStore): void {
+  metrics.gauge('http_resources_in_use', () => {
+    const agents = new Map(tokens.list().map(({ id, agent }) => [`token:${id}`, agent]))
+    const usage = http.usage().toSorted((a, b) => b.count - a.count)
+    return usage.map(({ resource, caller, count }) => [{ resource, caller, agent: agents.get(caller) ?? '' }, count])
+  })
+}

@@ -1,0 +1,238 @@
+/** `skein mcp`, started as an MCP client would start it. */
+import { readFile, readdir } from 'node:fs/promises'
+import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
+import { Client, type ClientOptions } from '@modelcontextprotocol/client'
+import { StdioClientTransport } from '@modelcontextprotocol/client/stdio'
+import { afterAll, beforeAll, expect, test } from 'vitest'
+import { serveNode, temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
+import { TokenStore } from '../../../src/service/auth/tokens.ts'
+import { openOrConnect } from '../../client/local/open-or-connect.ts'
+import { daemon, skein, type Daemon } from '../../../test/support/cli/cli.test-kit.ts'
+import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
+
+const binPath = join(import.meta.dirname, '../../../bin/skein.js')
+
+let folder: Awaited<ReturnType<typeof temporaryDir>>
+let node: Daemon
+
+beforeAll(async () => {
+  folder = await temporaryDir()
+  node = await daemon(['--dir', folder.path('data')])
+})
+
+afterAll(async () => {
+  await node.stop()
+  await folder[Symbol.asyncDispose]()
+})
+
+interface Agent extends AsyncDisposable {
+  readonly client: Client
+  call(name: string, args: object): Promise<unknown>
+}
+
+async function agent(
+  name: string,
+  words: readonly string[],
+  options: ClientOptions = {},
+  env: Readonly<Record<string, string>> = { SKEIN_NODE: node.ready.http },
+): Promise<Agent> {
+  const client = new Client({ name, version: '1' }, options)
+  // Any non-protocol output on stdout raises this error.
+  client.onerror = (error) => expect.unreachable(error.message)
+  const transport = new StdioClientTransport({
+    command: process.execPath,
+    args: [binPath, 'mcp', ...words],
+    env: { ...env },
+    stderr: 'ignore',
+  })
+  await client.connect(transport)
+  return {
+    client,
+    async call(tool, args) {
+      const { content, isError } = await client.callTool({ name: tool, arguments: { ...args } })
+      const [part] = content as { readonly text: string }[]
+      const result = JSON.parse(part?.text ?? '') as object
+      return isError === true ? { isError, ...result } : result
+    },
+    [Symbol.asyncDispose]: () => client.close(),
+  }
+}
+
+test('[M37] an edit of a passage that changed after the agent read it raises a conflict', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  const docs = it.node.space('docs')
+  await using ada = await agent('claude-code', ['--tools', 'docs'], {}, { SKEIN_NODE: it.server.url })
+  docs.text('plan').insert(0, 'Deploy on Friday.')
+  await ada.call('read_document', { key: 'plan' })
+  docs.text('plan').replace('Friday', 'Monday')
+  expect(await ada.call('edit_document', { key: 'plan', find: 'on Mon', replace: 'by Sun' })).toEqual({ edited: true })
+  await expect.poll(() => docs.text('plan').get().conflicts).toHaveLength(1)
+})
+
+test.each([
+  ['2025', {}],
+  ['2026', { versionNegotiation: { mode: { pin: '2026-07-28' } } }],
+] as const)('a client of the %s protocol adds a task, takes it and finishes it', async (year, options) => {
+  await using worker = await agent('claude-code', [], options)
+  const { tools } = await worker.client.listTools()
+  expect(tools.map(({ name }) => name)).toContain('next_task')
+  const task = `review/${year}`
+  expect(await worker.call('add_task', { task, input: { pr: 40 } })).toEqual({ task, added: true })
+  expect(await worker.call('add_task', { task, input: { pr: 40 } })).toEqual({ task, added: false })
+  const { task: taken } = (await worker.call('next_task', { names: ['review'] })) as { task: { attempt: string } }
+  expect(taken).toMatchObject({ id: task, input: { pr: 40 }, leaseMs: 600_000 })
+  const finish = { task, attempt: taken.attempt, result: 'merge' }
+  expect(await worker.call('finish_task', finish)).toEqual({ finished: true })
+  expect(await worker.call('list_tasks', { task })).toMatchObject({
+    state: 'done',
+    result: 'merge',
+    attempts: [{ by: expect.stringMatching(/^claude-code-[0-9a-f]{4}$/) as string }],
+  })
+})
+
+test('a budget is spent once under one key, and never overspent', async () => {
+  await using buyer = await agent('codex', ['--agent', 'buyer'])
+  const spend = { budget: 'eur', amount: 7, space: 'orders' }
+  const grant = { type: 'budget', op: 'grant', amount: 10 }
+  await fetch(`${node.ready.http}/v1/spaces/orders/entries/eur/ops`, {
+    method: 'POST',
+    headers: { 'content-type': 'application/json' },
+    body: JSON.stringify(grant),
+  })
+  expect(await buyer.call('spend_budget', { ...spend, idempotencyKey: 'a' })).toEqual({ spent: 7 })
+  expect(await buyer.call('spend_budget', { ...spend, idempotencyKey: 'a' })).toEqual({ spent: 7 })
+  expect(await buyer.call('spend_budget', spend)).toMatchObject({ isError: true, error: 'budget_exceeded' })
+  expect(await buyer.call('history', { key: 'eur', space: 'orders', limit: 1 })).toMatchObject({
+    items: [{ agent: 'buyer' }],
+  })
+})
+
+test('a call retried after a lost response takes the same task, and an oversized call is an error', async () => {
+  await using worker = await agent('codex', [])
+  for (const task of ['lost/1', 'lost/2']) await worker.call('add_task', { task, input: 1 })
+  const next = { names: ['lost'], request: 'first' }
+  const { task } = (await worker.call('next_task', next)) as { task: { id: string; attempt: string } }
+  expect(await worker.call('next_task', next)).toMatchObject({ task: { id: task.id, attempt: task.attempt } })
+  const result = 'x'.repeat(11_000_000)
+  const finish = { task: task.id, attempt: task.attempt }
+  expect(await worker.call('finish_task', { ...finish, result })).toMatchObject({ isError: true, error: 'too_large' })
+  expect(await worker.call('finish_task', { ...finish, result: 1 })).toEqual({ finished: true })
+  expect(await worker.call('finish_task', { task: 'lost/2', attempt: 'invented' })).toMatchObject({ isError: true })
+  await expect(worker.client.callTool({ name: 'no_such_tool', arguments: {} })).rejects.toThrow('no_such_tool')
+})
+
+test('with a token, the agent has the name and permissions of the token', async () => {
+  const tokens = new TokenStore(folder.path('tokens.json'))
+  const { token } = tokens.create({ agent: 'reader', grants: [{ space: 'fleet', permissions: ['read', 'write'] }] })
+  await using guarded = await serveNode(await openNodeWithPlugins({ memory: true }), { tokens })
+  const environment = { SKEIN_NODE: guarded.server.url }
+  await using anonymous = await agent('codex', [], {}, environment)
+  expect(await anonymous.call('list_tasks', {})).toMatchObject({ isError: true, error: 'unauthenticated' })
+  await using reader = await agent('codex', [], {}, { ...environment, SKEIN_TOKEN: token })
+  await reader.call('add_task', { task: 'review/1', input: 1 })
+  expect(await reader.call('history', { key: 'task/review/1' })).toMatchObject({ items: [{ agent: 'reader' }] })
+  expect(await reader.call('next_task', { names: ['review'] })).toMatchObject({ isError: true, error: 'forbidden' })
+})
+
+test('without a running node, all agents of a user share one, which outlives the agent that started it', async () => {
+  const shared = ['--dir', folder.path('shared')]
+  await using later = await agent('codex', shared, {}, {})
+  {
+    await using first = await agent('claude-code', shared, {}, {})
+    await first.call('add_task', { task: 'review/1', input: null })
+    expect(await later.call('list_tasks', {})).toMatchObject({ tasks: [{ id: 'review/1' }] })
+  }
+  expect(await later.call('list_tasks', {})).toMatchObject({ tasks: [{ id: 'review/1' }] })
+})
+
+test('commands find the node that the agents of a user share, in the default directory', async () => {
+  await using home = await temporaryDir()
+  // This port is taken, so it uses another one.
+  const port = Number(new URL(node.ready.http).port)
+  const shared = await openOrConnect({ dir: home.path('.skein'), port })
+  await shared.space('fleet').tasks.add('ask/1', { input: null, ask: { question: 'Ship it?' } })
+  const options = { cwd: folder.path('.'), environment: { HOME: home.path('.'), USERPROFILE: home.path('.') } }
+  expect((await skein(['tasks', 'fleet'], options)).out).toBe('ask/1\tescalated\tShip it?\t\n')
+  const { out } = await skein(['ui'], options)
+  expect((await fetch(out.trim())).headers.get('content-type')).toContain('text/html')
+  expect((await skein(['tasks', 'fleet', '--node', home.path('.skein')], options)).out).toContain('ask/1')
+  await shared.close()
+})
+
+test('the tasks of an agent are released when its client exits', async () => {
+  await using later = await agent('codex', [])
+  {
+    await using first = await agent('claude-code', [])
+    await first.call('add_task', { task: 'left/1', input: null })
+    await first.call('next_task', { names: ['left'] })
+  }
+  expect(await later.call('next_task', { names: ['left'], waitMs: 20_000 })).toMatchObject({ task: { id: 'left/1' } })
+})
+
+test.each([
+  ['2025', {}],
+  ['2026', { versionNegotiation: { mode: { pin: '2026-07-28' } } }],
+] as const)('a client of the %s protocol is notified when a resource changes', async (year, options) => {
+  await using subscriber = await agent('codex', [], options)
+  const updatedUris: unknown[] = []
+  subscriber.client.setNotificationHandler(
+    'notifications/resources/updated',
+    ({ params }) => void updatedUris.push(params.uri),
+  )
+  const uri = `skein://entries/fleet/task%2Fwatched%2F${year}`
+  await subscriber.call('add_task', { task: `watched/${year}`, input: 1 })
+  if (year === '2025') await subscriber.client.subscribeResource({ uri })
+  else await subscriber.client.listen({ resourceSubscriptions: [uri] })
+  await expect
+    .poll(async () => {
+      const { task } = (await subscriber.call('next_task', { names: ['watched'] })) as {
+        task?: { id: string; attempt: string }
+      }
+      if (task !== undefined) await subscriber.call('finish_task', { task: task.id, attempt: task.attempt, laterMs: 0 })
+      return updatedUris[0]
+    })
+    .toBe(uri)
+})
+
+test('with a running node, the process loads no dependency and no node code', async () => {
+  await using coverage = await temporaryDir()
+  {
+    await using worker = await agent(
+      'codex',
+      [],
+      {},
+      { SKEIN_NODE: node.ready.http, NODE_V8_COVERAGE: coverage.path('.') },
+    )
+    await worker.call('list_tasks', {})
+  }
+  const [file = ''] = await readdir(coverage.path('.'))
+  const { result } = JSON.parse(await readFile(coverage.path(file), 'utf8')) as { result: { url: string }[] }
+  const loaded = result.map(({ url }) => url).filter((url) => url.startsWith('file:'))
+  expect(loaded).toContain(pathToFileURL(join(import.meta.dirname, 'mcp-proxy.ts')).href)
+  expect(loaded.filter((url) => /node_modules|src\/(client|http|mcp|store|tasks)\//.test(url))).toEqual([])
+  expect(loaded.length).toBeLessThan(25)
+})
+
+test('a client keeps its session and subscriptions across a node restart, and an interrupted call fails', async () => {
+  const opened = async () => {
+    const node = await openNodeWithPlugins({ memory: true })
+    await node.space('fleet').register('plan').set(1).durable
+    return node
+  }
+  const first = await serveNode(await opened())
+  await using subscriber = await agent('codex', [], {}, { SKEIN_NODE: first.server.url })
+  const updatedUris: unknown[] = []
+  subscriber.client.setNotificationHandler(
+    'notifications/resources/updated',
+    ({ params }) => void updatedUris.push(params.uri),
+  )
+  await subscriber.client.subscribeResource({ uri: 'skein://entries/fleet/task%2Fask%2F1' })
+  const interrupted = subscriber.call('next_task', { names: ['ask'], waitMs: 20_000 })
+  await subscriber.call('list_tasks', {})
+  await first[Symbol.asyncDispose]()
+  expect(await interrupted).toMatchObject({ isError: true })
+  await using _ = await serveNode(await opened(), { port: first.server.port })
+  expect(await subscriber.call('add_task', { task: 'ask/1', input: 1 })).toEqual({ task: 'ask/1', added: true })
+  await expect.poll(() => updatedUris).toHaveLength(1)
+})

@@ -1,0 +1,164 @@
+/**
+ * `skein mcp`: a stdio proxy that forwards an MCP client's messages to the local node. The node runs the MCP server,
+ * which keeps each agent's own process small.
+ *
+ * While no node is reachable, the proxy tries to connect again on each tool call. If it still cannot connect, the call
+ * fails with the connection error. All output other than MCP messages goes to standard error.
+ */
+import type { Duplex } from 'node:stream'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { errorTable, limits, SkeinError, tryParseJson, type ErrorCode } from '@skein/core/common'
+import { Client, responseTimeoutMs } from '../http-client.ts'
+import type { Call } from '../command.ts'
+import { readLines } from '../read-lines.ts'
+import { findNode } from '@skein/client/discovery'
+
+/**
+ * How long to keep trying to reconnect to the node, which may only be restarting. This is below the 60 s after which
+ * MCP clients time out a call.
+ */
+const reconnectTimeoutMs = 45_000
+const retryIntervalMs = 100
+
+interface Message {
+  readonly id?: string | number
+  readonly method?: string
+  readonly params?: { readonly uri?: string; readonly requestId?: string | number }
+}
+
+/**
+ * MCP methods that establish session state. After reconnecting, the proxy replays these messages to the new server, and
+ * discards the duplicate responses.
+ */
+const sessionMethods = new Set(['initialize', 'notifications/initialized', 'resources/subscribe'])
+
+export async function serve(call: Call): Promise<undefined> {
+  const { stop } = call
+  /** Appended to the agent's default name, so that two sessions of the same client count as distinct agents. */
+  const suffix = Math.random().toString(16).slice(2, 6)
+  const sessionMessages = new Map<string, string>()
+  const pending = new Map<string | number, { readonly method: string; readonly line: string }>()
+  let isEnded = false
+  const open = createConnector(call, suffix)
+  let { server, isNode } = await open()
+  const respond = (message: object): void =>
+    void process.stdout.write(`${JSON.stringify({ jsonrpc: '2.0', ...message })}\n`)
+  const fail = (id: string | number, error: ErrorCode, message: string): void => {
+    const { action, retry: isRetryable } = errorTable[error]
+    const text = JSON.stringify({ error, message, action, isRetryable })
+    respond({ id, result: { isError: true, content: [{ type: 'text', text }] } })
+  }
+  const responseLoop = (async () => {
+    for (;;) {
+      try {
+        for await (const line of readLines(server)) {
+          const { id, method } = JSON.parse(line) as Message
+          if (method !== undefined || id === undefined || pending.delete(id)) process.stdout.write(`${line}\n`)
+        }
+      } catch {
+        // The connection was lost.
+      }
+      if (isEnded) return
+      for (const [id, { method }] of pending) {
+        if (method !== 'tools/call' || !isNode) continue
+        pending.delete(id)
+        fail(id, 'peer_unreachable', 'the node stopped during this call, which may have been executed')
+      }
+      ;({ server, isNode } = await open())
+      if (isEnded) server.end()
+      for (const line of new Set([...sessionMessages.values(), ...[...pending.values()].map(({ line }) => line)]))
+        server.write(line)
+    }
+  })()
+  stop.addEventListener('abort', () => process.stdin.destroy())
+  try {
+    for await (const text of readLines(process.stdin)) {
+      const line = `${text}\n`
+      // Forward malformed input too: the server responds to it.
+      const { id, method, params } = Object(tryParseJson(text)) as Message
+      if (method === 'tools/call' && id !== undefined && Buffer.byteLength(line) > limits.streamMessageBytes) {
+        fail(id, 'too_large', `a call must be at most ${limits.streamMessageBytes} bytes`)
+        continue
+      }
+      if (method !== undefined && sessionMethods.has(method)) sessionMessages.set(`${method} ${params?.uri}`, line)
+      if (method === 'resources/unsubscribe') sessionMessages.delete(`resources/subscribe ${params?.uri}`)
+      if (method !== undefined && id !== undefined) pending.set(id, { method, line })
+      if (method === 'notifications/cancelled') pending.delete(params?.requestId ?? '')
+      // If no node is connected, `server` is the in-process fallback server. Close it on a tool call: `responseLoop`
+      // then tries to connect to the node again, and resends the call.
+      if (method === 'tools/call' && !isNode) server.end()
+      else server.write(line)
+    }
+  } catch (error) {
+    if (!stop.aborted) throw error
+  }
+  isEnded = true
+  server.end()
+  await responseLoop
+  return undefined
+}
+
+interface Server {
+  readonly server: Duplex
+  /** False for the fallback server, which only reports why no node is available. */
+  readonly isNode: boolean
+}
+
+/**
+ * Returns a function that opens an MCP connection to the node. If the user named no node, the function starts the local
+ * node when necessary. If no node can be reached, it returns an in-process fallback server.
+ */
+function createConnector(call: Call, suffix: string): () => Promise<Server> {
+  const { environment } = call
+  const token = environment['SKEIN_TOKEN'] || undefined
+  const agent = call.text('agent') ?? (environment['SKEIN_AGENT'] || undefined)
+  const [tools, space] = [call.text('tools'), environment['SKEIN_SPACE']]
+  const query = new URLSearchParams({ suffix, ...(tools !== undefined && { tools }), ...(space && { space }) })
+  const headers = { connection: 'upgrade', upgrade: 'mcp' }
+  let retryWindowMs = 0
+  return async () => {
+    for (const untilMs = performance.now() + retryWindowMs; ; await sleep(retryIntervalMs)) {
+      try {
+        const client = new Client({ node: await findNode(call), token, agent })
+        const { socket } = await client.open('GET', `/mcp?${query.toString()}`, {
+          headers,
+          timeoutMs: responseTimeoutMs,
+        })
+        retryWindowMs = reconnectTimeoutMs
+        return { server: socket.on('error', () => undefined), isNode: true }
+      } catch (error) {
+        if (performance.now() < untilMs) continue
+        retryWindowMs = 0
+        return { server: await startFallbackServer(call, error as Error), isNode: false }
+      }
+    }
+  }
+}
+
+/**
+ * Starts an in-process MCP server for use while no node is reachable. It answers the MCP client's initial requests,
+ * which need no node, and fails every tool call with `cause`. MCP clients show the error of a tool call more clearly
+ * than a failure at startup.
+ */
+async function startFallbackServer(call: Call, cause: Error): Promise<Duplex> {
+  const [{ duplexPair }, { serveJsonLines }, { loadToolSets }, { defaultPlugins }, { ReadVersions }] =
+    await Promise.all([
+      import('node:stream'),
+      import('@skein/core/mcp'),
+      import('@skein/core/mcp'),
+      import('./plugins.ts'),
+      import('@skein/core/mcp'),
+    ])
+  const [near, far] = duplexPair()
+  const reject = (): never => {
+    const { code = '' } = cause as { readonly code?: string }
+    throw new SkeinError(Object.hasOwn(errorTable, code) ? (code as ErrorCode) : 'peer_unreachable', cause.message)
+  }
+  const sets = await loadToolSets(defaultPlugins(), call.text('tools'))
+  const options = { input: far, output: far, maxBufferSize: limits.streamMessageBytes * 2, sets, space: undefined }
+  const reads = { versions: new ReadVersions(), caller: '' }
+  void serveJsonLines({ ...options, reads, agentOf: () => undefined, call: async () => reject(), watch: reject }).then(
+    () => far.end(),
+  )
+  return near.on('error', () => undefined)
+}

@@ -1,0 +1,168 @@
+/**
+ * Runs the node of a data directory as a background process. The first client that needs it starts it; see
+ * `packages/client/local/start-node.ts`. It behaves like `skein up`, logs to a file in the directory, and exits some minutes
+ * after its last client leaves, or after 12 hours if tasks are pending.
+ */
+import { copyFileSync, existsSync, rmSync, statSync, truncateSync, writeFileSync } from 'node:fs'
+import { buffer } from 'node:stream/consumers'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { deserialize } from 'node:v8'
+import type { SkeinError } from '@skein/core/common'
+import { resolveConfig } from '../config.ts'
+import type { SkeinNode } from '@skein/core'
+import {
+  isListening,
+  liveOwner,
+  logPath,
+  ownVersion,
+  socketPath,
+  startingPath,
+  stopRequestPath,
+  writeOwner,
+  type IdleTimeout,
+} from '@skein/core/data-dir'
+import { openLog } from '../telemetry/log.ts'
+import { optionHashes, type NodeToStart } from '@skein/client/background-node'
+import { readFleetKey } from '@skein/client/discovery'
+import { startOtlpReceiver } from '@skein/coding-agents/daemon'
+import { start, stop, runFleetMember, pollUntilStop, type RunningNode } from './up.ts'
+import { limitYoungGeneration } from './v8-heap.ts'
+
+/**
+ * How long the background node keeps running after its last client leaves. The default gives a user time to read a
+ * reply before sending the next prompt. If coding issues are pending, the timeout covers a meal break. If other tasks
+ * are pending, it covers a night. Untuned.
+ */
+const defaultIdleTimeout: IdleTimeout = { ms: 10 * 60_000 }
+const issuesIdleTimeout: IdleTimeout = { ms: 60 * 60_000, why: 'issues are waiting for agents' }
+const tasksIdleTimeout: IdleTimeout = { ms: 12 * 60 * 60_000, why: 'tasks are pending or running' }
+const pollIntervalMs = 250
+const recountIntervalMs = 10_000
+/**
+ * If another process has had the data directory open for this long without serving clients, assume that it never will,
+ * and stop waiting for it. Untuned.
+ */
+const serveGraceMs = 2_000
+const lockTimeoutMs = 30_000
+const maxLogBytes = 1_000_000
+const keyChangedReason = 'the fleet key has changed'
+
+const shutdown = new AbortController()
+for (const signal of ['SIGTERM', 'SIGINT', 'SIGHUP'] as const) process.on(signal, () => shutdown.abort())
+// A failure to write the log, as on a full disk, must not terminate the node.
+for (const out of [process.stdout, process.stderr]) out.on('error', () => undefined)
+
+/**
+ * Chooses the idle timeout. Pending issues get a shorter timeout than other tasks, because issues are also stored in
+ * the repository, and any agent that takes an issue restarts the node.
+ */
+async function idleTimeoutFor({ tasks }: SkeinNode): Promise<IdleTimeout> {
+  const countPending = async (isCounted: (name: string) => boolean): Promise<number> => {
+    const counts = await Promise.all([...tasks.inUse.values()].map((spaceTasks) => spaceTasks.countsByKind(isCounted)))
+    return counts.reduce((sum, { all }) => sum + all.ready + all.waiting + all.running, 0)
+  }
+  if ((await countPending((name) => name !== 'issue')) > 0) return tasksIdleTimeout
+  return (await countPending((name) => name === 'issue')) > 0 ? issuesIdleTimeout : defaultIdleTimeout
+}
+
+/**
+ * Opens the node, retrying while another process has the directory locked. The retry succeeds if the other process
+ * exits. If the other process starts serving clients instead, this process exits.
+ */
+async function openWhenUnlocked(dir: string, open: () => Promise<RunningNode>): Promise<RunningNode> {
+  for (const sinceMs = Date.now(); ; await sleep(pollIntervalMs)) {
+    try {
+      return await open()
+    } catch (error) {
+      if ((error as SkeinError).code !== 'store_locked') throw error
+      if (await isListening({ path: socketPath(dir) ?? '' })) {
+        rmSync(startingPath(dir), { force: true })
+        process.exit(0)
+      }
+      const { pid, since = '', http, startedBy, isOpening = false } = liveOwner(dir) ?? {}
+      const isNotServing = pid !== undefined && http === undefined && startedBy === undefined && !isOpening
+      if (isNotServing && Date.now() - Date.parse(since) > serveGraceMs) {
+        const advice = 'Use `openOrConnect` instead of `openNode` in that application, or choose another directory'
+        throw Object.assign(error as Error, {
+          message: `${dir} is open in process ${pid}, which does not serve clients. ${advice}`,
+        })
+      }
+      if (Date.now() - sinceMs > lockTimeoutMs) throw error
+    }
+  }
+}
+
+/** Runs the node until it should stop. Returns true if it must be reopened with a new fleet key. */
+async function run(request: NodeToStart, starter: string | undefined): Promise<boolean> {
+  const { dir, port, idleMs, repository, ...options } = request
+  // The process that started this one created the directory, but it may have been removed since.
+  if (!existsSync(dir)) process.exit()
+  rmSync(stopRequestPath(dir), { force: true })
+  const { config } = resolveConfig({})
+  const log = openLog({ levels: config.log, pretty: true, colour: false, sink: process.stderr })
+  const isTaken = port !== undefined && (await isListening({ host: '127.0.0.1', port }))
+  const http = port === undefined ? undefined : { host: '127.0.0.1', port: isTaken ? 0 : port }
+  const fleetKey = repository && readFleetKey(dir)
+  const nodeOptions = fleetKey === undefined ? options : { ...options, fleetKey }
+  const note = { startedBy: ownVersion(), ...(starter && { starter }), options: optionHashes(request) }
+  const running = await openWhenUnlocked(dir, () =>
+    start({ ...config, dir, http, listen: undefined }, [], 'fail', log, nodeOptions, note),
+  )
+  const { node, http: server } = running
+  rmSync(startingPath(dir), { force: true })
+  log.node.info({ dir, http: server?.url, listen: running.listen }, 'ready')
+  const clone = process.cwd()
+  const stopped = new AbortController()
+  if (repository !== undefined) runFleetMember(node, dir, repository, stopped.signal)
+  const fixedIdleTimeout = idleMs === undefined ? undefined : { ms: idleMs }
+  let idleTimeout: IdleTimeout | undefined
+  let nextCountMs = 0
+  const stopReason = await pollUntilStop(shutdown.signal, pollIntervalMs, async () => {
+    // The data directory is gone, so nothing can be persisted.
+    if (!existsSync(dir)) process.exit()
+    if (existsSync(stopRequestPath(dir))) return 'a stop was requested'
+    if (!existsSync(clone)) return 'its git clone was removed'
+    if (node.failure !== undefined) return node.failure.message
+    if (repository !== undefined && readFleetKey(dir) !== fleetKey) return keyChangedReason
+    if (performance.now() > nextCountMs) {
+      nextCountMs = performance.now() + recountIntervalMs
+      const before = idleTimeout
+      idleTimeout = fixedIdleTimeout ?? (await idleTimeoutFor(node))
+      const owner = liveOwner(dir)
+      if (idleTimeout !== before && owner !== undefined) writeOwner(dir, { ...owner, stays: idleTimeout })
+      rotateLog(logPath(dir))
+    }
+    return (server?.idleMs() ?? 0) < (idleTimeout?.ms ?? 0) ? undefined : 'the idle timeout expired'
+  })
+  log.node.info(stopReason ?? 'a stop was requested')
+  // Write the `starting` marker file, which makes clients wait for this process to reopen the node instead of starting
+  // another process.
+  if (stopReason === keyChangedReason) writeFileSync(startingPath(dir), '')
+  stopped.abort()
+  await stop(running)
+  return stopReason === keyChangedReason
+}
+
+/** Rotates the log when it reaches the size limit, keeping one previous file. */
+function rotateLog(path: string): void {
+  if ((statSync(path, { throwIfNoEntry: false })?.size ?? 0) < maxLogBytes) return
+  copyFileSync(path, `${path}.1`)
+  truncateSync(path)
+}
+
+const [, , dir = '', starter] = process.argv
+try {
+  const node = deserialize(await buffer(process.stdin)) as NodeToStart
+  limitYoungGeneration()
+  if (node.port !== undefined) startOtlpReceiver()
+  while (await run(node, starter));
+  process.exit(0)
+} catch (error) {
+  process.stderr.write(`${(error as Error).stack}\n`)
+  const { code = 'store_failed', message, details = {} } = error as Partial<SkeinError> & Error
+  // Report the error to the waiting clients through the `starting` marker file. That file is preallocated, so this
+  // write succeeds even on a full disk.
+  if (existsSync(startingPath(dir)))
+    writeFileSync(startingPath(dir), JSON.stringify({ code, message, details }), { flag: 'r+' })
+  process.exit(1)
+}

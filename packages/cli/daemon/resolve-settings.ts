@@ -1,0 +1,115 @@
+/** Resolves and validates a node's settings from flags, the environment and files. */
+import { resolve } from 'node:path'
+import { pathToFileURL } from 'node:url'
+import { RegisteredRules } from '@skein/core/records'
+import type { CustomRule } from '@skein/core'
+import { flagOf, resolveConfig, settingNames } from '../config.ts'
+import type { ConfigValues, ConfigProblem, ResolvedConfig, SettingName } from '../config.ts'
+import type { Certificates } from '../certificates.ts'
+import type { Call } from '../command.ts'
+import { hasModeBits, hasSecretPermissions, readTextFile } from '../read-files.ts'
+import { dirOf } from '@skein/client/discovery'
+import { configPath, readConfig } from '../config-flags.ts'
+
+interface ResolvedSettings extends ResolvedConfig {
+  readonly customRules: readonly CustomRule[]
+  /** The configuration file, if it has an `agents` section for the controller. */
+  readonly agentsFile?: string
+}
+
+export async function resolveSettings(call: Call): Promise<ResolvedSettings> {
+  const path = configPath(call)
+  const file = path === undefined ? undefined : { path, ...(await readConfig(path)) }
+  const flags = Object.fromEntries(
+    settingNames.flatMap((name) => {
+      const values = call.texts(flagOf(name) ?? '')
+      return values.length === 0 ? [] : [[name, values]]
+    }),
+  )
+  const resolved = resolveConfig({
+    flags,
+    environment: call.environment,
+    ...(file !== undefined && { file }),
+    readKeyFile: (file) => ({ text: readTextFile(file), isPrivate: hasSecretPermissions(file) }),
+  })
+  const { config, sources, errors, warnings } = resolved
+  const ruleProblem = (message: string): ConfigProblem => ({
+    setting: 'customRules',
+    source: sources.customRules,
+    message,
+  })
+  let customRules: readonly CustomRule[] = []
+  const extraErrors: ConfigProblem[] = []
+  const extraWarnings: ConfigProblem[] = []
+  for (const file of config.customRules) {
+    try {
+      // The `RegisteredRules` constructor throws if two files define the same rule name and version.
+      const all = [...customRules, ...(await importRules(file))]
+      void new RegisteredRules(all)
+      customRules = all
+    } catch (error) {
+      extraErrors.push(ruleProblem(`${file}: ${error instanceof Error ? error.message : String(error)}`))
+    }
+  }
+  if (file?.agents !== undefined) {
+    const { parseAgentsSettings } = await import('@skein/agents/settings')
+    try {
+      parseAgentsSettings(file.agents)
+    } catch (error) {
+      extraErrors.push({ setting: undefined, source: file.path, message: (error as Error).message })
+    }
+  }
+  const writableRuleFiles = config.customRules.filter((file) => hasModeBits(0o022, file))
+  for (const [setting, files] of certificateFiles(config)) {
+    const { readCertificates, validityWarning } = await import('../certificates.ts')
+    const problem = (message: string): ConfigProblem => ({ setting, source: sources[setting], message })
+    try {
+      const warning = validityWarning(files.cert, readCertificates(files))
+      if (warning !== undefined) extraWarnings.push(problem(warning))
+    } catch (error) {
+      extraErrors.push(problem((error as Error).message))
+    }
+  }
+  const { arbiterKeyFile } = config
+  if (arbiterKeyFile !== undefined && !hasSecretPermissions(arbiterKeyFile)) {
+    const message = `other users can read ${arbiterKeyFile}: chmod 600 it`
+    extraWarnings.push({ setting: 'arbiterKeyFile', source: sources.arbiterKeyFile, message })
+  }
+  return {
+    ...resolved,
+    ...(file?.agents !== undefined && { agentsFile: file.path }),
+    config: sources.dir === 'default' ? { ...config, dir: dirOf(call) } : config,
+    customRules,
+    errors: [...errors, ...extraErrors],
+    warnings: [
+      ...warnings,
+      ...extraWarnings,
+      ...writableRuleFiles.map((file) =>
+        ruleProblem(`other users can write ${file}, which runs with this node's privileges`),
+      ),
+    ],
+  }
+}
+
+/**
+ * Returns the configured sets of certificate files. Each set is paired with the name of the setting under which its
+ * problems are reported.
+ */
+function certificateFiles({ tlsCert, tlsKey, tlsCa, httpCert, httpKey }: ConfigValues): [SettingName, Certificates][] {
+  const all: [SettingName, Certificates][] = [
+    [tlsCert === undefined ? 'tlsCa' : 'tlsCert', { cert: tlsCert, key: tlsKey, ca: tlsCa }],
+    ['httpCert', { cert: httpCert, key: httpKey }],
+  ]
+  return all.filter(([, { cert, ca }]) => (cert ?? ca) !== undefined)
+}
+
+/** Imports the custom rules of a module, which executes its code. */
+async function importRules(file: string): Promise<readonly CustomRule[]> {
+  const { customRules } = (await import(pathToFileURL(resolve(file)).href)) as { readonly customRules?: unknown }
+  if (!Array.isArray(customRules)) throw new TypeError('the module must export an array named customRules')
+  return customRules as readonly CustomRule[]
+}
+
+export function formatConfigProblem({ source, message }: ConfigProblem): string {
+  return `${source}: ${message}`
+}

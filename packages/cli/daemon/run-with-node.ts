@@ -1,0 +1,80 @@
+/** `skein run`: runs a command with a dedicated node that lives as long as the command does. */
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { constants, tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { SkeinError } from '@skein/core/common'
+import type { ConfigValues } from '../config.ts'
+import { openLog } from '../telemetry/log.ts'
+import { UnreachableError, UsageError, type Call } from '../command.ts'
+import { formatConfigProblem, resolveSettings } from './resolve-settings.ts'
+import { start, stop } from './up.ts'
+
+/**
+ * Timeout for syncing with the other members, once before the command starts and once after it exits. A job that cannot
+ * reach the other members should fail quickly. Untuned.
+ */
+const syncTimeoutMs = 60_000
+
+export async function run(call: Call): Promise<undefined> {
+  const { config: configured, customRules, errors, sources } = await resolveSettings(call)
+  if (errors.length > 0) throw new UsageError(errors.map(formatConfigProblem).join('\n'))
+  const isDefault = (name: keyof ConfigValues): boolean => sources[name] === 'default'
+  // Even an in-memory node needs a directory for its socket and for any tokens that the command creates.
+  const temporary = isDefault('dir') ? mkdtempSync(join(tmpdir(), 'skein-')) : undefined
+  const config: ConfigValues = {
+    ...configured,
+    dir: temporary ?? configured.dir,
+    ...(isDefault('listen') && { listen: undefined }),
+    ...(isDefault('http') && { http: { host: '127.0.0.1', port: 0 } }),
+    ...(isDefault('log') && { log: { all: 'warn', components: {} } }),
+  }
+  const log = openLog({ levels: config.log, pretty: process.stderr.isTTY, colour: false, sink: process.stderr })
+  const hasPeers = config.bucket !== undefined || config.join.length > 0
+  let code: number
+  try {
+    const running = await start(config, customRules, 'fail', log, {
+      ...(temporary !== undefined && { memory: true, durability: 'memory' }),
+      ...(hasPeers && { synced: syncTimeoutMs }),
+    })
+    try {
+      code = await runChild(call, running.http?.url ?? '')
+      if (hasPeers) await running.node.synced({ timeoutMs: syncTimeoutMs })
+    } finally {
+      await stop(running)
+    }
+  } catch (error) {
+    if (!(error instanceof SkeinError)) throw error
+    throw new UnreachableError(error.code, error.message, error.hint)
+  } finally {
+    if (temporary !== undefined) rmSync(temporary, { recursive: true, force: true })
+  }
+  process.exit(code)
+}
+
+/**
+ * Quotes a command line for Windows, where it is parsed twice. The program's own parser treats a backslash literally,
+ * except before a quote. The shell (cmd.exe) parses quotes differently, so every shell metacharacter in an argument is
+ * also escaped with a caret.
+ */
+export function commandOnWindows([program = '', ...rest]: readonly string[]): string {
+  const quoted = (word: string): string =>
+    `"${word.replaceAll(/(\\*)("|$)/g, (_, slashes: string, quote) => `${slashes}${slashes}${quote && '\\"'}`)}"`
+  return [quoted(program), ...rest.map((word) => quoted(word).replaceAll(/[()%!^"<>&|]/g, '^$&'))].join(' ')
+}
+
+/** Runs the command and returns its exit code as a shell would report it. */
+async function runChild({ args, stop: signal }: Call, node: string): Promise<number> {
+  const [program = '', ...rest] = args
+  const options = { stdio: 'inherit', env: { ...process.env, SKEIN_NODE: node } } as const
+  const isWindows = process.platform === 'win32'
+  // Windows finds scripts such as npm.cmd only through its shell.
+  const child = isWindows ? spawn(commandOnWindows(args), { ...options, shell: true }) : spawn(program, rest, options)
+  // On Windows the child receives Ctrl-C too, and `kill` would prevent it from shutting down gracefully.
+  signal.addEventListener('abort', () => isWindows || child.kill())
+  const [code, exitSignal] = (await once(child, 'close').catch((error: NodeJS.ErrnoException) => {
+    throw new UsageError(`cannot start ${program}: ${error.code === 'ENOENT' ? 'command not found' : error.message}`)
+  })) as [number | null, NodeJS.Signals | null]
+  return code ?? 128 + (exitSignal === null ? 0 : constants.signals[exitSignal])
+}

@@ -1,0 +1,481 @@
+/**
+ * The composition root of the daemon: the only place that chooses a store, a transport and an HTTP server and wires a
+ * node to them. Startup proceeds through settings, data directory, node, transport and HTTP, and then reports
+ * readiness. Shutdown runs in reverse and loses no acknowledged write: it closes all listeners first, then flushes
+ * pending changes to disk.
+ */
+import { isLoopback } from '@skein/core/util'
+import { countText, SkeinError } from '@skein/core/common'
+import { rmSync, writeFileSync } from 'node:fs'
+import { setTimeout as sleep } from 'node:timers/promises'
+import {
+  openNode,
+  type CommandOptions,
+  type ConflictEndpointOptions,
+  type CustomRule,
+  type NotificationBody,
+  type OpenOptions,
+  type SkeinNode,
+  type WebhookOptions,
+} from '@skein/core'
+import { endpointText, type ExternalEndpoint } from '../config-value-parsers.ts'
+import { createHttp, type HttpServer } from '@skein/core/server'
+import type { Deadlines } from '@skein/core/plugin'
+import { parseFleetKey } from '@skein/core/keys'
+import {
+  httpResponseRecorder,
+  registerCallerUsageGauge,
+  httpRejectionRecorder,
+  callerRequestRecorder,
+  registerHealthGauge,
+} from './http-metrics.ts'
+import { registerNodeGauges, createObserver, transportEventReporter } from '../telemetry/log-and-metrics-observer.ts'
+import { allPermissions } from '@skein/core/permissions'
+import { metricsToken, TokenStore } from '@skein/core/auth'
+import { bindNodeId, openLog, type Loggers } from '../telemetry/log.ts'
+import { openMetrics, type Metrics } from '../telemetry/metrics.ts'
+import { openTracing } from '../telemetry/trace.ts'
+import type { MemoryOptions } from '@skein/memory/plugin'
+import { defaultPlugins } from './plugins.ts'
+import { stopNode, waitForPendingStart } from '@skein/client/background-node'
+import type { WsTls } from '@skein/core/ws'
+import { expiryMs, watchCertificates, type Certificates } from '../certificates.ts'
+import { UnreachableError, UsageError, type CommandResult, type Call } from '../command.ts'
+import { FleetMember, startOtlpReceiver, type FleetRepository } from '@skein/coding-agents/daemon'
+import { defaultNodeUrl, nodeOfFleet, readFleetKey, readRepositorySpace } from '@skein/client/discovery'
+import { ControllerProcess } from './controller-process.ts'
+import { programName, quoted } from '../program-name.ts'
+import {
+  directoryBytes,
+  lastBackupMs,
+  liveOwner,
+  operatorTokenPath,
+  readOwner,
+  recordBackup,
+  socketPath,
+  startingPath,
+  tokensPath,
+  writeOwner,
+  type Owner,
+} from '@skein/core/data-dir'
+import { embeddingsOf, type ConfigValues } from '../config.ts'
+import { formatConfigProblem, resolveSettings } from './resolve-settings.ts'
+import { openingLines, sizeText } from '../terminal.ts'
+import { limitYoungGeneration } from './v8-heap.ts'
+
+/**
+ * Time allowed for a graceful shutdown before it is forced. Untuned; enough to write a full batch to a slow disk and
+ * close all streams.
+ */
+const shutdownTimeoutMs = 15_000
+/** A backup older than this is reported as overdue. The limit allows for a weekly backup job, plus one day. */
+const maxBackupAgeMs = 8 * 86_400_000
+
+/**
+ * Interval for checking whether the node has failed. After a failure is detected, the restart waits for one more
+ * interval, so that a readiness probe can observe the failure. Untuned.
+ */
+const failureCheckMs = 2000
+
+/** A running node, with everything that shutdown must close. */
+export interface RunningNode {
+  readonly node: SkeinNode
+  readonly http: HttpServer | undefined
+  readonly listen: readonly string[]
+  /** The addresses advertised to peers: the listen addresses, unless configured otherwise. */
+  readonly advertise: readonly string[]
+  readonly log: Loggers
+}
+
+export async function up(call: Call): Promise<CommandResult | undefined> {
+  const startedMs = performance.now()
+  limitYoungGeneration()
+  const { config, customRules, agentsFile, errors, warnings, sources } = await resolveSettings(call)
+  if (errors.length > 0) {
+    throw new UsageError(
+      `${errors.map(formatConfigProblem).join('\n')}\n\`${programName} config check\` shows all settings`,
+    )
+  }
+  // Reading `call.stop` installs the signal handlers. A signal received during startup takes effect once the node has
+  // started.
+  const { screen, stop: signal } = call
+  // The node must survive a failure to write its log, such as a full disk or a closed pipe.
+  for (const out of [process.stdout, process.stderr]) out.removeAllListeners('error').on('error', () => undefined)
+  const log = openLog({
+    levels: config.log,
+    pretty: process.stderr.isTTY,
+    colour: process.stderr.isTTY && screen.hasColour,
+    sink: process.stderr,
+  })
+  for (const warning of warnings) log.config.warn(formatConfigProblem(warning))
+  await waitForPendingStart(config.dir)
+  // If this process replaces a background node, write the `starting` marker file. The marker makes the background
+  // node's clients wait for this process instead of starting another background node.
+  const isReplaced = liveOwner(config.dir)?.startedBy !== undefined
+  if (isReplaced) writeFileSync(startingPath(config.dir), '')
+  if (await stopNode(config.dir)) log.node.info('this node replaces the background node that its clients had started')
+  startOtlpReceiver()
+  // In a clone that has joined a fleet, run as the node of that fleet.
+  const isRepositoryNode = sources.dir === 'default' && readRepositorySpace(config.dir) !== undefined
+  const fleet = isRepositoryNode ? await nodeOfFleet(config.dir, call.environment) : undefined
+  const { fleetKey, bucket, listen: fleetListen, repository } = fleet ?? {}
+  const fleetOptions = {
+    ...(fleetKey !== undefined && { fleetKey }),
+    ...(bucket !== undefined && { bucket }),
+    ...(fleetListen !== undefined && sources.listen === 'default' && { listen: fleetListen }),
+  }
+  const http = isRepositoryNode && sources.http === 'default' ? { host: '127.0.0.1', port: 0 } : config.http
+  const running = await start(
+    { ...config, http },
+    customRules,
+    call.has('quarantine') ? 'quarantine' : 'fail',
+    log,
+    fleetOptions,
+  ).finally(() => isReplaced && rmSync(startingPath(config.dir), { force: true }))
+  const readyMs = Math.round(performance.now() - startedMs)
+  const { node, http: server, listen, advertise } = running
+  const url = server?.port === 0 ? undefined : server?.url
+  const facts = { dir: config.dir, http: url, listen, advertise, readyMs }
+  log.node.info(facts, 'ready')
+  screen.line(
+    call.json
+      ? JSON.stringify({ node: node.id, ...facts, socket: server?.socketPath })
+      : readyText(running, config, readyMs),
+  )
+  const address = server?.socketPath === undefined ? server?.url : `unix:${server.socketPath}`
+  const controller =
+    agentsFile === undefined || address === undefined
+      ? undefined
+      : new ControllerProcess({ config: agentsFile, dir: config.dir, node: address, log })
+  if (repository !== undefined) runFleetMember(node, config.dir, repository, signal)
+  let failed: SkeinError | undefined
+  const failure = await pollUntilStop(signal, failureCheckMs, () => {
+    const hasKeyChanged = isRepositoryNode && readFleetKey(config.dir) !== fleetKey
+    const before = failed
+    failed = node.failure
+    return hasKeyChanged ? new SkeinError('closed', 'the fleet key has changed') : before
+  })
+  await controller?.stop()
+  if (failure !== undefined) log.node.fatal({ err: failure }, 'this process cannot continue: restarting the node')
+  await stop(running)
+  if (failure !== undefined && !signal.aborted) reexec()
+  const { waitingBytes } = node.status()
+  if (waitingBytes > 0) {
+    const text = `stopped, but ${sizeText(waitingBytes)} could not be written to disk; see the log`
+    return { data: { stopped: true, waitingBytes }, text, ok: false }
+  }
+  if (!call.json) screen.line('stopped: all writes are on disk')
+  return undefined
+}
+
+export async function start(
+  config: ConfigValues,
+  customRules: readonly CustomRule[],
+  onCorruption: 'fail' | 'quarantine',
+  log: Loggers,
+  { embeddings = embeddingsOf(config), ...overrides }: Omit<OpenOptions, 'plugins'> & MemoryOptions = {},
+  note: Pick<Owner, 'startedBy' | 'starter' | 'options'> = {},
+): Promise<RunningNode> {
+  const { dir, retentionMs, retentionBytes, auditMs, tasksMs, listen, advertise } = config
+  const metrics = openMetrics({ process: true })
+  const tls = tlsOf(config, log)
+  const node = await openNode({
+    ...(overrides.memory !== true && { dir }),
+    onCorruption,
+    agent: 'operator',
+    durability: config.durability,
+    log: { retentionMs, retentionBytes, tasksMs, ...(auditMs !== undefined && { auditMs }) },
+    cacheBytes: config.cacheBytes,
+    listen: [...(listen === undefined ? [] : [endpointText(listen)]), ...config.libp2pListen],
+    transport: config.transport,
+    libp2p: { relay: config.libp2pRelay === 'on', discover: config.libp2pDiscover === 'on' },
+    advertise: advertise ?? [],
+    ...(config.bucket !== undefined && { bucket: config.bucket }),
+    join: config.join,
+    fleetKey: [config.fleetKey, ...config.oldFleetKeys].filter((key) => key !== undefined),
+    ...(tls !== undefined && { tls }),
+    ...(config.name !== undefined && { name: config.name }),
+    zone: config.zone,
+    spaces: config.spaces,
+    conflicts: conflictOptionsOf(config, log),
+    customRules,
+    plugins: defaultPlugins({ hasConsole: config.ui === 'console', ...(embeddings && { embeddings }) }),
+    ...(config.arbiter !== undefined && { arbiter: config.arbiter }),
+    ...(config.arbiterKeyFile !== undefined && { arbiterKeyFile: config.arbiterKeyFile }),
+    observer(id) {
+      bindNodeId(log, id)
+      return createObserver({ log, metrics, tracing: openTracing(id) })
+    },
+    onTransportEvent: transportEventReporter(metrics, log),
+    ...overrides,
+  }).catch((error: unknown) => {
+    throw explainPeerListenError(explainLockError(error, dir), config)
+  })
+  try {
+    const { opening } = node.status()
+    for (const line of openingLines(opening)) log.store.warn(line)
+    registerNodeGauges(metrics, node)
+    metrics.gauge('store_bytes', async () => [[{}, await directoryBytes(dir)]])
+    metrics.gauge('last_backup_timestamp_seconds', () => [[{}, lastBackupMs(dir) / 1000]])
+    const { httpCert, httpKey } = config
+    const httpTls = httpCert === undefined ? undefined : certificates({ cert: httpCert, key: httpKey }, log)
+    const expiries = (): Deadlines =>
+      Object.fromEntries(
+        Object.entries({ peers: tls?.cert, http: httpTls?.cert }).flatMap(([port, cert]) =>
+          cert === undefined ? [] : [[port, expiryMs(cert)]],
+        ),
+      )
+    metrics.gauge('certificate_expiry_timestamp_seconds', () =>
+      Object.entries(expiries()).map(([port, ms]) => [{ port }, ms / 1000] as const),
+    )
+    /**
+     * Returns when the certificates expire and when the next backup is due. A node that has never been backed up has no
+     * backup deadline.
+     */
+    const deadlines = (): Deadlines => {
+      const lastMs = lastBackupMs(dir)
+      return { ...expiries(), ...(lastMs > 0 && { backup: lastMs + maxBackupAgeMs }) }
+    }
+    const http = await openHttp(config, httpTls, node, metrics, log, deadlines)
+    const url = http === undefined ? {} : { http: http.url }
+    writeOwner(dir, { pid: process.pid, since: new Date().toISOString(), ...url, ...note })
+    const { addresses, listening } = node.status()
+    return { node, http, listen: listening, advertise: addresses, log }
+  } catch (error) {
+    await node.close()
+    throw error
+  }
+}
+
+/** Builds the conflict targets, resolvers, detectors and actions from the configuration. */
+function conflictOptionsOf(config: ConfigValues, log: Loggers): ConflictEndpointOptions {
+  const { conflictTargets, conflictResolvers, conflictActions, conflictSecret: secret } = config
+  const signing = { ...(secret !== undefined && { secret }), allowPrivate: config.conflictPrivate === 'on' }
+  const withSigning = (endpoint: ExternalEndpoint): WebhookOptions | CommandOptions =>
+    'url' in endpoint ? { ...endpoint, ...signing } : endpoint
+  const notify = (notice: NotificationBody): void => {
+    const subject = notice.event === 'conflict' ? notice.conflict : notice
+    log.node.warn({ notice: subject }, notice.event === 'conflict' ? notice.conflict.description : 'several conflicts')
+  }
+  const byName = (endpoints: ConfigValues['conflictActions']): Record<string, WebhookOptions | CommandOptions> =>
+    Object.fromEntries(endpoints.map(({ name, at }) => [name, withSigning(at)]))
+  const {
+    conflictModel: model,
+    conflictModelUrl: url,
+    conflictModelKey: key,
+    conflictModelTokens: tokensPerDay,
+  } = config
+  const hasModel = model !== undefined && url !== undefined && tokensPerDay !== undefined
+  const chat = hasModel && { chat: { model, url, tokensPerDay, ...(key !== undefined && { key }) } }
+  return {
+    ...(config.consoleUrl !== undefined && { consoleUrl: config.consoleUrl }),
+    targets: conflictTargets.map((target) =>
+      target === 'log' ? { name: target, notify } : { name: shortName(target), ...withSigning(target) },
+    ),
+    resolvers: { ...byName(conflictResolvers), ...chat },
+    detectors: { ...byName(config.conflictDetectors), ...chat },
+    actions: byName(conflictActions),
+  }
+}
+
+/**
+ * Returns a name for a conflict notification target: only the webhook's host or the command's program. A full URL may
+ * contain a secret, and target names appear in many records.
+ */
+function shortName(endpoint: ExternalEndpoint): string {
+  return 'url' in endpoint ? new URL(endpoint.url).host : (endpoint.command[0] ?? '')
+}
+
+function tlsOf({ tlsCert: cert, tlsKey: key, tlsCa: ca, tlsMutual }: ConfigValues, log: Loggers): WsTls | undefined {
+  if (cert === undefined && ca === undefined) return undefined
+  return Object.assign(certificates({ cert, key, ca }, log), { clientCertificates: tlsMutual === 'on' })
+}
+
+function certificates(files: Certificates, log: Loggers): Certificates {
+  return watchCertificates(files, (message, isProblem) => log.config[isProblem ? 'warn' : 'info'](message))
+}
+
+async function openHttp(
+  config: ConfigValues,
+  tls: Certificates | undefined,
+  node: SkeinNode,
+  metrics: Metrics,
+  log: Loggers,
+  deadlines: () => Deadlines,
+): Promise<HttpServer | undefined> {
+  const { http, dir, httpNames, httpOrigins, httpRate } = config
+  const socket = socketPath(dir)
+  if (socket === undefined) log.http.warn('no socket was created, because the path of the data directory is too long')
+  if (http === undefined && socket === undefined) return undefined
+  try {
+    const tokens = openTokens(config, log)
+    const server = await createHttp({
+      node,
+      ...(http === undefined ? { port: false } : http),
+      ...(socket !== undefined && { socketPath: socket }),
+      ...(tls !== undefined && { tls }),
+      tokens,
+      requestsPerSecond: httpRate,
+      names: httpNames,
+      origins: httpOrigins,
+      metrics: () => metrics.text(),
+      onBackup: () => recordBackup(dir),
+      deadlines,
+      onResponse: httpResponseRecorder(metrics),
+      onRequest: callerRequestRecorder(metrics),
+      onRejected: httpRejectionRecorder(metrics),
+      logger: log.http,
+    })
+    registerCallerUsageGauge(metrics, server, tokens)
+    registerHealthGauge(metrics, server)
+    return server
+  } catch (error) {
+    throw http === undefined ? error : explainListenError(error, endpointText(http), '--http')
+  }
+}
+
+/**
+ * Opens the token store. A node that serves other hosts must require tokens. If such a node has never had a token, this
+ * function creates one for the operator, and writes it to a file that only the current user can read.
+ */
+function openTokens({ dir, http, fleetKey, oldFleetKeys }: ConfigValues, log: Loggers): TokenStore {
+  const keys = fleetKey === undefined ? [] : [fleetKey, ...oldFleetKeys]
+  const tokens = new TokenStore(tokensPath(dir), Date.now, keys.map(parseFleetKey).map(metricsToken))
+  if (http === undefined || isLoopback(http.host) || tokens.isEnforced) return tokens
+  const { token } = tokens.create({ agent: 'operator', grants: [{ permissions: allPermissions }] })
+  const file = operatorTokenPath(dir)
+  writeFileSync(file, `${token}\n`, { mode: 0o600 })
+  log.http.warn(
+    `${http.host} is reachable from other hosts, so requests now require a token; the operator's token is in ${file}`,
+  )
+  return tokens
+}
+
+/**
+ * Stops a running node. Closes the HTTP server first, so that no more writes are acknowledged, and then the node with
+ * its store.
+ */
+export async function stop({ node, http, log }: RunningNode): Promise<void> {
+  log.node.info('stopping')
+  const deadline = setTimeout(() => {
+    log.node.fatal(`shutdown timed out after ${shutdownTimeoutMs / 1000} s: exiting immediately, as in a crash`)
+    process.exit(1)
+  }, shutdownTimeoutMs)
+  try {
+    await http?.close()
+    await node.close()
+  } finally {
+    clearTimeout(deadline)
+  }
+  log.node.info('stopped')
+}
+
+/**
+ * Runs this node's duties as a member of a git repository's fleet, in the background, until `signal` aborts. The
+ * repository is the clone in the working directory.
+ */
+export function runFleetMember(node: SkeinNode, dir: string, repository: FleetRepository, signal: AbortSignal): void {
+  void new FleetMember(node, dir, process.cwd(), repository).run(signal)
+}
+
+/**
+ * Polls `check` until it returns a reason to stop, and resolves with that reason. Resolves with undefined if `signal`
+ * aborts first.
+ */
+export async function pollUntilStop<Reason>(
+  signal: AbortSignal,
+  intervalMs: number,
+  check: () => Reason | undefined | Promise<Reason | undefined>,
+): Promise<Reason | undefined> {
+  while (!signal.aborted) {
+    const reason = await check()
+    if (reason !== undefined) return reason
+    // This timer also keeps the process alive. A node that listens on no address has no open socket to do that.
+    await sleep(intervalMs, undefined, { signal }).catch(() => undefined)
+  }
+  return undefined
+}
+
+/**
+ * Re-executes this command in place, keeping the process id. On a platform that cannot do so, exits with code 1 and
+ * relies on a process supervisor for the restart.
+ */
+function reexec(): never {
+  const { execPath, execArgv, argv, env, platform } = process
+  // `process.execve` exists on Windows, but throws there.
+  if (platform !== 'win32') process.execve?.(execPath, [execPath, ...execArgv, ...argv.slice(1)], env)
+  process.exit(1)
+}
+
+function explainLockError(error: unknown, dir: string): unknown {
+  if (!(error instanceof SkeinError) || error.code !== 'store_locked') return error
+  const { pid } = error.details
+  if (typeof pid !== 'number') return error
+  const http = readOwner(dir)?.http
+  return new UnreachableError(
+    'store_locked',
+    http === undefined ? error.message : `${error.message}, and serves at ${http}`,
+    `Use that node, stop it (kill ${pid}), or start another with its own --dir, --listen and --http.`,
+  )
+}
+
+/** Explains a failure to listen for peers. The error's details identify the address that failed. */
+function explainPeerListenError(error: unknown, { listen, libp2pListen }: ConfigValues): unknown {
+  const failed = error instanceof SkeinError ? error.details['address'] : undefined
+  const overLibp2p = libp2pListen.find((address) => address === failed)
+  if (overLibp2p !== undefined) return explainListenError(error, overLibp2p, '--libp2p-listen', '/ip4/127.0.0.1/tcp/0')
+  return listen === undefined ? error : explainListenError(error, endpointText(listen), '--listen')
+}
+
+/** Converts a listen failure into an error with advice for the operator. */
+function explainListenError(error: unknown, address: string, flag: string, free = '127.0.0.1:0'): unknown {
+  if (!(error instanceof SkeinError)) return error
+  const { code: cause = '' } = (error.cause ?? {}) as NodeJS.ErrnoException
+  if (error.code === 'address_in_use' || cause === 'EADDRINUSE') {
+    const hint = `Is a node already running? If not, use another port: ${flag} ${free} picks a free one.`
+    return new UnreachableError(error.code, `${address} is in use by another process`, hint)
+  }
+  if (error.code !== 'listen_failed' && error.code !== 'address_unavailable') return error
+  const hint =
+    cause === 'EACCES'
+      ? `Ports below 1024 require administrator privileges: choose another with ${flag}.`
+      : `Set ${flag} to an address of this host, such as ${free}.`
+  return new UnreachableError(error.code, `this node cannot listen on ${address}: ${cause || error.message}`, hint)
+}
+
+/** Flags that let a second node run on the same host. */
+const secondNodeFlags = '--dir second --listen 127.0.0.1:0 --http 127.0.0.1:0'
+
+function readyText({ node, http, listen, advertise }: RunningNode, { dir, ui }: ConfigValues, readyMs: number): string {
+  const { spaces } = node.status()
+  const entries = spaces.reduce((sum, space) => sum + space.entries, 0)
+  const [first] = advertise
+  return [
+    `node ${node.id} is ready after ${readyMs} ms`,
+    `  data   ${dir}: ${countText(spaces.length, 'space')}, ${countText(entries, 'entry', 'entries')}`,
+    `  http   ${http === undefined ? 'none' : http.url}`,
+    `  peers  ${advertise.length === 0 ? 'other nodes cannot dial this node' : advertise.join(', ')}`,
+    ...(advertise.join() === listen.join() ? [] : [`         listening at ${listen.join(', ')}`]),
+    ...(http === undefined
+      ? []
+      : [
+          '',
+          'Next, in another terminal:',
+          `  ${programName} set tasks t-1 status=todo${nodeFlag(http)}  # a first write`,
+          ...(ui === 'none' ? [] : [`  ${programName} ui${nodeFlag(http)}  # a link to the console`]),
+          ...(first === undefined ? [] : [`  ${programName} up ${secondNodeFlags} --join ${first}  # a second node`]),
+        ]),
+    '',
+    'Ctrl-C stops it.',
+  ].join('\n')
+}
+
+/**
+ * Returns the `--node` option that commands need to reach this node, or an empty string for the default address. If the
+ * node requires tokens or has no TCP port, the option names the Unix socket in the data directory, where no token is
+ * needed.
+ */
+function nodeFlag({ url, port, socketPath: socket, isOpen }: HttpServer): string {
+  if ((!isOpen || port === 0) && socket !== undefined) return ` --node ${quoted(`unix:${socket}`)}`
+  return url === defaultNodeUrl ? '' : ` --node ${url}`
+}

@@ -1,0 +1,27 @@
+import { execFile } from 'node:child_process'
+import { promisify } from 'node:util'
+import { expect, test } from 'vitest'
+
+const run = promisify(execFile)
+
+/** Allocates many medium-lived objects, so that V8 keeps growing the young generation. Prints its peak size in MB. */
+const program = `
+  import { getHeapSpaceStatistics } from 'node:v8'
+  const { limitYoungGeneration } = await import(${JSON.stringify(new URL('v8-heap.ts', import.meta.url).href)})
+  limitYoungGeneration()
+  let most = 0
+  let kept = []
+  for (let turn = 0; turn < 150; turn++) {
+    for (let at = 0; at < 30_000; at++) kept.push({ at, more: [at, turn] })
+    if (kept.length > 200_000) kept = kept.slice(100_000)
+    most = Math.max(most, getHeapSpaceStatistics().find((space) => space.space_name === 'new_space').space_size)
+    await new Promise((resolve) => setImmediate(resolve))
+  }
+  console.log(Math.round(most / 1e6))
+`
+
+test('the young generation of V8 stays bounded under load', async () => {
+  const { stdout } = await run(process.execPath, ['--input-type=module', '-e', program])
+  // Without the limit, it reaches 67 or 134 MB on a machine with ample memory.
+  expect(Number(stdout)).toBeLessThan(40)
+})

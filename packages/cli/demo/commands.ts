@@ -1,0 +1,35 @@
+/** The `skein demo` commands. The demos are loaded on demand, because they import the whole node. */
+import type { Command } from '../command.ts'
+
+const nodes =
+  'Three real nodes run on this host, on free ports and in a temporary directory. On a terminal they keep running until Ctrl-C, so that you can inspect them. Everything is removed afterwards.'
+
+export const demoCommands: readonly Command[] = [
+  {
+    name: 'demo',
+    summary: 'show what happens to writes, budgets and tasks during a partition and a worker crash',
+    description: `Takes 20 seconds. ${nodes} Exits with 1 if any check fails.`,
+    options: { fast: { help: 'Do not pause for reading.' } },
+    examples: ['skein demo', 'skein demo --fast'],
+    local: true,
+    run: async (call) => (await import('./demo.ts')).demo(call),
+  },
+  {
+    name: 'demo conflicts',
+    summary: 'show how a conflict is detected and resolved when two agents refund the same order',
+    description: `Takes under a minute. ${nodes}`,
+    options: { fast: { help: 'Do not pause for reading.' } },
+    examples: ['skein demo conflicts', 'skein demo conflicts --fast'],
+    local: true,
+    run: async (call) => (await import('./conflicts-demo.ts')).demoConflicts(call),
+  },
+  {
+    name: 'demo tasks',
+    summary: 'show that a refund is paid once, although its worker dies before it receives the response',
+    description: `Takes half a minute. ${nodes} Exits with 1 unless each order was refunded once.`,
+    options: { fast: { help: 'Do not pause for reading.' } },
+    examples: ['skein demo tasks', 'skein demo tasks --fast'],
+    local: true,
+    run: async (call) => (await import('./effects-demo.ts')).demoTasks(call),
+  },
+]

@@ -1,0 +1,212 @@
+/**
+ * The harness of the demos: a small fleet on this host, a network that can be partitioned, and a narrator that prints
+ * at a readable pace. The narration reports only what the nodes return, so an unexpected state shows in the text and in
+ * the exit code.
+ */
+import { once } from 'node:events'
+import { mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { oneLine, SkeinError } from '@skein/core/common'
+import { openNode, type SkeinNode } from '@skein/core'
+import { createHttp, type HttpServer } from '@skein/core/server'
+import { defaultPlugins } from '../daemon/plugins.ts'
+import { openWsTransport } from '@skein/core/ws'
+import { PartitionableNetwork } from './partitionable-network.ts'
+import { CommandRejectedError, type CommandResult, type Call } from '../command.ts'
+import { programName } from '../program-name.ts'
+
+/** How long the demo pauses after a line and between scenes, so that the user can read them. Untuned. */
+const lineMs = 500
+const sceneMs = 1_500
+/** How long a scene may take before the demo gives up. Untuned: far more than a slow host needs. */
+export const sceneTimeoutMs = 60_000
+const pollMs = 20
+
+/** Maps the name of each demo node to the name of the agent that writes through that node. */
+export const cast: { readonly oslo: 'ada'; readonly lima: 'bob'; readonly cairo: 'cyd' } = {
+  oslo: 'ada',
+  lima: 'bob',
+  cairo: 'cyd',
+}
+export type DemoNodeName = keyof typeof cast
+export type DemoNodes = Readonly<Record<DemoNodeName, SkeinNode>>
+export const names: readonly DemoNodeName[] = Object.keys(cast) as DemoNodeName[]
+
+export interface DemoResult {
+  /** Whether every check passed. */
+  readonly ok: boolean
+}
+
+export interface DemoFleet {
+  readonly nodes: DemoNodes
+  /** The HTTP address of each node. */
+  readonly urls: Readonly<Record<DemoNodeName, string>>
+  readonly network: PartitionableNetwork
+  /** The parent of the nodes' directories. */
+  readonly dir: string
+}
+
+/**
+ * Opens the nodes and runs the demo. On a terminal, the nodes keep running until Ctrl-C. Everything is removed
+ * afterwards.
+ */
+export async function runDemo(
+  call: Call,
+  play: (stage: Stage, fleet: DemoFleet) => Promise<DemoResult>,
+): Promise<CommandResult | undefined> {
+  const { stop } = call
+  const stage = new Stage(call)
+  const dir = await mkdtemp(join(tmpdir(), 'skein-demo-'))
+  const network = new PartitionableNetwork()
+  const open = new Map<DemoNodeName, SkeinNode>()
+  const servers = new Map<DemoNodeName, HttpServer>()
+  try {
+    if (!call.json) call.screen.progress('Starting three nodes …')
+    for (const name of names) {
+      const node = await openOn(dir, name, network, open.get('oslo')?.status().addresses ?? [])
+      open.set(name, node)
+      servers.set(name, await createHttp({ node, port: 0 }))
+    }
+    const urls = Object.fromEntries([...servers].map(([name, { url }]) => [name, url])) as DemoFleet['urls']
+    const result = await play(stage, { nodes: Object.fromEntries(open) as DemoNodes, urls, network, dir })
+    if (result.ok) await stage.waitForInterrupt(urls)
+    const text = result.ok
+      ? `The nodes and their data have been removed. To run your own node: ${programName} up`
+      : 'The demo did not end as expected. Please report it, with the output above.'
+    return { data: result, text, ok: result.ok }
+  } catch (error) {
+    if (!stop.aborted) throw error
+    return { data: { stopped: true }, text: 'Stopped. The nodes and their data have been removed.', ok: false }
+  } finally {
+    await Promise.all([...servers.values()].map((server) => server.close()))
+    await Promise.all([...open.values()].map((node) => node.close()))
+    await network[Symbol.asyncDispose]()
+    // On Windows, the files of a process stay locked for a moment after it exits.
+    await rm(dir, { recursive: true, force: true, maxRetries: 5 })
+  }
+}
+
+function openOn(
+  dir: string,
+  name: DemoNodeName,
+  network: PartitionableNetwork,
+  joined: readonly string[],
+): Promise<SkeinNode> {
+  const transport = network.wrap(name, openWsTransport({ listen: ['ws://127.0.0.1:0'] }))
+  return openNode({
+    dir: join(dir, name),
+    agent: cast[name],
+    plugins: defaultPlugins(),
+    transports: [transport],
+    join: joined,
+  })
+}
+
+export async function waitUntilConnected(stage: Stage, nodes: Partial<DemoNodes>): Promise<void> {
+  const others = names.length - 1
+  await stage.until(() =>
+    Object.values(nodes).every(
+      (node) => node.peers.list().filter(({ linked, state }) => linked && state === 'alive').length === others,
+    ),
+  )
+}
+
+/** Waits until each of the given nodes has persisted all changes made on the other given nodes. */
+export async function waitUntilSynced(stage: Stage, nodes: Partial<DemoNodes>): Promise<void> {
+  const all = Object.values(nodes)
+  const signal = stage.stop
+  for (const node of all) await node.synced({ peers: all.length - 1, timeoutMs: sceneTimeoutMs, signal })
+}
+
+/** Prints the narration at a readable pace, or nothing if the output is JSON. */
+export class Stage {
+  readonly stop: AbortSignal
+  allPassed: boolean = true
+  readonly #call: Call
+  readonly #isSlow: boolean
+  #scenes = 0
+
+  constructor(call: Call) {
+    this.#call = call
+    this.stop = call.stop
+    this.#isSlow = !call.json && !call.has('fast') && call.screen.isTerminal
+  }
+
+  async scene(text: string): Promise<void> {
+    const { screen } = this.#call
+    if (this.#scenes > 0) await this.#pause(sceneMs)
+    this.#scenes++
+    if (!this.#call.json) screen.line(`${this.#scenes === 1 ? '' : '\n'}${this.#scenes}. ${text}`)
+  }
+
+  async line(text: string): Promise<void> {
+    this.stop.throwIfAborted()
+    if (!this.#call.json) this.#call.screen.line(`   ${oneLine(text)}`)
+    await this.#pause(lineMs)
+  }
+
+  /** Reports the result of a check. */
+  async check(isTrue: boolean, text: string): Promise<void> {
+    this.allPassed &&= isTrue
+    await this.line(isTrue ? text : `UNEXPECTED: ${text}`)
+  }
+
+  /**
+   * Performs an agent's write and prints a line about it. If the node rejects the write, prints the reason instead of
+   * throwing, because the demos show rejections on purpose.
+   */
+  async write(
+    name: DemoNodeName,
+    description: string,
+    make: () => { readonly durable: Promise<unknown> },
+  ): Promise<void> {
+    const who = `${cast[name]} at ${name}`.padEnd(13)
+    try {
+      await make().durable
+      await this.line(`${who} ${description}`)
+    } catch (error) {
+      if (!(error instanceof SkeinError)) throw error
+      await this.line(`${who} ${description}  rejected: ${error.message}`)
+    }
+  }
+
+  /**
+   * Keeps the nodes running until Ctrl-C. Returns at once if the output is JSON or not a terminal, because no user is
+   * there to press Ctrl-C.
+   */
+  async waitForInterrupt(urls: DemoFleet['urls']): Promise<void> {
+    const { json, screen } = this.#call
+    if (json || !screen.isTerminal) return
+    screen.line('\nThe nodes keep running. Open one in a browser to see its console:')
+    for (const [name, url] of Object.entries(urls)) screen.line(`   ${name.padEnd(6)} ${url}`)
+    screen.line(`The CLI works as well: ${programName} status --node ${urls.oslo}\nCtrl-C stops them.`)
+    if (!this.stop.aborted) await once(this.stop, 'abort')
+  }
+
+  async measure(work: () => Promise<void>): Promise<number> {
+    const startedMs = performance.now()
+    await work()
+    return performance.now() - startedMs
+  }
+
+  async until(condition: () => boolean): Promise<void> {
+    const endMs = performance.now() + sceneTimeoutMs
+    while (!condition()) {
+      this.stop.throwIfAborted()
+      if (performance.now() > endMs) {
+        throw new CommandRejectedError(
+          'timeout',
+          `the demo timed out after ${sceneTimeoutMs / 1000} s`,
+          'This host may be too busy. Try again.',
+        )
+      }
+      await sleep(pollMs)
+    }
+  }
+
+  async #pause(ms: number): Promise<void> {
+    if (this.#isSlow) await sleep(ms, undefined, { signal: this.stop })
+  }
+}

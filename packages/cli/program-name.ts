@@ -1,0 +1,45 @@
+/**
+ * Determines how the user invokes the CLI. Printed commands must work when copied, even on a machine without `skein` in
+ * its PATH.
+ */
+import { shellQuote } from '@skein/core/common'
+import { basename, dirname, join, relative, sep } from 'node:path'
+
+export { shellQuote as quoted }
+
+/** The inputs to `programOf`, passed explicitly so that tests can vary them. */
+export interface Invocation {
+  /** The entry script, as the process reports it. */
+  readonly script: string
+  /** Root of the checkout that contains the script; undefined for an installed package. */
+  readonly checkout: string | undefined
+  readonly cwd: string
+  readonly environment: Readonly<Record<string, string | undefined>>
+  readonly platform: NodeJS.Platform
+}
+
+export function programOf({ script, checkout, cwd, environment, platform }: Invocation): string {
+  // Installed, or linked into the PATH by `npm link` or `npm install --global`.
+  if (checkout === undefined || basename(script) === 'skein') {
+    return environment['npm_command'] === 'exec' ? 'npx skein' : 'skein'
+  }
+  // npm changes to the checkout's root to run a script, but the user may have run npm from another directory
+  // (`INIT_CWD`). Print a path that works from the user's directory.
+  const userDir = cwd === checkout ? (environment['INIT_CWD'] ?? cwd) : cwd
+  const absolutePath = join(checkout, 'bin', 'skein.js')
+  const relativePath = relative(userDir, absolutePath)
+  const path = relativePath.length < absolutePath.length ? relativePath : absolutePath
+  if (platform === 'win32') return `node ${/\s/.test(path) ? `"${path}"` : path}`
+  return shellQuote(path.includes(sep) ? path : `./${path}`)
+}
+
+/** True when running from the TypeScript sources of a checkout, and false when running the built JavaScript. */
+const isSource = import.meta.filename.endsWith('.ts')
+
+export const programName: string = programOf({
+  script: process.argv[1] ?? '',
+  checkout: isSource ? dirname(dirname(import.meta.dirname)) : undefined,
+  cwd: process.cwd(),
+  environment: process.env,
+  platform: process.platform,
+})

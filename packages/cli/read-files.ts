@@ -1,0 +1,41 @@
+/** Helpers for reading the files that settings and arguments refer to. */
+import { readFileSync, statSync } from 'node:fs'
+import { readFile } from 'node:fs/promises'
+import { text } from 'node:stream/consumers'
+import { limits } from '@skein/core/common'
+import { UsageError } from './command.ts'
+
+export function readTextFile(path: string, maxBytes: number = limits.configBytes): string {
+  try {
+    const { size } = statSync(path)
+    if (size > maxBytes) throw new UsageError(`${path} exceeds ${maxBytes} bytes`)
+    return readFileSync(path, 'utf8')
+  } catch (error) {
+    if (error instanceof UsageError) throw error
+    throw new UsageError(`${path} cannot be read: ${(error as NodeJS.ErrnoException).code ?? String(error)}`)
+  }
+}
+
+/** Reads a file, or standard input if the path is omitted or `-`. */
+export async function inputText(path: string = '-'): Promise<string> {
+  if (path === '-') return text(process.stdin)
+  return readFile(path, 'utf8').catch(() => {
+    throw new UsageError(`${path} cannot be read`)
+  })
+}
+
+/**
+ * Reports whether a file's permissions are strict enough for a secret. A file owned by another user may be
+ * group-readable, as is common for files mounted into a container.
+ */
+export function hasSecretPermissions(path: string): boolean {
+  const isOwn = statSync(path, { throwIfNoEntry: false })?.uid === process.getuid?.()
+  return !hasModeBits(isOwn ? 0o077 : 0o007, path)
+}
+
+/**
+ * Reports whether the file's mode has any of these permission bits. Always false on Windows, which has no such bits.
+ */
+export function hasModeBits(bits: number, path: string): boolean {
+  return process.platform !== 'win32' && ((statSync(path, { throwIfNoEntry: false })?.mode ?? 0) & bits) !== 0
+}

@@ -1,0 +1,453 @@
+/** Translates a node's events into log lines and metrics. All event messages are worded here. */
+import {
+  decodeMemberMeta,
+  memberStates,
+  type Commit,
+  type MachineEvent,
+  type SessionReport,
+  type Space,
+  type SyncEvent,
+} from '@skein/core/plugin'
+import type { Observer, SkeinNode, TransportEvent } from '@skein/core'
+import { limits } from '@skein/core/common'
+import { escalationReasons, readyFraction, type Sweep } from '@skein/core/tasks'
+import { timeToMs } from '@skein/core/encoding'
+import { severities } from '@skein/core/records'
+import type { Loggers } from './log.ts'
+import type { GaugeName, Metrics } from './metrics.ts'
+import type { TracedDot, Tracing } from './trace.ts'
+import { ownVersion } from '@skein/core/data-dir'
+
+interface ObserverDeps {
+  readonly log: Loggers
+  readonly metrics: Metrics
+  readonly tracing: Tracing | undefined
+}
+
+/**
+ * Maximum number of distinct recurring problems that are logged prominently, once each. A few examples suffice when
+ * most of a fleet is down. Untuned.
+ */
+const maxLoggedProblems = 256
+/**
+ * If a reconciler's last sweep of its resources is older than this, the resources' state counts as unknown. This is
+ * many times the default sweep interval. Untuned.
+ */
+const staleSweepMs = 3_600_000
+/**
+ * The default target for the fraction of resources in their desired state: one in a hundred may be under repair.
+ * Untuned.
+ */
+const defaultTarget = 0.99
+/** Minimum interval between log lines about slow requests, which are frequent on a busy host. Untuned. */
+const slowLogIntervalMs = 10_000
+/** Interval after which rejected unauthenticated connections are logged again. Untuned. */
+const relogIntervalMs = 3_600_000
+
+function isFirstOccurrence(logged: Set<string>, key: string): boolean {
+  if (logged.has(key) || logged.size >= maxLoggedProblems) return false
+  logged.add(key)
+  return true
+}
+
+export function createObserver({ log, metrics, tracing }: ObserverDeps): Observer {
+  const [written, sent, received, duplicate, voided] = (
+    ['written', 'sent', 'received', 'duplicate', 'void'] as const
+  ).map((direction) => metrics.counter('deltas_total', { direction })) as [Count, Count, Count, Count, Count]
+  const [writtenBytes, sentBytes, receivedBytes, duplicateBytes] = (
+    ['written', 'sent', 'received', 'duplicate'] as const
+  ).map((direction) => metrics.counter('delta_bytes_total', { direction })) as [Count, Count, Count, Count]
+  /** Node names, by node id. */
+  const names = new Map<string, string>()
+  const withNodeNames = (text: string): string => text.replaceAll(/\b[0-9a-f]{16}\b/g, (id) => names.get(id) || id)
+  const failedAddresses = new Set<string>()
+  /**
+   * The failed handshakes that have been logged since a link last came up, whether this node rejected the peer or the
+   * peer rejected this node.
+   */
+  const rejections = new Set<string>()
+  /**
+   * Chooses the log level for a recurring problem, such as a failed dial that is retried: `warn` the first time, and
+   * `debug` afterwards.
+   */
+  const levelOf = (logged: Set<string>, key: string): 'warn' | 'debug' =>
+    isFirstOccurrence(logged, key) ? 'warn' : 'debug'
+  metrics.counter('dial_failures_total', { code: 'peer_unreachable' })
+  // Export these counters from startup, although they should stay at 0, because an alert on an increase needs an
+  // initial sample.
+  for (const kind of ['void', 'integrity', 'fork', 'space_mismatch', 'store'])
+    metrics.counter('integrity_events_total', { kind })
+  const droppedPeer = metrics.counter('dropped_total', { kind: 'peer' })
+  const droppedWatcher = metrics.counter('dropped_total', { kind: 'watcher' })
+  metrics.counter('dropped_total', { kind: 'deltas' })
+  metrics.counter('conflicts_total', { rule: 'field', outcome: 'opened' })
+  metrics.counter('conflicts_closed_total', { rule: 'field', by: 'policy' })
+  metrics.counter('conflict_repeats_total', { rule: 'field' })
+  for (const kind of ['notify', 'resolve', 'detect', 'compensate'])
+    metrics.counter('conflict_jobs_total', { kind, outcome: 'done' })
+  for (const reason of escalationReasons) {
+    metrics.counter('escalations_total', { reason })
+    metrics.histogram('escalation_wait_seconds', { reason, by: 'agent' })
+  }
+  metrics.counter('peer_faults_total', { code: 'malformed' })
+  metrics.counter('arbiter_requests_total', { outcome: 'failed' })
+  const stepped = metrics.histogram('merge_seconds', {})
+  const probed = metrics.histogram('probe_seconds', {})
+  const commits = {
+    memory: metrics.histogram('store_commit_seconds', { durability: 'memory' }),
+    os: metrics.histogram('store_commit_seconds', { durability: 'os' }),
+    disk: metrics.histogram('store_commit_seconds', { durability: 'disk' }),
+  }
+  let [worstLagMs, quietUntilMs] = [0, 0]
+  metrics.gauge('loop_lag_seconds', () => {
+    const seconds = worstLagMs / 1000
+    worstLagMs = 0
+    return [[{}, seconds]]
+  })
+  const uncommitted = tracing === undefined ? undefined : new CommitTracer(tracing)
+  return {
+    applied({ space, delta, body, nowMs, own, fault }, batch) {
+      if (fault !== undefined) voided()
+      const count = own ? written : received
+      count()
+      const bytes = own ? writtenBytes : receivedBytes
+      bytes(body.length)
+      const writtenMs = timeToMs(delta.time)
+      if (!own) metrics.histogram('convergence_lag_seconds', { origin: delta.origin })((nowMs - writtenMs) / 1000)
+      const dot = { space: space.name, origin: delta.origin, seq: delta.seq }
+      if (own) tracing?.span('write', dot, nowMs, nowMs)
+      else tracing?.span('apply', dot, writtenMs, Math.max(writtenMs, nowMs))
+      uncommitted?.add(batch, dot)
+    },
+    committed(commit) {
+      commits[commit.durability](commit.tookMs / 1000)
+      uncommitted?.committed(commit)
+    },
+    sent(to, space, { origin, seq, bodies }) {
+      sent(bodies.length)
+      for (const [index, body] of bodies.entries()) {
+        sentBytes(body.length)
+        if (tracing === undefined) continue
+        const nowMs = Date.now()
+        tracing.span('send', { space: space.name, origin, seq: seq + index }, nowMs, nowMs, { 'skein.peer': to })
+      }
+    },
+    duplicateReceived(sizeBytes) {
+      duplicate()
+      duplicateBytes(sizeBytes)
+    },
+    stepped,
+    eventLoopLag(lagMs) {
+      worstLagMs = Math.max(worstLagMs, lagMs)
+    },
+    slowStep({ caller, operation }, ms) {
+      if (performance.now() < quietUntilMs) return
+      quietUntilMs = performance.now() + slowLogIntervalMs
+      log.node.info({ caller, operation, ms: Math.round(ms) }, 'slow request blocked the event loop')
+    },
+    probed: (_node, tookMs) => probed(tookMs / 1000),
+    peerFellBehind(node) {
+      droppedPeer()
+      log.gossip.info({ peer: node }, 'dropped the queue of a slow peer; it will catch up by anti-entropy')
+    },
+    watcherFellBehind: () => droppedWatcher(),
+    event(event) {
+      if (event.kind === 'peer' && event.state === 'up') rejections.clear()
+      if (event.kind === 'member') names.set(event.member.node, decodeMemberMeta(event.member.zone).name)
+      if (event.kind !== 'rejected') return reportEvent(event, log, metrics)
+      const { code, reason } = event
+      log.transport[levelOf(rejections, reason)]({ code }, `rejected by a peer: ${withNodeNames(reason)}`)
+    },
+    arbiterAsked: (outcome) => metrics.counter('arbiter_requests_total', { outcome })(),
+    arbiterChanged({ name, state, reason }) {
+      if (state === 'up') return log.node.info({ arbiter: name }, 'arbiter available; exclusive tasks resume')
+      log.node.warn({ arbiter: name }, `arbiter unavailable; only exclusive tasks are blocked: ${reason ?? ''}`)
+    },
+    taskEnded: (name, outcome) => metrics.counter('task_attempts_total', { name, outcome })(),
+    driftDetected(kind, { drift, outOfBand }) {
+      for (const [name, count] of Object.entries(drift)) {
+        metrics.counter('drift_detected_total', { kind, class: name })(count)
+      }
+      metrics.counter('drift_out_of_band_total', { kind })(outOfBand)
+    },
+    driftRepaired(kind, { difference, by, repeats, tookMs, workflow = '' }) {
+      const { class: name, confidence } = difference
+      metrics.counter('drift_repaired_total', { kind, class: name, by, confidence: `${confidence}` })()
+      metrics.counter('drift_repeats_total', { kind, class: name, workflow })(repeats > 0 ? 1 : 0)
+      metrics.histogram('drift_repair_seconds', { kind })(tookMs / 1000)
+    },
+    taskTaken: (name, waitedMs) => metrics.histogram('task_wait_seconds', { name })(waitedMs / 1000),
+    conflictJobEnded({ kind, name, outcome, count, seconds, error }) {
+      metrics.counter('conflict_jobs_total', { kind, outcome })(count)
+      const fields = { kind, name, count, seconds, ...(error !== undefined && { error }) }
+      if (error === undefined) log.node.info(fields, `conflict job ${outcome}`)
+      else log.node.warn(fields, `conflict job ${outcome}`)
+    },
+    storeRejecting(error) {
+      if (error === undefined) return log.store.warn('the disk accepts writes again')
+      const { code, message, retryable } = error
+      const until = retryable ? 'until the disk recovers' : 'permanently'
+      log.store.error({ code }, `rejecting writes ${until}: ${message}`)
+    },
+    scrubbed({ corruptions }) {
+      for (const { file, offset, message } of corruptions) {
+        metrics.counter('integrity_events_total', { kind: 'store' })()
+        log.store.error({ file, offset }, `disk corruption: ${message}`)
+      }
+    },
+    fault({ node, address, code, message }) {
+      metrics.counter('peer_faults_total', { code })()
+      const level = levelOf(rejections, `${node ?? address} ${code}`)
+      log.transport[level]({ peer: node, address, code }, `rejected a peer: ${withNodeNames(message)}`)
+    },
+    linkFailed(address, error) {
+      const { code, message } = error
+      if (address === '') return log.transport.debug({ code }, message)
+      metrics.counter('dial_failures_total', { code })()
+      log.transport[levelOf(failedAddresses, address)]({ address, code }, `${message}; will retry periodically`)
+    },
+    broken(error) {
+      log.node.fatal({ err: error }, 'fatal error; the node has stopped writing and sending')
+    },
+  }
+}
+
+type Count = (by?: number) => void
+
+/**
+ * Records a `commit` trace span for each delta once its write batch is on disk. Until then it remembers the deltas of
+ * uncommitted batches, up to a limit.
+ */
+class CommitTracer {
+  readonly #tracing: Tracing
+  #waiting: { readonly batch: number; readonly dot: TracedDot }[] = []
+
+  constructor(tracing: Tracing) {
+    this.#tracing = tracing
+  }
+
+  add(batch: number, dot: TracedDot): void {
+    if (this.#waiting.length < limits.tracedDeltas) this.#waiting.push({ batch, dot })
+  }
+
+  committed({ batch, durability, fromMs, tookMs }: Commit): void {
+    const from = this.#waiting.findIndex((pending) => pending.batch > batch)
+    for (const { dot } of this.#waiting.splice(0, from < 0 ? this.#waiting.length : from)) {
+      this.#tracing.span('commit', dot, fromMs, fromMs + tookMs, { 'skein.durability': durability })
+    }
+  }
+}
+
+function reportEvent(event: MachineEvent, log: Loggers, metrics: Metrics): void {
+  const dropped = (kind: string, count: number): void => metrics.counter('dropped_total', { kind })(count)
+  const integrity = (kind: string): void => metrics.counter('integrity_events_total', { kind })()
+  switch (event.kind) {
+    case 'peer':
+      return log.transport.info({ peer: event.node }, `link ${event.state}`)
+    case 'member': {
+      const { node, state, address } = event.member
+      return log.gossip[state === 'dead' ? 'warn' : 'info']({ peer: node, address }, `member ${state}`)
+    }
+    case 'void':
+      integrity('void')
+      return log.node.warn({ space: event.space, ...event.dot }, `a delta was applied without effect: ${event.reason}`)
+    case 'sync':
+      integrity(event.event.kind)
+      return logSyncProblem(event.event, log)
+    case 'session':
+      return reportSession(event.report, log, metrics)
+    case 'dropped':
+      dropped('deltas', event.dots.length)
+      return log.sync.warn(
+        { space: event.space, count: event.dots.length },
+        'dropped deltas whose dependencies no peer has',
+      )
+    case 'pruned': {
+      const behind = event.blockers.map(({ node }) => node)
+      return log.node.warn(
+        { count: event.aboveFrontier, behind },
+        'log exceeded its size limit; pruned deltas that some members are still missing',
+      )
+    }
+    case 'conflict': {
+      const {
+        space,
+        id,
+        rule,
+        severity,
+        change,
+        escalationReason: reason,
+        by,
+        repeats = 0,
+        similar = 0,
+        local,
+        waitedMs,
+      } = event.event
+      metrics.counter('conflicts_total', { rule, outcome: change })()
+      if (by !== undefined) metrics.counter('conflicts_closed_total', { rule, by })()
+      if (local && waitedMs !== undefined && reason !== undefined && by !== undefined) {
+        metrics.histogram('escalation_wait_seconds', { reason, by })(waitedMs / 1000)
+      }
+      if (reason !== undefined && change === 'opened') metrics.counter('escalations_total', { reason })()
+      if (repeats > 0 || similar >= limits.similarConflicts) metrics.counter('conflict_repeats_total', { rule })()
+      return log.node.info({ space, id, rule, severity }, `conflict ${change}`)
+    }
+    case 'failed':
+      if (event.code === 'space_mismatch') integrity('space_mismatch')
+      return log.node.error({ code: event.code }, event.reason)
+    case 'arbiter':
+    case 'rejected':
+    case 'rescued':
+    case 'presence':
+    case 'peer-report':
+    case 'conflict-work':
+      return undefined
+  }
+}
+
+function logSyncProblem(event: SyncEvent, log: Loggers): void {
+  const fields = { space: event.space.name, peer: event.peer }
+  switch (event.kind) {
+    case 'integrity':
+      return log.sync.error({ ...fields, keys: event.keys }, event.message)
+    case 'fork': {
+      const message = event.settled ? 'fork resolved' : 'fork detected: two histories under one origin'
+      return log.sync.error({ ...fields, origin: event.origin, seq: event.seq }, message)
+    }
+  }
+}
+
+function reportSession(report: SessionReport, log: Loggers, metrics: Metrics): void {
+  const { space, peer, step, outcome, deltasIn, deltasOut, cellsIn, cellsOut, bytesIn, bytesOut, tookMs } = report
+  metrics.counter('sync_sessions_total', { step, outcome })()
+  metrics.counter('sync_bytes_total', { direction: 'in' })(bytesIn)
+  metrics.counter('sync_bytes_total', { direction: 'out' })(bytesOut)
+  metrics.counter('sync_cells_total', { direction: 'in' })(cellsIn)
+  metrics.counter('sync_cells_total', { direction: 'out' })(cellsOut)
+  const counts = { deltasIn, deltasOut, cellsIn, cellsOut, tookMs }
+  log.sync.debug({ space: space.name, peer, step, ...counts }, `session ${outcome}`)
+}
+
+/**
+ * Returns a listener that logs and counts transport events. Repeats are suppressed, because unauthenticated clients can
+ * connect at will and must not be able to fill the disk with log lines.
+ */
+export function transportEventReporter(metrics: Metrics, log: Loggers): (event: TransportEvent) => void {
+  const rejections = new Set<string>()
+  let sinceMs = performance.now()
+  return (event) => {
+    // Skip outgoing connections. The observer already logs this node's failed dials, once per address.
+    if (event.kind === 'rejected' && event.direction === 'out') return
+    const { remote, message } = event
+    const code = event.kind === 'rejected' ? event.reason : event.code
+    // Do not count a plain disconnect, as from a departing peer or a port scan, as a peer fault: nothing invalid was
+    // sent.
+    if (code !== 'gone' && code !== 'peer_lost') metrics.counter('peer_faults_total', { code })()
+    const nowMs = performance.now()
+    if (nowMs - sinceMs >= relogIntervalMs) {
+      rejections.clear()
+      sinceMs = nowMs
+    }
+    const isNoteworthy = event.kind === 'fault' || isFirstOccurrence(rejections, `${remote} ${code}`)
+    log.transport[isNoteworthy ? 'info' : 'debug']({ remote, code }, message)
+  }
+}
+
+/** Registers the node's gauges, which are computed only on a scrape. */
+export function registerNodeGauges(metrics: Metrics, node: SkeinNode): void {
+  const version = ownVersion()
+  metrics.gauge('build_info', () => [[{ version }, 1]])
+  const total = (
+    name: 'cells' | 'entries' | 'log_bytes' | 'causal_buffer_deltas',
+    measure: (space: Space) => number,
+  ): void => metrics.gauge(name, () => [[{}, node.replica.spaces.reduce((sum, space) => sum + measure(space), 0)]])
+  const ageOf = (sinceMs: number | undefined): number => (sinceMs === undefined ? 0 : (node.now() - sinceMs) / 1000)
+  total('cells', ({ tree }) => tree.root[4] ?? 0)
+  total('entries', ({ entries }) => entries.count)
+  total('log_bytes', ({ history }) => history.logBytes)
+  metrics.gauge('store_pending_bytes', () => [[{}, node.replica.waitingBytes]])
+  metrics.gauge('store_rejecting_writes', () => [[{}, node.status().state === 'open' ? 0 : 1]])
+  metrics.gauge('arbiter_up', () => {
+    const { arbiter } = node.exclusive
+    return arbiter === undefined ? [] : [[{}, arbiter.status.state === 'up' ? 1 : 0]]
+  })
+  metrics.gauge('exclusive_tasks_waiting', () => (node.exclusive.arbiter ? [[{}, node.tasks.waitingForArbiter]] : []))
+  metrics.gauge('links', () => [[{}, [...node.machine.links.peers].length]])
+  // Peers beyond the label limit are omitted rather than summed under `other`, because a sum of clock skews is
+  // meaningless.
+  metrics.gauge('clock_skew_seconds', () =>
+    [...node.machine.links.peers]
+      .slice(0, limits.metricLabelValues)
+      .map((peer) => [{ peer: peer.node }, peer.skewMs / 1000] as const),
+  )
+  metrics.gauge('conflicts_open', () => [
+    [{ rule: 'field' }, 0],
+    ...[...node.conflicts.openIndex.byRule()].map(([rule, count]) => [{ rule }, count] as const),
+  ])
+  metrics.gauge('conflict_age_seconds', () => {
+    const oldest = node.conflicts.openIndex.oldest()
+    return severities.map((severity) => [{ severity }, ageOf(oldest.get(severity))] as const)
+  })
+  metrics.gauge('escalations_open', () => {
+    const escalations = node.conflicts.openIndex.escalations()
+    return escalationReasons.map((reason) => [{ reason }, escalations.get(reason)?.count ?? 0] as const)
+  })
+  metrics.gauge('escalation_age_seconds', () => {
+    const escalations = node.conflicts.openIndex.escalations()
+    return escalationReasons.map((reason) => [{ reason }, ageOf(escalations.get(reason)?.sinceMs)] as const)
+  })
+  metrics.gauge('budget_available', () =>
+    [...node.journal.all('budget')]
+      .slice(0, limits.metricLabelValues)
+      .map(([[, space = '', budget = ''], left]) => [{ space, budget }, Math.max(0, Number(left))] as const),
+  )
+  metrics.gauge('tasks', () =>
+    [...node.tasks.inUse.values()].flatMap((tasks) =>
+      [...tasks.dispatcher.index.counts()].flatMap(([name, states]) =>
+        Object.entries(states).map(([state, count]) => [{ name, state }, count] as const),
+      ),
+    ),
+  )
+  metrics.gauge('drift', () =>
+    [...node.drift.sweeps()].flatMap(([kind, { drift }]) =>
+      Object.entries(drift).map(([name, count]) => [{ kind, class: name }, count] as const),
+    ),
+  )
+  // Registers a drift gauge with one series per resource kind. If several spaces have resources of the same kind, the
+  // gauge reports the worst value.
+  const drift = (
+    name: Extract<GaugeName, `drift_${string}`>,
+    worst: (...values: number[]) => number,
+    measure: (sweep: Sweep) => number,
+  ): void =>
+    metrics.gauge(name, () => {
+      const byKind = [...Map.groupBy(node.drift.sweeps(), ([kind]) => kind)]
+      return byKind.slice(0, limits.metricLabelValues).map(([kind, sweeps]) => {
+        return [{ kind }, Math.max(0, worst(...sweeps.map(([, sweep]) => measure(sweep))))] as const
+      })
+    })
+  drift('drift_age_seconds', Math.max, ({ oldest }) => ageOf(oldest))
+  drift('drift_sweep_age_seconds', Math.max, ({ at }) => ageOf(at))
+  drift('drift_unobservable_providers', Math.max, ({ failed }) => Object.keys(failed).length)
+  drift('drift_ready_ratio', Math.min, (sweep) => (node.now() - sweep.at > staleSweepMs ? 0 : readyFraction(sweep)))
+  drift('drift_target_ratio', Math.min, ({ target = defaultTarget }) => target)
+  metrics.gauge('task_breakers', () =>
+    [...node.tasks.inUse.values()].flatMap((tasks) =>
+      tasks.breakers('').map(({ name, state }) => [{ name, state }, 1] as const),
+    ),
+  )
+  metrics.gauge('stuck_tasks', () =>
+    [...node.tasks.inUse.values()].flatMap((tasks) =>
+      [...tasks.stuck()].map(([name, count]) => [{ name }, count] as const),
+    ),
+  )
+  metrics.gauge('watchers', () => [[{}, node.watcherCount]])
+  // Report 0 for states with no members, so that an isolated node can be compared with the rest of the fleet.
+  metrics.gauge('members', () => {
+    const states = Map.groupBy(node.machine.membership.members(), ({ state }) => state)
+    return memberStates.map((state) => [{ state }, states.get(state)?.length ?? 0] as const)
+  })
+  metrics.gauge('missing_age_seconds', () => [[{}, node.fleet.health().lagMs / 1000]])
+  metrics.gauge('vector_divergence', () => [[{}, node.fleet.health().gaps]])
+  total('causal_buffer_deltas', ({ causalBuffer }) => causalBuffer.size)
+}

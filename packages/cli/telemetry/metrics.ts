@@ -1,0 +1,343 @@
+/**
+ * The metrics of a node. One table defines them for both the Prometheus registry and docs/reference/metrics.md. The
+ * node reports through an optional observer, so metrics cost nothing when disabled.
+ *
+ * Updates are cheap. `counter(name, labels)` looks up the series once, and returns a function that only adds to a
+ * number. This module stores those numbers itself, because prom-client would build a key from the labels on every
+ * update. prom-client only writes the text format.
+ */
+import { Registry, collectDefaultMetrics, type Metric } from 'prom-client'
+import { limits } from '@skein/core/common'
+
+export interface MetricDefinition {
+  readonly kind: 'counter' | 'gauge' | 'histogram'
+  readonly help: string
+  readonly labels: readonly string[]
+  /** Only for histograms. */
+  readonly buckets?: keyof typeof buckets
+}
+
+/** The upper bounds of histogram buckets in seconds, for each kind of duration. */
+export const buckets: Readonly<Record<'lag' | 'work' | 'repair', readonly number[]>> = {
+  /**
+   * For delays such as replication lag. The buckets range from the lag between nodes on one host up to one minute,
+   * beyond which the exact value no longer matters.
+   */
+  lag: [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60],
+  /** For processing times. The buckets range from an in-memory operation up to a write to a stalled disk. */
+  work: [0.0001, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1, 5],
+  /**
+   * For the time until a problem is fixed. The buckets range from an immediate repair up to a weekend's wait for an
+   * operator.
+   */
+  repair: [1, 10, 60, 300, 900, 3_600, 14_400, 86_400, 259_200],
+}
+
+const counter = <const Labels extends readonly string[]>(labels: Labels, help: string) =>
+  ({ kind: 'counter', help, labels }) as const
+const gauge = <const Labels extends readonly string[]>(labels: Labels, help: string) =>
+  ({ kind: 'gauge', help, labels }) as const
+const histogram = <const Labels extends readonly string[]>(scale: keyof typeof buckets, labels: Labels, help: string) =>
+  ({ kind: 'histogram', help, labels, buckets: scale }) as const
+
+/** All metrics, named without `metricPrefix`. */
+export const metricTable = {
+  health_problems: gauge(['kind'], 'Problems that require an operator, by kind, as listed by `skein health`.'),
+  build_info: gauge(['version'], 'Always 1. The label carries the version of the node.'),
+  convergence_lag_seconds: histogram(
+    'lag',
+    ['origin'],
+    'Time from a write at its origin until it is applied on this node. Includes clock skew.',
+  ),
+  deltas_total: counter(
+    ['direction'],
+    'Deltas: `written` locally, `sent` (once per peer), `received` and applied, received again (`duplicate`), or applied without effect (`void`).',
+  ),
+  delta_bytes_total: counter(['direction'], 'Delta bytes, excluding frame headers.'),
+  merge_seconds: histogram('work', [], 'Time to process one message, one timer, or the writes of one event-loop tick.'),
+  sync_sessions_total: counter(['step', 'outcome'], 'Completed anti-entropy sessions.'),
+  sync_bytes_total: counter(['direction'], 'Bytes of deltas and cells transferred by anti-entropy.'),
+  sync_cells_total: counter(['direction'], 'Cells transferred by anti-entropy.'),
+  vector_divergence: gauge([], 'Deltas that are known to exist but not yet applied on this node.'),
+  conflicts_total: counter(
+    ['rule', 'outcome'],
+    'Conflict state changes observed by this node: opened, extended by a branch, reopened, closed, or updated by an operator or agent.',
+  ),
+  conflicts_closed_total: counter(
+    ['rule', 'by'],
+    'Closed conflicts, by who closed them: a policy, an approver listed in the space, or an agent. Those closed by `policy` needed no attention.',
+  ),
+  conflict_repeats_total: counter(
+    ['rule'],
+    'Recurring conflicts: on the same subject, or with the same rule and key prefix. They indicate a cause that should be fixed.',
+  ),
+  conflicts_open: gauge(['rule'], 'Open conflicts.'),
+  conflict_age_seconds: gauge(['severity'], 'Age of the oldest open conflict of each severity, or 0.'),
+  conflict_jobs_total: counter(
+    ['kind', 'outcome'],
+    'Conflict jobs that this node ran for the fleet: notifications (`notify`), calls to a resolver (`resolve`) or a detector (`detect`), and commands (`compensate`).',
+  ),
+  budget_available: gauge(
+    ['space', 'budget'],
+    'The remaining amount of a budget; 0 if a request needs more than remains. Budgets beyond the label cardinality limit are omitted.',
+  ),
+  tasks: gauge(
+    ['name', 'state'],
+    'Unfinished tasks, by name and state. Counts only spaces whose tasks were accessed through this node.',
+  ),
+  stuck_tasks: gauge(
+    ['name'],
+    'Tasks without progress for ten times the typical duration for their name, and at least ten minutes: an attempt does not finish, or no worker takes them.',
+  ),
+  task_attempts_total: counter(
+    ['name', 'outcome'],
+    'Attempts that ended on this node: `done`, `found` (an earlier attempt had already performed the effect), `failed`, `unknown` (unknown outcome), `later` (deferred), or `lost` (missed heartbeats).',
+  ),
+  task_wait_seconds: histogram(
+    'lag',
+    ['name'],
+    'Time from when a task became ready until this node assigned it to a worker.',
+  ),
+  arbiter_up: gauge([], '1 if the arbiter responds and this node may use it, otherwise 0. Absent without an arbiter.'),
+  exclusive_tasks_waiting: gauge(
+    [],
+    'Exclusive tasks that are blocked because the arbiter does not respond, or because this node may not use it.',
+  ),
+  arbiter_requests_total: counter(['outcome'], 'Requests to the arbiter, by outcome: `answered` or `failed`.'),
+  escalations_total: counter(
+    ['reason'],
+    'Task escalations observed by this node, by reason. `duplicate_effect`: an effect happened more than once, or may have.',
+  ),
+  escalations_open: gauge(['reason'], 'Task escalations that await a decision.'),
+  escalation_age_seconds: gauge(['reason'], 'Age of the oldest open escalation for each reason, or 0.'),
+  escalation_wait_seconds: histogram(
+    'repair',
+    ['reason', 'by'],
+    'Time from an escalation to its decision, recorded on the node that received the decision. The sum is the total time that tasks were blocked.',
+  ),
+  task_breakers: gauge(
+    ['name', 'state'],
+    'Circuit breakers on this node: agents that receive no tasks of a name because their last attempts failed (`open`), or that receive one trial task (`half_open`).',
+  ),
+  drift: gauge(
+    ['kind', 'class'],
+    'Resources that differ from their desired state, by resource kind, as of the last sweep. Excludes propagation lag. All nodes report the same value.',
+  ),
+  drift_age_seconds: gauge(['kind'], 'Age of the oldest unrepaired drift, or 0.'),
+  drift_sweep_age_seconds: gauge(['kind'], 'Time since the last sweep of a resource kind.'),
+  drift_unobservable_providers: gauge(['kind'], 'Providers that the last sweep could not list completely.'),
+  drift_ready_ratio: gauge(
+    ['kind'],
+    'Fraction of resources in their desired state: the service level of the reconciler. 0 if the last sweep is older than an hour, since the state is then unknown.',
+  ),
+  drift_target_ratio: gauge(
+    ['kind'],
+    'The objective for `skein_drift_ready_ratio`, from the `target` option of the reconciler. The default is 0.99.',
+  ),
+  drift_detected_total: counter(['kind', 'class'], 'Drift newly detected by reconcilers connected to this node.'),
+  drift_out_of_band_total: counter(['kind'], 'Detected drift that was caused by an out-of-band change.'),
+  drift_repaired_total: counter(
+    ['kind', 'class', 'by', 'confidence'],
+    'Repairs made through this node, by `policy` or approved by a `person`, with the confidence of their evidence.',
+  ),
+  drift_repeats_total: counter(
+    ['kind', 'class', 'workflow'],
+    'Repairs that followed a similar repair of the same resource within a day. They indicate a cause that should be fixed. `workflow`: the workflow whose key is the resource id, or empty.',
+  ),
+  drift_repair_seconds: histogram('repair', ['kind'], 'Time from the detection of drift to its repair.'),
+  members: gauge(['state'], 'Known members, by state.'),
+  links: gauge([], 'Peers connected to this node.'),
+  probe_seconds: histogram('lag', [], 'Time from a ping to its ack.'),
+  store_commit_seconds: histogram('work', ['durability'], 'Time to write one batch to disk.'),
+  store_bytes: gauge([], 'Size of the data directory.'),
+  store_pending_bytes: gauge([], 'Bytes not yet persisted.'),
+  store_rejecting_writes: gauge([], '1 while the disk rejects writes, otherwise 0.'),
+  cells: gauge([], 'Live siblings, across all spaces.'),
+  entries: gauge([], 'Entries, across all spaces.'),
+  log_bytes: gauge([], 'Bytes of deltas retained for history and for peers.'),
+  missing_age_seconds: gauge([], 'Time since this node learned of the oldest change that it is missing, or 0.'),
+  causal_buffer_deltas: gauge([], 'Deltas buffered until their causal dependencies arrive.'),
+  dropped_total: counter(
+    ['kind'],
+    'Dropped data that is fetched again later: `deltas` whose dependencies never arrived, the queue of a slow `peer`, or the queue of a slow `watcher`.',
+  ),
+  last_backup_timestamp_seconds: gauge([], 'Unix time of the last backup of this node, or 0 if there was none.'),
+  certificate_expiry_timestamp_seconds: gauge(
+    ['port'],
+    'Unix time at which the certificate for `peers` or for `http` expires.',
+  ),
+  clock_skew_seconds: gauge(
+    ['peer'],
+    'Clock of a connected peer minus the local clock, measured during the handshake. Includes network delay.',
+  ),
+  integrity_events_total: counter(
+    ['kind'],
+    'Corruption, forks, and spaces created independently under the same name. Investigate any increase.',
+  ),
+  dial_failures_total: counter(['code'], 'Failed attempts to connect to a peer.'),
+  peer_faults_total: counter(['code'], 'Invalid bytes or frames from peers.'),
+  loop_lag_seconds: gauge([], 'Maximum event-loop delay since the last scrape.'),
+  http_requests_total: counter(['method', 'route', 'status'], 'Completed requests.'),
+  http_request_seconds: histogram(
+    'work',
+    ['route'],
+    'Time from a request to the end of its response. Excludes streams.',
+  ),
+  http_caller_requests_total: counter(
+    ['caller', 'agent'],
+    'Accepted requests, including those on streams, by caller: `token:ID`, `agent:NAME` for a per-agent socket, `local` without a token, or `socket`.',
+  ),
+  http_resources_in_use: gauge(
+    ['resource', 'caller', 'agent'],
+    'Shared resources in use by each caller: `connections`, `streams`, `watches` on streams, and `responses` cached for idempotency keys (a large response counts as several).',
+  ),
+  http_rejections_total: counter(
+    ['stage', 'code'],
+    'Rejections that `skein_http_requests_total` does not count: a `connection` over the limit, an invalid `request`, an `upgrade`, or a request on a `stream`.',
+  ),
+  watchers: gauge([], 'Open watches.'),
+}
+
+export const metricPrefix = 'skein_' as const
+
+type Table = typeof metricTable
+type NameOf<Kind extends MetricDefinition['kind']> = {
+  [Name in keyof Table]: Table[Name]['kind'] extends Kind ? Name : never
+}[keyof Table]
+type LabelsOf<Name extends keyof Table> = { readonly [Label in Table[Name]['labels'][number]]: string }
+
+export type CounterName = NameOf<'counter'>
+export type GaugeName = NameOf<'gauge'>
+export type HistogramName = NameOf<'histogram'>
+
+/** The values of a gauge at one moment: each series with its labels. */
+type Reading<Name extends GaugeName> = Iterable<readonly [LabelsOf<Name>, number]>
+
+export interface Metrics {
+  /** Returns a function that adds to the counter with these labels. The series appears in the output from now on. */
+  counter<Name extends CounterName>(name: Name, labels: LabelsOf<Name>): (by?: number) => void
+  /**
+   * Returns a function that records a value in the histogram with these labels. The series appears in the output from
+   * now on.
+   */
+  histogram<Name extends HistogramName>(name: Name, labels: LabelsOf<Name>): (value: number) => void
+  /** Registers `read`, which is called on each scrape. A later registration under the same name replaces it. */
+  gauge<Name extends GaugeName>(name: Name, read: () => Reading<Name> | Promise<Reading<Name>>): void
+  /** All metrics in the Prometheus text format. */
+  text(): Promise<string>
+}
+
+/**
+ * Limits the number of distinct values of one label. New peer and origin names appear indefinitely, so only the first
+ * values seen are added to `admitted`. Any later value is reported as `other`.
+ */
+function boundLabelValue(admitted: Set<string | undefined>, value: string | undefined): string | undefined {
+  if (admitted.size < limits.metricLabelValues) admitted.add(value)
+  return admitted.has(value) ? value : 'other'
+}
+
+type Labels = Readonly<Record<string, string>>
+
+interface Series {
+  readonly labels: Labels
+  /** Histograms only: the upper bound of each bucket, and the number of values in it. */
+  readonly bounds: readonly number[]
+  readonly counts: number[]
+  sum: number
+}
+
+const emptyTable = (name: keyof Table) => ({
+  series: new Map<string, Series>(),
+  /** For each label, the distinct values that have their own series so far. `boundLabelValue` limits their number. */
+  first: definitionOf(name).labels.map(() => new Set<string | undefined>()),
+})
+
+export function openMetrics(options: { readonly process?: boolean } = {}): Metrics {
+  const registry = new Registry()
+  /**
+   * True until the first scrape starts the collection of process metrics. Collection is deferred because it wakes the
+   * event loop a hundred times per second.
+   */
+  let awaitsProcess = options.process === true
+  const tables = new Map<string, ReturnType<typeof emptyTable>>()
+  const readings = new Map<string, () => Reading<GaugeName> | Promise<Reading<GaugeName>>>()
+
+  const tableOf = (name: keyof Table): ReturnType<typeof emptyTable> => {
+    const existing = tables.get(name)
+    if (existing !== undefined) return existing
+    const table = emptyTable(name)
+    tables.set(name, table)
+    const metric = { name: metricPrefix + name, help: definitionOf(name).help, type: definitionOf(name).kind }
+    const get = async (): Promise<object> => {
+      const reading = await readings.get(name)?.()
+      if (reading !== undefined) tables.set(name, emptyTable(name))
+      // Readings with equal labels are summed: two spaces may have tasks of the same name.
+      for (const [labels, value] of reading ?? []) seriesOf(name, labels).sum += value
+      return { ...metric, values: [...tableOf(name).series.values()].flatMap((series) => samplesOf(name, series)) }
+    }
+    registry.registerMetric({ ...metric, get } as unknown as Metric)
+    return table
+  }
+
+  const seriesOf = (name: keyof Table, labels: Labels): Series => {
+    const { series: table, first } = tableOf(name)
+    const { labels: names, buckets: scale } = definitionOf(name)
+    const keyOf = (values: Labels): string => names.map((label) => values[label]).join('\n')
+    const existing = table.get(keyOf(labels))
+    if (existing !== undefined) return existing
+    const boundedLabels = Object.fromEntries(
+      names.map((label, index) => [label, boundLabelValue(first[index]!, labels[label])]),
+    ) as Labels
+    const bounds = scale === undefined ? [] : [...buckets[scale], Infinity]
+    const series = table.get(keyOf(boundedLabels)) ?? {
+      labels: boundedLabels,
+      bounds,
+      counts: bounds.map(() => 0),
+      sum: 0,
+    }
+    table.set(keyOf(boundedLabels), series)
+    return series
+  }
+
+  return {
+    counter(name, labels) {
+      const series = seriesOf(name, labels)
+      return (by = 1) => void (series.sum += by)
+    },
+    histogram(name, labels) {
+      const series = seriesOf(name, labels)
+      return (value) => {
+        // Clamp negative durations to 0. Replication lag can be negative if the writing node's clock is ahead.
+        const seconds = Math.max(0, value)
+        series.sum += seconds
+        series.counts[series.bounds.findIndex((bound) => seconds <= bound)]!++
+      }
+    },
+    gauge(name, read) {
+      readings.set(name, read as () => Reading<GaugeName>)
+      tableOf(name)
+    },
+    text() {
+      if (awaitsProcess) collectDefaultMetrics({ register: registry })
+      awaitsProcess = false
+      return registry.metrics()
+    },
+  }
+}
+
+/** Returns the output samples of a series. */
+function samplesOf(name: keyof Table, { labels, bounds, counts, sum }: Series): object[] {
+  if (counts.length === 0) return [{ labels, value: sum }]
+  const metricName = metricPrefix + name
+  let value = 0
+  const buckets = counts.map((count, index) => {
+    const le = String(bounds[index]).replace('Infinity', '+Inf')
+    return { metricName: `${metricName}_bucket`, labels: { le, ...labels }, value: (value += count) }
+  })
+  const count = { metricName: `${metricName}_count`, labels, value }
+  return [...buckets, { metricName: `${metricName}_sum`, labels, value: sum }, count]
+}
+
+function definitionOf(name: keyof Table): MetricDefinition {
+  return metricTable[name]
+}

@@ -1,0 +1,193 @@
+/**
+ * CLI output: aligned tables on a terminal, tab-separated values in a pipe, and progress only on a terminal. Text from
+ * peers and agents is escaped so that it cannot control a terminal; a pipe receives it unchanged.
+ */
+import type { OpeningReport } from '@skein/core'
+import { durationText, oneLine, readable } from '@skein/core/common'
+import type { Cell, Table, Tone } from './command.ts'
+
+interface Output {
+  write(text: string): unknown
+  readonly isTTY?: boolean
+  readonly columns?: number
+  readonly writableNeedDrain?: boolean
+  once?(event: 'drain', listener: () => void): unknown
+}
+
+export class Screen {
+  readonly isTerminal: boolean
+  readonly hasColour: boolean
+  readonly #out: Output
+  readonly #errors: Output
+  /**
+   * Lets this class print its own colour codes while it escapes the control characters of untrusted text. `paint`
+   * writes this marker in place of the ESC character. `shown` first escapes all real control characters, and then turns
+   * the marker into ESC. The marker is random, so untrusted text cannot forge it.
+   */
+  readonly #escapeMarker = String(Math.random())
+  #progress = ''
+
+  constructor(out: Output, errors: Output, environment: Readonly<Record<string, string | undefined>>) {
+    this.#out = out
+    this.#errors = errors
+    this.isTerminal = out.isTTY === true
+    // As no-color.org defines it: NO_COLOR counts if it is set and not empty.
+    this.hasColour = this.isTerminal && (environment['NO_COLOR'] ?? '') === '' && environment['TERM'] !== 'dumb'
+  }
+
+  get columns(): number {
+    return columnsOf(this.#out)
+  }
+
+  line(text: string): void {
+    this.clearProgress()
+    this.#out.write(`${this.shown(text)}\n`)
+  }
+
+  /**
+   * Resolves once the output has drained. Callers await it for backpressure, since unread output is buffered in memory.
+   */
+  drained(): Promise<void> {
+    const out = this.#out
+    if (out.writableNeedDrain !== true) return Promise.resolve()
+    return new Promise((resolve) => out.once?.('drain', resolve))
+  }
+
+  /** Returns the text with control characters escaped if `output` is a terminal. */
+  shown(text: string, output: Output = this.#out): string {
+    const parts = text.split(this.#escapeMarker)
+    return (output.isTTY === true ? parts.map(readable) : parts).join('\u001B')
+  }
+
+  warn(text: string): void {
+    this.clearProgress()
+    this.#errors.write(`${this.shown(text, this.#errors)}\n`)
+  }
+
+  /** Prints a progress line that overwrites the previous one. Does nothing unless standard error is a terminal. */
+  progress(text: string): void {
+    if (this.#errors.isTTY !== true) return
+    this.clearProgress()
+    this.#progress = oneLine(text).slice(0, Math.max(0, columnsOf(this.#errors) - 1))
+    this.#errors.write(this.#progress)
+  }
+
+  clearProgress(): void {
+    if (this.#progress === '') return
+    this.#errors.write(`\r${' '.repeat(width(this.#progress))}\r`)
+    this.#progress = ''
+  }
+
+  table({ columns, rows, minor, none }: Table): void {
+    if (rows.length === 0) {
+      if (this.isTerminal) this.line(none)
+      return
+    }
+    // Pipes get the cells without headings, since their readers split at tabs.
+    if (!this.isTerminal) for (const row of rows) this.line(row.map(plainCell).join('\t'))
+    else this.line(this.grid(columns, rows, minor).join('\n'))
+  }
+
+  /**
+   * Formats a table with aligned columns, truncating lines to the terminal width. If the table is too wide, empty and
+   * minor columns are omitted.
+   */
+  grid(columns: readonly string[], rows: readonly (readonly Cell[])[], minor: readonly string[] = []): string[] {
+    // Use `reduce` rather than `Math.max(...widths)`, because the number of rows may exceed the limit on function
+    // arguments.
+    const widths = columns.map((name, index) =>
+      rows.reduce((widest, row) => Math.max(widest, width(plainCell(row[index] ?? ''))), width(name)),
+    )
+    const isTooWide = widths.reduce((sum, columnWidth) => sum + columnWidth + 2, -2) > this.columns
+    const isShown = columns.map(
+      (name, index) => !isTooWide || (!minor.includes(name) && rows.some((row) => plainCell(row[index] ?? '') !== '')),
+    )
+    const lineOf = (row: readonly Cell[]): string => {
+      let remaining = this.columns
+      const cells: string[] = []
+      for (const [index, cell] of row.entries()) {
+        if (remaining <= 0) break
+        if (isShown[index] === false) continue
+        const text = truncate(plainCell(cell), remaining)
+        const filled = index === row.length - 1 ? text : padded(text, widths[index] ?? 0)
+        remaining -= width(filled) + 2
+        cells.push(typeof cell === 'string' ? filled : this.paint(cell.tone, filled))
+      }
+      return cells.join('  ')
+    }
+    return [lineOf(columns.map((name) => ({ text: name.toUpperCase(), tone: 'dim' }))), ...rows.map(lineOf)]
+  }
+
+  paint(tone: Tone, text: string): string {
+    return this.hasColour ? `${this.#escapeMarker}[${tones[tone]}m${text}${this.#escapeMarker}[0m` : text
+  }
+}
+
+/**
+ * Returns the terminal's width, or 80 if it is unknown. A serial line or a container's terminal may report a width of
+ * 0.
+ */
+function columnsOf(output: Output): number {
+  return output.columns || 80
+}
+
+const tones: Readonly<Record<Tone, number>> = { dim: 2, bad: 31, good: 32, warning: 33 }
+
+function plainCell(cell: Cell): string {
+  return oneLine(typeof cell === 'string' ? cell : cell.text)
+}
+
+/** The grapheme segmenter. It is created on first use, because loading its tables adds 10 ms to a short command. */
+let graphemes: Intl.Segmenter | undefined
+const plainText = /^[ -~]*$/
+
+function splitGraphemes(text: string): string[] {
+  graphemes ??= new Intl.Segmenter(undefined, { granularity: 'grapheme' })
+  return Array.from(graphemes.segment(text), ({ segment }) => segment)
+}
+
+function width(text: string): number {
+  return plainText.test(text) ? text.length : splitGraphemes(text).length
+}
+
+function truncate(text: string, columns: number): string {
+  if (width(text) <= columns) return text
+  return `${splitGraphemes(text)
+    .slice(0, Math.max(0, columns - 1))
+    .join('')}…`
+}
+
+export function padded(text: string, columns: number): string {
+  return text.padEnd(columns + text.length - width(text))
+}
+
+/** Abbreviates an id or revision to a prefix that is long enough to distinguish it. */
+export function short(id: string): string {
+  return id.slice(0, 8)
+}
+
+export function sizeText(sizeBytes: number): string {
+  const names = ['B', 'KiB', 'MiB', 'GiB', 'TiB']
+  let at = 0
+  let size = sizeBytes
+  for (; size >= 1024 && at < names.length - 1; at++) size /= 1024
+  return `${size >= 100 || at === 0 ? Math.round(size) : size.toFixed(1)} ${names[at] ?? ''}`
+}
+
+/** Formats an age. It may be negative if the local clock is behind. */
+export function agoText(ms: number): string {
+  return ms < 1000 ? 'now' : `${durationText(ms)} ago`
+}
+
+/** Returns the warnings that an operator should see after a data directory is opened. */
+export function openingLines({ found, quarantined, lostUnsynced, warnings }: OpeningReport): string[] {
+  const lines = [...warnings]
+  if (found === 'unclean') lines.unshift('the previous shutdown was unclean; all data was verified')
+  if (lostUnsynced !== undefined) {
+    const { from, to } = lostUnsynced
+    lines.push(`batches ${from} to ${to} had not reached the disk and were lost`)
+  }
+  if (quarantined !== undefined)
+    lines.push(`the corrupt directory was renamed to ${quarantined.path}: ${quarantined.reason}`)
+  return lines
+}

@@ -1,0 +1,51 @@
+/** The client's exports in every runtime, other than `connect`. */
+export type { ConnectOptions, SkeinClient } from './client.ts'
+export type { ClientConflicts, ConflictWatch } from './client-conflicts.ts'
+export type { ClientEvent } from './reconnecting-session.ts'
+export type { FleetHealth, NodeView, PeerView, VerifiedSpace } from '@skein/core/plugin'
+export type { ClientSpace } from './space.ts'
+export type { ClientTransaction } from './transaction.ts'
+export type { ClientWriteSettings } from './space-access.ts'
+export type { ClientReceipt } from './receipt.ts'
+export type { ClientWatch } from './watch.ts'
+export type { ClientPresence, ClientPresenceWatch } from './presence.ts'
+export type {
+  AttemptView,
+  ExportOptions,
+  HoldOptions,
+  ImportOptions,
+  ImportReport,
+  KeepOptions,
+  LinesHost,
+  NextOptions,
+  Outcome,
+  PresenceEvent,
+  PresenceOptions,
+  PresenceWatchOptions,
+  PresentAgent,
+  TakenTask,
+  TaskPage,
+  TaskQuery,
+  TaskQueue,
+  TaskView,
+  WatchOptions as ClientWatchOptions,
+  Where,
+  Work,
+} from '@skein/core'
+export type {
+  CallOptions,
+  ClientBudget,
+  ClientClaim,
+  ClientCounter,
+  ClientDoc,
+  ClientFlag,
+  ClientList,
+  ClientLog,
+  ClientRecord,
+  ClientRegister,
+  ClientSet,
+  ClientText,
+  ReadOptions,
+} from './remote-handles.ts'
+export { exportLines, importLines } from '@skein/core/handles'
+export { errorTable, SkeinError, type ErrorCode } from '@skein/core/common'

@@ -1,0 +1,83 @@
+/**
+ * The client for Node.js. It uses `ws`, because Node's own WebSocket supports neither Unix sockets nor custom headers.
+ */
+import { connect as connectSocket, isIP, type Socket as NetSocket } from 'node:net'
+import { connect as connectTls } from 'node:tls'
+import { WebSocket } from 'ws'
+import { limits, streamProtocol } from '@skein/core/common'
+import { connectOver, type ConnectOptions, type SkeinClient } from './client.ts'
+import type { Dial } from './stream-connection.ts'
+
+const maxErrorBodyBytes = 65_536
+
+/**
+ * Connects to a node, and resolves once it has responded. By default the address comes from the environment variable
+ * `SKEIN_NODE`, which `skein run` and the agent controller set.
+ */
+export function connect(options: ConnectOptions = {}): Promise<SkeinClient> {
+  if (options.node !== undefined) return connectOver(dialFromNode, options)
+  const { SKEIN_NODE: node, SKEIN_TOKEN: token, SKEIN_AGENT: agent } = process.env
+  return connectOver(dialFromNode, {
+    ...(token && { token }),
+    ...(agent && { agent }),
+    ...options,
+    ...(node && { node }),
+  })
+}
+
+export const dialFromNode: Dial = (target, token, timeoutMs, handlers) => {
+  let socket: NetSocket | undefined
+  let isRef = true
+  const open = (options: object): NetSocket => {
+    if (target.kind === 'file') socket = connectSocket({ path: target.path })
+    else if (target.url.startsWith('wss:')) socket = connectTls({ ...options, servername: serverNameOf(target.url) })
+    else socket = connectSocket(options as { port: number })
+    if (!isRef) socket.unref()
+    return socket
+  }
+  const web = new WebSocket(target.kind === 'file' ? 'ws://localhost/v1/stream' : target.url, streamProtocol, {
+    perMessageDeflate: false,
+    handshakeTimeout: timeoutMs,
+    maxPayload: limits.clientFrameBytes,
+    followRedirects: false,
+    ...(token !== undefined && { headers: { authorization: `Bearer ${token}` } }),
+    createConnection: open as typeof connectSocket,
+  })
+  web.on('message', (data, isBinary) => handlers.received(isBinary ? undefined : (data as Buffer).toString()))
+  web.on('ping', () => handlers.heard())
+  web.on('unexpected-response', (_request, response) => {
+    let text = ''
+    response.setEncoding('utf8')
+    response.on('data', (chunk: string) => {
+      text += chunk
+      if (text.length > maxErrorBodyBytes) response.destroy()
+    })
+    response.on('close', () => handlers.rejected(response.statusCode ?? 0, text))
+  })
+  web.on('error', (error) => handlers.failed(error))
+  web.on('close', (code, reason) => handlers.closed(code, reason.toString()))
+  return {
+    get bufferedAmount() {
+      return web.bufferedAmount
+    },
+    send: (text, sent) => web.send(text, sent),
+    setRef(ref) {
+      if (ref === isRef) return
+      isRef = ref
+      if (ref) socket?.ref()
+      else socket?.unref()
+    },
+    close() {
+      if (web.readyState !== WebSocket.OPEN) return web.terminate()
+      web.close()
+      // A server that ignores the close frame must not delay process exit.
+      setTimeout(() => web.terminate(), 1000).unref()
+    },
+  }
+}
+
+/** Returns the TLS server name (SNI) for a URL. IP addresses are not sent. */
+function serverNameOf(url: string): string {
+  const { hostname } = new URL(url)
+  return isIP(hostname.replace(/^\[|\]$/g, '')) === 0 ? hostname : ''
+}

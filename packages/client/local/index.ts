@@ -1,0 +1,17 @@
+/**
+ * The exports of `skein/client` when the full package is installed: `connect` starts the local node if none is running.
+ */
+import { connectToLocalNode } from './discover.ts'
+import { connect as connectTo } from '../index.ts'
+import type { ConnectOptions, SkeinClient } from '../client.ts'
+
+export * from '../common-exports.ts'
+export { openOrConnect, type OpenOrConnectOptions } from './open-or-connect.ts'
+
+/** Connects to the named node, or else to the one that the CLI would use here, starting it if necessary. */
+export async function connect(options: ConnectOptions = {}): Promise<SkeinClient> {
+  if (options.node !== undefined) return connectTo(options)
+  const { SKEIN_TOKEN: token, SKEIN_AGENT: agent } = process.env
+  const withEnvironment = { ...(token && { token }), ...(agent && { agent }), ...options }
+  return connectToLocalNode({ environment: process.env, text: () => undefined }, withEnvironment)
+}

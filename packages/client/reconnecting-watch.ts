@@ -1,0 +1,138 @@
+/**
+ * The base class of watches that survive reconnection: a queue that the session fills and a reader drains. Subclasses
+ * define the request to send on each new connection, and how to handle a slow reader.
+ */
+import type { SkeinError } from '@skein/core/common'
+import { EventReader, keepAlive, type Timer } from '@skein/core/util'
+import type { RequestOutcome, RequestKind } from './request-queue.ts'
+
+/** The parts of a session that a watch uses. */
+export interface WatchHost {
+  addWatch(watch: WatchListener): void
+  removeWatch(watch: WatchListener): void
+  beginWatch(watch: WatchListener, message: Readonly<Record<string, unknown>>): number
+  endWatch(id: number): void
+  reading(isReading: boolean): void
+  request(message: Readonly<Record<string, unknown>>, kind: RequestKind): Promise<unknown>
+  /** Resolves when the session has room for another request. Await this after a `busy` error. */
+  waitForCapacity(): Promise<void>
+}
+
+/** The callbacks through which a session drives a watch. */
+export interface WatchListener {
+  up(): void
+  down(): void
+  begun(id: number, outcome: RequestOutcome): void
+  onEvent(event: unknown): void
+  ended(how: string, error: SkeinError | undefined): void
+  fail(error: SkeinError | undefined): void
+  close(): void
+}
+
+/** Retry interval for watching a space that the node does not have yet. Untuned. */
+const missingSpaceRetryMs = 250
+
+export abstract class LinkWatch<Event> extends EventReader<Event> implements WatchListener {
+  readonly #host: WatchHost
+  /** The watch's id on this connection. */
+  #id: number | undefined = undefined
+  #isUp = false
+  /** Timer for retrying while the space does not exist. */
+  #retryTimer: Timer | undefined = undefined
+  readonly #begun: PromiseWithResolvers<void> = Promise.withResolvers<void>()
+
+  constructor(host: WatchHost, signal: AbortSignal | undefined) {
+    super(signal)
+    this.#host = host
+    this.#begun.promise.catch(() => undefined)
+  }
+
+  /**
+   * Registers the watch with the session. A subclass must call this at the end of its constructor, because the session
+   * may call the watch's methods immediately.
+   */
+  protected override begin(): void {
+    this.#host.addWatch(this)
+    super.begin()
+  }
+
+  /** Resolves once the node has started the watch. Every later change is reported. */
+  get ready(): Promise<void> {
+    return this.#begun.promise
+  }
+
+  protected markReady(): void {
+    this.#begun.resolve()
+  }
+
+  protected override waits(isWaiting: boolean): void {
+    this.#host.reading(isWaiting)
+  }
+
+  /** The request that starts the watch. Undefined while the watch is paused. */
+  protected abstract watchRequest(): Readonly<Record<string, unknown>> | undefined
+  /** Called when the node confirms the watch. */
+  protected started(_response: unknown): void {}
+  /** Called when the connection is lost after the watch was requested, whether or not it had been confirmed. */
+  protected interrupted(): void {}
+  /** Called when the space does not exist yet, or not on the currently connected node. */
+  protected missing(): void {}
+  abstract onEvent(event: unknown): void
+
+  up(): void {
+    this.#isUp = true
+    this.subscribe()
+  }
+
+  down(): void {
+    this.#isUp = false
+    if (this.#id !== undefined) this.interrupted()
+    this.#id = undefined
+    clearTimeout(this.#retryTimer)
+  }
+
+  protected subscribe(): void {
+    const request = this.#isUp && !this.isOver ? this.watchRequest() : undefined
+    if (request !== undefined) this.#id = this.#host.beginWatch(this, request)
+  }
+
+  begun(id: number, outcome: RequestOutcome): void {
+    if (id !== this.#id) return
+    if (outcome.kind === 'ok') {
+      this.started(outcome.ok)
+      return this.markReady()
+    }
+    this.#id = undefined
+    if (outcome.error.code !== 'not_found') return this.fail(outcome.error)
+    this.missing()
+    this.#retryTimer = setTimeout(() => this.subscribe(), missingSpaceRetryMs)
+    keepAlive(this.#retryTimer, false)
+  }
+
+  ended(how: string, error: SkeinError | undefined): void {
+    this.#id = undefined
+    // The node is closing. The watch resumes over the next connection.
+    if (how === 'closing' || error?.code === 'closed') return
+    this.fail(error)
+  }
+
+  override close(): void {
+    this.unsubscribe()
+    super.close()
+  }
+
+  protected unsubscribe(): void {
+    if (this.#id !== undefined) this.#host.endWatch(this.#id)
+    this.#id = undefined
+  }
+
+  /** Ends the watch: with an error, or because it was closed. */
+  override fail(error: SkeinError | undefined): void {
+    if (this.isOver) return
+    clearTimeout(this.#retryTimer)
+    this.#host.removeWatch(this)
+    if (error === undefined) this.#begun.resolve()
+    else this.#begun.reject(error)
+    super.fail(error)
+  }
+}

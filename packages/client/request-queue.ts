@@ -1,0 +1,307 @@
+/**
+ * The queue of a client's outstanding requests, in the order in which they were made. The queue is kept across
+ * connections: requests sent over a lost connection are resent over the next connection, in the same order. The queue
+ * is bounded by count and by total length.
+ *
+ * A request is encoded immediately, so later changes to its arguments have no effect.
+ */
+import { limits, SkeinError } from '@skein/core/common'
+import type { WriteGroup } from './pending-writes.ts'
+import type { ClientReceipt } from './receipt.ts'
+
+type Settle = (outcome: RequestOutcome) => void
+
+export type RequestOutcome =
+  | { readonly kind: 'ok'; readonly ok: unknown }
+  | { readonly kind: 'failed'; readonly error: SkeinError }
+
+export interface NewRequest {
+  readonly id: number
+  readonly text: string
+  readonly kind: RequestKind
+  readonly settle: Settle
+  /** The sequence number of a write, or of the first write of a group. */
+  readonly write?: number | undefined
+  readonly group?: WriteGroup
+  /**
+   * How much the request counts against the queue's limits on requests and characters. By default it counts as one
+   * request, with the length of its text.
+   */
+  readonly weight?: Weight
+}
+
+interface Weight {
+  readonly requests: number
+  readonly characters: number
+}
+
+export interface Request extends NewRequest {
+  readonly weight: Weight
+  /** Position in the send order: the request's id or, for a resent write, the id of its first attempt. */
+  readonly position: number
+  /** True if the request was sent over this connection or an earlier one. */
+  wasSent: boolean
+}
+
+/**
+ * Determines what happens to a request when its connection is lost. A `read` is resent. A `write` is resent under its
+ * sequence number, but only to the node that it was first sent to. A `connection` request, such as a subscription, is
+ * silently discarded; watches resubscribe by themselves.
+ */
+export type RequestKind = 'read' | 'write' | 'connection'
+
+/**
+ * Maximum number of writes that are batched into one request. It is large enough to amortize the overhead of a request.
+ * It is small enough that the node can start on one batch while the application produces the next. Untuned.
+ */
+const maxGroupWrites = 64
+/** Maximum total length of the writes that are batched into one request, in characters. Untuned. */
+const maxGroupCharacters = 65_536
+
+export class Requests {
+  /** All outstanding requests by id, in ascending id order. */
+  readonly #all = new Map<number, Request>()
+  #unsent: Request[] = []
+  #next = 0
+  /**
+   * The batch of writes that is currently being filled. It is queued as one request before any other request is queued.
+   */
+  #group: WriteGroup | undefined
+  /** Ids of the requests that were sent over this connection and await a response, including abandoned ones. */
+  readonly #inFlight = new Set<number>()
+  /** The number of outstanding requests. Each write in a batch counts as one request. */
+  #size = 0
+  #characters = 0
+  #lastId = 0
+  #lastWrite = 0
+  /**
+   * The writes that are not yet known to be durable, in sequence-number order. Maps each write's sequence number to its
+   * position in the send order.
+   */
+  readonly #unconfirmed = new Map<number, number>()
+  /**
+   * Lets `frame` send further writes in place of rejected ones. The node stores only a limited number of responses, but
+   * stores none for a rejected write. `after` is the sequence number of the oldest write that is not yet durable, and
+   * `count` is the number of later writes that the node has rejected.
+   */
+  #rejected = { after: 0, count: 0 }
+  #lastConfirmed = -1
+
+  get size(): number {
+    return this.#size
+  }
+
+  /** The number of requests that wait for the next frame. */
+  get unsent(): number {
+    return this.#unsent.length - this.#next
+  }
+
+  get isFull(): boolean {
+    return this.#size >= limits.clientRequests || this.#characters >= limits.clientCharacters
+  }
+
+  check(): void {
+    if (!this.isFull) return
+    throw new SkeinError('busy', `${this.#size} requests are pending; await waitForCapacity() and retry`, {
+      pending: this.#size,
+    })
+  }
+
+  /** The id of the oldest outstanding request, or Infinity if there is none. */
+  get oldest(): number {
+    for (const id of this.#all.keys()) return id
+    return Infinity
+  }
+
+  nextId(): number {
+    return ++this.#lastId
+  }
+
+  add(request: NewRequest): Request {
+    this.endGroup()
+    const { id, kind, write } = request
+    // `first` is the write's original position in the send order. It is defined only if the write was sent before, and
+    // is being resent to learn whether it is durable.
+    const first = write === undefined ? undefined : this.#unconfirmed.get(write)
+    // A resent write is exempt from the queue's limits. Writes are confirmed in sequence order, so if the resend could
+    // not be queued, no later write would ever be confirmed.
+    if (kind !== 'connection' && first === undefined) this.check()
+    return this.#enqueue(request, first ?? id, first !== undefined)
+  }
+
+  #enqueue(request: NewRequest, position: number, wasSent: boolean): Request {
+    const { id, text, write, weight = { requests: 1, characters: text.length } } = request
+    const queued: Request = { ...request, weight, position, wasSent }
+    // Mark the write as unconfirmed only here, after the capacity check has passed. A write that fails that check never
+    // gets a response, so it would block the confirmation of all later writes forever.
+    if (write !== undefined) this.#unconfirmed.set(write, position)
+    this.#all.set(id, queued)
+    this.#size += weight.requests
+    this.#characters += weight.characters
+    this.#unsent.push(queued)
+    return queued
+  }
+
+  /** Adds a write to the current group, or to a new one created by `createGroup`. */
+  batch(head: string, row: string, createGroup: (id: number, write: number) => WriteGroup): ClientReceipt<unknown> {
+    this.check()
+    if (this.#group?.head !== head || this.#group.characters + row.length > maxGroupCharacters) this.endGroup()
+    const write = ++this.#lastWrite
+    const group = (this.#group ??= createGroup(this.nextId(), write))
+    this.#size++
+    this.#characters += row.length
+    const receipt = group.add(row)
+    if (group.count === maxGroupWrites) this.endGroup()
+    return receipt
+  }
+
+  get isBatching(): boolean {
+    return this.#group !== undefined
+  }
+
+  endGroup(): void {
+    const group = this.#group
+    if (group === undefined) return
+    this.#group = undefined
+    const { id, count, characters } = group
+    // `batch` counted each write as it was added. Subtract those counts, because `#enqueue` counts the whole group
+    // again.
+    this.#size -= count
+    this.#characters -= characters
+    this.#enqueue({ ...group.request(id), weight: { requests: count, characters } }, id, false)
+  }
+
+  /** Allocates the sequence number of the next write. The write may be resent until it is confirmed. */
+  nextWrite(): number {
+    this.endGroup()
+    return ++this.#lastWrite
+  }
+
+  /**
+   * Returns the highest sequence number up to which no write will be resent, or undefined if that number was already
+   * reported over this connection.
+   */
+  confirmed(): number | undefined {
+    const confirmed = this.#firstUnconfirmed - 1
+    if (confirmed === this.#lastConfirmed) return undefined
+    this.#lastConfirmed = confirmed
+    return confirmed
+  }
+
+  get #firstUnconfirmed(): number {
+    for (const write of this.#unconfirmed.keys()) return write
+    return this.#lastWrite + 1
+  }
+
+  /** Builds the next frame. Returns an empty string if there is nothing to send or too much is in flight. */
+  frame(): string {
+    this.endGroup()
+    if (this.unsent === 0 || this.#inFlight.size >= limits.streamRequests) return ''
+    let frame = ''
+    // The node stores each write's response until the client confirms it, up to a limit. To stay within that limit,
+    // send no write whose sequence number is above `lastWrite`.
+    const first = this.#firstUnconfirmed
+    const rejected = this.#rejected.after === first ? this.#rejected.count : 0
+    const lastWrite = first + rejected + limits.sessionResponses / 2
+    while (this.#next < this.#unsent.length && this.#inFlight.size < limits.streamRequests) {
+      if ((this.#unsent[this.#next]?.write ?? 0) > lastWrite && !this.#promoteResend(lastWrite)) break
+      const request = this.#unsent[this.#next] as Request
+      const exceedsFrame = frame.length + request.text.length > limits.clientFrameCharacters
+      if (exceedsFrame && frame !== '') break
+      this.#next++
+      if (!this.#all.has(request.id)) continue
+      frame += frame === '' ? `[${request.text}` : `,${request.text}`
+      request.wasSent = true
+      this.#inFlight.add(request.id)
+    }
+    if (this.#next === this.#unsent.length) {
+      this.#unsent = []
+      this.#next = 0
+    }
+    return frame === '' ? '' : `${frame}]`
+  }
+
+  /**
+   * Unblocks the queue when the next write may not be sent because its sequence number exceeds `lastWrite`. That limit
+   * rises only when an earlier write is known to be durable, and the resend that checks this may be queued further
+   * back. Moves such a resend to the front, or returns false if there is none.
+   */
+  #promoteResend(lastWrite: number): boolean {
+    const resendIndex = this.#unsent.findIndex(
+      ({ write = Infinity }, index) => index > this.#next && write <= lastWrite,
+    )
+    if (resendIndex === -1) return false
+    this.#unsent.splice(this.#next, 0, ...this.#unsent.splice(resendIndex, 1))
+    return true
+  }
+
+  /**
+   * Records a response and returns its request, or undefined if the request was abandoned. `rejected` is the number of
+   * rejected writes in a group that was otherwise applied. Those writes are counted only once, even if the group is
+   * resent to check its durability.
+   */
+  onResponse(
+    id: number,
+    status: 'durable' | 'not durable yet' | 'rejected',
+    rejected: number = 0,
+  ): Request | undefined {
+    this.#inFlight.delete(id)
+    const request = this.drop(id, status !== 'not durable yet')
+    const after = this.#firstUnconfirmed
+    if ((request?.write ?? 0) > after) {
+      const newlyRejected =
+        status === 'rejected' ? (request?.weight.requests ?? 0) : request?.group?.hasRejections === true ? 0 : rejected
+      this.#rejected = {
+        after,
+        count: this.#rejected.after === after ? this.#rejected.count + newlyRejected : newlyRejected,
+      }
+    }
+    return request
+  }
+
+  /**
+   * Removes a request. A write that is not yet durable stays unconfirmed, and is resent under the same sequence number.
+   */
+  drop(id: number, isDurable: boolean = true): Request | undefined {
+    const request = this.#all.get(id)
+    if (request === undefined) return undefined
+    this.#all.delete(id)
+    this.#size -= request.weight.requests
+    this.#characters -= request.weight.characters
+    if (request.write !== undefined && isDurable) this.#unconfirmed.delete(request.write)
+    return request
+  }
+
+  /** Requeues requests that were not executed, in their original order. */
+  requeue(ids: readonly number[]): void {
+    for (const id of ids) this.#inFlight.delete(id)
+    // Sort by original position, so that a resent write precedes later writes. If the node crashed and lost that write,
+    // the writes are then reapplied in their original order.
+    const unsent = [...this.#all.values()]
+      .filter(({ id }) => !this.#inFlight.has(id))
+      .sort((a, b) => a.position - b.position)
+    // Send the subscription requests of watches first, so that a watch sees the writes made after it was created.
+    const isFirst = ({ kind }: Request): boolean => kind === 'connection'
+    this.#unsent = [...unsent.filter(isFirst), ...unsent.filter((request) => !isFirst(request))]
+    this.#next = 0
+    this.#lastConfirmed = -1
+  }
+
+  /**
+   * Handles a lost connection. Discards the requests of kind `connection`, which applied only to that connection, and
+   * requeues all others.
+   */
+  lost(): void {
+    this.#inFlight.clear()
+    for (const request of this.#all.values()) if (request.kind === 'connection') this.drop(request.id)
+    this.requeue([])
+  }
+
+  /** Removes and returns all requests that match. */
+  takeAll(matches: (request: Request) => boolean): readonly Request[] {
+    this.endGroup()
+    const removed = [...this.#all.values()].filter(matches)
+    for (const { id } of removed) this.drop(id)
+    return removed
+  }
+}

@@ -1,0 +1,8 @@
+/**
+ * The entry point `@skein/client/session`: the reconnecting session below the client, for the console. It runs in
+ * browsers.
+ */
+export { dialFromWeb } from './dial-from-web.ts'
+export type { WatchListener } from './reconnecting-watch.ts'
+export { PendingWrite } from './pending-writes.ts'
+export { Session, type StreamAddress } from './reconnecting-session.ts'

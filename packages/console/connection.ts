@@ -1,0 +1,258 @@
+/**
+ * The page's connection to its node: one WebSocket for all requests and watches. The client's session maintains it, and
+ * resends requests that got no response.
+ */
+// The console calls the operations of these plugins.
+import type {} from '@skein/agents/plugin'
+import type {} from '@skein/coding-agents/plugin'
+import type {} from '@skein/health/plugin'
+import type {} from '@skein/memory/plugin'
+import type {} from '@skein/worker/plugin'
+import { signal } from '@preact/signals'
+import { countText, errorTable, SkeinError } from '@skein/core/common'
+import { dialFromWeb, PendingWrite, Session, type StreamAddress, type WatchListener } from '@skein/client/session'
+import { randomId } from '@skein/core/util'
+import type { CallName, CallParameters, ResponseOf } from '@skein/core/plugin'
+import { pointInTime } from './route.ts'
+
+export interface Problem {
+  readonly code: string
+  readonly detail: string
+  /** What the failed request did to the data, usually nothing. */
+  readonly state?: string
+  /** What the user should do about the problem. */
+  readonly action?: string
+}
+
+type Connection =
+  | { readonly kind: 'opening' }
+  | { readonly kind: 'live' }
+  | { readonly kind: 'lost'; readonly sinceMs: number }
+  /** The node requires a token, or rejects this one. */
+  | { readonly kind: 'unauthenticated' }
+
+export const connection = signal<Connection>({ kind: 'opening' })
+/** The caller's identity and permissions. Undefined until the node has responded. */
+export const me = signal<ResponseOf<'me'> | undefined>(undefined)
+
+type Arguments = Readonly<Record<string, unknown>>
+type Listener = (event: unknown) => void
+
+const tokenStorageKey = 'skein-token'
+
+/** Wraps a problem in a throwable error. */
+const toError = (problem: Problem): Error & Problem => Object.assign(new Error(problem.detail), problem)
+
+const pastIsReadOnly = toError({
+  code: 'earlier',
+  detail: 'A past point in time is read-only',
+  action: 'Return to the present.',
+})
+
+const session = new Session({
+  dial: dialFromWeb,
+  resolveAddress,
+  session: randomId(),
+  random: Math.random,
+  onEvent(event) {
+    if (event.kind === 'connected') connection.value = { kind: 'live' }
+    if (event.kind !== 'disconnected') return
+    const { value: last } = connection
+    const sinceMs = last.kind === 'lost' ? last.sinceMs : Date.now()
+    connection.value = event.error.retryable ? { kind: 'lost', sinceMs } : { kind: 'unauthenticated' }
+  },
+})
+
+async function resolveAddress(): Promise<StreamAddress> {
+  const token = sessionStorage.getItem(tokenStorageKey) ?? undefined
+  const headers: Record<string, string> = token === undefined ? {} : { authorization: `Bearer ${token}` }
+  // Probe over HTTP first, because a page cannot see why a WebSocket was rejected.
+  const response = await fetch('v1/me', { headers }).catch(() => undefined)
+  if (response?.status === 401) throw new SkeinError('unauthenticated', 'the node requires a token')
+  if (response?.ok === true) me.value = (await response.json()) as ResponseOf<'me'>
+  const url = new URL('v1/stream', document.baseURI)
+  url.protocol = url.protocol.replace('http', 'ws')
+  url.hash = ''
+  return { target: { kind: 'tcp', url: url.href }, token }
+}
+
+/** The current time by the node's clock. */
+export const presentNow = (): number => session.now()
+/**
+ * The time that the console is showing: the past point in time that the user selected, or else the current time by the
+ * node's clock.
+ */
+export const nodeNow = (): number => pointInTime() ?? presentNow()
+
+/** Operations that support point-in-time reads. */
+const pointInTimeOperations = new Set([
+  'agents',
+  'budget',
+  'budgets',
+  'conflict',
+  'conflictStats',
+  'conflicts',
+  'drift',
+  'driftResource',
+  'find',
+  'get',
+  'health',
+  'list',
+  'listTasks',
+  'peers',
+  'prefixes',
+  'spaces',
+  'status',
+  'task',
+  'taskCounts',
+])
+export const supportsPointInTime = (operation: string): boolean => pointInTimeOperations.has(operation)
+
+/** Redeems the code from a `skein ui` link for a token, and connects. */
+export async function startSession(code: string | undefined): Promise<void> {
+  if (code !== undefined) {
+    const body = JSON.stringify({ code })
+    const headers = { 'content-type': 'application/json' }
+    const response = await fetch('v1/codes/redeem', { method: 'POST', headers, body }).catch(() => undefined)
+    if (response?.ok)
+      sessionStorage.setItem(tokenStorageKey, ((await response.json()) as { readonly token: string }).token)
+  }
+  document.addEventListener('visibilitychange', () => {
+    for (const pageWatch of watches.values()) pageWatch.syncWithVisibility()
+  })
+  session.dial()
+}
+
+/**
+ * Describes the data that cannot be shown for the selected past point in time, because its history is no longer in the
+ * log. The text names the missing spaces and counts the missing entries.
+ */
+export const missingParts = signal('')
+
+interface MissingHistory {
+  readonly omittedEntries?: number
+  readonly omittedSpaces?: readonly string[]
+}
+
+function noteMissing({ omittedEntries = 0, omittedSpaces = [] }: MissingHistory): void {
+  const parts = [...omittedSpaces, ...(omittedEntries > 0 ? [countText(omittedEntries, 'entry', 'entries')] : [])]
+  if (parts.length > 0) missingParts.value = parts.join(', ')
+}
+
+function problemOf(error: unknown): Error & Problem {
+  const { code, message: detail, hint: action } = error as SkeinError
+  return toError({ code, detail, state: errorTable[code].state, action })
+}
+
+/** Sends a read to the node. Rejects with a `Problem`. */
+export async function queryNode<Name extends CallName>(
+  operation: Name,
+  ...[args]: CallParameters<Name>
+): Promise<ResponseOf<Name>> {
+  const at = supportsPointInTime(operation) ? pointInTime() : undefined
+  const message = { do: operation, ...(at !== undefined && { at }), ...Object(args) } as Arguments
+  const response = await session.request(message, 'read').catch((error: unknown) => {
+    throw problemOf(error)
+  })
+  if (at !== undefined) noteMissing(response as MissingHistory)
+  return response as ResponseOf<Name>
+}
+
+/**
+ * Write operations that are idempotent, so `write` sends them like reads, without a sequence number for deduplication.
+ * The node deduplicates task changes by their content. Stopping, pausing or releasing an agent a second time has no
+ * effect.
+ */
+const idempotentWrites = ['addTask', 'decideTask', 'holdAgent', 'releaseAgent']
+
+/** Sends a write. It is resent after a lost connection, and applied only once. */
+export async function write<Name extends CallName>(
+  operation: Name,
+  ...[args]: CallParameters<Name>
+): Promise<ResponseOf<Name>> {
+  if (pointInTime() !== undefined) throw pastIsReadOnly
+  if (idempotentWrites.includes(operation)) return queryNode(operation, ...([args] as CallParameters<Name>))
+  try {
+    const pending = new PendingWrite(session, { space: '', key: undefined })
+    pending.send({ do: operation, ...(args as object) })
+    return (await pending.responseTo(0)) as unknown as ResponseOf<Name>
+  } catch (error) {
+    throw problemOf(error)
+  }
+}
+
+/**
+ * The page's open watches, keyed by the JSON of their request, so that components with identical requests share one
+ * watch.
+ */
+const watches = new Map<string, PageWatch>()
+
+/**
+ * Calls `changed` for each event of the watch that `message` describes, and returns a function that unsubscribes. After
+ * a reconnect or a gap, `changed` is called with undefined, which means that anything may have changed.
+ *
+ * While the page is hidden, only the watch on conflicts keeps running. All other watches are suspended.
+ */
+export function watch(message: Arguments, changed: Listener): () => void {
+  const name = JSON.stringify(message)
+  const pageWatch = watches.get(name) ?? new PageWatch(message)
+  if (!watches.has(name)) {
+    watches.set(name, pageWatch)
+    session.addWatch(pageWatch)
+  }
+  pageWatch.listeners.add(changed)
+  return () => {
+    pageWatch.listeners.delete(changed)
+    if (pageWatch.listeners.size > 0) return
+    watches.delete(name)
+    session.removeWatch(pageWatch)
+    pageWatch.close()
+  }
+}
+
+class PageWatch implements WatchListener {
+  readonly listeners: Set<Listener> = new Set()
+  readonly #message: Arguments
+  #id: number | undefined
+  #isUp = false
+
+  constructor(message: Arguments) {
+    this.#message = message
+  }
+
+  up(): void {
+    this.#isUp = true
+    this.syncWithVisibility()
+  }
+
+  down(): void {
+    this.#isUp = false
+    this.#id = undefined
+  }
+
+  /**
+   * Starts or stops the watch to match the page's visibility. When the page becomes visible, the listeners are also
+   * told of a gap, because their data may have gone stale while the page was hidden.
+   */
+  syncWithVisibility(): void {
+    const shouldWatch = !document.hidden || this.#message['do'] === 'watchConflicts'
+    if (!shouldWatch) this.close()
+    else if (this.#isUp) this.#id ??= session.beginWatch(this, this.#message)
+    if (this.#isUp && !document.hidden) this.onEvent({ kind: 'gap' })
+  }
+
+  onEvent(event: unknown): void {
+    const { kind } = event as { readonly kind?: string }
+    for (const listener of this.listeners) listener(kind === 'gap' ? undefined : event)
+  }
+
+  close(): void {
+    if (this.#id !== undefined) session.endWatch(this.#id)
+    this.#id = undefined
+  }
+
+  /** These `WatchListener` callbacks need no handling here: the next connection or event brings the page up to date. */
+  begun(): void {}
+  ended(): void {}
+  fail(): void {}
+}

@@ -1,0 +1,157 @@
+/**
+ * Decides a group of similar conflicts at once, with one reason. Each decision is sent with the conflict revision that
+ * was displayed, so the node rejects it if the conflict has changed since.
+ */
+import { useSignal } from '@preact/signals'
+import type { VNode } from 'preact'
+import { useState } from 'preact/hooks'
+import type { Conflict } from '@skein/core'
+import { withUserName } from '../name-prompt.ts'
+import { detailOf, similarityKeyOf, titleOf, useOpenConflicts, type OpenConflicts } from '../conflict-summary.ts'
+import { TextField, Consequences, RadioOptions } from '../form.ts'
+import { html } from '../html.ts'
+import { useKeys } from '../shortcuts.ts'
+import { connection, write, type Problem } from '../connection.ts'
+import { agentArgument, isUserPermitted } from '../user-name.ts'
+import { QueryResult, Empty, Heading, StateLabel, count } from '../components.ts'
+import { go, route, to } from '../route.ts'
+import { useOptions, type DecisionOption } from './decision-form.ts'
+
+export function BulkResolveScreen(): VNode {
+  const open = useOpenConflicts()
+  useKeys({ Escape: { label: 'back to the inbox', press: () => go(to(['inbox'])) } })
+  return html`<nav class="crumb" aria-label="Path"><a href=${to(['inbox'])}>Inbox</a></nav>
+    <${QueryResult} from=${open}
+      >${({ conflicts }: OpenConflicts) => html`<${ConflictGroup} conflicts=${conflicts} />`}<//
+    >`
+}
+
+/**
+ * Shows a group of conflicts. The node's first response determines which conflicts are shown, and at which revisions.
+ * Later responses are used only to detect which of those conflicts have changed.
+ */
+function ConflictGroup({ conflicts }: { readonly conflicts: readonly Conflict[] }): VNode {
+  const [shown] = useState(() => {
+    const first = conflicts.find(({ id }) => id === route.value.path[0])
+    return first === undefined
+      ? []
+      : conflicts.filter((conflict) => similarityKeyOf(conflict) === similarityKeyOf(first))
+  })
+  const [first] = shown
+  if (first === undefined)
+    return html`<${Heading} title="Already decided" />
+      <${Empty} title="No such decision is pending"><a class="link" href=${to(['inbox'])}>Back to the inbox</a><//>`
+  return html`<${Decide} shown=${shown} first=${mostCommonOf(shown)} conflicts=${conflicts} />`
+}
+
+/** The error of the task's last failed attempt. Empty for a conflict without a task. */
+const errorOf = ({ task }: Conflict): string => task?.attempts.findLast(({ error }) => error !== undefined)?.error ?? ''
+const choicesOf = ({ task }: Conflict): string =>
+  JSON.stringify(task?.escalation?.choices.map(({ choice }) => choice) ?? [])
+const variantOf = (conflict: Conflict): string => `${errorOf(conflict)}\n${choicesOf(conflict)}`
+
+/** Groups the conflicts by their error and their possible decisions, and returns one conflict of the largest group. */
+function mostCommonOf(conflicts: readonly Conflict[]): Conflict {
+  const groups = [...Map.groupBy(conflicts, variantOf).values()]
+  return groups.toSorted((a, b) => b.length - a.length)[0]?.[0] as Conflict
+}
+
+type Outcome = 'sending' | 'decided' | Problem
+
+interface DecideProps {
+  readonly shown: readonly Conflict[]
+  readonly first: Conflict
+  readonly conflicts: readonly Conflict[]
+}
+
+function Decide({ shown, first, conflicts }: DecideProps): VNode {
+  const isTypical = (conflict: Conflict): boolean => variantOf(conflict) === variantOf(first)
+  const rows = [...shown.filter((conflict) => !isTypical(conflict)), ...shown.filter(isTypical)]
+  const [chosen, setChosen] = useState<readonly string[]>(() => shown.filter(isTypical).map(({ id }) => id))
+  const [key, setKey] = useState('')
+  const [reason, setReason] = useState('')
+  const outcomes = useSignal<Readonly<Record<string, Outcome>>>({})
+  // Omit the options that pick one side of a conflict or need typed input, such as a receipt. They cannot apply to a
+  // whole group of conflicts.
+  const options = useOptions(first).filter(({ field, choice }) => field === undefined && choice.branch === undefined)
+  const option = options.find((candidate) => candidate.key === key)
+  const isBusy = Object.values(outcomes.value).includes('sending')
+  const hasChanged = ({ id, revision }: Conflict): boolean =>
+    outcomes.value[id] === undefined && conflicts.find((conflict) => conflict.id === id)?.revision !== revision
+  const targets = rows.filter(
+    (conflict) => chosen.includes(conflict.id) && outcomes.value[conflict.id] === undefined && !hasChanged(conflict),
+  )
+  const trimmedReason = reason.trim()
+  const canSend =
+    option !== undefined && trimmedReason !== '' && targets.length > 0 && !isBusy && connection.value.kind === 'live'
+  const decide = async ({ choice }: DecisionOption): Promise<void> => {
+    for (const { id, space, revision } of targets) {
+      const setOutcome = (outcome: Outcome): void => void (outcomes.value = { ...outcomes.value, [id]: outcome })
+      setOutcome('sending')
+      const args = { conflict: id, space, revision, choice, reason: trimmedReason, ...agentArgument() }
+      await write('resolve', args).then(
+        () => setOutcome('decided'),
+        (problem: Problem) => setOutcome(problem),
+      )
+    }
+  }
+  const send = (): void => {
+    if (canSend) withUserName(() => void decide(option))
+    else if (option !== undefined && trimmedReason === '') document.querySelector<HTMLElement>('#reason')?.focus()
+  }
+  useKeys({
+    ...Object.fromEntries(
+      options.map((candidate) => [candidate.key, { label: candidate.label, press: () => setKey(candidate.key) }]),
+    ),
+    'Ctrl+Enter': { label: 'decide all selected', press: send },
+  })
+  const toggle = (id: string) => (): void =>
+    setChosen(chosen.includes(id) ? chosen.filter((chosenId) => chosenId !== id) : [...chosen, id])
+  const atypicalCount = rows.length - shown.filter(isTypical).length
+  return html`<${Heading}
+      title=${count(shown.length, 'similar decision')}
+      subtitle=${atypicalCount === 0 ? errorOf(first) : `${count(atypicalCount, 'of them has', 'of them have')} a different error, and ${atypicalCount === 1 ? 'is' : 'are'} not selected.`}
+    />
+    <div class="split wide">
+      <ul class="inbox">
+        ${rows.map(
+          (conflict) =>
+            html`<li class="row" key=${conflict.id}>
+              <input
+                type="checkbox"
+                aria-label=${titleOf(conflict)}
+                checked=${chosen.includes(conflict.id)}
+                disabled=${outcomes.value[conflict.id] !== undefined || hasChanged(conflict)}
+                onChange=${toggle(conflict.id)}
+              />
+              <a class="title" href=${to(['conflict', conflict.id], { space: conflict.space })}>${titleOf(conflict)}</a>
+              <span class="due"
+                ><${OutcomeLabel} data=${outcomes.value[conflict.id] ?? (hasChanged(conflict) ? 'changed' : undefined)}
+              /></span>
+              <p>${errorOf(conflict) || detailOf(conflict)}</p>
+            </li>`,
+        )}
+      </ul>
+      ${
+        isUserPermitted('resolve') &&
+        html`<form class="panel" aria-label="Decide" onSubmit=${(event: Event) => event.preventDefault()}>
+          <h2>Decide all selected</h2>
+          <${RadioOptions} legend="Decision" data=${options} chosen=${key} choose=${setKey} />
+          ${option && html`<${Consequences} title=${`Consequences, for ${count(targets.length, 'conflict')}`} data=${option.effects} />`}
+          <${TextField} id="reason" label="Reason for all, for the audit log" value=${reason} set=${setReason} />
+          <div class="actions">
+            <button class="btn main" type="button" disabled=${!canSend} onClick=${send}>
+              <span>Decide ${targets.length}</span> <kbd>ctrl ↵</kbd>
+            </button>
+          </div>
+        </form>`
+      }
+    </div>`
+}
+
+function OutcomeLabel({ data }: { readonly data: Outcome | 'changed' | undefined }): VNode | null {
+  if (data === undefined) return null
+  if (data === 'sending') return html`<${StateLabel} is="run">sending<//>`
+  if (data === 'decided') return html`<${StateLabel} is="ok">decided<//>`
+  return html`<${StateLabel} is="warn">${data === 'changed' ? 'has changed: review it' : data.detail}<//>`
+}

@@ -1,0 +1,316 @@
+/**
+ * The decision form: options, their consequences, a reason, and one button that names the action. Nothing is
+ * preselected, and a selection is cleared when the conflict changes to a new revision.
+ */
+import { useSignal } from '@preact/signals'
+import type { VNode } from 'preact'
+import { useEffect, useLayoutEffect, useRef } from 'preact/hooks'
+import { tryParseJson, type Value } from '@skein/core/common'
+import type { Choice, Conflict } from '@skein/core'
+import { choiceText } from '@skein/core/views'
+import { withUserName } from '../name-prompt.ts'
+import { useWrite } from '../use-write.ts'
+import { TextField, Consequences, RadioOptions, type RadioOption } from '../form.ts'
+import { html } from '../html.ts'
+import { useKeys } from '../shortcuts.ts'
+import { connection } from '../connection.ts'
+import { useQuery } from '../use-query.ts'
+import { isUserPermitted } from '../user-name.ts'
+import { Failure, StatusIcon, Time, count, valueText, type Shape } from '../components.ts'
+import { go, to } from '../route.ts'
+
+export interface DecisionOption extends RadioOption {
+  /** The label of the submit button. */
+  readonly submitLabel: string
+  readonly choice: Choice
+  /** If set, the option requires typed input, such as a value or a receipt, and this is the label of its text field. */
+  readonly field?: string
+  readonly effects: readonly (readonly [Shape, string])[]
+}
+
+interface Props {
+  readonly conflict: Conflict
+  /** Opens the next conflict. */
+  readonly next: () => void
+  readonly hasNext: boolean
+}
+
+interface DecisionResponse {
+  readonly durable: boolean
+  readonly conflict?: Conflict
+}
+
+let lastDecided: Conflict | undefined
+
+/**
+ * Returns the conflict that the user decided on the previous screen, and forgets it, so that the confirmation is shown
+ * only once.
+ */
+export function takeDecided(): Conflict | undefined {
+  const conflict = lastDecided
+  lastDecided = undefined
+  return conflict
+}
+
+export function Decide({ conflict, next, hasNext }: Props): VNode {
+  const { id, space, revision, state } = conflict
+  const options = useOptions(conflict)
+  /**
+   * A fingerprint of the conflict's revision and the options on display. It is saved with the user's selection. If the
+   * fingerprint changes afterwards, the selection is ignored, because the user made it on outdated information.
+   */
+  const shown = JSON.stringify([revision, options.map(({ label }) => label)])
+  const chosen = useSignal({ key: '', shown })
+  const text = useSignal('')
+  const reason = useSignal('')
+  const isProposal = useSignal(false)
+  const outcome = useSignal<DecisionResponse | undefined>(undefined)
+  const { run, isBusy, problem } = useWrite()
+  useEffect(() => {
+    if (problem?.code === 'not_permitted') isProposal.value = true
+  }, [problem])
+
+  const hasChanged = chosen.value.key !== '' && chosen.value.shown !== shown
+  const option = hasChanged ? undefined : options.find(({ key }) => key === chosen.value.key)
+  const isComplete =
+    option !== undefined &&
+    (option.field === undefined || text.value.trim() !== '') &&
+    (option.choice.kind !== 'dismiss' || reason.value.trim() !== '')
+  const canSend = isComplete && !isBusy && connection.value.kind === 'live'
+  const decide = async (): Promise<void> => {
+    if (option === undefined) return
+    const trimmedReason = reason.value.trim()
+    const args = {
+      conflict: id,
+      space,
+      revision,
+      choice: withUserText(option, text.value.trim()),
+      ...(trimmedReason !== '' && { reason: trimmedReason }),
+    }
+    const response = await run(isProposal.value ? 'propose' : 'resolve', args)
+    if (response === undefined) return
+    outcome.value = response
+    if (isProposal.value || !hasNext) return
+    lastDecided = conflict
+    next()
+  }
+  /** Selector of the field to focus after the next render. */
+  const focus = useRef('')
+  useLayoutEffect(() => {
+    if (focus.current !== '') document.querySelector<HTMLElement>(focus.current)?.focus()
+    focus.current = ''
+  })
+  const missing = useSignal(false)
+  const fieldOf = (selected: DecisionOption | undefined): string =>
+    selected === undefined
+      ? '.option input'
+      : selected.field !== undefined
+        ? '#text'
+        : selected.choice.kind === 'dismiss'
+          ? '#reason'
+          : ''
+  const send = (): void => {
+    if (canSend) return withUserName(() => void decide())
+    if (isComplete) return
+    missing.value = true
+    focus.current = option?.field !== undefined && text.value.trim() !== '' ? '#reason' : fieldOf(option)
+  }
+  const select = (key: string): void => {
+    chosen.value = { key, shown }
+    missing.value = false
+  }
+  const press = (option: DecisionOption) => (): void => {
+    select(option.key)
+    focus.current = fieldOf(option)
+  }
+  useKeys(
+    state === 'closed'
+      ? {}
+      : {
+          ...Object.fromEntries(
+            options.map((candidate) => [candidate.key, { label: candidate.label, press: press(candidate) }]),
+          ),
+          'Ctrl+Enter': { label: 'decide', press: send },
+        },
+  )
+  if (state === 'closed') return html`<${ClosedPanel} conflict=${conflict} isMine=${outcome.value !== undefined} />`
+  if (!isUserPermitted('resolve'))
+    return html`<div class="panel">
+      <h2>You cannot decide this</h2>
+      <p class="soft">Your token lacks the <code>resolve</code> permission for its entries.</p>
+    </div>`
+  return html`<form class="panel" aria-label="Decide" onSubmit=${(event: Event) => event.preventDefault()}>
+    <h2>${conflict.task === undefined ? 'How should this be resolved?' : 'What is the decision?'}</h2>
+    ${
+      hasChanged &&
+      html`<p class="banner" role="status">
+        <${StatusIcon} is="warn" /><span><b>The conflict has changed.</b> Nothing was sent. Review it again.</span>
+      </p>`
+    }
+    ${problem && html`<${Failure} problem=${problem} />`}
+    <${RadioOptions} legend="Decision" data=${options} chosen=${option?.key} choose=${select} />
+    <${Proposals} conflict=${conflict} />
+    ${option?.field && html`<${TextField} id="text" label=${option.field} value=${text.value} set=${(typed: string) => (text.value = typed)} />`}
+    ${option && html`<${Consequences} data=${option.effects} />`}
+    <${TextField}
+      id="reason"
+      label=${['Reason, for the audit log', option?.choice.kind !== 'dismiss' && html` <span class="faint">(optional)</span>`]}
+      value=${reason.value}
+      set=${(typed: string) => (reason.value = typed)}
+    />
+    <div class="actions">
+      <button class="btn main" type="button" disabled=${!canSend} onClick=${send}>
+        <span
+          >${option === undefined ? 'Select an option' : `${isProposal.value ? 'Propose: ' : ''}${option.submitLabel}`}</span
+        >
+        <kbd>ctrl ↵</kbd>
+      </button>
+    </div>
+    ${missing.value && !isComplete && html`<p class="small warn" role="status">Missing: ${option === undefined ? 'one of the options' : (option.field ?? 'a reason')}.</p>`}
+    ${outcome.value && isProposal.value && html`<p class="soft small" role="status">Proposed. An authorized approver will decide.</p>`}
+  </form>`
+}
+
+/** Returns the option's choice with the user's text filled in. */
+function withUserText({ choice, field, key }: DecisionOption, text: string): Choice {
+  if (field === undefined) return choice
+  if (choice.value === undefined) return { ...choice, value: key === 'v' ? parseJsonOrString(text) : text }
+  return { ...choice, value: `${valueText(choice.value)} ${text}` }
+}
+
+function parseJsonOrString(text: string): Value {
+  const value = tryParseJson(text)
+  return value === undefined ? text : (value as Value)
+}
+
+export function useOptions(conflict: Conflict): readonly DecisionOption[] {
+  const actions = useQuery('conflictActions').value?.actions
+  return conflict.task === undefined
+    ? sideOptions(conflict, actions?.map(({ name }) => name) ?? [])
+    : escalationOptions(conflict)
+}
+
+function escalationOptions({ task }: Conflict): readonly DecisionOption[] {
+  const all = task?.escalation?.choices ?? []
+  if (all.length === 0) {
+    const effects = [['ok', 'The task completes with this result.']] as const
+    return [
+      {
+        key: '1',
+        label: 'Write an answer',
+        description: 'Free text, as the question specifies',
+        submitLabel: 'Send the answer',
+        field: 'Your answer',
+        choice: { kind: 'write' },
+        effects,
+      },
+    ]
+  }
+  return all.map(({ choice, when, effect, isExternal, takesReceipt, isRecommended }, index) => ({
+    key: `${index + 1}`,
+    label: when ?? choice,
+    description: `${isRecommended === true ? 'Recommended. ' : ''}${effect}`,
+    submitLabel: `Decide “${choice}”`,
+    ...(takesReceipt === true && { field: "The provider's receipt" }),
+    choice: { kind: 'write', value: choice },
+    effects: [[isExternal === true ? 'warn' : 'ok', effect]],
+  }))
+}
+
+const maxPicks = 9
+
+function sideOptions(
+  { branches, canPick, canWriteValue, safe, duplicateRisk }: Conflict,
+  actions: readonly string[],
+): readonly DecisionOption[] {
+  const unblockEffects = safe === 'hold' ? ([['ok', 'The entry accepts writes again.']] as const) : []
+  const externalEffects =
+    duplicateRisk === 'high' ? ([['warn', 'External effects of the other side are not undone.']] as const) : []
+  const picks = canPick
+    ? branches.slice(0, maxPicks).map(({ dot, agent }, index): DecisionOption => {
+        const side = index + 1
+        const effects = [['ok', `The entry keeps what ${agent} wrote.`], ...externalEffects, ...unblockEffects] as const
+        return {
+          key: `${side}`,
+          label: `Keep side ${side}`,
+          description: `written by ${agent}`,
+          submitLabel: `Keep side ${side}`,
+          choice: { kind: 'pick', branch: dot },
+          effects,
+        }
+      })
+    : []
+  // Offer each configured compensating action for each side, to undo that side's external effect. The number keys of
+  // these options continue after those of the "Keep side" options.
+  const undo = (duplicateRisk === 'high' ? actions : []).flatMap((action) =>
+    branches.map((branch, index) => ({ action, branch, side: index + 1 })),
+  )
+  const undos = undo.slice(0, maxPicks - picks.length).map(({ action, branch, side }, index): DecisionOption => {
+    const effects = [
+      ['warn', `The action “${action}” runs once. It has external effects, which cannot be undone here.`],
+      ...unblockEffects,
+    ] as const
+    const choice = { kind: 'compensate', action, branch: branch.dot } as const
+    return {
+      key: `${picks.length + index + 1}`,
+      label: `Undo side ${side}`,
+      description: `with “${action}”`,
+      submitLabel: `Undo side ${side} with “${action}”`,
+      choice,
+      effects,
+    }
+  })
+  const both = branches.length === 2 ? 'Keep both sides' : `Keep all ${count(branches.length, 'side')}`
+  return [
+    ...picks,
+    ...undos,
+    {
+      key: 'b',
+      label: both,
+      submitLabel: 'Keep all sides',
+      choice: { kind: 'keep-both' },
+      effects: [['ok', 'Nothing is changed or undone.'], ...unblockEffects],
+    },
+    ...(canWriteValue
+      ? [
+          {
+            key: 'v',
+            label: 'Another value',
+            submitLabel: 'Write this value',
+            field: 'The value, as JSON or plain text',
+            choice: { kind: 'write' },
+            effects: [['ok', 'The value replaces all sides.'], ...unblockEffects],
+          } as const,
+        ]
+      : []),
+    {
+      key: 'x',
+      label: 'Not a conflict',
+      description: 'Requires a reason',
+      submitLabel: 'Dismiss the conflict',
+      choice: { kind: 'dismiss' },
+      effects: [['ok', 'Nothing is changed or undone.'], ...unblockEffects],
+    },
+  ]
+}
+
+function Proposals({ conflict }: { readonly conflict: Conflict }): VNode {
+  return html`${conflict.proposals.map(
+    ({ agent, choice, confidence, reason, isStale }) =>
+      html`<p class="note">
+        <b>${agent} proposes: ${choiceText(choice, conflict.branches)}</b
+        >${confidence !== undefined && `, confidence ${Math.round(100 * confidence)} %`}${isStale && ', before the conflict changed'}${reason && `: “${reason}”`}
+      </p>`,
+  )}`
+}
+
+function ClosedPanel({ conflict, isMine }: { readonly conflict: Conflict; readonly isMine: boolean }): VNode {
+  const { decisions, compensations } = conflict
+  return html`<div class="panel" role="status">
+    <h2>${isMine ? 'Decided' : 'Already decided'}</h2>
+    ${decisions.map(({ agent, at, choice, reason }) => html`<p class="note"><b>${agent}: ${choiceText(choice, conflict.branches)}</b>${reason && `, “${reason}”`}, <${Time} at=${at} /></p>`)}
+    ${decisions.length === 0 && html`<p class="soft">The sides have since converged.</p>`}
+    ${compensations.map(({ state, receipt, failure }) => html`<p><${StatusIcon} is=${state === 'done' ? 'ok' : state === 'failed' ? 'danger' : 'run'} /> ${state === 'failed' ? `Compensation failed: ${failure}` : state === 'done' ? `Compensated${receipt === undefined ? '' : `: ${valueText(receipt)}`}` : 'Compensation in progress'}</p>`)}
+    <button type="button" class="btn" onClick=${() => go(to(['inbox']))}>Back to the inbox <kbd>esc</kbd></button>
+  </div>`
+}

@@ -1,0 +1,176 @@
+/**
+ * Garbage collection for a LangGraph thread. Deletes old checkpoints, along with the task results and the pieces of
+ * long strings (see chunked-strings.ts) that only those checkpoints refer to.
+ */
+import { SkeinError } from '@skein/core/common'
+import type { ClientSpace } from '@skein/client'
+import {
+  deleteKeys,
+  isVersionMismatch,
+  keyPath,
+  maxPiecesPerTransaction,
+  pieceDigestsOf,
+  readText,
+  unlessDeleted,
+  unusedMark,
+  type TransactionGuard,
+} from './chunked-strings.ts'
+import type { CheckpointRow, SavedState, WritesRow } from './langgraph-checkpointer.ts'
+
+interface StoredCheckpoint {
+  readonly key: string
+  readonly row: CheckpointRow
+  readonly channels: ReadonlySet<string>
+  /**
+   * The LangGraph channels whose values this checkpoint does not store. LangGraph rebuilds each from the writes of
+   * earlier checkpoints, starting at the last checkpoint that holds the channel's full value.
+   */
+  readonly rebuilt: readonly string[]
+  readonly pieces: readonly string[]
+  /** The key prefix of the checkpoint's task results. */
+  readonly results: string
+}
+
+interface Thread {
+  readonly checkpoints: readonly StoredCheckpoint[]
+  readonly results: readonly { readonly key: string; readonly pieces: readonly string[] }[]
+}
+
+/**
+ * How long pruning waits for the members that appear alive to respond to its barrier. It does not wait for unreachable
+ * members. Untuned.
+ */
+const barrierTimeoutMs = 2_000
+
+/**
+ * Deletes all but the last `keep` checkpoints of each namespace.
+ *
+ * Checkpoints share the pieces in which their long strings are stored (see chunked-strings.ts). A piece that becomes
+ * unused cannot be deleted at once, because a host that has not yet seen this pruning may still continue from a deleted
+ * checkpoint and refer to the piece. Pieces are therefore deleted in two phases. This call only marks them for
+ * deletion, and a later call deletes them once every host must have seen the marks.
+ */
+export async function prune(space: ClientSpace, thread: string, keep: number, check: TransactionGuard): Promise<void> {
+  const path = await keyPath(thread)
+  const parts = `parts/${path}`
+  // Read the entries that mark pieces for deletion first. A piece is deleted only if its mark still has the version
+  // read here, so any later change to the mark protects the piece.
+  const marks = await Array.fromAsync(space.entries(`${parts}~unused`))
+  const before = await readThread(space, path)
+  const retained = selectRetained(before.checkpoints, keep)
+  const dropped = before.checkpoints.filter((checkpoint) => !retained.has(checkpoint))
+  const isDropped = ({ key }: { readonly key: string }): boolean =>
+    dropped.some(({ results }) => key.startsWith(results))
+  const rows = [...dropped, ...before.results.filter(isDropped)]
+  const needed = piecesOf({ checkpoints: [...retained], results: before.results.filter((row) => !isDropped(row)) })
+  // Version 0.3 listed unused pieces in entries `~unused/ID`.
+  const lists = marks.filter(({ key }) => key.startsWith(`${parts}~unused/`))
+  const listed = lists.flatMap(({ value }) => value as unknown as readonly string[])
+  const unused = [...new Set([...rows.flatMap(({ pieces }) => pieces), ...listed])].filter(
+    (piece) => !needed.has(piece),
+  )
+  for (const batch of batchesOf(unused)) {
+    await space.transact((tx) => {
+      check(tx)
+      for (const piece of batch) tx.counter(parts + unusedMark + piece).incr(1)
+    }).durable
+  }
+  await deleteKeys(
+    space,
+    [...rows, ...lists].map(({ key }) => key),
+    check,
+  )
+
+  const referenced = new Set([...piecesOf(before), ...unused])
+  const due = marks.flatMap(({ key, version }) => {
+    const piece = key.slice(parts.length + unusedMark.length)
+    return key.startsWith(parts + unusedMark) && !referenced.has(piece) ? [{ key, version, piece }] : []
+  })
+  if (due.length === 0 || !(await passesBarrier(space))) return
+  // After the barrier, every reference to a piece that another host has written is visible here. No host can add a new
+  // reference without also rewriting the piece.
+  const stillReferenced = piecesOf(await readThread(space, path))
+  for (const batch of batchesOf(due.filter(({ piece }) => !stillReferenced.has(piece)))) {
+    const deletion = space.transact((tx) => {
+      check(tx)
+      for (const { key, version, piece } of batch) {
+        tx.delete(key)
+        tx.expect(key, version)
+        tx.delete(parts + piece)
+      }
+    })
+    await deletion.durable.catch((error: unknown) => {
+      // A piece was rewritten or marked again. The next pruning deletes the rest of the batch.
+      if (!isVersionMismatch(error)) throw error
+    })
+  }
+}
+
+async function passesBarrier(space: ClientSpace): Promise<boolean> {
+  try {
+    return await space.barrier(barrierTimeoutMs)
+  } catch (error) {
+    // A version 0.3 node does not have this operation. The pieces stay until it is upgraded.
+    if (error instanceof SkeinError && error.code === 'invalid_argument') return false
+    throw error
+  }
+}
+
+function* batchesOf<Item>(items: readonly Item[]): Generator<readonly Item[], void, void> {
+  for (let from = 0; from < items.length; from += maxPiecesPerTransaction)
+    yield items.slice(from, from + maxPiecesPerTransaction)
+}
+
+function piecesOf({ checkpoints, results }: Thread): ReadonlySet<string> {
+  return new Set([...checkpoints, ...results].flatMap(({ pieces }) => pieces))
+}
+
+async function readThread(space: ClientSpace, path: string): Promise<Thread> {
+  const checkpoints = await readCheckpoints(space, path)
+  const results = await Array.fromAsync(space.entries(`writes/${path}`), ({ key, value }) => {
+    return { key, pieces: pieceDigestsOf((value as unknown as WritesRow).writes) }
+  })
+  return { checkpoints, results }
+}
+
+async function readCheckpoints(space: ClientSpace, path: string): Promise<StoredCheckpoint[]> {
+  const checkpoints: StoredCheckpoint[] = []
+  for await (const { key, value } of space.entries(`checkpoints/${path}`)) {
+    const row = value as unknown as CheckpointRow
+    const text = await unlessDeleted(readText(space, `parts/${path}`, row.state))
+    // A checkpoint whose pieces are missing is read as empty, so that it can be pruned like any other.
+    const { values = [], metadata = ['json', '{}'] } = JSON.parse(text ?? '{}') as Partial<SavedState>
+    const { counters_since_delta_snapshot: counters = {} } = JSON.parse(metadata[1]) as {
+      readonly counters_since_delta_snapshot?: object
+    }
+    const pieces = [row.state, ...values.map(([, [, stored]]) => stored)].flatMap(pieceDigestsOf)
+    const channels = new Set(values.map(([channel]) => channel))
+    const results = `writes/${await keyPath(row.thread, row.namespace, row.id)}`
+    checkpoints.push({ key, row, channels, rebuilt: Object.keys(counters), pieces, results })
+  }
+  return checkpoints
+}
+
+function selectRetained(checkpoints: readonly StoredCheckpoint[], keep: number): ReadonlySet<StoredCheckpoint> {
+  const retained = new Set<StoredCheckpoint>()
+  const byId = new Map(
+    checkpoints.map((checkpoint) => [`${checkpoint.row.id} ${checkpoint.row.namespace}`, checkpoint]),
+  )
+  const namespaces = Map.groupBy(checkpoints, ({ row }) => row.namespace)
+  const oldest = namespaces.get('')?.slice(0, keep).at(-1)?.row.id ?? ''
+  for (const [namespace, all] of namespaces) {
+    for (const last of all.slice(0, keep)) {
+      // A namespace with a colon is used during only one step of the root namespace. Even its last checkpoints are
+      // dropped once they are older than every retained checkpoint of the root namespace.
+      if (namespace.includes(':') && last.row.id < oldest) continue
+      let missing = last.rebuilt
+      for (let current: StoredCheckpoint | undefined = last; current !== undefined;) {
+        const { channels, row }: StoredCheckpoint = current
+        retained.add(current)
+        missing = missing.filter((channel) => !channels.has(channel))
+        current = missing.length > 0 ? byId.get(`${row.parent} ${namespace}`) : undefined
+      }
+    }
+  }
+  return retained
+}

@@ -1,0 +1,74 @@
+/** Service operations that report budgets with their history and burn rate. */
+import { SkeinError } from '@skein/core/common'
+import { describeBudget, listBudgets } from './budget-reports.ts'
+import { operation } from '@skein/core/plugin'
+import { anything, integer, listOf, number, object, string, type Schema } from '@skein/core/schema'
+import type { BudgetState } from '@skein/core'
+import type { TimeSeries } from './event-text-and-forecasts.ts'
+
+const fields = {
+  space: string,
+  key: string,
+  value: {
+    ...anything,
+    description:
+      'The value of the budget entry: `granted`, `spent`, `held`, `revoked`, `available`, `rights` and `reservations`.',
+  } as Schema<BudgetState>,
+  'hourly?': { ...integer, description: 'The burn rate per hour, measured over the last 30 minutes.' },
+  'emptyAt?': { ...integer, description: 'When the budget will be exhausted at this rate.' },
+  'emptySince?': { ...integer, description: 'Since when the budget has been unable to satisfy a request.' },
+}
+
+export const budgetView = object(fields)
+
+export const budgetDetail = object({
+  ...fields,
+  remaining: {
+    type: 'array',
+    items: listOf(number),
+    description: 'The remaining amount over the last day, as pairs of time and amount.',
+  } as Schema<TimeSeries>,
+  'baseline?': {
+    ...integer,
+    description: 'Typical hourly spending: the median of the last 7 days. Requires a full day of history.',
+  },
+  holders: listOf(object({ node: string, name: string, state: string, rights: integer })),
+  spenders: {
+    ...listOf(object({ agent: string, amount: integer, 'baseline?': integer })),
+    description:
+      'Spending by agent in the last hour. `baseline` is the median of the earlier hours that the log covers.',
+  },
+  waiting: { ...listOf(object({ id: string, summary: string })), description: 'Tasks blocked on this budget.' },
+})
+
+export const budgetOperations = [
+  operation({
+    name: 'budgets',
+    http: 'GET /v1/budgets',
+    summary: 'Lists the budgets that the caller may read, ordered by time of exhaustion.',
+    permission: 'any',
+    parameters: object({ 'space?': { ...string, description: 'Only this space. By default, all spaces.' } }),
+    response: object({ budgets: listOf(budgetView) }),
+    asOfPrefix: '',
+    codes: ['not_found'],
+    isLarge: true,
+    run: async (service, caller, { space }) => ({ budgets: await listBudgets(service, caller, space) }),
+  }),
+  operation({
+    name: 'budget',
+    http: 'GET /v1/budgets/{space}/{key}',
+    summary:
+      'Returns a budget with its history, the agents that spend from it, the tasks blocked on it, and the nodes that hold its escrow rights.',
+    permission: 'read',
+    parameters: object({ space: string, key: string }),
+    response: budgetDetail,
+    asOfPrefix: '',
+    codes: ['not_found'],
+    isLarge: true,
+    async run(service, caller, { space, key }) {
+      const detail = await describeBudget(service, caller, space, key)
+      if (detail === undefined) throw new SkeinError('not_found', `space ${space} has no budget ${key}`, { key })
+      return detail
+    },
+  }),
+]

@@ -1,0 +1,54 @@
+/** The budget operations: permissions, spenders, rights holders and blocked tasks. */
+import { expect, onTestFinished, test } from 'vitest'
+import { trustedCaller, type Caller } from '../../src/service/auth/authorize.ts'
+import type { BudgetView, BudgetDetail } from './budget-reports.ts'
+import { Idempotency } from '../../src/service/dedup/idempotency.ts'
+import { loadOperations } from '../../src/service/operations/all-operations.ts'
+import { Service } from '../../src/service/service.ts'
+import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
+
+async function openService() {
+  const node = await openNodeWithPlugins({ memory: true, name: 'oslo' })
+  onTestFinished(() => node.close())
+  const service = new Service(node, await Idempotency.open(node), { operations: await loadOperations(node.plugins) })
+  const call = async (name: string, args: object, caller: Caller = trustedCaller('local')): Promise<unknown> =>
+    service.operations.get(name)?.run(service, caller, args as never)
+  return { node, call }
+}
+
+test('a budget report lists its spenders, blocked tasks and rights holders', async () => {
+  const { node, call } = await openService()
+  const space = node.space('shop')
+  space.budget('tokens').grant(100)
+  space.as({ agent: 'ada' }).budget('tokens').spend(60)
+  space.as({ agent: 'ben' }).budget('tokens').spend(10)
+  space.as({ agent: 'ada' }).budget('tokens').spend(20)
+  await space.tasks.add('ticket/1', { input: null, spend: { budget: 'tokens', amount: 50 } })
+  const { id } = node
+  expect(await space.tasks.next(['ticket'], { waitMs: 0 })).toBeUndefined()
+  expect((await call('budget', { space: 'shop', key: 'tokens' })) as BudgetDetail).toMatchObject({
+    value: { granted: 100, available: 10 },
+    spenders: [
+      { agent: 'ada', amount: 80 },
+      { agent: 'ben', amount: 10 },
+    ],
+    holders: [{ node: id, name: 'oslo', state: 'local', rights: 10 }],
+    waiting: [{ id: 'ticket/1' }],
+  })
+  await expect(call('budget', { space: 'shop', key: 'euros' })).rejects.toMatchObject({ code: 'not_found' })
+})
+
+test('exhausted budgets are listed first, and a token sees only those that it may read', async () => {
+  const { node, call } = await openService()
+  const space = node.space('shop')
+  const name = 'eu/\u202e<b>"]'
+  for (const key of ['eu/full', name, 'us/x']) space.budget(key).grant(5)
+  space.budget(name).spend(5)
+  space.register('eu/other').set(1)
+  const keys = async (caller?: Caller): Promise<readonly string[]> =>
+    ((await call('budgets', {}, caller)) as { readonly budgets: readonly BudgetView[] }).budgets.map(({ key }) => key)
+  expect(await keys()).toEqual([name, 'eu/full', 'us/x'])
+  const grants = [{ space: 'shop', prefix: 'eu/', permissions: ['read'] }] as const
+  expect(await keys({ id: 'token:t', agent: 'ann', grants })).toEqual([name, 'eu/full'])
+  expect(await keys({ id: 'token:t', agent: 'ann', grants: [{ ...grants[0], space: 'bank' }] })).toEqual([])
+})

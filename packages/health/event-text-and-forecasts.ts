@@ -1,0 +1,125 @@
+/**
+ * Renders recent events as sentences, and forecasts when budgets will be exhausted. The console and `skein health`
+ * share this wording.
+ */
+import { countText } from '@skein/core/common'
+import type { ValueOf } from '@skein/core/schema'
+import type { timeline } from './timeline-operations.ts'
+
+export const incidentKinds = ['disk', 'budget', 'node', 'agent', 'drift'] as const
+
+export interface Incident extends Readonly<ValueOf<typeof timeline>['incidents'][number]> {}
+
+/** A sentence as a list of fragments. A fragment with an incident names that incident's subject, and can link to it. */
+export type EventSentence = readonly (string | { readonly text: string; readonly incident: Incident })[]
+
+/** Pairs of time and amount, in chronological order. */
+export type TimeSeries = readonly (readonly [at: number, amount: number])[]
+
+const minuteMs = 60_000
+
+/**
+ * A forecast measures the burn rate over the last `rateWindowMs`. It requires that the remaining amount fell at least
+ * `minSpendings` times in that window.
+ */
+const rateWindowMs = 30 * minuteMs
+const minSpendings = 10
+const stepMs = 5 * minuteMs
+
+/**
+ * Returns a budget's burn rate per millisecond, or undefined if there was too little recent spending to estimate it.
+ */
+export function burnRate(series: TimeSeries, atMs: number): number | undefined {
+  let spendings = 0
+  let spent = 0
+  let previous: number | undefined
+  for (const [at, left] of series) {
+    if (at > atMs) break
+    if (previous !== undefined && at > atMs - rateWindowMs && left < previous) {
+      spendings++
+      spent += previous - left
+    }
+    previous = left
+  }
+  return spendings < minSpendings ? undefined : spent / rateWindowMs
+}
+
+/** Forecasts when a budget will be exhausted at its current burn rate, rounded to 5 minutes. */
+export function forecastExhaustion(series: TimeSeries, atMs: number): number | undefined {
+  const left = series.findLast(([at]) => at <= atMs)?.[1] ?? 0
+  const rate = burnRate(series, atMs)
+  if (rate === undefined || left <= 0) return undefined
+  const next = Math.ceil((atMs + 1) / stepMs) * stepMs
+  return Math.max(next, Math.round((atMs + left / rate) / stepMs) * stepMs)
+}
+
+const name = (incident: Incident): EventSentence[number] => ({ text: incident.name, incident })
+
+const agents = (count: number): string => countText(count, 'agent')
+/**
+ * Returns the sentence fragment that names an incident's drifted resources, such as `14 machines`. Resources of the
+ * kind `runtime-HOST` are the agent processes on one host, and are named as agents on that host.
+ */
+function describeResources(incident: Incident): EventSentence[number] {
+  const [, host] = /^runtime-(.+)$/.exec(incident.name) ?? []
+  return {
+    text:
+      host === undefined ? countText(incident.count ?? 0, incident.name) : `${agents(incident.count ?? 0)} on ${host}`,
+    incident,
+  }
+}
+
+/** Describes drift, for example `14 machines are missing`. */
+export const driftText = (incident: Incident): string =>
+  `${sentenceText([describeResources(incident)])} ${incident.count === 1 ? 'is' : 'are'} ${state(incident)}`
+
+/** Display text for each type of drift, shared by the console and the CLI. */
+export const driftLabels: Readonly<Record<string, string>> = {
+  missing: 'missing',
+  different: 'out of sync',
+  unlinked: 'unbound',
+  unclear: 'in conflict',
+  extra: 'running but not desired',
+  duplicate: 'duplicated',
+  stuck: 'stuck',
+  unowned: 'unowned',
+  quarantined: 'quarantined',
+}
+
+const state = ({ class: driftClass = '' }: Incident): string => driftLabels[driftClass] ?? 'out of sync'
+
+export interface Event {
+  readonly at: number
+  readonly sentence: EventSentence
+  readonly incident: Incident
+}
+
+/** Returns the start and end events of the incidents, in chronological order. */
+export function eventsOf(incidents: readonly Incident[]): readonly Event[] {
+  const begins = (incident: Incident): EventSentence => {
+    const lost = incident.count === undefined || incident.count === 0 ? '' : `, with ${agents(incident.count)}`
+    if (incident.kind === 'node') return [name(incident), ` became unreachable${lost}`]
+    if (incident.kind === 'budget') return ['Budget ', name(incident), ' was exhausted']
+    if (incident.kind === 'disk') return ['The disk of ', name(incident), ' started rejecting writes']
+    if (incident.kind === 'agent') return [name(incident), ' went down']
+    return incident.kind === 'drift' ? [describeResources(incident), ` drifted (${state(incident)})`] : []
+  }
+  const ends = (incident: Incident): EventSentence => {
+    if (incident.kind === 'node') return [name(incident), ' became reachable again']
+    if (incident.kind === 'budget') return ['Budget ', name(incident), ' was replenished']
+    if (incident.kind === 'disk') return ['The disk of ', name(incident), ' accepted writes again']
+    if (incident.kind === 'agent') return [name(incident), ' recovered']
+    return incident.kind === 'drift' ? [describeResources(incident), ' returned to the desired state'] : []
+  }
+  return incidents
+    .flatMap((incident): Event[] => [
+      { at: incident.since, sentence: begins(incident), incident },
+      ...(incident.until === undefined ? [] : [{ at: incident.until, sentence: ends(incident), incident }]),
+    ])
+    .filter(({ sentence }) => sentence.length > 0)
+    .toSorted((a, b) => a.at - b.at)
+}
+
+/** Returns the text of a sentence, without its links. */
+export const sentenceText = (sentence: EventSentence): string =>
+  sentence.map((fragment) => (typeof fragment === 'string' ? fragment : fragment.text)).join('')

@@ -1,0 +1,215 @@
+/** The health report and its ordering. Each test injects a problem into a healthy node. */
+import { expect, onTestFinished, test, vi } from 'vitest'
+import type { SkeinNode } from '../../src/node/node.ts'
+import type { Fields } from '../../src/base/encoding/value.ts'
+import { trustedCaller, type Caller } from '../../src/service/auth/authorize.ts'
+import { getHealthReport, type Health } from './health-report.ts'
+import { Idempotency } from '../../src/service/dedup/idempotency.ts'
+import { Service, type Deadlines } from '../../src/service/service.ts'
+import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
+
+const hourMs = 3_600_000
+
+async function openService(deadlines: Deadlines = {}): Promise<{
+  readonly node: SkeinNode
+  readonly report: (caller?: Caller) => Promise<Health>
+}> {
+  const node = await openNodeWithPlugins({ memory: true, name: 'node-1' })
+  onTestFinished(() => node.close())
+  const service = new Service(node, await Idempotency.open(node), { deadlines: () => deadlines })
+  node
+    .space('cloud')
+    .as({ agent: 'keeper@node-1' })
+    .presence.set({ keeper: { host: 'node-1' } })
+  return { node, report: (caller = trustedCaller('local')) => getHealthReport(service, caller) }
+}
+
+const healthy = { is: 'yes', reason: 'ready', says: 'it is ready', since: 1 }
+
+/** Writes an agent's desired and recorded state, as a controller would. */
+function agent(
+  node: SkeinNode,
+  id: string,
+  failing: Readonly<Record<string, Fields>> = {},
+  overrides: Fields = {},
+): void {
+  const space = node.space('cloud')
+  space.record(`want/agent/${id}`).set({ agent: id, tenant: `${id}-inc`, plan: 'pro', host: 'node-1', ...overrides })
+  const degraded = { is: 'no', reason: 'degraded', says: 'it does not work', since: 5 }
+  const isHealthy = Object.keys(failing).length === 0
+  const conditions = {
+    Paid: healthy,
+    Running: healthy,
+    ModelReady: healthy,
+    Reachable: healthy,
+    Ready: isHealthy ? healthy : degraded,
+  }
+  space.record(`seen/agent/${id}`).set({ ...conditions, ...failing })
+}
+
+const broken = (reason: string, says: string): Fields => ({ is: 'no', reason, says, since: 5 })
+const kinds = ({ problems }: Health): readonly string[] => problems.map(({ kind }) => kind)
+
+test('a healthy fleet reports no problems', async () => {
+  const { node, report } = await openService({ http: Date.now() + 30 * 24 * hourMs, backup: Date.now() + hourMs })
+  agent(node, 'ada')
+  expect(await report()).toMatchObject({ summary: 'No problems', detail: '', customers: 1, affected: 0, problems: [] })
+})
+
+test('customers rank first, one cause is one problem, and deliberately stopped agents affect no customer', async () => {
+  const { node, report } = await openService()
+  node.space('shop').register('open').set(true)
+  node.journal.set(['budget', 'shop', 'refunds'], -Date.now())
+  node.journal.set(['budget', 'deleted', 'refunds'], -Date.now())
+  for (const id of ['ada', 'bea'])
+    agent(node, id, { ModelReady: broken('no_key', 'no key of the pool basic is usable') })
+  agent(node, 'cyd', { Reachable: broken('channel_fails', 'telegram: 502 Bad Gateway') })
+  agent(node, 'dan', { Running: broken('not_started', 'it does not run yet') }, { state: 'stopped' })
+  agent(node, 'eve', {
+    Paid: broken('unpaid', 'there is no subscription'),
+    Running: broken('not_started', 'it does not run'),
+  })
+  agent(node, 'fay')
+  const health = await report()
+  expect(health).toMatchObject({ summary: '3 customers have no working agent', customers: 4, affected: 3 })
+  expect(health.detail).toBe('Action is required. Also: Budget refunds is exhausted.')
+  expect(health.problems.map(({ summary, detail, count }) => [count, summary, detail])).toEqual([
+    [2, 'No usable model key', 'Affects ada-inc and bea-inc. No key of the pool basic is usable.'],
+    [1, 'cyd cannot be reached', 'Affects cyd-inc. telegram: 502 Bad Gateway.'],
+    [0, 'Budget refunds is exhausted', 'Blocked tasks: 0.'],
+  ])
+})
+
+test('1,000 agents that are down with distinct causes are reported as one problem', async () => {
+  const { node, report } = await openService()
+  for (let at = 0; at < 1_000; at++) agent(node, `a-${at}`, { Running: broken('start_fails', `no port ${at} is free`) })
+  const { summary, problems } = await report()
+  expect([summary, problems.length, problems[0]?.summary]).toEqual([
+    '1000 customers have no working agent',
+    1,
+    '1000 agents are not running',
+  ])
+  expect(JSON.stringify(problems).length).toBeLessThan(1_000)
+})
+
+test('a failing rollout reports when it will be rolled back, and a stopped rollout is reported', async () => {
+  const { node, report } = await openService()
+  const rollout = { stage: 'one', first: 'ada', at: 2 }
+  node
+    .space('cloud')
+    .record('want/plan/pro')
+    .set({ plan: 'pro', rollout: [rollout] })
+  agent(node, 'ada', { Running: broken('not_started', 'it does not run yet') })
+  expect((await report()).problems).toMatchObject([{ kind: 'customer', selfHealing: true, endsAt: 5 + 300_000 }])
+  agent(node, 'ada')
+  node
+    .space('cloud')
+    .record('want/plan/pro')
+    .set({ rollout: [{ ...rollout, stopped: 'ada is degraded since it has the plan' }] })
+  expect((await report()).problems).toMatchObject([
+    {
+      kind: 'rollout',
+      summary: 'The rollout of plan pro stopped at ada and was rolled back',
+      remedy: 'Correct the plan, and apply it again.',
+    },
+  ])
+})
+
+test('problems are ordered by severity, not by time', async () => {
+  const { node, report } = await openService({ peers: Date.now() + hourMs, backup: Date.now() - hourMs })
+  node.journal.set(['drift', 'shop', 'machine'], [2, 'missing', Date.now() - 2 * hourMs])
+  node.journal.set(['drift', 'shop', 'dns'], [2, 'missing', Date.now()])
+  node.journal.set(['budget', 'shop', 'refunds'], -Date.now())
+  node.journal.set(['stuck', 'shop', 'mail'], 2)
+  await node.space('shop').tasks.add('mail/1', { input: 1, ask: { question: 'Send it?' } })
+  agent(node, 'ada', { Running: broken('start_fails', 'there is no such program') })
+  const health = await report()
+  expect(kinds(health)).toEqual(['customer', 'tasks', 'decision', 'budget', 'drift', 'maintenance', 'maintenance'])
+  expect(health.problems.every(({ summary, detail, remedy }) => summary && detail && remedy)).toBe(true)
+  const reader = {
+    id: 'token:t',
+    agent: 'ann',
+    grants: [{ space: 'shop', prefix: 'ref', permissions: ['read'] }],
+  } as const
+  expect(kinds(await report(reader))).toEqual(['budget', 'maintenance', 'maintenance'])
+})
+
+test('many problems of one kind hide no other kind, and callers with the same permissions share a report', async () => {
+  const { node, report } = await openService({ backup: Date.now() - hourMs })
+  node.space('shop').register('open').set(true)
+  for (let at = 0; at < 60; at++) node.journal.set(['budget', 'shop', `tokens/${at}`], -Date.now())
+  const [first, second] = await Promise.all([report(), report(trustedCaller('metrics'))])
+  expect([...new Set(kinds(first))]).toEqual(['budget', 'maintenance'])
+  expect(second).toBe(first)
+})
+
+test('a duplicate agent is reported', async () => {
+  const { node, report } = await openService()
+  agent(node, 'ada')
+  const says = 'it runs, and another copy of it on node-2'
+  node
+    .space('cloud')
+    .record('seen/agent/ada')
+    .set({ Running: { is: 'yes', reason: 'copy', says, since: 1 } })
+  const detail = `ada-inc receives duplicate replies: ${says}.`
+  expect(await report()).toMatchObject({
+    affected: 0,
+    problems: [{ kind: 'duplicate', summary: 'ada is running twice', detail }],
+  })
+})
+
+test('a paying customer who was not provisioned is affected', async () => {
+  const { node, report } = await openService()
+  const payment = { customer: 'cus_1', price: 'price_1', cents: 900, currency: 'eur', status: 'active', since: 1 }
+  node.space('cloud').record('pays/sub_1').set(payment)
+  expect(await report()).toMatchObject({
+    summary: '1 customer has no working agent',
+    problems: [{ kind: 'customer', summary: '1 paying customer was not provisioned', detail: 'Affects cus_1.' }],
+  })
+})
+
+test('history shorter than the configured retention is reported', async () => {
+  const { node, report } = await openService()
+  const space = node.space('shop')
+  for (let at = 0; at < 1_000; at++) space.register('k').set(String(at).repeat(200))
+  await node.prune({ retentionBytes: 20_000 })
+  expect(await report()).toMatchObject({
+    problems: [
+      { kind: 'maintenance', summary: expect.stringContaining('The history of shop goes back only') as string },
+    ],
+  })
+})
+
+test('an unhandled task is reported, unless a worker is waiting for tasks of its name', async () => {
+  const { node, report } = await openService()
+  const { tasks } = node.space('shop')
+  for (const id of ['nobody/1', 'issue/1', 'paused/1']) await tasks.add(id, { input: 1 })
+  await node.space('cloud').tasks.add('nobody/1', { input: 1 })
+  expect((await report()).problems).toEqual([])
+  const [clock, stop] = [performance.now.bind(performance), new AbortController()]
+  const later = vi.spyOn(performance, 'now').mockImplementation(() => clock() + 180_000)
+  onTestFinished(() => later.mockRestore())
+  const worker = tasks.next(['paused'], { id: 'paused/2', waitMs: 60_000, signal: stop.signal })
+  await expect
+    .poll(() => report())
+    .toMatchObject({
+      summary: 'No worker handles nobody tasks',
+      problems: ['shop', 'cloud'].map((space) => ({ kind: 'tasks', detail: `1 task in ${space} is waiting.` })),
+    })
+  // The agent's problem already covers its task. The task in the other space does not belong to this agent.
+  agent(node, 'nobody', { Working: broken('idle', 'it has left a task alone for more than 1m') })
+  expect(await report()).toMatchObject({
+    affected: 1,
+    problems: [{ kind: 'customer' }, { detail: '1 task in shop is waiting.' }],
+  })
+  stop.abort()
+  await worker.catch(() => undefined)
+})
+
+test('console screens without content are omitted', async () => {
+  const { node, report } = await openService()
+  expect((await report()).screens).toEqual([])
+  await node.space('shop').record('memory/ada//likes').set({ value: 'tea' }).durable
+  node.journal.set(['budget', 'shop', 'refunds'], 5)
+  expect((await report()).screens).toEqual(['budgets', 'memory'])
+})

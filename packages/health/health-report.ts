@@ -1,0 +1,589 @@
+/**
+ * Builds the health report: the fleet's current problems, most severe first. The console, the CLI, the metrics and the
+ * alerts all use this list. Each root cause is reported once, at the severity of its worst effect.
+ */
+import {
+  capitalize,
+  desiredKey,
+  isServing,
+  listCustomers,
+  listManagedAgents,
+  parseRollout,
+  recordOf,
+  revertsAt,
+  type ManagedAgent,
+} from '@skein/agents/status'
+import { paymentsPrefix } from '@skein/agents'
+import { asList, countText, durationText, listText, valueText } from '@skein/core/common'
+import { driftText, forecastExhaustion } from './event-text-and-forecasts.ts'
+import type { Conflict } from '@skein/core'
+import {
+  auditHead,
+  clockProblem,
+  diskProblem,
+  existingTasksOf,
+  hasPermission,
+  isSpaceVisible,
+  localNodeProblems,
+  needsHumanDecision,
+  type Caller,
+  type HealthChecks,
+  type NodeProblem,
+  type PeerView,
+  type Plugin,
+  type Service,
+} from '@skein/core/plugin'
+import { desiredStatePrefix, isSystemTaskId, recordedStatePrefix } from '@skein/core/tasks'
+import type { health } from './operations.ts'
+import type { ValueOf } from '@skein/core/schema'
+import { toTimeSeries, tasksByBudget } from './timeline.ts'
+
+/** The kinds of problem, most severe first. */
+export const problemKinds = [
+  'isolated',
+  'customer',
+  'duplicate',
+  'data_loss',
+  'disk',
+  'clock',
+  'node',
+  'rollout',
+  'tasks',
+  'decision',
+  'budget',
+  'drift',
+  'maintenance',
+] as const
+
+export type Health = ValueOf<typeof health>
+export type HealthProblem = Health['problems'][number]
+
+const hourMs = 3_600_000
+/**
+ * An agent that has been starting for longer than this is reported as down. Untuned: even pulling a large image takes
+ * less time.
+ */
+const slowStartMs = hourMs / 12
+/**
+ * Replication lag above this is reported as a problem. Changes normally arrive within seconds. Untuned: even a node
+ * that was offline for a long time catches up within this limit.
+ */
+const maxLagMs = hourMs / 2
+/** How long before its expiry a certificate should be renewed. */
+const renewMs = 7 * 24 * hourMs
+/**
+ * Agents that are down for the same reason, such as `start_fails`, are normally reported as one problem per error
+ * message. If there are more distinct messages than this, all these agents are reported as one problem.
+ */
+const maxDistinctCauses = 3
+/** Limits the problems of each kind, so that a thousand empty budgets do not hide an expiring certificate. */
+const maxProblemsPerKind = 20
+
+/** Creates a problem. By default it requires action by an operator. */
+function createProblem(
+  kind: HealthProblem['kind'],
+  [summary, detail, remedy]: readonly [summary: string, detail: string, remedy: string],
+  page: readonly string[],
+  overrides: Partial<HealthProblem> = {},
+): HealthProblem {
+  return { kind, summary, detail, remedy, selfHealing: false, count: 1, page, ...overrides }
+}
+
+/**
+ * Limits the CPU time spent on health reports. A report that took at least `slowMs` to build is cached for
+ * `cacheFactor` times its build time, so building takes at most a fifth of one CPU. Untuned: meant for a fleet with a
+ * thousand open escalations.
+ */
+const slowMs = 250
+const cacheFactor = 4
+const reportCache = new WeakMap<Service, Map<string, Promise<Health>>>()
+
+/** Returns the health report. Callers with the same permissions share a report that is in progress or cached. */
+export function getHealthReport(service: Service, caller: Caller): Promise<Health> {
+  const reports = reportCache.get(service) ?? new Map<string, Promise<Health>>()
+  reportCache.set(service, reports)
+  const permissions = JSON.stringify(caller.grants ?? 'all')
+  const cached = reports.get(permissions)
+  if (cached !== undefined) return cached
+  const startMs = performance.now()
+  const evict = (): void => void reports.delete(permissions)
+  const report = buildReport(service, caller).finally(() => {
+    const tookMs = performance.now() - startMs
+    if (tookMs < slowMs) evict()
+    else setTimeout(evict, cacheFactor * tookMs).unref()
+  })
+  reports.set(permissions, report)
+  return report
+}
+
+async function buildReport(service: Service, caller: Caller): Promise<Health> {
+  const { node } = service
+  const now = node.now()
+  const spaces = node.replica.spaces.flatMap(({ name }) => (isSpaceVisible(caller, name) ? [name] : []))
+  const plugins: readonly Plugin[] = node.plugins
+  const checks = await Promise.all(plugins.flatMap((plugin) => plugin.loadHealthChecks?.() ?? []))
+  const fleet = await fleetProblems(service)
+  const isIsolated = fleet.some(({ kind }) => kind === 'isolated')
+  const agents = (await Promise.all(spaces.map((space) => listActiveAgents(service, caller, space, isIsolated)))).flat()
+  // An isolated node cannot know whether other hosts are running their agents.
+  const down = agents.filter((agent) => isDown(agent, now) && !(isIsolated && isLost(agent)))
+  const unserved = (await Promise.all(spaces.map((space) => unservedCustomerProblems(service, caller, space)))).flat()
+  const customerProblems = [...downAgentProblems(down), ...unserved]
+  const waiting = (await Array.fromAsync(service.conflicts.open(caller))).filter(needsHumanDecision)
+  const problems = [
+    ...customerProblems,
+    // An unreachable host whose agents are down is already reported as a customer problem, which is more severe. Do not
+    // report the same host again as a node problem.
+    ...fleet.filter(({ summary }) => customerProblems.every((problem) => problem.summary !== summary)),
+    ...(await Promise.all(spaces.map((space) => rolloutProblems(service, caller, space)))).flat(),
+    ...conflictProblems(waiting, down),
+    ...agents.filter(({ conditions }) => conditions.Running?.reason === 'copy').map(duplicateAgentProblem),
+    ...(await taskAndResourceProblems(service, caller, down)),
+    ...(await Promise.all(spaces.map((space) => unhandledTaskProblems(service, caller, space, down, checks)))).flat(),
+    ...deadlineProblems(service),
+    ...retentionProblems(service, spaces),
+    ...spaces.flatMap((space) => checks.flatMap((check) => check.problems?.(service, caller, space) ?? [])),
+  ].toSorted(bySeverity)
+  const countTenants = (group: readonly Agent[]): number =>
+    new Set(group.map(({ status }) => status.tenant)).size + unserved.reduce((sum, { count }) => sum + count, 0)
+  const [total, affected] = [countTenants(agents), countTenants(down)]
+  const headline = summarize(problems, affected)
+  return {
+    node: service.nameOf(node.id),
+    now,
+    ...headline,
+    customers: total,
+    affected,
+    decisions: waiting.length,
+    screens: await screensFor(service, caller, spaces, checks),
+    problems: [...Map.groupBy(problems, ({ kind }) => kind).values()].flatMap((group) =>
+      group.slice(0, maxProblemsPerKind),
+    ),
+  }
+}
+
+/**
+ * Orders problems by kind. Within a kind: those that need an operator first, then the most customers, then the oldest.
+ */
+function bySeverity(a: HealthProblem, b: HealthProblem): number {
+  const byKind = problemKinds.indexOf(a.kind) - problemKinds.indexOf(b.kind)
+  const bySize = Number(a.selfHealing) - Number(b.selfHealing) || b.count - a.count
+  return byKind || bySize || (a.since ?? Infinity) - (b.since ?? Infinity)
+}
+
+/** Builds the report's headline. `affected` is the number of customers without a working agent. */
+function summarize(problems: readonly HealthProblem[], affected: number): Pick<Health, 'summary' | 'detail'> {
+  const [first, second] = problems.filter(({ kind }) => kind !== 'customer')
+  const customers = `${countText(affected, 'customer')} ${affected === 1 ? 'has' : 'have'} no working agent`
+  const also = (problem: HealthProblem | undefined): string =>
+    problem === undefined ? '' : ` Also: ${problem.summary}.`
+  if (first?.kind === 'isolated')
+    return { summary: first.summary, detail: affected === 0 ? '' : `According to its last known state, ${customers}.` }
+  if (affected === 0) return { summary: first?.summary ?? 'No problems', detail: also(second).trim() }
+  const needingOperator = problems.reduce(
+    (sum, { kind, selfHealing, count }) => sum + (kind === 'customer' && !selfHealing ? count : 0),
+    0,
+  )
+  const needs =
+    needingOperator === 0
+      ? 'Recovery is automatic.'
+      : needingOperator < affected
+        ? `Action is required for ${needingOperator} of them.`
+        : 'Action is required.'
+  return { summary: customers, detail: needs + also(first) }
+}
+
+// --- nodes ------------------------------------------------------------------------------------------------------
+
+const unreachableText = (host: string): string => `${host} is unreachable`
+
+function nodeProblem(id: string, problem: NodeProblem): HealthProblem {
+  return { ...problem, count: 1, page: ['node', id] }
+}
+
+async function fleetProblems(service: Service): Promise<readonly HealthProblem[]> {
+  const { node } = service
+  const name = service.nameOf(node.id)
+  const peers = (await service.fleet.peers()).filter(
+    ({ state, onRoster, aheadMs }) => aheadMs !== undefined || (state !== 'left' && (onRoster || state !== 'unknown')),
+  )
+  const isReachable = ({ linked, state }: PeerView): boolean => linked || state === 'alive' || state === 'suspect'
+  const unreachable = peers.filter((peer) => !isReachable(peer) && peer.aheadMs === undefined)
+  const sinceOf = (group: readonly PeerView[]): Partial<HealthProblem> => {
+    const silencesMs = group.flatMap(({ lastSeenAgoMs }) => lastSeenAgoMs ?? [])
+    return silencesMs.length === 0 ? {} : { since: node.now() - Math.min(...silencesMs) }
+  }
+  const own = localNodeProblems(service).map((problem) => nodeProblem(node.id, problem))
+  const { gaps, lagMs } = node.fleet.health()
+  if (lagMs > maxLagMs) {
+    const summary = `${name} has been missing ${countText(gaps, 'change')} for ${durationText(lagMs)}`
+    own.push(
+      createProblem(
+        'node',
+        [summary, 'It serves stale reads.', 'Start the node that has these changes.'],
+        ['node', node.id],
+      ),
+    )
+  }
+  // Report this node as isolated if it reaches no peer. A peer that is rejected for clock skew does not count as
+  // reachable, because it does not prove that the network works.
+  if (unreachable.length > 0 && !peers.some(isReachable)) {
+    const detail = `Its view of ${listText(peers.map((peer) => service.nameOf(peer.node)))} may be stale.`
+    const remedy = `Check its network, and whether the peers are running. ${forgetHint(unreachable[0]?.node)}`
+    own.push(createProblem('isolated', [`${name} cannot reach any peer`, detail, remedy], ['fleet'], sinceOf(peers)))
+    unreachable.length = 0
+  }
+  const others = peers.flatMap((peer): readonly HealthProblem[] => {
+    const { node: id, problem: state, aheadMs, missing } = peer
+    const peerName = service.nameOf(id)
+    if (state !== undefined && isReachable(peer)) return [nodeProblem(id, diskProblem(peerName, state))]
+    // Report a peer's clock skew only if this node has not found its own clock to be wrong. This node blames its own
+    // clock when most peers agree with each other.
+    if (aheadMs !== undefined)
+      return own.some(({ kind }) => kind === 'clock') ? [] : [nodeProblem(id, clockProblem(peerName, aheadMs))]
+    if (!unreachable.includes(peer)) return []
+    const only = `${countText(missing.locally, 'change')} ${missing.locally === 1 ? 'exists' : 'exist'} only on ${peerName}`
+    const remedy = `Restart ${peerName}, or check for a partition. ${forgetHint(id)}`
+    return missing.locally === 0
+      ? [
+          createProblem(
+            'node',
+            [unreachableText(peerName), 'Its peers retain the changes that it misses.', remedy],
+            ['node', id],
+            sinceOf([peer]),
+          ),
+        ]
+      : [
+          createProblem(
+            'data_loss',
+            [only, `${unreachableText(peerName)}.`, 'Restart it, and do not delete its data.'],
+            ['node', id],
+            sinceOf([peer]),
+          ),
+        ]
+  })
+  return [...own, ...others]
+}
+
+const forgetHint = (node = ''): string => `If it is permanently gone: \`skein peers forget ${node}\``
+
+// --- customers --------------------------------------------------------------------------------------------------
+
+interface Agent extends ManagedAgent {
+  readonly space: string
+  /** The time at which the rollout will automatically revert the agent to its previous plan, if a rollback is due. */
+  readonly rollbackAt: number | undefined
+}
+
+/**
+ * An agent in one of these phases is not expected to serve a customer: it is being deleted, was stopped by an operator,
+ * or is not paid for.
+ */
+const inactivePhases: readonly unknown[] = ['deleting', 'stopped', 'unpaid']
+
+async function listActiveAgents(
+  service: Service,
+  caller: Caller,
+  space: string,
+  isIsolated: boolean,
+): Promise<readonly Agent[]> {
+  const plan = (id = ''): unknown => recordOf(service.node.space(space), desiredKey('plan', id))
+  const all = await Array.fromAsync(listManagedAgents(service, caller, space, isIsolated))
+  return all
+    .filter(({ status }) => !inactivePhases.includes(status.phase))
+    .map((agent) => ({
+      ...agent,
+      space,
+      rollbackAt: revertsAt(agent.agent, plan(agent.status.plan), agent.conditions),
+    }))
+}
+
+const isLost = ({ conditions: { Running } }: Agent): boolean =>
+  Running?.reason === 'host_gone' || Running?.reason === 'moving'
+
+function isDown({ conditions, cause, status: { phase, since = 0 } }: Agent, nowMs: number): boolean {
+  if (phase === 'ready' || cause === undefined || cause.reason === 'paused' || isServing(conditions)) return false
+  return phase !== 'starting' || cause.remedy !== undefined || nowMs - since > slowStartMs
+}
+
+/**
+ * Reports agents that are down. Agents with the same reason and error message share one problem. If one reason has more
+ * than `maxDistinctCauses` messages, all agents with that reason share one problem.
+ */
+function downAgentProblems(down: readonly Agent[]): readonly HealthProblem[] {
+  const byReason = Map.groupBy(down, (agent) =>
+    isLost(agent) ? unreachableText(agent.host ?? '') : (agent.cause?.reason ?? ''),
+  )
+  return [...byReason].flatMap(([reason, all]) => {
+    const causes = [...Map.groupBy(all, ({ cause }) => cause?.message).values()]
+    return (causes.length > maxDistinctCauses ? [all] : causes).map((group) =>
+      problemForCause(reason, group as [Agent, ...Agent[]]),
+    )
+  })
+}
+
+function problemForCause(reason: string, group: readonly [Agent, ...Agent[]]): HealthProblem {
+  const [{ agent, space, cause: { message: evidence, next, remedy } = { message: '', next: '', remedy: undefined } }] =
+    group
+  const isOne = group.length === 1
+  const subject = isOne ? agent : `${group.length} agents`
+  const titles: Readonly<Record<string, string>> = {
+    escalated: `${subject} ${isOne ? 'awaits' : 'await'} a decision`,
+    no_key: 'No usable model key',
+    no_tokens: `${subject} ${isOne ? 'has exhausted its' : 'have exhausted their'} token budget`,
+    channel: `${subject} cannot be reached`,
+  }
+  const summary = isLost(group[0]) ? reason : (titles[reason] ?? `${subject} ${isOne ? 'is' : 'are'} not running`)
+  const tenants = [...new Set(group.flatMap(({ status }) => status.tenant ?? []))]
+  const [since, revertTimes] = [
+    group.flatMap(({ status }) => status.since ?? []),
+    group.flatMap(({ rollbackAt }) => rollbackAt ?? []),
+  ]
+  const willRevert = reason !== 'escalated' && revertTimes.length === group.length
+  const detail = `Affects ${listText(tenants)}. ${capitalize(evidence)}.${willRevert ? ' The plan will be rolled back automatically.' : ''}`
+  const advice = `${remedy === undefined ? '' : `${capitalize(remedy)}. `}${capitalize(next)}.`
+  return createProblem('customer', [summary, detail, advice], isOne ? ['agent', agent] : ['fleet'], {
+    selfHealing: remedy === undefined || willRevert,
+    count: tenants.length,
+    space,
+    ...(since.length > 0 && { since: Math.min(...since) }),
+    ...(willRevert && { endsAt: Math.min(...revertTimes) }),
+  })
+}
+
+function duplicateAgentProblem({ agent, space, status: { tenant }, conditions: { Running } }: Agent): HealthProblem {
+  const detail = `${tenant} receives duplicate replies: ${Running?.says}.`
+  return createProblem(
+    'duplicate',
+    [`${agent} is running twice`, detail, 'Stop the duplicate on that host.'],
+    ['agent', agent],
+    {
+      space,
+    },
+  )
+}
+
+/** Reports paying customers for whom no agent was provisioned. */
+async function unservedCustomerProblems(
+  service: Service,
+  caller: Caller,
+  space: string,
+): Promise<readonly HealthProblem[]> {
+  if (!hasPermission(caller, 'read', space, paymentsPrefix)) return []
+  const { customers, unprovisioned } = await listCustomers(service, caller, { space })
+  const summary = `${countText(unprovisioned, 'paying customer')} ${unprovisioned === 1 ? 'was' : 'were'} not provisioned`
+  const detail = `Affects ${listText(customers.slice(0, unprovisioned).map(({ customer }) => customer))}.`
+  const texts = [summary, detail, '`skein customers` shows the reasons.'] as const
+  return unprovisioned === 0 ? [] : [createProblem('customer', texts, ['fleet'], { count: unprovisioned, space })]
+}
+
+/** Reports plans whose rollout has stopped. Agents stay on the previous plan until a corrected one is applied. */
+async function rolloutProblems({ node }: Service, caller: Caller, name: string): Promise<readonly HealthProblem[]> {
+  const [space, prefix] = [node.space(name), desiredKey('plan', '')]
+  const keys = await Array.fromAsync(space.scan(prefix, '', ({ key }) => key, caller.id))
+  return keys.flatMap((key) => {
+    const {
+      stopped,
+      first = '',
+      at,
+    } = (hasPermission(caller, 'read', name, key) && parseRollout(recordOf(space, key))) || {}
+    const summary = `The rollout of plan ${key.slice(prefix.length)} stopped at ${first} and was rolled back`
+    const remedy = 'Correct the plan, and apply it again.'
+    return stopped === undefined
+      ? []
+      : [
+          createProblem('rollout', [summary, `${stopped}.`, remedy], ['agent', first], {
+            space: name,
+            ...(at && { since: at }),
+          }),
+        ]
+  })
+}
+
+// --- work and money ---------------------------------------------------------------------------------------------
+
+/** Reports effects that may have run twice, and the number of other conflicts that await a human decision. */
+function conflictProblems(waiting: readonly Conflict[], down: readonly Agent[]): readonly HealthProblem[] {
+  // Skip the escalations of agents that are down, because the problem reported for each such agent already covers its
+  // escalation.
+  const reported = new Set(down.map(({ conditions }) => conditions.Ready?.question))
+  const open = waiting.filter(({ task }) => task === undefined || !reported.has(task.id))
+  const isDuplicate = ({ kind, subject }: Conflict): boolean => kind === 'effect' || subject[1] === 'twice'
+  const [duplicates, others] = [open.filter(isDuplicate), open.filter((conflict) => !isDuplicate(conflict))]
+  const endsAt = (group: readonly Conflict[]): Partial<HealthProblem> => ({
+    count: group.length,
+    endsAt: Math.min(...group.map(({ dueAt }) => dueAt)),
+  })
+  const [first] = duplicates
+  const names = listText(duplicates.flatMap(({ keys }) => keys.map((key) => key.replace(/^task\//, ''))))
+  const agents = listText([...new Set(duplicates.flatMap(({ branches }) => branches.map(({ agent }) => agent)))])
+  const remedy = 'Compare the effects at the provider, undo any duplicate, and record a decision.'
+  const page = duplicates.length === 1 && first ? ['conflict', first.id] : ['inbox']
+  const count = `${countText(others.length, 'decision')} ${others.length === 1 ? 'is' : 'are'} pending`
+  return [
+    ...(first === undefined
+      ? []
+      : [
+          createProblem('duplicate', [`${names} may have been executed twice`, `By ${agents}.`, remedy], page, {
+            ...endsAt(duplicates),
+            space: first.space,
+          }),
+        ]),
+    ...(others.length === 0
+      ? []
+      : [
+          createProblem(
+            'decision',
+            [count, 'The affected work is blocked.', 'Review the inbox.'],
+            ['inbox'],
+            endsAt(others),
+          ),
+        ]),
+  ]
+}
+
+async function taskAndResourceProblems(
+  service: Service,
+  caller: Caller,
+  down: readonly Agent[],
+): Promise<readonly HealthProblem[]> {
+  const { journal, isPointInTime } = service.node
+  const nowMs = service.node.now()
+  /**
+   * The journal still has entries for spaces that have been deleted. The loops below use this to skip those entries.
+   */
+  const isDeleted = (space: string): boolean => service.node.replica.find(space) === undefined
+  const problems: HealthProblem[] = []
+  const { arbiter } = service.node.status()
+  if (arbiter !== undefined && arbiter.state !== 'up') {
+    const detail = `${countText(arbiter.waiting ?? 0, 'exclusive task')} cannot start. Other tasks are unaffected.`
+    const summary = `Arbiter ${arbiter.name} is not responding`
+    problems.push(createProblem('tasks', [summary, detail, 'Restart it.'], ['fleet'], { since: arbiter.sinceMs }))
+  }
+  for (const [[, space = '', name = ''], count] of journal.all('stuck')) {
+    if (!hasPermission(caller, 'read', space) || typeof count !== 'number') continue
+    const summary = `${countText(count, 'agent')} ${count === 1 ? 'is' : 'are'} stuck on ${name} tasks`
+    const texts = [
+      summary,
+      'The tasks have taken ten times their typical duration.',
+      'Restart the worker; another attempt takes over.',
+    ] as const
+    problems.push(createProblem('tasks', texts, ['tasks'], { count, space }))
+  }
+  const { past } = isPointInTime ? { past: [] } : await journal.read(nowMs - hourMs / 2)
+  const histories = new Map(past.map(([name, values]) => [JSON.stringify(name), values]))
+  const waiting = new Map<string, Awaited<ReturnType<typeof tasksByBudget>>>()
+  for (const [name, left] of journal.all('budget')) {
+    const [, space = '', key = ''] = name
+    if (isDeleted(space)) continue
+    const isReported = down.some(({ agent, cause }) => key === `tokens/${agent}` && cause?.reason === 'no_tokens')
+    const endsAt = forecastExhaustion(toTimeSeries(histories.get(JSON.stringify(name)) ?? []), nowMs) ?? Infinity
+    const isEmpty = Number(left) < 0
+    if (!hasPermission(caller, 'read', space, key) || isReported || (!isEmpty && endsAt > nowMs + hourMs)) continue
+    const tasks = waiting.get(space) ?? (await tasksByBudget(service, caller, space))
+    waiting.set(space, tasks)
+    const count = isEmpty ? (tasks.get(key)?.length ?? 0) : 0
+    const summary = `Budget ${key} is ${isEmpty ? 'exhausted' : 'nearly exhausted'}`
+    const texts = [summary, `Blocked tasks: ${count}.`, 'Grant more, or stop the agent that is spending it.'] as const
+    const when = isEmpty ? { since: -Number(left) } : { endsAt }
+    problems.push(createProblem('budget', texts, ['budgets', space, key], { count, ...when }))
+  }
+  for (const [[, space = '', kind = ''], value] of journal.all('drift')) {
+    const [count, driftClass, since] = asList(value)
+    // Skip drift in agents and their child resources if an agent in this space is down, because that is already
+    // reported as a customer problem.
+    const isReported = down.some((agent) => agent.space === space) && /^(?:runtime-|agent|key$|access$)/.test(kind)
+    if (typeof count !== 'number' || typeof since !== 'number' || isReported) continue
+    if (!hasPermission(caller, 'read', space) || nowMs - since < hourMs || isDeleted(space)) continue
+    const summary = driftText({ kind: 'drift', name: kind, since, count, class: valueText(driftClass) })
+    const texts = [summary, 'The drift has persisted for over an hour.', 'Find the cause, and repair it.'] as const
+    problems.push(createProblem('drift', texts, ['drift', space, kind], { count, since }))
+  }
+  return problems
+}
+
+/**
+ * Reports tasks that no worker handles. Tasks that a plugin declares as a backlog, such as issues, are excluded,
+ * because they are expected to wait until a coding agent has time for them.
+ */
+async function unhandledTaskProblems(
+  service: Service,
+  caller: Caller,
+  space: string,
+  down: readonly Agent[],
+  checks: readonly HealthChecks[],
+): Promise<readonly HealthProblem[]> {
+  if (!hasPermission(caller, 'read', space)) return []
+  const backlogs = checks.flatMap(({ backlogTasks = [] }) => backlogTasks)
+  const all = (await (await existingTasksOf(service, space))?.untaken()) ?? []
+  const reported = new Set(down.filter((agent) => agent.space === space).map(({ agent }) => agent))
+  return all
+    .filter(({ name }) => !backlogs.includes(name) && !isSystemTaskId(`${name}/`) && !reported.has(name))
+    .map(({ name, count, idleMs }) => {
+      const detail = `${countText(count, 'task')} in ${space} ${count === 1 ? 'is' : 'are'} waiting.`
+      const remedy = `Start the worker that defines ${name}, or correct the task name.`
+      const rest = { count, space, since: service.node.now() - idleMs }
+      return createProblem('tasks', [`No worker handles ${name} tasks`, detail, remedy], ['tasks'], rest)
+    })
+}
+
+async function screensFor(
+  { node }: Service,
+  caller: Caller,
+  spaces: readonly string[],
+  checks: readonly HealthChecks[],
+): Promise<readonly string[]> {
+  const has = async (...prefixes: readonly string[]): Promise<boolean> => {
+    for (const space of node.replica.spaces.filter(({ name }) => spaces.includes(name)))
+      for (const prefix of prefixes.filter((candidate) => hasPermission(caller, 'read', space.name, candidate, true)))
+        for await (const _first of node.scans.entries(space, prefix, '', () => true)) return true
+    return false
+  }
+  const { first, next } = auditHead(node.store)
+  const pluginScreens: Record<string, boolean> = {}
+  for (const [name, prefixes] of checks.flatMap(({ screens = {} }) => Object.entries(screens))) {
+    pluginScreens[name] = await has(...prefixes)
+  }
+  const filled = {
+    budgets: [...node.journal.all('budget')].some(([[, space = '']]) => spaces.includes(space)),
+    drift: await has(recordedStatePrefix, desiredStatePrefix),
+    ...pluginScreens,
+    audit: next > first,
+  }
+  return Object.entries(filled).flatMap(([name, isFilled]) => (isFilled ? [name] : []))
+}
+
+function retentionProblems({ node }: Service, spaces: readonly string[]): readonly HealthProblem[] {
+  return spaces.flatMap((space) => {
+    const { atMs = 0, untilMs = 0 } = node.replica.find(space)?.history.earlyPrune ?? {}
+    if (untilMs < node.now()) return []
+    const summary = `The history of ${space} goes back only ${durationText(node.now() - atMs)}`
+    const detail = 'Its log exceeds `retentionBytes`.'
+    return [
+      createProblem(
+        'maintenance',
+        [summary, detail, 'Raise `retentionBytes`, or reduce the write rate.'],
+        ['data', space],
+        { space },
+      ),
+    ]
+  })
+}
+
+function deadlineProblems(service: Service): readonly HealthProblem[] {
+  const { id } = service.node
+  const name = service.nameOf(id)
+  const texts = {
+    peers: [`The peer certificate of ${name} expires soon`, 'Peers will reject it.', 'Renew the certificate.'],
+    http: [`The HTTP certificate of ${name} expires soon`, 'Clients will reject it.', 'Renew the certificate.'],
+    backup: [
+      'The backup is overdue',
+      `The last one was taken from ${name}.`,
+      'Check the job that runs `skein backup`.',
+    ],
+  } as const
+  const due = Object.entries(service.deadlines()) as [keyof typeof texts, number][]
+  return due
+    .filter(([what, endsAt]) => endsAt - service.node.now() < (what === 'backup' ? 0 : renewMs))
+    .map(([what, endsAt]) => createProblem('maintenance', texts[what], ['node', id], { endsAt }))
+}

@@ -1,0 +1,20 @@
+import type { Plugin } from '@skein/core/plugin'
+import type { budgetOperations } from './budget-operations.ts'
+import type { healthOperations } from './operations.ts'
+import type { timelineOperations } from './timeline-operations.ts'
+
+declare module '@skein/core/plugin' {
+  interface PluginOperations {
+    readonly health: typeof healthOperations | typeof timelineOperations | typeof budgetOperations
+  }
+}
+
+/** Serves the health report, the timeline of recent events, and budget reports. */
+export const healthPlugin: Plugin = {
+  name: 'health',
+  operations: async () => [
+    ...(await import('./operations.ts')).healthOperations,
+    ...(await import('./timeline-operations.ts')).timelineOperations,
+    ...(await import('./budget-operations.ts')).budgetOperations,
+  ],
+}

@@ -1,0 +1,155 @@
+/** The client API for the memory that the agents of a space share. */
+import { SkeinError } from '@skein/core/common'
+import { checkOptions, randomId, splitIntoRequests } from '@skein/core/util'
+import type { CallsOf } from '@skein/core/plugin'
+import { call, checkJson, type RemoteSpaceAccess } from '@skein/client/internal'
+import type { ClientSpace, SkeinClient } from '@skein/client'
+import type { memoryOperations } from './operations.ts'
+
+type Calls = CallsOf<typeof memoryOperations>
+type ResponseOf<Name extends keyof Calls> = Calls[Name]['response']
+
+type MemoryChanges = Pick<Calls['changeMemories']['arguments'], 'memories' | 'remove'>
+type NewMemory = NonNullable<MemoryChanges['memories']>[number]
+
+export interface MemoryView extends Omit<ResponseOf<'memories'>['memories'][number], 'score'> {}
+
+export interface MemorySearchResponse extends Omit<ResponseOf<'searchMemories'>, 'memories'> {
+  readonly memories: readonly (MemoryView & { readonly score: number })[]
+}
+
+export interface ClientMemoryOptions {
+  /** The reason for the write. It is stored with the memory and shown in its history. */
+  readonly reason?: string
+  /** The memory expires after this time. */
+  readonly ttlMs?: number
+  readonly signal?: AbortSignal
+}
+
+export interface AddMemoryOptions extends ClientMemoryOptions {
+  /** The subject, such as `customers/bob`. */
+  readonly about: string
+  /** Another subject, to which the text relates this one. */
+  readonly to?: string
+  /** The id of the memory that this one corrects. */
+  readonly replaces?: string
+}
+
+export interface AddedMemory {
+  readonly id: string
+  /** False if the memory already existed. */
+  readonly isNew: boolean
+  /** False if the memory is not searchable, because this writer's share of the node's index is full. */
+  readonly isFound?: boolean
+}
+
+/**
+ * Returns the API for the memory of a space. If `source` is a client rather than a space, the space named `memory` is
+ * used. All agents share that space, and the MCP tools use it too.
+ */
+export function memoryOf(source: SkeinClient | ClientSpace): ClientMemory {
+  const { access } = 'access' in source ? source : source.space('memory')
+  // Callers in JavaScript may pass an embedded node, whose spaces have no connection.
+  if (!('session' in (access as object))) {
+    throw new SkeinError('invalid_argument', 'memoryOf needs a client or one of its spaces, not an embedded node')
+  }
+  return new ClientMemory(access)
+}
+
+/**
+ * Reads and writes the memories of one space. Every write resolves once it has reached the durability configured for
+ * the space.
+ */
+export class ClientMemory {
+  readonly #access: RemoteSpaceAccess
+
+  /** @internal */
+  constructor(access: RemoteSpaceAccess) {
+    this.#access = access
+  }
+
+  /** Adds a fact. The same fact about the same subject is deduplicated, regardless of its writer. */
+  async add(text: string, options: AddMemoryOptions): Promise<AddedMemory> {
+    const allowed = ['about', 'to', 'replaces', 'reason', 'ttlMs', 'signal'] as const
+    const { about, to, replaces, ...rest } = checkOptions(options, allowed)
+    return this.#write(
+      { text, about, ...(to !== undefined && { to }), ...(replaces !== undefined && { replaces }) },
+      rest,
+    )
+  }
+
+  /** Adds any number of facts and keyed values, batched into as few transactions as the request limits allow. */
+  async addAll(memories: Iterable<NewMemory>, options: ClientMemoryOptions = {}): Promise<readonly AddedMemory[]> {
+    const added: AddedMemory[] = []
+    for (const batch of splitIntoRequests(memories))
+      added.push(...(await this.change({ memories: batch }, options)).memories)
+    return added
+  }
+
+  /** Stores a value under a key. Concurrent writers of different fields do not overwrite each other. */
+  async set(
+    about: string,
+    key: string,
+    value: Readonly<Record<string, unknown>>,
+    options: ClientMemoryOptions = {},
+  ): Promise<AddedMemory> {
+    return this.#write({ about, key, value }, checkOptions(options, ['reason', 'ttlMs', 'signal']))
+  }
+
+  /**
+   * Returns the memories that best match a query, best first. `about` restricts the search to a subject and its
+   * descendants.
+   */
+  async search(
+    query: string,
+    options: { readonly about?: string; readonly limit?: number; readonly signal?: AbortSignal } = {},
+  ): Promise<MemorySearchResponse['memories']> {
+    const { signal, ...rest } = checkOptions(options, ['about', 'limit', 'signal'])
+    return (await this.#access.request('searchMemories', { query, ...rest }, signal))?.memories ?? []
+  }
+
+  /**
+   * Lists memories, grouped by subject. `about` restricts the list to a subject and its descendants, and `key` to
+   * values set under that key.
+   */
+  async *list(
+    options: {
+      readonly about?: string
+      /** Excludes descendant subjects. */
+      readonly isExact?: boolean
+      readonly key?: string
+      readonly signal?: AbortSignal
+    } = {},
+  ): AsyncGenerator<MemoryView, void, void> {
+    const { signal, ...rest } = checkOptions(options, ['about', 'isExact', 'key', 'signal'])
+    for await (const { memories } of this.#access.pages('memories', rest, signal)) yield* memories
+  }
+
+  /** Removes a memory, and returns whether it existed. */
+  async remove(id: string, options: Omit<ClientMemoryOptions, 'ttlMs'> = {}): Promise<boolean> {
+    const { removed } = await this.change({ remove: [id] }, checkOptions(options, ['reason', 'signal']))
+    return removed[0]?.wasThere === true
+  }
+
+  /** @internal Applies several changes in one transaction. */
+  async change(
+    changes: MemoryChanges,
+    { signal, ...rest }: ClientMemoryOptions = {},
+  ): Promise<ResponseOf<'changeMemories'>['result']> {
+    checkJson(changes)
+    const { session, space, settings } = this.#access
+    const { signal: defaultSignal, ...others } = settings
+    const args = { space, ...others, ...changes, ...rest, idempotencyKey: randomId() }
+    for (;;) {
+      const { durable, result } = await call(session, 'changeMemories', args, signal ?? defaultSignal)
+      // If the write is not durable yet because the disk is slow, send the request again. The node recognizes the
+      // idempotency key, and waits further instead of writing twice.
+      if (durable || settings.durability === 'memory') return result
+    }
+  }
+
+  async #write(memory: NewMemory, options: ClientMemoryOptions): Promise<AddedMemory> {
+    const { memories } = await this.change({ memories: [memory] }, options)
+    return memories[0] as AddedMemory
+  }
+}

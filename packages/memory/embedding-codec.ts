@@ -1,0 +1,54 @@
+/**
+ * Encoding of a memory's embedding, stored in the `vector` field of its record: an 8-byte tag, then one byte per
+ * dimension. The tag is a hash of the model and the text, so an embedding from another model or of an earlier text is
+ * detected.
+ *
+ * The embedding is a field of the record rather than a separate entry, so that a removal or a purge erases it together
+ * with the text.
+ */
+import { createHash } from 'node:crypto'
+import type { Fields, Value } from '@skein/core/common'
+import { memoryPrefix } from './storage-layout.ts'
+
+export const vectorField = 'vector'
+
+/** Key of the record that names the space's embedding model. It cannot collide with the key of any subject. */
+export const modelEntry: string = `${memoryPrefix}/model`
+
+const tagBytes = 8
+
+function tagOf(model: string, text: string): Buffer {
+  return createHash('sha256')
+    .update(JSON.stringify([model, text]))
+    .digest()
+    .subarray(0, tagBytes)
+}
+
+export function encodeEmbedding(model: string, text: string, vector: Int8Array): Uint8Array {
+  return Uint8Array.from([...tagOf(model, text), ...new Uint8Array(vector.buffer, vector.byteOffset, vector.length)])
+}
+
+/** Returns the record's embedding, or undefined if it has none for this model and text. */
+export function decodeEmbedding(record: unknown, model: string, text: string): Int8Array | undefined {
+  const stored = (Object(record) as Fields)[vectorField]
+  if (!(stored instanceof Uint8Array) || stored.length <= tagBytes) return undefined
+  if (!tagOf(model, text).equals(stored.subarray(0, tagBytes))) return undefined
+  return new Int8Array(stored.slice(tagBytes).buffer)
+}
+
+/** The embedding model of a space, and the length of its embeddings. */
+export interface SpaceModel {
+  readonly model: string
+  readonly dimensions: number
+  /**
+   * True if embeddings computed before version 0.3, which used a different input text, must be recomputed instead of
+   * reused.
+   */
+  readonly isRenewed?: boolean
+}
+
+export function parseSpaceModel(record: unknown): SpaceModel | undefined {
+  const { model, dimensions, isRenewed } = Object(record) as Readonly<Record<string, Value>>
+  if (typeof model !== 'string' || typeof dimensions !== 'number') return undefined
+  return { model, dimensions, ...(isRenewed === true && { isRenewed }) }
+}

@@ -1,0 +1,314 @@
+/** Searching memories on nodes, with and without a model. */
+import { memoriesOf } from './node-indexes.ts'
+import { once } from 'node:events'
+import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { text as bodyOf } from 'node:stream/consumers'
+import { afterEach, expect, test, vi } from 'vitest'
+import type { EmbeddingsOptions } from './embeddings.ts'
+import type { Fields } from '../../../src/base/encoding/value.ts'
+import { entryOf, toIndexedMemory, keyOfText, memoryRecord } from '../storage-layout.ts'
+import { encodeEmbedding } from '../embedding-codec.ts'
+import type { OpenOptions } from '../../../src/node/open/open.ts'
+import type { Transaction } from '../../../src/node/api/transaction.ts'
+import type { SkeinNode } from '../../../src/node/node.ts'
+import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
+
+const nodes: SkeinNode[] = []
+afterEach(async () => {
+  await Promise.all(nodes.splice(0).map((node) => node.close()))
+})
+
+async function open(embeddings?: EmbeddingsOptions, options: Partial<OpenOptions> = {}): Promise<SkeinNode> {
+  const node = await openNodeWithPlugins({ memory: true, ...options, ...(embeddings && { embeddings }) })
+  nodes.push(node)
+  return node
+}
+
+/** Groups of synonyms, which define the fake embedding model. */
+const meanings = [
+  ['mail', 'letters', 'write', 'post'],
+  ['tea', 'drink', 'beverage'],
+  ['car', 'drive', 'vehicle'],
+]
+const embed = (texts: readonly string[]): Promise<number[][]> =>
+  Promise.resolve(
+    texts.map((text) => [0.01, ...meanings.map((words) => words.filter((word) => text.includes(word)).length)]),
+  )
+const synonyms: EmbeddingsOptions = { model: 'synonyms', embed }
+
+function add(node: SkeinNode, about: string, text: string): string {
+  return addAll(node, about, [text])[0]!
+}
+
+function addAll(node: SkeinNode, about: string, texts: readonly string[]): string[] {
+  const add = (tx: Transaction): string[] =>
+    texts.map((text) => {
+      const key = entryOf(about, keyOfText(text))
+      tx.record(key).replace(memoryRecord({ about, key: keyOfText(text), value: { text } }))
+      return key
+    })
+  return node.space('memory').transact(add).result
+}
+
+function spaceOf(node: SkeinNode) {
+  return node.replica.find('memory')!
+}
+
+async function search(
+  node: SkeinNode,
+  query: string,
+): Promise<{ keys: string[]; by: readonly string[]; fallbackReason?: string }> {
+  const { found, ...rest } = await memoriesOf(node).search(spaceOf(node), query)
+  return { keys: found.map(({ key }) => key), ...rest }
+}
+
+test('a node without a model searches by keyword, before and after changes', async () => {
+  const node = await open()
+  const letters = add(node, 'customers/bob', 'prefers letters')
+  expect(await search(node, 'letters')).toEqual({ keys: [letters], by: ['keyword'] })
+  const tea = add(node, 'customers/bob', 'drinks tea')
+  expect((await search(node, 'bob')).keys.toSorted()).toEqual([letters, tea].toSorted())
+  node.space('memory').record(letters).replace({ removed: 'wrong' })
+  expect((await search(node, 'letters')).keys).toEqual([])
+  node.space('memory').delete(tea)
+  expect((await search(node, 'bob')).keys).toEqual([])
+})
+
+test('nothing is missed while the index is rebuilt after most memories were removed', async () => {
+  const node = await open()
+  const texts = Array.from({ length: 1_700 }, (_, at) => `number ${at}`)
+  const keys = addAll(node, 'customers/bob', texts)
+  await search(node, 'number')
+  node.space('memory').transact((tx) => {
+    for (const key of keys.slice(0, 1_200)) tx.record(key).replace({ removed: '' })
+  })
+  const letters = add(node, 'customers/bob', 'prefers letters')
+  node.space('memory').delete(keys[1_300]!)
+  for (let round = 0; round < 3; round++) {
+    expect((await search(node, 'letters')).keys).toEqual([letters])
+    expect((await search(node, 'number 1300')).keys).not.toContain(keys[1_300])
+    expect((await search(node, 'number 1301')).keys[0]).toBe(keys[1_301])
+    expect((await search(node, 'number 7')).keys).not.toContain(keys[7])
+    await new Promise((resolve) => setTimeout(resolve, 100))
+  }
+})
+
+test('a node with a model finds synonyms, and a removal erases the embedding', async () => {
+  const node = await open(synonyms)
+  const letters = add(node, 'customers/bob', 'prefers letters')
+  add(node, 'customers/ada', 'has a car')
+  await expect.poll(async () => (await search(node, 'mail or post?')).keys[0]).toBe(letters)
+  expect((await search(node, 'mail or post?')).by).toEqual(['keyword', 'semantic'])
+  node.space('memory').record(letters).replace({ removed: 'wrong' })
+  expect(node.space('memory').record(letters).get().value).toEqual({ removed: 'wrong' })
+  expect((await search(node, 'mail or post?')).keys).not.toContain(letters)
+})
+
+test('embeddings replicate, and a node with another model reports the mismatch until the space switches to it', async () => {
+  const first = await open(synonyms, { listen: 'ws://127.0.0.1:0' })
+  const letters = add(first, 'customers/bob', 'prefers letters')
+  const join = first.status().addresses
+  await expect.poll(async () => (await search(first, 'mail')).by).toContain('semantic')
+  const calls: string[] = []
+  const counting = (texts: readonly string[]): Promise<number[][]> => {
+    calls.push(...texts)
+    return embed(texts)
+  }
+  const second = await open({ model: 'synonyms', embed: counting }, { join, synced: true })
+  expect(await search(second, 'mail')).toEqual({ keys: [letters], by: ['keyword', 'semantic'] })
+  expect(calls).toEqual(['mail'])
+
+  const longer = (texts: readonly string[]): Promise<number[][]> =>
+    embed(texts).then((vectors) => vectors.map((vector) => [...vector, 0.5]))
+  const third = await open({ model: 'longer', embed: longer }, { join, synced: true })
+  expect(await search(third, 'mail')).toEqual({
+    keys: [],
+    by: ['keyword'],
+    fallbackReason:
+      'space memory is embedded with synonyms, but this node has longer: run `skein memory embed` to switch the space',
+  })
+  await memoriesOf(third).of(spaceOf(third)).switchModel()
+  await expect.poll(async () => search(third, 'mail')).toEqual({ keys: [letters], by: ['keyword', 'semantic'] })
+  await expect
+    .poll(async () => (await search(first, 'mail')).fallbackReason)
+    .toContain('with longer, but this node has synonyms')
+})
+
+test('embeddings from version 0.2 are kept until renewed, and a search reports how many are pending', async () => {
+  const calls: string[] = []
+  const counting = (texts: readonly string[]): Promise<number[][]> => {
+    calls.push(...texts)
+    return embed(texts)
+  }
+  const node = await open({ model: 'synonyms', embed: counting })
+  const letters = add(node, 'customers/bob', 'prefers letters')
+  expect(await memoriesOf(node).search(spaceOf(node), 'tea')).toMatchObject({ by: ['keyword'], pendingEmbeddings: 1 })
+  await expect.poll(async () => (await search(node, 'mail')).by).toContain('semantic')
+  const record = node.space('memory').record<Fields>(letters)
+  const { text, meaning } = toIndexedMemory(letters, record.get().value) as Record<string, string>
+  record.set({ vector: encodeEmbedding('synonyms', text!, Int8Array.from([1, 127, 0, 0])) })
+  calls.length = 0
+  expect(await search(node, 'mail')).toEqual({ keys: [letters], by: ['keyword', 'semantic'] })
+  expect(calls).toEqual(['mail'])
+  await memoriesOf(node).of(spaceOf(node)).switchModel()
+  await expect.poll(() => calls).toContain(meaning)
+})
+
+test('an embedding that the writer did not compute is computed by another node after a grace period', async () => {
+  const writer = await open(undefined, { listen: 'ws://127.0.0.1:0' })
+  const letters = add(writer, 'customers/bob', 'prefers letters')
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'], shouldAdvanceTime: true })
+  try {
+    const other = await open(synonyms, { join: writer.status().addresses, synced: true })
+    expect(await search(other, 'mail')).toMatchObject({ keys: [], by: ['keyword'] })
+    await vi.advanceTimersByTimeAsync(130_000)
+    await expect.poll(async () => (await search(other, 'mail')).keys).toEqual([letters])
+  } finally {
+    vi.useRealTimers()
+  }
+})
+
+/** Starts a fake `/embeddings` endpoint. */
+async function endpoint(respond: (input: string[], response: ServerResponse, request: IncomingMessage) => unknown) {
+  const server = createServer((request, response) => {
+    void bodyOf(request).then(async (body) => {
+      const result = await respond((JSON.parse(body) as { input: string[] }).input, response, request)
+      if (result !== undefined) response.end(JSON.stringify(result))
+    })
+  })
+  server.listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/v1`
+  const close = (): void => {
+    server.close()
+    server.closeAllConnections()
+  }
+  return { url, [Symbol.dispose]: close }
+}
+
+const responseFor = async (input: string[]): Promise<unknown> => {
+  const vectors = await embed(input)
+  // In any order.
+  return { data: vectors.map((embedding, index) => ({ index, embedding })).toReversed() }
+}
+
+test('an endpoint receives its API key, and batches of at most 64 texts', async () => {
+  const sizes: number[] = []
+  using server = await endpoint((input, response, { headers, url }) => {
+    sizes.push(input.length)
+    if (headers.authorization === 'Bearer secret' && url === '/v1/embeddings') return responseFor(input)
+    response.statusCode = 401
+    return {}
+  })
+  const node = await open({ model: 'synonyms', url: server.url, key: 'secret' })
+  const texts = Array.from({ length: 100 }, (_, at) => (at === 70 ? 'prefers letters' : `number ${at}`))
+  addAll(node, 'customers/bob', texts)
+  await expect.poll(() => sizes.reduce((sum, size) => sum + size, 0)).toBe(texts.length)
+  expect(Math.max(...sizes)).toBeLessThanOrEqual(64)
+  await expect
+    .poll(async () => (await search(node, 'mail')).keys[0])
+    .toBe(entryOf('customers/bob', keyOfText('prefers letters')))
+})
+
+test.each([
+  ['is slow', (): undefined => undefined, 'timeout'],
+  [
+    'responds with an error',
+    (_: unknown, response: ServerResponse) => ((response.statusCode = 500), {}),
+    'responded with status 500',
+  ],
+  [
+    'returns other dimensions',
+    async () => ({ data: [{ embedding: [1, 2, 3, 4, 5, 6] }] }),
+    '6 dimensions, but the space has 4',
+  ],
+  ['returns a string', () => 'hello', 'must contain 1 embeddings'],
+  ['returns non-finite numbers', () => ({ data: [{ embedding: [1, null] }] }), 'must be an array of finite numbers'],
+  ['returns an invalid index', () => ({ data: [{ embedding: [1, 2], index: -1 }] }), 'has an invalid index'],
+])('if an endpoint %s, search falls back to keywords and reports the reason', async (_, bad, reason) => {
+  let isBad = false
+  using server = await endpoint((input, response) => (isBad ? bad(input, response) : responseFor(input)))
+  const node = await open({ model: 'synonyms', url: server.url })
+  const letters = add(node, 'customers/bob', 'prefers letters')
+  await expect.poll(async () => (await search(node, 'mail')).keys).toEqual([letters])
+  isBad = true
+  const result = await search(node, 'letters')
+  expect(result).toMatchObject({ keys: [letters], by: ['keyword'] })
+  expect(result.fallbackReason).toContain(reason)
+})
+
+test('texts written while the endpoint was down are embedded later', async () => {
+  let isDown = true
+  using server = await endpoint((input, response) => {
+    if (!isDown) return responseFor(input)
+    response.destroy()
+    return undefined
+  })
+  const node = await open({ model: 'synonyms', url: server.url })
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'], shouldAdvanceTime: true })
+  try {
+    const letters = add(node, 'customers/bob', 'prefers letters')
+    await expect.poll(async () => (await search(node, 'letters')).fallbackReason).toContain('socket hang up')
+    isDown = false
+    await vi.advanceTimersByTimeAsync(60_000)
+    await expect.poll(async () => (await search(node, 'mail')).keys).toEqual([letters])
+  } finally {
+    vi.useRealTimers()
+  }
+})
+
+test('a text that the model rejects does not block the embedding of others', async () => {
+  const picky = async (texts: readonly string[]): Promise<number[][]> => {
+    if (texts.some((text) => text.includes('too long'))) throw new Error('this is too long')
+    return embed(texts)
+  }
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'], shouldAdvanceTime: true })
+  try {
+    const node = await open({ model: 'synonyms', embed: picky })
+    addAll(node, 'customers/bob', ['too long', 'has a car', 'wants tea'])
+    const letters = add(node, 'customers/bob', 'prefers letters')
+    await expect.poll(async () => (await search(node, 'letters')).fallbackReason).toContain('too long')
+    await vi.advanceTimersByTimeAsync(200_000)
+    await expect.poll(async () => (await search(node, 'mail')).keys[0]).toBe(letters)
+  } finally {
+    vi.useRealTimers()
+  }
+})
+
+test('the embedding of an expired memory is erased', async () => {
+  const now = Date.now.bind(Date)
+  let aheadMs = 0
+  const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + aheadMs)
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'], shouldAdvanceTime: true })
+  try {
+    const node = await open(synonyms)
+    add(node, 'customers/bob', 'has a car')
+    const key = entryOf('customers/bob', 'k')
+    const record = memoryRecord({ about: 'customers/bob', key: 'k', value: { text: 'prefers letters' } })
+    node.space('memory').as({ ttlMs: 3_600_000 }).record(key).replace(record)
+    await expect.poll(() => node.space('memory').record(key).get().value).toHaveProperty('vector')
+    aheadMs = 3_600_000
+    await vi.advanceTimersByTimeAsync(61_000)
+    await expect.poll(() => node.space('memory').has(key)).toBe(false)
+  } finally {
+    vi.useRealTimers()
+    clock.mockRestore()
+  }
+})
+
+test('without the package for local models, search falls back to keywords and names the package', async () => {
+  const node = await open({ model: 'Xenova/all-MiniLM-L6-v2' })
+  const letters = add(node, 'customers/bob', 'prefers letters')
+  await expect.poll(async () => (await search(node, 'letters')).fallbackReason).toContain('@huggingface/transformers')
+  expect((await search(node, 'letters')).keys).toEqual([letters])
+})
+
+test.each([
+  [{ model: '' }, 'model must be the name'],
+  [{ model: 'm', url: 'ftp://x' }, 'url must be an http'],
+  [{ model: 'm', url: 'http://x', embed }, 'not both'],
+  [{ model: 'm', dimensions: 3 }, 'dimensions'],
+])('a node rejects the embedding options %j', async (embeddings, message) => {
+  await expect(open(embeddings as EmbeddingsOptions)).rejects.toThrow(message)
+})

@@ -1,0 +1,112 @@
+/** Holds the indexes of all spaces whose memories this node searches or embeds. */
+import { getHeapStatistics } from 'node:v8'
+import { SkeinError } from '@skein/core/common'
+import { rendezvousRank } from '@skein/core/tasks'
+import { isMemoryKey } from '../storage-layout.ts'
+import { IndexQuota } from '../memory-index.ts'
+import type { AppliedDelta, NodeHooks, Space } from '@skein/core/plugin'
+import type { SkeinNode } from '@skein/core'
+import { Embeddings, type EmbeddingsOptions } from './embeddings.ts'
+import { SpaceMemory, type MemorySearchResult, type MemorySearchOptions } from './space-index.ts'
+
+/**
+ * Memory limit for the keyword indexes of all spaces together. If the fraction `heapShare` of the heap is smaller, that
+ * is the limit instead. A single writer gets at most half of the limit. The limit is enough for about 200,000 facts.
+ * Untuned.
+ */
+const maxIndexBytes = 256 * 2 ** 20
+const heapShare = 0.25
+
+/**
+ * Returns a factory that creates the `Memories` of each node opened with this model. Throws `invalid_argument` if the
+ * options of the model are invalid.
+ */
+export function memoriesFactory(embeddings: EmbeddingsOptions | undefined): (node: SkeinNode) => Memories {
+  const model = embeddings && new Embeddings(embeddings, Date.now)
+  return (node) => new Memories(node, model)
+}
+
+/**
+ * Returns the node's `Memories`. Throws for a point-in-time view of a node, because only the current state is indexed.
+ */
+export function memoriesOf(node: SkeinNode): Memories {
+  const memories = node.hooks.find((hooks) => hooks instanceof Memories)
+  if (memories !== undefined) return memories
+  throw new SkeinError('invalid_argument', 'memory search needs the current state of a node with the memory plugin')
+}
+
+export class Memories implements NodeHooks {
+  readonly #node: SkeinNode
+  readonly #embeddings: Embeddings | undefined
+  readonly #spaces = new Map<Space, SpaceMemory>()
+  readonly #quota = new IndexQuota(Math.min(maxIndexBytes, heapShare * getHeapStatistics().heap_size_limit))
+
+  /** If `embeddings` is undefined, searches use keywords only. */
+  constructor(node: SkeinNode, embeddings: Embeddings | undefined) {
+    this.#node = node
+    this.#embeddings = embeddings
+  }
+
+  /** Returns the memories that match a query. */
+  async search(space: Space, query: string, options: MemorySearchOptions = {}): Promise<MemorySearchResult> {
+    for (;;) {
+      const result = await this.of(space).search(query, options)
+      // No result means that a snapshot replaced the space during the search, so retry.
+      if (result !== undefined) return result
+    }
+  }
+
+  of(space: Space): SpaceMemory {
+    this.#node.checkReadable()
+    if (space.deleted) throw new SkeinError('space_deleted', `space ${space.name} was deleted`)
+    let memory = this.#spaces.get(space)
+    if (memory !== undefined) return memory
+    const node = this.#node
+    const holders = (): string[] => node.machine.replicaSets.of(space).map((holder) => holder.node)
+    memory = new SpaceMemory({
+      space: node.handleOf(space),
+      embeddings: this.#embeddings,
+      quota: this.#quota,
+      entries: (prefix, read) => node.scans.entries(space, prefix, '', read),
+      rank: (key) => rendezvousRank(node.id, holders(), key),
+    })
+    this.#spaces.set(space, memory)
+    return memory
+  }
+
+  /**
+   * Returns the space's index if it has been built, without building it. There is no index if the space has not been
+   * searched since startup and the node has no embedding model.
+   */
+  ifIndexed(space: Space | undefined): SpaceMemory | undefined {
+    return space && this.#spaces.get(space)
+  }
+
+  applied({ space, delta, own }: AppliedDelta): void {
+    const memory = this.#spaces.get(space)
+    if (memory === undefined && this.#embeddings === undefined) return
+    const keys = new Set<string>()
+    for (const { key } of delta.clears) if (isMemoryKey(key)) keys.add(key)
+    for (const { key } of delta.writes) if (isMemoryKey(key)) keys.add(key)
+    if (keys.size > 0) (memory ?? this.of(space)).changed(keys, own)
+  }
+
+  /** Discards the index of a space that was deleted, or replaced by a snapshot. */
+  spaceDeleted(space: Space): void {
+    this.#spaces.get(space)?.end()
+    this.#spaces.delete(space)
+  }
+
+  /**
+   * Called after a snapshot was merged into the space. Discards the space's index, which is rebuilt when it is next
+   * needed.
+   */
+  merged(space: Space): void {
+    this.spaceDeleted(space)
+  }
+
+  stop(): void {
+    for (const space of this.#spaces.keys()) this.spaceDeleted(space)
+    this.#embeddings?.close()
+  }
+}

@@ -1,0 +1,356 @@
+/**
+ * Reads and writes the memories of a space. Every API (HTTP, the client stream and the MCP tools) goes through these
+ * functions. `packages/memory/storage-layout.ts` defines the records.
+ */
+import type { Fields } from '@skein/core/common'
+import { compareUtf8 } from '@skein/core/bytes'
+import { PageItems } from '@skein/core/encoding'
+import {
+  declareRules,
+  defaultRules,
+  hasPermission,
+  readEntry,
+  record,
+  requirePermissionInSpace,
+  requireWritePermission,
+  siblingsOf,
+  stampOf,
+  withTtl,
+  type AppliedWrite,
+  type Caller,
+  type Page,
+  type Service,
+  type StoredEntry,
+  type WriteOutcome,
+} from '@skein/core/plugin'
+import type { CellSibling, SpaceHandle, Transaction } from '@skein/core'
+import { authorsEntry, parseAuthors, isUnconfirmed, type Authors } from './trusted-authors.ts'
+import { entryOf, filePrefix, keyOfText, parseMemory, memoryPrefix, prefixOf, memoryRecord } from './storage-layout.ts'
+import { newestFirst } from './rerank-duplicates.ts'
+import type { Memory } from './memory-type-and-subjects.ts'
+import { modelEntry, vectorField } from './embedding-codec.ts'
+import { memoriesOf } from './node/node-indexes.ts'
+import { readMemoryFile, type MemorySearchResult } from './node/space-index.ts'
+import { invalid, type ValueOf } from '@skein/core/schema'
+import type {
+  changedMemories,
+  memoryChanges,
+  memoryQuery,
+  memorySearchQuery,
+  newMemory,
+  memoryView,
+} from './operations.ts'
+
+type NewMemory = ValueOf<typeof newMemory>
+
+export interface MemoryRow extends Omit<ValueOf<typeof memoryView>, 'score'> {}
+
+/**
+ * How long the tombstone of a removed memory is retained. A node that was offline for longer may resurrect the memory.
+ * The value is a design choice.
+ */
+const tombstoneTtlMs = 365 * 86_400_000
+
+/**
+ * The default conflict rules, plus a rule that raises a conflict if two memories correct the same memory. The first
+ * correction written to a space declares these rules, unless the space already has rules of its own.
+ */
+const correctionRules = declareRules([
+  ...defaultRules,
+  { rule: 'unique', name: 'corrections', prefix: memoryPrefix, field: 'replaces', severity: 'low' },
+])
+
+export interface ChangedMemories extends AppliedWrite {
+  readonly result: ValueOf<typeof changedMemories>
+}
+
+/**
+ * Adds, sets and removes memories in one transaction. The result reports which added memories were new and which
+ * removed ones existed.
+ */
+export async function changeMemories(
+  service: Service,
+  caller: Caller,
+  { space, memories = [], remove = [], ...request }: ValueOf<typeof memoryChanges>,
+): Promise<WriteOutcome<ChangedMemories>> {
+  const { reason, ttlMs } = request
+  const nowMs = service.node.now()
+  const defaultExpiryMs = ttlMs === undefined ? Infinity : nowMs + ttlMs
+  const added = memories.map((memory) => toAddition(memory, reason))
+  const corrected = added.flatMap(({ replaces }) => replaces ?? [])
+  const removed = [...new Set([...remove, ...corrected])]
+  const keys = [...new Set([...added.map(({ id }) => id), ...removed])]
+  for (const key of keys) requireWritePermission(caller, 'write', space, { key })
+  return service.writes.write(caller, space, keys, [memories, remove], request, (handle) => {
+    if (corrected.length > 0) declareCorrections(service, space)
+    const receipt = handle.transact((tx) => ({
+      removed: removed.map((id) => ({ id, wasThere: removeMemory(tx, id, reason) })),
+      memories: added.map(({ expires, ...addition }) => {
+        const isShorter = (): boolean => (expires ?? defaultExpiryMs) < expiryOf(handle, addition.id)
+        const writer = expires === undefined ? tx : withTtl(tx, expires - nowMs)
+        return {
+          id: addition.id,
+          isNew: (expires === undefined || expires > nowMs) && addMemory(writer, addition, isShorter),
+        }
+      }),
+    }))
+    const { version, changed, result } = receipt
+    const index = memoriesOf(service.node).ifIndexed(service.node.replica.find(space))
+    const isUnindexed = (id: string): boolean =>
+      index?.isFound(id) === false && readMemoryRow(handle.entry(id)) !== undefined
+    const written = result.memories.map((memory) => (isUnindexed(memory.id) ? { ...memory, isFound: false } : memory))
+    return [receipt, { version, changed, result: { ...result, memories: written } }]
+  })
+}
+
+interface Addition {
+  readonly id: string
+  readonly memory: Memory
+  readonly replaces: string | undefined
+  /**
+   * True for a plain fact, whose key is derived from its text. Adding a fact again keeps the stored value, whereas a
+   * value under an explicit key is overwritten.
+   */
+  readonly isFact: boolean
+  readonly isDefault: boolean
+  readonly expires: number | undefined
+}
+
+function toAddition(
+  { about, text, to, key, value, replaces: corrected, isDefault = false, expires }: NewMemory,
+  reason: string | undefined,
+): Addition {
+  if ((text === undefined) === (value === undefined))
+    throw invalid('text', 'and `value` are mutually exclusive, and one of them is required')
+  if (text?.trim() === '') throw invalid('text', 'must not be empty')
+  const name = key ?? keyOfText(text as string, to)
+  const id = entryOf(about, name)
+  const replaces = corrected === id ? undefined : corrected
+  const memory = {
+    about,
+    key: name,
+    value: (value ?? { text, ...(to !== undefined && { to }) }) as Fields,
+    ...(reason !== undefined && { reason }),
+    ...(replaces !== undefined && { replaces }),
+  }
+  return { id, memory, replaces, isFact: key === undefined, isDefault, expires }
+}
+
+/**
+ * Writes a tombstone and returns whether the memory existed. A tombstone is written even for a memory that this node
+ * does not have, because the memory may still be in flight from another node.
+ */
+function removeMemory(tx: Transaction, id: string, reason: string | undefined): boolean {
+  const entry = withTtl(tx, tombstoneTtlMs).record(id)
+  const before = entry.get().value as Fields | undefined
+  if (before?.['removed'] !== undefined) return false
+  entry.replace({ removed: reason ?? '' })
+  return parseMemory(id, before) !== undefined
+}
+
+/** Adds a memory and returns whether it is new. Adding a fact again never shortens its lifetime. */
+function addMemory(
+  tx: Transaction,
+  { id, memory, isFact, isDefault }: Omit<Addition, 'expires'>,
+  isShorter: () => boolean,
+): boolean {
+  const entry = tx.record(id)
+  const record = entry.get().value as Fields | undefined
+  const before = parseMemory(id, record)
+  if (before === undefined) entry.replace(memoryRecord(memory))
+  // For an existing fact, keep the stored value: unchanged fields are not rewritten, so the text's embedding is
+  // preserved.
+  else if (isFact && !isShorter()) entry.replace({ ...record, ...memoryRecord(memory), value: before.value })
+  else if (!isFact && !isDefault) entry.replace(memoryRecord(memory))
+  return before === undefined
+}
+
+function expiryOf(handle: SpaceHandle, id: string): number {
+  const { expires = 0 } = creationCell(handle.siblings(id, 'record')) ?? {}
+  return expires === 0 ? Infinity : expires
+}
+
+/**
+ * Returns the cell of a memory record's `path` field. That field is written when the memory is added and never changes,
+ * so its cell gives the memory's creation and expiry times.
+ */
+function creationCell(siblings: readonly CellSibling[]): CellSibling | undefined {
+  return siblings.find(({ path }) => Array.isArray(path) && path[0] === 'path')
+}
+
+function declareCorrections({ node }: Service, name: string): void {
+  const space = node.replica.find(name)
+  if (space !== undefined && node.conflicts.rules(name).version === 0) node.conflicts.declare(space, correctionRules)
+}
+
+/** Lists memories in id order. A page may start after any id. */
+export async function listMemories(
+  service: Service,
+  caller: Caller,
+  { space, about, isExact = false, key, to, limit = 100, cursor = '' }: ValueOf<typeof memoryQuery>,
+): Promise<Page<MemoryRow>> {
+  const handle = readableSpace(service, caller, space)
+  const page = new PageItems<MemoryRow>(limit)
+  if (handle === undefined) return { items: [], cursor: undefined }
+  const authors = readAuthors(handle)
+  const prefix = scanPrefix(about, isExact, key)
+  // Skip all other ids entirely. They must not count toward the page size or become the cursor, which could reveal an
+  // id that the caller may not read.
+  const isListed = (id: string): boolean =>
+    id.startsWith(prefix) && compareUtf8(id, cursor) > 0 && hasPermission(caller, 'read', space, id)
+  const { replica } = service.node
+  const ids = to === undefined ? undefined : await memoriesOf(service.node).of(replica.open(space)).relationsTo(to)
+  const rows =
+    ids === undefined
+      ? handle.scan(prefix, cursor, (entry) => (isListed(entry.key) ? toListedMemory(entry) : undefined), caller.id)
+      : readCooperatively(service, caller, handle, ids.filter(isListed))
+  let last = cursor
+  for await (const row of rows) {
+    if (row === undefined) continue
+    if (page.isFull) return { items: page.items, cursor: last }
+    page.scan()
+    const { id, memory } = row
+    last = id
+    if (memory !== undefined && (key ?? memory.key) === memory.key) page.add(markUnconfirmed(authors, memory))
+  }
+  return { items: page.items, cursor: undefined }
+}
+
+function scanPrefix(about: string | undefined, isExact: boolean, key: string | undefined): string {
+  if (about === undefined) return memoryPrefix
+  if (!isExact) return prefixOf(about)
+  return key === undefined ? `${prefixOf(about)}/` : entryOf(about, key)
+}
+
+interface ListedMemory {
+  readonly id: string
+  /** The memory with this id, or undefined if the memory was removed. */
+  readonly memory: MemoryRow | undefined
+}
+
+function toListedMemory(entry: StoredEntry): ListedMemory {
+  return { id: entry.key, memory: readMemoryRow(entry) }
+}
+
+/**
+ * Reads entries by id, yielding to the scheduler as needed, because thousands of relations may point to one subject.
+ */
+async function* readCooperatively(
+  { node }: Service,
+  caller: Caller,
+  handle: SpaceHandle,
+  ids: readonly string[],
+): AsyncGenerator<ListedMemory, void, void> {
+  for (const id of ids) {
+    if (!node.scheduler.tryContinue(caller.id)) await node.yieldToScheduler(caller.id)
+    yield toListedMemory(handle.entry(id))
+  }
+}
+
+/**
+ * Checks the caller's read permission and returns a handle to the space. Returns undefined if the space does not exist
+ * yet.
+ */
+function readableSpace(service: Service, caller: Caller, name: string): SpaceHandle | undefined {
+  requirePermissionInSpace(caller, 'read', name)
+  service.node.checkReadable()
+  return service.node.replica.find(name) === undefined ? undefined : service.node.space(name)
+}
+
+function readMemoryRow(entry: StoredEntry): MemoryRow | undefined {
+  const read = readEntry(entry, { wanted: record.id, isListed: true })
+  const memory = read && parseMemory(entry.key, read.value)
+  if (read === undefined || memory === undefined) return undefined
+  // Ignore the embedding field when finding the last author. A node writes that field automatically.
+  const cells = siblingsOf(entry.cells(record.id)).filter(({ path }) => !Array.isArray(path) || path[0] !== vectorField)
+  const { agent: by, at } = cells.reduce((newest, cell) => (cell.at > newest.at ? cell : newest), cells[0] ?? read.by)
+  const { at: createdAt = at, expires = 0 } = creationCell(cells) ?? {}
+  return { id: entry.key, ...memory, by, at, createdAt, ...(expires > 0 && { expires }) }
+}
+
+interface FileView {
+  readonly lines: readonly string[]
+  readonly by: { readonly agent: string; readonly at: number } | undefined
+}
+
+function readFileView(handle: SpaceHandle, key: string): FileView {
+  const entry = handle.entry(key)
+  return { lines: readMemoryFile(entry).lines, by: stampOf(entry, entry.types().at(-1) ?? 0)?.by }
+}
+
+/**
+ * Presents one line of a memory file as a fact whose subject is the file. `id` has the form `KEY#LINE`. `files` caches
+ * the files read so far.
+ */
+function readLineRow(handle: SpaceHandle, id: string, files: Map<string, FileView>): MemoryRow | undefined {
+  const end = id.lastIndexOf('#')
+  const key = id.slice(0, end)
+  const file = files.get(key) ?? readFileView(handle, key)
+  files.set(key, file)
+  const { lines, by } = file
+  const text = lines[Number(id.slice(end + 1)) - 1]
+  if (text === undefined || by === undefined) return undefined
+  const about = key.slice(filePrefix.length)
+  return { id, about, key: id.slice(end + 1), value: { text }, by: by.agent, at: by.at, createdAt: by.at }
+}
+
+export interface MemoryMatches extends Omit<MemorySearchResult, 'found'> {
+  readonly memories: readonly (MemoryRow & { readonly score: number })[]
+}
+
+/** Returns the best matches first. Of two near-duplicates about one subject, the newer comes first. */
+export async function searchMemories(
+  service: Service,
+  caller: Caller,
+  { space, query, about, limit = 10 }: ValueOf<typeof memorySearchQuery>,
+): Promise<MemoryMatches> {
+  const handle = readableSpace(service, caller, space)
+  const replicaSpace = service.node.replica.find(space)
+  if (handle === undefined || replicaSpace === undefined) return { memories: [], by: ['keyword'] }
+  const prefix = about === undefined ? '' : prefixOf(about)
+  // A line of a memory file has the id `KEY#NUMBER`. Permissions are checked on the file's entry, `KEY`.
+  const entryAt = (id: string): string => (id.startsWith(filePrefix) ? id.slice(0, id.lastIndexOf('#')) : id)
+  const mayRead = (id: string): boolean => id.startsWith(prefix) && hasPermission(caller, 'read', space, entryAt(id))
+  const authors = readAuthors(handle)
+  const mayReadAll =
+    about === undefined &&
+    [memoryPrefix, filePrefix].every((keyPrefix) => hasPermission(caller, 'read', space, keyPrefix, true))
+  const { found, ...details } = await memoriesOf(service.node).search(replicaSpace, query, {
+    limit,
+    authors,
+    ...(!mayReadAll && { mayRead }),
+  })
+  const files = new Map<string, FileView>()
+  const memories = found.flatMap(({ key, score }) => {
+    const memory = key.startsWith(filePrefix) ? readLineRow(handle, key, files) : readMemoryRow(handle.entry(key))
+    return memory === undefined ? [] : [{ ...markUnconfirmed(authors, memory), score }]
+  })
+  // Reorder the confirmed and the unconfirmed memories separately. A memory is unconfirmed if its author is not
+  // authorized for a subject that it mentions, and it must not move ahead of a confirmed memory by being newer.
+  const [confirmed, unconfirmed] = [false, true].map((flag) =>
+    memories.filter((memory) => (memory.isUnconfirmed ?? false) === flag),
+  )
+  return { memories: [...newestFirst(confirmed!), ...newestFirst(unconfirmed!)], ...details }
+}
+
+function readAuthors(handle: SpaceHandle): Authors {
+  return parseAuthors(record.read(handle.entry(authorsEntry).cells(record.id)).value)
+}
+
+function markUnconfirmed(authors: Authors, memory: MemoryRow): MemoryRow {
+  return isUnconfirmed(authors, memory) ? { ...memory, isUnconfirmed: true } : memory
+}
+
+/**
+ * Switches the space to this node's embedding model. The switch affects every search, so the caller needs permission to
+ * write the record that names the model, not merely some memory.
+ */
+export async function embedMemories(
+  { node }: Service,
+  caller: Caller,
+  name: string,
+): Promise<{ readonly model: string }> {
+  requireWritePermission(caller, 'write', name, { key: modelEntry })
+  node.space(name)
+  return { model: await memoriesOf(node).of(node.replica.open(name)).switchModel() }
+}

@@ -1,0 +1,737 @@
+/** The driver of one simulated node, with a clock that may be skewed. The node can be killed, frozen and restarted. */
+import {
+  budgetRows,
+  caseIdOf,
+  casePrefix,
+  entryKeyOf,
+  findingRows,
+  isSystemKey,
+  metaKey,
+  prng,
+  spaceRange,
+  table,
+  tableRange,
+  tablesOfSpace,
+  tablesToOpen,
+  type ConflictCapabilities,
+  type ConflictWorkEvent,
+  type Input,
+  type Machine,
+  type Output,
+  type Prng,
+  type ReadonlyVector,
+  type Replica,
+  type Row,
+} from '@skein/core/internal'
+import { binaryString, utf8 } from '@skein/core/bytes'
+import { SkeinError } from '@skein/core/common'
+import { buildIndexes } from './build-indexes.ts'
+import { SimBatch, SimDisk, type DiskDurability, type StoredVectors } from './disk.ts'
+import type { NetworkContext, NetworkHost } from './network.ts'
+import { withUnknownFrame } from './describe-packets.ts'
+import type { SimOptions } from './random-options.ts'
+import type { Simulation } from './simulation.ts'
+
+/** The part of the simulation that a host depends on. */
+export type HostContext = NetworkContext &
+  Pick<Simulation, 'options' | 'network' | 'retention' | 'makeMachine' | 'spaceName' | 'rosterOf' | 'violate'> &
+  Pick<
+    Simulation,
+    'changed' | 'opened' | 'event' | 'notified' | 'diskLost' | 'stored' | 'peerFault' | 'stepped' | 'sent'
+  > &
+  Partial<Pick<Simulation, 'functions'>>
+
+/**
+ * `maintenanceMs` is how often the driver removes the rows of deleted spaces. `retryMs` is how soon it retries a write
+ * to a full disk.
+ */
+const maintenanceMs = 1_000
+const retryMs = 250
+const purgeRows = 100
+const notifyMs = 20
+const notifierCapabilities: ConflictCapabilities = { targets: 1, resolvers: new Set(), actions: new Set() }
+/** Delay before an operator restarts a corrupt node after quarantining its directory. */
+const repairMs = 2_000
+/**
+ * Controls when the simulated operator gives up on a corrupt node. The operator quarantines the node's directory if the
+ * node still reports corruption `corruptionToleranceMs` after its first report. A report that comes more than
+ * `warningExpiryMs` after the first one counts as a new first report.
+ */
+const corruptionToleranceMs = 15_000
+const warningExpiryMs = 60_000
+/** Every clock starts in 2027. */
+const epochMs = 1_800_000_000_000
+/**
+ * If a node's timer fires more than this many times at one instant of virtual time, the node is considered livelocked.
+ */
+const maxWakes = 1_000
+
+const nodeKey = metaKey('node')
+
+export type DrivenMachine = Pick<Machine, 'replica' | 'wakeAt' | 'handle' | 'written'> &
+  Partial<Pick<Machine, 'requestRights' | 'membership' | 'conflicts' | 'present' | 'rights' | 'handOverRights'>> &
+  Partial<Pick<Machine, 'replicaSets' | 'requestStored' | 'compare' | 'announcements' | 'links' | 'sendToMember'>>
+
+export interface NodeRun {
+  readonly number: number
+  readonly machine: DrivenMachine
+  storedBatch: number
+  /**
+   * The version vectors that the node's rows cover, including the last batch that was handed to the disk, even if it is
+   * not written yet.
+   */
+  reach: StoredVectors
+}
+
+interface Scan {
+  readonly rows: readonly Row[]
+  readonly snapshot: SimDisk
+  at: number
+  isReading: boolean
+}
+
+export class Host implements NetworkHost {
+  readonly index: number
+  readonly address: string
+  readonly disk: SimDisk = new SimDisk()
+  readonly durability: DiskDurability
+  readonly #context: HostContext
+  readonly #chance: Prng
+  current: NodeRun | undefined
+  silent = false
+  offsetMs: number
+  driftPpm: number
+  frozenUntil = 0
+  /** When the node first reported corruption in its own rows. */
+  #corruptSince = Infinity
+  /** When the clock was last correct. Drift accumulates from then. */
+  #driftSince = 0
+  /** The latest wall-clock time that has been passed to the node's state machine since the process started. */
+  #latestMs = 0
+  #queue: Input[] = []
+  #runs = 0
+  /**
+   * The number of power failures so far. A restarted node compares its `continuity` value with that of its previous
+   * run, to tell whether its directory may have been restored. A real host loses this evidence in a power failure, so
+   * the simulator includes this count in the value.
+   */
+  #powerCuts = 0
+  #writing = false
+  /** The next batch, prepared while another one is being written. */
+  #ready: SimBatch | undefined
+  #scans = new Map<number, Scan>()
+  #wakeAt = Infinity
+  #wakes = 0
+  #wokenAt = -1
+  /** A cache for the `node` getter: the stored row with the node's id, and the id decoded from that row. */
+  #nodeRow: Uint8Array | undefined
+  #node: string | undefined
+
+  constructor(context: HostContext, index: number) {
+    this.#context = context
+    this.index = index
+    this.address = `sim://node-${index}`
+    const { options } = context
+    this.durability = options.durability[index] ?? 'disk'
+    this.offsetMs = options.skewMs[index] ?? 0
+    this.driftPpm = options.driftPpm[index] ?? 0
+    this.#chance = prng(options.seed ^ Math.imul(index + 1, 0x9e3779b1)).fork(3)
+  }
+
+  get nodeRun(): number {
+    return this.current?.number ?? 0
+  }
+
+  get up(): boolean {
+    return this.current !== undefined
+  }
+
+  get node(): string | undefined {
+    const row = this.disk.get(nodeKey)
+    if (row !== this.#nodeRow) {
+      this.#nodeRow = row
+      this.#node = row === undefined ? undefined : binaryString(row)
+    }
+    return this.#node
+  }
+
+  get replica(): Replica | undefined {
+    return this.current?.machine.replica
+  }
+
+  /** The wall clock of this host. */
+  get nowMs(): number {
+    const { now } = this.#context
+    return epochMs + now + this.offsetMs + Math.floor(((now - this.#driftSince) * this.driftPpm) / 1e6)
+  }
+
+  get at(): number {
+    return this.#context.now
+  }
+
+  get settled(): boolean {
+    return this.current !== undefined && !this.#writing && !this.current.machine.replica.dirty
+  }
+
+  /**
+   * Starts the node. If `clonedIncarnation` is given, the node reuses that epoch instead of drawing a new one. It then
+   * acts as a clone of the running process whose directory was copied.
+   */
+  start(clonedIncarnation?: string): void {
+    if (this.current !== undefined) return
+    this.silent = false
+    const context = this.#context
+    const number = ++this.#runs
+    const fresh = this.#hex16()
+    const epoch = clonedIncarnation ?? this.#hex16()
+    // A real store flushes its write-ahead log to a synced table when it opens, so everything readable is durable. Do
+    // the same here.
+    this.disk.sync()
+    const node = this.node ?? fresh
+    if (this.node === undefined) {
+      const batch = new SimBatch()
+      batch.put(
+        nodeKey,
+        Uint8Array.from(fresh, (unit) => unit.charCodeAt(0)),
+      )
+      this.disk.apply(batch)
+      this.disk.sync()
+    }
+    const { options } = context
+    const machine = context.makeMachine({
+      node,
+      epoch,
+      rows: this.disk,
+      continuity: utf8(`${this.index} ${this.disk.directory} ${this.#powerCuts}`),
+      cacheBytes: options.cacheBytes,
+      syncLimits: options.syncLimits,
+      retention: context.retention,
+      fleet: '5c1e5c1e5c1e5c1e',
+      address: this.address,
+      join: seedAddresses(this.index, options),
+      zone: `zone-${this.index % 2}`,
+      roster: context.rosterOf(this),
+      random: prng(this.#chance.uint32()),
+      holds: (name) => this.#holds(name),
+      capabilities: options.rules && options.notifies ? notifierCapabilities : undefined,
+      custom: context.functions,
+    })
+    this.current = { number, machine, storedBatch: 0, reach: new Map() }
+    this.#writing = false
+    this.#ready = undefined
+    this.#scans.clear()
+    this.#queue = []
+    this.#wakeAt = Infinity
+    this.#latestMs = 0
+    try {
+      for (const tableId of tablesToOpen) {
+        for (const [key, value] of this.disk.list(tableRange(tableId))) machine.replica.load(key, value)
+      }
+      for (const [key, value] of this.disk.list(findingRows)) machine.conflicts?.load(key, value)
+      machine.conflicts?.start()
+      for (const [key] of this.disk.list(budgetRows)) machine.rights?.load(key)
+      if (clonedIncarnation !== undefined) {
+        for (const space of machine.replica.spaces) space.history.recomputeAdvanced(machine.replica.origin)
+      }
+    } catch (error) {
+      return this.#handleError(error)
+    }
+    for (const [index, holders] of options.holders.entries()) {
+      if (holders.includes(this.index) && !options.opensLazily) machine.replica.open(context.spaceName(index))
+    }
+    context.log(() => `node ${this.index} starts as ${machine.replica.origin.slice(16)} with ${this.disk.size} rows`)
+    context.opened(this, this.current)
+    this.receive({ kind: 'local' })
+    this.receive({ kind: 'timer' })
+    this.#syncOpened(this.current)
+    this.#scheduleMaintenance(number)
+  }
+
+  /**
+   * Syncs the disk after a start and then notifies the node's state machine. This is needed because writes of the
+   * previous process may not have been synced.
+   */
+  #syncOpened(run: NodeRun): void {
+    this.#context.plan(this.#context.now + this.#diskMs(), () => {
+      if (this.current !== run) return
+      if (this.#context.now < this.frozenUntil || this.#context.now < this.disk.fullUntil) return this.#syncOpened(run)
+      if (this.durability === 'disk') this.disk.sync()
+      this.receive({ kind: 'durable' })
+    })
+  }
+
+  /** Terminates the process immediately. With `power`, the whole host goes down and unsynced data is lost. */
+  crash(how: 'kill' | 'power'): void {
+    const run = this.current
+    // Mark the host as powerless. Among other things, this discards a batch that was still in flight when the process
+    // died.
+    if (how === 'power') {
+      this.silent = true
+      this.#powerCuts++
+    }
+    if (how === 'power' && this.disk.unsynced > 0) {
+      const before = this.disk.reach
+      const lost = this.disk.powerCut(this.#chance)
+      if (lost > 0) this.#context.count('disk: unsynced batches lost')
+      // With durability `disk`, the lost batches were never acknowledged, so only a loss under `os` is reported.
+      if (lost > 0 && this.durability === 'os') this.#context.diskLost(this, before, 'power cut')
+    }
+    if (run === undefined) return
+    this.current = undefined
+    this.silent ||= how === 'power'
+    this.frozenUntil = 0
+    this.#context.network.processEnded(this)
+  }
+
+  /** Leaves the fleet gracefully, and stops once everything is on disk or after a timeout. */
+  stop(then: () => void): void {
+    const run = this.current
+    if (run === undefined) return then()
+    if (this.#context.now >= this.frozenUntil) {
+      run.machine.handOverRights?.(this.nowMs)
+      this.wrote()
+    }
+    this.receive({ kind: 'leave' })
+    const until = this.#context.now + 5_000
+    const poll = (): void => {
+      if (this.current !== run) return then()
+      if (!this.settled && this.#context.now < until) return this.#context.plan(this.#context.now + 20, poll)
+      if (this.settled) this.disk.sync()
+      this.crash('kill')
+      then()
+    }
+    this.#context.plan(this.#context.now + 1, poll)
+  }
+
+  freeze(forMs: number): void {
+    if (this.current === undefined) return
+    const { number } = this.current
+    this.frozenUntil = Math.max(this.frozenUntil, this.#context.now + forMs)
+    this.#context.plan(this.frozenUntil, () => this.#thaw(number, forMs))
+  }
+
+  /** Whether the clock has moved back by more than a second from the latest time that the process saw. */
+  get wentBack(): boolean {
+    return this.nowMs < this.#latestMs - 1_000
+  }
+
+  setClock(byMs: number): void {
+    this.offsetMs += byMs
+    this.replica?.wall.set(byMs)
+  }
+
+  heal(): void {
+    this.setClock(-this.offsetMs)
+    this.driftPpm = 0
+    this.#driftSince = this.#context.now
+    this.disk.fullUntil = 0
+    this.disk.slowUntil = 0
+    const { number } = this.current ?? { number: 0 }
+    const wasFrozen = this.frozenUntil > this.#context.now
+    this.frozenUntil = 0
+    if (wasFrozen) this.#thaw(number, 0)
+  }
+
+  #thaw(runNumber: number, lagMs: number): void {
+    if (this.nodeRun !== runNumber || this.#context.now < this.frozenUntil) return
+    this.#handle({ kind: 'lag', lagMs })
+    const queued = this.#queue
+    this.#queue = []
+    for (const input of queued) this.receive(input)
+    if (this.current !== undefined) this.receive({ kind: 'timer' })
+  }
+
+  receive(input: Input): void {
+    if (this.current === undefined) return
+    if (this.#context.now < this.frozenUntil) this.#queue.push(input)
+    else this.#handle(input)
+  }
+
+  #handle(input: Input): void {
+    const run = this.current
+    if (run === undefined) return
+    let outputs: readonly Output[]
+    this.#latestMs = Math.max(this.#latestMs, this.nowMs)
+    try {
+      outputs = run.machine.handle(input, this.nowMs)
+    } catch (error) {
+      return this.#handleError(error)
+    }
+    this.#executeAll(run, outputs)
+  }
+
+  /** Makes the node's state machine send a request to its peers, for example for escrow rights after a failed spend. */
+  ask(request: (machine: DrivenMachine, nowMs: number) => readonly Output[] | undefined): void {
+    const run = this.current
+    if (run === undefined || this.#context.now < this.frozenUntil) return
+    const outputs = this.#guarded(() => request(run.machine, this.nowMs))
+    if (outputs !== undefined) this.#executeAll(run, outputs)
+  }
+
+  /**
+   * Tells the state machine that a local write was made. As on a real node, watchers are notified before the state
+   * machine takes its next step.
+   */
+  wrote(): void {
+    const run = this.current
+    if (run !== undefined) this.#executeAll(run, run.machine.written())
+    this.receive({ kind: 'local' })
+  }
+
+  open(name: string): void {
+    const run = this.current
+    if (run === undefined || this.#context.now < this.frozenUntil) return
+    this.#guarded(() => run.machine.replica.open(name))
+    this.wrote()
+  }
+
+  deleteSpace(name: string): void {
+    const run = this.current
+    if (run === undefined || this.#context.now < this.frozenUntil) return
+    this.#guarded(() => run.machine.replica.deleteSpace(name))
+    // Cover both ways in which peers learn of a deletion. Nodes with an even index recreate the space, so peers see its
+    // next generation. The other nodes do not reuse the name, so peers are told of the deletion by name.
+    if (this.index % 2 === 0) this.open(name)
+    else this.wrote()
+  }
+
+  #executeAll(run: NodeRun, outputs: readonly Output[]): void {
+    for (const output of outputs) {
+      if (this.current !== run) return
+      this.#execute(run, output)
+    }
+    if (this.current !== run) return
+    this.#scheduleWake(run)
+    this.#context.stepped(this, run)
+  }
+
+  #execute(run: NodeRun, output: Output): void {
+    const context = this.#context
+    switch (output.kind) {
+      case 'dial':
+        return context.network.dial(this, output.link, output.address)
+      case 'close':
+        return context.network.close(this, output.link)
+      case 'send':
+        context.sent(this, run, output.bytes)
+        return context.network.send(this, output.link, this.#isUpgraded ? withUnknownFrame(output.bytes) : output.bytes)
+      case 'persist':
+        return this.persist()
+      case 'applied':
+      case 'merged':
+      case 'deleted':
+        return context.changed(this, run, output)
+      case 'scan': {
+        const rows = this.#guarded(() => this.disk.list(spaceRange(table[output.rows], output.space)))
+        if (rows !== undefined)
+          this.#scans.set(output.scan, { rows, snapshot: this.disk.snapshot(), at: 0, isReading: false })
+        return
+      }
+      case 'more':
+        return this.#page(run, output.scan)
+      case 'end-scan':
+        this.#scans.delete(output.scan)
+        return
+      case 'renew': {
+        const epoch = this.#hex16()
+        return context.plan(context.now, () => {
+          if (this.current === run) this.receive({ kind: 'epoch', epoch })
+        })
+      }
+      case 'event':
+        context.event(this, output.event)
+        return output.event.kind === 'conflict-work' ? this.#conflictWork(run, output.event.event) : undefined
+      case 'fault':
+        context.peerFault(this, output.code, output.message)
+        context.log(() => `node ${this.index} faults link ${output.link}: ${output.code}, ${output.message}`)
+    }
+  }
+
+  /** Whether the node speaks a newer protocol version, as half of the nodes do after a restart. */
+  get #isUpgraded(): boolean {
+    return this.#context.options.upgrades && this.index % 2 === 0 && this.nodeRun > 1
+  }
+
+  /**
+   * Performs the conflict work that the state machine requests, as the real driver does. For `rescan`, it scans the
+   * space's stored rows. For a notification job, it sends the notification once the node's claim on the job is on disk.
+   */
+  #conflictWork(run: NodeRun, event: ConflictWorkEvent): void {
+    const jobs = run.machine.conflicts?.jobs
+    if (jobs === undefined) return
+    if (event.kind === 'rescan') {
+      const { space } = event
+      // A snapshot's cells appear in the entries only after the whole snapshot has been applied.
+      if (space.snapshotMerge !== undefined) {
+        const again = (): void => (this.current === run && !space.deleted ? this.#conflictWork(run, event) : undefined)
+        return this.#context.plan(this.#context.now + 1, again)
+      }
+      const keys = this.#guarded(() => [
+        ...this.disk.list(spaceRange(table.entry, space.number)).map(([rowKey]) => entryKeyOf(rowKey)),
+        ...space.entries.unstored(casePrefix),
+      ])
+      for (const key of keys ?? []) {
+        if (isSystemKey(key)) space.entries.hasSystemRow(key)
+        const id = caseIdOf(key)
+        if (id !== undefined) jobs.examine(space, id, run.machine.conflicts?.cases(space).read(id))
+      }
+      if (keys !== undefined) space.entries.markSystemKeysComplete()
+      this.#guarded(() => buildIndexes(space, (range) => this.disk.list(range)))
+      this.#guarded(() => {
+        for (const [key, row] of this.disk.list(spaceRange(table.leaf, space.number))) space.tree.loadLeaf(key, row)
+        space.tree.markRowsComplete()
+      })
+      return
+    }
+    if (event.kind === 'external-tasks' || event.kind === 'detect') return
+    const { job, batch } = event
+    const notify = (): void => {
+      if (this.current !== run) return
+      const isWaiting = run.storedBatch < batch || this.#context.now < this.frozenUntil
+      if (isWaiting) return this.#context.plan(this.#context.now + notifyMs, notify)
+      this.#context.notified(this, job)
+      this.#guarded(() => jobs.finish([job], { kind: 'done' }, this.nowMs))
+      this.wrote()
+    }
+    this.#context.plan(this.#context.now + notifyMs, notify)
+  }
+
+  #page(run: NodeRun, number: number): void {
+    const scan = this.#scans.get(number)
+    if (scan === undefined)
+      return this.#context.violate('contract', `node ${this.index} requested a page of an unknown scan`)
+    // Requesting a page during a read violates the driver's contract, because the real driver would read the same page
+    // twice and miss the next one.
+    if (scan.isReading)
+      return this.#context.violate('contract', `node ${this.index} requested a page while another is being read`)
+    scan.isReading = true
+    // Unlike a write, a read does not take the time of a disk sync.
+    this.#context.plan(this.#context.now + 1 + this.#slowMs, () => {
+      if (this.current !== run || this.#scans.get(number) !== scan) return
+      scan.isReading = false
+      const rows = scan.rows.slice(scan.at, scan.at + this.#context.options.pageRows)
+      scan.at += rows.length
+      const done = scan.at >= scan.rows.length
+      this.receive({ kind: 'page', scan: number, rows, done, snapshot: scan.snapshot })
+    })
+  }
+
+  #scheduleWake(run: NodeRun): void {
+    const { now } = this.#context
+    const waitMs = run.machine.wakeAt - this.nowMs
+    if (waitMs === Infinity) {
+      this.#wakeAt = Infinity
+      return
+    }
+    const at = now + Math.max(0, Math.ceil(waitMs))
+    if (at === this.#wakeAt) return
+    this.#wakeAt = at
+    this.#context.plan(at, () => {
+      if (this.current !== run || this.#wakeAt !== at) return
+      this.#wakeAt = Infinity
+      if (this.#wokenAt !== at) {
+        this.#wokenAt = at
+        this.#wakes = 0
+      } else if (++this.#wakes > maxWakes) {
+        this.#context.violate('alive', `node ${this.index} keeps rescheduling a timer for the same instant`)
+        return
+      }
+      this.receive({ kind: 'timer' })
+    })
+  }
+
+  /**
+   * Takes the next batch of changes from the replica and writes it to disk. If another batch is still being written,
+   * the new batch is only prepared, and only if pipelining is enabled.
+   */
+  persist(): void {
+    const run = this.current
+    if (run === undefined || !run.machine.replica.dirty) return
+    const { replica } = run.machine
+    if (this.#writing && (!this.#context.options.pipelines || !replica.canTakeBatch)) return
+    const batch = new SimBatch()
+    const batchNumber = this.#guarded(() => replica.takeBatch(batch))
+    if (batchNumber === undefined || batchNumber === 0) return
+    batch.number = batchNumber
+    batch.reach = run.reach = snapshotVectors(replica, run.reach)
+    if (this.#writing) {
+      this.#context.count('disk: a batch was made while another was on its way')
+      this.#ready = batch
+    } else this.#begin(run, batch)
+  }
+
+  #begin(run: NodeRun, batch: SimBatch): void {
+    this.#writing = true
+    this.#write(run, batch, this.disk.directory)
+  }
+
+  #write(run: NodeRun, batch: SimBatch, directory: number): void {
+    const context = this.#context
+    context.plan(context.now + this.#diskMs(), () => {
+      if (this.current !== run) {
+        // The batch was in flight when the process died, so it may or may not have been written.
+        const isNext = this.current === undefined && run.number === this.#runs && directory === this.disk.directory
+        if (isNext && !this.silent && this.#chance.chance(0.5)) {
+          context.count('disk: a batch outlived its process')
+          this.disk.apply(batch)
+        }
+        return
+      }
+      if (context.now < this.frozenUntil)
+        return context.plan(this.frozenUntil, () => this.#write(run, batch, directory))
+      if (context.now < this.disk.fullUntil) {
+        context.count('disk: full, a write was refused')
+        batch.refused = true
+        return context.plan(context.now + retryMs, () => this.#write(run, batch, directory))
+      }
+      if (batch.refused) context.count('disk: full, and then it took the batch')
+      this.disk.apply(batch)
+      if (this.durability === 'disk' || this.#chance.chance(0.1)) this.disk.sync()
+      this.#writing = false
+      const ready = this.#ready
+      this.#ready = undefined
+      if (ready !== undefined) this.#begin(run, ready)
+      run.storedBatch = batch.number
+      this.receive({ kind: 'stored', batch: batch.number, durable: true })
+      context.stored(this, batch.number)
+      this.persist()
+    })
+  }
+
+  get #slowMs(): number {
+    return this.#context.now < this.disk.slowUntil ? this.disk.slowMs : 0
+  }
+
+  #diskMs(): number {
+    const [min, max] = this.#context.options.syncMs
+    return min + this.#slowMs + this.#chance.below(max - min + 1)
+  }
+
+  #scheduleMaintenance(runNumber: number): void {
+    this.#context.plan(this.#context.now + maintenanceMs, () => {
+      if (this.nodeRun !== runNumber) return
+      if (this.#context.now >= this.frozenUntil) this.#runMaintenance()
+      this.#scheduleMaintenance(runNumber)
+    })
+  }
+
+  #runMaintenance(): void {
+    const run = this.current as NodeRun
+    const { replica } = run.machine
+    this.#guarded(() => this.#purge(replica))
+    if (this.current === run && replica.dirty) this.receive({ kind: 'local' })
+  }
+
+  /** Removes rows of deleted spaces, a few at a time. */
+  #purge(replica: Replica): void {
+    let remaining = purgeRows
+    for (const number of replica.reclaimable) {
+      for (const tableId of tablesOfSpace) {
+        for (const [key] of this.disk.list(spaceRange(tableId, number)).slice(0, remaining)) {
+          replica.remove(key)
+          remaining--
+        }
+      }
+    }
+  }
+
+  /** Runs code that may encounter corruption on disk. Returns undefined if it throws. */
+  #guarded<T>(work: () => T): T | undefined {
+    try {
+      return work()
+    } catch (error) {
+      this.#handleError(error)
+      return undefined
+    }
+  }
+
+  /**
+   * Handles an exception from the node's state machine. If it reports corruption and the simulated disk really is
+   * corrupt, the operator quarantines the directory. Any other exception is a violation.
+   */
+  #handleError(error: unknown): void {
+    const isCorruption = error instanceof SkeinError && error.code === 'store_corrupt'
+    if (!isCorruption || !this.disk.corrupt) {
+      const text = error instanceof Error ? (error.stack ?? error.message) : String(error)
+      this.#context.violate('alive', `node ${this.index} threw ${text}`)
+    } else this.quarantine()
+  }
+
+  /**
+   * Records that the node has reported corruption, which it may be able to repair from a peer. If the reports continue
+   * for too long, the operator quarantines the directory.
+   */
+  unsound(): void {
+    const { now } = this.#context
+    if (now - this.#corruptSince > warningExpiryMs) this.#corruptSince = Infinity
+    this.#corruptSince = Math.min(this.#corruptSince, now)
+    if (this.disk.corrupt && now - this.#corruptSince > corruptionToleranceMs) this.quarantine()
+  }
+
+  /** Quarantines the corrupt directory and restarts the node with an empty one. */
+  quarantine(): void {
+    this.#context.count('disk: damage was told, the directory set aside')
+    this.#context.log(() => `node ${this.index} is corrupt: its directory is quarantined`)
+    this.crash('kill')
+    this.#corruptSince = Infinity
+    const before = this.disk.reach
+    this.disk.wipe()
+    this.#context.diskLost(this, before, 'damage')
+    this.#context.plan(this.#context.now + repairMs, () => this.start())
+  }
+
+  /** Runs a local write, and handles any corruption that it encounters. */
+  transact<T>(work: (nodeRun: NodeRun) => T): T | undefined {
+    const run = this.current
+    if (run === undefined) return undefined
+    try {
+      return work(run)
+    } catch (error) {
+      if (error instanceof SkeinError && error.code !== 'store_corrupt') throw error
+      this.#handleError(error)
+      return undefined
+    }
+  }
+
+  #hex16(): string {
+    const hex = (): string => this.#chance.uint32().toString(16).padStart(8, '0')
+    return `${hex()}${hex()}`
+  }
+
+  #holds(name: string): boolean {
+    const { holders } = this.#context.options
+    return holders.some((nodes, index) => this.#context.spaceName(index) === name && nodes.includes(this.index))
+  }
+}
+
+/**
+ * Returns the addresses of a node's seeds: node 0, the node with the preceding index, and a node that is never lost.
+ * The third seed ensures that no node stays isolated.
+ */
+function seedAddresses(index: number, { nodes, lost }: SimOptions): string[] {
+  const survivor = Array.from({ length: nodes }, (_, node) => node).find((node) =>
+    lost.every((lostNode) => lostNode.node !== node),
+  )
+  const seeds = new Set([0, (index + nodes - 1) % nodes, survivor ?? 0])
+  seeds.delete(index)
+  return [...seeds].map((node) => `sim://node-${node}`)
+}
+
+/**
+ * Returns the version vector of each space. A batch seldom changes more than one space, so unchanged vectors are
+ * reused.
+ */
+function snapshotVectors(replica: Replica, before: StoredVectors): StoredVectors {
+  return new Map(
+    replica.spaces.map(({ id, vector }) => {
+      const previous = before.get(id)
+      return [id, previous !== undefined && isSameVector(previous, vector) ? previous : new Map(vector)]
+    }),
+  )
+}
+
+export function isSameVector(a: ReadonlyVector, b: ReadonlyVector): boolean {
+  if (a.size !== b.size) return false
+  for (const [origin, seq] of a) if (b.get(origin) !== seq) return false
+  return true
+}

@@ -1,0 +1,87 @@
+/** Runs application code in a simulated fleet, with the same handles as on a real node. */
+import { SkeinError } from '@skein/core/common'
+import { checkOptions } from '@skein/core/util'
+import {
+  checkAll,
+  checkDefinition,
+  EntryAccess,
+  NodeHandles,
+  stage,
+  type Cells,
+  type CrdtType,
+  type Space,
+} from '@skein/core/internal'
+import type { CustomRule, SpaceDefinition, SpaceSchemas, Transaction } from '@skein/core'
+import type { Host } from './sim/node-driver.ts'
+import type { Program, Writer } from './sim/program-interface.ts'
+
+export interface ProgramOptions<Schemas extends SpaceSchemas> {
+  /** Schemas and rules, as `defineSpace` returns them. */
+  readonly space?: SpaceDefinition<Schemas>
+  /** The functions of rules of kind `custom`. The simulation calls them directly, not in a separate process. */
+  readonly customRules?: readonly CustomRule[]
+  /**
+   * Called in a transaction for each write of the scenario. It may throw the rejections that applications must expect,
+   * such as `claim_held`; the run then continues without that write.
+   */
+  readonly write: (space: Transaction<Schemas>, writer: Writer) => void
+}
+
+/** Creates a program for `runScenario(scenario, { program })`. */
+export function program<Schemas extends SpaceSchemas = SpaceSchemas>(options: ProgramOptions<Schemas>): Program {
+  const { space: definition = {}, customRules = [], write } = checkOptions(options, ['space', 'customRules', 'write'])
+  checkDefinition(definition)
+  if (typeof write !== 'function') throw new SkeinError('invalid_argument', 'write must be a function')
+  const functionOf = (name: string, version: number): CustomRule | undefined =>
+    customRules.find((rule) => rule.name === name && rule.version === version)
+  return {
+    rules: definition.rules,
+    custom: {
+      has: (name, version) => functionOf(name, version) !== undefined,
+      run: (name, version, meetings) => meetings.map((meeting) => functionOf(name, version)?.run(meeting) === true),
+    },
+    write(change, space, writer, requestRights) {
+      const short = new Map<string, SkeinError>()
+      try {
+        stage<void, Schemas>(space, change, (tx) => write(tx, writer), short)
+      } finally {
+        for (const key of short.keys()) requestRights(key)
+      }
+      if (definition.schema !== undefined) checkAll(change, definition.schema)
+    },
+  }
+}
+
+/**
+ * Returns a read-only view of a space at one node of the run, for use by a checker. Returns undefined if the node is
+ * down or does not replicate the space.
+ */
+export function spaceOf(host: Host, name: string): Transaction | undefined {
+  const space = host.replica?.find(name)
+  return space && new NodeHandles(new ReadOnlyAccess(space))
+}
+
+class ReadOnlyAccess extends EntryAccess {
+  readonly #space: Space
+
+  constructor(space: Space) {
+    super()
+    this.#space = space
+  }
+
+  cells(key: string, type: CrdtType): Cells {
+    return this.#space.entry(key).cells(type.id)
+  }
+
+  nowMs(): number {
+    return 0
+  }
+
+  run(): never {
+    throw new SkeinError('invalid_argument', 'a checker must not write')
+  }
+
+  remove(): never {
+    return this.run()
+  }
+}

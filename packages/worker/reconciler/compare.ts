@@ -1,0 +1,411 @@
+/**
+ * Finds the differences between one external resource and its desired state. Several sides can hold a value for a
+ * field: the desired-state record, and each provider that knows the resource. When they disagree, the correct value is
+ * that of the field's authority, if one is configured. Otherwise it is that of the side that changed the field. Changes
+ * are detected against the baseline, which holds the values that all sides last agreed on.
+ *
+ * Do not reword any `reason`: its text is part of the stored format. An operator's decision applies only while the
+ * reason is unchanged, and the reason is hashed into the id of the escalation.
+ */
+import type { Fields, Value } from '@skein/core/common'
+import {
+  desiredSource,
+  followPrefix,
+  isDestructive,
+  isEqual,
+  isSameDifference,
+  keepDecisions,
+  type Difference,
+  type DriftRules,
+  type Observation,
+  type ObservedResource,
+  type RecordedState,
+  type Triage,
+} from '@skein/core/tasks'
+import { referenceOf, type Reference } from './field-authority.ts'
+
+export function compare(
+  desired: Fields | undefined,
+  observations: Readonly<Record<string, Observation>>,
+  recorded: RecordedState,
+  rules: DriftRules,
+  nowMs: number,
+  id?: string,
+): Pick<RecordedState, 'drift' | 'baseline'> {
+  const comparison = new Comparison(desired, observations, recorded, rules, nowMs, id)
+  return { drift: comparison.drift, baseline: comparison.baseline() }
+}
+
+/** Returns the sides (providers, or the desired-state record) whose state determines whether this difference exists. */
+export function evidenceSources(
+  { class: kind, adapter, to = {} }: Pick<Difference, 'class' | 'adapter' | 'to'>,
+  { authority }: Pick<DriftRules, 'authority'>,
+): readonly string[] {
+  const fields = kind === 'missing' || kind === 'extra' ? ['exists'] : Object.keys(to)
+  return [adapter, ...fields.map((field) => authority(field) ?? adapter)]
+}
+
+/**
+ * Returns how long a difference is treated as lag, which may resolve by itself. A missing resource that has a recorded
+ * external id gets the provider's visibility delay, because the provider may not list a new resource at once.
+ */
+export function lagMs(
+  { class: kind, adapter, externalId }: Pick<Difference, 'class' | 'adapter' | 'externalId'>,
+  { graceMs, visibleAfterMs }: Pick<DriftRules, 'graceMs' | 'visibleAfterMs'>,
+): number {
+  return kind === 'missing' && externalId !== undefined ? visibleAfterMs(adapter) : graceMs
+}
+
+type NewDifference = Omit<Difference, 'since' | 'triage' | 'skipReason'> & { readonly triage?: Triage }
+
+/** Maximum number of resources named in one message. Untuned: about one screen. */
+const maxNamedResources = 10
+
+class Comparison {
+  readonly drift: Difference[] = []
+  /** The id of the desired resource, if ownership is to be checked. */
+  readonly #id: string | undefined
+  readonly #desired: Fields | undefined
+  readonly #observations: Readonly<Record<string, Observation>>
+  readonly #recorded: RecordedState
+  readonly #rules: DriftRules
+  readonly #nowMs: number
+  readonly #reference: Reference
+  /** The provider, or the desired-state record, that is the authority on whether the resource should exist. */
+  readonly #existenceAuthority: string
+  readonly #shouldExist: boolean | undefined
+
+  constructor(
+    desired: Fields | undefined,
+    observations: Readonly<Record<string, Observation>>,
+    recorded: RecordedState,
+    rules: DriftRules,
+    nowMs: number,
+    id: string | undefined,
+  ) {
+    this.#id = id
+    this.#desired = desired
+    this.#observations = this.#withoutQuarantine(observations)
+    this.#recorded = recorded
+    this.#rules = rules
+    this.#nowMs = nowMs
+    this.#reference = referenceOf(desired, this.#observations, recorded.baseline, rules.authority)
+    this.#existenceAuthority = rules.authority('exists') ?? desiredSource
+    // If the provider that decides whether the resource should exist lists a resource that is neither tagged nor
+    // recorded, that resource may belong to another owner. It is then no evidence that this resource should exist.
+    const isUnowned = this.#observations[this.#existenceAuthority]?.resources.some(
+      (resource) => resource.desiredId === undefined && recorded.externalIds[this.#existenceAuthority] !== resource.id,
+    )
+    this.#shouldExist =
+      desired === undefined && isUnowned === true ? undefined : this.#existsIn(this.#existenceAuthority)
+    for (const adapter of Object.keys(observations).sort())
+      this.#compareProvider(adapter, this.#observations[adapter] as Observation)
+    this.#reportQuarantine(observations)
+    if (this.#existenceAuthority !== desiredSource) this.#checkRecord()
+    if (desired !== undefined) this.#compareFields(desiredSource, desired)
+    this.#reportDisputes()
+    for (const before of recorded.drift) this.#keepUnproven(before)
+  }
+
+  #withoutQuarantine(observations: Readonly<Record<string, Observation>>): Readonly<Record<string, Observation>> {
+    if (!hasQuarantine(observations)) return observations
+    const entries = Object.entries(observations).map(([adapter, { resources, isComplete }]) => {
+      return [adapter, { resources: resources.filter((resource) => !isQuarantined(resource)), isComplete }] as const
+    })
+    return Object.fromEntries(entries)
+  }
+
+  #reportQuarantine(observations: Readonly<Record<string, Observation>>): void {
+    // Fast path: most resources are not quarantined, and there may be very many.
+    if (this.#observations === observations) return
+    for (const [adapter, { resources }] of Object.entries(observations)) {
+      const ids = resources.filter(isQuarantined).map(({ id }) => id)
+      if (ids.length === 0) continue
+      const reason = `${namesOf(ids)} in ${adapter} was stopped, and is kept until somebody has looked at it`
+      this.#add({ class: 'quarantined', adapter, externalId: ids[0] ?? '', confidence: 1, reason })
+    }
+  }
+
+  /** Reports all disputed fields as one difference, because they raise one question: which side is right? */
+  #reportDisputes(): void {
+    const { disputes } = this.#reference
+    if (disputes.length === 0) return
+    const reasons = disputes.map(({ field, sides }) => {
+      const changes = sides.map(({ adapter, value }) => `${sideText(adapter)} to ${valueText(value)}`).join(' and in ')
+      return `nobody is the authority for ${field}, and it changed in ${changes}`
+    })
+    const adapters = [...new Set(disputes.flatMap(({ sides }) => sides.map(({ adapter }) => adapter)))]
+    this.#add({
+      class: 'unclear',
+      adapter: adapters[0] ?? desiredSource,
+      triage: 'danger',
+      confidence: 0.3,
+      reason: reasons.join('; '),
+      options: adapters.map((adapter) => followPrefix + adapter),
+    })
+  }
+
+  /**
+   * Retains an earlier difference while a provider that it depends on cannot be observed. Its confidence is lowered, so
+   * that it is not repaired meanwhile.
+   */
+  #keepUnproven({ skipReason: _before, triage, ...before }: Difference): void {
+    const isUnproven = evidenceSources(before, this.#rules).some(
+      (adapter) => Object.hasOwn(this.#observations, adapter) && !this.#isObserved(adapter),
+    )
+    const isReplaced = this.drift.some((now) => now.class === before.class && now.adapter === before.adapter)
+    if (!isUnproven || isReplaced) return
+    this.#add({ ...before, ...(triage !== 'lag' && { triage }), confidence: 0.3 })
+  }
+
+  #add(difference: NewDifference, graceMs: number = lagMs(difference, this.#rules)): void {
+    const before = this.#recorded.drift.find((other) => isSameDifference(difference, other))
+    // Keep the time at which the difference was first seen, unless a wrong clock put that time in the future.
+    const since = Math.min(before?.since ?? this.#nowMs, this.#nowMs)
+    // A single observation never causes a removal or a restart.
+    const isYoung = this.#nowMs - since < graceMs || (before === undefined && isDestructive(difference.plannedAction))
+    const triage = difference.triage ?? (isYoung ? 'lag' : 'drift')
+    // An operator's decision applies only to the `reason` text that the operator read, so it is dropped when that text
+    // changes.
+    const { escalation, decision } = before?.reason === difference.reason ? before : {}
+    this.drift.push({
+      ...difference,
+      triage,
+      since,
+      ...(escalation !== undefined && { escalation }),
+      ...(decision !== undefined && { decision }),
+    })
+  }
+
+  /**
+   * Returns the earliest time at which a resource without desired state may be removed. A resource that Skein has never
+   * recorded must first reach a minimum age, since its desired state may not have replicated here yet. Returns
+   * undefined for a resource that was already recorded, which may be removed at once.
+   */
+  #removableAt(adapter: string, { id, createdMs = this.#nowMs }: ObservedResource): number | undefined {
+    if (this.#recorded.externalIds[adapter] === id) return undefined
+    const before = this.#recorded.drift.find(
+      (difference) => difference.class === 'extra' && difference.adapter === adapter && difference.externalId === id,
+    )
+    if (before !== undefined) return before.notBefore
+    const wasThere = this.#recorded.observed[adapter]?.some((resource) => resource.id === id) === true
+    return wasThere ? undefined : createdMs + this.#rules.minAgeMs
+  }
+
+  #notBefore(atMs: number | undefined): Pick<Difference, 'notBefore'> {
+    return atMs !== undefined && atMs > this.#nowMs ? { notBefore: atMs } : {}
+  }
+
+  /** Reports whether the resource exists on one side, or undefined if that is unknown. */
+  #existsIn(adapter: string): boolean | undefined {
+    if (adapter === desiredSource) return this.#desired !== undefined
+    return this.#isObserved(adapter) ? (this.#observations[adapter]?.resources.length ?? 0) > 0 : undefined
+  }
+
+  #isObserved(adapter: string): boolean {
+    const observation = this.#observations[adapter]
+    return observation !== undefined && (observation.resources.length > 0 || observation.isComplete)
+  }
+
+  #compareProvider(adapter: string, { resources, isComplete }: Observation): void {
+    const [resource] = resources
+    const authority = sideText(this.#existenceAuthority)
+    if (resource === undefined) {
+      if (!isComplete || this.#shouldExist !== true || adapter === this.#existenceAuthority) return
+      const reason = `${authority} has it, and ${adapter} does not`
+      const recordedId = this.#recorded.externalIds[adapter]
+      return this.#add({
+        class: 'missing',
+        adapter,
+        plannedAction: 'create',
+        to: this.#reference.values,
+        ...(recordedId !== undefined && { externalId: recordedId }),
+        confidence: 1,
+        reason,
+      })
+    }
+    if (resources.length > 1) {
+      // Sort the ids to keep `reason` stable. Providers list in any order, and a change in `reason` would discard an
+      // operator's decision about this difference.
+      const reason = `${adapter} has it ${resources.length} times: ${namesOf(resources.map(({ id }) => id).sort())}`
+      // Offer the decisions `keep-newest` and `keep-oldest` only if all creation times are known and distinct. Two
+      // resources with the same creation time may be one resource under two names, and removing either name would
+      // remove the resource.
+      const creationTimes = new Set(resources.flatMap(({ createdMs }) => createdMs ?? []))
+      const options = creationTimes.size === resources.length ? keepDecisions : []
+      return this.#add({ class: 'duplicate', adapter, triage: 'danger', confidence: 1, reason, options })
+    }
+    const recordedId = this.#recorded.externalIds[adapter]
+    if (
+      recordedId === resource.id &&
+      resource.desiredId !== undefined &&
+      resource.desiredId !== this.#id &&
+      this.#id !== undefined
+    ) {
+      const reason = `${resource.id} in ${adapter} belongs to ${resource.desiredId} by its tag, and to ${this.#id} by the record`
+      return this.#add({
+        class: 'unclear',
+        adapter,
+        triage: 'danger',
+        externalId: resource.id,
+        confidence: 0.3,
+        reason,
+      })
+    }
+    // An untagged resource is never removed, even if Skein created it, because another owner may have taken it over.
+    if (resource.desiredId === undefined && (recordedId !== resource.id || this.#shouldExist === false)) {
+      const resemblance = this.#desired === undefined || this.#id === undefined ? '' : `looks like ${this.#id}, and `
+      const reason = `${resource.id} in ${adapter} ${resemblance}has no tag that says to whom it belongs`
+      return this.#add({
+        class: 'unowned',
+        adapter,
+        triage: 'unowned',
+        externalId: resource.id,
+        confidence: 0.3,
+        reason,
+      })
+    }
+    if (this.#shouldExist === false) {
+      const reason = `${adapter} has it, and ${authority} does not`
+      const notBefore = this.#removableAt(adapter, resource)
+      return this.#add({
+        class: 'extra',
+        adapter,
+        plannedAction: 'remove',
+        from: resource.fields,
+        externalId: resource.id,
+        confidence: 1,
+        reason,
+        ...this.#notBefore(notBefore),
+        ...lossOf(resource),
+      })
+    }
+    if (recordedId !== resource.id) {
+      const reason = `${adapter} calls it ${resource.id}, ${recordedId === undefined ? 'which is not on record' : `and the record ${recordedId}`}`
+      this.#add({ class: 'unlinked', adapter, plannedAction: 'link', externalId: resource.id, confidence: 1, reason })
+    }
+    this.#compareFields(adapter, resource.fields, resource)
+    this.#checkActivity(adapter, resource)
+  }
+
+  /** Compares the fields of one side with the authoritative values. */
+  #compareFields(adapter: string, fields: Fields, resource?: ObservedResource): void {
+    const { values, sourceOf, confidenceOf } = this.#reference
+    const differing = Object.keys(fields).filter(
+      (field) => Object.hasOwn(values, field) && sourceOf(field) !== adapter && !isEqual(fields[field], values[field]),
+    )
+    if (differing.length === 0) return
+    const isOutOfBand =
+      adapter !== desiredSource && differing.every((field) => isEqual(this.#recorded.baseline[field], values[field]))
+    const reasons = differing.map((field) => {
+      const here = `${field} is ${valueText(fields[field])} in ${sideText(adapter)}`
+      return `${here}, and ${valueText(values[field])} in ${sideText(sourceOf(field))}`
+    })
+    this.#add({
+      class: 'different',
+      adapter,
+      plannedAction: adapter === desiredSource ? 'import' : 'update',
+      to: pick(values, differing),
+      from: pick(fields, differing),
+      ...(resource !== undefined && { externalId: resource.id }),
+      ...(isOutOfBand && { isOutOfBand }),
+      confidence: Math.min(...differing.map(confidenceOf)),
+      reason: `${reasons.join('; ')}${isOutOfBand ? '; it was changed outside' : ''}`,
+      ...(resource !== undefined && lossOf(resource)),
+    })
+  }
+
+  #checkActivity(adapter: string, { id, activity, createdMs }: ObservedResource): void {
+    if (activity === undefined) return
+    const { lastHeartbeatMs, lastProgressMs = 0, isBusy = false, ifStuck = 'restart' } = activity
+    const { graceMs, stuckMs, minAgeMs } = this.#rules
+    if (this.#nowMs - Math.max(lastHeartbeatMs ?? 0, lastProgressMs) <= stuckMs) return
+    // Quote the threshold rather than the elapsed time, which would change the text with every observation.
+    const reason = `${adapter} has seen no sign of life and no progress for more than ${stuckMs / 1_000} s`
+    // Plan no repair for a busy agent. A long tool call looks the same as a hang, and a restart would lose its work.
+    const verdict = isBusy
+      ? { reason: `${reason}, but it is in the middle of something`, confidence: 0.6 }
+      : { reason, plannedAction: ifStuck, confidence: 1 }
+    const notBefore = ifStuck === 'remove' ? (createdMs ?? lastProgressMs) + minAgeMs : undefined
+    // If the time of the last activity is unknown, count from the first observation that found it stuck.
+    this.#add(
+      { class: 'stuck', adapter, externalId: id, ...verdict, ...this.#notBefore(notBefore) },
+      lastHeartbeatMs === 0 ? stuckMs : graceMs,
+    )
+  }
+
+  /**
+   * Reports a difference if the desired-state record disagrees with a provider about whether the resource exists.
+   * Called only if that provider is the authority on existence, so the planned repair creates or deletes the record.
+   */
+  #checkRecord(): void {
+    const [exists, shouldExist] = [this.#desired !== undefined, this.#shouldExist]
+    if (shouldExist === undefined || exists === shouldExist) return
+    const [adapter, authority] = [desiredSource, this.#existenceAuthority]
+    if (shouldExist) {
+      const reason = `${authority} has it, and it is not on record`
+      this.#add({
+        class: 'missing',
+        adapter,
+        plannedAction: 'import',
+        to: this.#reference.values,
+        confidence: 1,
+        reason,
+      })
+    } else
+      this.#add({
+        class: 'extra',
+        adapter,
+        plannedAction: 'remove',
+        confidence: 1,
+        reason: `${authority} does not have it any more`,
+      })
+  }
+
+  /**
+   * Returns the new baseline. A field on which the desired state and all providers agree gets its current value. Every
+   * other field keeps its value from the previous baseline.
+   */
+  baseline(): Fields {
+    const sides = [this.#desired, ...Object.values(this.#observations).map(({ resources }) => resources[0]?.fields)]
+    const baseline: Record<string, Value> = { ...this.#recorded.baseline }
+    for (const field of new Set(sides.flatMap((fields) => Object.keys(fields ?? {})))) {
+      const values = sides.flatMap((fields) => (fields?.[field] === undefined ? [] : [fields[field]]))
+      if (values.every((value) => isEqual(value, values[0]))) baseline[field] = values[0] as Value
+    }
+    return baseline
+  }
+}
+
+/**
+ * If repairing the resource would lose data, returns the fields that mark the difference as dangerous, so that the
+ * repair needs an operator's approval.
+ */
+function lossOf({ loss }: ObservedResource): Partial<Pick<Difference, 'triage' | 'reason'>> {
+  return loss === undefined ? {} : { triage: 'danger', reason: loss }
+}
+
+function hasQuarantine(observations: Readonly<Record<string, Observation>>): boolean {
+  for (const adapter in observations) if (observations[adapter]?.resources.some(isQuarantined) === true) return true
+  return false
+}
+
+function isQuarantined(resource: ObservedResource): boolean {
+  return resource.isQuarantined === true
+}
+
+function namesOf(ids: readonly string[]): string {
+  return `${ids.slice(0, maxNamedResources).join(', ')}${ids.length > maxNamedResources ? ' and more' : ''}`
+}
+
+function pick(fields: Fields, names: readonly string[]): Fields {
+  return Object.fromEntries(names.map((name) => [name, fields[name] ?? null]))
+}
+
+function sideText(adapter: string): string {
+  return adapter === desiredSource ? 'the record' : adapter
+}
+
+function valueText(value: Value | undefined): string {
+  return value === undefined ? 'nothing' : typeof value === 'string' ? value : JSON.stringify(value)
+}

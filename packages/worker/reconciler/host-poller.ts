@@ -1,0 +1,53 @@
+/** Polls the resources of a host to detect changes promptly, because a process that exits sends no notification. */
+import { sleep } from '@skein/core/util'
+import type { ObservedResource } from '@skein/core/tasks'
+import { errorText } from '../effect.ts'
+import type { ResourceAdapter } from './adapter-interface.ts'
+
+/** Minimum interval between polls. Untuned: short enough to notice an exited process promptly. */
+const pollMs = 3_000
+/** Maximum fraction of time spent polling the host. Untuned. */
+const maxDutyCycle = 1 / 30
+const listTimeoutMs = 30_000
+
+export class HostWatch {
+  readonly #adapters: readonly ResourceAdapter[]
+  /** The state of the host at the last complete observation. */
+  #lastState = ''
+
+  constructor(adapters: readonly ResourceAdapter[]) {
+    this.#adapters = adapters
+  }
+
+  /**
+   * Discards the last known state of the host, so that the next poll triggers an observation. This matters when a
+   * process is started and exits again between two polls: both polls see the same state, so the exit would otherwise go
+   * unnoticed.
+   */
+  forget(): void {
+    this.#lastState = ''
+  }
+
+  /** Calls `observe` whenever the host's state has changed. Resolves when the signal aborts. */
+  async run(observe: () => Promise<unknown>, signal: AbortSignal): Promise<void> {
+    while (!signal.aborted) {
+      const startMs = Date.now()
+      const state = await this.#readState(signal).catch(errorText)
+      const pauseMs = Math.max(pollMs, (Date.now() - startMs) / maxDutyCycle)
+      if (state !== this.#lastState) {
+        this.#lastState = state
+        await observe().catch(() => this.forget())
+      }
+      await sleep(pauseMs, signal).catch(() => undefined)
+    }
+  }
+
+  async #readState(signal: AbortSignal): Promise<string> {
+    const resources: Omit<ObservedResource, 'activity'>[] = []
+    const listing = AbortSignal.any([signal, AbortSignal.timeout(listTimeoutMs)])
+    for (const adapter of this.#adapters) {
+      for await (const { activity: _, ...resource } of adapter.list({ signal: listing })) resources.push(resource)
+    }
+    return JSON.stringify(resources)
+  }
+}

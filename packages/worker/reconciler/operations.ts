@@ -1,0 +1,72 @@
+/** Operations on drift: external resources that differ from their desired state. */
+import { recordedStatePrefix, taskId, taskView } from '@skein/core/tasks'
+import { listDrift } from './drift-report.ts'
+import { describeResource } from './resource-details.ts'
+import { verifyTask } from '../verify-outcome.ts'
+import { jsonOf } from '@skein/core/common'
+import { operation, paging } from '@skein/core/plugin'
+import { boolean, object, string } from '@skein/core/schema'
+import { driftResponse, resourceDetails } from './responses.ts'
+
+export const driftOperations = [
+  operation({
+    name: 'drift',
+    http: 'GET /v1/drift/{space}',
+    names: { resource: 'id' },
+    summary: 'Lists external resources that differed from their desired state when they were last observed.',
+    permission: 'checked-inside',
+    parameters: object({
+      space: string,
+      'kind?': { ...string, description: 'Only resources of this kind.' },
+      'resource?': {
+        ...string,
+        minLength: 1,
+        description: 'Only the resource with this id, in every kind, and the drifted resources that it references.',
+      },
+      'all?': { ...boolean, description: 'Include resources that are in their desired state.' },
+      ...paging,
+    }),
+    response: driftResponse,
+    asOfPrefix: recordedStatePrefix,
+    codes: ['not_found', 'invalid_token', 'invalid_key'],
+    isLarge: true,
+    run: async (service, caller, { space, resource, ...query }) =>
+      jsonOf(await listDrift(service, caller, space, { ...query, ...(resource !== undefined && { id: resource }) })),
+  }),
+  operation({
+    name: 'driftResource',
+    http: 'GET /v1/drift/{space}/{kind}/{id}',
+    names: { resource: 'id' },
+    summary:
+      'Returns the desired, baseline and observed state of a resource, what is blocking it, and the scheduled actions.',
+    permission: 'checked-inside',
+    parameters: object({ space: string, kind: string, resource: string }),
+    response: resourceDetails,
+    asOfPrefix: recordedStatePrefix,
+    codes: ['not_found', 'invalid_key'],
+    isLarge: true,
+    run: async (service, caller, { resource: id, ...query }) =>
+      jsonOf(await describeResource(service, caller, { ...query, id })),
+  }),
+  operation({
+    name: 'verifyTask',
+    http: 'POST /v1/tasks/{space}/verify',
+    body: ['task'],
+    waits: () => 1,
+    summary: 'Returns an escalated task with a fresh observation from its provider or adapters. Nothing is changed.',
+    permission: 'checked-inside',
+    parameters: object({ space: string, task: taskId }),
+    response: taskView,
+    codes: [
+      'invalid_key',
+      'invalid_value',
+      'too_large',
+      'entry_held',
+      'constraint_violation',
+      'store_full',
+      'store_failed',
+      'not_found',
+    ],
+    run: async (service, caller, args) => jsonOf(await verifyTask(service, caller, args)),
+  }),
+]

@@ -1,0 +1,909 @@
+/**
+ * Drives external resources toward their desired state. Each sweep lists the resources of one kind from all providers,
+ * records the observed state, compares it with the desired state, and enqueues a task for every repair that the policy
+ * permits. See docs/guide/reconcilers.md.
+ */
+import {
+  ResourceStore,
+  reasonOf,
+  runWrite,
+  type ResourceState,
+  type WorkerEntries,
+  type RecordWrite,
+} from './resource-store.ts'
+import { limits, SkeinError, type Fields } from '@skein/core/common'
+import { digestOf } from '@skein/core/encoding'
+import { checkOptions } from '@skein/core/util'
+import {
+  applyDecision,
+  countRepeatedRepairs,
+  countsTowardRepairLimit,
+  decodeRepair,
+  decodeSweep,
+  defaultEscalatedClasses,
+  desiredSource,
+  detectedCell,
+  differenceNames,
+  driftClasses,
+  earlierRepair,
+  emptyRecordedState,
+  encodeDesiredState,
+  encodeObservationSummary,
+  encodeRecordedState,
+  encodeRepair,
+  encodeResource,
+  encodeSweep,
+  exceedsRepairLimit,
+  followPrefix,
+  isEqual,
+  isSameDifference,
+  keyOfTask,
+  mayRepairAgain,
+  observationFailure,
+  reconcilerTaskPrefix,
+  recordedStatePrefix,
+  repairSkipReason,
+  shouldEscalate,
+  summarizeDrift,
+  type Difference,
+  type Drift,
+  type DriftClass,
+  type DriftRules,
+  type EarlierRepair,
+  type Observation,
+  type ObservationSummary,
+  type ObservedResource,
+  type RecordedState,
+  type RepairPolicy,
+  type RepairResult,
+  type StoredRepair,
+  type Sweep,
+} from '@skein/core/tasks'
+import { compare, lagMs, evidenceSources } from './compare.ts'
+import { resolveDisputes } from './field-authority.ts'
+import type { Outcome, TaskQueue, TaskView } from '@skein/core'
+import type { Attempt } from '../attempt.ts'
+import { DriftEscalations, differenceGoneReason, withDecision, type RepairDecisions } from './escalations.ts'
+import { HostWatch } from './host-poller.ts'
+import type { ResourceAdapter } from './adapter-interface.ts'
+import type { Callable, Rate, TaskRegistry, TaskWriter } from '../task-definition.ts'
+
+export interface ReconcilerOptions {
+  readonly adapters: Readonly<Record<string, ResourceAdapter>>
+  /**
+   * The source of truth for each field, and for `exists` (whether the resource should exist). Each value is the name of
+   * an adapter, or `want` for the desired-state record.
+   *
+   * Without this option, the record is the source of truth for all fields. With it, a field that is not listed has no
+   * fixed source: the record or provider that changed the field wins. If several changed it, the field is disputed.
+   */
+  readonly authority?: Readonly<Record<string, string>>
+  /** The classes of difference that are repaired. None by default. */
+  readonly repair?: readonly DriftClass[]
+  /**
+   * The drift classes that are escalated to an operator: by default `duplicate`, `unowned` and `unclear`. If a class is
+   * also in `repair`, a difference is repaired when its `confidence` is 1, and escalated otherwise. Classes in neither
+   * list are only reported.
+   */
+  readonly escalate?: readonly DriftClass[]
+  /** The agent or operator who decides escalations. */
+  readonly owner?: string
+  /**
+   * An independent check, run before each repair, that the resource really has this difference. If the check returns
+   * false, the repair is escalated. A faulty adapter, or a model that misread its data, therefore cannot cause a repair
+   * on its own.
+   */
+  readonly verify?: (id: string, difference: Difference, signal: AbortSignal) => Promise<boolean>
+  /** The interval between sweeps: 5 minutes by default. */
+  readonly everyMs?: number
+  /** How long a difference may take to resolve by itself: a minute by default. */
+  readonly graceMs?: number
+  /**
+   * How long a running resource may go without a heartbeat or progress before it counts as stuck: 10 minutes by
+   * default.
+   */
+  readonly stuckMs?: number | ((id: string) => number | undefined)
+  /**
+   * Maximum number of resources that one sweep may create, remove or restart without an operator's approval: by default
+   * 10, or a tenth of all resources.
+   */
+  readonly maxRepairsPerSweep?: number
+  /** Fleet-wide rate limit for repairs of this kind. */
+  readonly rate?: Rate
+  /** Maximum duration of a repair: a minute by default. */
+  readonly timeoutMs?: number
+  /**
+   * The fraction of resources that should be in their desired state, on average: 0.99 by default. An alert fires if the
+   * target is missed.
+   */
+  readonly target?: number
+  /**
+   * Minimum age at which a resource that Skein has never recorded may be removed: a day by default. The resource's
+   * desired-state record may not have reached this node yet.
+   */
+  readonly minAgeMs?: number
+  /**
+   * Set this if the adapters are local to one host, so that only this process can query them. The value is the wall
+   * time at which the host started. The process then observes the host soon after each change, and recreates whatever
+   * the host has lost. Repairs made before the host started do not count toward the limit on repeated repairs.
+   */
+  readonly hostStartedMs?: number
+  /**
+   * Marks the reconciler's tasks as system tasks: adding one requires the `admin` permission, and agents cannot add one
+   * over MCP. The agent controller sets this.
+   */
+  readonly isSystem?: boolean
+  /** Decides about one difference, overriding the policy for its class. */
+  readonly decide?: (id: string, difference: Difference) => RepairDecision | undefined
+}
+
+/**
+ * A reconciler's own decision about one repair. `approved` means that the change was explicitly requested, so the
+ * repair is made immediately, regardless of how many other repairs are due. `{ skip }` prevents the repair, and gives
+ * the reason.
+ */
+export type RepairDecision = 'approved' | { readonly skip: string }
+
+export interface Plan {
+  /** When the observation began: wall time in milliseconds. */
+  readonly at: number
+  /** The number of resources compared. */
+  readonly resourceCount: number
+  /** The providers that could not be listed completely, with the reason. */
+  readonly failed: Readonly<Record<string, string>>
+  readonly differences: readonly Drift[]
+}
+
+/** The input of an observation task. Clients add these tasks directly, so the names are part of the stored format. */
+interface ObserveRequest {
+  /** If absent, all resources are observed. */
+  readonly id?: string
+  /** Identifies the request. A webhook passes its event id, so that a redelivery has no effect. */
+  readonly request: string
+  /** Observe only, without repairs or escalations. */
+  readonly isLookOnly?: boolean
+  /** The id of an escalation task. The observation waits until that escalation has been decided. */
+  readonly question?: string
+  /** The id of a task in which an operator requested one repair: see `DriftEscalations.approve`. */
+  readonly approved?: string
+}
+
+/** A difference that still exists, and the resource as its provider lists it. */
+interface ConfirmedDifference {
+  readonly present: Difference
+  readonly found: readonly ObservedResource[]
+  readonly failed: Plan['failed']
+}
+
+const defaultEveryMs = 300_000
+const defaultGraceMs = 60_000
+const defaultStuckMs = 600_000
+const defaultMinAgeMs = 86_400_000
+/**
+ * Timeout for listing a provider, after which the provider counts as unobservable. Untuned, like the intervals and
+ * batch sizes below.
+ */
+const listTimeoutMs = 120_000
+const defaultVisibilityDelayMs = 60_000
+/**
+ * A sweep with the same result as the last recorded sweep is recorded only if this much time has passed. The interval
+ * is short compared with `defaultEveryMs`.
+ */
+const repeatReportMs = 15_000
+/** Enough retries to outlast a one-hour provider outage. After that, the repair is escalated. */
+const repairAttempts = 20
+/**
+ * The attempt limit of the sweep task. The task recurs for years, and its worker may be killed now and then. The limit
+ * exceeds the number of attempts that a task's record retains, so that lost attempts never add up to an escalation.
+ */
+const sweepAttempts = 1_000
+/** Desired-state changes are debounced for this long and observed together. */
+const debounceMs = 500
+/** A shorter debounce for host-local adapters, which are cheap to observe. */
+const hostDebounceMs = 50
+/**
+ * Upper bound of the debounce. A fleet that is starting up changes constantly, and users should not wait longer to see
+ * its state.
+ */
+const maxDebounceMs = 3_000
+/** Maximum fraction of time spent on full observations while changes keep arriving. */
+const maxObserveDutyCycle = 1 / 5
+/**
+ * If more resources than this change at once, all resources are observed together instead of each changed resource
+ * separately.
+ */
+const maxIndividualObservations = 10
+/** Repairs are enqueued in batches of this size, so that they share a disk write. */
+const repairBatchSize = 100
+/**
+ * Maximum number of observed resources recorded per provider and desired-state id. Normally there is only one; any
+ * others are duplicates.
+ */
+const maxRecordedResources = 10
+/**
+ * How many recent repair tasks are read for one resource, drift class and provider, in order to count repeated repairs.
+ * The number exceeds `limits.repeatedRepairs`, because tasks that found nothing to repair do not count.
+ */
+const repairHistoryLength = 5
+
+const optionNames = [
+  'adapters',
+  'authority',
+  'repair',
+  'escalate',
+  'owner',
+  'verify',
+  'everyMs',
+  'graceMs',
+  'stuckMs',
+  'minAgeMs',
+  'target',
+  'decide',
+  'maxRepairsPerSweep',
+  'rate',
+  'timeoutMs',
+  'hostStartedMs',
+  'isSystem',
+] as const
+
+export class Reconciler<Tx extends TaskWriter> {
+  readonly #kind: string
+  /** The prefix of this reconciler's task names. */
+  readonly #name: string
+  readonly #space: WorkerEntries<Tx>
+  readonly #resources: ResourceStore<Tx>
+  readonly #tasks: TaskQueue<Tx>
+  readonly #adapters: ReconcilerOptions['adapters']
+  readonly #rules: Omit<DriftRules, 'stuckMs'>
+  readonly #stuckMs: (id: string) => number
+  /** Returns the wall time at which the host started. Undefined unless the adapters are local to this host. */
+  readonly #hostStartedMs: (() => number) | undefined
+  readonly #host: HostWatch
+  readonly #maxRepairsPerSweep: number | undefined
+  readonly #policy: RepairPolicy
+  readonly #verify: ReconcilerOptions['verify']
+  readonly #decide: ReconcilerOptions['decide']
+  readonly #repair: Callable<StoredRepair, unknown>
+  readonly #escalations: DriftEscalations<Tx>
+  readonly #observeTask: Callable<ObserveRequest, Fields | null>
+  readonly #everyMs: number
+  /** The fields that are the same in every sweep report. */
+  readonly #constant: Pick<Sweep, 'target' | 'isSystem'>
+  /** The last sweep that this process recorded. */
+  #reported: { readonly at: number; readonly sweep: ObservationSummary | undefined } = { at: 0, sweep: undefined }
+  /**
+   * The times of the single-resource observations that have led to a repair since the last full sweep. These repairs
+   * count toward `maxRepairsPerSweep`.
+   */
+  #singleRepairTimes: readonly number[] = []
+  /**
+   * Passes a difference from the `find` step of a repair attempt, which observes it, to the `run` step, which repairs
+   * it. Keyed by the attempt.
+   */
+  readonly #confirmed = new WeakMap<object, ConfirmedDifference>()
+  /** The resources to observe soon. Each maps to an id of the change that made the observation necessary. */
+  readonly #changed = new Map<string, string>()
+  #lastSweepDurationMs = 0
+  #sweeping: Promise<unknown> = Promise.resolve()
+
+  /** @internal */
+  constructor(
+    worker: TaskRegistry<Tx>,
+    space: WorkerEntries<Tx> & { readonly tasks: TaskQueue<Tx> },
+    kind: string,
+    input: ReconcilerOptions,
+    onStart: (begin: (signal: AbortSignal) => Promise<unknown>) => void,
+  ) {
+    const options = checkOptions(input, optionNames)
+    const {
+      adapters,
+      authority,
+      repair = [],
+      escalate = defaultEscalatedClasses,
+      owner,
+      everyMs = defaultEveryMs,
+    } = options
+    for (const [field, adapter] of Object.entries(authority ?? {})) {
+      if (adapter === desiredSource || adapter in adapters) continue
+      throw new SkeinError(
+        'invalid_argument',
+        `the authority for ${field} must be an adapter of ${kind} or "want", but is ${adapter}`,
+      )
+    }
+    const unknown = [...repair, ...escalate].find((driftClass) => !driftClasses.includes(driftClass))
+    if (unknown !== undefined)
+      throw new SkeinError(
+        'invalid_argument',
+        `unknown drift class ${unknown}: must be one of ${driftClasses.join(', ')}`,
+      )
+    const { isSystem = false } = options
+    const name = reconcilerTaskPrefix(kind, isSystem)
+    this.#kind = kind
+    this.#name = name
+    this.#space = space
+    this.#tasks = space.tasks
+    this.#resources = new ResourceStore(kind, space, options.adapters)
+    this.#adapters = adapters
+    this.#verify = options.verify
+    this.#decide = options.decide
+    this.#everyMs = everyMs
+    const { target } = options
+    if (target !== undefined && !(target >= 0 && target <= 1)) {
+      throw new SkeinError('invalid_argument', `target must be a number from 0 to 1, but is ${target}`, {
+        argument: 'target',
+      })
+    }
+    this.#constant = { ...(target !== undefined && { target }), ...(isSystem && { isSystem }) }
+    const { graceMs = defaultGraceMs, stuckMs = defaultStuckMs, minAgeMs = defaultMinAgeMs } = options
+    const authorities = new Map(Object.entries(authority ?? {}))
+    const authorityOf = (field: string): string | undefined => (authority ? authorities.get(field) : desiredSource)
+    const visibleAfterMs = (adapter: string): number =>
+      Math.max(graceMs, adapters[adapter]?.visibilityDelayMs ?? defaultVisibilityDelayMs)
+    this.#rules = { authority: authorityOf, graceMs, visibleAfterMs, minAgeMs }
+    this.#stuckMs = (id) => (typeof stuckMs === 'number' ? stuckMs : (stuckMs(id) ?? defaultStuckMs))
+    this.#maxRepairsPerSweep = options.maxRepairsPerSweep
+    if (options.hostStartedMs !== undefined) {
+      // A host's clock is often corrected shortly after it boots, so derive the start time from the monotonic clock.
+      const [upMs, fromMs] = [Date.now() - options.hostStartedMs, performance.now()]
+      this.#hostStartedMs = () => Date.now() - upMs - (performance.now() - fromMs)
+    }
+    this.#host = new HostWatch(Object.values(adapters))
+    this.#policy = {
+      repair,
+      escalate,
+      can: (adapter, action) =>
+        action === 'link' ||
+        action === 'import' ||
+        adapter === desiredSource ||
+        adapters[adapter]?.[action] !== undefined,
+    }
+    this.#repair = worker.task(`${name}:repair`, {
+      key: (input: StoredRepair) => repairKey(input.id, requestedDifference(input), input.number),
+      attempts: repairAttempts,
+      ...(options.rate !== undefined && { rate: options.rate }),
+      ...(options.timeoutMs !== undefined && { timeoutMs: options.timeoutMs }),
+      run: async (input, attempt) => {
+        const repaired = await this.#runRepair(input, attempt)
+        // Schedule an observation, because the repaired difference stays recorded until the resource is observed again.
+        this.#noteChange(input.id, attempt.idempotencyKey)
+        return repaired
+      },
+      once: {
+        // If the difference is gone, an earlier attempt or another actor has repaired it.
+        find: async (input, attempt) => {
+          const { id } = input
+          const present = await this.#confirmDifference(id, requestedDifference(input), attempt.signal)
+          if (present !== undefined) return void this.#confirmed.set(attempt, present)
+          this.#noteChange(id, attempt.idempotencyKey)
+          return { did: 'nothing' }
+        },
+        visibilityDelayMs: Math.max(
+          ...Object.values(adapters).map(
+            (implementation) => implementation.visibilityDelayMs ?? defaultVisibilityDelayMs,
+          ),
+        ),
+      },
+    })
+    // In version 0.2, a `brake` task waited for an operator's decision. That decision is no longer needed, so complete
+    // any leftover task.
+    worker.task(`${name}:brake`, { key: () => '', run: () => null })
+    this.#observeTask = worker.task(`${name}:look`, {
+      key: ({ request }: ObserveRequest) => request,
+      run: async ({ id, isLookOnly = false, question, approved }, attempt) => {
+        if (question !== undefined && (await this.#tasks.get(question))?.state === 'escalated') {
+          await attempt.end({ laterMs: 0, blockedBy: question })
+          return null
+        }
+        if (id !== undefined && approved !== undefined)
+          await this.#escalations.approve(
+            id,
+            approved,
+            (await this.#resources.records(id)).get(id)?.recorded.drift ?? [],
+          )
+        const { resourceCount, failed, differences } = await (isLookOnly ? this.plan(id) : this.#sweep(id))
+        return encodeObservationSummary({ resourceCount, failed, ...summarizeDrift(differences) })
+      },
+    })
+    this.#escalations = new DriftEscalations(worker, space.tasks, {
+      name,
+      owner,
+      policy: this.#policy,
+      graceMs,
+      record: async (records) => {
+        const writes = records.map(([id, drift]): RecordWrite => {
+          return [this.#resources.recordedKey(id), 'set', encodeRecordedState({ drift })]
+        })
+        await this.#resources.writeAll(writes, {})
+      },
+      observeAfter: (question, id) =>
+        this.#observeTask.add({
+          request: `answer/${question.slice(question.indexOf('/') + 1)}`,
+          question,
+          ...(id !== undefined && { id }),
+        }),
+    })
+    const sweep = worker.task(`${name}:sweep`, {
+      key: () => 'all',
+      attempts: sweepAttempts,
+      run: async (_input: null, attempt) => {
+        await this.#sweep().catch((error: unknown) => attempt.note(`the last sweep failed: ${reasonOf(error)}`))
+        await attempt.later(everyMs)
+      },
+    })
+    onStart((signal) => {
+      void this.#watchDesired(signal)
+      if (options.hostStartedMs !== undefined) void this.#host.run(() => this.#sweep(), signal)
+      return sweep.add(null)
+    })
+  }
+
+  /** Sets the desired state of a resource to these fields, and schedules an observation. */
+  async setDesired(id: string, fields: Fields = {}): Promise<void> {
+    await this.#writeDesired([this.#resources.desiredKey(id), 'set', encodeDesiredState(fields)], id)
+  }
+
+  /** Deletes the desired state of a resource. */
+  async deleteDesired(id: string): Promise<void> {
+    await this.#writeDesired([this.#resources.desiredKey(id), 'delete'], id)
+  }
+
+  async #writeDesired(write: RecordWrite, id: string): Promise<void> {
+    const { durable, version } = this.#space.transact((tx) => runWrite(tx, write))
+    await durable
+    await this.#scheduleObservation(id, await version)
+  }
+
+  /**
+   * Schedules an observation. `change` identifies its cause and is part of the task key, so two processes that see the
+   * same change add only one task.
+   */
+  async #scheduleObservation(
+    id: string | undefined,
+    change: string,
+    waitMs: number = this.#rules.graceMs,
+  ): Promise<void> {
+    if (this.#hostStartedMs !== undefined)
+      return void setTimeout(() => void this.#sweep(id).catch(() => undefined), waitMs)
+    const notBefore = new Date(Date.now() + waitMs)
+    await this.#observeTask.add({ ...(id !== undefined && { id }), request: `${id ?? 'all'}/${change}` }, { notBefore })
+  }
+
+  /**
+   * Watches the desired state and observes a resource soon after any writer changes it. If the watch fails, the next
+   * sweep picks up the change.
+   */
+  async #watchDesired(signal: AbortSignal): Promise<void> {
+    const prefix = this.#resources.desiredKey('')
+    try {
+      for await (const event of this.#space.watch({ prefix, signal })) {
+        if (event.kind !== 'change') continue
+        this.#noteChange(event.key.slice(prefix.length), `${event.dot.origin}-${event.dot.seq.toString(36)}`)
+      }
+    } catch {
+      // The node is closing, or this worker may not read the space.
+    }
+  }
+
+  /** Queues a resource for observation. Many simultaneous changes are coalesced into one full observation. */
+  #noteChange(id: string, change: string): void {
+    if (this.#changed.size === 0)
+      this.#debounce(0, performance.now() + Math.max(maxDebounceMs, this.#lastSweepDurationMs / maxObserveDutyCycle))
+    this.#changed.set(id, change)
+  }
+
+  /** Observes the changed resources once no further changes arrive, or at `untilMs` at the latest. */
+  #debounce(previousSize: number, untilMs: number): void {
+    const waitMs = this.#hostStartedMs === undefined ? debounceMs : hostDebounceMs
+    setTimeout(() => {
+      const { size } = this.#changed
+      if (size > Math.max(1, previousSize) && performance.now() < untilMs) this.#debounce(size, untilMs)
+      else this.#observeChanged().catch(() => undefined)
+    }, waitMs)
+  }
+
+  async #observeChanged(): Promise<void> {
+    const changes = [...this.#changed]
+    this.#changed.clear()
+    if (changes.length <= maxIndividualObservations)
+      for (const [id, change] of changes) await this.#scheduleObservation(id, change)
+    else await this.#scheduleObservation(undefined, changes.at(-1)?.[1] ?? '', 0)
+  }
+
+  /** Observes all resources, or one, and returns the planned repairs. No external resource is changed. */
+  async plan(id?: string): Promise<Plan> {
+    const nowMs = Date.now()
+    const { resources, failed } = await this.#resources.observe(id, AbortSignal.timeout(listTimeoutMs))
+    const decisions = await this.#escalations.decisions(resources.values())
+    const writes: RecordWrite[] = []
+    const differences: Drift[] = []
+    const detected: Drift[] = []
+    for (const [resourceId, resource] of resources) {
+      const { recorded } = resource
+      const current = this.#compare(resourceId, resource, failed, nowMs, decisions)
+      const key = this.#resources.recordedKey(resourceId)
+      const isGone =
+        resource.desired === undefined && Object.keys(current.observed).length === 0 && current.drift.length === 0
+      if (isGone && recorded !== emptyRecordedState) writes.push([key, 'delete'])
+      else if (!isGone && !isEqual(encodeRecordedState(current), encodeRecordedState(recorded)))
+        writes.push([key, 'set', encodeRecordedState(current)])
+      for (const difference of current.drift) {
+        differences.push({ id: resourceId, ...difference })
+        if (!recorded.drift.some((before) => before.triage !== 'lag' && isSameDifference(difference, before))) {
+          detected.push({ id: resourceId, ...difference })
+        }
+      }
+    }
+    const summary = { resourceCount: resources.size, failed, ...summarizeDrift(differences) }
+    const report = this.#report(nowMs, id === undefined ? summary : undefined, detected)
+    await this.#resources.writeAll([...writes, ...report], failed)
+    if (id === undefined) this.#lastSweepDurationMs = Date.now() - nowMs
+    if (id === undefined && report.length > 0) this.#reported = { at: nowMs, sweep: summary }
+    return { at: nowMs, resourceCount: resources.size, failed, differences }
+  }
+
+  /**
+   * Returns the write to the kind's own record, from which reports and metrics read the last sweep and the newly
+   * detected differences. Returns no write if there is nothing new to record. See src/tasks/drift/resource-state-codec.ts.
+   */
+  #report(at: number, sweep: ObservationSummary | undefined, detected: readonly Drift[]): readonly RecordWrite[] {
+    const detectedField = detectedCell(at, detected)
+    const shouldRecord =
+      sweep !== undefined &&
+      (Math.abs(at - this.#reported.at) > repeatReportMs || !isEqual(sweep, this.#reported.sweep))
+    const fields = {
+      ...(shouldRecord && encodeSweep({ at, ...sweep, ...this.#constant })),
+      ...(detectedField !== undefined && { detected: detectedField }),
+    }
+    return Object.keys(fields).length === 0 ? [] : [[recordedStatePrefix + this.#kind, 'set', fields]]
+  }
+
+  /**
+   * Enqueues the plan's repairs, each of which runs only if its difference still exists by then. At most `maxRepairs`
+   * external resources are changed.
+   */
+  async apply(plan: Plan, { maxRepairs = Infinity }: { readonly maxRepairs?: number } = {}): Promise<void> {
+    await this.#repairAll(plan, maxRepairs)
+    await this.#escalations.escalate(plan)
+  }
+
+  async #repairAll({ at, differences }: Plan, maxRepairs: number, held?: ReadonlySet<Drift>): Promise<void> {
+    const due = differences.filter((drift) => drift.skipReason === undefined && held?.has(drift) !== true)
+    const isRecordOnly = ({ plannedAction, adapter }: Drift): boolean =>
+      plannedAction === 'link' || plannedAction === 'import' || adapter === desiredSource
+    for (let from = 0; from < due.length; from += repairBatchSize) {
+      const batch = due.slice(from, from + repairBatchSize).filter(isRecordOnly)
+      await Promise.all(batch.map(({ id, ...difference }) => this.#repairRecord(id, difference)))
+    }
+    const external = due.filter((drift) => !isRecordOnly(drift))
+    for (let [from, remaining] = [0, maxRepairs]; from < external.length && remaining > 0;) {
+      const batch = external.slice(from, from + Math.min(remaining, repairBatchSize))
+      const added = await Promise.all(batch.map(({ id, ...difference }) => this.#addRepair(id, difference, at)))
+      remaining -= added.filter(Boolean).length
+      from += batch.length
+    }
+  }
+
+  /**
+   * Enqueues a repair. Returns false if an equivalent one is in progress, was cancelled, or is so recent that it may
+   * not be visible yet.
+   */
+  async #addRepair(id: string, difference: Difference, observedMs: number): Promise<boolean> {
+    const { last, earlier: history } = await this.#repairsOf(id, difference)
+    const [before, ...others] = history
+    // Cancel the previous repair if the desired state has changed while that repair was waiting. The exception is a
+    // `create` whose outcome is unknown: it may already have created the resource, so a new repair could create a
+    // duplicate.
+    const mayCancel =
+      before?.state === 'waiting' || (before?.state === 'doubtful' && difference.plannedAction !== 'create')
+    const isOutdated = mayCancel && before.difference !== undefined && !isSameDifference(difference, before.difference)
+    if (isOutdated)
+      await this.#tasks
+        .decide(this.#repairId(id, difference, last), 'drop', differenceGoneReason)
+        .catch(() => undefined)
+    const earlier = isOutdated ? others : history
+    if (
+      !mayRepairAgain(difference, earlier[0], observedMs - this.#rules.visibleAfterMs(difference.adapter), Date.now())
+    )
+      return false
+    // Too many repeats of a repair normally require approval. Skip the count if an operator has already decided on this
+    // repair.
+    const repeats =
+      difference.decision === undefined ? await this.#countRepeats(id, difference, earlier, observedMs) : 0
+    try {
+      await this.#repair.add(encodeRepair({ id, difference, number: last + 1, repeats }), {
+        approve: repeats === limits.repeatedRepairs,
+      })
+      return true
+    } catch (error) {
+      // A concurrent observation has just enqueued this repair, with different wording.
+      if (error instanceof SkeinError && error.code === 'idempotency_conflict') return false
+      throw error
+    }
+  }
+
+  /**
+   * Counts how often this repair has recently been repeated. For a missing resource, only creations since its last
+   * deliberate removal count, because recreating a resource that was removed on purpose is no sign of failure.
+   */
+  async #countRepeats(
+    id: string,
+    difference: Difference,
+    earlier: readonly EarlierRepair[],
+    nowMs: number,
+  ): Promise<number> {
+    const startedMs = this.#hostStartedMs?.() ?? 0
+    const count = countRepeatedRepairs(earlier, nowMs, difference.to, startedMs)
+    if (count === 0 || difference.class !== 'missing') return count
+    const [removal] = (await this.#repairsOf(id, { ...difference, class: 'extra' })).earlier
+    return countRepeatedRepairs(earlier, nowMs, difference.to, Math.max(startedMs, removal?.at ?? 0))
+  }
+
+  #repairId(id: string, difference: Difference, number: number | ''): string {
+    return `${this.#name}:repair/${repairKey(id, difference, number)}`
+  }
+
+  /**
+   * Returns the recent repairs for this resource and for the difference's class and provider, latest first, excluding
+   * the task whose id is `without`. `last` is the highest repair number in use.
+   */
+  async #repairsOf(
+    id: string,
+    difference: Difference,
+    without?: string,
+  ): Promise<{ readonly last: number; readonly earlier: readonly EarlierRepair[] }> {
+    const ids = this.#repairId(id, difference, '')
+    let last = 0
+    const prefix = keyOfTask(ids)
+    for await (const { key } of this.#space.entries(prefix)) {
+      const number = Number(key.slice(prefix.length))
+      if (Number.isSafeInteger(number)) last = Math.max(last, number)
+    }
+    const earlier: EarlierRepair[] = []
+    for (let number = last; number > last - repairHistoryLength; number--) {
+      if (`${ids}${number}` === without) continue
+      const task = await this.#tasks.get(`${ids}${number}`)
+      if (task === undefined) break
+      earlier.push(earlierRepair(task))
+    }
+    return { last, earlier }
+  }
+
+  /** Runs sweeps one at a time, so that none overwrites what another has recorded. */
+  #sweep(id?: string): Promise<Plan> {
+    if (id !== undefined) this.#host.forget()
+    const sweep = this.#sweeping.then(() => this.#sweepNow(id))
+    this.#sweeping = sweep.catch(() => undefined)
+    return sweep
+  }
+
+  async #sweepNow(id: string | undefined): Promise<Plan> {
+    // List the open escalations before observing. An escalation that another process creates during the observation
+    // must not be withdrawn by this sweep.
+    const open = id === undefined ? await this.#escalations.open() : []
+    const repairs =
+      id === undefined ? await this.#tasks.list({ name: `${this.#name}:repair`, state: 'escalated' }) : undefined
+    const plan = await this.plan(id)
+    await this.#escalations.withdraw(open, plan.differences)
+    await this.#withdrawRepairs(repairs?.tasks ?? [], plan.differences)
+    // A second observation must confirm a difference before anything is removed, restarted or escalated.
+    const isNew = (drift: Drift): boolean =>
+      drift.since === plan.at && (drift.triage === 'lag' || shouldEscalate(drift, this.#policy))
+    for (const waitMs of new Set(plan.differences.filter(isNew).map((drift) => lagMs(drift, this.#rules))))
+      await this.#scheduleObservation(id, `again/${plan.at}/${waitMs}`, waitMs)
+    const counted = new Set(
+      plan.differences.filter((drift) => countsTowardRepairLimit(drift, this.#hostStartedMs !== undefined)),
+    )
+    const count = new Set(Array.from(counted, (drift) => drift.id)).size
+    // Apply the repair limit to all single-resource observations since the last full sweep together. Each alone stays
+    // below the limit, so a provider that wrongly returns empty lists could otherwise cause any number of repairs.
+    this.#singleRepairTimes =
+      id === undefined ? [] : this.#singleRepairTimes.filter((at) => plan.at - at < this.#everyMs)
+    const total = id === undefined ? plan.resourceCount : await this.#lastSweepSize()
+    const isHeld = exceedsRepairLimit(this.#singleRepairTimes.length + count, total, this.#maxRepairsPerSweep)
+    if (!isHeld && id !== undefined && count > 0) this.#singleRepairTimes = [...this.#singleRepairTimes, plan.at]
+    const held = isHeld ? counted : undefined
+    await this.#repairAll(plan, Infinity, held)
+    // If the repair limit held back the repairs of a single-resource observation, leave it to the next full sweep to
+    // escalate them.
+    await this.#escalations.escalate(plan, id === undefined ? held : undefined)
+    return plan
+  }
+
+  /** Withdraws pending approvals for repairs whose difference no longer exists. */
+  async #withdrawRepairs(escalated: readonly TaskView[], present: readonly Drift[]): Promise<void> {
+    for (const { id: task, input, escalation } of escalated) {
+      const repair = decodeRepair(input)
+      if (escalation?.reason !== 'approve' || repair === undefined) continue
+      if (present.some((drift) => drift.id === repair.id && isSameDifference(drift, repair.difference))) continue
+      await this.#tasks.decide(task, 'no', differenceGoneReason).catch(() => undefined)
+    }
+  }
+
+  /** Returns the number of resources in the last sweep. */
+  async #lastSweepSize(): Promise<number> {
+    const { value } = (await this.#space.record(recordedStatePrefix + this.#kind).get()) as { readonly value: unknown }
+    return decodeSweep(value)?.resourceCount ?? 0
+  }
+
+  #compare(
+    id: string,
+    { desired, recorded, found }: ResourceState,
+    failed: Plan['failed'],
+    nowMs: number,
+    decisions: RepairDecisions,
+  ): RecordedState {
+    const observations: Record<string, Observation> = {}
+    for (const name of Object.keys(this.#adapters)) {
+      observations[name] = {
+        resources: found.get(name) ?? [],
+        isComplete: observationFailure(failed, name, id) === undefined,
+      }
+    }
+    const observed = Object.keys(this.#adapters).flatMap((name) => {
+      const all = found.get(name)?.slice(0, maxRecordedResources)
+      const stored = all?.map(({ id, desiredId, fields, link }) => {
+        return { id, ...(desiredId !== undefined && { desiredId }), fields, ...(link !== undefined && { link }) }
+      })
+      // While a provider is unobservable, its last observation stays recorded.
+      const last = stored ?? (observationFailure(failed, name, id) === undefined ? undefined : recorded.observed[name])
+      return last === undefined ? [] : [[name, last] as const]
+    })
+    const before = { ...recorded, drift: recorded.drift.map((difference) => withDecision(difference, decisions)) }
+    const { drift, baseline } = compare(
+      desired,
+      observations,
+      before,
+      { ...this.#rules, stuckMs: this.#stuckMs(id) },
+      nowMs,
+      id,
+    )
+    const planned = drift.map((raw) => {
+      const decision = this.#decide?.(id, raw)
+      const difference = applyDecision(decision === 'approved' ? { decision: 'repair', ...raw } : raw)
+      const skipReason = typeof decision === 'object' ? decision.skip : repairSkipReason(difference, this.#policy)
+      return skipReason === undefined ? difference : { ...difference, skipReason }
+    })
+    return { externalIds: recorded.externalIds, baseline, drift: planned, observed: Object.fromEntries(observed) }
+  }
+
+  /**
+   * Observes the resource again and returns the difference. Returns undefined if the difference is gone, has changed,
+   * or must not be repaired. Because of this check, a repair task that another client has added can do only what a
+   * sweep would have done.
+   */
+  async #confirmDifference(
+    id: string,
+    difference: Difference,
+    signal: AbortSignal,
+  ): Promise<ConfirmedDifference | undefined> {
+    const { resources, failed } = await this.#resources.observe(id, signal)
+    const resource = resources.get(id)
+    for (const adapter of evidenceSources(difference, this.#rules)) {
+      const failure = observationFailure(failed, adapter, id)
+      if (failure !== undefined) throw new Error(`${adapter}: ${failure}`)
+    }
+    if (resource === undefined) return undefined
+    const { drift } = this.#compare(id, resource, failed, Date.now(), await this.#escalations.decisions([resource]))
+    const present = drift.find(
+      (candidate) => isSameDifference(candidate, difference) && candidate.skipReason === undefined,
+    )
+    return present && { present, found: resource.found.get(difference.adapter) ?? [], failed }
+  }
+
+  async #runRepair({ id }: StoredRepair, attempt: Attempt<StoredRepair, unknown, Tx>): Promise<RepairResult> {
+    const { present, found: [found, ...others] = [], failed = {} } = this.#confirmed.get(attempt) ?? {}
+    const { plannedAction, adapter: name = '', to = {} } = present ?? {}
+    const implementation = this.#adapters[name]
+    if (present === undefined || implementation === undefined || plannedAction === undefined) return { did: 'nothing' }
+    const isApproved = attempt.taken.isApproved === true || present.decision !== undefined
+    const earlier = isApproved ? [] : (await this.#repairsOf(id, present, attempt.id)).earlier
+    if ((await this.#countRepeats(id, present, earlier, Date.now())) === limits.repeatedRepairs) {
+      // Another client added this repair without counting the earlier ones, so require approval now.
+      return endWith(attempt, { laterMs: 0, settings: { approve: true } })
+    }
+    if (this.#verify !== undefined && !(await this.#verify(id, present, attempt.signal))) {
+      return endWith(attempt, { isUnknown: true, error: 'the independent verification did not confirm the difference' })
+    }
+    const proof = {
+      looked: Object.keys(this.#adapters).filter((provider) => observationFailure(failed, provider, id) === undefined),
+      doubts: [
+        ...Object.keys(failed).map((provider) => `${provider} could not be observed`),
+        ...(this.#verify === undefined ? ['no independent verification was made'] : []),
+      ],
+    }
+    if (plannedAction === 'create') {
+      const created = await implementation.create?.(id, to, attempt)
+      if (created !== undefined)
+        await this.#resources.write([
+          [this.#resources.recordedKey(id), 'set', encodeRecordedState({ externalIds: { [name]: created.id } })],
+        ])
+      return { did: plannedAction, at: Date.now(), after: to, ...proof }
+    }
+    if (found === undefined) return { did: 'nothing' }
+    if (plannedAction === 'update') await implementation.update?.(found, to, attempt)
+    else if (plannedAction === 'restart') await implementation.restart?.(found, attempt)
+    else if (plannedAction === 'quarantine') await implementation.quarantine?.(found, attempt)
+    else if (plannedAction === 'remove') {
+      for (const resource of toRemove([found, ...others], present.decision))
+        await implementation.remove?.(resource, attempt)
+    }
+    return { did: plannedAction, at: Date.now(), before: encodeResource(found), after: to, ...proof }
+  }
+
+  /**
+   * Performs a repair that changes only Skein's records: imports a provider's values, or records the provider's id for
+   * the resource.
+   */
+  async #repairRecord(id: string, difference: Difference): Promise<void> {
+    const { plannedAction, adapter, externalId = '', to = {}, reason, decision } = difference
+    const link: RecordWrite = [
+      this.#resources.recordedKey(id),
+      'set',
+      encodeRecordedState({ externalIds: { [adapter]: externalId } }),
+    ]
+    const setDesired = (fields: Fields): RecordWrite => [
+      this.#resources.desiredKey(id),
+      'set',
+      encodeDesiredState(fields),
+    ]
+    if (plannedAction === 'link') {
+      await this.#resources.write([link], reason)
+      // Schedule an observation, because the repaired difference stays recorded until the resource is observed again.
+      return this.#noteChange(id, `link-${digestOf(externalId)}`)
+    }
+    if (plannedAction === 'remove') return this.#resources.write([[this.#resources.desiredKey(id), 'delete']], reason)
+    if (adapter === desiredSource && decision?.startsWith(followPrefix) !== true)
+      return this.#resources.write([setDesired(to)], reason)
+    const { desired, recorded } = (await this.#resources.records(id)).get(id) ?? {
+      desired: undefined,
+      recorded: emptyRecordedState,
+    }
+    const explanation = `${reason}; the decision was ${decision}`
+    if (decision === 'adopt') {
+      const [found] = recorded.observed[adapter]?.filter((resource) => resource.id === externalId) ?? []
+      return this.#resources.write(
+        [link, ...(desired === undefined ? [setDesired(found?.fields ?? {})] : [])],
+        explanation,
+      )
+    }
+    const { values, baseline } = resolveDisputes(
+      desired,
+      recorded,
+      decision?.slice(followPrefix.length) ?? '',
+      this.#rules.authority,
+    )
+    const baselineWrite: RecordWrite = [this.#resources.recordedKey(id), 'set', encodeRecordedState({ baseline })]
+    await this.#resources.write([baselineWrite, ...(desired === undefined ? [] : [setDesired(values)])], explanation)
+  }
+}
+
+function repairKey(id: string, { class: driftClass, adapter }: Difference, number: number | ''): string {
+  return `${id}/${driftClass}/${adapter}/${number}`
+}
+
+/**
+ * Returns the difference that a repair task's input describes. The input needs no validation, because it is used only
+ * to select one of the differences that a fresh observation finds.
+ */
+function requestedDifference({ difference }: StoredRepair): Difference {
+  return differenceNames.decode(difference) as unknown as Difference
+}
+
+/**
+ * Ends the attempt with `outcome`, and then throws so that the task's `run` does not return. The worker would treat a
+ * return value as the late result of a provider call, and record it after `outcome`.
+ */
+async function endWith(attempt: Attempt<StoredRepair, unknown, unknown>, outcome: Outcome): Promise<never> {
+  await attempt.end(outcome)
+  throw new Error('the attempt has ended')
+}
+
+/**
+ * Returns the resources to remove. For the decision `keep-newest` or `keep-oldest`, these are all other duplicates.
+ * Otherwise only the first resource is removed.
+ */
+function toRemove(resources: readonly ObservedResource[], decision: string | undefined): readonly ObservedResource[] {
+  if (decision !== 'keep-newest' && decision !== 'keep-oldest') return resources.slice(0, 1)
+  const byAge = resources.toSorted((a, b) => (a.createdMs ?? 0) - (b.createdMs ?? 0))
+  return decision === 'keep-newest' ? byAge.slice(0, -1) : byAge.slice(1)
+}

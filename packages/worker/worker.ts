@@ -1,0 +1,400 @@
+/**
+ * The task worker: durable work that completes even if workers die. A task is defined once, with types. Any process
+ * that shares the space can then add it, await it and work on it, whether it embeds a node or is a client of one.
+ */
+import type { WorkerEntries } from './reconciler/resource-store.ts'
+import { SkeinError, type ErrorCode } from '@skein/core/common'
+import { checkOptions, runOperation, sleep } from '@skein/core/util'
+import { keyOfTask, type ScheduleSpec, type WorkerRequirements } from '@skein/core/tasks'
+import type { NewTask, Outcome, TakenTask, TaskQueue, TaskView } from '@skein/core'
+import { workerRetryMs } from './attempt-machine.ts'
+import { Attempt, type Steps } from './attempt.ts'
+import { Reconciler, type ReconcilerOptions } from './reconciler/reconciler.ts'
+import { runEffect, failureOf } from './effect.ts'
+import { requirementsOf, meetsRequirements } from './task-requirements.ts'
+import { checkRate, defineTask, defineFindTask, defineQuestion, defineUndoTask } from './task-definition.ts'
+import type {
+  AddOptions,
+  AnswerOptions,
+  AnyOptions,
+  Callable,
+  TaskDefinition,
+  EffectOptions,
+  EffectResult,
+  QuestionOptions,
+  Rate,
+  Task,
+  TaskOptions,
+  TaskWriter,
+} from './task-definition.ts'
+
+/** A space of an embedded node or of a client. */
+export interface WorkerSpace<Tx> extends WorkerEntries<Tx> {
+  readonly tasks: TaskQueue<Tx>
+}
+
+export interface WorkOptions {
+  /** The number of tasks to run concurrently: 1 by default. */
+  readonly concurrency?: number
+  /** Stops taking new tasks. `work` resolves once the running ones have finished. */
+  readonly signal?: AbortSignal
+}
+
+/** Long-poll duration of one request for a task or a result, after which it is repeated. */
+const pollMs = 30_000
+/** Errors that a retry would encounter again. */
+const permanentErrors: readonly ErrorCode[] = ['closed', 'space_deleted', 'unauthenticated', 'forbidden']
+/**
+ * Maximum number of postponed tasks whose requirements are remembered. Untuned: far more than one worker postpones at
+ * once.
+ */
+const maxPendingRequirements = 1_000
+
+const timerName = 'skein:timer'
+const questionName = 'skein:question'
+
+type AnyAttempt<Tx> = Attempt<unknown, unknown, Tx>
+
+export class TaskWorker<Tx extends TaskWriter> {
+  readonly #space: WorkerSpace<Tx>
+  readonly #tasks: TaskQueue<Tx>
+  /** One function per reconciler, which starts its sweeps when `work` is called. */
+  readonly #sweeps: ((signal: AbortSignal) => Promise<unknown>)[] = []
+  readonly #definitions = new Map<string, TaskDefinition>()
+  readonly #steps: Steps<Tx>
+  /** Rate limits that this worker has not yet written to the space, by task name. */
+  readonly #rates = new Map<string, Rate & { readonly version: number }>()
+  /**
+   * The requirements, such as approval or exclusivity, that this worker is adding to tasks whose records lacked them,
+   * by task id. The worker adds them by postponing the task, and remembers them here for the task's next attempt.
+   */
+  readonly #pendingRequirements = new Map<string, WorkerRequirements>()
+
+  constructor(space: WorkerSpace<Tx>) {
+    this.#space = space
+    this.#tasks = space.tasks
+    const timer = this.#callable(
+      defineTask<string, null, Tx>(timerName, { key: (name) => name, run: () => null }),
+      ({ result }) => result,
+    )
+    const question = this.question<readonly [id: string, text: string, options: AnswerOptions]>(questionName, {
+      key: ([id]) => id,
+      ask: ([, text]) => text,
+      options: ([, , options]) => options,
+    })
+    this.#steps = {
+      ask: (workflow, name, text, options) =>
+        this.#step(workflow, question, [`${workflow.id}/${name}`, text, options], undefined),
+      do: (workflow, step, input, options) => this.#step(workflow, step, input, options),
+      sleep: async (workflow, name, ms) => {
+        const notBefore = new Date(Date.now() + ms)
+        await this.#step(workflow, timer, `${workflow.id}/${name}`, { notBefore })
+      },
+    }
+  }
+
+  /**
+   * Defines an effect, a task that changes something external. It happens once, and every caller receives that one
+   * result.
+   */
+  task<Input, Result = void>(
+    name: string,
+    options: EffectOptions<Input, Result, Tx>,
+  ): Task<Input, EffectResult<Result>, Tx, Result>
+  task<Input, Result = void>(name: string, options: TaskOptions<Input, Result, Tx>): Task<Input, Result, Tx>
+  task<Input, Result>(name: string, options: AnyOptions<Input, Result, Tx>): Task<Input, unknown, Tx> {
+    const definition = defineTask(name, options)
+    if (options.rate !== undefined)
+      this.#rates.set(name, { ...checkRate(name, options.rate), version: definition.version })
+    const isEffect = definition.effect !== undefined || options.once !== undefined
+    const resultOf = ({ result, receipt }: TaskView): unknown => (isEffect ? { receipt, result } : result)
+    const callable = this.#callable<Input, unknown>(definition, resultOf)
+    const undo = defineUndoTask(definition, options, (step, workflow, attempt) =>
+      this.#compensate(step, workflow, attempt),
+    )
+    // Register the undo task only if this process can run or undo the task. A process that only invokes the task does
+    // not know how to compensate for it.
+    const registerUndo = (): void => void this.#definitions.set(undo.name, undo)
+    if (definition.run !== undefined || options.undo !== undefined) registerUndo()
+    const findTask = defineFindTask(definition)
+    if (findTask !== undefined) this.#definitions.set(findTask.name, findTask)
+    return Object.assign(callable, {
+      next: async (nextOptions: Parameters<Task<Input, Result, Tx>['next']>[0] = {}) => {
+        registerUndo()
+        await this.#setRates()
+        const taken = await this.#tasks.next([name], { versions: { [name]: definition.version }, ...nextOptions })
+        return taken && new Attempt<Input, unknown, Tx>(this.#tasks, taken, definition, this.#steps)
+      },
+    })
+  }
+
+  /**
+   * Runs the task on a cron schedule, which persists after this process exits. Each run is a separate task, named after
+   * its time. If processes specify different schedules, the one with the highest task `version` wins. Returns the id of
+   * the schedule.
+   */
+  async every<Input>(
+    cron: string,
+    options: Omit<ScheduleSpec, 'cron'>,
+    task: Callable<Input, unknown>,
+    input: Input,
+  ): Promise<string> {
+    const { definition } = task
+    const every = { cron, ...checkOptions(options, ['timeZone', 'missed']) }
+    const key = definition.keyOf(input)
+    const id = `${definition.name}/every${key === '' ? '' : `/${key}`}`
+    await this.#tasks.add(id, { ...definition.describe(input, undefined), every })
+    return id
+  }
+
+  /** Defines a question to a person or an application, as a task whose result is the answer. */
+  question<Input, Answer extends string = string>(
+    name: string,
+    options: QuestionOptions<Input, Answer>,
+  ): Callable<Input, Answer> {
+    return this.#callable(defineQuestion(name, options), ({ result }) => result as Answer)
+  }
+
+  /**
+   * Defines a reconciler, which compares external resources with their desired state and repairs what its policy
+   * permits. Sweeps run in processes that call `work`.
+   */
+  reconciler(kind: string, options: ReconcilerOptions): Reconciler<Tx> {
+    return new Reconciler(this, this.#space, kind, options, (sweep) => void this.#sweeps.push(sweep))
+  }
+
+  /**
+   * Stores the rate limits of this worker's tasks, unless a worker with the same or a higher task version has already
+   * stored them. The nodes enforce the limits.
+   */
+  async #setRates(): Promise<void> {
+    for (const [name, rate] of this.#rates) {
+      const key = `rate/${name}`
+      const { value } = (await this.#space.record(key).get()) as { readonly value?: { readonly version?: unknown } }
+      const isNewer = typeof value?.version !== 'number' || value.version < rate.version
+      if (isNewer) await this.#space.transact((tx) => void tx.run(key, 'record', 'set', { fields: rate })).durable
+      this.#rates.delete(name)
+    }
+  }
+
+  #callable<Input, Answer>(definition: TaskDefinition, resultOf: (task: TaskView) => Answer): Callable<Input, Answer> {
+    const { name } = definition
+    if (!/^[^/]+$/.test(name)) {
+      throw new SkeinError('invalid_argument', `invalid task name "${name}": must not be empty or contain a slash`)
+    }
+    if (this.#definitions.has(name)) throw new SkeinError('invalid_argument', `task ${name} is already defined`)
+    this.#definitions.set(name, definition)
+    const idOf = (input: Input): string => `${name}/${definition.keyOf(input)}`
+    const call = async (input: Input, options?: AddOptions): Promise<Answer> =>
+      resultOf(await this.#runToCompletion(definition, idOf(input), input, options))
+    return Object.assign(call, {
+      definition: { ...definition, resultOf },
+      add: async (input: Input, options?: AddOptions) => {
+        await this.#add(idOf(input), definition.describe(input, options))
+        return idOf(input)
+      },
+      addTo: (tx: TaskWriter, input: Input, options?: AddOptions) => {
+        tx.run(keyOfTask(idOf(input)), 'task', 'add', { ...definition.describe(input, options) })
+        return idOf(input)
+      },
+    })
+  }
+
+  /** Adds a task and resolves when it is done. If it is defined here with `run`, this process may execute it. */
+  async #runToCompletion(
+    definition: TaskDefinition,
+    id: string,
+    input: unknown,
+    addOptions: AddOptions | undefined,
+  ): Promise<TaskView> {
+    await this.#addAndRun(definition, id, input, addOptions)
+    for (;;) {
+      const task = await this.#tasks.get(id, { waitMs: definition.run === undefined ? pollMs : workerRetryMs })
+      if (task === undefined) throw new SkeinError('not_found', `the task ${id} was deleted`, { id })
+      if (task.state === 'done') return task
+      const isEscalated = task.state === 'escalated' && !definition.isQuestion
+      if (isEscalated || task.state === 'cancelled') {
+        throw new SkeinError(isEscalated ? 'task_escalated' : 'task_cancelled', `${id}: ${task.summary}`, { id })
+      }
+      // For an escalated task the node responds immediately instead of long-polling, so pause before the next request.
+      if (task.state === 'escalated') await sleep(workerRetryMs)
+      await this.#help(task)
+    }
+  }
+
+  async #addAndRun(
+    definition: TaskDefinition,
+    id: string,
+    input: unknown,
+    addOptions: AddOptions | undefined,
+    workflow?: AnyAttempt<Tx>,
+  ): Promise<void> {
+    const options = workflow && { for: { id: workflow.id, attempt: workflow.taken.attempt } }
+    const task = definition.describe(input, addOptions)
+    if (definition.run === undefined) return this.#add(id, task, options)
+    await this.#setRates()
+    const versions = { [definition.name]: definition.version }
+    const taken = await this.#tasks.begin(id, task, { ...options, versions })
+    if (taken !== undefined) await this.#run(definition, taken)
+  }
+
+  async #add(id: string, task: NewTask, options?: Parameters<TaskQueue<Tx>['add']>[2]): Promise<void> {
+    await this.#tasks.add(id, task, options)
+  }
+
+  /** Runs an awaited task and its steps in this process, because no other worker may be available to run them. */
+  async #help({ id, state, steps = [] }: TaskView): Promise<void> {
+    const definition = this.#definitionOf(id)
+    if (definition?.run === undefined || state === 'done' || state === 'cancelled') return
+    for (const step of steps) {
+      const task = await this.#tasks.get(step)
+      if (task !== undefined) await this.#help(task)
+    }
+    const versions = { [definition.name]: definition.version }
+    // The task may be blocked until an earlier result has been compensated.
+    const undo = state === 'blocked' ? this.#definitions.get(`${definition.name}:undo`) : undefined
+    const undoing = undo && (await this.#tasks.next([undo.name], { versions: { [undo.name]: undo.version } }))
+    if (undo !== undefined && undoing !== undefined) await this.#run(undo, undoing)
+    const taken = await this.#tasks.next([definition.name], { id, versions })
+    if (taken !== undefined) await this.#run(definition, taken)
+  }
+
+  #definitionOf(id: string): TaskDefinition | undefined {
+    return this.#definitions.get(id.slice(0, id.indexOf('/')))
+  }
+
+  async #step<Input, Answer>(
+    workflow: AnyAttempt<Tx>,
+    step: Callable<Input, Answer>,
+    input: Input,
+    options: AddOptions | undefined,
+  ): Promise<Answer> {
+    const { definition } = step
+    const id = `${definition.name}/${definition.keyOf(input)}`
+    const stepOptions = { for: { id: workflow.id, attempt: workflow.taken.attempt } }
+    for (;;) {
+      await this.#addAndRun(definition, id, input, options, workflow)
+      const task = await this.#awaitOrSuspend(workflow, id)
+      if (task.state === 'done') return definition.resultOf(task) as Answer
+      // The step is cancelled. If that is because another workflow has compensated it meanwhile, adding it again
+      // reopens it, and the loop runs it again. Otherwise the step stays cancelled.
+      const isOpenAgain = await this.#tasks.add(id, definition.describe(input, options), stepOptions)
+      if (!isOpenAgain) throw new SkeinError('task_cancelled', `${id}: ${task.summary}`, { id })
+    }
+  }
+
+  /**
+   * Resolves when the task is done or cancelled. If that does not happen promptly, suspends the workflow and never
+   * resolves.
+   */
+  async #awaitOrSuspend(workflow: AnyAttempt<Tx>, id: string): Promise<TaskView> {
+    const task = await this.#tasks.get(id, { waitMs: workerRetryMs })
+    if (task === undefined) throw new SkeinError('not_found', `the task ${id} was deleted`, { id })
+    if (task.state === 'done' || task.state === 'cancelled') return task
+    await workflow.end({ laterMs: 0, blockedBy: id })
+    return new Promise(() => undefined)
+  }
+
+  async #compensate(step: string, workflow: string, attempt: AnyAttempt<Tx>): Promise<void> {
+    for (;;) {
+      const blocker = await this.#tasks.compensate(step, workflow)
+      if (blocker === undefined) return
+      const [definition, task] = [this.#definitionOf(blocker), await this.#tasks.get(blocker)]
+      if (definition !== undefined && task !== undefined) await this.#help(task)
+      await this.#awaitOrSuspend(attempt, blocker)
+      if (blocker !== step) return
+    }
+  }
+
+  /** Runs all tasks that are defined here with `run`, including those of workers that died, until the signal aborts. */
+  async work(options: WorkOptions = {}): Promise<void> {
+    const { concurrency = 1, signal } = checkOptions(options, ['concurrency', 'signal'])
+    const stop = new AbortController()
+    const workSignal = AbortSignal.any([stop.signal, ...(signal ? [signal] : [])])
+    try {
+      await Promise.all(this.#sweeps.map((begin) => begin(workSignal)))
+      await Promise.all(Array.from({ length: concurrency }, () => this.#workLoop(signal)))
+    } finally {
+      stop.abort()
+    }
+  }
+
+  async #workLoop(signal: AbortSignal | undefined): Promise<void> {
+    for (;;) {
+      if (signal?.aborted === true) return
+      const runnable = [...this.#definitions.values()].filter(({ run }) => run !== undefined)
+      if (!runnable.some(({ name }) => name !== timerName && !/:(?:undo|find)$/.test(name))) {
+        throw new SkeinError('invalid_argument', 'this worker defines no task with `run`')
+      }
+      const versions = Object.fromEntries(runnable.map(({ name, version }) => [name, version]))
+      try {
+        await this.#setRates()
+        const taken = await this.#tasks.next(Object.keys(versions), {
+          waitMs: pollMs,
+          versions,
+          ...(signal && { signal }),
+        })
+        const definition = taken && this.#definitionOf(taken.id)
+        if (taken !== undefined && definition !== undefined) await this.#run(definition, taken)
+      } catch (error) {
+        if (error instanceof SkeinError && permanentErrors.includes(error.code)) throw error
+        await sleep(workerRetryMs)
+      }
+    }
+  }
+
+  /**
+   * Runs an attempt and resolves when it is over, whatever the outcome. Work that continues after its attempt was lost
+   * is not awaited.
+   */
+  async #run(definition: TaskDefinition, taken: TakenTask): Promise<void> {
+    const { run, effect } = definition
+    // A lookup task queries the provider about another task, an effect. Give its attempt the input and idempotency key
+    // of that effect.
+    const overrides = definition.isLookup === true ? (taken.input as Pick<TakenTask, 'input' | 'idempotencyKey'>) : {}
+    const attempt: AnyAttempt<Tx> = new Attempt(this.#tasks, { ...taken, ...overrides }, definition, this.#steps)
+    const work = async (): Promise<Outcome> => {
+      const untyped = attempt as unknown as Attempt<unknown, unknown, never>
+      try {
+        const settings = definition.isLookup === true ? undefined : this.#unmetRequirements(definition, taken)
+        if (settings !== undefined) return { laterMs: 0, settings }
+        if (effect !== undefined) return await runEffect(effect, untyped, definition.outcomeOf)
+        return definition.outcomeOf(await run?.(attempt.input, untyped))
+      } catch (error) {
+        // Treat a cancelled step as a rejection of the workflow. Retrying would not help, because the step stays
+        // cancelled.
+        const isPermanent = effect === undefined && error instanceof SkeinError && error.code === 'task_cancelled'
+        return { ...failureOf(error, effect !== undefined), ...(isPermanent && { isRejected: true }) }
+      }
+    }
+    const protocol = work().then((outcome) =>
+      runOperation(attempt.protocol.end(outcome), (step) => attempt.execute(step)),
+    )
+    await Promise.race([protocol, attempt.over])
+    attempt.leave()
+  }
+
+  /**
+   * Checks the task's record against this worker's definition of the task, which may require approval or exclusivity,
+   * for example. The record may lack such requirements if a process with a different definition added the task.
+   *
+   * Returns undefined if the record meets them. Otherwise returns the requirements, and the caller postpones the task
+   * so that it restarts under them.
+   */
+  #unmetRequirements(
+    definition: TaskDefinition,
+    { id, input, settings = {} }: TakenTask,
+  ): WorkerRequirements | undefined {
+    const requirements = this.#pendingRequirements.get(id) ?? requirementsOf(definition.describe(input, undefined))
+    this.#pendingRequirements.delete(id)
+    if (meetsRequirements(requirements, settings)) return undefined
+    // Remember the requirements for the next attempt. `spend` may return a different amount on each call, so
+    // recomputing them could postpone the task forever.
+    if (this.#pendingRequirements.size < maxPendingRequirements) this.#pendingRequirements.set(id, requirements)
+    return requirements
+  }
+}
+
+export function createWorker<Tx extends TaskWriter>(space: WorkerSpace<Tx>): TaskWorker<Tx> {
+  return new TaskWorker(space)
+}

@@ -1,0 +1,35 @@
+/**
+ * Helpers for encoding, comparing and updating Merkle digests. A digest (`Sum`) summarizes a set of siblings in five
+ * 32-bit numbers. The first four are the element-wise sum of the siblings' hashes, and the fifth is the number of
+ * siblings.
+ */
+import type { Sum } from '../replica/merkle-tree.ts'
+
+/**
+ * Returns a prefix of a Merkle root: 8 bytes for a digest frame, or 16 for a snapshot offer, whose root the receiver
+ * must verify.
+ */
+export function rootBytes(root: Sum, length: number = 8): Uint8Array {
+  const bytes = new Uint8Array(length)
+  const view = new DataView(bytes.buffer)
+  for (let i = 0; 4 * i < length; i++) view.setUint32(4 * i, root[i] as number)
+  return bytes
+}
+
+/** Decodes a 16-byte Merkle root and its sibling count into a `Sum`. */
+export function decodeSum(root: Uint8Array, count: number): Sum {
+  const view = new DataView(root.buffer, root.byteOffset, 16)
+  return Uint32Array.of(view.getUint32(0), view.getUint32(4), view.getUint32(8), view.getUint32(12), count)
+}
+
+export function sameSum(a: Sum, b: Sum): boolean {
+  return a.every((lane, at) => lane === b[at])
+}
+
+/**
+ * Replaces the part `b` of the Merkle digest `a` with `c`. Digests are additive, so the result is a - b + c for each
+ * element.
+ */
+export function replaceInSum(a: Sum, b: Sum, c: Sum): Sum {
+  return a.map((lane, at) => lane - (b[at] as number) + (c[at] as number))
+}

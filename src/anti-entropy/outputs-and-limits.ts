@@ -1,0 +1,246 @@
+/** Outputs, reports and limits of anti-entropy. */
+import type { Prng } from '../base/prng.ts'
+import type { Dot, OriginId, ReadonlyVector } from '../crdt/version-vector.ts'
+import type { Replica } from '../replica/replica.ts'
+import type { Space } from '../replica/space.ts'
+import type { Frame, NodeId } from '../wire/frame-types.ts'
+import type { PeerBackoff } from './peer-backoff.ts'
+
+/**
+ * The result of comparing digests:
+ * - `equal`: same context and same root, proven at this moment.
+ * - `lagging`: different contexts, so some deltas are still in flight.
+ * - `unequal`: same context but different roots, which must not happen.
+ * - `catching-up`: one side is receiving a snapshot, so the two cannot be compared.
+ */
+export type Comparison = 'equal' | 'lagging' | 'unequal' | 'catching-up'
+
+export type AntiEntropyReport =
+  /** A digest arrived. `durable`: everything that the digest covers is durable on the peer. */
+  | {
+      readonly kind: 'compared'
+      readonly space: Space
+      readonly peer: NodeId
+      readonly found: Comparison
+      readonly durable: boolean
+    }
+  /**
+   * The peer reported which deltas it has on disk; this advances the stable frontier (replica/stable-frontier.ts).
+   * `vector` accumulates all of the peer's reports. `updates` holds only the dots in the latest report.
+   */
+  | {
+      readonly kind: 'stored'
+      readonly space: Space
+      readonly peer: NodeId
+      readonly vector: ReadonlyVector
+      readonly updates: readonly Dot[]
+    }
+  | SessionReport
+
+export interface SessionReport {
+  readonly kind: 'session'
+  readonly space: Space
+  readonly peer: NodeId
+  /** The kind of session: a delta exchange (`deltas`), or the receiving or sending side of a snapshot transfer. */
+  readonly step: 'deltas' | 'snapshot-receive' | 'snapshot-send'
+  /** `done`, or why it ended early. */
+  readonly outcome: 'done' | 'lost' | 'timeout' | 'stopped' | 'rejected'
+  readonly deltasIn: number
+  readonly deltasOut: number
+  readonly cellsIn: number
+  readonly cellsOut: number
+  /** Bytes of deltas and cells, excluding framing. */
+  readonly bytesIn: number
+  readonly bytesOut: number
+  /** How many times this side waited for a response. */
+  readonly roundTrips: number
+  readonly tookMs: number
+}
+
+export type SyncEvent =
+  | {
+      readonly kind: 'integrity'
+      readonly space: Space
+      readonly peer: NodeId | undefined
+      readonly message: string
+      readonly keys: readonly string[]
+    }
+  /**
+   * A fork: one origin has two histories. The event is emitted when this node detects the fork, and again when it
+   * resolves the fork. If both happen at once, there is only one event.
+   */
+  | {
+      readonly kind: 'fork'
+      readonly space: Space
+      readonly peer: NodeId
+      readonly origin: OriginId
+      /**
+       * The histories are equal below this sequence number, as far as is known. Until the fork is resolved, this is
+       * only where it was detected.
+       */
+      readonly seq: number
+      /** The last chain hashes of the two histories. `loser` is undefined if this node never saw the losing history. */
+      readonly winner: Uint8Array
+      readonly loser: Uint8Array | undefined
+      readonly settled: boolean
+    }
+
+export type SyncOutput =
+  | { readonly kind: 'send'; readonly to: NodeId; readonly frame: Frame }
+  /**
+   * Take a snapshot of the store now, to scan the entry rows of one space. `space` is the space's numeric id on this
+   * node. Each `more` output then requests one page of rows.
+   */
+  | { readonly kind: 'scan'; readonly scan: number; readonly space: number; readonly rows: 'entry' }
+  | { readonly kind: 'more'; readonly scan: number }
+  | { readonly kind: 'end-scan'; readonly scan: number }
+  | { readonly kind: 'report'; readonly report: AntiEntropyReport }
+  | { readonly kind: 'event'; readonly event: SyncEvent }
+  | { readonly kind: 'fault'; readonly from: NodeId; readonly code: string; readonly message: string }
+
+export interface SyncContext {
+  readonly node: NodeId
+  readonly replica: Replica
+  readonly random: Prng
+  readonly limits: SyncLimits
+  readonly backoff: PeerBackoff
+  readonly outputs: SyncOutput[]
+  /** The delta exchanges in progress, with all peers. They are notified whenever a batch of rows is stored. */
+  readonly activeExchanges: Set<{
+    readonly isSending: boolean
+    readonly awaitsStore: boolean
+    stored(nowMs: number): void
+  }>
+  /** Bytes of deltas sent to each peer since its link last drained, over all spaces. */
+  readonly undrained: Map<NodeId, number>
+  /** Returns the wall-clock time, which is used to timestamp and merge writes. The timer clock may run ahead of it. */
+  wall(nowMs: number): number
+}
+
+/** Default sizes and intervals; tests shrink them. Untuned unless a measurement is given. */
+export const defaultSyncLimits = {
+  /** Interval between digest rounds. About a second, by design. */
+  roundMs: 1000,
+  /**
+   * Interval between digests to a peer for a space that is unchanged and known to be equal on both nodes. With a
+   * thousand spaces, a shorter interval is a noticeable load.
+   */
+  quiescentMs: 120_000,
+  /** Number of peers that receive digests in each round. */
+  roundPeers: 1,
+  /** Quiet period after a burst of changes before a digest is sent: ten times the round trip of a busy LAN. */
+  burstMs: 100,
+  /**
+   * Approximate number of nodes in the fleet that send a digest after a burst of changes. It is more than 1 because a
+   * single sender may be partitioned from the others.
+   */
+  burstSenders: 2,
+  /** Minimum interval between vector exchanges with one peer for one space. */
+  exchangeIntervalMs: 300,
+  /**
+   * Initial timeout of a delta request. It doubles with each consecutive timeout, up to `sessionTimeoutMs`. It is short
+   * because only one peer is asked at a time. Measured: with an initial 10 s, one lost response blocked requests to all
+   * other peers for ten rounds.
+   */
+  requestTimeoutMs: 1000,
+  /** Timeout of a session that makes no progress: several round trips of the worst link. */
+  sessionTimeoutMs: 10_000,
+  /**
+   * How long a peer may scan a space before it responds, provided that it sends keepalives. Sized for ten million
+   * cells.
+   */
+  scanTimeoutMs: 120_000,
+  /**
+   * Interval between keepalives to a peer that is waiting for this node's scan. Several keepalives fit into one
+   * `idleTimeoutMs`.
+   */
+  keepaliveMs: 1000,
+  /**
+   * How long a snapshot receiver initially waits for a silent sender. The timeout doubles after each failure, up to
+   * `maxIdleTimeoutMs`. It is meant to outlast a process pause, a lost packet, or the transfer of the largest chunk of
+   * cells at about 20 kB/s.
+   */
+  idleTimeoutMs: 5000,
+  maxIdleTimeoutMs: 30_000,
+  /** Maximum time for which an unresponsive peer is avoided in favour of others. */
+  maxBackoffMs: 300_000,
+  /** Maximum unacknowledged bytes of deltas or cells in flight. Typical values are 256 KiB to 1 MiB. */
+  windowBytes: 262_144,
+  /**
+   * Maximum bytes of deltas sent to one peer, across all spaces, before its link has drained. Without this limit, a
+   * peer that is far behind in hundreds of spaces would be sent a full window for each space at once, and be mistaken
+   * for a peer that has stopped reading. The value is an eighth of what may be queued on a link.
+   */
+  undrainedBytes: 1_048_576,
+  /**
+   * A frame of deltas is full once it holds this many bytes. Its last delta may exceed the limit, but even with the
+   * largest delta the frame fits in a packet.
+   */
+  chunkBytes: 32_768,
+  /**
+   * Peers get no flow-control credit for deltas while more than this many bytes are waiting for the disk. The disk
+   * writes this amount in a few tenths of a second.
+   */
+  unstoredBytes: 2_097_152,
+  /**
+   * After a peer has waited this long for flow-control credit, `unstoredBytes` no longer applies. The peer then gets
+   * credit unless `limits.uncommittedBytes` is exceeded.
+   */
+  unstoredMs: 1000,
+  /**
+   * Bytes of cells in one snapshot chunk. At a quarter of `windowBytes`, several chunks are in flight at once, which
+   * keeps the link busy.
+   */
+  cellBytes: 65_536,
+  /** An empty replica requests a snapshot instead of deltas if the peer has more siblings than this. */
+  bootstrapSiblings: 1000,
+  /**
+   * A node sends an empty replica a snapshot instead of deltas if its own delta log is larger than this. With a
+   * thousand writers, the log is forty times as large as the cells.
+   */
+  bootstrapLogBytes: 1_048_576,
+  /** Snapshot entries applied per step, so that steps stay short. */
+  applyEntries: 1000,
+  /** Maximum number of snapshots sent concurrently. */
+  maxSnapshotSenders: 4,
+  /** Minimum interval between snapshots of a space for one peer, since each scans the whole space. */
+  snapshotIntervalMs: 1000,
+  /** Minimum interval between scans of a space triggered by a peer with the same context but different cells. */
+  repairIntervalMs: 10_000,
+  /** Minimum interval between periodic durability reports (`stored` frames) to a peer. */
+  storedMs: 5000,
+}
+
+export type SyncLimits = Readonly<typeof defaultSyncLimits>
+
+/** Accumulates the counters for a session's report. */
+export class SessionStats {
+  deltasIn: number = 0
+  deltasOut: number = 0
+  cellsIn: number = 0
+  cellsOut: number = 0
+  bytesIn: number = 0
+  bytesOut: number = 0
+  roundTrips: number = 0
+  readonly startedMs: number
+
+  constructor(startedMs: number) {
+    this.startedMs = startedMs
+  }
+
+  get idle(): boolean {
+    return this.deltasIn + this.deltasOut + this.cellsIn + this.cellsOut === 0
+  }
+
+  report(
+    space: Space,
+    peer: NodeId,
+    step: SessionReport['step'],
+    outcome: SessionReport['outcome'],
+    nowMs: number,
+  ): SyncOutput {
+    const { startedMs, ...counts } = this
+    const report: SessionReport = { kind: 'session', space, peer, step, outcome, ...counts, tookMs: nowMs - startedMs }
+    return { kind: 'report', report }
+  }
+}

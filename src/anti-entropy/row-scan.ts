@@ -1,0 +1,231 @@
+/**
+ * Reads all entries of a space from one store snapshot, page by page. Such a pass is called a scan. The code that
+ * starts a scan supplies a visitor, which may compute Merkle digests, pack cells for a peer, or collect keys. The
+ * node's driver does the actual reading, one page per request.
+ *
+ * Entries are always decoded from the snapshot's rows, never taken from the cache, because a scan verifies what is on
+ * disk.
+ */
+import type { Row, RowReader } from '../base/row-interfaces.ts'
+import { utf8Length } from '../base/encoding/bytes.ts'
+import type { Path, Sibling, Siblings, TypeId } from '../crdt/cell-model-and-merge.ts'
+import type { OriginId, ReadonlyVector, Vector } from '../crdt/version-vector.ts'
+import { encodeSnapshot } from '../crdt/canonical-snapshot.ts'
+import type { LeafRanges } from '../replica/snapshot-merge.ts'
+import { StoredEntry } from '../replica/entry.ts'
+import { entryKeyOf } from '../replica/row-keys.ts'
+import type { Space } from '../replica/space.ts'
+import { addDigest, digestSibling, keyHash, leafCount, type Sum } from '../replica/merkle-tree.ts'
+import type { SyncOutput } from './outputs-and-limits.ts'
+
+/** Receives the entries of a scan in key order. */
+interface Visitor {
+  entry(entry: StoredEntry): void
+  /** Called after each page. `done` is true for the last one. */
+  page(done: boolean, nowMs: number): void
+  /**
+   * If set, the visitor requests each page itself by calling `Scans.more`. Otherwise the next page is requested
+   * automatically.
+   */
+  readonly isPaced?: true
+  /** Called if the scan ends early because rows are corrupt. */
+  failed(reason: string): void
+}
+
+interface ActiveScan {
+  readonly space: Space
+  readonly visitor: Visitor
+}
+
+export class Scans {
+  readonly #outputs: SyncOutput[]
+  readonly #running = new Map<number, ActiveScan>()
+  #next = 1
+
+  constructor(outputs: SyncOutput[]) {
+    this.#outputs = outputs
+  }
+
+  /** Starts a scan on a snapshot of the store taken now, and returns its id. */
+  start(space: Space, visitor: Visitor): number {
+    const scan = this.#next++
+    this.#running.set(scan, { space, visitor })
+    this.#outputs.push({ kind: 'scan', scan, space: space.number, rows: 'entry' })
+    if (visitor.isPaced !== true) this.more(scan)
+    return scan
+  }
+
+  more(scan: number): void {
+    this.#outputs.push({ kind: 'more', scan })
+  }
+
+  end(scan: number): void {
+    if (this.#running.delete(scan)) this.#outputs.push({ kind: 'end-scan', scan })
+  }
+
+  page(scan: number, rows: readonly Row[], done: boolean, snapshot: RowReader, nowMs: number): void {
+    const running = this.#running.get(scan)
+    if (running === undefined) return
+    const { space, visitor } = running
+    const { number, origins, agents } = space
+    const owner = { number, rows: snapshot, origins, agents, forget: () => {}, weigh: () => {} }
+    for (const [key, bytes] of rows) {
+      const name = entryKeyOf(key)
+      const entry = new StoredEntry(owner, name, keyHash(name))
+      try {
+        entry.decode(bytes)
+        // Decode all of the entry's siblings now, so that corrupt rows fail here rather than inside the visitor.
+        entry.siblings()
+      } catch (error) {
+        return this.fail(scan, `cannot read an entry: ${error instanceof Error ? error.message : String(error)}`)
+      }
+      visitor.entry(entry)
+      if (!this.#running.has(scan)) return
+    }
+    if (done) this.end(scan)
+    visitor.page(done, nowMs)
+    if (visitor.isPaced !== true && this.#running.has(scan)) this.more(scan)
+  }
+
+  fail(scan: number, reason: string): void {
+    const running = this.#running.get(scan)
+    if (running === undefined) return
+    this.end(scan)
+    running.visitor.failed(reason)
+  }
+}
+
+/**
+ * Calls `visit` for every sibling of an entry. During each call, the shared buffer `lanes` holds the sibling's hash.
+ */
+export function eachSibling(entry: StoredEntry, visit: (type: TypeId, path: Path, sibling: Sibling) => void): void {
+  for (const sibling of entry.siblings()) {
+    const { name } = sibling
+    digestSibling(entry.key, name, sibling)
+    visit(name.charCodeAt(0), name.slice(1), sibling)
+  }
+}
+
+const width = 5
+
+/** The leaves and root of a Merkle tree, recomputed from cells. */
+export class MerkleSums {
+  readonly root: Sum = new Uint32Array(width)
+  readonly #leaves = new Uint32Array(width * leafCount)
+
+  /** Adds the sibling hash that is currently in the shared buffer `lanes` to the leaf and to the root. */
+  add(leaf: number): void {
+    addDigest(this.#leaves, width * leaf, 1)
+    addDigest(this.root, 0, 1)
+  }
+
+  leaf(leaf: number): Sum {
+    return this.#leaves.subarray(width * leaf, width * leaf + width)
+  }
+
+  /**
+   * Combines adjacent leaves into `rangeCount` ranges and returns the first 8 bytes of each range's digest, the form in
+   * which a `snapshot-request` frame carries them.
+   */
+  rangeSums(rangeCount: number): Uint8Array {
+    const bytes = new Uint8Array(8 * rangeCount)
+    const view = new DataView(bytes.buffer)
+    const leavesPerRange = leafCount / rangeCount
+    for (let range = 0; range < rangeCount; range++) {
+      let high = 0
+      let low = 0
+      for (let leaf = range * leavesPerRange; leaf < (range + 1) * leavesPerRange; leaf++) {
+        high = (high + (this.#leaves[width * leaf] as number)) >>> 0
+        low = (low + (this.#leaves[width * leaf + 1] as number)) >>> 0
+      }
+      view.setUint32(8 * range, high)
+      view.setUint32(8 * range + 4, low)
+    }
+    return bytes
+  }
+
+  /** Returns the combined digest of all leaves in the given ranges. */
+  within(ranges: LeafRanges): Sum {
+    const sum = new Uint32Array(width)
+    for (let leaf = 0; leaf < leafCount; leaf++) {
+      if (ranges.has(leaf))
+        for (let i = 0; i < width; i++) sum[i] = (sum[i] as number) + (this.#leaves[width * leaf + i] as number)
+    }
+    return sum
+  }
+}
+
+/**
+ * Returns how many leaf ranges to compare, so that each range holds a few cells. More ranges mean more digests to send;
+ * fewer ranges mean more unchanged cells sent along with each difference. Untuned.
+ */
+export function leafRangeCount(siblings: number): number {
+  return siblings <= 2048 ? 256 : siblings <= 131_072 ? 4096 : leafCount
+}
+
+/** Returns the leaf ranges whose digests differ, as the bitmap of a `snapshot-begin` frame. */
+export function differingRanges(mine: Uint8Array, theirs: Uint8Array): Uint8Array {
+  const rangeCount = mine.length / 8
+  const bits = new Uint8Array(rangeCount / 8)
+  for (let range = 0; range < rangeCount; range++) {
+    for (let i = 8 * range; i < 8 * range + 8; i++) {
+      if (mine[i] === theirs[i]) continue
+      bits[range >> 3] = (bits[range >> 3] as number) | (1 << (range & 7))
+      break
+    }
+  }
+  return bits
+}
+
+type CellRow = [key: string, type: TypeId, path: Path, siblings: Siblings]
+
+/** Packs siblings, in snapshot order, into chunks of about `maxBytes`. */
+export class CellPacker {
+  readonly #vector: ReadonlyVector
+  readonly #maxBytes: number
+  #rows: CellRow[] = []
+  #origins = new Set<OriginId>()
+  #agents = new Set<string>()
+  #sizeBytes = 0
+  siblings = 0
+  readonly chunks: Uint8Array[] = []
+
+  constructor(vector: ReadonlyVector, maxBytes: number) {
+    this.#vector = vector
+    this.#maxBytes = maxBytes
+  }
+
+  add(key: string, type: TypeId, path: Path, sibling: Sibling): void {
+    const last = this.#rows.at(-1)
+    const sameKey = last?.[0] === key
+    // Estimate the encoded size of the sibling. The estimate is an upper bound, because the encoding omits any prefix
+    // shared with the previous row.
+    let sizeBytes = 28 + (sameKey ? 0 : utf8Length(key) + 6) + path.length + sibling.value.length
+    if (!this.#origins.has(sibling.origin)) sizeBytes += 27
+    if (!this.#agents.has(sibling.agent)) sizeBytes += utf8Length(sibling.agent) + 5
+    if (this.#rows.length > 0 && this.#sizeBytes + sizeBytes > this.#maxBytes) {
+      this.flush()
+      this.add(key, type, path, sibling)
+      return
+    }
+    this.#sizeBytes += sizeBytes
+    this.#origins.add(sibling.origin)
+    this.#agents.add(sibling.agent)
+    this.siblings++
+    const current = this.#rows.at(-1)
+    if (current?.[0] === key && current[1] === type && current[2] === path) current[3] = [...current[3], sibling]
+    else this.#rows.push([key, type, path, [sibling]])
+  }
+
+  /** Ends the current chunk, if it holds anything. */
+  flush(): void {
+    if (this.#rows.length === 0) return
+    const vector: Vector = new Map()
+    for (const origin of this.#origins) vector.set(origin, this.#vector.get(origin) as number)
+    this.chunks.push(encodeSnapshot(vector, this.#rows))
+    this.#rows = []
+    this.#origins = new Set()
+    this.#agents = new Set()
+    this.#sizeBytes = 0
+  }
+}

@@ -1,0 +1,81 @@
+/**
+ * Merges a snapshot that was received from a peer, and is already stored, into the entries of its space. The merge
+ * proceeds in steps of bounded size, one after each batch of rows is stored. A scan of the store supplies the keys of
+ * the local entries.
+ */
+import type { SnapshotMerge } from '../replica/snapshot-merge.ts'
+import type { Space } from '../replica/space.ts'
+import type { StoredStates } from './await-stored-state.ts'
+import type { SyncContext } from './outputs-and-limits.ts'
+import type { Scans } from './row-scan.ts'
+
+export class SnapshotApplier {
+  readonly space: Space
+  done: boolean = false
+  readonly #context: SyncContext
+  readonly #scans: Scans
+  readonly #merge: SnapshotMerge
+  #scan = 0
+  #isPageRequested = false
+
+  constructor(shared: SyncContext, scans: Scans, space: Space, snapshotMerge: SnapshotMerge) {
+    this.#context = shared
+    this.#scans = scans
+    this.space = space
+    this.#merge = snapshotMerge
+  }
+
+  start(storedStates: StoredStates): void {
+    storedStates.next(this.space, () => {
+      this.#scan = this.#scans.start(this.space, {
+        // Request pages one at a time. Two concurrent requests would return the same page and skip the next one.
+        isPaced: true,
+        entry: ({ key }) => this.#merge.feed([key], false),
+        page: (done) => {
+          this.#isPageRequested = false
+          this.#merge.feed([], done)
+          this.step()
+        },
+        failed: (message) => {
+          const event = { kind: 'integrity', space: this.space, peer: undefined, message, keys: [] } as const
+          this.#context.outputs.push({ kind: 'event', event })
+        },
+      })
+      this.step()
+    })
+  }
+
+  /**
+   * Applies the next entries once the previous ones are stored, so that memory use is bounded by the step size rather
+   * than the snapshot size.
+   */
+  step(): void {
+    const { replica, limits } = this.#context
+    const { space } = this
+    if (space.deleted) {
+      this.#scans.end(this.#scan)
+      this.done = true
+    }
+    if (this.done || this.#scan === 0 || !replica.isStored(space)) return
+    if (this.#merge.wantsKeys) {
+      if (!this.#isPageRequested) this.#scans.more(this.#scan)
+      this.#isPageRequested = true
+      return
+    }
+    const isComplete = this.#merge.advance(limits.applyEntries)
+    replica.read(space)
+    if (!isComplete) {
+      if (replica.isStored(space)) this.step()
+      return
+    }
+    this.done = true
+    if (this.#merge.hasRootMismatch) {
+      const message = 'the merged snapshot does not match the announced Merkle root'
+      this.#context.outputs.push({
+        kind: 'event',
+        event: { kind: 'integrity', space, peer: undefined, message, keys: [] },
+      })
+    }
+    space.finishSnapshotMerge()
+  }
+}

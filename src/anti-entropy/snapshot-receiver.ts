@@ -1,0 +1,641 @@
+/**
+ * Brings a space up to date from a peer's snapshot, when deltas cannot do so (anti-entropy step 3). The peer sends only
+ * the cells in those ranges of Merkle leaves where the two replicas differ. This node merges the cells together with
+ * the snapshot's version vector.
+ *
+ * During the transfer, this node defers incoming deltas that the snapshot already covers, and applies the others. The
+ * space does not report itself as equal to any replica.
+ *
+ * The main states are:
+ * - `sum`: recompute the local Merkle tree from the stored rows, unless the space is empty.
+ * - `request`: send a digest of each leaf range. The peer answers with an offer, which gives the snapshot's version
+ *   vector and the ranges that differ.
+ * - `receive`: validate chunks as they arrive, and stage them as rows.
+ * - `store`: commit the snapshot once all rows are stored. It is then applied incrementally (see `SnapshotMerge`).
+ *
+ * The peer is not trusted, so the receiver validates cell order, ranges and dots. If the snapshot covers the local
+ * version vector, the receiver also validates the resulting Merkle root.
+ *
+ * Anti-entropy step 4 uses the same protocol to repair two replicas with equal vectors but different cells, which only
+ * corruption or a bug can cause. The recomputed Merkle tree reveals corruption. If both sides are intact, a
+ * deterministic rule gives both the same cells (`reconcileRule`).
+ */
+import { compareUtf8 } from '../base/encoding/bytes.ts'
+import { SkeinError } from '../base/errors.ts'
+import { lanes } from '../base/encoding/murmur-hash.ts'
+import { limits } from '../base/limits.ts'
+import { cellKey } from '../crdt/change-set.ts'
+import { compareSiblings, type Sibling } from '../crdt/cell-model-and-merge.ts'
+import { decodeDelta, chainHashBytes } from '../crdt/delta.ts'
+import { covers, type OriginId, type ReadonlyVector, type Vector } from '../crdt/version-vector.ts'
+import { decodeSnapshot } from '../crdt/canonical-snapshot.ts'
+import { LeafRanges, SnapshotStaging, noCells, type SnapshotMerge, type SpaceState } from '../replica/snapshot-merge.ts'
+import { compareHeads, chainHashesBefore } from '../replica/fork-detection.ts'
+import { isOverloaded, mayBeLost, recoverFromFork } from '../replica/fork-recovery.ts'
+import type { LeafCorrection, Space } from '../replica/space.ts'
+import { positionsOf } from '../replica/origin-position-codec.ts'
+import { digestSibling, leafOf, type Sum } from '../replica/merkle-tree.ts'
+import type { Head, NodeId, SnapshotAck, SnapshotRequest, SnapshotChunk, SnapshotBegin } from '../wire/frame-types.ts'
+import { replaceInSum, sameSum, decodeSum } from './merkle-digest-arithmetic.ts'
+import type { Forks } from './fork-resolution.ts'
+import type { StoredStates } from './await-stored-state.ts'
+import { SessionStats, type SessionReport, type SyncContext } from './outputs-and-limits.ts'
+import { MerkleSums, leafRangeCount, eachSibling, type Scans } from './row-scan.ts'
+
+/**
+ * Maximum number of dots in the causal contexts of a snapshot, across all its `snapshot-begin` frames. Enough for two
+ * thousand origins that have all seen each other.
+ */
+const maxDots = 16 * limits.frameDots
+
+type State = 'sum' | 'request' | 'receive' | 'store' | 'keys' | 'renew' | 'done'
+
+/**
+ * The reason for a snapshot transfer: this node is far behind, it is on the losing side of a fork, or its cells differ
+ * from a peer's although their vectors are equal.
+ */
+export type SnapshotCause = 'behind' | 'fork' | 'repair'
+
+export class SnapshotReceiver {
+  readonly space: Space
+  readonly peer: NodeId
+  readonly session: number
+  progressMs: number
+  /** The link to the peer is down. The peer may still have the snapshot. */
+  paused: boolean = false
+  outcome: SessionReport['outcome'] | 'committed' | undefined
+  /**
+   * The peer has closed an origin for which this node has a different history, so the peer's snapshot must replace the
+   * local state.
+   */
+  isOnLosingSide: boolean = false
+  /** The snapshot comes from the winning side of a fork and replaces all local state. */
+  readonly isFromWinner: boolean
+  readonly #context: SyncContext
+  readonly #scans: Scans
+  readonly #forks: Forks
+  readonly #stats: SessionStats
+  /** When the peer last sent anything about this session, even if only a keepalive. */
+  #lastReceivedMs: number
+  readonly #timeoutMs: number
+  #state: State = 'sum'
+  #scan = 0
+  #local:
+    | { readonly vector: ReadonlyVector; readonly root: Sum; readonly sums: MerkleSums; readonly width: number }
+    | undefined
+  /**
+   * Whether the local cells fail to match the local Merkle root. If so, the peer's cells replace the local cells
+   * instead of being merged with them.
+   */
+  #isCorrupt = false
+  readonly #cause: SnapshotCause
+  /**
+   * How many scans of the local rows remain before the session gives up. A scan is repeated if it yields an unexpected
+   * Merkle root and the space changed during the scan. Untuned.
+   */
+  #attemptsLeft = 5
+  #corrections: readonly LeafCorrection[] = []
+  /**
+   * A correction for the space's entry count: how many more entries the scan found on disk than the space had counted.
+   */
+  #uncountedEntries = 0
+  readonly #heads: Head[] = []
+  /**
+   * The snapshot's heads (the latest position of each origin), grouped by the `snapshot-begin` frame that carried them.
+   * The grouping is needed because, within a frame, each head's causal context is encoded as a difference from the
+   * previous head's.
+   */
+  readonly #headsByFrame: Head[][] = []
+  /**
+   * The total number of dots in the causal contexts of the `snapshot-begin` frames so far. It is checked against
+   * `maxDots`.
+   */
+  #contextDots = 0
+  /** The total number of chain hashes in the `snapshot-begin` frames so far. It is checked against a limit. */
+  #chainHashCount = 0
+  /** The Merkle root of the peer's whole snapshot. */
+  #root: Sum | undefined
+  #vector: Vector = new Map()
+  #ranges = new LeafRanges(new Uint8Array(0))
+  #received = 0
+  #last: { readonly key: string; readonly name: string; readonly sibling: Sibling } | undefined
+  readonly #sum: Sum = new Uint32Array(5)
+  readonly #lastKeys: string[] = []
+  #staging: SnapshotStaging | undefined
+  #merge: SnapshotMerge | undefined
+  #acknowledged = 0
+  readonly #keys: string[] = []
+
+  constructor(
+    shared: SyncContext,
+    scans: Scans,
+    forks: Forks,
+    space: Space,
+    peer: NodeId,
+    nowMs: number,
+    cause: SnapshotCause,
+  ) {
+    this.#context = shared
+    this.#scans = scans
+    this.#forks = forks
+    this.#cause = cause
+    this.isFromWinner = cause === 'fork'
+    this.space = space
+    this.peer = peer
+    this.session = shared.random.uint32()
+    this.progressMs = nowMs
+    this.#lastReceivedMs = nowMs
+    const { idleTimeoutMs, maxIdleTimeoutMs } = shared.limits
+    this.#timeoutMs = Math.min(maxIdleTimeoutMs, idleTimeoutMs * 2 ** shared.backoff.failures(peer, space.id))
+    this.#stats = new SessionStats(nowMs)
+  }
+
+  /** The peer sent a keepalive: it is still working on the snapshot. */
+  keepalive(nowMs: number): void {
+    this.#lastReceivedMs = nowMs
+  }
+
+  /**
+   * Reports whether the peer has timed out: it sent no keepalive, made no progress for a long time, or did not
+   * reconnect.
+   */
+  hasTimedOut(nowMs: number): boolean {
+    if (!this.isWaiting) return false
+    const { sessionTimeoutMs, scanTimeoutMs } = this.#context.limits
+    if (nowMs - this.progressMs > scanTimeoutMs) return true
+    if (this.paused) return nowMs - Math.max(this.progressMs, this.#lastReceivedMs) > sessionTimeoutMs
+    // Expect a chunk only once this node has acknowledged all earlier chunks. Until then, flow control may be keeping
+    // the peer from sending.
+    const isChunkDue = this.#state === 'request' || this.#acknowledged === this.#received
+    return isChunkDue && nowMs - this.#lastReceivedMs > this.#timeoutMs
+  }
+
+  start(storedStates: StoredStates): void {
+    const isNew = this.space.tree.root[4] === 0 && this.#cause === 'behind'
+    if (this.isFromWinner || isNew) return this.#requestSnapshot(new Uint8Array(0))
+    // The Merkle digests sent to the peer must keep describing the local cells. So defer all remote deltas until the
+    // snapshot's version vector is known.
+    this.space.target = allDots
+    storedStates.next(this.space, (stored) => {
+      if (this.outcome !== undefined) return
+      const sums = new MerkleSums()
+      let entries = 0
+      this.#scan = this.#scans.start(this.space, {
+        entry: (entry) => {
+          entries++
+          eachSibling(entry, () => sums.add(entry.leaf))
+        },
+        page: (done, nowMs) => {
+          this.progressMs = nowMs
+          if (done) this.#onSummed(stored, sums, entries, storedStates)
+        },
+        failed: (reason) => this.#failCorrupt(reason),
+      })
+    })
+  }
+
+  #onSummed(stored: SpaceState, sums: MerkleSums, entries: number, storedStates: StoredStates): void {
+    const { space } = this
+    if (!sameSum(sums.root, stored.root)) {
+      // The Merkle tree can be corrected from the scanned rows only if the space has not changed since the scan began.
+      if (!this.#context.replica.isStored(space) || !sameSum(space.tree.root, stored.root)) {
+        if (--this.#attemptsLeft === 0) return this.end('timeout', this.progressMs)
+        return this.start(storedStates)
+      }
+      if (!this.#isCorrupt) this.#reportIntegrity('the cells on disk do not match the Merkle root')
+      this.#isCorrupt = true
+      this.#corrections = space.corrections((leaf) => sums.leaf(leaf))
+      this.#uncountedEntries = entries - space.entries.count
+    }
+    const width = leafRangeCount(sums.root[4] as number)
+    this.#local = { vector: stored.vector, root: sums.root.slice(), sums, width }
+    this.#requestSnapshot(sums.rangeSums(width))
+  }
+
+  /** Whether both replicas are intact and have equal vectors, but their cells differ. */
+  get #isRepair(): boolean {
+    return this.#cause === 'repair' && !this.#isCorrupt
+  }
+
+  #failCorrupt(reason: string): void {
+    this.#reportIntegrity(reason)
+    this.end('rejected', this.progressMs)
+  }
+
+  #requestSnapshot(sums: Uint8Array): void {
+    this.#state = 'request'
+    this.#lastReceivedMs = this.progressMs
+    this.#stats.roundTrips++
+    this.#send({ kind: 'snapshot-request', vector: this.space.history.chainHeads(), sums, after: '' })
+  }
+
+  #send(part: Omit<SnapshotRequest, 'space' | 'session'> | Omit<SnapshotAck, 'space' | 'session'>): void {
+    const frame = { ...part, space: this.space.id, session: this.session }
+    this.#context.outputs.push({ kind: 'send', to: this.peer, frame })
+  }
+
+  /**
+   * Called when the link to the peer is restored. If the peer had already offered a snapshot, the transfer resumes. If
+   * the request was still unanswered, the session ends.
+   */
+  resume(nowMs: number): void {
+    this.paused = false
+    this.#lastReceivedMs = nowMs
+    // The snapshot request may have been lost with the link. Nothing has been transferred yet, so starting a new
+    // session is cheap.
+    if (this.#state === 'request') return this.end('lost', nowMs)
+    if (this.#state !== 'receive') return
+    // The last acknowledgement may have been lost with the link, and the peer may send nothing more without it.
+    if (this.#acknowledged > 0) this.#send({ kind: 'snapshot-ack', seq: this.#acknowledged, stop: false })
+    const after = this.#last?.key ?? ' '
+    this.#send({ kind: 'snapshot-request', vector: [], sums: new Uint8Array(0), after })
+  }
+
+  /**
+   * Handles the peer's offer: a `snapshot-begin` frame with the snapshot's version vector, Merkle root and differing
+   * leaf ranges. Throws `malformed` if the frame is invalid.
+   */
+  begin(offer: SnapshotBegin, nowMs: number): void {
+    // An offer that lists many origins spans several frames, all of which must arrive before the first chunk of cells.
+    const isFirst = this.#state === 'request'
+    if (!isFirst && (this.#state !== 'receive' || this.#received > 0)) return
+    const { space } = this
+    this.progressMs = this.#lastReceivedMs = nowMs
+    const width = this.#local?.width ?? 0
+    if (offer.ranges.length !== width / 8 && offer.ranges.length > 0)
+      malformed('snapshot has leaf ranges that were not requested')
+    if (!this.#checkForks(offer, nowMs)) return
+    const heads: Head[] = []
+    for (const head of offer.heads) {
+      const { origin, seq, chain, fork, links } = head
+      if (this.#vector.has(origin)) malformed('snapshot has two heads for one origin')
+      this.#vector.set(origin, seq)
+      // Copy the byte fields, because they are views of the packet buffer, which is only valid during this call.
+      const forkCopy = fork && { fork: { ...fork, link: fork.link.slice() } }
+      heads.push({ ...head, chain: chain.slice(), ...forkCopy, ...(links && { links: links.slice() }) })
+      this.#contextDots += head.context.length
+      this.#chainHashCount += (links?.length ?? 0) / chainHashBytes
+    }
+    this.#heads.push(...heads)
+    this.#headsByFrame.push(heads)
+    if (this.#contextDots > maxDots) malformed('snapshot has too many context dots')
+    if (this.#chainHashCount > limits.snapshotChainHashes) malformed('snapshot has too many chain hashes')
+    if (this.#heads.length > limits.frameOrigins) malformed('snapshot has too many origins')
+    if (!isFirst) return
+    this.#root = decodeSum(offer.root, offer.count)
+    this.#ranges = new LeafRanges(offer.ranges.slice())
+    this.#state = 'receive'
+    this.#staging = space.staging = new SnapshotStaging(space.number)
+    // `space.target` determines which remote deltas are deferred. A node that is merely behind now defers only the
+    // deltas that the snapshot covers. A repair continues to defer all remote deltas, as set in `start`. A node that
+    // lost a fork defers none.
+    if (this.#cause === 'behind' && !this.#isCorrupt) space.target = this.#vector
+  }
+
+  /**
+   * Checks that the snapshot is causally closed: every dot in the causal context of one of its origins must be covered
+   * by its version vector. Dots of an origin that was closed after a fork are exempt, because other writers may have
+   * seen deltas that the closure discarded.
+   */
+  #checkContexts(): void {
+    const closed = new Set<OriginId>()
+    for (const { origin, fork } of this.#heads) if (fork !== undefined) closed.add(origin)
+    for (const { context } of this.#heads) {
+      for (const dot of context) {
+        const last = this.#vector.get(dot.origin)
+        if (last === undefined || (dot.seq > last && !closed.has(dot.origin)))
+          malformed('snapshot has a context beyond its version vector')
+      }
+    }
+  }
+
+  /**
+   * Checks the offer for forks. If there is one, ends the session and returns false, because state is never merged
+   * across a fork.
+   */
+  #checkForks(offer: SnapshotBegin, nowMs: number): boolean {
+    const { space, peer } = this
+    const { replica } = this.#context
+    let isMergeable = true
+    let mustNotify = false
+    for (const head of offer.heads) {
+      // If the peer has more deltas of this node's origin than the node itself, a clone of this node has written them.
+      const isCopied = head.origin === replica.origin && head.seq > (space.vector.get(head.origin) ?? 0)
+      if (isCopied) replica.renewSoon()
+      const action = compareHeads(space, head, chainHashesBefore(head))
+      const { kind } = action
+      // The peer has resolved a fork by closing this origin, so close it here too before merging. Deltas in the
+      // snapshot may have seen dots beyond the origin's end, and no new delta may reuse those dots.
+      if (kind === 'accept' && !this.isFromWinner) this.#forks.close(space, peer, head, action.fork, nowMs)
+      if (kind === 'losing') this.isOnLosingSide = true
+      if (kind !== 'none' && kind !== 'accept' && kind !== 'notify') this.#forks.found(space, peer, head)
+      mustNotify ||= kind === 'notify'
+      if (isCopied || (kind !== 'none' && kind !== 'accept')) isMergeable = false
+    }
+    // A snapshot from the winning side of a fork is accepted unconditionally.
+    if (this.isFromWinner) return true
+    // Tell the peer about an origin that this node has closed after a fork. Otherwise, two nodes that cannot catch up
+    // from each other's logs would reject each other's snapshots forever.
+    if (mustNotify) {
+      this.#context.outputs.push({ kind: 'send', to: peer, frame: this.#forks.frame(space, space.id, false) })
+    }
+    if (!isMergeable) this.end('rejected', nowMs)
+    return isMergeable
+  }
+
+  /** Handles a chunk of cells. Throws `malformed`. */
+  cells({ seq, cells, last }: SnapshotChunk, nowMs: number): void {
+    if (this.#state !== 'receive' || seq <= this.#received) return
+    if (seq !== this.#received + 1) malformed('snapshot chunk out of order')
+    if (seq === 1) {
+      this.#checkContexts()
+      // A repair needs equal vectors, but one side has advanced in the meantime. A later digest will show whether the
+      // replicas still differ.
+      if (this.#isRepair && !isEqual(this.#local?.vector ?? this.space.vector, this.#vector))
+        return this.end('timeout', nowMs)
+    }
+    this.#received = seq
+    this.#lastReceivedMs = nowMs
+    if (cells.length > 0 || last) this.progressMs = nowMs
+    if (cells.length > 0) this.#stageCells(cells.slice())
+    if (last) this.#complete(nowMs)
+    else this.#acknowledge()
+  }
+
+  #stageCells(cells: Uint8Array): void {
+    let { key: lastKey = '' } = this.#last ?? {}
+    decodeSnapshot(cells, new Map(), (key, type, path, sibling) => {
+      const name = cellKey(type, path)
+      if (!isAfter(this.#last, key, name, sibling)) malformed('snapshot cells out of order')
+      this.#last = { key, name, sibling }
+      const leaf = key === lastKey ? -1 : leafOf(key)
+      if (leaf >= 0 && !this.#ranges.has(leaf)) malformed('snapshot has cells outside the requested leaf ranges')
+      lastKey = key
+      if (!covers(this.#vector, sibling)) malformed('snapshot has a dot beyond its version vector')
+      digestSibling(key, cellKey(type, path), sibling)
+      for (let i = 0; i < 4; i++) this.#sum[i] = (this.#sum[i] as number) + (lanes[i] as number)
+      this.#sum[4] = (this.#sum[4] as number) + 1
+    })
+    if ((this.#sum[4] as number) > (this.#root?.[4] ?? 0)) malformed('snapshot has more cells than announced')
+    this.#stats.bytesIn += cells.length
+    this.#lastKeys.push(lastKey)
+    this.#staging?.add(cells)
+    this.space.touch()
+  }
+
+  /** Acknowledges the chunks that have been stored, which lets the peer send more. */
+  #acknowledge(): boolean {
+    const seq = Math.min(this.#received, this.#staging?.storedCount ?? 0)
+    if (seq <= this.#acknowledged || this.paused) return false
+    this.#acknowledged = seq
+    this.#send({ kind: 'snapshot-ack', seq, stop: false })
+    return true
+  }
+
+  stored(nowMs: number): void {
+    if (this.#staging === undefined) return
+    if (this.#state === 'receive') {
+      // The timeout for the peer's next chunk starts with the acknowledgement. While the link is down, no
+      // acknowledgement is sent and no chunk is expected.
+      if (this.#acknowledge()) this.#lastReceivedMs = nowMs
+    } else if (this.#state === 'store' && this.#staging.storedCount === this.#lastKeys.length) {
+      if (this.isFromWinner) this.#findAtRisk(nowMs)
+      else this.#finalize(nowMs)
+    }
+  }
+
+  /**
+   * Prepares to replace the local state after losing a fork. Finds the entries whose cells may be lost in the
+   * replacement, then requests a new epoch.
+   */
+  #findAtRisk(nowMs: number): void {
+    const { space } = this
+    // Resolving the fork requires a snapshot in which the peer has closed an origin with a history that differs from
+    // the local one. `#checkForks` sets `isOnLosingSide` if it finds such an origin. Reject any other snapshot.
+    if (!this.isOnLosingSide) return this.end('rejected', nowMs)
+    this.isOnLosingSide = false
+    this.#state = 'keys'
+    const isLost = mayBeLost(space, this.#heads)
+    this.#keys.push(...space.entries.unstored(''))
+    this.#scan = this.#scans.start(space, {
+      entry: (entry) => {
+        let isAtRisk = false
+        eachSibling(entry, (_, __, sibling) => {
+          isAtRisk ||= isLost(sibling)
+        })
+        if (isAtRisk) this.#keys.push(entry.key)
+      },
+      page: (done) => {
+        if (!done) return
+        // The version vector may regress, so later writes need a new epoch.
+        this.#state = 'renew'
+        this.#context.replica.renewSoon()
+      },
+      failed: (reason) => this.#failCorrupt(reason),
+    })
+  }
+
+  /** Replaces the local state with the snapshot. Called when a new epoch has started and has no writes yet. */
+  renewed(nowMs: number): void {
+    if (this.#state !== 'renew') return
+    const { space } = this
+    const { replica } = this.#context
+    if (isOverloaded(replica) || this.#isTooWide) return this.end('timeout', nowMs)
+    const snapshot = {
+      positions: positionsOf(space, this.#headsByFrame),
+      ranges: this.#ranges,
+      lastKeys: this.#lastKeys,
+      keys: new Set(this.#keys),
+    }
+    try {
+      this.#forks.settled(space, this.peer, recoverFromFork(replica, space, snapshot, this.#context.wall(nowMs)))
+    } catch (error) {
+      if (!(error instanceof SkeinError)) throw error
+      return this.#failCorrupt(error.message)
+    }
+    this.#staging = undefined
+    this.#state = 'done'
+    this.outcome = 'committed'
+  }
+
+  #complete(nowMs: number): void {
+    const local = this.#local
+    // If the snapshot covers the local version vector, the merged state must equal the snapshot. In that case, verify
+    // the received cells against the peer's Merkle root.
+    if (local === undefined || isCovered(local.vector, this.#vector)) {
+      const zero = new Uint32Array(5)
+      const root = replaceInSum(local?.root ?? zero, local?.sums.within(this.#ranges) ?? zero, this.#sum)
+      if (this.#root === undefined || !sameSum(root, this.#root))
+        malformed('snapshot cells do not match the announced Merkle root')
+    }
+    this.#send({ kind: 'snapshot-ack', seq: this.#received, stop: false })
+    this.#state = 'store'
+    this.stored(nowMs)
+  }
+
+  /** Whether the merged vector would have more origins than fit in a frame. */
+  get #isTooWide(): boolean {
+    let count = this.#vector.size
+    for (const origin of this.space.vector.keys()) if (!this.#vector.has(origin)) count++
+    return count > limits.frameOrigins
+  }
+
+  #finalize(nowMs: number): void {
+    const { space } = this
+    if (this.#isTooWide) return this.end('rejected', nowMs)
+    const mine = new Map(space.vector)
+    const coversLocal = isCovered(mine, this.#vector)
+    const rule = this.#isCorrupt ? 'replace' : this.#isRepair ? 'reconcile' : 'join'
+    // The rules `replace` and `reconcile` repair cells, and require a snapshot that covers all local deltas. Without
+    // that, this node would have to track every dot that is superseded before the merge completes.
+    if (rule !== 'join' && !coversLocal) return this.end('timeout', nowMs)
+    const superseded = this.#supersededKeys()
+    if (superseded === undefined || !this.#canRead(superseded)) return
+    space.target = undefined
+    this.#context.replica.merge(space, this.#context.wall(nowMs), this.#heads, () => {
+      space.correct(this.#corrections, this.#uncountedEntries)
+      this.#removeSuperseded(superseded)
+      const expectedSum =
+        rule !== 'reconcile' && coversLocal && this.#root !== undefined
+          ? replaceInSum(this.#root, space.tree.root, new Uint32Array(5))
+          : undefined
+      const [theirs, ranges, lastKeys] = [this.#vector, this.#ranges, this.#lastKeys]
+      space.commitSnapshot(
+        { mine, theirs, ranges, lastKeys, expectedSum, rule },
+        positionsOf(space, this.#headsByFrame),
+      )
+    })
+    this.#merge = space.snapshotMerge
+    this.#staging = undefined
+    this.#state = 'done'
+    this.outcome = 'committed'
+  }
+
+  /**
+   * Returns the keys of entries that hold a cell which the peer has removed, but which the snapshot does not mention.
+   * This happens as follows:
+   *
+   * 1. This node computes the Merkle digests for its request.
+   * 2. It then applies a delta that the snapshot covers. The delta writes a cell in some leaf range.
+   * 3. The peer finds that range equal to the digest from step 1, and sends no cells for it.
+   *
+   * The peer has seen the delta, yet its range looks as it did before the write. So the peer must have removed the cell
+   * again.
+   *
+   * If the log no longer has a delta from step 2, ends the session and returns undefined.
+   */
+  #supersededKeys(): Set<string> | undefined {
+    const keys = new Set<string>()
+    const local = this.#local
+    if (local === undefined) return keys
+    for (const log of this.space.logs.values()) {
+      const last = Math.min(log.seq, this.#vector.get(log.origin) ?? 0)
+      for (let seq = (local.vector.get(log.origin) ?? 0) + 1; seq <= last; seq++) {
+        const entry = log.entry(seq)
+        if (entry === undefined) {
+          this.end('timeout', this.progressMs)
+          return undefined
+        }
+        const { writes } = decodeDelta(log.origin, seq, entry.body)
+        for (const { key } of writes) if (!this.#ranges.has(leafOf(key))) keys.add(key)
+      }
+    }
+    return keys
+  }
+
+  #removeSuperseded(superseded: ReadonlySet<string>): void {
+    const { vector } = this.#local ?? { vector: this.#vector }
+    for (const key of superseded) {
+      this.space.mergeEntry(this.space.entry(key), noCells, (mine) =>
+        mine.filter((sibling) => covers(vector, sibling) || !covers(this.#vector, sibling)),
+      )
+    }
+  }
+
+  /**
+   * Loads everything that the merge needs. If a row is corrupt, ends the session before anything has changed and
+   * returns false.
+   */
+  #canRead(keys: Iterable<string>): boolean {
+    const { space } = this
+    try {
+      for (const key of keys) {
+        const entry = space.entry(key)
+        entry.siblings()
+        space.tree.touch(entry.leaf)
+      }
+      return true
+    } catch (error) {
+      if (!(error instanceof SkeinError)) throw error
+      this.#failCorrupt(error.message)
+      return false
+    }
+  }
+
+  #reportIntegrity(message: string, keys?: readonly string[]): void {
+    const { space } = this
+    const peer = keys && this.peer
+    this.#context.outputs.push({ kind: 'event', event: { kind: 'integrity', space, peer, message, keys: keys ?? [] } })
+  }
+
+  /** Whether the peer has answered the request with a `snapshot-begin` frame. */
+  get hasTarget(): boolean {
+    return this.#root !== undefined
+  }
+
+  get isWaiting(): boolean {
+    return this.#state === 'request' || this.#state === 'receive'
+  }
+
+  end(outcome: SessionReport['outcome'], nowMs: number): void {
+    if (this.isFromWinner) this.isOnLosingSide = false
+    if (this.outcome !== undefined && this.outcome !== 'committed') return
+    if (this.outcome === undefined) {
+      this.space.target = undefined
+      this.#scans.end(this.#scan)
+      if (this.#staging !== undefined) this.space.abandonStaging()
+      const isExpected = outcome === 'done' || outcome === 'lost' || outcome === 'stopped'
+      if (!isExpected) this.#send({ kind: 'snapshot-ack', seq: 0, stop: true })
+    }
+    const { reconciled = [] } = this.#merge ?? {}
+    if (reconciled.length > 0)
+      this.#reportIntegrity('cells differ from those of a peer with the same version vector', reconciled)
+    this.outcome = outcome
+    this.#state = 'done'
+    this.#stats.cellsIn = this.#sum[4] as number
+    this.#context.outputs.push(this.#stats.report(this.space, this.peer, 'snapshot-receive', outcome, nowMs))
+  }
+}
+
+class AllDots extends Map<OriginId, number> {
+  override get(): number {
+    return Infinity
+  }
+}
+
+const allDots: ReadonlyVector = new AllDots()
+
+function malformed(message: string): never {
+  throw new SkeinError('malformed', message)
+}
+
+function isCovered(vector: ReadonlyVector, by: ReadonlyVector): boolean {
+  for (const [origin, seq] of vector) if (seq > (by.get(origin) ?? 0)) return false
+  return true
+}
+
+function isEqual(vector: ReadonlyVector, other: ReadonlyVector): boolean {
+  return vector.size === other.size && isCovered(vector, other) && isCovered(other, vector)
+}
+
+function isAfter(
+  last: { readonly key: string; readonly name: string; readonly sibling: Sibling } | undefined,
+  key: string,
+  name: string,
+  sibling: Sibling,
+): boolean {
+  if (last === undefined) return true
+  if (key !== last.key) return compareUtf8(key, last.key) > 0
+  if (name !== last.name) return name > last.name
+  return compareSiblings(sibling, last.sibling) > 0
+}

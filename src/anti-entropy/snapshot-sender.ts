@@ -1,0 +1,293 @@
+/**
+ * Sends a peer one snapshot of a space, with its version vector (anti-entropy step 3). A first pass over the rows
+ * recomputes the Merkle tree and finds the leaf ranges that differ from the peer's. A second pass sends the cells in
+ * those ranges, as fast as the peer's flow-control credit allows.
+ *
+ * The digest of the sent cells must match the Merkle tree. A mismatch means that the local data is corrupt, and aborts
+ * the transfer.
+ */
+import { equalBytes } from '../base/encoding/bytes.ts'
+import { limits } from '../base/limits.ts'
+import { Writer } from '../base/encoding/msgpack.ts'
+import { chainHashBytes } from '../crdt/delta.ts'
+import { covers, type ReadonlyVector } from '../crdt/version-vector.ts'
+import { LeafRanges, type SpaceState } from '../replica/snapshot-merge.ts'
+import type { StoredEntry } from '../replica/entry.ts'
+import { chainHashesOf } from '../replica/fork-detection.ts'
+import type { Position } from '../replica/origin-delta-log.ts'
+import type { Space } from '../replica/space.ts'
+import { headOf } from '../replica/origin-position-codec.ts'
+import { lanes } from '../base/encoding/murmur-hash.ts'
+import { encodeFrame } from '../wire/codec.ts'
+import type { NodeId, SnapshotAck, SnapshotRequest, SnapshotBegin } from '../wire/frame-types.ts'
+import { rootBytes, sameSum } from './merkle-digest-arithmetic.ts'
+import { SessionStats, type SessionReport, type SyncContext } from './outputs-and-limits.ts'
+import { CellPacker, MerkleSums, differingRanges, eachSibling, type Scans } from './row-scan.ts'
+
+function fitsInPacket(frame: SnapshotBegin): boolean {
+  if (frame.heads.reduce((sum, { context }) => sum + context.length, 0) > limits.frameDots) return false
+  const writer = new Writer()
+  encodeFrame(writer, frame)
+  return writer.finish().length <= limits.packetBytes
+}
+
+interface SentChunk {
+  readonly seq: number
+  readonly cells: Uint8Array
+  readonly last: boolean
+}
+
+export class SnapshotSender {
+  readonly space: Space
+  readonly peer: NodeId
+  readonly session: number
+  progressMs: number
+  ended: boolean = false
+  /** The cells on disk do not match the Merkle root, so this node must itself fetch a snapshot from a peer. */
+  isCorrupt: boolean = false
+  /** The link to the peer is down. Nothing is sent until the peer repeats its request. */
+  paused: boolean = false
+  readonly #context: SyncContext
+  readonly #scans: Scans
+  readonly #request: SnapshotRequest
+  readonly #stats: SessionStats
+  readonly #openScans: number[] = []
+  #cellScan = 0
+  #ranges = new LeafRanges(new Uint8Array(0))
+  #packer: CellPacker | undefined
+  #pin: ReadonlyVector | undefined
+  /** The Merkle digest that the sent cells must have at the end. `#sentSum` is the digest of the cells sent so far. */
+  #expected: Uint32Array = new Uint32Array(5)
+  readonly #sentSum = new Uint32Array(5)
+  #isPageRequested = false
+  #scanned = false
+  #seq = 0
+  /** Unacknowledged chunks, retained so that the transfer can resume on a new link. */
+  #unacked: SentChunk[] = []
+  #unackedBytes = 0
+  /** When the peer was last sent anything. */
+  #sentMs: number
+
+  constructor(shared: SyncContext, scans: Scans, space: Space, peer: NodeId, request: SnapshotRequest, nowMs: number) {
+    this.#context = shared
+    this.#scans = scans
+    this.space = space
+    this.peer = peer
+    this.session = request.session
+    this.#request = request
+    this.#stats = new SessionStats(nowMs)
+    this.progressMs = nowMs
+    this.#sentMs = nowMs
+  }
+
+  /**
+   * When to send the next keepalive. While this node is only scanning its store, the peer has no other sign of
+   * progress.
+   */
+  get keepaliveAt(): number {
+    const isReading =
+      this.#packer === undefined || (!this.#scanned && this.#unackedBytes < this.#context.limits.windowBytes)
+    return this.ended || this.paused || !isReading ? Infinity : this.#sentMs + this.#context.limits.keepaliveMs
+  }
+
+  keepalive(nowMs: number): void {
+    this.#sentMs = nowMs
+    this.#sendAck(false)
+  }
+
+  #sendAck(stop: boolean): void {
+    const { space, session, peer: to } = this
+    const frame = { kind: 'snapshot-ack', space: space.id, session, seq: 0, stop } as const
+    this.#context.outputs.push({ kind: 'send', to, frame })
+  }
+
+  /**
+   * Starts scanning the space. `stored` is the space's version vector and Merkle root. Call this once the store holds
+   * exactly that state, so that the scan matches it.
+   */
+  begin(stored: SpaceState): void {
+    if (this.ended) return
+    this.#pin = stored.vector
+    this.space.history.pins.add(stored.vector)
+    this.#packer = new CellPacker(stored.vector, this.#context.limits.cellBytes)
+    const { sums: peerSums } = this.#request
+    const isAll = peerSums.length === 0
+    if (!isAll) this.#compareSums(stored, peerSums)
+    this.#cellScan = this.#scans.start(this.space, {
+      isPaced: true,
+      entry: (entry) => this.#packEntry(entry, stored),
+      page: (done, nowMs) => {
+        this.progressMs = nowMs
+        this.#isPageRequested = false
+        if (done) this.#finish()
+        this.#pump()
+      },
+      failed: (reason) => this.#failIntegrity(reason),
+    })
+    this.#openScans.push(this.#cellScan)
+    if (!isAll) return
+    this.#expected = stored.root
+    this.#sendBegin(stored)
+    this.#pump()
+  }
+
+  #compareSums(stored: SpaceState, peerSums: Uint8Array): void {
+    const sums = new MerkleSums()
+    const scan = this.#scans.start(this.space, {
+      entry: (entry) => eachSibling(entry, () => sums.add(entry.leaf)),
+      page: (done, nowMs) => {
+        this.progressMs = nowMs
+        if (!done) return
+        if (!sameSum(sums.root, stored.root))
+          return this.#failIntegrity('the cells on disk do not match the Merkle root')
+        this.#ranges = new LeafRanges(differingRanges(sums.rangeSums(peerSums.length / 8), peerSums))
+        this.#expected = sums.within(this.#ranges)
+        this.#sendBegin(stored)
+        this.#pump()
+      },
+      failed: (reason) => this.#failIntegrity(reason),
+    })
+    this.#openScans.push(scan)
+  }
+
+  #sendBegin({ positions, root }: SpaceState): void {
+    const maxHashes = Math.min(limits.forkChainHashes, Math.floor(limits.snapshotChainHashes / positions.length))
+    const begin = positions.map((position): Position => {
+      const links = this.#chainHashesBefore(position, maxHashes)
+      return { ...position, ...(links && { links }) }
+    })
+    this.#sendBeginFrame(begin, { count: root[4] as number, root: rootBytes(root, 16) })
+  }
+
+  /**
+   * Sends the `snapshot-begin` frame, split into as many frames as are needed to fit in packets. The first origin in
+   * each frame carries its full causal context, which may fill half a packet.
+   */
+  #sendBeginFrame(positions: readonly Position[], proof: Pick<SnapshotBegin, 'count' | 'root'>): void {
+    const { space, session, peer: to } = this
+    const heads = positions.map((position, at) => headOf(space, position, positions[at - 1]?.context))
+    const frame: SnapshotBegin = {
+      kind: 'snapshot-begin',
+      space: space.id,
+      session,
+      heads,
+      ranges: this.#ranges.bits,
+      ...proof,
+    }
+    if (positions.length < 2 || fitsInPacket(frame)) return void this.#context.outputs.push({ kind: 'send', to, frame })
+    const half = positions.length >> 1
+    this.#sendBeginFrame(positions.slice(0, half), proof)
+    this.#sendBeginFrame(positions.slice(half), proof)
+  }
+
+  /**
+   * Returns the hashes that precede the given position in its origin's hash chain. The receiver needs these hashes to
+   * detect a fork later; given only the cells, it would silently merge across the fork.
+   */
+  #chainHashesBefore({ origin, seq, chain }: Position, maxHashes: number): Uint8Array | undefined {
+    const localHash = this.space.logs.get(origin)?.chainHashAt(seq)
+    // The local history of the origin may have been replaced, after a fork, since the snapshot was taken. Its hashes
+    // then do not belong to the snapshot.
+    if (localHash === undefined || !equalBytes(localHash, chain.subarray(0, chainHashBytes))) return undefined
+    const { links } = chainHashesOf(this.space, origin, seq - 1, maxHashes)
+    return links.length === 0 ? undefined : links
+  }
+
+  #packEntry(entry: StoredEntry, stored: SpaceState): void {
+    if (!this.#ranges.has(entry.leaf)) return
+    eachSibling(entry, (type, path, sibling) => {
+      if (this.ended) return
+      if (!covers(stored.vector, sibling))
+        return this.#failIntegrity('a cell on disk has a dot beyond the version vector')
+      for (let i = 0; i < 4; i++) this.#sentSum[i] = (this.#sentSum[i] as number) + (lanes[i] as number)
+      this.#sentSum[4] = (this.#sentSum[4] as number) + 1
+      this.#packer?.add(entry.key, type, path, sibling)
+    })
+  }
+
+  #finish(): void {
+    if (!sameSum(this.#sentSum, this.#expected))
+      return this.#failIntegrity('the cells on disk do not match the Merkle tree')
+    this.#packer?.flush()
+    this.#scanned = true
+  }
+
+  /** Sends as many chunks as the window allows, and requests more rows if the window is not yet full. */
+  #pump(): void {
+    const chunks = this.#packer?.chunks
+    if (this.ended || this.paused || chunks === undefined) return
+    const { windowBytes } = this.#context.limits
+    while (this.#unackedBytes < windowBytes) {
+      // The final chunk must carry the `last` flag, so keep one chunk unsent until the scan is done.
+      if (chunks.length > 1 || (this.#scanned && chunks.length === 1)) {
+        this.#send(chunks.shift() as Uint8Array, this.#scanned && chunks.length === 0)
+      } else if (this.#scanned) {
+        if (this.#seq === 0) this.#send(new Uint8Array(0), true)
+        return
+      } else {
+        if (!this.#isPageRequested) this.#scans.more(this.#cellScan)
+        this.#isPageRequested = true
+        return
+      }
+    }
+  }
+
+  #send(cells: Uint8Array, last: boolean): void {
+    const chunk = { seq: ++this.#seq, cells, last }
+    this.#unacked.push(chunk)
+    this.#unackedBytes += cells.length
+    this.#stats.bytesOut += cells.length
+    this.#transmit(chunk)
+  }
+
+  #transmit({ seq, cells, last }: SentChunk): void {
+    this.#sentMs = this.progressMs
+    const { session, peer } = this
+    const frame = { kind: 'snapshot-chunk', space: this.space.id, session, seq, cells, last } as const
+    this.#context.outputs.push({ kind: 'send', to: peer, frame })
+  }
+
+  ack({ seq, stop }: SnapshotAck, nowMs: number): void {
+    if (stop) return this.end('stopped', nowMs)
+    this.progressMs = nowMs
+    this.#stats.roundTrips++
+    while (this.#unacked.length > 0 && (this.#unacked[0] as SentChunk).seq <= seq) {
+      const { cells, last } = this.#unacked.shift() as SentChunk
+      this.#unackedBytes -= cells.length
+      if (last) return this.end('done', nowMs)
+    }
+    this.#pump()
+  }
+
+  /** Retransmits all unacknowledged chunks after the peer has reconnected. */
+  resume(nowMs: number): void {
+    this.progressMs = nowMs
+    this.paused = false
+    for (const chunk of this.#unacked) this.#transmit(chunk)
+    this.#pump()
+  }
+
+  #failIntegrity(reason: string): void {
+    if (this.ended) return
+    this.isCorrupt = true
+    const { space } = this
+    this.#context.outputs.push({
+      kind: 'event',
+      event: { kind: 'integrity', space, peer: undefined, message: reason, keys: [] },
+    })
+    this.end('rejected', this.progressMs)
+  }
+
+  end(outcome: SessionReport['outcome'], nowMs: number): void {
+    if (this.ended) return
+    this.ended = true
+    // Notify the peer so that it stops waiting.
+    if (outcome !== 'done' && outcome !== 'stopped') this.#sendAck(true)
+    for (const scan of this.#openScans) this.#scans.end(scan)
+    if (this.#pin !== undefined) this.space.history.pins.delete(this.#pin)
+    this.#stats.cellsOut = this.#packer?.siblings ?? 0
+    this.#packer = undefined
+    this.#unacked = []
+    this.#context.outputs.push(this.#stats.report(this.space, this.peer, 'snapshot-send', outcome, nowMs))
+  }
+}

@@ -1,0 +1,38 @@
+/**
+ * A receipt's `reached` method first waits until the write is durable on its own node, and then waits for peers. This
+ * file implements the first wait, for both embedded and remote nodes. The timeout applies to this wait too, so that a
+ * full disk cannot block the caller indefinitely.
+ */
+import { SkeinError } from '../errors.ts'
+import { checkOptions } from '../check-options.ts'
+
+/** The default timeout of `reached`. It is ample for a slow disk and a few round trips, but untuned. */
+const defaultTimeoutMs = 10_000
+/** The maximum delay of a timer. A longer delay would fire immediately. */
+export const maxTimerMs: number = 2 ** 31 - 1
+
+/** Waits for local durability, and resolves with the time that remains for waiting on other members. */
+export async function awaitLocalDurability(
+  durable: () => Promise<void>,
+  options: { readonly peers?: unknown; readonly timeoutMs?: number; readonly signal?: AbortSignal },
+): Promise<number> {
+  const { timeoutMs = defaultTimeoutMs, signal } = checkOptions(options, ['peers', 'timeoutMs', 'signal'])
+  if (!(timeoutMs >= 0)) throw new SkeinError('invalid_argument', 'timeoutMs must be a non-negative number')
+  const startedMs = performance.now()
+  const interrupted = Promise.withResolvers<never>()
+  const onTimeout = (): void =>
+    interrupted.reject(
+      new SkeinError('replication_timeout', `the write was not locally durable after ${timeoutMs} ms`, { reached: [] }),
+    )
+  const abort = (): void => interrupted.reject(new SkeinError('aborted', 'the call was aborted', {}, signal?.reason))
+  const timer = setTimeout(onTimeout, Math.min(timeoutMs, maxTimerMs))
+  signal?.addEventListener('abort', abort, { once: true })
+  if (signal?.aborted === true) abort()
+  try {
+    await Promise.race([durable(), interrupted.promise])
+  } finally {
+    clearTimeout(timer)
+    signal?.removeEventListener('abort', abort)
+  }
+  return Math.max(0, timeoutMs - Math.floor(performance.now() - startedMs))
+}

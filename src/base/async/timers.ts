@@ -1,0 +1,46 @@
+/** Timer functions that work in every JavaScript runtime. Only Node.js timers can keep a process alive. */
+
+const { process, setImmediate } = globalThis as Partial<typeof globalThis>
+
+/** Calls `run` after the current event-loop tick. */
+export const afterTick: (run: () => void) => void = setImmediate ?? ((run) => setTimeout(run))
+/** Calls `run` when all promises that are settled now have been handled. */
+export const afterPromises: (run: () => void) => void =
+  process === undefined ? afterTick : (run) => process.nextTick(run)
+
+export type Timer = ReturnType<typeof setTimeout>
+
+/** Sets whether the timer keeps the process alive. */
+export function keepAlive(timer: Timer | undefined, enabled: boolean): void {
+  const { ref, unref } = (timer ?? {}) as Partial<NodeJS.Timeout>
+  ;(enabled ? ref : unref)?.call(timer)
+}
+
+/** Resolves after `ms` milliseconds. If the signal aborts first, rejects with the signal's reason. */
+export function sleep(ms: number, signal?: AbortSignal): Promise<void> {
+  return new Promise((resolve, reject) => {
+    const end = (): void => {
+      clearTimeout(timer)
+      signal?.removeEventListener('abort', end)
+      if (signal?.aborted === true) reject(signal.reason as Error)
+      else resolve()
+    }
+    const timer = setTimeout(end, ms)
+    signal?.addEventListener('abort', end)
+    if (signal?.aborted === true) end()
+  })
+}
+
+/** Awaits `work`, but rejects as soon as the signal aborts. The work itself may continue. */
+export async function unlessAborted<T>(work: Promise<T> | T, signal: AbortSignal): Promise<T> {
+  const { promise, reject } = Promise.withResolvers<never>()
+  const abort = (): void => reject(signal.reason as Error)
+  if (signal.aborted) abort()
+  signal.addEventListener('abort', abort, { once: true })
+  try {
+    // The race also handles a later rejection of the work, which would otherwise terminate the process.
+    return await Promise.race([promise, work])
+  } finally {
+    signal.removeEventListener('abort', abort)
+  }
+}

@@ -1,0 +1,67 @@
+/** Validation of the `basedOn` write option, shared by the node and its clients. crdt/based-on.ts applies the option. */
+import { SkeinError } from './errors.ts'
+import { limits } from './limits.ts'
+
+/**
+ * The entry version that a write is based on. A transaction that writes several entries maps each key to its version.
+ */
+export type BasedOn = string | Readonly<Record<string, string>>
+
+/** The digest of an entry that does not exist. */
+export const emptyDigest: string = '0'.repeat(14)
+const digestPattern = /^[0-9a-z]{14}$/
+/**
+ * Matches a dot in the format of crdt/entry-version.ts, but limits the digits so that the sequence number is always a safe
+ * integer.
+ */
+const dotPattern = /^[0-9a-f]{32}-[1-9a-z][0-9a-z]{0,9}$/
+/** The maximum length of one dot in a version string, including its separator. */
+const maxDotLength = 45
+
+/**
+ * Splits the version returned by a read, optionally quoted as an ETag, into its dots and digest. Throws `invalid_token`
+ * for any other input.
+ */
+export function splitBasedOn(version: unknown): { readonly dots: string; readonly digest: string } {
+  if (typeof version !== 'string' || version.length > maxDotLength * limits.frameOrigins) throw invalidVersion(version)
+  const text = /^(?:W\/)?"(.*)"$/.exec(version)?.[1] ?? version
+  if (text === '') return { dots: '', digest: emptyDigest }
+  const [dots = '', digest, rest] = text.split('~', 3)
+  const parts = dots === '' ? [] : dots.split('_')
+  const origins = new Set(parts.map((dot) => dot.slice(0, dot.indexOf('-'))))
+  if (origins.size < parts.length || !parts.every((dot) => dotPattern.test(dot))) throw invalidVersion(version)
+  if (digest === undefined) throw invalidVersion(version, 'it names a write, not a state of the entry')
+  if (rest !== undefined || !digestPattern.test(digest)) throw invalidVersion(version)
+  if (dots === '' && digest !== emptyDigest) {
+    throw invalidVersion(version, 'it is a shortened ETag; use `version` from the body of the response')
+  }
+  return { dots, digest }
+}
+
+function invalidVersion(version: unknown, reason?: string): SkeinError {
+  const description = typeof version === 'string' ? JSON.stringify(version.slice(0, 100)) : typeof version
+  const message = `basedOn must be the version of a read, not ${description}${reason === undefined ? '' : `: ${reason}`}`
+  return new SkeinError('invalid_token', message, { argument: 'basedOn' })
+}
+
+/** Validates the `basedOn` option, and returns a copy that the caller cannot change. */
+export function checkBasedOn(basedOn: unknown): BasedOn {
+  if (Object.prototype.toString.call(basedOn) !== '[object Object]') {
+    splitBasedOn(basedOn)
+    return basedOn as string
+  }
+  const versions = Object.entries(basedOn as Readonly<Record<string, string>>)
+  for (const [, version] of versions) splitBasedOn(version)
+  return Object.fromEntries(versions)
+}
+
+export function versionFor(basedOn: BasedOn, key: string): string | undefined {
+  if (typeof basedOn === 'string') return basedOn
+  return Object.hasOwn(basedOn, key) ? basedOn[key] : undefined
+}
+
+/** Returns the error for a transaction that writes several entries but gives only a single version as `basedOn`. */
+export function ambiguousBasedOn(first: string, second: string): SkeinError {
+  const message = `basedOn must map keys to versions, because the transaction writes both ${first} and ${second}`
+  return new SkeinError('invalid_argument', message, { argument: 'basedOn' })
+}

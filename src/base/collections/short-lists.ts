@@ -1,0 +1,28 @@
+/** Helpers for lists that usually have no item or one. */
+
+/** A shared empty list. It is safe to pass to `appended`, which never modifies an empty list. */
+export const none: never[] = []
+
+/**
+ * Appends an item and returns the resulting list. If the list is empty, returns a new one-item array instead, because
+ * `push` would allocate capacity for seventeen items.
+ */
+export function appended<Item>(list: Item[], item: Item): Item[] {
+  if (list.length === 0) return [item]
+  list.push(item)
+  return list
+}
+
+/**
+ * Sorts a list in place. Two items are swapped directly, because `Array.prototype.sort` would copy the list, which
+ * costs more than all other work on so few items.
+ */
+export function sortShortList<Item>(list: Item[], compare: (a: Item, b: Item) => number): Item[] {
+  if (list.length > 2) return list.sort(compare)
+  const [first, second] = list
+  if (first !== undefined && second !== undefined && compare(first, second) > 0) {
+    list[0] = second
+    list[1] = first
+  }
+  return list
+}

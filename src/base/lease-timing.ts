@@ -1,0 +1,13 @@
+/** Claims, presence and task attempts are leases: they expire unless their holder renews them in time. */
+
+/**
+ * The default lease duration. Leases are renewed after a third of this time, which is much longer than the pauses of a
+ * busy host or browser. Untuned.
+ */
+export const defaultLeaseMs = 30_000
+/**
+ * A lease is renewed after the fraction `renewAfter` of its duration. A failed renewal is retried after the fraction
+ * `retryAfter`.
+ */
+export const renewAfter: number = 1 / 3
+export const retryAfter: number = 1 / 12

@@ -1,0 +1,128 @@
+/** The states on which an invariant is evaluated: the committed state, or the one that a transaction would produce. */
+import { limits } from '../../base/limits.ts'
+import type { Value } from '../../base/encoding/value.ts'
+import type { ChangeSet, Entry } from '../../crdt/change-set.ts'
+import { encodeIndexValue } from '../../replica/index-value-codec.ts'
+import { sumOfTerms, type IndexTerm, type SecondaryIndex, type TermsChange } from '../../replica/secondary-index.ts'
+import { indexedParts } from '../../replica/space-indexes.ts'
+import type { Space } from '../../replica/space.ts'
+import { isSystemKey } from '../../replica/system-keys.ts'
+import type { IndexedState, IndexMember } from '../rules/invariant-interface.ts'
+
+function withValue(terms: readonly IndexTerm[], value: Value): readonly IndexTerm[] {
+  if (terms.length === 0) return terms
+  const encoded = encodeIndexValue(value)
+  return terms.filter((term) => encodeIndexValue(term.value) === encoded)
+}
+
+export function committedState(space: Space, index: SecondaryIndex): IndexedState {
+  return {
+    entry: (key) => space.entry(key),
+    count: (value) => index.count(value),
+    sum: (value) => (index.isBuilt ? index.sum(value) : undefined),
+    members: (value) =>
+      Array.from(index.postings(value, limits.casePairs), (posting) => {
+        const [key, part] = posting
+        return { key, part, terms: withValue(index.terms(posting), value) }
+      }),
+  }
+}
+
+export interface StagedEntry extends Entry {
+  /** The cells that the transaction writes or removes individually. */
+  readonly changed: readonly string[]
+  /** True if the transaction also clears the entry, which removes cells that `changed` does not list. */
+  readonly isCleared: boolean
+}
+
+/** Returns the entries that a transaction changes, in the state in which it would leave them. */
+export function stagedEntries(change: ChangeSet): ReadonlyMap<string, StagedEntry> {
+  const entries = new Map<string, StagedEntry>()
+  for (const touched of change.touched()) {
+    const { entry, types } = touched
+    if (isSystemKey(entry.key)) continue
+    const cells: Entry['cells'] = (type) => touched.cells(type)
+    const changed = touched.staged.map(({ name }) => name)
+    entries.set(entry.key, { key: entry.key, cells, types: () => types, changed, isCleared: touched.isCleared })
+  }
+  return entries
+}
+
+interface StagedChange extends TermsChange {
+  readonly key: string
+  readonly part: string
+}
+
+export class StagedState implements IndexedState {
+  readonly changes: StagedChange[] = []
+  readonly #space: Space
+  readonly #index: SecondaryIndex
+  readonly #entries: ReadonlyMap<string, StagedEntry>
+  /**
+   * Maps each entry key to the indexed parts of that entry which the transaction changes. Their changes are listed in
+   * `changes`. If the transaction clears a log or set, the cleared items are not included.
+   */
+  readonly #parts = new Map<string, ReadonlySet<string>>()
+  /** The transaction's net effect on the count, sum and members of each indexed value, by encoded value. */
+  readonly #byValue = new Map<string, { count: number; sum: bigint; readonly members: IndexMember[] }>()
+
+  constructor(space: Space, index: SecondaryIndex, entries: ReadonlyMap<string, StagedEntry>) {
+    this.#space = space
+    this.#index = index
+    this.#entries = entries
+    for (const entry of entries.values()) {
+      const { key } = entry
+      if (!key.startsWith(index.definition.prefix)) continue
+      const parts = indexedParts(index.definition, entry.changed)
+      if (entry.isCleared) parts.add('')
+      this.#parts.set(key, parts)
+      for (const part of parts) {
+        const before = index.terms([key, part])
+        const after = index.definition.terms(entry, part, before)
+        if (before.length + after.length > 0) this.#add({ key, part, before, after })
+      }
+    }
+  }
+
+  #add(change: StagedChange): void {
+    const { key, part, before, after } = change
+    this.changes.push(change)
+    for (const [encoded, value] of new Map(
+      [...before, ...after].map((term) => [encodeIndexValue(term.value), term.value]),
+    )) {
+      const [removed, added] = [withValue(before, value), withValue(after, value)]
+      const difference = this.#byValue.get(encoded) ?? { count: 0, sum: 0n, members: [] }
+      this.#byValue.set(encoded, difference)
+      difference.count += Math.sign(added.length) - Math.sign(removed.length)
+      difference.sum += sumOfTerms(added) - sumOfTerms(removed)
+      if (added.length > 0) difference.members.push({ key, part, terms: added })
+    }
+  }
+
+  entry(key: string): Entry {
+    return this.#entries.get(key) ?? this.#space.entry(key)
+  }
+
+  count(value: Value): number {
+    return this.#index.count(value) + (this.#byValue.get(encodeIndexValue(value))?.count ?? 0)
+  }
+
+  sum(value: Value): bigint | undefined {
+    if (!this.#index.isBuilt) return undefined
+    return this.#index.sum(value) + (this.#byValue.get(encodeIndexValue(value))?.sum ?? 0n)
+  }
+
+  members(value: Value): readonly IndexMember[] {
+    const members = this.#byValue.get(encodeIndexValue(value))?.members.slice(0, limits.casePairs) ?? []
+    for (const posting of this.#index.postings(value)) {
+      if (members.length >= limits.casePairs) break
+      const [key, part] = posting
+      const entry = this.#entries.get(key)
+      if (this.#parts.get(key)?.has(part) === true) continue
+      const stored = this.#index.terms(posting)
+      const terms = withValue(entry === undefined ? stored : this.#index.definition.terms(entry, part, stored), value)
+      if (terms.length > 0) members.push({ key, part, terms })
+    }
+    return members
+  }
+}

@@ -1,0 +1,175 @@
+/**
+ * Selects the pairs of writes that a contradiction detector evaluates. The pairs are derived from the current state
+ * alone, so nodes with equal entries select the same pairs under the same ids, whether they synchronized through the
+ * log or through a snapshot.
+ */
+import { jsonOf } from '../../base/encoding/json.ts'
+import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import { isObject, type Value } from '../../base/encoding/value.ts'
+import type { Entry } from '../../crdt/change-set.ts'
+import type { Delta } from '../../crdt/delta.ts'
+import type { Dot } from '../../crdt/version-vector.ts'
+import { sameDot } from '../../crdt/cell-model-and-merge.ts'
+import { log } from '../../crdt/types/log.ts'
+import { record } from '../../crdt/types/record.ts'
+import { register } from '../../crdt/types/register.ts'
+import { text } from '../../crdt/types/text.ts'
+import { isSystemKey } from '../../replica/system-keys.ts'
+import { systemTaskPrefix, taskPrefix } from '../../tasks/task-record.ts'
+import { plainDot } from '../dot-codec.ts'
+import { Edits, fieldNamesOf, type Put } from '../rules/delta-edits.ts'
+import { meaningSettings, type MeaningSettings } from '../rules/meaning.ts'
+import { byTime, type ConflictRule, type Timed } from '../rules/rule-interface.ts'
+import { passagesOf } from './edited-passages.ts'
+import { reportedId } from './raise-case.ts'
+import { liveWrites } from './load-written-values.ts'
+
+/** One of the two statements that a contradiction detector compares. */
+export interface DetectorSide {
+  readonly key: string
+  readonly agent: string
+  /**
+   * The dot of the write that made this statement. For a text, the dots of all edits that one writer made to the
+   * passage.
+   */
+  readonly dots: readonly Dot[]
+  /**
+   * The content: a string verbatim, other values as JSON, a record as `field: value` lines, or the passage of a text.
+   */
+  readonly text: string
+}
+
+export interface CandidatePair {
+  /** The id that the case gets if the detector finds a contradiction. */
+  readonly id: string
+  /** The older side first. */
+  readonly sides: readonly [DetectorSide, DetectorSide]
+  /** For a text: the passage as it reads after the merge. */
+  readonly merged?: string
+  /** The hybrid logical clock time of the newest write in the pair. */
+  readonly time: number
+}
+
+/** A live write to a register, record or log. */
+interface ValueWrite extends DetectorSide, Timed {
+  readonly paths: readonly string[]
+}
+
+/** The types whose content is compared. */
+export const comparedTypes: readonly number[] = [register.id, record.id, log.id, text.id]
+
+/** Whether a rule sends the values of an entry to its detector. */
+export function isWatched({ prefix, except }: ConflictRule, key: string): boolean {
+  // Skip system tasks, or a detector's own tasks would become its input. Other tasks are compared only if the rule's
+  // prefix selects them explicitly.
+  if (isSystemKey(key) || key.startsWith(taskPrefix + systemTaskPrefix)) return false
+  if (key.startsWith(taskPrefix) && !prefix.startsWith(taskPrefix)) return false
+  return key.startsWith(prefix) && !except.some((excluded) => key.startsWith(excluded))
+}
+
+/** Entries that are compared with each other: one entry, or all entries whose keys begin with `key`. */
+export interface Group {
+  readonly key: string
+  readonly isPrefix: boolean
+}
+
+export function groupOfKey(rule: ConflictRule, key: string): Group {
+  const { separator } = meaningSettings(rule)
+  const at = separator === undefined ? -1 : key.indexOf(separator, rule.prefix.length)
+  return at < 0 ? { key, isPrefix: false } : { key: key.slice(0, at) + (separator as string), isPrefix: true }
+}
+
+/**
+ * Collects the writes to a group of related entries, and pairs them for a detector. Only the newest writes are kept, as
+ * many as the rule's `window` setting allows.
+ */
+export class Candidates {
+  readonly #space: string
+  readonly #rule: ConflictRule
+  readonly #settings: MeaningSettings
+  #writes: readonly ValueWrite[] = []
+  #passagePairs: readonly CandidatePair[] = []
+
+  constructor(space: string, rule: ConflictRule) {
+    this.#space = space
+    this.#rule = rule
+    this.#settings = meaningSettings(rule)
+  }
+
+  add(entry: Entry): void {
+    if (!isWatched(this.#rule, entry.key)) return
+    const { window, fields } = this.#settings
+    const deltas = liveWrites(entry)
+    const writes = deltas.flatMap((delta) => valueWriteOf(entry.key, delta, fields) ?? [])
+    this.#writes = [...this.#writes, ...writes].sort(byTime).slice(-window)
+    const edits = deltas.filter((delta) => delta.writes.some(({ type }) => type === text.id)).slice(-window)
+    // A contradiction within a text needs two different writers. If there is only one, return early to avoid loading
+    // the document.
+    if (new Set(edits.map(({ origin, agent }) => `${origin} ${agent}`)).size < 2) return
+    const timeOf = ({ dots }: DetectorSide): number =>
+      edits.find((edit) => sameDot(edit, dots.at(-1) as Dot))?.time ?? 0
+    const pairs = passagesOf(entry, edits).flatMap(({ key, merged, sides }) => {
+      const statements = sides.map(({ agent, dots, text }) => ({ key, agent, dots, text }))
+      return differingPairs(statements.sort((a, b) => timeOf(a) - timeOf(b))).map(([older, newer]) => {
+        return { ...this.#pair(older, newer, timeOf(newer)), merged }
+      })
+    })
+    this.#passagePairs = [...this.#passagePairs, ...pairs].sort((a, b) => a.time - b.time).slice(-window * window)
+  }
+
+  /** The candidate pairs, newest first. */
+  get pairs(): CandidatePair[] {
+    const valuePairs = differingPairs(this.#writes)
+      .filter(([older, newer]) => areIndependent(older, newer))
+      .map(([older, newer]) => this.#pair(older, newer, newer.time))
+    return [...valuePairs, ...this.#passagePairs].reverse().sort((a, b) => b.time - a.time)
+  }
+
+  #pair(older: DetectorSide, newer: DetectorSide, time: number): CandidatePair {
+    const plain = ({ key, agent, dots, text }: DetectorSide): DetectorSide => ({ key, agent, dots, text })
+    const id = reportedId(this.#space, this.#rule.name, [older.key, newer.key], [...older.dots, ...newer.dots])
+    return { id, sides: [plain(older), plain(newer)], time }
+  }
+}
+
+/** Returns all pairs whose texts differ, in list order. */
+function differingPairs<Side extends DetectorSide>(sides: readonly Side[]): (readonly [Side, Side])[] {
+  return sides.flatMap((newer, at) =>
+    sides.slice(0, at).flatMap((older) => (older.text === newer.text ? [] : [[older, newer] as const])),
+  )
+}
+
+/**
+ * Reports whether two writes should be compared. Two writes by the same agent to the same entry are compared only if
+ * they wrote the same cell concurrently.
+ */
+function areIndependent(a: ValueWrite, b: ValueWrite): boolean {
+  if (sameDot(a, b)) return false
+  return a.key !== b.key || a.agent !== b.agent || a.paths.some((path) => b.paths.includes(path))
+}
+
+/** Renders a write for the detector. Returns undefined if its compared fields contain no string. */
+function valueWriteOf(key: string, delta: Delta, fields: MeaningSettings['fields']): ValueWrite | undefined {
+  const isCompared = ({ type, path }: Put): boolean =>
+    type === record.id
+      ? fields?.includes(fieldNamesOf(path)[0] ?? '') !== false
+      : type === register.id || type === log.id
+  const cells = new Edits(delta).puts
+    .filter(isCompared)
+    .map((put) => ({ ...put, value: tryDecodeValue(put.value) ?? null }))
+  if (!cells.some(({ value }) => hasString(value))) return undefined
+  const lines = cells.flatMap(({ type, path, value }) => {
+    const rendered = typeof value === 'string' ? value : JSON.stringify(jsonOf(value))
+    if (type !== record.id) return [rendered]
+    // An object in a record is stored as `{}` and its fields.
+    return isObject(value) ? [] : [`${fieldNamesOf(path).join('.')}: ${rendered}`]
+  })
+  const { agent, time } = delta
+  const dot = plainDot(delta)
+  return { ...dot, time, key, agent, dots: [dot], text: lines.join('\n'), paths: cells.map(({ path }) => path) }
+}
+
+function hasString(value: Value): boolean {
+  if (typeof value !== 'object' || value === null) return typeof value === 'string'
+  return !(value instanceof Uint8Array) && Object.values(value).some((inner: Value) => hasString(inner))
+}

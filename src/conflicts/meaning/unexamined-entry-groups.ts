@@ -1,0 +1,143 @@
+/**
+ * Tracks which entries a contradiction detector still has to examine. Entries that are compared with each other form a
+ * group, and a write to any of them marks the whole group as pending.
+ *
+ * Each pending group has one local row, however many writes it receives. The row is stored in the same batch as the
+ * write, so no group is lost in a crash.
+ */
+import { digestOf } from '../../base/encoding/value-digest.ts'
+import { limits } from '../../base/limits.ts'
+import { Writer, type Reader } from '../../base/encoding/msgpack.ts'
+import type { Delta } from '../../crdt/delta.ts'
+import { hasDot } from '../../crdt/cell-model-and-merge.ts'
+import type { Replica } from '../../replica/replica.ts'
+import { localKey } from '../../replica/row-keys.ts'
+import type { MergedEntry } from '../../replica/space-observer-interface.ts'
+import type { Space } from '../../replica/space.ts'
+import { meaning, meaningSettings } from '../rules/meaning.ts'
+import type { ConflictRule } from '../rules/rule-interface.ts'
+import { comparedTypes, groupOfKey, isWatched } from './candidate-pairs.ts'
+
+const rowsName = 'detect/'
+export const pendingGroupPrefix: Uint8Array = localKey(rowsName)
+
+export interface PendingGroup {
+  readonly id: string
+  readonly rule: string
+  /** The key of any one entry in the group. */
+  readonly key: string
+  /** The hybrid logical clock time of the oldest write that the detector has not examined. */
+  since: number
+  /** Incremented by each write, so that an examination can tell whether the group changed while it ran. */
+  version: number
+}
+
+interface PendingGroupsConfig {
+  readonly space: Space
+  readonly replica: Replica
+  /** The names of the contradiction detectors that are configured on this node. */
+  readonly detectors: ReadonlySet<string> | undefined
+  /** Called when the set of pending groups becomes non-empty. */
+  notify(): void
+}
+
+export class PendingGroups {
+  readonly #config: PendingGroupsConfig
+  readonly #groups = new Map<string, PendingGroup>()
+  /** The rules whose detectors this node has. */
+  rules: readonly ConflictRule[] = []
+  /** The names of the rules whose detectors this node does not have. */
+  notEvaluated: readonly string[] = []
+  /**
+   * The number of groups dropped because `limits.pendingGroups` was reached, plus the number of pairs of writes on
+   * which a detector failed.
+   */
+  missed: number = 0
+
+  constructor(config: PendingGroupsConfig) {
+    this.#config = config
+  }
+
+  useRules(all: readonly ConflictRule[]): void {
+    const rules = all.filter(({ kind }) => kind === meaning)
+    this.rules = rules.filter((rule) => this.#config.detectors?.has(meaningSettings(rule).detector))
+    this.notEvaluated = rules.filter((rule) => !this.rules.includes(rule)).map(({ name }) => name)
+  }
+
+  get size(): number {
+    return this.#groups.size
+  }
+
+  /** Returns the groups in the order in which they became pending or were postponed. */
+  all(): Iterable<PendingGroup> {
+    return this.#groups.values()
+  }
+
+  applied({ writes, time }: Delta): void {
+    if (this.rules.length === 0) return
+    for (const { key, type, value } of writes) {
+      if (value !== undefined && comparedTypes.includes(type)) this.#changed(key, time)
+    }
+  }
+
+  merged({ key, cells }: MergedEntry): void {
+    if (this.rules.length === 0) return
+    for (const { type, mine, merged } of cells) {
+      if (!comparedTypes.includes(type)) continue
+      for (const sibling of merged) if (!hasDot(mine, sibling)) this.#changed(key, sibling.time)
+    }
+  }
+
+  #changed(key: string, time: number): void {
+    for (const rule of this.rules) {
+      if (!isWatched(rule, key)) continue
+      const id = digestOf([rule.name, groupOfKey(rule, key).key])
+      const group = this.#groups.get(id)
+      if (group === undefined && this.#groups.size >= limits.pendingGroups) this.missed++
+      else if (group === undefined) this.#persist(this.#add({ id, rule: rule.name, key, since: time, version: 0 }))
+      else {
+        group.version++
+        if (time < group.since) this.#persist(Object.assign(group, { since: time }))
+      }
+    }
+  }
+
+  #add(group: PendingGroup): PendingGroup {
+    this.#groups.set(group.id, group)
+    if (this.#groups.size === 1) this.#config.notify()
+    return group
+  }
+
+  /** Moves a group to the end of the queue, so that a frequently written group cannot starve the other groups. */
+  postpone(group: PendingGroup): void {
+    if (this.#groups.delete(group.id)) this.#groups.set(group.id, group)
+  }
+
+  remove({ id }: PendingGroup): void {
+    this.#groups.delete(id)
+    this.#config.replica.putLocal(this.#rowKey(id), undefined)
+  }
+
+  clear(): void {
+    for (const group of this.all()) this.remove(group)
+  }
+
+  /** Loads one row when the node starts. */
+  load(reader: Reader): void {
+    this.#add({ id: reader.string(), rule: reader.string(), key: reader.string(), since: reader.uint(), version: 0 })
+  }
+
+  #persist({ id, rule, key, since }: PendingGroup): void {
+    const { space, replica } = this.#config
+    const row = new Writer(256)
+    row.string(space.name)
+    row.number(space.generation)
+    for (const field of [id, rule, key]) row.string(field)
+    row.number(since)
+    replica.putLocal(this.#rowKey(id), row.finish())
+  }
+
+  #rowKey(id: string): Uint8Array {
+    return localKey(`${rowsName}${this.#config.space.number}/${id}`)
+  }
+}

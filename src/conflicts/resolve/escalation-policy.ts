@@ -1,0 +1,312 @@
+/**
+ * Decides which conflicts are resolved automatically, and how. The owner of a space declares an escalation policy,
+ * which replicates with the rules. It states which agents count as humans (`approvers`) and how long a conflict may
+ * stay open, and it lists `policies` for automatic resolution. The first listed policy that applies and yields a choice
+ * decides the conflict. If none does, the conflict is left to a human.
+ *
+ * Automatic resolution never overrules a human:
+ *
+ * - It skips a case that is acknowledged, assigned or snoozed, or that is not completely recorded.
+ * - If a human has decided the case before, only the `person` policy acts, and it repeats the human's decision.
+ * - If a rule requires a human, only a policy that names the rule may resolve its conflicts.
+ */
+import { SkeinError } from '../../base/errors.ts'
+import { limits } from '../../base/limits.ts'
+import { encodeValue, tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import { isObject, asList, type Value } from '../../base/encoding/value.ts'
+import { hasDot } from '../../crdt/cell-model-and-merge.ts'
+import { choiceDigest, type Choice } from '../record/choice.ts'
+import type { Branch, Case } from '../record/case.ts'
+import { isTaskEscalation } from './task-escalations.ts'
+import { defaultDueMs, type DueTimes, type TriageState, type Proposal } from '../record/case-triage.ts'
+import { canPick } from './stage-decision.ts'
+import { severities } from '../rules/rule-interface.ts'
+import { invalidSetting, nonEmptyString, nonEmptyStringList } from '../rules/common-setting-schemas.ts'
+import { check, count, parseLenient, listOf, number, object, oneOf, string, integer } from '../../base/schema.ts'
+import type { Schema, ValueOf } from '../../base/schema.ts'
+
+/**
+ * How a policy can resolve a conflict:
+ * - `accept`: apply a proposal.
+ * - `person`: a human's decision or write wins over concurrent writes by agents.
+ * - `keep-first`, `keep-last`: pick the branch that was written first or last.
+ * - `compensate`: run an action that undoes an external effect.
+ */
+export const policyResolutions = [
+  'accept',
+  'person',
+  'keep-first',
+  'keep-last',
+  'keep-both',
+  'dismiss',
+  'compensate',
+] as const
+
+export const ruleName: Schema<string> = { ...nonEmptyString, maxLength: limits.ruleNameLength }
+const time = { ...integer, minimum: 1, maximum: limits.ttlMs }
+
+const policyFields = object({
+  name: ruleName,
+  resolution: oneOf(policyResolutions),
+  'rules?': {
+    ...nonEmptyStringList,
+    description: 'Applies only to conflicts of these rules. The default is every rule that does not require a person.',
+  },
+  'severities?': { ...listOf(oneOf(severities)), minItems: 1 },
+  'prefix?': { ...nonEmptyString, description: 'Applies only if the keys of all entries start with this prefix.' },
+  'afterMs?': count('How long the policy waits, so that an approver can decide first.', limits.ttlMs),
+  'from?': {
+    ...nonEmptyStringList,
+    description: 'For `accept`: the agents whose proposals are eligible. A name that ends in `*` is a prefix.',
+  },
+  'confidence?': {
+    ...number,
+    minimum: 0,
+    maximum: 1,
+    description: 'For `accept`: the minimum confidence of a proposal.',
+  },
+  'resolver?': {
+    ...nonEmptyString,
+    description: 'For `accept`: the resolver to call for a proposal, by the name under which nodes register it.',
+  },
+  'action?': { ...nonEmptyString, description: 'For `compensate`: the action to run.' },
+})
+export interface PolicyDeclaration extends ValueOf<typeof policyFields> {}
+
+type Policy = PolicyDeclaration & { readonly afterMs: number; readonly prefix: string }
+
+const dueTimes = object(
+  { 'low?': time, 'medium?': time, 'high?': time, 'critical?': time },
+  'How long a conflict may stay open before it is overdue, by severity, in milliseconds.',
+)
+
+/** Declared together with the rules of a space. */
+export const escalationFields = {
+  'approvers?': {
+    ...listOf(string),
+    description: 'The agents that count as persons: names, or prefixes that end in `*`.',
+  },
+  'due?': dueTimes,
+  'policies?': {
+    ...listOf(policyFields),
+    description: 'Policies for automatic resolution. The first one that applies decides.',
+  },
+}
+const escalation = object(escalationFields)
+export interface EscalationDeclaration extends ValueOf<typeof escalation> {}
+
+export interface EscalationPolicy {
+  readonly approvers: readonly string[]
+  readonly dueMs: DueTimes
+  readonly policies: readonly Policy[]
+}
+
+export const defaultEscalationPolicy: EscalationPolicy = { approvers: [], dueMs: defaultDueMs, policies: [] }
+
+/** Reports whether an agent name is reserved for the system's own writes, and so forbidden to applications. */
+export function isReservedAgent(agent: string): boolean {
+  return agent.startsWith('policy:') || agent.startsWith('resolver:') || agent.startsWith('detector:')
+}
+
+export function detectorAgent(name: string): string {
+  return `detector:${name}`
+}
+
+export function resolverAgent(name: string): string {
+  return `resolver:${name}`
+}
+
+/** Validates an untrusted declaration and returns it as a value, or undefined if it is empty. */
+export function checkEscalationPolicy(
+  declaration: EscalationDeclaration,
+  ruleNames: ReadonlySet<string>,
+): Value | undefined {
+  const { approvers, due, policies } = declaration
+  if (approvers === undefined && due === undefined && policies === undefined) return undefined
+  check(escalation, { approvers, due, policies })
+  if ((policies ?? []).length > limits.rules) {
+    throw new SkeinError('too_large', `a space must have at most ${limits.rules} policies`, { limit: limits.rules })
+  }
+  const names = new Set<string>()
+  for (const policy of policies ?? []) {
+    checkCombination(policy)
+    if (names.has(policy.name)) throw invalidSetting(`policy ${policy.name}`, 'uniquely named')
+    names.add(policy.name)
+    for (const rule of policy.rules ?? []) {
+      if (!ruleNames.has(rule)) throw invalidSetting(`policies: rule ${rule}`, `one of ${[...ruleNames].join(', ')}`)
+    }
+  }
+  return tryDecodeValue(encodeValue(JSON.parse(JSON.stringify({ approvers, due, policies })) as Value))
+}
+
+/** Rejects settings that are valid individually but not in combination. */
+function checkCombination({ resolution, from, confidence, resolver, action }: PolicyDeclaration): void {
+  const isAccept = resolution === 'accept'
+  if (isAccept && (from ?? resolver) === undefined) throw invalidSetting('accept', 'combined with from or resolver')
+  if (!isAccept && (from ?? resolver ?? confidence) !== undefined) {
+    throw invalidSetting('from, resolver and confidence', 'used only with accept')
+  }
+  if ((resolution === 'compensate') !== (action !== undefined)) {
+    throw invalidSetting('action', 'set if and only if resolution is compensate')
+  }
+}
+
+/** Parses the escalation settings of a stored rule set. An invalid item in its list of policies is skipped. */
+export function parseEscalationPolicy(value: Value | undefined): EscalationPolicy {
+  if (!isObject(value)) return defaultEscalationPolicy
+  const { approvers, due, policies } = value
+  const validPolicies = asList(policies).flatMap((policy): Policy[] => {
+    try {
+      check(policyFields, policy)
+      checkCombination(policy as unknown as PolicyDeclaration)
+      return [{ afterMs: 0, prefix: '', ...(policy as unknown as PolicyDeclaration) }]
+    } catch {
+      return []
+    }
+  })
+  const names = asList(approvers).filter((name) => typeof name === 'string')
+  return { approvers: names, dueMs: { ...defaultDueMs, ...parseLenient(dueTimes, due) }, policies: validPolicies }
+}
+
+/** Whether a list of agents includes this one. A pattern that ends in `*` is a prefix. */
+export function includesAgent(patterns: readonly string[], agent: string): boolean {
+  return patterns.some((pattern) =>
+    pattern.endsWith('*') ? agent.startsWith(pattern.slice(0, -1)) : pattern === agent,
+  )
+}
+
+/**
+ * Reports whether a human should review a conflict because its subject keeps recurring. This is true when the number of
+ * earlier decisions equals `limits.repeatedConflicts`, and again at twice that number, four times that number, and so
+ * on.
+ */
+function needsHumanReview(repeats: number): boolean {
+  return repeats > 0 && Number.isInteger(Math.log2(repeats / limits.repeatedConflicts))
+}
+
+/** What the policies do next about an open case. */
+export type PolicyStep =
+  | { readonly kind: 'resolve'; readonly policy: string; readonly choice: Choice; readonly atMs: number }
+  /** Call a resolver. The policies listed after this one wait until the resolver has responded or failed. */
+  | { readonly kind: 'call-resolver'; readonly policy: string; readonly resolver: string; readonly atMs: number }
+  | { readonly kind: 'nothing' }
+
+const nothing: PolicyStep = { kind: 'nothing' }
+
+interface PolicyInputs {
+  /** Reports whether a resolver has already responded or failed for this revision. */
+  readonly wasCalled: (resolver: string) => boolean
+  /** The branches that may be picked, oldest first. */
+  readonly sides: () => readonly Branch[]
+}
+
+export function nextPolicyStep(
+  conflict: Case,
+  keys: readonly string[],
+  triage: TriageState,
+  { approvers, policies }: EscalationPolicy,
+  repeats: number,
+  { wasCalled, sides }: PolicyInputs,
+): PolicyStep {
+  const isBeingHandled = (triage.snoozed ?? triage.owner ?? triage.acknowledged) !== undefined
+  if (conflict.state !== 'open' || conflict.isTruncated || needsHumanReview(repeats) || isBeingHandled) return nothing
+  for (const policy of policies) {
+    if (!applies(policy, conflict, keys)) continue
+    const choice = choiceBy(policy, conflict, triage, approvers, sides)
+    if (choice !== undefined) {
+      return { kind: 'resolve', policy: policy.name, choice, atMs: triage.raisedAt + policy.afterMs }
+    }
+    const { resolver } = policy
+    if (resolver !== undefined && mayDecide(conflict, approvers) && !wasCalled(resolver)) {
+      return { kind: 'call-resolver', policy: policy.name, resolver, atMs: triage.raisedAt }
+    }
+  }
+  return nothing
+}
+
+/** The only kinds of automatic resolution that may decide a task escalation. */
+const escalationResolutions: readonly string[] = ['accept', 'person']
+
+function applies(
+  { resolution, rules, severities: allowedSeverities, prefix }: Policy,
+  conflict: Case,
+  keys: readonly string[],
+): boolean {
+  if (isTaskEscalation(conflict) && !escalationResolutions.includes(resolution)) return false
+  if (rules === undefined ? conflict.decides === 'person' : !rules.includes(conflict.rule)) return false
+  if (allowedSeverities !== undefined && !allowedSeverities.includes(conflict.severity)) return false
+  return keys.every((key) => key.startsWith(prefix))
+}
+
+/** Reports whether a policy may decide: no human has decided before, and the decisions do not contradict each other. */
+function mayDecide({ decisions, contradictory }: Case, approvers: readonly string[]): boolean {
+  return !contradictory && !decisions.some(({ agent }) => includesAgent(approvers, agent))
+}
+
+function choiceBy(
+  policy: Policy,
+  conflict: Case,
+  triage: TriageState,
+  approvers: readonly string[],
+  sides: PolicyInputs['sides'],
+): Choice | undefined {
+  if (policy.resolution === 'person') return humanChoice(conflict, approvers, sides)
+  if (!mayDecide(conflict, approvers)) return undefined
+  switch (policy.resolution) {
+    case 'accept':
+      return acceptedChoice(policy, triage.proposals)
+    case 'keep-first':
+    case 'keep-last':
+      return canPick(conflict) ? pick(sides().at(policy.resolution === 'keep-first' ? 0 : -1)) : undefined
+    case 'compensate':
+      return { kind: 'compensate', action: policy.action as string }
+    case 'keep-both':
+    case 'dismiss':
+      return { kind: policy.resolution }
+  }
+}
+
+/** Returns the proposed choice if all eligible proposals agree. */
+function acceptedChoice(policy: Policy, proposals: readonly Proposal[]): Choice | undefined {
+  const { from = [], resolver, confidence = 0 } = policy
+  const agents = resolver === undefined ? from : [...from, resolverAgent(resolver)]
+  const eligible = proposals.filter(
+    (proposal) =>
+      !proposal.isStale &&
+      includesAgent(agents, proposal.agent) &&
+      (proposal.confidence ?? (confidence > 0 ? 0 : 1)) >= confidence,
+  )
+  return unanimousChoice(eligible)
+}
+
+function unanimousChoice(all: readonly { readonly choice: Choice }[]): Choice | undefined {
+  return new Set(all.map(({ choice }) => choiceDigest(choice))).size === 1 ? all.at(-1)?.choice : undefined
+}
+
+/**
+ * Returns the choice for the `person` policy, which lets humans win over agents. If humans have decided the case before
+ * and all their decisions agree, that choice is repeated. If no human has decided, the policy picks the branch that a
+ * human wrote, provided that exactly one such branch has not been overwritten by a human.
+ */
+function humanChoice(conflict: Case, approvers: readonly string[], sides: PolicyInputs['sides']): Choice | undefined {
+  const isByHuman = ({ agent }: { readonly agent: string }): boolean => includesAgent(approvers, agent)
+  const decided = conflict.decisions.filter(isByHuman)
+  const last = decided.at(-1)
+  if (last !== undefined) {
+    // If a different human wrote a branch that the decision does not cover, the humans disagree, so make no automatic
+    // choice.
+    if (conflict.unresolved.some((branch) => branch.agent !== last.agent && isByHuman(branch))) return undefined
+    // Never repeat a decision that applies operations. They were meant for the values at the time of that decision.
+    return last.choice.operations === undefined ? unanimousChoice(decided) : undefined
+  }
+  if (!canPick(conflict)) return undefined
+  const written = sides().filter(isByHuman)
+  const current = written.filter(
+    (branch) => !written.some(({ parts }) => parts.some(({ supersedes }) => hasDot(supersedes, branch))),
+  )
+  return current.length === 1 ? pick(current[0]) : undefined
+}
+
+function pick(branch: Branch | undefined): Choice | undefined {
+  return branch && { kind: 'pick', branch: { origin: branch.origin, seq: branch.seq } }
+}

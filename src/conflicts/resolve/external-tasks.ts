@@ -1,0 +1,64 @@
+/**
+ * External work for conflicts: running a compensating action, or calling a resolver or detector. Each is a system task,
+ * so it survives its node and is retried under one key, and a failed action is escalated to an operator. Nodes that
+ * have the endpoint execute these tasks; see `src/node/conflicts/conflict-task-worker.ts`.
+ */
+import type { Value } from '../../base/encoding/value.ts'
+import { record } from '../../crdt/types/record.ts'
+import type { Space } from '../../replica/space.ts'
+import { addTask, type TaskEntry } from '../../tasks/task-transitions.ts'
+import { phaseOf } from '../../tasks/task-state.ts'
+import { keyOfTask, systemTaskPrefix, parseTask, type Task } from '../../tasks/task-record.ts'
+import { compensationKey, type Compensation } from '../record/case-triage.ts'
+import type { Case } from '../record/case.ts'
+
+export interface ExternalTask {
+  readonly kind: 'action' | 'resolver' | 'detector'
+  /** The name of the action, resolver or detector. */
+  readonly name: string
+  readonly conflict: string
+  /** The idempotency key of an action, or the revision that a resolver is asked about. Empty for a detector. */
+  readonly key: string
+}
+
+export function externalTaskName(kind: ExternalTask['kind'], name: string): string {
+  return `${systemTaskPrefix}${kind}:${name.replaceAll('/', '|')}`
+}
+
+export function externalTaskKey({ kind, name, conflict, key }: ExternalTask): string {
+  const id = { action: key, resolver: `${conflict}/${key}`, detector: conflict }[kind]
+  return keyOfTask(`${externalTaskName(kind, name)}/${id}`)
+}
+
+/**
+ * Adds the task. An action is declared as an effect with an unlimited idempotency window, so it is always safe to
+ * retry.
+ */
+export function addExternalTask(entry: TaskEntry, { kind, conflict, key }: ExternalTask): void {
+  const effect = kind === 'action' ? { effect: { idempotencyWindowMs: Number.MAX_SAFE_INTEGER } } : {}
+  addTask(entry, { input: { conflict, key } satisfies Value, ...effect })
+}
+
+export function readExternalTask(space: Space, task: ExternalTask): Task | undefined {
+  return parseTask(record.read(space.entry(externalTaskKey(task)).cells(record.id)))
+}
+
+/** Returns the task for the action named by a closed case's decision, if any. */
+export function actionTask(conflict: Case): ExternalTask | undefined {
+  const choice = conflict.state === 'closed' ? conflict.decisions.at(-1)?.choice : undefined
+  if (choice?.kind !== 'compensate' || choice.action === undefined) return undefined
+  return { kind: 'action', name: choice.action, conflict: conflict.id, key: compensationKey(conflict, choice.action) }
+}
+
+/** Derives the outcome of an action from its task. Returns undefined if the action has not started. */
+export function readCompensation(space: Space, task: ExternalTask): Compensation | undefined {
+  const stored = readExternalTask(space, task)
+  const last = stored?.attempts.at(-1)
+  if (stored === undefined || last === undefined) return undefined
+  const phase = phaseOf(stored)
+  const { at, by, end, nodeRun: life = by } = last
+  const common = { key: task.key, node: life.slice(0, 16), at: end?.at ?? at }
+  if (phase.kind === 'done') return { ...common, state: 'done', receipt: phase.result ?? undefined }
+  const hasFailed = phase.kind === 'escalated' || phase.kind === 'cancelled'
+  return { ...common, state: hasFailed ? 'failed' : 'taken', failure: end && 'error' in end ? end.error : undefined }
+}

@@ -1,0 +1,31 @@
+/**
+ * Counts how often similar conflicts recur after being resolved. A conflict counts only if it was written after the
+ * previous one was resolved, so a burst counts as one. The counts are kept in memory only.
+ */
+import { limits } from '../../base/limits.ts'
+
+export class Recurrences {
+  /**
+   * The times at which conflicts were resolved, for each group of similar conflicts. The map is ordered so that the
+   * most recently resolved group comes last.
+   */
+  readonly #resolvedMs = new Map<string, readonly number[]>()
+
+  /** Records a resolution at `atMs`. `writtenMs` is the time of the conflict's last branch. */
+  noteClosed(group: string, writtenMs: number, atMs: number): void {
+    const times = this.#resolvedMs.get(group) ?? []
+    if (writtenMs <= (times.at(-1) ?? -Infinity)) return
+    this.#resolvedMs.delete(group)
+    this.#resolvedMs.set(group, [...times.slice(1 - 10 * limits.similarConflicts), atMs])
+    for (const oldest of this.#resolvedMs.keys()) {
+      if (this.#resolvedMs.size <= limits.similarGroups) return
+      this.#resolvedMs.delete(oldest)
+    }
+  }
+
+  /** Returns how many conflicts of a group were resolved in the day before `writtenMs`. */
+  before(group: string, writtenMs: number): number {
+    const times = this.#resolvedMs.get(group) ?? []
+    return times.filter((atMs) => atMs < writtenMs && atMs >= writtenMs - limits.recurrenceMs).length
+  }
+}

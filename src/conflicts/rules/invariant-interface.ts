@@ -1,0 +1,191 @@
+/**
+ * The interface of an invariant: a rule about the state of a space, such as "this field is unique". Other rules compare
+ * pairs of deltas. An invariant reads only the state, so its verdict does not depend on how the replicas synchronized.
+ *
+ * Each declared invariant maintains a secondary index. A change to that index tells the invariant which subjects, such
+ * as a value that must be unique, to check again.
+ */
+import { limits } from '../../base/limits.ts'
+import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import { none } from '../../base/collections/short-lists.ts'
+import { isObject, type Value } from '../../base/encoding/value.ts'
+import { cellKey, type Entry } from '../../crdt/change-set.ts'
+import { newest, pathOf, rootPath, type Sibling } from '../../crdt/cell-model-and-merge.ts'
+import { log } from '../../crdt/types/log.ts'
+import { valueOfPath } from '../../crdt/types/cell-helpers.ts'
+import { record } from '../../crdt/types/record.ts'
+import { register } from '../../crdt/types/register.ts'
+import { set } from '../../crdt/types/set.ts'
+import type { IndexDefinition, IndexTerm, TermsChange } from '../../replica/secondary-index.ts'
+import { isSystemKey } from '../../replica/system-keys.ts'
+import type { Timed } from './rule-interface.ts'
+import { isField, type LiveCell } from './delta-edits.ts'
+
+export type Subject = readonly Value[]
+
+export interface IndexMember {
+  readonly key: string
+  readonly part: string
+  /** The index terms of this part of the entry that have the value which was looked up. */
+  readonly terms: readonly IndexTerm[]
+}
+
+/** The entries of a space and the index of one rule, either as committed or as a transaction would leave them. */
+export interface IndexedState {
+  entry(key: string): Entry
+  /**
+   * Returns the entries, or parts of entries, that are indexed under this value: at most `limits.casePairs`, most
+   * recently changed first.
+   */
+  members(value: Value): readonly IndexMember[]
+  count(value: Value): number
+  /**
+   * Returns the sum of the amounts that are indexed under this value, in billionths. Returns undefined while the index
+   * is being built.
+   */
+  sum(value: Value): bigint | undefined
+}
+
+export interface InvariantViolation {
+  /** How badly the invariant is violated. A local write must not increase it. */
+  readonly degree: number | bigint
+  /**
+   * Identifies the individual occurrences of the violation, such as each duplicate receipt. A write that adds a new
+   * occurrence makes the violation worse. This is needed if the index forgets old occurrences, because `degree` may
+   * then stay the same.
+   */
+  readonly occurrences?: ReadonlySet<string>
+  /** The entries that are involved. */
+  readonly keys: readonly string[]
+  /** Set if `keys` lists only some of the entries involved. All entries under this prefix are then involved. */
+  readonly prefix?: string
+  /** Completes the sentence "the write violates rule R: ". */
+  readonly message: string
+  /** Returns the live values that violate the invariant. Their writes become the branches of the case. */
+  witnesses(): readonly LiveCell[]
+  /**
+   * If set, the latest delta that removed something in this scope also becomes a branch of the case. See
+   * `Invariant.removalScope`.
+   */
+  readonly removalScope?: string
+}
+
+/** A branch of a case that was decided: a write, and the values that it put. */
+export interface DecidedBranch extends Timed {
+  readonly agent: string
+  readonly parts: readonly (Omit<LiveCell, 'siblings'> & { readonly value: Uint8Array | undefined })[]
+}
+
+export interface Invariant extends Omit<IndexDefinition, 'signature'> {
+  /**
+   * Given a change to an entry's index terms, returns the subjects to check, because their violation may have begun or
+   * ended. Must not read any entry.
+   */
+  subjects(key: string, change: TermsChange, index: Pick<IndexedState, 'count' | 'sum'>): readonly Subject[]
+  /** Returns the subject's violation, if any. The subject may come from a stored case, so it may have any shape. */
+  violation(subject: Subject, state: IndexedState): InvariantViolation | undefined
+  /**
+   * The subject of a sum over all entries, if the invariant has one. It can be checked only once the index is
+   * completely built.
+   */
+  readonly sumSubject?: Subject
+  /**
+   * An entry under this prefix must exist as long as the index lists references to its key. Subjects then have the form
+   * `[referenced key, referring key]`.
+   */
+  readonly referencedPrefix?: string
+  /**
+   * Lets a case show the removal that caused a violation, although a removal leaves no live value. Returns a name (the
+   * scope) under which the latest removal from the entry `key` is remembered. A violation with the same `removalScope`
+   * then includes that removal. Returns undefined if a removal from this entry cannot violate the invariant.
+   */
+  removalScope?(key: string): string | undefined
+  /**
+   * Reports whether the `later` writes leave the violation no worse than it was when its case was decided. If so, the
+   * violation is not reported again. `decided` lists the branches of the decided case, oldest first.
+   */
+  isNoWorse?(
+    later: readonly LiveCell[],
+    decided: readonly DecidedBranch[],
+    subject: Subject,
+    state: IndexedState,
+  ): boolean
+}
+
+/** A top-level field of a record, or of an object in a register, a log or a set. */
+export interface FieldValue extends Pick<LiveCell, 'type' | 'path'> {
+  readonly value: Value
+  readonly sibling: Sibling
+}
+
+/**
+ * Returns a function that maps a cell to the part of its entry that is indexed as one unit. Each item of a log or set
+ * is a separate part. A record or register is a single part, named by the empty string.
+ */
+export function partWithFields(...fields: readonly string[]): IndexDefinition['partOf'] {
+  return (cell) => {
+    const type = cell.charCodeAt(0)
+    if (type === log.id || type === set.id) return cell
+    const path = cell.slice(1)
+    return type === register.id || (type === record.id && fields.some((name) => isField(path, name))) ? '' : undefined
+  }
+}
+
+/** Returns a field of the object stored in a cell of a register, log or set. */
+export function fieldInCell({ type, path }: Pick<LiveCell, 'type' | 'path'>, bytes: Uint8Array, field: string): Value {
+  const object = type === set.id ? valueOfPath(path) : tryDecodeValue(bytes)
+  return isObject(object) && Object.hasOwn(object, field) ? (object[field] ?? null) : null
+}
+
+/**
+ * Returns the non-null values of a field in one part of an entry (see `partWithFields`). If a record or register has
+ * concurrent values, `which: 'all'` returns all of them, and `which: 'shown'` returns only the one that a read would
+ * return.
+ */
+export function fieldValues(entry: Entry, part: string, field: string, which: 'shown' | 'all'): readonly FieldValue[] {
+  const cells =
+    part === ''
+      ? [
+          { type: record.id, path: pathOf([field]) },
+          { type: register.id, path: rootPath },
+        ]
+      : [{ type: part.charCodeAt(0), path: part.slice(1) }]
+  return cells.flatMap((cell) => {
+    const all = entry.cells(cell.type).get(cell.path)
+    const siblings = which === 'shown' && part === '' && all.length > 1 ? [newest(all) as Sibling] : all
+    return siblings.flatMap((sibling) => {
+      const value = cell.type === record.id ? tryDecodeValue(sibling.value) : fieldInCell(cell, sibling.value, field)
+      // A record stores a nested object as the marker `{}` plus one cell per nested field. The marker is not a value of
+      // the field.
+      const isAbsent = value === undefined || value === null || (cell.type === record.id && isObject(value))
+      return isAbsent ? none : [{ ...cell, value, sibling }]
+    })
+  })
+}
+
+export function witnessOf(key: string, { type, path, sibling }: FieldValue): LiveCell {
+  return { key, type, path, siblings: [sibling] }
+}
+
+/** Shortens a value for an error message. */
+export function valueExcerpt(value: Value): string {
+  return JSON.stringify(value).slice(0, 200).toWellFormed()
+}
+
+/**
+ * Returns the parts of an entry (see `partWithFields`) that may be indexed under a value. The items of a log or set are
+ * normally looked up in the index. All items are read only if the index has too many matches to list.
+ */
+export function partsWithValue(entry: Entry, value: Value, state: IndexedState): readonly string[] {
+  if (!entry.types().some((type) => type === log.id || type === set.id)) return ['']
+  if (state.count(value) <= limits.casePairs) {
+    return ['', ...state.members(value).flatMap(({ key, part }) => (key === entry.key && part !== '' ? [part] : none))]
+  }
+  const items = [log.id, set.id].flatMap((type) => Array.from(entry.cells(type).all(), ([path]) => cellKey(type, path)))
+  return ['', ...items]
+}
+
+/** Reports whether an untrusted value or subject can be looked up as an entry key. */
+export function isUserKey(key: Value | undefined): key is string {
+  return typeof key === 'string' && key !== '' && key.length <= limits.keyBytes && !isSystemKey(key)
+}

@@ -1,0 +1,204 @@
+/**
+ * The interface of a conflict rule. A rule works in two steps. First, `touches` lists a delta's changes to the items
+ * that the rule watches, such as the fields of a record. Each change is called a touch, and names its item in `bucket`.
+ * Second, `evaluate` decides whether two concurrent changes to the same item conflict. A new kind of rule is one file
+ * in `rules/` and one line in `all-rules.ts`.
+ *
+ * Rules are pure. Where possible they evaluate deltas rather than cells, so every node with the same two deltas reaches
+ * the same verdict, in whatever order it received the others. A custom rule also reads current values. Invariants are
+ * evaluated on the state; see `invariant-interface.ts`.
+ */
+import type { Value } from '../../base/encoding/value.ts'
+import type { Path, TypeId } from '../../crdt/cell-model-and-merge.ts'
+import type { Entry } from '../../crdt/change-set.ts'
+import { compareDots, type Dot, type ReadonlyVector } from '../../crdt/version-vector.ts'
+import type { Edits } from './delta-edits.ts'
+import type { Invariant } from './invariant-interface.ts'
+import type { ConflictCandidate } from './custom.ts'
+import type { SchemaFields } from '../../base/schema.ts'
+import type { RuleSettings } from './common-setting-schemas.ts'
+import type { ConcurrentValue } from './compare-concurrent-values.ts'
+
+export type Severity = 'low' | 'medium' | 'high' | 'critical'
+/**
+ * How the entries in a conflict are treated until it is decided. `keep-both` keeps both values, `keep-last` shows the
+ * newest value, and `hold` blocks local writes to the entries.
+ */
+export type SafeOutcome = 'keep-both' | 'hold' | 'keep-last'
+/** The kind of agent that should decide a conflict. Only `person` is enforced; the other values are advisory. */
+export type Decider = 'anyone' | 'agent' | 'person'
+
+export const severities: readonly Severity[] = ['low', 'medium', 'high', 'critical']
+export const safeOutcomes: readonly SafeOutcome[] = ['keep-both', 'hold', 'keep-last']
+export const deciders: readonly Decider[] = ['anyone', 'agent', 'person']
+
+/** What one delta did to one item that a rule watches. */
+export interface Touch {
+  /** Identifies the touched item. Only touches in the same bucket are compared. */
+  readonly bucket: string
+  readonly act: 'put' | 'drop' | 'delete'
+  readonly key: string
+  readonly type: TypeId
+  readonly path: Path
+  /** The value that was put, in canonical bytes. */
+  readonly value: Uint8Array | undefined
+  /** The writes that this one superseded. */
+  readonly supersedes: readonly Dot[]
+  /** The length of the value, if `value` only holds its digest. */
+  readonly omittedBytes?: number
+  /** Extra data that the rule attaches in `touches`, for its own use when it classifies or evaluates the change. */
+  readonly note?: Value
+}
+
+export interface Timed extends Dot {
+  /** The hybrid logical clock time of the write. */
+  readonly time: number
+}
+
+/** Orders writes from oldest to newest. A plain read shows the last one. */
+export function byTime(a: Timed, b: Timed): number {
+  return a.time - b.time || compareDots(a, b)
+}
+
+/**
+ * One side of a possible conflict: a change to an item that a rule watches, with the dot, time and agent of its delta.
+ */
+export interface ConcurrentWrite extends Timed {
+  readonly agent: string
+  readonly touch: Touch
+}
+
+/** The result with which a rule reports that two concurrent changes conflict. */
+export interface RuleVerdict {
+  /** Identifies what is disputed. All concurrent writes with the same subject belong to one conflict. */
+  readonly subject: readonly Value[]
+  /** The only cell or entry that a decision has to write, if there is one. */
+  readonly target?: DisputeTarget
+}
+
+export interface DisputeTarget {
+  readonly key: string
+  readonly type: TypeId
+  /** Without a path, the target is the whole entry. */
+  readonly path?: Path
+}
+
+/** Gives a rule access to the current values of entries, for rules that judge several cells together. */
+export interface Values {
+  entry(key: string): Entry
+  /** Calls a rule's custom function for a batch of candidates. A result is undefined if it could not be obtained. */
+  custom?(
+    rule: ConflictRule,
+    getCandidates: () => readonly (ConflictCandidate | undefined)[],
+  ): readonly (boolean | undefined)[]
+}
+
+/** A write's declaration that its writer had read an entry, and up to which version. */
+interface DeclaredRead {
+  readonly touch: Touch
+  readonly key: string
+  readonly saw: ReadonlyVector
+}
+
+/** A rule of a space: its kind, with checked settings. */
+export interface ConflictRule extends Pick<RuleKind, 'severity' | 'safe' | 'decides'> {
+  readonly name: string
+  readonly kind: RuleKind
+  readonly prefix: string
+  readonly except: readonly string[]
+  readonly settings: RuleSettings
+}
+
+/** Whether a rule applies to an entry. */
+export function watches({ prefix, except }: ConflictRule, key: string): boolean {
+  return key.startsWith(prefix) && !isExcepted({ except }, key)
+}
+
+export function isExcepted({ except }: Pick<ConflictRule, 'except'>, key: string): boolean {
+  return except.some((prefix) => key.startsWith(prefix))
+}
+
+/**
+ * A rule can sort its changes (touches) into classes to avoid needless comparisons. A touch of class 1 or 2 is never
+ * compared with another touch of the same class. A touch of class 0 is compared with every class. A touch without a
+ * class is never compared, and serves only as evidence.
+ */
+export type TouchClass = 0 | 1 | 2 | undefined
+
+export interface RuleKind {
+  readonly name: string
+  /** Increment this when the rule's verdicts change. A node with a lower version does not evaluate the rule. */
+  readonly version: number
+  /** What rules of this kind detect, in one line. */
+  readonly description: string
+  readonly severity: Severity
+  readonly safe: SafeOutcome
+  readonly decides: Decider
+  /** What to do about such a conflict, in one line. */
+  readonly advice: string
+  /** Set if the conflicting writes may have had external effects, which changing a value does not undo. */
+  readonly hasExternalEffects?: true
+  /** Rules of this kind compare only concurrent changes of one entry, and make one case for each entry. */
+  readonly isPerEntry?: true
+  /**
+   * Lets a case close before all of its branches are overwritten. With `values-conflict`, it stays open while two live
+   * values of the entry conflict under the rule. With `sides-live`, it stays open while two of its branches have live
+   * values.
+   */
+  readonly openWhile?: 'values-conflict' | 'sides-live'
+  /** Rules of this kind evaluate current values, not only the two deltas. */
+  readonly readsCurrentValues?: true
+  /** The settings specific to this kind, in addition to those common to all rules. */
+  readonly settings: SchemaFields
+  /** Checks settings that depend on each other. Throws `invalid_argument`. */
+  check?(settings: RuleSettings): void
+  /** Provided by kinds of rule that check an invariant on the current state instead of comparing deltas. */
+  invariant?(rule: ConflictRule): Invariant
+  touches(edits: Edits, rule: ConflictRule): readonly Touch[]
+  /**
+   * Assigns a change to a `TouchClass`, which determines the changes it is compared with. By default every change has
+   * class 0.
+   */
+  classify?(touch: Touch): TouchClass
+  /**
+   * Returns the entries that the writer declares it had read. Only the node that accepted the write checks these reads,
+   * because that node may have held newer changes than the writer had read.
+   */
+  declaredReads?(edits: Edits, rule: ConflictRule): readonly DeclaredRead[]
+  /**
+   * Returns a verdict if two concurrent changes to the same watched item conflict, or else undefined. Must be symmetric
+   * in `a` and `b`.
+   */
+  evaluate(a: ConcurrentWrite, b: ConcurrentWrite, rule: ConflictRule, values: Values): RuleVerdict | undefined
+  /**
+   * Evaluates a write with `basedOn` against an earlier change to the entry that its writer had not seen. Unlike a
+   * truly concurrent delta, such a write is applied on top of the earlier change and may modify what that change wrote.
+   * Provide this method if the rule must detect that. `evaluate` is called as well.
+   */
+  readonly evaluateSuccessive?: (earlier: Edits, later: Edits, key: string) => RuleVerdict | undefined
+  /**
+   * Like `evaluate`, but compares one change with many others in a single call. Provide this if individual calls are
+   * expensive.
+   */
+  evaluateAll?(
+    others: readonly ConcurrentWrite[],
+    own: ConcurrentWrite,
+    rule: ConflictRule,
+    values: Values,
+  ): readonly (RuleVerdict | undefined)[]
+  /** Reports whether the concurrent values in the disputed cell turn out to agree, leaving nothing to decide. */
+  agree?(values: readonly ConcurrentValue[], rule: ConflictRule): boolean
+}
+
+/** Defaults shared by most kinds. */
+const ruleDefaults = { version: 1, safe: 'keep-both', decides: 'agent', settings: {} } as const
+
+export function defineRule(kind: Omit<RuleKind, keyof typeof ruleDefaults> & Partial<RuleKind>): RuleKind {
+  return { ...ruleDefaults, ...kind }
+}
+
+export function defineInvariant(
+  kind: Omit<Parameters<typeof defineRule>[0], 'touches' | 'evaluate'> & Pick<Required<RuleKind>, 'invariant'>,
+): RuleKind {
+  return defineRule({ ...kind, touches: () => [], evaluate: () => undefined })
+}

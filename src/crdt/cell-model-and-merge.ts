@@ -1,0 +1,127 @@
+/**
+ * The cell is the unit of merging. It is identified by (entry, type, path) and holds its live *siblings*. Every CRDT
+ * type is a view over cells, and this file contains everything that merging needs.
+ *
+ * The rule (DottedDB; Gonçalves et al., 2017; see docs/internals/decisions/cells.md): if a replica has seen a dot and
+ * no longer holds its sibling, the sibling was removed permanently. Removals therefore need no tombstones.
+ */
+import { binaryString, fromBinaryString } from '../base/encoding/bytes.ts'
+import { decodeValue, encodeValue } from '../base/encoding/msgpack.ts'
+import type { Value } from '../base/encoding/value.ts'
+import { covers, type Dot, type OriginId, type ReadonlyVector } from './version-vector.ts'
+
+/** The numeric id of a CRDT type, used on the wire and on disk. See types/all-types.ts. */
+export type TypeId = number
+
+/**
+ * The location of a cell in its entry: the canonical bytes of a value, as a binary string. This makes it usable as a
+ * map key, and JavaScript's string order equals the byte order.
+ */
+export type Path = string
+
+/** The cell path used by CRDT types that have only one cell per entry. */
+export const rootPath: Path = '\xc0'
+
+export function pathOf(value: unknown): Path {
+  return binaryString(encodeValue(value))
+}
+
+export function pathValue(path: Path): Value {
+  return decodeValue(fromBinaryString(path))
+}
+
+/** A value with the dot that wrote it. Two siblings in one cell are concurrent writes. */
+export interface Sibling {
+  readonly origin: OriginId
+  readonly seq: number
+  /** Hybrid time of the write. See hybrid-clock.ts. */
+  readonly time: number
+  readonly agent: string
+  /** Canonical MessagePack. */
+  readonly value: Uint8Array
+  /** The wall-clock time in milliseconds after which any node may delete this sibling. 0 means never. */
+  readonly expires: number
+}
+
+export type Siblings = readonly Sibling[]
+export const noSiblings: Siblings = []
+
+/** Orders siblings from oldest to newest: by time, then by dot. A plain read shows the last sibling. */
+export function compareSiblings(a: Sibling, b: Sibling): number {
+  if (a.time !== b.time) return a.time - b.time
+  if (a.origin !== b.origin) return a.origin < b.origin ? -1 : 1
+  return a.seq - b.seq
+}
+
+export function newest(siblings: Siblings): Sibling | undefined {
+  let best = siblings[0]
+  for (let i = 1; i < siblings.length; i++) {
+    const sibling = siblings[i] as Sibling
+    if (compareSiblings(best as Sibling, sibling) < 0) best = sibling
+  }
+  return best
+}
+
+export function sameDot(a: Dot, b: Dot): boolean {
+  return a.seq === b.seq && a.origin === b.origin
+}
+
+export function hasDot(dots: readonly Dot[], dot: Dot): boolean {
+  if (dots.length > maxLinearSearchDots) return seqIndexOf(dots).get(dot.origin)?.has(dot.seq) === true
+  for (const other of dots) if (sameDot(other, dot)) return true
+  return false
+}
+
+/** Lists of up to this many dots are searched linearly. Untuned. */
+const maxLinearSearchDots = 16
+
+interface SeqIndex {
+  readonly of: Map<OriginId, Set<number>>
+  /** How many dots of the list have been indexed so far. */
+  count: number
+}
+
+/**
+ * For each long list of dots, an index of its sequence numbers by origin, since such a list may be searched thousands
+ * of times. An indexed list may only grow at its end.
+ */
+const seqIndexes = new WeakMap<readonly Dot[], SeqIndex>()
+
+function seqIndexOf(dots: readonly Dot[]): SeqIndex['of'] {
+  let seqs = seqIndexes.get(dots)
+  if (seqs === undefined) seqIndexes.set(dots, (seqs = { of: new Map(), count: 0 }))
+  for (; seqs.count < dots.length; seqs.count++) {
+    const { origin, seq } = dots[seqs.count] as Dot
+    const all = seqs.of.get(origin)
+    if (all === undefined) seqs.of.set(origin, new Set([seq]))
+    else all.add(seq)
+  }
+  return seqs.of
+}
+
+/**
+ * Returns a cell's siblings after a write: the siblings that were not superseded, plus the written sibling. The result
+ * is sorted, so that equal sets of siblings are equal lists.
+ */
+export function writeCell(siblings: Siblings, superseded: readonly Dot[], written: Sibling | undefined): Siblings {
+  if (siblings.length === 0) return written === undefined ? noSiblings : [written]
+  const remaining = siblings.filter((sibling) => !hasDot(superseded, sibling))
+  if (written !== undefined) insertSibling(remaining, written)
+  return remaining.length === 0 ? noSiblings : remaining
+}
+
+function insertSibling(siblings: Sibling[], written: Sibling): void {
+  let at = siblings.length
+  while (at > 0 && compareSiblings(siblings[at - 1] as Sibling, written) > 0) at--
+  siblings.splice(at, 0, written)
+}
+
+/**
+ * Merges a cell with a peer's copy. A sibling that both sides hold is kept. A sibling that only one side holds is kept
+ * unless the other side has seen its dot, which means that the other side removed it.
+ */
+export function mergeCell(mine: Siblings, seen: ReadonlyVector, theirs: Siblings, theirSeen: ReadonlyVector): Siblings {
+  const merged = mine.filter((sibling) => hasDot(theirs, sibling) || !covers(theirSeen, sibling))
+  for (const sibling of theirs) if (!hasDot(mine, sibling) && !covers(seen, sibling)) insertSibling(merged, sibling)
+  return merged.length === 0 ? noSiblings : merged
+}

@@ -1,0 +1,721 @@
+/**
+ * A change set stages one transaction. It runs operations on entries and collects their writes into one delta. Later
+ * operations see the writes that earlier operations staged.
+ *
+ * Staging does not modify the entries' cells. Its only side effect is that CRDT types may update their per-entry caches
+ * (`Cells.memo`). A rollback therefore only has to drop those caches, which `abandon` does.
+ */
+import type { Bases, Basis } from './based-on.ts'
+import { CellMap } from './cell-map.ts'
+import { assert } from '../base/assert.ts'
+import { equalBytes, interned } from '../base/encoding/bytes.ts'
+import { SkeinError } from '../base/errors.ts'
+import { limits } from '../base/limits.ts'
+import { encodeValue } from '../base/encoding/msgpack.ts'
+import { firstIndex } from '../base/collections/binary-search.ts'
+import { appended, none } from '../base/collections/short-lists.ts'
+import type { Value } from '../base/encoding/value.ts'
+import {
+  hasDot,
+  noSiblings,
+  writeCell,
+  type Path,
+  type Sibling,
+  type Siblings,
+  type TypeId,
+} from './cell-model-and-merge.ts'
+import type { CellWrite, ClearEntry } from './delta.ts'
+import type { Dot, OriginId } from './version-vector.ts'
+import type { Cells, Change, CrdtType, TypeOperation } from './crdt-type-interface.ts'
+
+let versions = 0
+
+/**
+ * Returns a new in-memory version number for an entry. All changes of all entries, staged or applied, share one
+ * counter, so no two states of an entry have the same number.
+ */
+export function nextVersion(): number {
+  return ++versions
+}
+
+/** The current state of an entry: its cells by type. The replica and the plain State both provide it. */
+export interface Entry {
+  readonly key: string
+  cells(type: TypeId): Cells
+  /** The ids of the CRDT types that have live cells in the entry, in ascending order. */
+  types(): readonly TypeId[]
+}
+
+interface Stamp extends Pick<Change, 'origin' | 'seq' | 'time' | 'nowMs' | 'agent' | 'retired'> {
+  unchangedMs(key: string, write: Dot): number
+  readonly bases?: Bases | undefined
+}
+
+/** A staged write of one cell. It extends `CellWrite`, so it can go into the delta without conversion. */
+interface PendingWrite extends CellWrite {
+  readonly name: string
+  value: Uint8Array | undefined
+  /** Encodes the value lazily. Until then, `value` is empty. */
+  encode: (() => Uint8Array) | undefined
+  expires: number
+  supersedes: readonly Dot[]
+  /** The cell's siblings before this transaction, minus any that the transaction has cleared. */
+  base: Siblings
+  /** The cell's siblings as later operations of this transaction see them. Computed on demand. */
+  siblings: Siblings | undefined
+  /** The entry's in-memory version number (see `nextVersion`) when this write was staged. */
+  version: number
+}
+
+/** Placeholder for a value that is not encoded yet. */
+const unencoded = new Uint8Array(0)
+
+function ensureEncoded(cell: PendingWrite): Uint8Array | undefined {
+  if (cell.encode !== undefined) {
+    cell.value = cell.encode()
+    cell.encode = undefined
+  }
+  return cell.value
+}
+
+/**
+ * A collection of items with lookup by name, kept in insertion order. It nearly always holds a single item, so a `Map`
+ * is created only once there are many.
+ */
+class NamedItems<Item extends { readonly name: string }> {
+  items: Item[] = none
+  #byName: Map<string, Item> | undefined = undefined
+  /** The items that were there at the last call of `between`, in name order. */
+  #ordered: Item[] = none
+
+  get(name: string): Item | undefined {
+    if (this.#byName !== undefined) return this.#byName.get(name)
+    for (const item of this.items) if (item.name === name) return item
+    return undefined
+  }
+
+  add(item: Item): void {
+    this.items = appended(this.items, item)
+    if (this.#byName !== undefined) this.#byName.set(item.name, item)
+    else if (this.items.length > 8) this.#byName = new Map(this.items.map((entry) => [entry.name, entry]))
+  }
+
+  clear(): void {
+    this.items = none
+    this.#byName = undefined
+    this.#ordered = none
+  }
+
+  /**
+   * Returns the items with names from `from` up to but not including `to`, sorted by name. Every operation of a large
+   * transaction may call this, so the sorted list is kept between calls and only new items are inserted into it.
+   */
+  between(from: string, to: string): readonly Item[] {
+    if (this.items.length === 0) return none
+    for (let at = this.#ordered.length; at < this.items.length; at++) {
+      const item = this.items[at] as Item
+      if (at === 0) this.#ordered = [item]
+      else this.#ordered.splice(this.#indexOf(item.name), 0, item)
+    }
+    return this.#ordered.slice(this.#indexOf(from), this.#indexOf(to))
+  }
+
+  #indexOf(name: string): number {
+    return firstIndex(this.#ordered.length, (at) => (this.#ordered[at] as Item).name >= name)
+  }
+}
+
+/** The writes and clears that a transaction has staged for one entry so far. */
+class StagedEntry {
+  readonly name: string
+  readonly entry: Entry
+  readonly pending: NamedItems<PendingWrite> = new NamedItems()
+  /** The in-memory version number (see `nextVersion`) of the last staged write. */
+  version = 0
+  cleared: Map<TypeId, readonly Dot[]> | undefined = undefined
+  /**
+   * The staged writes, in order. `changedSince` uses this list to tell a CRDT type which cells were written since the
+   * type's previous operation, so that the type need not visit all cells.
+   */
+  readonly puts: Pick<PendingWrite, 'type' | 'path' | 'version'>[] = []
+  /** The CRDT types of the staged cell writes. */
+  readonly pendingTypes: Set<TypeId> = new Set()
+  /** The in-memory version number (see `nextVersion`) at which this transaction last cleared the entry. */
+  clearedAt = 0
+  /** The memory used by the entry's document. */
+  memoryBytes = 0
+  /**
+   * What the writer had seen of the entry, according to `basedOn`. If undefined, the writer is assumed to have seen
+   * everything.
+   */
+  basis: Basis | undefined = undefined
+  readonly #stamp: Stamp
+
+  constructor(entry: Entry, stamp: Stamp) {
+    this.name = entry.key
+    this.entry = entry
+    this.#stamp = stamp
+  }
+
+  base(type: TypeId, path: Path): Siblings {
+    return this.afterClears(type, this.entry.cells(type).get(path))
+  }
+
+  afterClears(type: TypeId, siblings: Siblings): Siblings {
+    if (this.cleared === undefined || siblings.length === 0) return siblings
+    const keep = this.cleared.get(type) ?? this.cleared.get(0)
+    if (keep === undefined) return siblings
+    return keep.length === 0 ? noSiblings : siblings.filter((sibling) => hasDot(keep, sibling))
+  }
+
+  /** Returns the siblings of a cell with its staged write applied, as later operations of the transaction see them. */
+  after(cell: PendingWrite): Siblings {
+    return (cell.siblings ??= writeCell(cell.base, cell.supersedes, this.written(cell)))
+  }
+
+  written(cell: PendingWrite): Sibling | undefined {
+    const { origin, seq, time, agent } = this.#stamp
+    const { expires } = cell
+    const value = ensureEncoded(cell)
+    return value && { origin, seq, time, agent, value, expires }
+  }
+
+  get(type: TypeId, path: Path): Siblings {
+    const cell = this.pending.get(cellKey(type, path))
+    return cell === undefined ? this.base(type, path) : this.after(cell)
+  }
+
+  /** Drops the CRDT types' caches for this entry, since they may describe a staged state that will never be applied. */
+  dropMemos(): void {
+    const { entry, pending } = this
+    for (const type of entry.types()) entry.cells(type).memo.value = undefined
+    for (const { type } of pending.items) entry.cells(type).memo.value = undefined
+  }
+
+  get touched(): boolean {
+    return this.pending.items.length > 0 || this.cleared !== undefined
+  }
+
+  types(): readonly TypeId[] {
+    if (!this.touched) return this.entry.types()
+    const candidates = new Set(this.entry.types())
+    for (const cell of this.pending.items) candidates.add(cell.type)
+    return [...candidates].filter((type) => !new StagedCells(this, type).empty).sort((a, b) => a - b)
+  }
+
+  /**
+   * Reports whether the entry may have live cells of a type other than `type`. This check is cheap but can give false
+   * positives; `types` gives the exact answer.
+   */
+  mayHaveOtherType(type: TypeId): boolean {
+    return (
+      this.entry.types().some((other) => other !== type) ||
+      this.pendingTypes.size > (this.pendingTypes.has(type) ? 1 : 0)
+    )
+  }
+}
+
+/** A view of an entry's cells of one type, with the transaction's staged writes applied. */
+class StagedCells implements Cells {
+  readonly #staged: StagedEntry
+  readonly #type: TypeId
+  readonly #base: Cells
+
+  constructor(staged: StagedEntry, type: TypeId) {
+    this.#staged = staged
+    this.#type = type
+    this.#base = staged.entry.cells(type)
+  }
+
+  get key(): string {
+    return this.#staged.entry.key
+  }
+
+  get memo(): { value: unknown } {
+    return this.#base.memo
+  }
+
+  get(path: Path): Siblings {
+    return this.#staged.get(this.#type, path)
+  }
+
+  get version(): number | undefined {
+    return this.#base.version === undefined ? undefined : this.#staged.version
+  }
+
+  changedSince(version: number): readonly Path[] | undefined {
+    const applied = this.#base.version
+    if (applied === undefined || version < this.#staged.clearedAt) return undefined
+    // Applied and staged changes take their version numbers from one counter. A `version` above `applied` therefore
+    // comes from this transaction, and only staged writes can be newer than it.
+    const below = version > applied ? none : this.#base.changedSince?.(version)
+    if (below === undefined) return undefined
+    const paths = [...below]
+    const { puts } = this.#staged
+    for (let at = puts.length - 1; at >= 0; at--) {
+      const { type, path, version: atVersion } = puts[at] as (typeof puts)[number]
+      if (atVersion <= version) break
+      if (type === this.#type) paths.push(path)
+    }
+    return paths
+  }
+
+  *all(from: Path = ''): Iterable<readonly [Path, Siblings]> {
+    const staged = this.#staged
+    const added = staged.pending.between(cellKey(this.#type, from), cellKey(this.#type + 1, ''))
+    let next = 0
+    for (const [path, siblings] of this.#base.all(from)) {
+      let replaced = false
+      for (; next < added.length && (added[next] as PendingWrite).path <= path; next++) {
+        const cell = added[next] as PendingWrite
+        const after = staged.after(cell)
+        if (cell.path === path) replaced = true
+        if (after.length > 0) yield [cell.path, after]
+      }
+      if (replaced) continue
+      const remaining = staged.afterClears(this.#type, siblings)
+      if (remaining.length > 0) yield [path, remaining]
+    }
+    for (; next < added.length; next++) {
+      const cell = added[next] as PendingWrite
+      const after = staged.after(cell)
+      if (after.length > 0) yield [cell.path, after]
+    }
+  }
+
+  get empty(): boolean {
+    const { cleared, pending } = this.#staged
+    // If there are more live cells than staged writes, those writes cannot have removed them all.
+    if (cleared === undefined && (this.#base.count ?? 0) > pending.items.length) return false
+    // Any staged value of this type is a live cell.
+    if (pending.items.some(({ type, value }) => type === this.#type && value !== undefined)) return false
+    for (const _ of this.all()) return false
+    return true
+  }
+}
+
+/** Returns only the cells of the given type that the transaction writes in this entry. */
+function writtenCells(staged: StagedEntry, type: TypeId): Cells {
+  const ofType = staged.pending.items.filter((cell) => cell.type === type)
+  const written = ofType
+    .sort((a, b) => (a.path < b.path ? -1 : 1))
+    .map((cell) => [cell.path, staged.written(cell)] as const)
+  return new CellMap(staged.name, new Map(written.flatMap(([path, sibling]) => (sibling ? [[path, [sibling]]] : []))))
+}
+
+export function cellKey(type: TypeId, path: Path): string {
+  return interned.prefixed(type, path)
+}
+
+interface TouchedEntry {
+  readonly entry: Entry
+  readonly types: readonly TypeId[]
+  /** The cells as this change would leave them. */
+  cells(type: TypeId): Cells
+  /** Only the cells that this change writes. */
+  written(type: TypeId): Cells
+  /** The cells that the transaction writes or removes individually, rather than by a clear. `name` is the `cellKey`. */
+  readonly staged: readonly { readonly name: string }[]
+  readonly isCleared: boolean
+}
+
+export class ChangeSet {
+  readonly #stamp: Stamp
+  readonly #staged = new NamedItems<StagedEntry>()
+  #nextIndex = 0
+  #writeCount = 0
+  #pendingCells = 0
+  /** The total memory, in bytes, of the documents that this transaction has opened. */
+  #memoryBytes = 0
+  /**
+   * The bytes by which this transaction has grown documents in excess of the allowance. Each byte of an operation's
+   * input allows `limits.documentGrowthRatio` bytes of growth.
+   */
+  #grownBytes = 0
+  /** Why this change cannot be committed, if an operation failed half way. */
+  #failure: Error | undefined = undefined
+
+  constructor(stamp: Stamp) {
+    this.#stamp = stamp
+  }
+
+  get nowMs(): number {
+    return this.#stamp.nowMs
+  }
+
+  nextIndex(): number {
+    return this.#nextIndex++
+  }
+
+  /** The number of writes and clears that have been staged so far. */
+  get writes(): number {
+    return this.#writeCount
+  }
+
+  /**
+   * Runs one operation. With `ttlMs` above 0, the written values expire. `typeOf` provides type names for error
+   * messages.
+   */
+  run(
+    entry: Entry,
+    type: CrdtType,
+    operation: TypeOperation,
+    args: Args,
+    ttlMs: number = 0,
+    typeOf?: (id: TypeId) => CrdtType | undefined,
+  ): Value | undefined {
+    const staged = this.#stage(entry)
+    const types = staged.touched && !staged.mayHaveOtherType(type.id) ? none : staged.types()
+    if (types.length > 0 && !types.includes(type.id)) {
+      const live = types.map((id) => typeOf?.(id)?.name ?? `unknown ${id}`)
+      throw new SkeinError('type_mismatch', `the entry exists as ${live.join(' and as ')}, not as ${type.name}`, {
+        type: type.name,
+        live,
+      })
+    }
+    if (ttlMs > 0 && type.expiring !== true) {
+      throw new SkeinError('invalid_argument', `ttlMs: a ${type.name} does not expire`, { type: type.name })
+    }
+    if (type.delete === undefined) staged.basis = this.#stamp.bases?.use(entry.key)
+    const expires = ttlMs > 0 ? this.#stamp.nowMs + ttlMs : 0
+    const before = this.#writeCount
+    const change = new EntryChange(this, this.#stamp, staged, type, expires)
+    try {
+      return operation.run(this.#cells(staged, type.id), change, args) as Value | undefined
+    } catch (error) {
+      // If the operation staged some writes before it failed, mark the transaction as failed, so that a caller who
+      // catches the error cannot commit them.
+      if (this.#writeCount !== before) this.#failure = error instanceof Error ? error : new Error(String(error))
+      throw error
+    }
+  }
+
+  /** The cells of an entry as this change would leave them. */
+  cells(entry: Entry, type: CrdtType): Cells {
+    return this.#cells(this.#stage(entry), type.id)
+  }
+
+  types(entry: Entry): readonly TypeId[] {
+    return this.#stage(entry).types()
+  }
+
+  /** Deletes the entry under all its types. `typeOf` looks up each type, which may have its own `delete` method. */
+  delete(entry: Entry, typeOf: (id: TypeId) => CrdtType | undefined): void {
+    const staged = this.#stage(entry)
+    staged.basis = this.#stamp.bases?.use(entry.key)
+    const live = staged.types()
+    if (live.length === 0) return
+    const hooks: (readonly [CrdtType, Cells])[] = []
+    for (const id of live) {
+      const type = typeOf(id)
+      if (type?.delete !== undefined) hooks.push([type, this.#cells(staged, id)])
+    }
+    if (hooks.length < live.length) {
+      const hookedTypes = new Set(hooks.map(([type]) => type.id))
+      const unknown = staged.basis?.unknownIn(entry) ?? none
+      if (hookedTypes.size === 0) {
+        this.#writeCount++
+        staged.dropMemos()
+        this.#pendingCells -= staged.pending.items.length
+        staged.pending.clear()
+        staged.pendingTypes.clear()
+        const isKnown = staged.basis?.knowsAnyOf(entry) ?? entry.types().length > 0
+        staged.cleared = isKnown ? new Map([[0, unknown]]) : undefined
+        staged.version = staged.clearedAt = nextVersion()
+      } else {
+        for (const id of live) {
+          if (hookedTypes.has(id)) continue
+          this.clear(staged, id, unknown)
+          // A clear keeps the values that this transaction has staged, so drop them explicitly: the entry is being
+          // deleted.
+          for (const cell of staged.pending.items) if (cell.type === id) cell.value = cell.encode = undefined
+        }
+      }
+    }
+    for (const [type, cells] of hooks) {
+      type.delete?.(cells, new EntryChange(this, this.#stamp, staged, type, 0))
+    }
+  }
+
+  /** Removes exactly this dot from a cell, if it is live. */
+  expire(entry: Entry, name: string, dot: Dot): void {
+    const staged = this.#stage(entry)
+    const type = name.charCodeAt(0)
+    const path = name.slice(1)
+    const siblings = staged
+      .get(type, path)
+      .filter((sibling) => sibling.seq === dot.seq && sibling.origin === dot.origin)
+    if (siblings.length > 0) this.put(staged, type, path, undefined, siblings, 0)
+  }
+
+  /**
+   * Stages the repair of a cell. The write supersedes every `disputed` sibling, even one that is not live on this node,
+   * and stores `value` in their place if it is defined.
+   */
+  repair(entry: Entry, name: string, disputed: Siblings, value: Uint8Array | undefined, expires: number): void {
+    this.put(this.#stage(entry), name.charCodeAt(0), name.slice(1), value, disputed, expires)
+  }
+
+  /** Every entry that this change would alter, with the types that would be live in it. */
+  *touched(): Iterable<TouchedEntry> {
+    for (const staged of this.#staged.items) {
+      if (!staged.touched) continue
+      yield {
+        entry: staged.entry,
+        types: staged.types(),
+        cells: (type) => this.#cells(staged, type),
+        written: (type) => writtenCells(staged, type),
+        staged: staged.pending.items,
+        isCleared: staged.cleared !== undefined,
+      }
+    }
+  }
+
+  /**
+   * Returns the clears and writes for the delta, omitting staged writes that ended up having no effect. Both lists are
+   * empty if the transaction changes nothing.
+   */
+  finish(): { readonly clears: readonly ClearEntry[]; readonly writes: readonly CellWrite[] } {
+    if (this.#failure !== undefined) throw this.#failure
+    let clears: ClearEntry[] = none
+    let writes: CellWrite[] = none
+    for (const staged of this.#staged.items) {
+      const { entry, cleared, pending } = staged
+      if (cleared !== undefined) {
+        for (const [type, keep] of cleared) clears = appended(clears, { key: entry.key, type, keep })
+      }
+      const before = writes.length
+      for (const cell of pending.items) {
+        if (ensureEncoded(cell) !== undefined || cell.supersedes.length > 0) writes = appended(writes, cell)
+      }
+      if (writes.length - before < pending.items.length) staged.dropMemos()
+    }
+    return { clears, writes }
+  }
+
+  /**
+   * Rolls back the transaction by dropping the caches (`Cells.memo`) of the entries that it touched, since they may
+   * reflect staged writes.
+   */
+  abandon(): void {
+    for (const staged of this.#staged.items) if (staged.touched) staged.dropMemos()
+  }
+
+  put(
+    staged: StagedEntry,
+    type: TypeId,
+    path: Path,
+    value: Uint8Array | undefined,
+    supersedes: readonly Dot[] | undefined,
+    expires: number,
+    encode?: () => Uint8Array,
+  ): void {
+    this.#writeCount++
+    const name = cellKey(type, path)
+    const cell = staged.pending.get(name)
+    const version = nextVersion()
+    staged.version = version
+    staged.puts.push({ type, path, version })
+    staged.pendingTypes.add(type)
+    if (cell === undefined) {
+      // Fail early: the delta could not be written anyway, and every further operation would search the staged cells.
+      if (this.#pendingCells >= limits.deltaWrites) throw tooManyWrites()
+      this.#pendingCells++
+      const base = staged.base(type, path)
+      const { name: key } = staged
+      const siblings = undefined
+      staged.pending.add({
+        name,
+        key,
+        type,
+        path,
+        value,
+        encode,
+        expires,
+        supersedes: supersedes ?? base,
+        base,
+        siblings,
+        version,
+      })
+      return
+    }
+    const dots = [...cell.supersedes]
+    // The cell is written a second time in this transaction, so add the dots that this write supersedes to those of the
+    // first write. The first write's value is passed to `writeCell` as undefined: only dots are needed here, and
+    // including the value would force it to be encoded.
+    for (const sibling of supersedes ?? writeCell(cell.base, cell.supersedes, undefined)) {
+      if (this.#isOwnDot(sibling) || hasDot(dots, sibling)) continue
+      dots.push({ origin: sibling.origin, seq: sibling.seq })
+    }
+    cell.value = value
+    cell.encode = encode
+    cell.expires = expires
+    cell.supersedes = dots
+    cell.siblings = undefined
+    cell.version = version
+  }
+
+  clear(staged: StagedEntry, type: TypeId, keep: readonly Dot[]): void {
+    this.#writeCount++
+    staged.version = staged.clearedAt = nextVersion()
+    staged.cleared ??= new Map()
+    if (!staged.cleared.has(0)) staged.cleared.set(type, keep)
+    for (const cell of staged.pending.items) {
+      if (cell.type !== type) continue
+      // The clear already removes the cell's earlier siblings, except those in `keep`. The staged write therefore only
+      // needs to track the siblings in `keep`.
+      cell.supersedes = cell.supersedes.filter((dot) => hasDot(keep, dot))
+      cell.base = cell.base.filter((sibling) => hasDot(keep, sibling))
+      cell.siblings = undefined
+    }
+  }
+
+  mayHold(staged: StagedEntry, memoryBytes: number, grownBytes: number, inputBytes: number): void {
+    const { documentGrowthBytes, documentGrowthRatio, documentMemoryBytes } = limits
+    const grown = this.#grownBytes + Math.max(0, grownBytes - documentGrowthRatio * inputBytes)
+    if (grown > documentGrowthBytes) {
+      const limit = documentGrowthBytes + documentGrowthRatio * inputBytes
+      const problem = `this write would take more than ${megabytes(limit)} of memory, too much for its size`
+      throw new SkeinError('too_large', `${problem}; split it into several transactions`, { limit })
+    }
+    const totalBytes = this.#memoryBytes + memoryBytes - staged.memoryBytes
+    if (totalBytes > documentMemoryBytes) {
+      const limit = documentMemoryBytes
+      const subject = totalBytes > memoryBytes ? 'the documents of this transaction' : 'it'
+      const size = `${megabytes(totalBytes)} of memory; the limit is ${megabytes(limit)}`
+      throw new SkeinError('too_large', `${subject} would take ${size}`, { limit })
+    }
+    this.#grownBytes = grown
+    this.#memoryBytes = totalBytes
+    staged.memoryBytes = memoryBytes
+  }
+
+  #isOwnDot(dot: Dot): boolean {
+    return dot.seq === this.#stamp.seq && dot.origin === this.#stamp.origin
+  }
+
+  #cells(staged: StagedEntry, type: TypeId): Cells {
+    return staged.touched ? new StagedCells(staged, type) : staged.entry.cells(type)
+  }
+
+  #stage(entry: Entry): StagedEntry {
+    let staged = this.#staged.get(entry.key)
+    if (staged === undefined) this.#staged.add((staged = new StagedEntry(entry, this.#stamp)))
+    return staged
+  }
+}
+
+type Args = Readonly<Record<string, unknown>>
+
+class EntryChange implements Change {
+  readonly origin: OriginId
+  readonly seq: number
+  readonly time: number
+  readonly nowMs: number
+  readonly agent: string
+  readonly expires: number
+  readonly delta: object
+  readonly #set: ChangeSet
+  readonly #stamp: Stamp
+  readonly #staged: StagedEntry
+  readonly #type: CrdtType
+
+  constructor(set: ChangeSet, stamp: Stamp, staged: StagedEntry, type: CrdtType, expires: number) {
+    this.origin = stamp.origin
+    this.seq = stamp.seq
+    this.time = stamp.time
+    this.nowMs = stamp.nowMs
+    this.agent = stamp.agent
+    this.expires = expires
+    this.delta = set
+    this.#set = set
+    this.#stamp = stamp
+    this.#staged = staged
+    this.#type = type
+  }
+
+  nextIndex(): number {
+    return this.#set.nextIndex()
+  }
+
+  retired(origin: OriginId): boolean {
+    return this.#stamp.retired(origin)
+  }
+
+  unchangedMs(write: Dot): number {
+    return this.#stamp.unchangedMs(this.#staged.name, write)
+  }
+
+  put(path: Path, value: Value, supersedes?: Siblings): void {
+    this.putBytes(path, encodeValue(value), supersedes)
+  }
+
+  putBytes(path: Path, value: Uint8Array, supersedes?: Siblings): void {
+    if (value.length > limits.valueBytes) throw tooLarge('value', value.length, limits.valueBytes)
+    if (path.length > limits.pathBytes) throw tooLarge('field path or element', path.length, limits.pathBytes)
+    this.#set.put(this.#staged, this.#type.id, path, value, this.#superseded(path, supersedes), this.expires)
+  }
+
+  putLater(path: Path, encode: () => Uint8Array): void {
+    this.#set.put(this.#staged, this.#type.id, path, unencoded, undefined, this.expires, () => {
+      const value = encode()
+      if (value.length > limits.valueBytes) throw tooLarge('value', value.length, limits.valueBytes)
+      return value
+    })
+  }
+
+  remove(path: Path, supersedes?: Siblings): void {
+    this.#set.put(this.#staged, this.#type.id, path, undefined, this.#superseded(path, supersedes), 0)
+  }
+
+  /**
+   * Returns the dots that a write supersedes. Normally these are the given `siblings`. If the write uses `basedOn` and
+   * its CRDT type has `overwrites` set, it supersedes only what the writer had seen, and unseen values stay live as
+   * concurrent siblings.
+   */
+  #superseded(path: Path, siblings: Siblings | undefined): readonly Dot[] | undefined {
+    const { basis } = this.#staged
+    if (basis === undefined || this.#type.overwrites !== true) return siblings
+    return basis.superseded(this.#type.id, path, siblings ?? this.#staged.get(this.#type.id, path))
+  }
+
+  clear(keep: readonly Dot[] = []): void {
+    this.#set.clear(this.#staged, this.#type.id, keep)
+  }
+
+  mayHold(memoryBytes: number, grownBytes: number, inputBytes: number): void {
+    this.#set.mayHold(this.#staged, memoryBytes, grownBytes, inputBytes)
+  }
+}
+
+function megabytes(bytes: number): string {
+  return `${Math.ceil(bytes / 2 ** 20)} MiB`
+}
+
+function tooLarge(kind: string, sizeBytes: number, limit: number): SkeinError {
+  return new SkeinError('too_large', `a ${kind} of ${sizeBytes} bytes exceeds the limit of ${limit}`, {
+    sizeBytes,
+    limit,
+  })
+}
+
+function tooManyWrites(): SkeinError {
+  const limit = limits.deltaWrites
+  return new SkeinError('too_large', `a transaction must write at most ${limit} cells`, { limit })
+}
+
+/** Whether a cell holds exactly this value and nothing else, so that writing it again changes nothing. */
+export function holdsOnly(siblings: Siblings, value: Uint8Array, expires: number = 0): boolean {
+  const only = siblings[0]
+  return only !== undefined && siblings.length === 1 && only.expires === expires && equalBytes(only.value, value)
+}
+
+/**
+ * Reports whether an existing sibling lives at least as long as a new value with the expiry time `expires`. An expiry
+ * time of 0 means never.
+ */
+export function lastsUntil(expires: number, sibling: Sibling): boolean {
+  return sibling.expires === 0 || (expires > 0 && sibling.expires >= expires)
+}
+
+assert(limits.valueBytes < limits.deltaBytes, 'a value fits a delta')

@@ -1,0 +1,219 @@
+/**
+ * A CRDT type is a view over cells. A new type is one file in types/ and one line in types/all-types.ts. The laws, the
+ * API's operations and the tables in the docs are derived from there.
+ *
+ * A type is pure. It reads through `Cells`, and implements an operation by telling `Change` which cells to write. It
+ * never sees a store, a clock or another entry. The replica turns the result into one delta.
+ */
+import type { SkeinError } from '../base/errors.ts'
+import type { Value } from '../base/encoding/value.ts'
+import type { Path, Sibling, Siblings, TypeId } from './cell-model-and-merge.ts'
+import { timeToMs } from './hybrid-clock.ts'
+import type { Dot, OriginId } from './version-vector.ts'
+import type { SiblingSummary } from './sibling-summary.ts'
+
+/** The value that a CRDT type caches in `Cells.memo`. */
+export interface MemoValue {
+  /** The approximate size in bytes, which counts against the cache's size limit. */
+  readonly weight: number
+  /** Frees memory outside the JavaScript heap, such as that of a WebAssembly module. The memo is not used afterwards. */
+  release?(): void
+}
+
+/** The live cells of one entry under one type. */
+export interface Cells {
+  readonly key: string
+  get(path: Path): Siblings
+  /** Every live cell in path order, from `from` on if given. */
+  all(from?: Path): Iterable<readonly [path: Path, siblings: Siblings]>
+  /** Changes whenever a cell of the entry changes. Undefined if unknown. */
+  readonly version: number | undefined
+  /**
+   * Returns the paths of the cells that changed after `version`, possibly with duplicates, or undefined if they are
+   * unknown.
+   */
+  changedSince?(version: number): readonly Path[] | undefined
+  readonly empty: boolean
+  /** The number of live cells, if known without visiting them. */
+  readonly count?: number | undefined
+  /** Returns at least the last `count` cells, in path order, or undefined if that would require reading all cells. */
+  last?(count: number): readonly (readonly [path: Path, siblings: Siblings])[] | undefined
+  /** A summary of all siblings, if known without visiting them. */
+  latest?(): SiblingSummary | undefined
+  /**
+   * A cache for data that is costly to rebuild, such as a Y.Doc or a sorted list, held as a `MemoValue`. It may be
+   * dropped between any two operations: on cache eviction, and when a transaction that touched the entry is rolled
+   * back. The type must check that it still matches the cells, which may have changed since.
+   */
+  readonly memo: { value: unknown }
+}
+
+/** The context of a write, and the methods by which a type requests cell writes. All requests become one delta. */
+export interface Change {
+  /** The origin, sequence number and hybrid time that the delta will have, if the transaction writes anything. */
+  readonly origin: OriginId
+  readonly seq: number
+  readonly time: number
+  readonly nowMs: number
+  readonly agent: string
+  /** When written values expire, in wall milliseconds. 0 means never. */
+  readonly expires: number
+  /**
+   * Identifies the delta that is being built: all operations of one delta get the same object. `seq` cannot identify
+   * the delta, because the sequence number of a rejected delta is reused by the next delta.
+   */
+  readonly delta: object
+  /** Returns a number that is unique within this delta, so that cell paths made of (time, index) are unique. */
+  nextIndex(): number
+  /**
+   * Reports whether an origin is known never to write again. That is the case if the origin is an earlier epoch of the
+   * local node and all its deltas are certainly on the local disk. Only then can the node take over that origin's share
+   * of a budget.
+   */
+  retired(origin: OriginId): boolean
+  /**
+   * Returns how long this node has had the given write to the entry, measured by a monotonic clock. Arrival times do
+   * not survive a restart, so for a write that arrived before the last restart, the time counts from the first call to
+   * this method.
+   */
+  unchangedMs(write: Dot): number
+  /**
+   * Writes a value to a cell, superseding the given siblings. By default it supersedes all live siblings of the cell.
+   */
+  put(path: Path, value: Value, supersedes?: Siblings): void
+  /** Like `put`, for a value that is already encoded in canonical form. */
+  putBytes(path: Path, value: Uint8Array, supersedes?: Siblings): void
+  /**
+   * Like `put`, for a value that grows with the entry. It is encoded once, after the last operation of this change or
+   * when the cell is read. A thousand operations would otherwise encode it a thousand times.
+   */
+  putLater(path: Path, encode: () => Uint8Array): void
+  /** Supersedes siblings of a cell without writing a value. */
+  remove(path: Path, supersedes?: Siblings): void
+  /**
+   * Supersedes every live sibling of this type in the entry, except those in `keep`. The delta records this compactly,
+   * without listing the superseded dots. Values that the same delta writes to the entry are kept, whether they are
+   * written before or after the clear.
+   */
+  clear(keep?: readonly Dot[]): void
+  /**
+   * Checks the memory limits before a document grows. `memoryBytes` is the document's new size, `grownBytes` is the
+   * increase, and `inputBytes` is the size of the input that causes it. Throws `too_large` if the increase is out of
+   * proportion to the input, or if all documents of this transaction together would take too much memory.
+   */
+  mayHold(memoryBytes: number, grownBytes: number, inputBytes: number): void
+}
+
+export interface Written<T> {
+  readonly value: T
+  readonly agent: string
+  /** Wall time in milliseconds, from the hybrid time. */
+  readonly at: number
+  readonly dot: Dot
+}
+
+export interface Reading<T> {
+  readonly value: T
+  /**
+   * Values of concurrent writes that the plain value does not show (the losers of last-writer-wins), most recent
+   * first. Empty for types that lose nothing in merging.
+   */
+  readonly concurrent: readonly Written<unknown>[]
+  /**
+   * A Yjs document can contain several named texts, and `value` shows only one. This field holds the other texts, by
+   * name. Conflict rules do not evaluate them.
+   */
+  readonly roots?: Readonly<Record<string, string>>
+  /**
+   * Set if this node cannot produce the value, although the entry is live and still replicates. The error is returned
+   * instead of thrown because protocol code also reads entries. The node throws it to API callers.
+   */
+  readonly failure?: SkeinError
+}
+
+/** An operation as it is called from outside, with the same names in HTTP, on the command line and in TypeScript. */
+export interface TypeOperation {
+  /** Names of the arguments, in the order of the TypeScript method. */
+  readonly parameters: readonly string[]
+  /** The last parameter is an array that TypeScript takes as rest arguments: `add('x', 'y')`. */
+  readonly spread?: boolean
+  /**
+   * Validates the untrusted arguments and requests writes from `change`. If it requests none, there is no delta. If it
+   * throws a SkeinError, nothing is written.
+   */
+  run(cells: Cells, change: Change, args: Readonly<Record<string, unknown>>): Value | undefined | void
+}
+
+export interface CrdtType<T = unknown> {
+  readonly id: TypeId
+  readonly name: string
+  /** One line for the docs: how concurrent writes merge. */
+  readonly merge: string
+  readonly operations: Readonly<Record<string, TypeOperation>>
+  /**
+   * Whether written values may have a time to live. Budgets and claims must not allow it, because an expired cell would
+   * lose an account or a fencing token.
+   */
+  readonly expiring?: true
+  /**
+   * Deltas that write this type are sent to peers only once they are durable. Peers act on a budget's account or a
+   * claim's fencing token, so a crash must not roll those back.
+   */
+  readonly sendsAfterDurable?: true
+  /** Operations are idempotent. */
+  readonly repeatable?: true
+  /** A write replaces the values in its cell. With `basedOn`, it replaces only those that its writer has seen. */
+  readonly overwrites?: true
+  /**
+   * Set for document types, whose value depends on every write ever made and not only on the live siblings. The value
+   * that such an entry had at an earlier time cannot be read.
+   */
+  readonly isDocument?: true
+  /** The type merges concurrent writes inside its values, so a single sibling may contain several concurrent writes. */
+  readonly mergesWithin?: true
+  /**
+   * Each cell holds the running totals of the origin that wrote it. The same value would therefore mean something else
+   * if another origin wrote it.
+   */
+  readonly countsByOrigin?: true
+  /**
+   * Picks the sibling whose value is kept when a repair replaces all siblings of a cell. The default is the newest
+   * sibling. A type whose cells are not last-writer-wins must provide this method, because keeping the newest sibling
+   * could roll back a fencing token or undo a removal that is meant to win.
+   */
+  winner?(siblings: Siblings): Sibling | undefined
+  /**
+   * Returns the fencing token that was issued with a sibling. Tokens must never decrease, even after no replica holds
+   * the sibling.
+   */
+  readonly fenceOf?: (sibling: Sibling) => number
+  /** The value that the cells show. It never throws: cells with invalid content are skipped. */
+  read(cells: Cells): Reading<T>
+  /** The newest `count` items, for types that keep items in time order. */
+  newest?(cells: Cells, count: number): T
+  /**
+   * Set for types whose value is a list that can be read in pages. `cells` means that a page can be built from just a
+   * range of the cells. `items` means that all cells must be read for the first page, after which further pages are
+   * cheap.
+   */
+  readonly readsIn?: 'cells' | 'items'
+  /**
+   * Reports whether the entry has concurrent values. Provided by types that can tell without reading all cells.
+   * Watchers receive the result with each change.
+   */
+  isContested?(cells: Cells): boolean
+  /**
+   * Overrides the default deletion, which clears the entry's cells. For example, a claim is released instead, and a
+   * budget rejects the deletion.
+   */
+  delete?(cells: Cells, change: Change): void
+}
+
+export function written<T>(sibling: Sibling, value: T): Written<T> {
+  return {
+    value,
+    agent: sibling.agent,
+    at: timeToMs(sibling.time),
+    dot: { origin: sibling.origin, seq: sibling.seq },
+  }
+}

@@ -1,0 +1,105 @@
+/**
+ * The interface between a handle and its space. An embedded node responds synchronously, and a client responds with
+ * promises. Both implement `Access`, and declare their result types in an interface that extends `HandleResults`.
+ */
+import type { Arguments } from '../types/argument-validators.ts'
+import type { Value } from '../../base/encoding/value.ts'
+import type { Dot } from '../version-vector.ts'
+import type { Written } from '../crdt-type-interface.ts'
+import type { TypeName } from '../types/all-types.ts'
+
+/**
+ * Declares what the methods of a handle return, so that one handle class can serve both an embedded node, where a read
+ * returns a value, and a client, where it returns a promise.
+ *
+ * TypeScript lacks higher-kinded types, so the member `of` acts as a type parameter, which `HandleResult` fills in. For
+ * example, a client declares `read` as `Promise<this['of']>`, and `HandleResult<…, 'read', number>` is then
+ * `Promise<number>`. There is also one member per CRDT type, which gives the type of its handle.
+ */
+export interface HandleResults extends Readonly<Record<TypeName | 'of' | 'read' | 'watch', unknown>> {
+  readonly receipt: { readonly result: unknown; readonly durable: Promise<void> }
+  /** The options of reads, as further arguments. */
+  readonly readOptions: readonly unknown[]
+  readonly historyOptions: readonly unknown[]
+}
+
+export type HandleResult<Kind extends HandleResults, Name extends keyof HandleResults, Of = undefined> = (Kind & {
+  readonly of: Of
+})[Name]
+
+export interface Access<Kind extends HandleResults> {
+  read(key: string, type: TypeName, ...options: Kind['readOptions']): HandleResult<Kind, 'read', Read<unknown>>
+  /** Reads the last `count` items of a log. */
+  newest(key: string, count: number, ...options: Kind['readOptions']): HandleResult<Kind, 'read', readonly unknown[]>
+  siblings(key: string, type: TypeName, ...options: Kind['readOptions']): HandleResult<Kind, 'read', CellSibling[]>
+  history(key: string, ...options: Kind['historyOptions']): Promise<readonly HistoryItem[]>
+  watchKey(key: string, options: WatchOptions): Kind['watch']
+  run(key: string, type: string, operation: string, args: Arguments): HandleResult<Kind, 'receipt', unknown>
+  remove(key: string): HandleResult<Kind, 'receipt'>
+  /** Converts bytes to the form that this kind of space accepts as an operation argument. */
+  bytes(bytes: Uint8Array): unknown
+  /**
+   * Returns a copy of this `Access` whose writes, if still waiting for the node, are abandoned when the signal aborts.
+   */
+  until(signal: AbortSignal): Access<Kind>
+  /** Returns a monotonic time in milliseconds that also advances while the host is suspended. */
+  monotonicMs(): number
+  /**
+   * Throws if calls that wait are not allowed here, as inside a transaction. `call` is the name of the call, for the
+   * error message.
+   */
+  checkWaiting(call: string): void
+}
+
+export interface Read<T, Other = unknown> {
+  readonly value: T
+  /** False if the entry does not exist. `value` is then the empty value of the type. */
+  readonly exists: boolean
+  /** Concurrent writes that `value` does not show, the most recent first. */
+  readonly concurrent: readonly Written<Other>[]
+  /** Ids of open conflicts that involve the entry; absent if there are none. */
+  readonly conflicts?: readonly string[]
+  /** The agent that wrote the newest part of the entry, and when (milliseconds). */
+  readonly by: { readonly agent: string; readonly at: number } | undefined
+  /** Names the state that was read, for `basedOn`. Empty if the entry does not exist. */
+  readonly version: string
+}
+
+export interface CellSibling extends Written<Value> {
+  /** The location in the entry: the field path in a record, or the element in a set. */
+  readonly path: Value
+  /** When the value expires, as wall-clock time in milliseconds, or 0 for never. */
+  readonly expires: number
+}
+
+export interface WatchOptions {
+  /** Resumes from the token of an earlier event. The watch delivers all later changes, or a gap event if it cannot. */
+  readonly since?: string
+  readonly signal?: AbortSignal
+  /** Events carry the value of the entry, so that it need not be read. */
+  readonly values?: boolean
+  /** Only changes that came from other nodes. */
+  readonly remote?: boolean
+}
+
+export interface HistoryChange {
+  readonly type: string
+  /** The location in the entry: the field path in a record, or the element in a set. */
+  readonly path: Value
+  /** Undefined for a removal. */
+  readonly value: Value | undefined
+  readonly supersedes: readonly Dot[]
+}
+
+export interface HistoryItem {
+  readonly dot: Dot
+  /** Wall-clock milliseconds. */
+  readonly at: number
+  readonly agent: string
+  readonly reason: string | undefined
+  /** The entry, or all values of one type in it, were deleted. */
+  readonly cleared: boolean
+  /** The values that the change wrote to this entry were purged. */
+  readonly purged?: true
+  readonly changes: readonly HistoryChange[]
+}

@@ -1,0 +1,386 @@
+/**
+ * Exports and imports entries as JSON Lines, for inspection, migration or seeding. Lines hold values without history:
+ * they omit authors, concurrent writes and spent amounts. `backup` preserves everything.
+ */
+import { binaryString, utf8Length } from '../../base/encoding/bytes.ts'
+import { SkeinError, type ErrorCode } from '../../base/errors.ts'
+import { limits } from '../../base/limits.ts'
+import { checkOptions } from '../../base/check-options.ts'
+import { asFields, isObject, tryParseJson } from '../../base/encoding/value.ts'
+import type { TypeName } from '../types/all-types.ts'
+
+interface Line {
+  readonly space: string
+  readonly key: string
+  readonly type: string
+  readonly value?: unknown
+}
+
+type Operation = Readonly<Record<string, unknown>> & { readonly op: string }
+
+/** An operation and its weight: roughly how many bytes it adds to a transaction. */
+interface WeightedOperation {
+  readonly operation: Operation
+  readonly weight: number
+}
+
+/**
+ * Maximum weight of one transaction, in bytes plus an allowance for each cell. Well below the limits of a delta and of
+ * a request.
+ */
+const maxChangeWeight = 400_000
+/**
+ * The weight added per cell, for its name, list position and other overhead. With `maxChangeWeight`, it limits a
+ * transaction to 4,000 elements.
+ */
+const cellWeight = 100
+/** Maximum operations in one transaction of an import. This is below the node's limit for one request. */
+const maxOperationsPerChange = 500
+/** UTF-16 units of a text that are inserted by one operation. */
+const textUnits = 50_000
+
+/**
+ * For each CRDT type, a function that returns the operations that recreate an entry from its value. Claims and budgets
+ * are skipped and reported, because a copy would duplicate the lease or the escrow rights.
+ */
+const importers: Readonly<
+  Record<Exclude<TypeName, 'claim' | 'budget'>, (value: unknown) => readonly WeightedOperation[]>
+> = {
+  register: (value) => [withWeight({ op: 'set', value })],
+  record: (value) =>
+    isObject(value)
+      ? splitOperation(
+          Object.entries(value),
+          ([name, field]) => countCells(field) * cellWeight + estimateBytes(name) + estimateBytes(field),
+          (fields) => ({ op: 'set', fields: Object.fromEntries(fields) }),
+        )
+      : passThrough({ op: 'set', fields: value }, value),
+  counter: (value) => (value === 0 ? [] : [withWeight({ op: 'incr', by: value })]),
+  set: (value) => elements(value, (values) => ({ op: 'add', values })),
+  flag: (value) => [withWeight({ op: value === true ? 'enable' : 'disable' })],
+  log: (value) => elements(value, (values) => ({ op: 'append', values })),
+  list: (value) => elements(value, (values, at) => ({ op: 'insert', at, values })),
+  text: (value) =>
+    typeof value === 'string'
+      ? textPieces(value).map(([at, text]) => withWeight({ op: 'insert', at, text }))
+      : [withWeight({ op: 'insert', at: 0, text: value })],
+  doc: (value) =>
+    Object.entries((value ?? {}) as Readonly<Record<string, unknown>>).map(([name, field]) =>
+      withWeight({ op: 'set', path: [name], value: field }),
+    ),
+}
+
+function withWeight(operation: Operation): WeightedOperation {
+  return { operation, weight: cellWeight + estimateBytes(operation) }
+}
+
+/**
+ * Handles a value that has the wrong shape for its CRDT type. An object or array is sent unchanged, so that the node
+ * reports what is wrong. Any other value yields no operation.
+ */
+function passThrough(operation: Operation, value: unknown): readonly WeightedOperation[] {
+  return typeof value !== 'object' || value === null ? [] : [withWeight(operation)]
+}
+
+function elements(value: unknown, make: (values: unknown, at: number) => Operation): readonly WeightedOperation[] {
+  if (!Array.isArray(value)) return passThrough(make(value, 0), value)
+  return splitOperation(value as readonly unknown[], (element) => cellWeight + estimateBytes(element), make)
+}
+
+/**
+ * Splits a long operation into several that each fit into one transaction. `make` builds an operation from a slice of
+ * `parts`, and `at` is the index at which the slice starts.
+ */
+function splitOperation<Part>(
+  parts: readonly Part[],
+  weigh: (part: Part) => number,
+  make: (slice: readonly Part[], at: number) => Operation,
+): readonly WeightedOperation[] {
+  const operations: WeightedOperation[] = []
+  let from = 0
+  let weight = 0
+  for (const [at, part] of parts.entries()) {
+    const more = weigh(part)
+    if (at > from && weight + more > maxChangeWeight) {
+      operations.push({ operation: make(parts.slice(from, at), from), weight })
+      from = at
+      weight = 0
+    }
+    weight += more
+  }
+  if (from < parts.length) operations.push({ operation: make(parts.slice(from), from), weight })
+  return operations
+}
+
+function textPieces(text: string): readonly (readonly [at: number, piece: string])[] {
+  const chunks: (readonly [number, string])[] = []
+  for (let at = 0; at < text.length;) {
+    let end = Math.min(at + textUnits, text.length)
+    // Do not split a surrogate pair.
+    if (end < text.length && (text.charCodeAt(end - 1) & 0xfc00) === 0xd800) end--
+    chunks.push([at, text.slice(at, end)])
+    at = end
+  }
+  return chunks
+}
+
+/** The number of cells that a record's fields take. */
+function countCells(value: unknown, depth: number = 0): number {
+  if (!isObject(value) || depth > limits.valueDepth) return 1
+  let count = 1
+  for (const field of Object.values(value)) count += countCells(field, depth + 1)
+  return count
+}
+
+/**
+ * Estimates the size of a value, encoded or as JSON, whichever is larger. Values nested beyond the limit are not
+ * counted, because the node rejects them anyway.
+ */
+function estimateBytes(value: unknown, depth: number = 0): number {
+  if (typeof value === 'string') return utf8Length(JSON.stringify(value)) + 3
+  if (typeof value !== 'object' || value === null) return 9
+  if (depth > limits.valueDepth) return 0
+  let sum = 5
+  if (Array.isArray(value)) for (const item of value as readonly unknown[]) sum += estimateBytes(item, depth + 1)
+  else for (const [name, field] of Object.entries(value)) sum += estimateBytes(name) + estimateBytes(field, depth + 1)
+  return sum
+}
+
+/** Returns the operations that recreate the line's entry, or undefined if its type cannot be imported. */
+function operationsFor({ type, value }: Line): readonly WeightedOperation[] | undefined {
+  return Object.hasOwn(importers, type) ? importers[type as keyof typeof importers](value) : undefined
+}
+
+/** Parses one line of an import. Throws `malformed`, with the line number, if the line is invalid. */
+function parseLine(text: string, number: number, into: string | undefined): Line {
+  const line = tryParseJson(text)
+  if (line === undefined) throw new SkeinError('malformed', `line ${number} is not JSON`, { line: number })
+  const { space: own, key, type, value } = asFields(line)
+  const space = into ?? own
+  if (typeof space !== 'string' || typeof key !== 'string' || typeof type !== 'string') {
+    throw new SkeinError('malformed', `line ${number} must have a space, a key and a type`, { line: number })
+  }
+  return { space, key, type, value }
+}
+
+/** Formats an entry as one line. Throws if the node cannot read the entry's value, since the line would lose it. */
+export function lineText({ space, key, type, value, failure }: Line & { readonly failure?: ErrorCode }): string {
+  if (failure !== undefined) {
+    throw new SkeinError(failure, `cannot export ${key} in space ${space}: this node cannot read it`, {
+      space,
+      key,
+    })
+  }
+  return JSON.stringify({ space, key, type, value } satisfies Line)
+}
+
+interface Writes {
+  delete(key: string): unknown
+  run(key: string, type: string, operation: string, args: Readonly<Record<string, unknown>>): unknown
+}
+
+/** A node in this process, or a client of one. */
+export interface LinesHost {
+  spaceNames(): Promise<readonly string[]>
+  space(name: string): {
+    entries(query: { readonly prefix: string }): AsyncIterable<Omit<Line, 'space'> & { readonly failure?: ErrorCode }>
+    has(key: string): boolean | Promise<boolean>
+    transact(work: (tx: Writes) => unknown): { readonly durable: Promise<void> }
+  }
+}
+
+export interface ExportOptions {
+  /** Exports only these spaces. The default is all. */
+  readonly spaces?: readonly string[]
+  readonly prefix?: string
+}
+
+/** One line for each entry, without the line break. */
+export async function* exportLines(host: LinesHost, options: ExportOptions = {}): AsyncGenerator<string, void, void> {
+  const { spaces = await host.spaceNames(), prefix = '' } = checkOptions(options, ['spaces', 'prefix'])
+  for (const space of spaces) {
+    for await (const { value, ...entry } of host.space(space).entries({ prefix })) {
+      yield lineText({ space, ...entry, value: toJsonValue(value) })
+    }
+  }
+}
+
+/**
+ * Replaces each byte string by `{ base64 }`, as the HTTP API does, because JSON has no bytes. The result cannot be
+ * distinguished from an ordinary object with a `base64` field.
+ */
+function toJsonValue(value: unknown): unknown {
+  if (typeof value !== 'object' || value === null) return value
+  if (value instanceof Uint8Array) return { base64: btoa(binaryString(value)) }
+  if (Array.isArray(value)) return value.map(toJsonValue)
+  return Object.fromEntries(Object.entries(value).map(([name, field]) => [name, toJsonValue(field)]))
+}
+
+export interface ImportOptions {
+  /** Imports everything into this space, whatever space the lines name. */
+  readonly into?: string
+  /** Replaces existing entries. Otherwise they are skipped. */
+  readonly replace?: boolean
+}
+
+export type ImportReport = Readonly<ImportCount>
+
+/** One operation of an import. */
+export interface ImportStep {
+  readonly space: string
+  readonly key: string
+  readonly type: string
+  readonly operation: Operation
+  /** True for the first operation of its entry. */
+  readonly isFirst: boolean
+}
+
+/** Totals that grow while lines are read. */
+interface ImportCount {
+  lines: number
+  /** Entries that were written. */
+  entries: number
+  /** Entries that existed already and were left unchanged. */
+  skipped: number
+  /** Skipped entries of types that cannot be imported, by type. */
+  readonly leftOut: Record<string, number>
+}
+
+export function importCount(): ImportCount {
+  // No prototype: a line may name its type `constructor`.
+  return { lines: 0, entries: 0, skipped: 0, leftOut: Object.create(null) as Record<string, number> }
+}
+
+const deletion: WeightedOperation = { operation: { op: 'delete' }, weight: cellWeight }
+
+/** Reports which of these entries of a space exist. */
+export type ExistenceCheck = (space: string, keys: readonly string[]) => Promise<readonly boolean[]>
+
+/**
+ * Yields the operations that import these lines, in groups. Within a group, the operations for each space fit in one
+ * transaction. The caller must write each group before requesting the next. At a malformed line, the operations of the
+ * preceding lines are yielded, and then `malformed` is thrown.
+ */
+export function planImport(
+  source: Iterable<string> | AsyncIterable<string>,
+  options: ImportOptions,
+  checkExists: ExistenceCheck,
+  count: ImportCount,
+): AsyncIterable<readonly ImportStep[]> {
+  const steps = allSteps(source, options, count)
+  return options.replace === true ? steps : skipExisting(steps, checkExists, count)
+}
+
+/** Skips existing entries, so that an import can be repeated. Otherwise counters, logs and texts would grow each time. */
+async function* skipExisting(
+  parts: AsyncIterable<readonly ImportStep[]>,
+  checkExists: ExistenceCheck,
+  count: ImportCount,
+): AsyncGenerator<readonly ImportStep[], void, void> {
+  /**
+   * Whether the current entry is being skipped. Declared outside the loop, because the operations of a long entry may
+   * continue in the next group.
+   */
+  let isSkipped = false
+  for await (const steps of parts) {
+    const existing = new Set<ImportStep>()
+    for (const [space, first] of Map.groupBy(
+      steps.filter(({ isFirst }) => isFirst),
+      (step) => step.space,
+    )) {
+      const exists = await checkExists(
+        space,
+        first.map(({ key }) => key),
+      )
+      for (const [at, step] of first.entries()) if (exists[at] === true) existing.add(step)
+    }
+    count.skipped += existing.size
+    count.entries -= existing.size
+    yield steps.filter((step) => {
+      if (step.isFirst) isSkipped = existing.has(step)
+      return !isSkipped
+    })
+  }
+}
+
+async function* allSteps(
+  source: Iterable<string> | AsyncIterable<string>,
+  { into, replace = false }: ImportOptions,
+  count: ImportCount,
+): AsyncGenerator<readonly ImportStep[], void, void> {
+  let waiting: ImportStep[] = []
+  let waitingWeight = 0
+  const waitingEntries = new Set<string>()
+  const flush = (): readonly ImportStep[] => {
+    const steps = waiting
+    waiting = []
+    waitingWeight = 0
+    waitingEntries.clear()
+    return steps
+  }
+  for await (const text of source) {
+    count.lines++
+    if (text.trim() === '') continue
+    let line: Line
+    try {
+      line = parseLine(text, count.lines, into)
+    } catch (error) {
+      yield flush()
+      throw error
+    }
+    const { space, key, type } = line
+    const entry = JSON.stringify([space, key])
+    const operations = operationsFor(line)
+    if (operations === undefined) {
+      count.leftOut[type] = (count.leftOut[type] ?? 0) + 1
+      continue
+    }
+    count.entries++
+    // A second line for the same entry must see what the first has written.
+    if (waitingEntries.has(entry)) yield flush()
+    let isFirst = true
+    for (const { operation, weight } of replace ? [deletion, ...operations] : operations) {
+      if (
+        waiting.length >= maxOperationsPerChange ||
+        (waiting.length > 0 && waitingWeight + weight > maxChangeWeight)
+      ) {
+        yield flush()
+      }
+      waiting.push({ space, key, type, operation, isFirst })
+      waitingWeight += weight
+      waitingEntries.add(entry)
+      isFirst = false
+    }
+  }
+  yield flush()
+}
+
+/**
+ * Writes the entries that do not exist yet, or all of them with `replace`, so an import can be repeated. Once it resolves,
+ * everything is durable. If a line is `malformed`, the lines before it are written.
+ */
+export async function importLines(
+  host: LinesHost,
+  source: Iterable<string> | AsyncIterable<string>,
+  options: ImportOptions = {},
+): Promise<ImportReport> {
+  const checked = checkOptions(options, ['into', 'replace'])
+  const count = importCount()
+  const checkExists: ExistenceCheck = (space, keys) => {
+    const target = host.space(space)
+    return Promise.all(keys.map(async (key) => target.has(key)))
+  }
+  for await (const steps of planImport(source, checked, checkExists, count)) {
+    const receipts = [...Map.groupBy(steps, ({ space }) => space)].map(([space, all]) =>
+      host.space(space).transact((tx) => {
+        for (const { key, type, operation } of all) {
+          const { op, ...args } = operation
+          if (op === 'delete') tx.delete(key)
+          else tx.run(key, type, op, args)
+        }
+      }),
+    )
+    await Promise.all(receipts.map(({ durable }) => durable))
+  }
+  return { ...count, leftOut: { ...count.leftOut } }
+}

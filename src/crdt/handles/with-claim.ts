@@ -1,0 +1,171 @@
+/**
+ * Runs work under a claim: acquires the claim, renews it during the work, and releases it at the end. The work's signal
+ * aborts as soon as the claim is lost, either because another agent holds it or because it was not renewed in time.
+ *
+ * The claim's time to live is measured on a monotonic clock, starting just before each renewal request. Timers alone
+ * are not enough, because they fire late if the process was stopped or its host suspended. The clock is therefore also
+ * checked before each renewal and when the work returns.
+ *
+ * Another agent may acquire an expired claim while the former holder is still working. The work must therefore stop
+ * when its signal aborts. Every resource that the work changes should also reject a fencing token below the highest one
+ * it has seen.
+ */
+import { SkeinError } from '../../base/errors.ts'
+import { renewAfter, retryAfter, defaultLeaseMs } from '../../base/lease-timing.ts'
+import { checkOptions } from '../../base/check-options.ts'
+import { maxTimerMs } from '../../base/async/await-durable.ts'
+import type { Timer } from '../../base/async/timers.ts'
+
+export interface Held {
+  readonly holder: string
+  readonly fence: number
+  readonly until: number
+}
+
+/** A claim on an embedded or remote node. Each promise resolves when the change is durable. */
+interface Holdable {
+  readonly key: string
+  /** Returns a monotonic time in milliseconds that also advances while the host is suspended. */
+  nowMs(): number
+  acquire(ttlMs: number): Promise<Held>
+  renew(fence: number, ttlMs: number, signal: AbortSignal): Promise<Held>
+  release(fence: number): Promise<void>
+  /** Reads the current holder, if any, and the current fence. */
+  read(): Promise<{ readonly holder: string | null; readonly fence: number }>
+  /** Yields whenever the claim may have changed. */
+  changes(signal: AbortSignal): AsyncIterable<unknown>
+}
+
+export interface HoldOptions {
+  /**
+   * How long the claim remains held after its holder crashes. Defaults to 30 s. The claim is renewed after a third of
+   * this time.
+   */
+  readonly ttlMs?: number
+  /** Tells the work to stop. The claim is released when the work has ended. */
+  readonly signal?: AbortSignal
+}
+
+export type Work<T> = (signal: AbortSignal, fence: number) => T | Promise<T>
+
+/**
+ * Resolves with the work's result once the claim is released. Rejects with `claim_held` if another agent holds the claim, and
+ * with any error that the work throws. If the claim was lost, it rejects with `stale_fence`, whatever the work returned.
+ */
+export async function hold<T>(claim: Holdable, work: Work<T>, options: HoldOptions = {}): Promise<T> {
+  const { ttlMs = defaultLeaseMs, signal } = checkOptions(options, ['ttlMs', 'signal'])
+  signal?.throwIfAborted()
+  let requestedMs = 0
+  const acquire = (): Promise<Held> => {
+    requestedMs = claim.nowMs()
+    return acquireUnlessAborted(claim, ttlMs, signal)
+  }
+  const first = await acquire()
+  // If the response took longer than the TTL, for example because the node was unreachable, the claim may already have
+  // expired. Acquire it again in that case.
+  const { holder, fence } = claim.nowMs() < requestedMs + ttlMs ? first : await acquire()
+  const end = new AbortController()
+  const stop = new AbortController()
+  let lost: SkeinError | undefined
+  const lose = (reason: string): void => {
+    if (end.signal.aborted) return
+    lost = new SkeinError('stale_fence', `fence ${fence} of ${claim.key} was lost: ${reason}`, { fence })
+    end.abort()
+    stop.abort(lost)
+  }
+  const onAbort = (): void => stop.abort(signal?.reason)
+  signal?.addEventListener('abort', onAbort, { once: true })
+  if (signal?.aborted === true) onAbort()
+  let renewal: Timer | undefined
+  let expiry: Timer | undefined
+  let untilMs = 0
+  const expire = (): void => lose('it could not be renewed in time')
+  const checkTime = (): void => {
+    if (claim.nowMs() >= untilMs) expire()
+  }
+  const at = (atMs: number, run: () => void): Timer =>
+    setTimeout(run, Math.min(Math.max(1, atMs - claim.nowMs()), maxTimerMs))
+  const armExpiry = (sinceMs: number): void => {
+    clearTimeout(expiry)
+    untilMs = sinceMs + ttlMs
+    expiry = at(untilMs, expire)
+  }
+  const scheduleRenewal = (atMs: number): void => {
+    renewal = at(atMs, () => void renew())
+  }
+  const renew = async (): Promise<void> => {
+    checkTime()
+    if (end.signal.aborted) return
+    requestedMs = claim.nowMs()
+    try {
+      await claim.renew(fence, ttlMs, end.signal)
+      if (end.signal.aborted) return
+      armExpiry(requestedMs)
+      scheduleRenewal(requestedMs + ttlMs * renewAfter)
+    } catch (error) {
+      if (end.signal.aborted) return
+      if (error instanceof SkeinError && error.code === 'stale_fence') lose('another agent acquired it')
+      // The disk is full or the node is unreachable. There is still time to retry.
+      else scheduleRenewal(claim.nowMs() + ttlMs * retryAfter)
+    }
+  }
+  const watchClaim = async (): Promise<void> => {
+    const check = async (): Promise<void> => {
+      const now = await claim.read()
+      if (now.fence !== fence) lose(`the current fence is ${now.fence}`)
+      else if (now.holder === null) lose('it was released')
+      // Compare the holder too, because agents that acquire the claim concurrently on different nodes get the same
+      // fencing token.
+      else if (now.holder !== holder) lose(`${now.holder} holds it`)
+    }
+    try {
+      const changes = claim.changes(end.signal)
+      // Check once now, to catch changes made before the watch began.
+      await check()
+      for await (const _change of changes) await check()
+      lose('its node was closed, or its space deleted')
+    } catch {
+      // Without a watch, renewals still detect the loss.
+    }
+  }
+  armExpiry(requestedMs)
+  scheduleRenewal(requestedMs + ttlMs * renewAfter)
+  void watchClaim()
+  try {
+    const result = await work(stop.signal, fence)
+    checkTime()
+    if (lost !== undefined) throw lost
+    return result
+  } finally {
+    end.abort()
+    clearTimeout(renewal)
+    clearTimeout(expiry)
+    signal?.removeEventListener('abort', onAbort)
+    const released = claim.release(fence).catch((error: unknown) => {
+      // Only `stale_fence` matters, since it reveals that the claim was lost. After any other error, the claim simply
+      // expires.
+      if (lost === undefined && error instanceof SkeinError && error.code === 'stale_fence') throw error
+    })
+    if (lost === undefined) await released
+    else released.catch(() => undefined)
+  }
+}
+
+/**
+ * Acquires the claim, but stops waiting if the signal aborts while the node is unreachable. A claim that is acquired
+ * after that is released.
+ */
+async function acquireUnlessAborted(claim: Holdable, ttlMs: number, signal: AbortSignal | undefined): Promise<Held> {
+  const acquisition = claim.acquire(ttlMs)
+  const aborted = Promise.withResolvers<never>()
+  const onAbort = (): void => {
+    aborted.reject(signal?.reason)
+    acquisition.then(({ fence }) => claim.release(fence)).catch(() => undefined)
+  }
+  signal?.addEventListener('abort', onAbort, { once: true })
+  try {
+    return await Promise.race([acquisition, aborted.promise])
+  } finally {
+    signal?.removeEventListener('abort', onAbort)
+  }
+}

@@ -1,0 +1,57 @@
+/**
+ * The hybrid logical clock (Kulkarni et al., 2014) in one JavaScript number: 42 bits of milliseconds and 11 bits of counter. It
+ * orders concurrent writes for readers and for last-writer-wins. Causality and garbage collection never depend on it, so a
+ * wrong clock only affects the order of concurrent writes.
+ */
+import { assert } from '../base/assert.ts'
+
+/** Counter values per millisecond. */
+export const ticksPerMs = 2048
+/** The largest hybrid timestamp that fits in a safe integer. It falls in the year 2109. */
+export const maxTime: number = 2 ** 53 - 1
+/**
+ * The latest wall-clock time that is accepted. Later times are assumed to be wrong and are clamped to this value, which
+ * leaves a day of ticks before `maxTime`.
+ */
+const maxWall: number = maxTime - 86_400_000 * ticksPerMs
+/** How far a remote time may push the local clock ahead of the wall clock. 60 s is common practice. */
+export const maxAheadMs = 60_000
+
+export function timeToMs(time: number): number {
+  return Math.floor(time / ticksPerMs)
+}
+
+export class HybridClock {
+  #last: number
+
+  constructor(last: number = 0) {
+    this.#last = last
+  }
+
+  get last(): number {
+    return this.#last
+  }
+
+  /** The time that a local event would get now. */
+  peek(nowMs: number): number {
+    const wall = Math.min(Math.floor(nowMs) * ticksPerMs, maxWall)
+    const next = wall > this.#last ? wall : this.#last + 1
+    assert(next <= maxTime, 'the clock has headroom above the maximum wall time')
+    return next
+  }
+
+  /** The time of a local event. It is greater than every time that was returned or witnessed before. */
+  next(nowMs: number): number {
+    return (this.#last = this.peek(nowMs))
+  }
+
+  /**
+   * Observes a remote timestamp. The local clock follows it only up to `maxAheadMs` past the wall clock, so that one
+   * runaway clock does not drag the fleet along. The delta that carried the timestamp is still applied.
+   */
+  witness(time: number, nowMs: number): void {
+    const bound = (Math.floor(nowMs) + maxAheadMs) * ticksPerMs
+    const clamped = Math.min(time, bound, maxWall)
+    if (clamped > this.#last) this.#last = clamped
+  }
+}

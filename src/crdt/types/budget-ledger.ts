@@ -1,0 +1,381 @@
+/**
+ * The ledger of a budget: decodes its cells and derives each origin's escrow rights from them. budget.ts describes the
+ * CRDT.
+ *
+ * The cells, by path. Each has a single writing origin.
+ * - `['s', origin]`: the origin's account, with its running totals, open reservations and next reservation number.
+ * - `['t', from, to]`: the running total transferred from `from` to `to`, written by `from`.
+ * - `['x', origin]`: a takeover, which records that a later epoch of the same node has inherited the origin's account.
+ * - `['p']`: the refill schedule. Each period then has its own entry (node/api/budget-periods.ts).
+ * - `['r', origin]`: the running total that the origin has reimbursed. Its account also counts this amount as granted.
+ */
+import { toHex } from '../../base/encoding/bytes.ts'
+import { SkeinError } from '../../base/errors.ts'
+import { isNonNegativeInteger, asList, type Value } from '../../base/encoding/value.ts'
+import { pathOf, type Path, type Siblings } from '../cell-model-and-merge.ts'
+import { originToBytes, nodeOf, originBytes, type OriginId } from '../version-vector.ts'
+import type { Cells } from '../crdt-type-interface.ts'
+import { isFields } from './argument-validators.ts'
+import { valueOf, valueOfPath } from './cell-helpers.ts'
+
+export const max = Number.MAX_SAFE_INTEGER
+
+/** The running totals of an origin's budget account. They never decrease. */
+export interface Totals {
+  readonly granted: number
+  readonly revoked: number
+  readonly spent: number
+}
+
+/**
+ * Open reservations by id, with their sum. All operations of a transaction mutate one instance in place, because with a
+ * copy per operation, a thousand operations would take a second.
+ */
+export class Reservations extends Map<string, number> {
+  sum = 0n
+  /** A lower bound on the earliest expiry of any reservation. */
+  endsMs = Infinity
+
+  static of(entries: Iterable<readonly [id: string, amount: number]>): Reservations {
+    const reservations = new Reservations()
+    for (const [id, amount] of entries) reservations.hold(id, amount)
+    return reservations
+  }
+
+  hold(id: string, amount: number): void {
+    this.sum += BigInt(amount - (this.get(id) ?? 0))
+    this.endsMs = Math.min(this.endsMs, reservationEnd(id))
+    this.set(id, amount)
+  }
+
+  release(id: string): void {
+    this.sum -= BigInt(this.get(id) ?? 0)
+    this.delete(id)
+  }
+}
+
+export interface Account extends Totals {
+  /**
+   * The hybrid time at which the account was first written. A node has one account per epoch, and this field orders
+   * them: a new account always gets a later time than the node's earlier accounts.
+   */
+  readonly born: number
+  /** The number of the next reservation. No number is used twice. */
+  readonly next: number
+  /** Maps a reservation id to its amount. */
+  readonly held: Reservations
+  /** The sequence number of the delta that wrote the account. */
+  readonly seq: number
+}
+
+interface CarriedTotals extends Totals {
+  /**
+   * These totals include every account of the same node that was first written at or before this time. 0 if no account
+   * is included.
+   */
+  readonly born: number
+}
+
+export interface Takeover extends Totals {
+  readonly to: OriginId
+  /**
+   * The sequence number of the last delta in which the old origin wrote its account before the takeover. A higher
+   * number later shows that the old origin has written again.
+   */
+  readonly seq: number
+  /**
+   * When the origin's account was first taken over by a later epoch of its node. Of two takeovers of the same origin,
+   * the earlier wins.
+   */
+  readonly since: number
+  readonly born: number
+  /**
+   * The taken-over origin's next reservation number. Its reservations with lower numbers were handed over to its
+   * successor, `to`.
+   */
+  readonly next: number
+  readonly carried: CarriedTotals
+}
+
+/** The decoded cells of a budget. */
+export interface BudgetLedger {
+  readonly accounts: Map<OriginId, Account>
+  readonly transfers: Map<OriginId, Map<OriginId, number>>
+  readonly takeovers: Map<OriginId, Takeover>
+  /** The amount that each origin has reimbursed. */
+  readonly reimbursed: Map<OriginId, number>
+}
+
+const zeroTotals: Totals = { granted: 0, revoked: 0, spent: 0 }
+export const emptyAccount = { ...zeroTotals, born: 0, next: 1, seq: 0 }
+export const nothingCarried: CarriedTotals = { ...zeroTotals, born: 0 }
+
+export const accountPath = (origin: OriginId): Path => pathOf(['s', originToBytes(origin)])
+export const transferPath = (from: OriginId, to: OriginId): Path =>
+  pathOf(['t', originToBytes(from), originToBytes(to)])
+export const reimbursedPath = (origin: OriginId): Path => pathOf(['r', originToBytes(origin)])
+export const takeoverPath = (origin: OriginId): Path => pathOf(['x', originToBytes(origin)])
+
+export const refillPath = pathOf(['p'])
+
+export interface Refill {
+  readonly amount: number
+  /** A cron expression. Each occurrence starts a period. */
+  readonly every: string
+  readonly timeZone: string
+}
+
+/**
+ * Returns a budget's refill schedule, and the node that set it and therefore issues the grants. Of two concurrent
+ * schedules, the later wins.
+ */
+export function decodeRefill(cells: Cells): (Refill & { readonly node: string }) | undefined {
+  let last: Siblings[number] | undefined
+  for (const sibling of cells.get(refillPath)) if (last === undefined || sibling.time > last.time) last = sibling
+  const [amount, every, timeZone] = asList(last && valueOf(last))
+  if (last === undefined || !isNonNegativeInteger(amount) || typeof every !== 'string' || typeof timeZone !== 'string')
+    return undefined
+  return { amount, every, timeZone, node: nodeOf(last.origin) }
+}
+
+function decodeOrigin(value: unknown): OriginId | undefined {
+  return value instanceof Uint8Array && value.length === originBytes ? (toHex(value) as OriginId) : undefined
+}
+
+export function encodeAccount({ born, next, granted, revoked, spent, held }: Account): Value {
+  return [born, next, granted, revoked, spent, Object.fromEntries(held)]
+}
+
+function decodeAccount(value: Value | undefined, seq: number): Account | undefined {
+  if (!Array.isArray(value) || value.length !== 6) return undefined
+  const [born, next, granted, revoked, spent, held] = value as readonly unknown[]
+  if (
+    !isNonNegativeInteger(born) ||
+    !isNonNegativeInteger(next) ||
+    !isNonNegativeInteger(granted) ||
+    !isNonNegativeInteger(revoked) ||
+    !isNonNegativeInteger(spent)
+  )
+    return undefined
+  if (!isFields(held)) return undefined
+  const reservations = new Reservations()
+  for (const [id, amount] of Object.entries(held)) if (isNonNegativeInteger(amount)) reservations.hold(id, amount)
+  return { born, next, granted, revoked, spent, held: reservations, seq }
+}
+
+export function encodeTakeover({ to, seq, since, born, next, granted, revoked, spent, carried }: Takeover): Value {
+  const summed = carried.born === 0 ? [] : [carried.born, carried.granted, carried.revoked, carried.spent]
+  return [originToBytes(to), seq, since, born, next, granted, revoked, spent, ...summed]
+}
+
+/**
+ * Decodes a takeover cell, which records that a later epoch of a node has inherited the account of `origin`. Returns
+ * undefined if the cell is invalid, for example if the successor belongs to another node.
+ */
+function decodeTakeover(value: Value | undefined, origin: OriginId): Takeover | undefined {
+  if (!Array.isArray(value) || (value.length !== 8 && value.length !== 12)) return undefined
+  const [successor, ...numbers] = value as readonly Value[]
+  const to = decodeOrigin(successor)
+  if (to === undefined || to === origin || nodeOf(to) !== nodeOf(origin) || !numbers.every(isNonNegativeInteger))
+    return undefined
+  const [seq = 0, since = 0, born = 0, next = 0, granted = 0, revoked = 0, spent = 0, ...summed] = numbers
+  const [carriedBorn = 0, carriedGranted = 0, carriedRevoked = 0, carriedSpent = 0] = summed
+  const carried = { born: carriedBorn, granted: carriedGranted, revoked: carriedRevoked, spent: carriedSpent }
+  return { to, seq, since, born, next, granted, revoked, spent, carried }
+}
+
+/**
+ * Returns the newest sibling that decodes as an account. An account cell has several siblings only after a fork or a
+ * repair.
+ */
+function accountOf(siblings: Siblings): Account | undefined {
+  let account: Account | undefined
+  for (const sibling of siblings) account = decodeAccount(valueOf(sibling), sibling.seq) ?? account
+  return account
+}
+
+/** Returns a running total, which is the highest value among the siblings. */
+function totalOf(siblings: Siblings): number {
+  let total = 0
+  for (const sibling of siblings) {
+    const value = valueOf(sibling)
+    if (isNonNegativeInteger(value) && value > total) total = value
+  }
+  return total
+}
+
+function takeoverOf(siblings: Siblings, origin: OriginId): Takeover | undefined {
+  let first: Takeover | undefined
+  for (const sibling of siblings) {
+    const takeover = decodeTakeover(valueOf(sibling), origin)
+    if (takeover !== undefined && (first === undefined || takeover.since < first.since)) first = takeover
+  }
+  return first
+}
+
+export function decodeLedger(cells: Cells): BudgetLedger {
+  const ledger: BudgetLedger = {
+    accounts: new Map(),
+    transfers: new Map(),
+    takeovers: new Map(),
+    reimbursed: new Map(),
+  }
+  for (const [path, siblings] of cells.all()) {
+    const parts = valueOfPath(path)
+    if (!Array.isArray(parts)) continue
+    const [kind, first, second, ...rest] = parts as readonly unknown[]
+    const origin = decodeOrigin(first)
+    if (origin === undefined || rest.length > 0) continue
+    if (kind === 't') {
+      const to = decodeOrigin(second)
+      const total = totalOf(siblings)
+      if (to !== undefined && to !== origin && total > 0) setTransfer(ledger, origin, to, total)
+    } else if (second === undefined) {
+      const account = kind === 's' ? accountOf(siblings) : undefined
+      const takeover = kind === 'x' ? takeoverOf(siblings, origin) : undefined
+      if (kind === 'r') ledger.reimbursed.set(origin, totalOf(siblings))
+      if (account !== undefined) ledger.accounts.set(origin, account)
+      if (takeover !== undefined) ledger.takeovers.set(origin, takeover)
+    }
+  }
+  return ledger
+}
+
+export function setTransfer({ transfers }: BudgetLedger, from: OriginId, to: OriginId, total: number): void {
+  let outgoing = transfers.get(from)
+  if (outgoing === undefined) transfers.set(from, (outgoing = new Map<OriginId, number>()))
+  if (total === 0) outgoing.delete(to)
+  else outgoing.set(to, total)
+}
+
+/**
+ * Returns the origin that receives escrow rights transferred to `origin`. That is `origin` itself, unless a later epoch
+ * of its node has taken over its account.
+ */
+export function rightsHolder({ takeovers }: BudgetLedger, origin: OriginId): OriginId {
+  return takeovers.get(origin)?.to ?? origin
+}
+
+function sumOf(amounts: Iterable<number>): bigint {
+  let sum = 0n
+  for (const amount of amounts) sum += BigInt(amount)
+  return sum
+}
+
+/**
+ * Returns the prefix of an origin's reservation ids. The prefix is the origin's random epoch, which makes the ids
+ * unique without including the node id.
+ */
+export function reservationPrefix(origin: OriginId): string {
+  return `${origin.slice(16)}-`
+}
+
+/**
+ * Returns the open reservations that still belong to an origin's account. If a later epoch has taken over the account,
+ * only reservations made after the takeover count, because the earlier reservations passed to that epoch.
+ *
+ * A reservation id consists of `reservationPrefix`, the reservation number and, optionally, a period followed by the
+ * expiry time.
+ */
+export function ownReservations(
+  { takeovers }: BudgetLedger,
+  origin: OriginId,
+  { held }: Account,
+): ReadonlyMap<string, number> {
+  const takeover = takeovers.get(origin)
+  if (takeover === undefined) return held
+  const prefix = reservationPrefix(origin)
+  return new Map([...held].filter(([id]) => id.startsWith(prefix) && Number(id.slice(prefix.length)) >= takeover.next))
+}
+
+/**
+ * Reports whether an account belongs to an epoch whose takeover has been compacted. Only the most recent takeovers of a
+ * node keep their own cells, and the totals of older ones are added together in `carried`. How much of that sum came
+ * from this account is then unknown.
+ */
+export function isClosed({ takeovers }: BudgetLedger, origin: OriginId, account: Account): boolean {
+  for (const [other, { carried }] of takeovers) {
+    if (account.born > 0 && account.born <= carried.born && nodeOf(other) === nodeOf(origin)) return true
+  }
+  return false
+}
+
+/**
+ * The totals of a whole budget, and each origin's escrow rights. They are bigints, because a sum of safe integers may
+ * not be a safe integer.
+ */
+interface Sums {
+  granted: bigint
+  revoked: bigint
+  spent: bigint
+  held: bigint
+  readonly rights: Map<OriginId, bigint>
+}
+
+/**
+ * Computes the budget's totals and each origin's escrow rights. This is the only place where they are computed. The
+ * rights of all origins always add up to the available amount, whatever the cells contain.
+ */
+export function sumsOf(ledger: BudgetLedger): Sums {
+  const sums: Sums = { granted: 0n, revoked: 0n, spent: 0n, held: 0n, rights: new Map() }
+  const add = (origin: OriginId, rights: bigint): void => {
+    sums.rights.set(origin, (sums.rights.get(origin) ?? 0n) + rights)
+  }
+  const count = (holder: OriginId, granted: number, revoked: number, spent: number, held: bigint = 0n): void => {
+    sums.granted += BigInt(granted)
+    sums.revoked += BigInt(revoked)
+    sums.spent += BigInt(spent)
+    sums.held += held
+    add(holder, BigInt(granted) - BigInt(revoked) - BigInt(spent) - held)
+  }
+  for (const [origin, account] of ledger.accounts) {
+    const { granted, revoked, spent } = account
+    const takeover = ledger.takeovers.get(origin)
+    const held = takeover === undefined ? account.held.sum : sumOf(ownReservations(ledger, origin, account).values())
+    if (takeover !== undefined) {
+      const since = (now: number, then: number): number => Math.max(0, now - then)
+      count(
+        origin,
+        since(granted, takeover.granted),
+        since(revoked, takeover.revoked),
+        since(spent, takeover.spent),
+        held,
+      )
+    } else if (isClosed(ledger, origin, account)) count(origin, 0, 0, spent, held)
+    else count(origin, granted, revoked, spent, held)
+  }
+  for (const { to, granted, revoked, spent, carried } of ledger.takeovers.values()) {
+    count(to, granted, revoked, spent)
+    count(to, carried.granted, carried.revoked, carried.spent)
+  }
+  for (const [from, outgoing] of ledger.transfers) {
+    for (const [to, total] of outgoing) {
+      add(from, -BigInt(total))
+      add(rightsHolder(ledger, to), BigInt(total))
+    }
+  }
+  const reimbursed = sumOf(ledger.reimbursed.values())
+  sums.granted -= reimbursed
+  sums.spent -= reimbursed
+  return sums
+}
+
+export function overflow(subject: string): SkeinError {
+  return new SkeinError('counter_overflow', `${subject} would exceed the safe integer range`)
+}
+
+/**
+ * Returns the wall-clock time in milliseconds at which the reserving node releases a reservation, or Infinity if its id
+ * has no expiry.
+ */
+export function reservationEnd(id: string): number {
+  return id.includes('.') ? Number(id.split('.')[1]) : Infinity
+}
+
+/**
+ * Returns the amount that `origin` may spend according to these cells. Rights that it has yet to take over from earlier
+ * epochs of its node are not included.
+ */
+export function rightsOf(cells: Cells, origin: OriginId): number {
+  return Number(sumsOf(decodeLedger(cells)).rights.get(origin) ?? 0n)
+}

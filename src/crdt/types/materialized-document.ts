@@ -1,0 +1,557 @@
+/**
+ * The base of the two document types, text and doc. Each cell of such an entry holds bytes that Yjs or Automerge
+ * produced, on this node or elsewhere. To read or edit the entry, the cells are loaded into a Yjs or Automerge
+ * instance, the *materialized document*, which is cached in `Cells.memo`. New cells are applied to it incrementally. It
+ * is rebuilt when loaded content disappears from the cells through a snapshot, a deletion or a rollback.
+ *
+ * Every edit adds a cell, so writers periodically compact the entry: they replace its cells with a snapshot of the
+ * document. If the document is too large for a snapshot, they merge several small cells into one larger cell, a
+ * *segment*. A compaction supersedes exactly the cells that it contains, never a concurrent one.
+ *
+ * A cell with unreadable bytes is left out of the document, but compaction keeps the cell. Some cells are faulty only
+ * in combination with others, and which of them is left out depends on the order in which they are applied. Such a
+ * document is always rebuilt in path order, so that every replica gets the same result.
+ */
+import { equalBytes } from '../../base/encoding/bytes.ts'
+import { SkeinError } from '../../base/errors.ts'
+import { limits } from '../../base/limits.ts'
+import { encodeValue, Reader } from '../../base/encoding/msgpack.ts'
+import { noSiblings, sameDot, type Path, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
+import { compareDots, type Dot, type OriginId } from '../version-vector.ts'
+import type { Cells, Change, MemoValue } from '../crdt-type-interface.ts'
+import { invalidArgument, type Arguments } from './argument-validators.ts'
+import { copyForMemo } from './cell-helpers.ts'
+
+/**
+ * A document with at most this many cells is not compacted. Untuned: a reader applies that many cells in about a
+ * millisecond.
+ */
+const minCellsToCompact = 64
+/** Per-cell overhead in bytes: dot, time, agent and path. */
+const cellOverhead = 64
+/**
+ * Maximum size of one compacted cell. It is below the limit on a cell's value, to leave room for the value's header and
+ * for bytes that merging cells adds.
+ */
+export const maxCompactedCellBytes: number = 200 * 1024
+/** Maximum size of a snapshot, which may span several cells. Leaves room in the delta for its other writes. */
+export const maxDocumentSnapshotBytes: number = 600 * 1024
+/**
+ * A write larger than this does not trigger compaction, because the write and the snapshot must fit in one delta. The
+ * next write compacts instead.
+ */
+const maxBytesWithCompaction = limits.deltaBytes - maxDocumentSnapshotBytes - 64 * 1024
+/** In a document too large for a snapshot, cells of at least this size are not compacted again. */
+const segmentBytes = 100 * 1024
+/**
+ * Keeps several writers from compacting a document at once. The writer that compacted last uses the normal threshold,
+ * and all other writers raise theirs by at least this fraction. Untuned: it leaves ample time for the last writer's
+ * next compaction to reach the others.
+ */
+const otherWriterDelay = 0.5
+/**
+ * A document with more unreadable cells than this is not compacted, because the delta that writes a snapshot must list
+ * each unreadable cell in order to preserve it.
+ */
+const maxUnreadableCells = 1000
+/**
+ * The fixed memory overhead of a materialized document in bytes, excluding its cells and `memoryBytes`. Measured over
+ * 4,000 one-line texts: 4.7 KB each.
+ */
+const documentWeight = 5000
+
+/** The parsed bytes of one cell. */
+export interface CellSource {
+  readonly bytes: Uint8Array
+  /** The reason why part of the cell must be excluded from the document, if any. */
+  readonly flaw: string | undefined
+}
+
+/** A sibling that has been loaded into the materialized document. */
+export interface LoadedCell<S extends CellSource> {
+  readonly path: Path
+  readonly dot: Dot
+  readonly time: number
+  readonly agent: string
+  readonly value: Uint8Array
+  /** Undefined if the bytes are invalid. */
+  readonly source: S | undefined
+}
+
+interface CellDiff<S extends CellSource> {
+  readonly fresh: readonly LoadedCell<S>[]
+  /** Siblings that are loaded but no longer among the entry's cells. */
+  readonly gone: readonly LoadedCell<S>[]
+}
+
+/**
+ * What a writer may compact now. If `whole` is true, it may replace the entire document by a snapshot. Otherwise it may
+ * merge the cells in `segment` into one cell.
+ */
+interface CompactionPlan<S extends CellSource> {
+  readonly whole: boolean
+  readonly segment: readonly LoadedCell<S>[]
+}
+
+export abstract class MaterializedDocument<S extends CellSource> implements MemoValue {
+  /** The loaded siblings, by path. Concurrent writers may have used the same path. */
+  readonly #loaded = new Map<Path, LoadedCell<S>[]>()
+  #count = 0
+  /** The value of `Cells.version` when `follow` last brought the document up to date. */
+  #version: number | undefined
+  /** The cell count at which to consider compaction again. */
+  #nextCompactionAt = 0
+  /** The last delta in which this node compacted. */
+  #lastCompaction: Dot | undefined = undefined
+  /** True if the document may differ from the cells, and must be rebuilt before its next use. */
+  #needsRebuild = false
+  /** Whether an operation has started to modify the document. If that operation fails, the document is unusable. */
+  touched = false
+  /**
+   * Distinguishes the author id (the Yjs client id or Automerge actor id) that this node uses for local edits. It is
+   * the sequence number of the delta in which that id was first used. Undefined until an id has been chosen.
+   */
+  protected since: number | undefined
+  /** The key of the entry. */
+  protected key = ''
+
+  /**
+   * The approximate memory in bytes, for the cache. The bytes of each cell count twice, because both the loaded cell
+   * and the document hold them.
+   */
+  get weight(): number {
+    let weight = documentWeight + this.memoryBytes
+    for (const { value } of this.all()) weight += 2 * value.length
+    return weight
+  }
+
+  /**
+   * The memory of the Yjs or Automerge document in bytes. It is estimated from the content rather than the encoded
+   * size, since a few bytes can create hundreds of thousands of objects.
+   */
+  abstract get memoryBytes(): number
+
+  release(): void {}
+
+  protected abstract reset(): void
+  protected abstract check(bytes: Uint8Array): S | undefined
+  /**
+   * Applies new cells. Returns false if the document is now unusable or depends on the order in which cells arrived.
+   */
+  protected abstract feed(fresh: readonly LoadedCell<S>[]): boolean
+  /**
+   * Loads all cells into an empty document, tolerating any content. The result depends only on the cells and their
+   * order.
+   */
+  protected abstract reload(all: readonly LoadedCell<S>[]): void
+  /**
+   * Reports whether part of a cell cannot be applied yet, because it depends on content that is not in the document.
+   */
+  protected abstract waits(source: S): boolean
+  /**
+   * Reports whether the cells in `covering` contain all content of the cells in `others`. Both sets of cells are
+   * already in the document.
+   */
+  protected abstract covers(covering: readonly LoadedCell<S>[], others: readonly LoadedCell<S>[]): boolean
+  /** Reports whether this is the path of a compacted cell rather than an edit. */
+  protected abstract isCompacted(path: Path): boolean
+  /** Encodes the whole document. Returns undefined if the result is too large or would not load identically. */
+  protected abstract snapshot(): readonly S[] | undefined
+  protected abstract merged(segment: readonly S[]): S
+  /** The compaction threshold. With this many cells or fewer, compaction costs more than it saves. */
+  protected get minCells(): number {
+    return minCellsToCompact
+  }
+
+  /**
+   * Must be called before an operation modifies the document. Throws if growth by `grownBytes` is too much for an input
+   * of `inputBytes`.
+   */
+  protected begin(change: Change, grownBytes: number, inputBytes: number): void {
+    change.mayHold(this.memoryBytes + grownBytes, grownBytes, inputBytes)
+    this.touched = true
+  }
+
+  /** Brings the document up to date with the cells. */
+  follow(cells: Cells): void {
+    this.touched = false
+    this.key = cells.key
+    const { version } = cells
+    const before = this.#needsRebuild ? undefined : this.#version
+    if (version !== undefined && version === before) return
+    const changed = before === undefined ? undefined : cells.changedSince?.(before)
+    this.#version = version
+    const { fresh, gone } =
+      changed === undefined ? this.#diffCells(cells.all(), this.all()) : this.#diffPaths(cells, changed)
+    if (!this.#needsRebuild && (gone.length === 0 || this.#mayBeCompacted(fresh, gone))) {
+      if (fresh.length === 0) return
+      for (const cell of gone) this.#untrack(cell)
+      for (const cell of fresh) this.#track(cell)
+      if (this.feed(fresh) && !this.#hasFlaw && (gone.length === 0 || this.covers(fresh, gone))) return
+    }
+    this.#rebuild(cells)
+  }
+
+  #diffPaths(cells: Cells, changed: readonly Path[]): CellDiff<S> {
+    const paths = [...new Set(changed)].sort()
+    return this.#diffCells(
+      paths.map((path) => [path, cells.get(path)] as const),
+      paths.flatMap((path) => this.#loaded.get(path) ?? []),
+    )
+  }
+
+  #diffCells(cells: Iterable<readonly [Path, Siblings]>, loaded: Iterable<LoadedCell<S>>): CellDiff<S> {
+    const fresh: LoadedCell<S>[] = []
+    const gone = new Set(loaded)
+    for (const [path, siblings] of cells) {
+      const loadedAtPath = this.#loaded.get(path)
+      for (const sibling of siblings) {
+        const match = loadedAtPath?.find(({ dot }) => sameDot(dot, sibling))
+        if (match !== undefined && equalBytes(match.value, sibling.value)) gone.delete(match)
+        else fresh.push(this.#parseCell(path, sibling))
+      }
+    }
+    return { fresh, gone: [...gone] }
+  }
+
+  /**
+   * Reports whether the cells in `gone` may have been replaced by another writer's compaction in `fresh`. If so, their
+   * content still belongs in the document, and a rebuild may be unnecessary.
+   */
+  #mayBeCompacted(fresh: readonly LoadedCell<S>[], gone: readonly LoadedCell<S>[]): boolean {
+    return (
+      fresh.some(({ path }) => this.isCompacted(path)) && gone.every((cell) => this.unreadReason(cell) === undefined)
+    )
+  }
+
+  #rebuild(cells: Cells): void {
+    this.#clear()
+    this.#needsRebuild = false
+    for (const [path, siblings] of cells.all())
+      for (const sibling of siblings) this.#track(this.#parseCell(path, sibling))
+    this.reload([...this.all()])
+  }
+
+  #clear(): void {
+    this.#loaded.clear()
+    this.#count = 0
+    this.#nextCompactionAt = 0
+  }
+
+  #parseCell(path: Path, sibling: Sibling): LoadedCell<S> {
+    const { origin, seq, time, agent } = sibling
+    const value = copyForMemo(sibling.value)
+    const bytes = binOf(value)
+    const source = bytes === undefined ? undefined : this.check(bytes)
+    return { path, dot: { origin, seq }, time, agent, value, source }
+  }
+
+  #track(cell: LoadedCell<S>): void {
+    const loadedAtPath = this.#loaded.get(cell.path)
+    if (loadedAtPath === undefined) this.#loaded.set(cell.path, [cell])
+    else loadedAtPath.push(cell)
+    this.#count++
+  }
+
+  #untrack(cell: LoadedCell<S>): void {
+    const remaining = this.#loaded.get(cell.path)?.filter((other) => other !== cell) ?? []
+    if (remaining.length === 0) this.#loaded.delete(cell.path)
+    else this.#loaded.set(cell.path, remaining)
+    this.#count--
+    this.#nextCompactionAt = 0
+  }
+
+  /** Forces a rebuild before the next use. */
+  protected distrust(): void {
+    this.#needsRebuild = true
+  }
+
+  *all(): Iterable<LoadedCell<S>> {
+    for (const cells of this.#loaded.values()) yield* cells
+  }
+
+  get #hasFlaw(): boolean {
+    // Avoids `all()`: this runs for every operation of a transaction, and a generator is several times slower.
+    for (const cells of this.#loaded.values())
+      for (const { source } of cells) if (source?.flaw !== undefined) return true
+    return false
+  }
+
+  /**
+   * Returns why a cell is not fully in the document, or undefined if it is. The reason is `malformed`, `pending`
+   * (waiting for other cells), or the cell's `flaw`.
+   */
+  unreadReason({ source }: LoadedCell<S>): string | undefined {
+    if (source === undefined) return 'malformed'
+    return source.flaw ?? (this.waits(source) ? 'pending' : undefined)
+  }
+
+  /**
+   * Writes a cell whose content is already in the document. A sibling that another writer put at the same path is
+   * preserved.
+   */
+  protected write(change: Change, path: Path, source: S): void {
+    const { origin, seq, time, agent } = change
+    const value = encodeValue(source.bytes)
+    change.putBytes(path, value, noSiblings)
+    this.#track({ path, dot: { origin, seq }, time, agent, value, source })
+    if (this.#hasFlaw) this.distrust()
+  }
+
+  /**
+   * Returns a unique path for a new cell: [time, index]. Pass `isProof` for a cell that can exist only if all edits
+   * under the local author id (the Yjs client or Automerge actor) exist too, such as a snapshot. `since` is then
+   * appended to the path, which lets the node recover that author id after the document is rebuilt.
+   */
+  protected nextPath(change: Change, isProof: boolean): number[] {
+    const place = [change.time, change.nextIndex()]
+    return isProof && this.since !== undefined ? [...place, this.since] : place
+  }
+
+  /**
+   * Chooses the author id (the Yjs client or Automerge actor) for local edits, and returns the number `since` from
+   * which the id is derived. The previous id is reused if that is safe; see `#lastAuthor`. Otherwise `since` is the
+   * sequence number of the current delta.
+   *
+   * `sinceOf` returns the `since` number recorded in a cell, if any. `isUsed` reports whether the id for a given number
+   * is already taken by another writer, by chance or deliberately.
+   */
+  protected authorSince(
+    { origin, seq }: Dot,
+    sinceOf: (cell: LoadedCell<S>) => number | undefined,
+    isUsed: (since: number) => boolean,
+  ): number {
+    this.since ??= this.#lastAuthor(origin, sinceOf)
+    if (this.since === undefined) for (this.since = seq; isUsed(this.since);) this.since += 2 ** 32
+    return this.since
+  }
+
+  /**
+   * After a rebuild, recovers the `since` number of the author id that `origin` last used for its edits. Returns
+   * undefined if that id must not be reused.
+   *
+   * Reuse is safe only if all edits made under the id are still present. This method checks that the origin's newest
+   * cells with a `since` number are readable and agree on the number. That is enough, because only two things remove an
+   * edit. A snapshot removes its cell but keeps its content, and a deletion also removes the cells that record the
+   * number.
+   */
+  #lastAuthor(origin: OriginId, sinceOf: (cell: LoadedCell<S>) => number | undefined): number | undefined {
+    let newest: LoadedCell<S>[] = []
+    for (const cell of this.all()) {
+      const later = cell.dot.seq - (newest[0]?.dot.seq ?? 0)
+      if (cell.dot.origin !== origin || later < 0 || sinceOf(cell) === undefined) continue
+      if (later > 0) newest = []
+      newest.push(cell)
+    }
+    const since = newest[0] && sinceOf(newest[0])
+    const proves = (cell: LoadedCell<S>): boolean => sinceOf(cell) === since && this.unreadReason(cell) === undefined
+    return newest.every(proves) ? since : undefined
+  }
+
+  /**
+   * If compaction is due, supersedes older cells and returns the contents that the caller must write in their place.
+   * `written` holds the edits that the current transaction is about to write.
+   */
+  protected compact(
+    change: Change,
+    written: readonly S[],
+  ): { readonly compacted: readonly S[]; readonly isWhole: boolean } {
+    const plan = this.#planCompaction(written, change)
+    const whole = plan?.whole === true ? this.snapshot() : undefined
+    if (whole !== undefined) {
+      this.#supersede(change, (cell) => this.unreadReason(cell) === undefined)
+      return { compacted: whole, isWhole: true }
+    }
+    if (plan === undefined || plan.segment.length === 0) return { compacted: [], isWhole: false }
+    const segment = new Set(plan.segment)
+    this.#supersede(change, (cell) => segment.has(cell))
+    return { compacted: [this.merged(plan.segment.map(({ source }) => source as S))], isWhole: false }
+  }
+
+  /**
+   * Decides whether to compact, and which cells.
+   * - A compaction should cost less than the edits that it replaces. It is therefore due only when the edits since the
+   *   last snapshot are numerous, and together larger than that snapshot.
+   * - If the document is too large for a snapshot, small cells are merged into larger cells (segments) instead. A
+   *   snapshot is tried again whenever the number of segments has doubled.
+   * - If several writers compacted at once, each would write the whole document. The writer that compacted last
+   *   therefore has the lowest threshold, and the others compact only if that writer appears to be gone.
+   */
+  #planCompaction(written: readonly S[], change: Dot): CompactionPlan<S> | undefined {
+    // Compact at most once per delta. A delta carries its edits as well as its compaction, so a second compaction would
+    // only repeat those edits.
+    if (this.#lastCompaction !== undefined && sameDot(this.#lastCompaction, change)) return undefined
+    const count = this.#count + written.length
+    if (this.#needsRebuild || count <= this.minCells || count < this.#nextCompactionAt) return undefined
+    const added = written.reduce((sum, { bytes }) => sum + bytes.length + cellOverhead, 0)
+    if (added > maxBytesWithCompaction || written.some((source) => this.waits(source))) return undefined
+    const readable = [...this.all()].filter((cell) => this.unreadReason(cell) === undefined)
+    if (this.#count - readable.length > maxUnreadableCells) return undefined
+    // The largest cell and all large cells count as already compacted.
+    let largest: LoadedCell<S> | undefined
+    let last: LoadedCell<S> | undefined
+    for (const cell of readable) {
+      if (cell.value.length > (largest?.value.length ?? 0)) largest = cell
+      if (this.isCompacted(cell.path)) last = newerCell(last, cell)
+    }
+    const wait = last === undefined ? 1 : compactionDelayFactor(last.dot.origin, change.origin)
+    if (count <= this.minCells * wait) {
+      this.#nextCompactionAt = this.minCells * wait
+      return undefined
+    }
+    const recent = readable.filter((cell) => cell !== largest && cell.value.length < segmentBytes)
+    const size = sizeOf(recent.filter(({ path }) => !this.isCompacted(path))) + added
+    const before = sizeOf(readable) + added - size
+    const segments = readable.length - recent.length
+    const isLarge = before > maxDocumentSnapshotBytes
+    const minBytes = (isLarge ? segmentBytes : before) * wait
+    if (size < minBytes) {
+      // Planning visits every cell, so do not plan again until enough cells have been added to make up a good part of
+      // the missing bytes.
+      this.#nextCompactionAt = count + Math.ceil((minBytes - size) / (8 * cellOverhead))
+      return undefined
+    }
+    // If nothing can be compacted, do not retry immediately.
+    this.#nextCompactionAt = 2 * count
+
+    let freeBytes = maxCompactedCellBytes - added
+    recent.sort((a, b) => a.value.length - b.value.length)
+    const segment = recent.filter(({ value }) => (freeBytes -= value.length) >= 0)
+    const isWorthIt = sizeOf(segment) + added >= segmentBytes
+    return { whole: !isLarge || (segments & (segments - 1)) === 0, segment: isWorthIt ? segment : [] }
+  }
+
+  /** Supersedes the compacted cells, preserving everything that this delta wrote. */
+  #supersede(change: Change, isCompacted: (cell: LoadedCell<S>) => boolean): void {
+    const remaining = [...this.all()].filter((cell) => sameDot(cell.dot, change) || !isCompacted(cell))
+    change.clear(remaining.flatMap(({ dot }) => (sameDot(dot, change) ? [] : dot)))
+    this.#clear()
+    this.#lastCompaction = { origin: change.origin, seq: change.seq }
+    for (const cell of remaining) this.#track(cell)
+  }
+}
+
+/**
+ * Returns a writer's multiplier for the compaction threshold. Writers other than the last compactor wait longer, with
+ * per-origin jitter, so that they do not all compact at once.
+ */
+function compactionDelayFactor(last: OriginId, own: OriginId): number {
+  return last === own ? 1 : 1 + otherWriterDelay + Number.parseInt(own.slice(-4), 16) / 0x10000
+}
+
+export function newerCell<S extends CellSource>(a: LoadedCell<S> | undefined, b: LoadedCell<S>): LoadedCell<S> {
+  if (a === undefined) return b
+  return (a.time - b.time || compareDots(a.dot, b.dot)) > 0 ? a : b
+}
+
+/**
+ * Cached in `Cells.memo` in place of a document that needs too much memory, so that loading is not retried until the
+ * cells change.
+ */
+class OversizedDocument implements MemoValue {
+  readonly weight = 100
+  readonly version: number | undefined
+  readonly error: SkeinError
+
+  constructor(version: number | undefined, error: SkeinError) {
+    this.version = version
+    this.error = error
+  }
+}
+
+/**
+ * Throws `too_large` if a document would need more memory than `limits.documentReadBytes`. Peers may hold documents
+ * that this node would refuse to write. The node stores and forwards such documents, but does not open any that could
+ * exhaust its memory.
+ */
+export function checkMemory(memoryBytes: number): void {
+  const limit = limits.documentReadBytes
+  if (memoryBytes > limit) {
+    const size = `more than ${limit / 2 ** 20} MiB of memory`
+    throw new SkeinError(
+      'too_large',
+      `the document would take ${size} on this node; delete it, or ask its writers to`,
+      { limit },
+    )
+  }
+}
+
+/**
+ * Reports whether `checkMemory` threw this error. Such an error concerns the whole document, so no single cell should
+ * be excluded because of it.
+ */
+export function isTooLarge(error: unknown): error is SkeinError {
+  return error instanceof SkeinError && error.code === 'too_large'
+}
+
+/** Returns the materialized document in an entry's memo, up to date with its cells. */
+export function materializeDocument<C extends MaterializedDocument<CellSource>>(cells: Cells, kind: new () => C): C {
+  const { memo, version } = cells
+  const cached = memo.value
+  if (cached instanceof OversizedDocument && version !== undefined && cached.version === version) throw cached.error
+  const copy = cached instanceof kind ? cached : new kind()
+  try {
+    copy.follow(cells)
+  } catch (error) {
+    if (copy !== cached) copy.release()
+    memo.value = isTooLarge(error) ? new OversizedDocument(version, error) : undefined
+    throw error
+  }
+  memo.value = copy
+  return copy
+}
+
+/** Runs an operation on the materialized document, and discards the document if the operation fails partway. */
+export function withDocument<C extends MaterializedDocument<CellSource>>(
+  cells: Cells,
+  change: Change,
+  kind: new () => C,
+  run: (copy: C) => void,
+): undefined {
+  const copy = materializeDocument(cells, kind)
+  // The open document takes memory, even if the operation writes nothing.
+  change.mayHold(copy.memoryBytes, 0, 0)
+  try {
+    run(copy)
+  } catch (error) {
+    if (copy.touched) cells.memo.value = undefined
+    throw error
+  }
+}
+
+function sizeOf(cells: readonly LoadedCell<CellSource>[]): number {
+  return cells.reduce((sum, { value }) => sum + value.length + cellOverhead, 0)
+}
+
+/** Reads an argument given as bytes or base64. Returns a copy, because the caller may reuse its buffer. */
+export function bytesArgument(args: Arguments, name: string): Uint8Array {
+  const input = Object.hasOwn(args, name) ? args[name] : undefined
+  const size = input instanceof Uint8Array ? input.length : typeof input === 'string' ? (input.length / 4) * 3 : 0
+  if (size > limits.deltaBytes) {
+    throw new SkeinError('too_large', `${name} must have at most ${limits.deltaBytes} bytes`, {
+      limit: limits.deltaBytes,
+    })
+  }
+  if (input instanceof Uint8Array) return Uint8Array.from(input)
+  try {
+    if (typeof input === 'string') return Uint8Array.from(atob(input), (unit) => unit.charCodeAt(0))
+  } catch {
+    // The error is raised below.
+  }
+  throw invalidArgument(name, 'bytes or a base64 string', input)
+}
+
+/** A view of the bytes in a cell's value. Undefined if the value is anything else. */
+export function binOf(value: Uint8Array): Uint8Array | undefined {
+  const reader = new Reader(value)
+  try {
+    const bytes = reader.bin()
+    return reader.done ? bytes : undefined
+  } catch {
+    return undefined
+  }
+}
+
+export function documentInvalid(message: string, cause?: unknown): SkeinError {
+  return new SkeinError('document_invalid', message, {}, cause)
+}

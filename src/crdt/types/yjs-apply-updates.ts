@@ -1,0 +1,602 @@
+/**
+ * Applies validated updates (yjs-check.ts) to a Yjs document safely. An update has one *section* per Yjs client, and a
+ * section is a list of *structs*, which are pieces of content. Each struct is passed to Yjs separately, once the
+ * content that it depends on is present. Yjs could order the structs itself, but would not give these guarantees:
+ *
+ * - Structs that wait for a dependency stay outside the document, cost nothing while they wait, and can be traced to
+ *   their update. Yjs would re-encode all of them on every update.
+ * - Cost is bounded. A well-formed 120 KB update can keep Yjs busy for minutes, because each struct may name two
+ *   distant neighbours and Yjs scans everything between them. This code performs the same scan first, and charges it to
+ *   an allowance that grows with the bytes applied.
+ * - Type nesting is bounded, because Yjs deletes and notifies recursively.
+ * - A struct is detected if its ids are already in use for different content, as when two writers share a client id.
+ *   Deleted content can no longer be compared in this way.
+ *
+ * If a struct fails one of these checks, its update is said to have a *flaw*. That struct and the rest of its section
+ * are left out, and everything else is applied. Which struct fails can depend on the order of the updates, so after a
+ * flaw the caller must rebuild the document from all updates in a deterministic order.
+ */
+import type * as Y from 'yjs'
+import { concatBytes, utf8, utf8Length } from '../../base/encoding/bytes.ts'
+import { firstIndex } from '../../base/collections/binary-search.ts'
+import { none } from '../../base/collections/short-lists.ts'
+import { checkMemory } from './materialized-document.ts'
+import { yjs } from './document-libraries.ts'
+import { structKind, type Deletion, type Section, type Struct, type UnitId, type Update } from './yjs-check.ts'
+
+/** Maximum nesting depth of shared types. Untuned: far beyond any real document, and far below the stack limit. */
+export const maxTypeDepth = 256
+
+/**
+ * The work allowance for positioning items, which requires scanning between an item's neighbours. It starts at
+ * `initialSteps`, and grows by `stepsPerByte` for each byte of applied updates. Measured: a million steps take about
+ * half a second, both here and in Yjs.
+ */
+const initialSteps = 1_000_000
+const stepsPerByte = 4
+/**
+ * The cost of walking back by one item towards the first value of a map key, as a fraction of a scan step. It is cheap
+ * because it only follows a pointer.
+ */
+const cheapStep = 1 / 16
+
+/**
+ * Estimates the bytes of memory that a struct occupies in a document. Measured with yjs 13.6.33 over 20,000 of each
+ * kind: a single character takes 160, an embed 200, a shared type 500, a subdocument 1,900, and an empty object in an
+ * array 26 per encoded byte.
+ */
+export function estimateMemory({ kind, content, end }: Struct): number {
+  const bytes = end - content
+  if (kind === structKind.doc) return 1900 + 30 * bytes
+  if (kind === structKind.type) return 500 + bytes
+  return 200 + (kind === structKind.string || kind === structKind.binary ? 2 : 30) * bytes
+}
+
+export type Flaw = 'clash' | 'costly' | 'deep' | 'failed'
+
+/** An update and the state of its integration into a document. */
+export class UpdateSource {
+  update: Update
+  /** The reason why a struct of this update is excluded from the document, if any. */
+  flaw: Flaw | undefined
+  /** How many sections of this update wait for structs of other updates. */
+  waiting = 0
+  /**
+   * Whether applying this update split a surrogate pair that was already in the document; see `#reconcileSplitPairs`.
+   * Such an update has changed the text and must be stored, even if Yjs reports nothing new in it.
+   */
+  cuts = false
+
+  constructor(update: Update) {
+    this.update = update
+  }
+
+  get bytes(): Uint8Array {
+    return this.update.bytes
+  }
+
+  /** Drops the parsed content, which is only needed until the update is in the document. */
+  settle(): void {
+    this.update = { bytes: this.update.bytes, sections: [], deletions: [] }
+  }
+
+  /**
+   * Resets the update so that it can be applied to another document. Pass `failed` if Yjs has just thrown on this
+   * update. An update that has failed once stays excluded from every later document.
+   */
+  restart(failed: boolean): void {
+    this.waiting = 0
+    this.flaw = failed || this.flaw === 'failed' ? 'failed' : undefined
+  }
+}
+
+class Cursor {
+  readonly source: UpdateSource
+  readonly section: Section
+  next = 0
+  /**
+   * While this section is blocked: the clock that the Yjs client on which it depends must reach before the section can
+   * continue.
+   */
+  need = 0
+
+  constructor(source: UpdateSource, section: Section) {
+    this.source = source
+    this.section = section
+  }
+}
+
+interface Range {
+  readonly clock: number
+  readonly end: number
+}
+
+/** Sorts ranges and joins those that touch. */
+function union(ranges: readonly Range[]): Range[] {
+  const sorted = [...ranges].sort((a, b) => a.clock - b.clock)
+  const merged: Range[] = []
+  for (const { clock, end } of sorted) {
+    const last = merged.at(-1)
+    if (last !== undefined && clock <= last.end) {
+      if (end > last.end) merged[merged.length - 1] = { clock: last.clock, end }
+    } else merged.push({ clock, end })
+  }
+  return merged
+}
+
+/** Ranges of clocks, by client. */
+type Ranges = Map<number, readonly Range[]>
+
+function rangesOf(all: readonly Deletion[]): Ranges {
+  const byClient = Map.groupBy(all, ({ client }) => client)
+  return new Map(Array.from(byClient, ([client, deletions]) => [client, union(deletions.map(rangeOf))]))
+}
+
+/**
+ * Reports whether the updates in `covering` contain all inserted content and all deletions of the updates in `others`.
+ */
+export function coversUpdates(covering: readonly Update[], others: readonly Update[]): boolean {
+  const unitsOf = ({ sections }: Update): readonly Deletion[] =>
+    sections.flatMap(({ structs }) => structs.filter(({ kind }) => kind !== structKind.skip))
+  const deletionsOf = ({ deletions }: Update): readonly Deletion[] => deletions
+  const covers = (these: Ranges, those: Ranges): boolean =>
+    [...those].every(([client, ranges]) => {
+      const mine = these.get(client) ?? []
+      let at = 0
+      return ranges.every((range) => {
+        while (at < mine.length && (mine[at] as Range).end < range.end) at++
+        return at < mine.length && (mine[at] as Range).clock <= range.clock
+      })
+    })
+  return [unitsOf, deletionsOf].every((of) => covers(rangesOf(covering.flatMap(of)), rangesOf(others.flatMap(of))))
+}
+
+export const surrogatePattern: RegExp = /[\ud800-\udfff]/
+/** The replacement character, which Yjs writes for each half of a surrogate pair that it splits. */
+const replacementCharacter = '\ufffd'
+
+/**
+ * The document's client id while updates are applied. No update can have this id, so Yjs never mistakes a remote struct
+ * for a local edit.
+ */
+const noClient = -1
+
+export class Feed {
+  readonly doc: Y.Doc
+  #steps = initialSteps
+  /** The update that is currently being applied. If Yjs throws, this update is the cause. */
+  current: UpdateSource | undefined
+  /** Roughly the memory that the document takes. */
+  memoryBytes = 0
+  /** Whether the current `add` has changed the document. */
+  #changed = false
+  /**
+   * The blocked sections of updates, indexed by the Yjs client whose missing content they wait for. Each list is sorted
+   * by the clock that its sections need, highest first.
+   */
+  readonly #waiting = new Map<number, Cursor[]>()
+  readonly #deletions = new Map<number, Range[]>()
+  /**
+   * The Yjs clients that have new content in the document. Buffered deletions of that content may now be applicable.
+   */
+  readonly #advanced = new Set<number>()
+
+  constructor(doc: Y.Doc) {
+    this.doc = doc
+  }
+
+  /**
+   * Feeds updates, and returns whether the document changed. If Yjs throws, the error propagates and the document is
+   * unusable.
+   */
+  add(sources: readonly UpdateSource[]): boolean {
+    const { doc } = this
+    const own = doc.clientID
+    this.#changed = false
+    doc.clientID = noClient
+    try {
+      doc.transact((transaction) => {
+        const cursors: Cursor[] = []
+        for (const source of sources) {
+          this.#steps += stepsPerByte * source.update.bytes.length
+          source.waiting += source.update.sections.length
+          for (const section of source.update.sections) cursors.push(new Cursor(source, section))
+        }
+        // Feed higher client ids first, as Yjs encodes them. If two clients inserted many items at one position, the
+        // lower client's items then integrate without scanning. In the opposite order, each item of one client would
+        // scan all items of the other client.
+        cursors.sort((a, b) => b.section.client - a.section.client)
+        for (const cursor of cursors) this.#run(cursor)
+        this.#wait(sources.flatMap((source) => source.update.deletions))
+        this.#delete()
+        if (transaction.deleteSet.clients.size > 0) this.#changed = true
+        // Clear the list of changed types, or Yjs would clean up their formatting, which no writer asked for. This
+        // document has no listeners that need the list.
+        transaction.changed.clear()
+      })
+    } finally {
+      doc.clientID = own
+    }
+    for (const type of doc.share.values()) if (type._searchMarker !== null) type._searchMarker.length = 0
+    return this.#changed
+  }
+
+  /** Whether a part of this update is not in the document yet. */
+  pending(source: UpdateSource): boolean {
+    return source.waiting > 0 || source.update.deletions.some((deletion) => end(deletion) > this.state(deletion.client))
+  }
+
+  /**
+   * Returns the clock of a Yjs client in the document, which is the amount of that client's content that has been
+   * applied.
+   */
+  state(client: number): number {
+    return yjs().getState(this.doc.store, client)
+  }
+
+  #run(first: Cursor): void {
+    const ready = [first]
+    next: for (let cursor = ready.pop(); cursor !== undefined; cursor = ready.pop()) {
+      const { source, section } = cursor
+      this.current = source
+      const { structs } = section
+      let blocked: UnitId | undefined
+      for (; cursor.next < structs.length; cursor.next++) {
+        const struct = structs[cursor.next] as Struct
+        if (struct.kind === structKind.skip) continue
+        const state = this.state(struct.client)
+        if (struct.clock < state && this.#clashes(source, struct, Math.min(state, end(struct)))) {
+          source.flaw = 'clash'
+          break
+        }
+        if (end(struct) <= state) continue
+        blocked = this.#missing(struct, state)
+        if (blocked !== undefined) break
+        const flaw = this.#integrate(struct, state, source.update.bytes)
+        if (flaw !== undefined) {
+          source.flaw = flaw
+          break
+        }
+        this.#changed = true
+        this.#advanced.add(struct.client)
+        const woken = this.#wake(struct.client)
+        if (woken.length === 0) continue
+        // Continue with the highest client id among the sections that are ready, for the reason given in `add`.
+        cursor.next++
+        ready.push(cursor, ...woken)
+        ready.sort((a, b) => a.section.client - b.section.client)
+        continue next
+      }
+      if (blocked === undefined) source.waiting--
+      else this.#park(cursor, blocked)
+    }
+  }
+
+  /** Returns the Yjs id of content that this struct depends on but that is not in the document yet, if any. */
+  #missing(struct: Struct, state: number): UnitId | undefined {
+    if (struct.clock > state) return { client: struct.client, clock: struct.clock - 1 }
+    for (const id of [struct.left, struct.right, struct.parent]) {
+      if (typeof id === 'object' && id.clock >= this.state(id.client)) return id
+    }
+    return undefined
+  }
+
+  #park(cursor: Cursor, { client, clock }: UnitId): void {
+    cursor.need = clock + 1
+    let list = this.#waiting.get(client)
+    if (list === undefined) this.#waiting.set(client, (list = []))
+    const others = list
+    others.splice(
+      firstIndex(others.length, (at) => (others[at] as Cursor).need <= cursor.need),
+      0,
+      cursor,
+    )
+  }
+
+  #wake(client: number): readonly Cursor[] {
+    const list = this.#waiting.get(client)
+    if (list === undefined) return none
+    const state = this.state(client)
+    let from = list.length
+    while (from > 0 && (list[from - 1] as Cursor).need <= state) from--
+    if (from === 0) this.#waiting.delete(client)
+    return list.splice(from)
+  }
+
+  #integrate(struct: Struct, state: number, bytes: Uint8Array): Flaw | undefined {
+    if (struct.kind !== structKind.gc) {
+      const flaw = this.#precheck(struct, state)
+      if (flaw !== undefined) return flaw
+    }
+    this.memoryBytes += estimateMemory(struct)
+    checkMemory(this.memoryBytes)
+    yjs().applyUpdate(this.doc, oneStruct(struct, bytes))
+    const { store } = this.doc
+    if (store.pendingStructs === null && this.state(struct.client) === end(struct)) return undefined
+    // Yjs believes that something is missing, and would keep this struct pending forever.
+    store.pendingStructs = null
+    return 'failed'
+  }
+
+  /** Dry-runs the scan by which Yjs will position an item (Item.integrate), and charges its steps to the allowance. */
+  #precheck(struct: Struct, state: number): Flaw | undefined {
+    // If the start of the struct's content is already in the document, the remainder is positioned directly after it.
+    const after = struct.clock < state ? { client: struct.client, clock: state - 1 } : struct.left
+    const left = this.#item(after)
+    const right = this.#item(struct.right)
+    if (right instanceof yjs().GC || this.#item(struct.left) instanceof yjs().GC) return undefined
+    const neighbour = left ?? right
+    const parent: unknown = neighbour === undefined ? this.#parentOf(struct) : neighbour.parent
+    const key = neighbour === undefined ? (struct.key ?? null) : neighbour.parentSub
+    if (left instanceof yjs().GC) {
+      // The start of the struct's content is in the document, but was garbage-collected with its parent. That is
+      // consistent only if the struct names a parent that no longer exists.
+      return typeof struct.parent === 'object' && this.#parentOf(struct) === undefined ? undefined : 'clash'
+    }
+    if (left !== undefined && right !== undefined && (right.parent !== parent || right.parentSub !== key))
+      return 'clash'
+    if (!(parent instanceof yjs().AbstractType)) return undefined
+    if (struct.kind === structKind.type && depthOf(parent) >= maxTypeDepth) return 'deep'
+
+    let other: Y.Item | null
+    const splits = left !== undefined && after !== undefined && after.clock < left.id.clock + left.length - 1
+    if (left === undefined) {
+      other = key === null ? parent._start : (parent._map.get(key) ?? null)
+      if (key !== null) {
+        for (; other !== null && other.left !== null; other = other.left) {
+          this.#steps -= cheapStep
+          if (this.#steps < 0) return 'costly'
+        }
+      }
+    } else {
+      // If the position is inside an item, Yjs splits that item and first compares the new item with the second half.
+      if (splits) {
+        if (right === left && struct.right?.clock === after.clock + 1) return undefined
+        if (struct.client < left.id.client && same(struct.right, left.rightOrigin)) return undefined
+      }
+      other = left.right
+    }
+    const seen = new Set<Y.Item>()
+    if (splits) seen.add(left)
+    while (other !== null && other !== right) {
+      if (--this.#steps < 0) return 'costly'
+      seen.add(other)
+      if (same(after, other.origin)) {
+        if (other.id.client >= struct.client && same(struct.right, other.rightOrigin)) break
+      } else if (other.origin === null) break
+      else {
+        const origin = this.#item(other.origin)
+        if (!(origin instanceof yjs().Item) || !seen.has(origin)) break
+      }
+      other = other.right
+    }
+    return undefined
+  }
+
+  #item(id: UnitId | string | undefined): Y.Item | undefined {
+    if (typeof id !== 'object' || id.clock >= this.state(id.client)) return undefined
+    return yjs().getItem(this.doc.store, yjs().createID(id.client, id.clock))
+  }
+
+  /**
+   * Reports whether the document already has different content under this struct's Yjs ids, up to the clock `until`.
+   */
+  #clashes(source: UpdateSource, struct: Struct, until: number): boolean {
+    const { client, kind } = struct
+    if (kind === structKind.gc) return false
+    for (let clock = struct.clock; clock < until;) {
+      const existing = this.#item({ client, clock }) as Y.Item
+      const stop = Math.min(until, existing.id.clock + existing.length)
+      // Garbage-collected content cannot be compared.
+      if (existing instanceof yjs().Item) {
+        const before = { client, clock: clock - 1 }
+        const left = clock === struct.clock ? struct.left : before
+        if (!same(left, clock === existing.id.clock ? existing.origin : before)) return true
+        if (!same(struct.right, existing.rightOrigin)) return true
+        if (struct.parent !== undefined && clock === struct.clock) {
+          if (this.#parentOf(struct) !== existing.parent || (struct.key ?? null) !== existing.parentSub) return true
+        }
+        if (!existing.deleted && kind !== structKind.deleted) {
+          if (existing.content.getRef() !== kind) return true
+          if (existing.content instanceof yjs().ContentString) {
+            const mine = struct.text.slice(clock - struct.clock, stop - struct.clock)
+            const theirs = existing.content.str.slice(clock - existing.id.clock, stop - existing.id.clock)
+            if (mine !== theirs && !this.#reconcileSplitPairs(source, mine, theirs, { client, clock })) return true
+          }
+        }
+      }
+      clock = stop
+    }
+    return false
+  }
+
+  /**
+   * Compares two versions of the same Yjs text range: `mine` from the incoming update, and `theirs` from the document.
+   * Returns true if they are equal, or differ only because Yjs split a surrogate pair in one version and replaced its
+   * halves with U+FFFD. That happens when an editor changes only the second code unit of an emoji.
+   *
+   * If the pair is split only in the update, it is also split in the document, so that all replicas converge whichever
+   * version arrived first.
+   */
+  #reconcileSplitPairs(source: UpdateSource, mine: string, theirs: string, { client, clock }: UnitId): boolean {
+    const cuts: number[] = []
+    for (let at = 0; at < mine.length; at++) {
+      if (mine[at] === theirs[at]) continue
+      const isSecond = theirs.charCodeAt(at) >= 0xdc00
+      if (mine[at] === replacementCharacter && surrogatePattern.test(theirs[at] as string))
+        cuts.push(isSecond ? at : at + 1)
+      else if (theirs[at] !== replacementCharacter || !surrogatePattern.test(mine[at] as string)) return false
+    }
+    if (cuts.length === 0) return true
+    this.doc.transact((transaction) => {
+      for (const at of cuts) yjs().getItemCleanStart(transaction, yjs().createID(client, clock + at))
+    })
+    this.#changed = true
+    source.cuts = true
+    return true
+  }
+
+  /** Returns the shared type that a struct names as its parent. Only structs without neighbours name a parent. */
+  #parentOf({ parent }: Struct): unknown {
+    if (typeof parent === 'string') return this.doc.share.get(parent)
+    const holder = this.#item(parent)
+    return holder?.content instanceof yjs().ContentType ? holder.content.type : undefined
+  }
+
+  #wait(deletions: readonly Deletion[]): void {
+    for (const [client, added] of Map.groupBy(deletions, (deletion) => deletion.client)) {
+      this.#deletions.set(client, union([...added.map(rangeOf), ...(this.#deletions.get(client) ?? [])]))
+      this.#advanced.add(client)
+    }
+  }
+
+  #delete(): void {
+    const ready: number[][] = []
+    for (const client of this.#advanced) {
+      const ranges = this.#deletions.get(client)
+      if (ranges === undefined) continue
+      const state = this.state(client)
+      const now = ranges.filter(({ clock }) => clock < state)
+      if (now.length === 0) continue
+      const later = ranges.slice(now.length)
+      const last = now.at(-1) as Range
+      if (last.end > state) {
+        now[now.length - 1] = { clock: last.clock, end: state }
+        later.unshift({ clock: state, end: last.end })
+      }
+      if (later.length === 0) this.#deletions.delete(client)
+      else this.#deletions.set(client, later)
+      ready.push([client, now.length, ...now.flatMap((range) => [range.clock, range.end - range.clock])])
+    }
+    this.#advanced.clear()
+    if (ready.length > 0) yjs().applyUpdate(this.doc, uints([0, ready.length, ...ready.flat()]))
+    this.doc.store.pendingDs = null
+  }
+}
+
+function end({ clock, length }: { readonly clock: number; readonly length: number }): number {
+  return clock + length
+}
+
+function rangeOf(units: { readonly clock: number; readonly length: number }): Range {
+  return { clock: units.clock, end: end(units) }
+}
+
+function same(a: UnitId | undefined, b: UnitId | null): boolean {
+  if (a === undefined || b === null) return a === undefined && b === null
+  return a.client === b.client && a.clock === b.clock
+}
+
+function depthOf(type: Y.AbstractType<unknown>): number {
+  let depth = 0
+  let above: unknown = type
+  while (above instanceof yjs().AbstractType && above._item !== null) {
+    depth++
+    above = above._item.parent
+  }
+  return depth
+}
+
+/** Encodes numbers as lib0 varints, the format used in updates. */
+function uints(values: readonly number[]): Uint8Array {
+  const bytes: number[] = []
+  for (let value of values) {
+    for (; value >= 0x80; value = Math.floor(value / 0x80)) bytes.push((value % 0x80) | 0x80)
+    bytes.push(value)
+  }
+  return Uint8Array.from(bytes)
+}
+
+function oneStruct({ client, clock, start, end: stop }: Struct, bytes: Uint8Array): Uint8Array {
+  return concatBytes([uints([1, 1, client, clock]), bytes.subarray(start, stop), noDeletions])
+}
+
+const noDeletions = uints([0])
+
+/** Part of an update, from one client. */
+interface Part {
+  readonly client: number
+  readonly bytes: Uint8Array
+}
+
+/**
+ * Groups consecutive parts into runs of about `maxBytes`. The parts of each Yjs client must be adjacent in `parts`. If
+ * `isOneClient` is true, all parts in a run are from the same client. Otherwise a run has at most one part per client.
+ */
+function runsOf<P extends Part>(parts: readonly P[], maxBytes: number, isOneClient: boolean): P[][] {
+  const runs: P[][] = []
+  let sizeBytes = 0
+  for (const part of parts) {
+    const run = runs.at(-1)
+    sizeBytes += part.bytes.length
+    if (run !== undefined && sizeBytes <= maxBytes && (run.at(-1)?.client === part.client) === isOneClient) {
+      run.push(part)
+    } else {
+      runs.push([part])
+      sizeBytes = part.bytes.length
+    }
+  }
+  return runs
+}
+
+/**
+ * Splits an update into several valid updates of about `maxBytes` each, keeping each client's content in order. A
+ * string that exceeds `maxBytes` is split too, as if it had been typed incrementally.
+ */
+export function splitUpdate({ bytes, sections, deletions }: Update, maxBytes: number): Uint8Array[] {
+  const pieces = sections.flatMap(({ structs }) => structs.flatMap((struct) => splitStruct(struct, bytes, maxBytes)))
+  const written = runsOf(pieces, maxBytes, true).map((run): Part => {
+    const [{ client, clock }] = run as [Piece]
+    return { client, bytes: concatBytes([uints([run.length, client, clock]), ...run.map((piece) => piece.bytes)]) }
+  })
+  const deleted: Part[] = []
+  // A range takes up to sixteen bytes.
+  const maxRanges = maxBytes >> 4
+  for (const [client, ranges] of rangesOf(deletions)) {
+    for (let at = 0; at < ranges.length; at += maxRanges) {
+      const numbers = ranges.slice(at, at + maxRanges).flatMap((range) => [range.clock, range.end - range.clock])
+      deleted.push({ client, bytes: uints([client, numbers.length / 2, ...numbers]) })
+    }
+  }
+  return [
+    ...runsOf(written, maxBytes, false).map((run) =>
+      concatBytes([uints([run.length]), ...run.map(bytesOf), noDeletions]),
+    ),
+    ...runsOf(deleted, maxBytes, false).map((run) => concatBytes([uints([0, run.length]), ...run.map(bytesOf)])),
+  ]
+}
+
+function bytesOf(part: Part): Uint8Array {
+  return part.bytes
+}
+
+interface Piece extends Part {
+  readonly clock: number
+}
+
+function splitStruct(struct: Struct, bytes: Uint8Array, maxBytes: number): Piece[] {
+  const { client, clock, kind, start, text, right } = struct
+  const whole = bytes.subarray(start, struct.end)
+  if (kind !== structKind.string || whole.length <= maxBytes) return [{ client, clock, bytes: whole }]
+  const textBytes = utf8Length(text)
+  const pieces: Piece[] = []
+  for (let at = 0; at < text.length;) {
+    let stop = Math.min(text.length, at + (maxBytes >> 2))
+    if (splitsPair(text, stop)) stop--
+    const neighbours = [{ client, clock: clock + at - 1 }, ...(right === undefined ? [] : [right])]
+    const info = structKind.string | 0x80 | (right === undefined ? 0 : 0x40)
+    const head =
+      at === 0
+        ? whole.subarray(0, whole.length - textBytes - uints([textBytes]).length)
+        : concatBytes([Uint8Array.of(info), uints(neighbours.flatMap((id) => [id.client, id.clock]))])
+    const part = utf8(text.slice(at, stop))
+    pieces.push({ client, clock: clock + at, bytes: concatBytes([head, uints([part.length]), part]) })
+    at = stop
+  }
+  return pieces
+}
+
+/** Reports whether this position is inside a surrogate pair. */
+export function splitsPair(text: string, at: number): boolean {
+  return (text.charCodeAt(at) & 0xfc00) === 0xdc00 && (text.charCodeAt(at - 1) & 0xfc00) === 0xd800
+}

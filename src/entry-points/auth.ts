@@ -1,0 +1,3 @@
+/** The entry point `@skein/core/auth`: the token store and the identity of a node. */
+export { ephemeralIdentity } from '../node/security/identity.ts'
+export { metricsToken, TokenStore } from '../service/auth/tokens.ts'

@@ -1,0 +1,5 @@
+/** The entry point `@skein/core/encoding`: hashes, timestamps and pages of listings. */
+export { digestOf } from '../base/encoding/value-digest.ts'
+export { hash128, lanes } from '../base/encoding/murmur-hash.ts'
+export { PageItems } from '../base/page-collector.ts'
+export { timeToMs } from '../crdt/hybrid-clock.ts'

@@ -1,0 +1,84 @@
+/** The entry point `@skein/core/plugin`: what a plugin needs to define operations, tools and hooks. */
+export type { SessionReport, SyncEvent } from '../anti-entropy/outputs-and-limits.ts'
+export { auditHead } from '../conflicts/record/audit-log.ts'
+export { declareRules, defaultRules } from '../conflicts/rule-set.ts'
+export { pathOf, type Sibling } from '../crdt/cell-model-and-merge.ts'
+export type { TypeName } from '../crdt/types/all-types.ts'
+export type { Arguments } from '../crdt/types/argument-validators.ts'
+export { decodeRefill } from '../crdt/types/budget-ledger.ts'
+export { budget } from '../crdt/types/budget.ts'
+export { record } from '../crdt/types/record.ts'
+export { text } from '../crdt/types/text.ts'
+export { nodeOf } from '../crdt/version-vector.ts'
+export { decodeMemberMeta } from '../gossip/member-table.ts'
+export { periodsOf } from '../node/api/budget-periods.ts'
+export { readEntry, siblingsOf, stampOf } from '../node/api/untyped-entry-read.ts'
+export { withTtl } from '../node/api/transaction.ts'
+export type { ArbiterStatus } from '../node/arbiter/verified-arbiter.ts'
+export { needsHumanDecision } from '../node/conflicts/conflict-filter.ts'
+export type { ActionStatus, ConflictView, StatsOptions } from '../node/conflicts/conflicts-api.ts'
+export type { Commit } from '../node/driver/group-commit.ts'
+export type { Endpoint } from '../node/egress/call-endpoint.ts'
+export { defaultCallLimits, EndpointCaller } from '../node/egress/retrying-caller.ts'
+export type { FleetHealth } from '../node/fleet/replication-progress.ts'
+export { isRate } from '../node/history/journal-writer.ts'
+export { parseAgentLocation, type JournalName, type PastValues } from '../node/history/journal.ts'
+export { completeSince } from '../node/history/rewind.ts'
+export type { NodeHooks } from '../node/lifecycle-hooks.ts'
+export type { MachineEvent } from '../node/machine/input-output.ts'
+export type { Latencies } from '../node/metrics/write-latency.ts'
+export { monotonicMs } from '../node/tasks/suspend-aware-clock.ts'
+export { pauseOf } from '../node/tasks/pause-flags.ts'
+export type { StoredEntry } from '../replica/entry.ts'
+export type { AppliedDelta } from '../replica/replica.ts'
+export type { Space } from '../replica/space.ts'
+export {
+  agentOf,
+  hasPermission,
+  isSpaceVisible,
+  requirePermission,
+  requirePermissionInSpace,
+  requireSpaceVisible,
+  requireWritePermission,
+  trustedCaller,
+  type Caller,
+} from '../service/auth/authorize.ts'
+export type { ActionResponse, RenderedAuditLine } from '../service/conflict-service.ts'
+export type { EventHead, EventRow } from '../service/entries/encode-event-rows.ts'
+export type { FoundEntry } from '../service/entries/substring-search.ts'
+export { maxKeySuffix } from '../service/entries/prefixes.ts'
+export type { GroupResponse, GroupRow } from '../service/entries/write-groups.ts'
+export {
+  checkConditions,
+  type AppliedWrite,
+  type KeyedOperation,
+  type TransactResult,
+  type TypedOperation,
+  type VersionConditions,
+  type WriteOutcome,
+  type WriteRequest,
+  type SessionResponses,
+} from '../service/entries/writes.ts'
+export type { PeerView, VerifiedSpace } from '../service/fleet-view.ts'
+export { pickFields, tool, type Tool, type ToolContext, type ToolInput } from '../service/mcp/tool.ts'
+export { clockProblem, diskProblem, localNodeProblems, type NodeProblem } from '../service/node-health.ts'
+export type {
+  AnyCall,
+  ArgumentsOf,
+  CallInput,
+  CallName,
+  CallParameters,
+  CallsOf,
+  PagedCallName,
+  PluginOperations,
+  ResponseOf,
+} from '../service/operation-types.ts'
+export { operation, type OperationTypes } from '../service/operation.ts'
+export { writeResponseFields } from '../service/operations/common-response-schemas.ts'
+export { authorship, paging, versionConditions, writeParameters, writeStatuses } from '../service/common-parameters.ts'
+export type { HealthChecks, Plugin, PluginProblem } from '../service/plugin.ts'
+export type { Deadlines, EntryResponse, NodeView, Page, Paging, Service } from '../service/service.ts'
+export { existingTasksOf } from '../service/existing-tasks-lookup.ts'
+export type { NodeId } from '../wire/frame-types.ts'
+export { memberStates } from '../wire/hello-and-membership-frames.ts'
+export { isBucket } from '../wire/short-ids.ts'

@@ -1,0 +1,8 @@
+/**
+ * The entry point `@skein/core/records`: the formats of audit lines and rules, for tools that read them without a
+ * node.
+ */
+export { dotOf } from '../conflicts/dot-codec.ts'
+export { findChainBreak } from '../conflicts/record/audit-log.ts'
+export { severities } from '../conflicts/rules/rule-interface.ts'
+export { RegisteredRules } from '../node/conflicts/custom-rules.ts'

@@ -1,0 +1,13 @@
+/** The entry point `@skein/core/util`: timers, clocks and option checks. It runs in browsers. */
+export { awaitLocalDurability, maxTimerMs } from '../base/async/await-durable.ts'
+export { EventReader } from '../base/async/event-reader.ts'
+export { monotonicClock } from '../base/async/monotonic-clock.ts'
+export { randomId } from '../base/async/random-id.ts'
+export { runOperation } from '../base/async/run-generator.ts'
+export { afterPromises, afterTick, keepAlive, sleep, unlessAborted, type Timer } from '../base/async/timers.ts'
+export { ambiguousBasedOn, versionFor, type BasedOn } from '../base/based-on-validation.ts'
+export { splitIntoRequests } from '../base/collections/request-batches.ts'
+export { withEntryContext, withValuePath } from '../base/error-context.ts'
+export { defaultLeaseMs, renewAfter, retryAfter } from '../base/lease-timing.ts'
+export { isLoopback } from '../base/loopback.ts'
+export { checkOptions } from '../base/check-options.ts'

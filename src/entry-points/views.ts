@@ -1,0 +1,26 @@
+/**
+ * The entry point `@skein/core/views`: formatting of responses, for the command line and the console. It runs in
+ * browsers.
+ */
+export {
+  choiceText,
+  currentText,
+  deciderLabels,
+  isSameDot,
+  safeOutcomeLabels,
+  verdictText,
+} from '../conflicts/format.ts'
+export { budgetPage, budgetsPage, createBudgetAction, spendingAnomaly, type Budget } from '../service/views/budgets.ts'
+export {
+  commandText,
+  isSentence,
+  type Detail,
+  type Facts,
+  type List,
+  type NextAction,
+  type ResultPage,
+  type Sentence,
+  type Shape,
+} from '../service/views/presentation-model.ts'
+export { attemptRow, taskPage, taskRow, type PartialTask, type TaskResponse } from '../service/views/tasks.ts'
+export { repairApprovalPrompt } from '../tasks/drift/repair-approval.ts'

@@ -1,0 +1,153 @@
+/**
+ * The live members, arranged on hash rings from which broadcast chooses its neighbours. Each ring orders all members by
+ * a different hash, and a node's neighbours are its predecessor and successor. Nodes with the same member list compute
+ * the same rings, so the relation is symmetric without any messages. A failure changes the neighbours of two nodes per
+ * ring. A few random rings together form an expander graph (Law and Siu, 2003; Rapid, 2018, monitors members over such
+ * rings).
+ *
+ * The second half of the rings groups members by zone, so that half of a node's neighbours are nearby.
+ *
+ * The ring order does not depend on the node that computes it.
+ */
+import { firstIndex } from '../base/collections/binary-search.ts'
+import type { NodeId, SpaceId } from '../wire/frame-types.ts'
+
+export interface RingMember {
+  readonly node: NodeId
+  readonly zone: string
+  /** Undefined until the member has announced its spaces. Until then, it is assumed to replicate every space. */
+  readonly spaces: ReadonlySet<SpaceId> | undefined
+  /** Whether the local node can dial the member, or the member can dial the local node. */
+  readonly dialable: boolean
+}
+
+/**
+ * The number of rings; a node has two neighbours on each. Measured at 1,000 and 10,000 members: with only 4 rings, a
+ * delta takes one more hop to reach the farthest node, and no fewer copies are sent.
+ */
+export const rings = 5
+
+interface RingEntry {
+  readonly member: RingMember
+  /** The member's position on each ring. */
+  readonly positions: readonly number[]
+}
+
+export class NeighbourRings {
+  readonly #entries = new Map<NodeId, RingEntry>()
+  readonly #rings: RingEntry[][] = Array.from({ length: rings }, () => [])
+  /**
+   * Cached ring positions of the members that were passed to `walk` as the starting point. Such a member need not be on
+   * the rings.
+   */
+  readonly #walkers = new WeakMap<RingMember, readonly number[]>()
+  /** A counter that increases whenever a member is added, changed or removed. */
+  version = 0
+
+  get size(): number {
+    return this.#entries.size
+  }
+
+  has(node: NodeId): boolean {
+    return this.#entries.has(node)
+  }
+
+  get(node: NodeId): RingMember | undefined {
+    return this.#entries.get(node)?.member
+  }
+
+  set(member: RingMember): void {
+    const { node, zone } = member
+    const before = this.#entries.get(node)
+    if (before !== undefined && isEqual(before.member, member)) return
+    this.version++
+    if (before !== undefined && before.member.zone === zone) {
+      const entry = { member, positions: before.positions }
+      this.#entries.set(node, entry)
+      this.#rings.forEach((ring, at) => (ring[this.#indexOf(ring, at, before.positions, node)] = entry))
+      return
+    }
+    this.delete(node)
+    const entry = { member, positions: positionsOf(node, zone) }
+    this.#entries.set(node, entry)
+    this.#rings.forEach((ring, at) => ring.splice(this.#indexOf(ring, at, entry.positions, node), 0, entry))
+  }
+
+  delete(node: NodeId): void {
+    const entry = this.#entries.get(node)
+    if (entry === undefined) return
+    this.version++
+    this.#entries.delete(node)
+    this.#rings.forEach((ring, at) => ring.splice(this.#indexOf(ring, at, entry.positions, node), 1))
+  }
+
+  /** Returns the members other than `self` that replicate the space, or undefined if there are more than `max`. */
+  holders(space: SpaceId, self: NodeId, max: number): NodeId[] | undefined {
+    const replicas: NodeId[] = []
+    for (const { member } of this.#entries.values()) {
+      if (!replicates(member, space) || member.node === self) continue
+      if (replicas.length === max) return undefined
+      replicas.push(member.node)
+    }
+    return replicas
+  }
+
+  /**
+   * Yields the members that replicate the space, once around a ring from the position of `self`, in the given
+   * direction.
+   */
+  *walk(self: RingMember, space: SpaceId, ringAt: number, step: 1 | -1): Generator<RingMember> {
+    const ring = this.#rings[ringAt] as readonly RingEntry[]
+    let positions = this.#walkers.get(self)
+    if (positions === undefined) this.#walkers.set(self, (positions = positionsOf(self.node, self.zone)))
+    const start = this.#indexOf(ring, ringAt, positions, self.node)
+    const here = ring[start]?.member.node === self.node
+    let at = step === 1 ? start + (here ? 1 : 0) : start - 1
+    for (let left = ring.length - (here ? 1 : 0); left > 0; left--) {
+      at = (at + ring.length) % ring.length
+      const { member } = ring[at] as RingEntry
+      if (replicates(member, space)) yield member
+      at += step
+    }
+  }
+
+  /** The index of the node on the ring, or the index where it would be inserted. */
+  #indexOf(ring: readonly RingEntry[], ringAt: number, positions: readonly number[], node: NodeId): number {
+    const position = positions[ringAt] as number
+    return firstIndex(ring.length, (at) => {
+      const { positions, member } = ring[at] as RingEntry
+      const candidate = positions[ringAt] as number
+      return candidate > position || (candidate === position && member.node >= node)
+    })
+  }
+}
+
+function isEqual(a: RingMember, b: RingMember): boolean {
+  if (a.zone !== b.zone || a.dialable !== b.dialable) return false
+  const [mine, theirs] = [a.spaces, b.spaces]
+  if (mine === undefined || theirs === undefined) return mine === theirs
+  return mine === theirs || (mine.size === theirs.size && [...mine].every((space) => theirs.has(space)))
+}
+
+function replicates({ spaces }: RingMember, space: SpaceId): boolean {
+  return spaces === undefined || spaces.has(space)
+}
+
+function positionsOf(node: NodeId, zone: string): number[] {
+  const near = hash(zone, 0)
+  return Array.from({ length: rings }, (_, ring) => {
+    const position = hash(node, ring + 1)
+    // On the zone-grouped rings, a position is 21 bits of the zone's hash followed by 32 bits of the node's hash. A
+    // double holds these 53 bits exactly.
+    return ring < rings / 2 ? position : (near >>> 11) * 0x1_0000_0000 + position
+  })
+}
+
+/** FNV-1a with MurmurHash3's finalizer. It spreads names evenly and is not secure. */
+function hash(text: string, seed: number): number {
+  let h = 0x811c9dc5 ^ Math.imul(seed, 0x9e3779b1)
+  for (let at = 0; at < text.length; at++) h = Math.imul(h ^ text.charCodeAt(at), 0x01000193)
+  h = Math.imul(h ^ (h >>> 16), 0x85ebca6b)
+  h = Math.imul(h ^ (h >>> 13), 0xc2b2ae35)
+  return (h ^ (h >>> 16)) >>> 0
+}

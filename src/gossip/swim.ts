@@ -1,0 +1,739 @@
+/**
+ * Fleet membership and failure detection: SWIM (Das, Gupta, Motivala, 2002) with Lifeguard (Dadgar, Phillips, Currey,
+ * 2017).
+ *
+ * Each period, a node pings one member, in randomized round-robin order. Without an ack, it asks three other members to
+ * ping the target indirectly. If they get no ack either, the node marks the target suspect. A suspect can refute this
+ * by raising its incarnation; the more members confirm the suspicion independently, the less time it has. After that it
+ * is declared dead. Membership updates are piggybacked on pings and acks, and while fresh are also gossiped to a few
+ * members directly.
+ *
+ * A degraded node must not suspect healthy ones, so it lengthens its own periods and timeouts. The signs of degradation
+ * are missing nacks, suspicions about the node itself, and event loop stalls (see `LocalHealth`). After a stall, probe
+ * and suspicion deadlines are also extended by the time lost.
+ *
+ * Two rules go beyond the papers:
+ * - A node pings a suspect itself before the suspicion times out: in every period if its own probe failed, otherwise
+ *   only near the deadline. A suspect that returns can therefore refute the suspicion directly to every node that holds
+ *   it.
+ * - A node accepts a report that a member is dead only after it has itself listed the member as suspect for several
+ *   periods. The reason is that after a partition heals, each side reports the other as dead although all members are
+ *   alive.
+ *
+ * A member with neither an address nor a link is probed indirectly.
+ */
+import { limits } from '../base/limits.ts'
+import type { Prng } from '../base/prng.ts'
+import type { Ack, Members, MemberState, MemberUpdate, Nack, NodeId, Ping, PingRequest } from '../wire/frame-types.ts'
+import { LocalHealth } from './local-health.ts'
+import {
+  isActive,
+  MemberTable,
+  decodeMemberMeta,
+  encodeMemberMeta,
+  type KnownMember,
+  type Member,
+} from './member-table.ts'
+import { PiggybackQueue } from './piggyback-queue.ts'
+import { PendingPings, type Probe } from './pending-pings.ts'
+import { Suspicion } from './suspicion.ts'
+import { lanTiming, type MembershipTiming } from './swim-timing.ts'
+
+/** The local node's own member record. The address is empty if peers cannot dial this node. */
+type Self = Pick<MemberUpdate, 'node' | 'address' | 'zone' | 'version'>
+
+interface MembershipConfig {
+  readonly self: Self
+  readonly random: Prng
+  readonly timing?: Partial<MembershipTiming>
+  /** Reports whether a member is expected to return. Such a member is not forgotten, however long it has been dead. */
+  readonly isAwaited?: (node: NodeId) => boolean
+}
+
+export type MembershipFrame = Ping | Ack | PingRequest | Nack | Members
+
+export type MembershipInput =
+  | { readonly kind: 'timer' }
+  | { readonly kind: 'message'; readonly from: NodeId; readonly frame: MembershipFrame }
+  /** The first link to the node is up, and its hello has arrived. */
+  | { readonly kind: 'linked'; readonly node: NodeId; readonly address: string }
+  /** The last link to the node is down. */
+  | { readonly kind: 'unlinked'; readonly node: NodeId }
+  /** The event loop was late by this much. */
+  | { readonly kind: 'lag'; readonly lagMs: number }
+  /** Sets the health problem that this node advertises. See `encodeMemberMeta`. */
+  | { readonly kind: 'problem'; readonly code: string }
+  /** This node is about to stop and should announce that it leaves. */
+  | { readonly kind: 'leave' }
+
+export type MembershipOutput =
+  /**
+   * Send the frame over the link to the member. Without a link, dial the address unless it is empty. The frame may be
+   * lost.
+   */
+  | {
+      readonly kind: 'send'
+      readonly to: NodeId
+      readonly address: string
+      readonly frame: MembershipFrame
+    }
+  /** A member's state changed. `before` is the previous state, or undefined for a new member. */
+  | { readonly kind: 'changed'; readonly member: Member; readonly before: MemberState | undefined }
+  /** The member's zone, address or version changed, but not its state. */
+  | { readonly kind: 'described'; readonly member: Member }
+  /** The member was dead for long, or was evicted from a full table. */
+  | { readonly kind: 'forgotten'; readonly node: NodeId }
+  /** A probe's target acked directly, with this round-trip time. */
+  | { readonly kind: 'probed'; readonly node: NodeId; readonly tookMs: number }
+
+/**
+ * Incarnations from this value up are invalid, because a member could not refute such an update by choosing a higher
+ * incarnation.
+ */
+const maxIncarnation = 2 ** 48
+/** Maximum suspects pinged per period, besides the regular probe. Untuned. */
+const maxSuspectPings = 8
+/** Maximum members notified directly when this node leaves. Untuned. */
+const leaveFanout = 32
+/**
+ * A node asks newly linked peers for their member lists, at a limited rate: this many in a burst, then one per
+ * `listRequestIntervalMs`. The burst is more than 1 because the first peers may have just joined too, and have
+ * incomplete lists. Untuned.
+ */
+const listRequestBurst = 3
+const listRequestIntervalMs = 5000
+/**
+ * For this long after startup, a node does not gossip the member lists that it receives, because the other members
+ * already know their content. Untuned: the first list arrives within a few round trips.
+ */
+const startupMs = 1000
+/** Minimum interval between two full lists to the same node. */
+const minListIntervalMs = 1000
+const forgetIntervalMs = 60_000
+
+export class Membership {
+  #self: Self
+  readonly #random: Prng
+  readonly #timing: MembershipTiming
+  readonly #isAwaited: (node: NodeId) => boolean
+  readonly #members: MemberTable
+  readonly #pings = new PendingPings()
+  readonly #health: LocalHealth
+  readonly #piggyback = new PiggybackQueue()
+  /** When each regular task is next due. */
+  readonly #due = { probeMs: 0, gossipMs: Infinity, exchangeMs: 0, reconnectMs: 0, forgetMs: 0 }
+  #lastGossipMs = -Infinity
+  #hasExchanged = false
+  /** A token bucket: how many unknown nodes may still be asked for their member list. */
+  #listRequests = { left: listRequestBurst, countedMs: 0 }
+  #incarnation = 0
+  #isLeaving = false
+  #startedMs: number | undefined
+  #now = 0
+  #outputs: MembershipOutput[] = []
+  /** When the next timer input is due. */
+  wakeAt = 0
+
+  constructor({ self, random, timing, isAwaited = () => false }: MembershipConfig) {
+    this.#self = self
+    this.#random = random
+    this.#timing = { ...lanTiming, ...timing }
+    this.#isAwaited = isAwaited
+    this.#members = new MemberTable(random)
+    this.#health = new LocalHealth(this.#timing)
+  }
+
+  /** 0 means healthy; see LocalHealth. */
+  get health(): number {
+    return this.#health.score
+  }
+
+  get incarnation(): number {
+    return this.#incarnation
+  }
+
+  /** All known members, dead ones included, without this node. */
+  members(): IterableIterator<Member> {
+    return this.#members.all()
+  }
+
+  member(node: NodeId): Member | undefined {
+    return this.#members.get(node)
+  }
+
+  /** Alive and suspect members, without this node. */
+  active(): Member[] {
+    return this.#members.active()
+  }
+
+  /** The number of alive and suspect members, including this node. */
+  get size(): number {
+    return this.#members.activeCount + 1
+  }
+
+  /** Handles one input and returns the outputs. Never throws, whatever a peer sends. */
+  handle(input: MembershipInput, nowMs: number): readonly MembershipOutput[] {
+    const outputs: MembershipOutput[] = []
+    this.#outputs = outputs
+    if (this.#startedMs === undefined) this.#start(nowMs)
+    else if (nowMs - this.wakeAt > this.#timing.stallMs) this.#stalled(nowMs - this.wakeAt, nowMs)
+    this.#now = Math.max(nowMs, this.#now)
+    switch (input.kind) {
+      case 'timer':
+        break
+      case 'message':
+        this.#receive(input.from, input.frame)
+        break
+      case 'linked':
+        this.#linked(input.node, input.address)
+        break
+      case 'unlinked':
+        this.#unlinked(input.node)
+        break
+      case 'lag':
+        if (input.lagMs > this.#timing.stallMs) this.#health.stalled(input.lagMs, this.#now)
+        break
+      case 'problem': {
+        const { zone, name } = decodeMemberMeta(this.#self.zone)
+        this.#self = { ...this.#self, zone: encodeMemberMeta(zone, name, input.code) }
+        this.#incarnation++
+        this.#piggyback.add(this.#ownUpdate('alive'))
+        break
+      }
+      case 'leave':
+        this.#leave()
+        break
+    }
+    this.#tick()
+    this.wakeAt = this.#nextMs()
+    this.#outputs = []
+    return outputs
+  }
+
+  // --- time -----------------------------------------------------------------------------------------------------
+
+  #start(nowMs: number): void {
+    const { periodMs, reconnectMs } = this.#timing
+    this.#now = nowMs
+    this.#startedMs = nowMs
+    // Jitter spreads the work of nodes that start together.
+    this.#due.probeMs = nowMs + this.#random.below(periodMs)
+    // Exchange lists early: the first peer's list may be missing members that joined just before this node.
+    this.#due.exchangeMs = nowMs + periodMs + this.#random.below(periodMs)
+    this.#due.reconnectMs = nowMs + this.#random.below(reconnectMs)
+    this.#due.forgetMs = nowMs + forgetIntervalMs
+  }
+
+  /**
+   * Extends probe and suspicion deadlines by the length of a stall, during which this node could not receive anything.
+   */
+  #stalled(stallMs: number, nowMs: number): void {
+    this.#now = nowMs
+    this.#due.probeMs += stallMs
+    for (const { suspicion } of this.#members.suspects) suspicion?.postpone(stallMs)
+    this.#pings.postponeProbe(stallMs)
+    this.#health.stalled(stallMs, nowMs)
+  }
+
+  #tick(): void {
+    const now = this.#now
+    for (const { requester, requestSeq } of this.#pings.takeUnanswered(now)) {
+      this.#send(requester, { kind: 'nack', seq: requestSeq })
+    }
+    const { probe } = this.#pings
+    if (probe !== undefined && !probe.hasSentPingRequests && now >= probe.pingRequestMs) this.#sendPingRequests(probe)
+    if (probe !== undefined && now >= probe.endMs) this.#probeFailed(probe)
+    for (const member of this.#members.suspects) {
+      if (member.suspicion !== undefined) this.#tickSuspicion(member, member.suspicion)
+    }
+    const due = this.#due
+    if (now >= due.probeMs) this.#beginPeriod()
+    if (now >= due.exchangeMs) this.#exchange()
+    if (now >= due.reconnectMs) this.#revisit()
+    if (now >= due.forgetMs) this.#forgetDead()
+    if (!this.#piggyback.empty && due.gossipMs === Infinity) {
+      due.gossipMs = Math.max(now + this.#timing.coalesceMs, this.#lastGossipMs + this.#timing.gossipMs)
+    }
+    if (now >= due.gossipMs) this.#gossip()
+  }
+
+  #nextMs(): number {
+    const { probeMs, gossipMs, exchangeMs, reconnectMs, forgetMs } = this.#due
+    let next = Math.min(probeMs, gossipMs, exchangeMs, reconnectMs, forgetMs, this.#pings.dueMs())
+    for (const { suspicion } of this.#members.suspects) {
+      if (suspicion !== undefined) next = Math.min(next, suspicion.dueMs(this.#timing))
+    }
+    return Math.max(next, this.#now + 1)
+  }
+
+  // --- probing --------------------------------------------------------------------------------------------------
+
+  #beginPeriod(): void {
+    this.#due.probeMs = this.#now + this.#timing.periodMs * this.#health.stretch
+    if (this.#isLeaving) return
+    let pinged = 0
+    for (const member of this.#members.suspects) {
+      const isDue = member.suspicion?.wantsPing(this.#now, this.#timing) === true
+      if (isDue && pinged++ < maxSuspectPings) this.#ping(member, this.#pings.nextSeq())
+    }
+    if (this.#pings.probe === undefined) this.#probeNext()
+  }
+
+  #probeNext(): void {
+    const target = this.#members.nextToProbe()
+    if (target === undefined) return this.#health.add(-1)
+    const { periodMs, ackMs } = this.#timing
+    const { stretch } = this.#health
+    const probe: Probe = {
+      seq: this.#pings.nextSeq(),
+      target,
+      helpers: new Set(),
+      nacks: new Set(),
+      sentMs: this.#now,
+      hasSentPingRequests: false,
+      pingRequestMs: this.#now + ackMs * stretch,
+      endMs: this.#now + periodMs * stretch,
+    }
+    this.#pings.probe = probe
+    if (this.#members.isReachable(target)) this.#ping(target, probe.seq)
+    else this.#sendPingRequests(probe)
+  }
+
+  #ping(member: KnownMember, seq: number): void {
+    if (!this.#members.isReachable(member)) return void this.#pingIndirectly(member, seq)
+    this.#send(member.node, { kind: 'ping', seq, updates: this.#updatesFor(member.node) })
+  }
+
+  #sendPingRequests(probe: Probe): void {
+    probe.hasSentPingRequests = true
+    for (const helper of this.#pingIndirectly(probe.target, probe.seq)) probe.helpers.add(helper.node)
+  }
+
+  /** Asks a few other members to ping this member indirectly, and returns them. */
+  #pingIndirectly({ node, address }: KnownMember, seq: number): readonly KnownMember[] {
+    const canHelp = (member: KnownMember): boolean => member.state === 'alive' && member.node !== node
+    const helpers = this.#members.pick(this.#timing.helpers, canHelp)
+    for (const helper of helpers) {
+      const updates = this.#updatesFor(helper.node)
+      this.#send(helper.node, { kind: 'ping-request', seq, target: node, address, updates })
+    }
+    return helpers
+  }
+
+  #probeFailed(probe: Probe): void {
+    this.#pings.probe = undefined
+    // A member that was asked to ping indirectly should at least nack. Its silence suggests a fault in this node's own
+    // network, so each silent member adds one point to the local health score (higher is worse). Having no member to
+    // ask also adds one point.
+    this.#health.add(probe.helpers.size > 0 ? probe.helpers.size - probe.nacks.size : 1)
+    const { target } = probe
+    if (isActive(target)) this.#suspect(target, target.incarnation, this.#self.node)
+  }
+
+  // --- frames and links -----------------------------------------------------------------------------------------
+
+  #receive(from: NodeId, frame: MembershipFrame): void {
+    if (from === this.#self.node) return
+    switch (frame.kind) {
+      case 'ping':
+        this.#apply(frame.updates, from)
+        this.#acknowledge(from, frame.seq)
+        break
+      case 'ack':
+        this.#apply(frame.updates, from)
+        this.#acked(from, frame.seq)
+        break
+      case 'ping-request':
+        this.#apply(frame.updates, from)
+        this.#relay(from, frame)
+        break
+      case 'nack':
+        this.#nacked(from, frame.seq)
+        break
+      case 'members': {
+        // The other members already know everything in the first lists that a joining node receives, so it does not
+        // gossip them.
+        const isStartingUp = this.#now - (this.#startedMs ?? 0) < startupMs
+        this.#apply(frame.members, from, isStartingUp && frame.members.length > limits.memberUpdates)
+        if (frame.wantsReply) this.#sendList(from, false)
+        break
+      }
+    }
+  }
+
+  #acknowledge(to: NodeId, seq: number): void {
+    this.#send(to, { kind: 'ack', seq, updates: this.#updatesFor(to) })
+  }
+
+  #nacked(from: NodeId, seq: number): void {
+    const { probe } = this.#pings
+    if (probe === undefined || probe.seq !== seq || !probe.helpers.has(from)) return
+    probe.nacks.add(from)
+    // Every member that was asked to ping indirectly has nacked, so fail the probe without waiting for its deadline.
+    if (probe.nacks.size === probe.helpers.size) this.#probeFailed(probe)
+  }
+
+  #acked(from: NodeId, seq: number): void {
+    const probe = this.#pings.endProbe(from, seq)
+    if (probe !== undefined) {
+      // Report the round-trip time only for a direct ack, not for one that another member relayed.
+      const isDirect = from === probe.target.node
+      if (isDirect) this.#outputs.push({ kind: 'probed', node: from, tookMs: this.#now - probe.sentMs })
+      this.#health.add(-1)
+      return
+    }
+    const relayed = this.#pings.endRelayed(from, seq)
+    if (relayed !== undefined) this.#acknowledge(relayed.requester, relayed.requestSeq)
+  }
+
+  /**
+   * Relays a ping, but only to a known member at its known address. Otherwise a peer could make this node dial
+   * arbitrary hosts.
+   */
+  #relay(requester: NodeId, { seq: requestSeq, target }: PingRequest): void {
+    if (this.#isLeaving) return
+    if (target === this.#self.node) return this.#acknowledge(requester, requestSeq)
+    const member = this.#members.get(target)
+    if (member === undefined || !this.#members.isReachable(member) || !this.#pings.canRelay) {
+      return this.#send(requester, { kind: 'nack', seq: requestSeq })
+    }
+    const seq = this.#pings.nextSeq()
+    const nackMs = this.#now + this.#timing.nackMs
+    const endMs = this.#now + 2 * this.#timing.periodMs
+    this.#pings.relay(seq, { requester, requestSeq, target, nackMs, endMs })
+    this.#ping(member, seq)
+  }
+
+  #linked(node: NodeId, address: string): void {
+    if (node === this.#self.node) return
+    const existing = this.#members.get(node)
+    const isNew = existing === undefined || !isActive(existing) || existing.incarnation < 0
+    const usable = address.length <= limits.memberTextLength ? address : ''
+    const member = existing ?? this.#add({ node, address: usable, zone: '', version: 0, incarnation: -1 })
+    if (member === undefined) return
+    this.#members.link(member)
+    if (!isNew) return
+    // Always exchange member lists with a member that was presumed dead, because it may reconnect a whole side of a
+    // partition. For other new members the exchange is rate-limited, because gossip announces most of them anyway.
+    if ((!isActive(member) || this.#mayRequestList()) && this.#sendList(node, true)) return
+    const members = [this.#ownUpdate('alive')]
+    // No member list was sent, for example because the member restarted twice within a second. The member must still
+    // learn that it is considered dead or departed, so that it can refute that state.
+    if (!isActive(member)) members.push(this.#memberUpdate(member, member.state, this.#self.node))
+    this.#send(node, { kind: 'members', members, wantsReply: false })
+  }
+
+  #mayRequestList(): boolean {
+    const { left, countedMs } = this.#listRequests
+    const available = Math.min(listRequestBurst, left + (this.#now - countedMs) / listRequestIntervalMs)
+    const isAllowed = available >= 1
+    this.#listRequests = { left: isAllowed ? available - 1 : available, countedMs: this.#now }
+    return isAllowed
+  }
+
+  #unlinked(node: NodeId): void {
+    const member = this.#members.get(node)
+    if (member === undefined) return
+    this.#members.unlink(member)
+    // A closed link may mean that the process died.
+    this.#members.probeSoon(member)
+  }
+
+  // --- membership updates ---------------------------------------------------------------------------------------
+
+  /**
+   * Applies membership updates from a peer. `isOld` means that the rest of the fleet already has the updates, so newly
+   * learned members are not gossiped.
+   */
+  #apply(updates: readonly MemberUpdate[], from: NodeId, isOld = false): void {
+    const count = Math.min(updates.length, limits.updatesPerFrame)
+    for (let at = 0; at < count; at++) {
+      const update = updates[at] as MemberUpdate
+      if (!isValid(update)) continue
+      if (update.node === this.#self.node) this.#applyToSelf(update, from)
+      else this.#applyToMember(update, from, isOld)
+    }
+  }
+
+  #applyToSelf({ state, incarnation, address, zone, version, by }: MemberUpdate, from: NodeId): void {
+    if (this.#isLeaving) return
+    const self = this.#self
+    const isSame = address === self.address && zone === self.zone && version === self.version
+    // Peers accept this node's updates only if their incarnation is higher than the one that the peers know. So raise
+    // the incarnation to refute a report that this node is not alive. Also raise it to override an alive update from an
+    // earlier run of this node, which shows in a higher incarnation or different metadata.
+    const behind = state === 'alive' && isSame ? incarnation > this.#incarnation : incarnation >= this.#incarnation
+    if (behind) {
+      this.#incarnation = incarnation + 1
+      this.#piggyback.add(this.#ownUpdate('alive'))
+      if (state !== 'alive') this.#health.add(1)
+    }
+    if (state === 'alive') return
+    // Reply directly even if the refutation was already gossiped, since it has evidently not reached the sender.
+    for (const recipient of behind ? new Set([by, from]) : [from]) {
+      if (recipient !== from && this.#members.get(recipient) === undefined) continue
+      this.#send(recipient, { kind: 'members', members: [this.#ownUpdate('alive')], wantsReply: false })
+    }
+  }
+
+  /**
+   * Applies an update about another member. The higher incarnation wins. Within an incarnation, left overrides dead,
+   * dead overrides suspect (see `#deathReported`), and suspect overrides alive.
+   */
+  #applyToMember(update: MemberUpdate, from: NodeId, isOld: boolean): void {
+    const { node, state, incarnation } = update
+    const member = this.#members.get(node)
+    if (member === undefined) {
+      // Ignore the death or departure of an unknown member. If nodes that had forgotten the member gossiped the update
+      // again, it would circulate forever.
+      if (state === 'dead' || state === 'left') return
+      const added = this.#add(update)
+      if (added === undefined) return
+      if (!isOld) this.#piggyback.add(this.#memberUpdate(added, 'alive', node))
+      if (state === 'suspect') this.#suspect(added, incarnation, update.by)
+      return
+    }
+    if (incarnation < member.incarnation) return
+    switch (state) {
+      case 'alive':
+        if (incarnation > member.incarnation) this.#confirmAlive(member, update, from)
+        return
+      case 'suspect':
+        if (isActive(member) || incarnation > member.incarnation) {
+          this.#describe(member, update)
+          this.#suspect(member, incarnation, update.by)
+        }
+        return
+      case 'dead':
+        if (isActive(member)) this.#deathReported(member, update)
+        else member.incarnation = incarnation
+        return
+      case 'left':
+        if (member.state === 'left') return
+        member.incarnation = incarnation
+        this.#setState(member, 'left')
+        this.#piggyback.add(update)
+    }
+  }
+
+  #deathReported(member: KnownMember, { incarnation, by }: MemberUpdate): void {
+    this.#suspect(member, incarnation, by)
+    const { suspicion } = member
+    if (suspicion === undefined) return
+    suspicion.confirmDeath()
+    suspicion.updateDeadline(this.size, this.#timing)
+    if (suspicion.isOldEnoughForDeath(this.#now, this.#timing)) this.#declareDead(member)
+  }
+
+  #confirmAlive(member: KnownMember, update: MemberUpdate, from: NodeId): void {
+    const wasActive = isActive(member)
+    this.#describe(member, update)
+    member.incarnation = update.incarnation
+    if (member.state !== 'alive') this.#setState(member, 'alive')
+    this.#piggyback.add(update)
+    // This may be the first member back from the other side of a partition, so exchange complete lists.
+    if (!wasActive && from === member.node) this.#sendList(from, true, true)
+  }
+
+  #suspect(member: KnownMember, incarnation: number, by: NodeId): void {
+    const isRaised = incarnation > member.incarnation
+    member.incarnation = Math.max(member.incarnation, incarnation, 0)
+    // A suspicion of a new incarnation starts afresh.
+    if (isRaised && member.state === 'suspect') this.#setState(member, 'alive')
+    const suspicion = member.suspicion ?? new Suspicion(this.#now)
+    if (!suspicion.confirm(by, by === this.#self.node)) return
+    if (member.suspicion === undefined) {
+      member.suspicion = suspicion
+      this.#setState(member, 'suspect')
+    }
+    suspicion.updateDeadline(this.size, this.#timing)
+    this.#piggyback.add(this.#memberUpdate(member, 'suspect', by))
+  }
+
+  #tickSuspicion(member: KnownMember, suspicion: Suspicion): void {
+    if (this.#now < suspicion.dueMs(this.#timing)) return
+    if (suspicion.next(this.#now, this.#timing) === 'declare-dead') this.#declareDead(member)
+    else this.#ping(member, this.#pings.nextSeq())
+  }
+
+  #declareDead(member: KnownMember): void {
+    this.#setState(member, 'dead')
+    this.#piggyback.add(this.#memberUpdate(member, 'dead', this.#self.node))
+  }
+
+  #setState(member: KnownMember, state: MemberState): void {
+    const before = member.state
+    this.#members.setState(member, state, this.#now)
+    if (this.#pings.probe?.target === member && !isActive(member)) this.#pings.probe = undefined
+    if (before !== state) this.#outputs.push({ kind: 'changed', member: snapshot(member), before })
+  }
+
+  /** Returns undefined if the table is full and no member can be evicted. */
+  #add(info: Omit<Member, 'state' | 'sinceMs'>): KnownMember | undefined {
+    if (this.#members.size >= limits.members && !this.#evict(info.incarnation < 0)) return undefined
+    const member = this.#members.add(info, this.#now)
+    this.#outputs.push({ kind: 'changed', member: snapshot(member), before: undefined })
+    return member
+  }
+
+  #evict(isNewLinked: boolean): boolean {
+    const member = this.#members.evictable(isNewLinked)
+    if (member === undefined) return false
+    if (isActive(member)) this.#setState(member, 'dead')
+    this.#forget(member)
+    return true
+  }
+
+  #forgetDead(): void {
+    this.#due.forgetMs = this.#now + forgetIntervalMs
+    for (const member of this.#members.all()) {
+      const isOld = !isActive(member) && this.#now - member.sinceMs >= this.#timing.forgetMs
+      if (isOld && !this.#isAwaited(member.node)) this.#forget(member)
+    }
+  }
+
+  #forget(member: KnownMember): void {
+    this.#members.delete(member)
+    this.#piggyback.forget(member.node)
+    this.#outputs.push({ kind: 'forgotten', node: member.node })
+  }
+
+  #describe(member: KnownMember, { incarnation, address, zone, version }: MemberUpdate): void {
+    if (incarnation <= member.incarnation) return
+    const isChanged = address !== member.address || zone !== member.zone || version !== member.version
+    member.address = address
+    member.zone = zone
+    member.version = version
+    if (isChanged) this.#outputs.push({ kind: 'described', member: snapshot(member) })
+  }
+
+  // --- dissemination --------------------------------------------------------------------------------------------
+
+  #gossip(): void {
+    this.#lastGossipMs = this.#now
+    this.#due.gossipMs = Infinity
+    // Prefer members with an open link, which need no dial. Gossip still spreads quickly, because the links form an
+    // expander graph.
+    const { gossipNodes } = this.#timing
+    const linked = this.#members.pickLinked(gossipNodes)
+    const chosen = linked.length === gossipNodes ? linked : this.#members.pick(gossipNodes)
+    for (const { node } of chosen) {
+      const members = this.#updatesFor(node)
+      if (members.length === 0) break
+      this.#send(node, { kind: 'members', members, wantsReply: false })
+    }
+    if (!this.#piggyback.empty) this.#due.gossipMs = this.#now + this.#timing.gossipMs
+  }
+
+  /** Exchanges full member lists with one random member. */
+  #exchange(): void {
+    const { exchangeMs } = this.#timing
+    const scale = Math.max(1, Math.ceil(Math.log2(this.size / 32)) + 1)
+    // The pause before the second exchange of member lists is shorter than later pauses. At startup a node knows only a
+    // few members, and the number of times it gossips an update depends on that count. Gossip alone may therefore not
+    // reach the whole fleet.
+    const pauseMs = this.#hasExchanged ? exchangeMs * scale : exchangeMs / 10 + this.#random.below(exchangeMs / 3)
+    this.#hasExchanged = true
+    this.#due.exchangeMs = this.#now + Math.ceil(pauseMs)
+    const [partner] = this.#members.pick(1)
+    if (partner !== undefined && !this.#isLeaving) this.#sendList(partner.node, true)
+  }
+
+  /** Pings a random dead member and a random one that left. This is how the two sides of a healed partition find each other. */
+  #revisit(): void {
+    this.#due.reconnectMs = this.#now + this.#timing.reconnectMs
+    if (this.#isLeaving) return
+    // Pick the dead member separately from the member that left. In a combined pick, thousands of members that have
+    // left would make it unlikely to reach a dead member that has come back.
+    for (const state of ['dead', 'left']) {
+      const departed = [...this.#members.all()].filter((member) => member.state === state)
+      if (departed.length > 0) this.#ping(this.#random.pick(departed), this.#pings.nextSeq())
+    }
+  }
+
+  /**
+   * Sends the list of active and recently departed members. When a partition may be healing, the list also includes
+   * members that departed long ago, which may be alive on the other side.
+   *
+   * Returns false without sending if the recipient was just sent a list, so that small requests cannot repeatedly
+   * trigger large responses.
+   */
+  #sendList(to: NodeId, wantsReply: boolean, isReunion = false): boolean {
+    const recipient = this.#members.get(to)
+    if (recipient === undefined || this.#now - recipient.listSentMs < minListIntervalMs) return false
+    recipient.listSentMs = this.#now
+    const list = [this.#ownUpdate(this.#isLeaving ? 'left' : 'alive')]
+    const isComplete = isReunion || !isActive(recipient)
+    for (const member of this.#members.all()) {
+      const isListed = isComplete || isActive(member) || this.#now - member.sinceMs < this.#timing.departedListedMs
+      if (member.incarnation >= 0 && isListed) {
+        list.push(this.#memberUpdate(member, member.state, member.suspicion?.reporters[0] ?? this.#self.node))
+      }
+    }
+    for (let at = 0; at < list.length; at += limits.updatesPerFrame) {
+      const members = list.slice(at, at + limits.updatesPerFrame)
+      const isLast = at + members.length === list.length
+      this.#send(to, { kind: 'members', members, wantsReply: wantsReply && isLast })
+    }
+    return true
+  }
+
+  #leave(): void {
+    if (this.#isLeaving) return
+    this.#isLeaving = true
+    const update = this.#ownUpdate('left')
+    this.#piggyback.add(update)
+    const linked = this.#members.pickLinked(leaveFanout)
+    for (const { node } of linked.length > 0 ? linked : this.#members.pick(leaveFanout)) {
+      this.#send(node, { kind: 'members', members: [update], wantsReply: false })
+    }
+  }
+
+  /**
+   * Returns the updates to piggyback on a frame to `to`. If the recipient is considered suspect or dead, the update
+   * that says so comes first, so that the recipient can refute it (Lifeguard's buddy system).
+   */
+  #updatesFor(to: NodeId): MemberUpdate[] {
+    const updates = this.#piggyback.take(this.size, to)
+    const member = this.#members.get(to)
+    if (member !== undefined && member.state !== 'alive') {
+      const reporters = member.suspicion?.reporters ?? []
+      const by = reporters.includes(this.#self.node) ? undefined : reporters[0]
+      updates.unshift(this.#memberUpdate(member, member.state, by ?? this.#self.node))
+    }
+    return updates
+  }
+
+  #ownUpdate(state: MemberState): MemberUpdate {
+    const { node, address, zone, version } = this.#self
+    return { node, address, zone, version, incarnation: this.#incarnation, state, by: node }
+  }
+
+  #memberUpdate(member: KnownMember, state: MemberState, by: NodeId): MemberUpdate {
+    const { node, address, zone, version } = member
+    const reporter = state === 'left' ? node : by
+    return { node, address, zone, version, incarnation: Math.max(0, member.incarnation), state, by: reporter }
+  }
+
+  #send(to: NodeId, frame: MembershipFrame): void {
+    this.#outputs.push({ kind: 'send', to, address: this.#members.get(to)?.address ?? '', frame })
+  }
+}
+
+function snapshot({ node, address, zone, version, incarnation, state, sinceMs }: KnownMember): Member {
+  return { node, address, zone, version, incarnation, state, sinceMs }
+}
+
+/** Validates an update's semantics. The codec has already checked its shape. */
+function isValid({ node, incarnation, address, state, zone, version, by }: MemberUpdate): boolean {
+  return (
+    // Only a member itself can announce that it left.
+    (state !== 'left' || by === node) &&
+    Number.isSafeInteger(incarnation) &&
+    incarnation >= 0 &&
+    incarnation < maxIncarnation &&
+    Number.isSafeInteger(version) &&
+    address.length <= limits.memberTextLength &&
+    zone.length <= limits.memberTextLength
+  )
+}

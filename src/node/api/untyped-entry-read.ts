@@ -1,0 +1,147 @@
+/**
+ * Reads an entry without specifying its type, and computes entry versions.
+ *
+ * A version has the form `dots~digest`. The first part records what the reader has seen: for each origin with a live
+ * sibling, its newest dot. The second part identifies the entry's state: it is a hash of all live siblings, so two
+ * versions denote the same state if and only if their digests are equal. The dots cannot serve that purpose, because
+ * removing an element or field may leave them unchanged.
+ */
+import { SkeinError, type ErrorCode } from '../../base/errors.ts'
+import { decodeValue } from '../../base/encoding/msgpack.ts'
+import type { Entry } from '../../crdt/change-set.ts'
+import { summarizeCells } from '../../crdt/entry-summary.ts'
+import { pathValue, type Sibling, type TypeId } from '../../crdt/cell-model-and-merge.ts'
+import { SiblingSummary } from '../../crdt/sibling-summary.ts'
+import { written, type Cells, type CrdtType, type Reading, type Written } from '../../crdt/crdt-type-interface.ts'
+import { versionOf } from '../../crdt/entry-version.ts'
+import { typeOf } from '../../crdt/types/all-types.ts'
+import type { CellSibling } from '../../crdt/handles/access-interface.ts'
+
+export interface EntryRead {
+  readonly key: string
+  readonly type: string
+  readonly value: unknown
+  /** Concurrent writes that `value` does not reflect, most recent first. */
+  readonly concurrent: readonly Written<unknown>[]
+  /**
+   * For a Yjs document written by an editor: the text of each top-level shared type other than the main one, by name.
+   * `value` does not include this text.
+   */
+  readonly roots?: Readonly<Record<string, string>>
+  /** Ids of open conflicts that involve the entry; absent if there are none. */
+  readonly conflicts?: readonly string[]
+  /** Set only in listings, if this node cannot read the value: the code of the error. `value` is then undefined. */
+  readonly failure?: ErrorCode
+  readonly by: { readonly agent: string; readonly at: number }
+  readonly version: string
+}
+
+/**
+ * Reads an entry as the `wanted` type, by default the live type with the highest id. Returns undefined if the entry
+ * does not exist or has no known type. `newest` limits the result to that many of the latest items.
+ *
+ * Throws if this node cannot read the value. With `isListed`, the error is reported in the result's `failure` field
+ * instead.
+ */
+export function readEntry(
+  entry: Entry,
+  {
+    wanted,
+    newest,
+    isListed = false,
+  }: { readonly wanted?: TypeId | undefined; readonly newest?: number | undefined; readonly isListed?: boolean } = {},
+): EntryRead | undefined {
+  const type = typeOf(wanted ?? entry.types().at(-1) ?? 0)
+  const stamp = type && stampOf(entry, type.id)
+  if (type === undefined || stamp === undefined) return undefined
+  const cells = entry.cells(type.id)
+  const reading: Reading<unknown> =
+    newest === undefined ? type.read(cells) : { value: newestOf(type, cells, newest), concurrent: [] }
+  return {
+    key: entry.key,
+    type: type.name,
+    ...(isListed ? listedValue(reading) : { value: requireReadable(reading, type.name, entry.key).value }),
+    concurrent: reading.concurrent,
+    ...(!isListed && reading.roots !== undefined && { roots: reading.roots }),
+    ...stamp,
+  }
+}
+
+/**
+ * The agent and time of the newest write of one type, and the version of the entry. Undefined if the entry has no value
+ * of that type.
+ */
+export function stampOf(entry: Entry, type: TypeId): Pick<EntryRead, 'by' | 'version'> | undefined {
+  const { live, last } = summarizeEntry(entry, type)
+  if (last === undefined) return undefined
+  return {
+    by: { agent: last.agent, at: written(last, undefined).at },
+    version: `${versionOf(live.heads)}~${live.digest}`,
+  }
+}
+
+/** Returns the reading, or throws if this node could not read the entry's value. */
+export function requireReadable<T>(reading: Reading<T>, type: string, key: string): Reading<T> {
+  const { failure } = reading
+  if (failure === undefined) return reading
+  const message = `${type} ${JSON.stringify(key)}: ${failure.message}`
+  throw new SkeinError(failure.code, message, { ...failure.details, key }, failure.cause)
+}
+
+/** Returns the value for a listing, where an unreadable value is reported instead of thrown. */
+export function listedValue({ value, failure }: Reading<unknown>): Pick<EntryRead, 'value' | 'failure'> {
+  return failure === undefined ? { value } : { value: undefined, failure: failure.code }
+}
+
+export function newestOf(type: CrdtType, cells: Cells, count: number): unknown {
+  if (type.newest === undefined) {
+    throw new SkeinError('invalid_argument', `newest requires a log, but ${cells.key} is a ${type.name}`, {
+      argument: 'newest',
+    })
+  }
+  if (!Number.isSafeInteger(count) || count < 1) {
+    throw new SkeinError('invalid_argument', 'newest must be a positive integer', { argument: 'newest' })
+  }
+  return type.newest(cells, count)
+}
+
+/** Reports whether `readEntry` would return a result. */
+export function entryExists(entry: Entry, wanted?: TypeId): boolean {
+  const type = wanted ?? entry.types().at(-1) ?? 0
+  return typeOf(type) !== undefined && entry.types().includes(type)
+}
+
+/** The current version of an entry. An entry that does not exist has a version too. */
+export function entryVersion(entry: Entry): string {
+  const { live } = summarizeEntry(entry, 0)
+  return `${versionOf(live.heads)}~${live.digest}`
+}
+
+/** Every live sibling of every cell of one type, as written. */
+export function siblingsOf(cells: Pick<Cells, 'all'>): CellSibling[] {
+  const all: CellSibling[] = []
+  for (const [path, siblings] of cells.all()) {
+    for (const sibling of siblings) {
+      all.push({ path: pathValue(path), expires: sibling.expires, ...written(sibling, decodeValue(sibling.value)) })
+    }
+  }
+  return all
+}
+
+/**
+ * Summarizes an entry's live siblings. `live` covers all types of the entry. `last` is the newest sibling of
+ * `visibleType`.
+ */
+function summarizeEntry(
+  entry: Entry,
+  visibleType: TypeId,
+): { readonly live: SiblingSummary; readonly last: Sibling | undefined } {
+  const live = new SiblingSummary()
+  let last: Sibling | undefined
+  for (const type of entry.types()) {
+    const ofType = summarizeCells(type, entry.cells(type))
+    if (type === visibleType) last = ofType.last
+    live.join(ofType)
+  }
+  return { live, last }
+}

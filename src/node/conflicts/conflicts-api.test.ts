@@ -1,0 +1,366 @@
+/** The public conflicts API, on real nodes that wrote during a partition. */
+import { mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { expect, onTestFinished, test, vi } from 'vitest'
+import { readEntry } from '../api/untyped-entry-read.ts'
+import { openNode } from '../open/open.ts'
+import { openMemoryStore } from '../../store/memory-store.ts'
+import { openWsTransport } from '../../transport/ws.ts'
+import type { ConflictEvent } from '../../conflicts/record/case-events.ts'
+import type { ConflictOptions } from './conflict-filter.ts'
+import type { ConflictGap } from './conflicts-api.ts'
+import { conflictFleet, tasks, until } from '../../../test/support/node/conflicts/node-conflicts.test-kit.ts'
+import { defineSpace } from '../api/define-space.ts'
+import type { SkeinNode } from '../node.ts'
+import { OpenConflictIndex } from './open-conflict-index.ts'
+import { SpaceCases } from '../../conflicts/resolve/space-cases.ts'
+
+const { clash, open } = conflictFleet({
+  store: openMemoryStore,
+  transport: () => openWsTransport({ listen: ['ws://127.0.0.1:0'] }),
+})
+
+test('[M9] a decision on one node closes the conflict on all nodes', async () => {
+  const [left, right, conflict] = await clash()
+  expect(conflict).toMatchObject({ kind: 'field', state: 'open', subject: ['t-1', 2, []] })
+  const there = await until(() => right.conflicts.get(conflict.id))
+  expect(there.branches.map(({ agent }) => agent).sort()).toEqual(['agent-a', 'agent-b'])
+  const [listed] = await Array.fromAsync(right.conflicts.list({ space: 's', rule: 'field' }))
+  expect(listed?.id).toBe(conflict.id)
+  const branch = there.branches.find(({ agent }) => agent === 'agent-a')?.dot
+  if (branch === undefined) throw new Error('no branch')
+  const changes = [left, right].map((node) => node.space('s').watch().next())
+  const receipt = right.conflicts.resolve(conflict.id, {
+    revision: there.revision,
+    choice: { kind: 'pick', branch },
+    agent: 'person-1',
+    reason: 'asked',
+  })
+  await receipt.reached({ peers: 1 })
+  const closed = await until(() => {
+    const current = left.conflicts.get(conflict.id)
+    return current?.state === 'closed' ? current : undefined
+  })
+  expect(closed.decisions).toMatchObject([{ agent: 'person-1', reason: 'asked', choice: { kind: 'pick' } }])
+  // The decision's change event tells watchers of the entry that the conflict is closed.
+  for (const change of changes) expect((await change).value).toMatchObject({ agent: 'person-1', conflict: false })
+  expect(left.space('s').record('t-1').get()).toMatchObject({ value: { status: 'todo' }, concurrent: [] })
+  expect(await Array.fromAsync(left.conflicts.list())).toEqual([])
+  expect(await Array.fromAsync(left.conflicts.list({ state: 'all' }))).toHaveLength(1)
+  expect(await left.conflicts.stats()).toMatchObject([
+    { space: 's', open: 0, closed: 1, pending: 0, rulesVersion: 1, rules: ['field', 'effect'], notEvaluated: [] },
+  ])
+})
+
+test('[M9] spaces with equal deltas have different conflicts', async () => {
+  const left = await open('agent-a', [])
+  const right = await open('agent-b', [])
+  for (const name of ['eu', 'us']) {
+    left.space(name, tasks).record('t-1').set({ status: 'todo' })
+    right.space(name).record('t-1').set({ status: 'done' })
+  }
+  await open('agent-c', [...left.status().addresses, ...right.status().addresses])
+  const idsBySpace = new Map<string, string>()
+  for await (const event of left.conflicts.watch()) {
+    if (event.change === 'opened') idsBySpace.set(event.space, event.id)
+    if (idsBySpace.size === 2) break
+  }
+  const id = idsBySpace.get('us') ?? ''
+  const { revision } = left.conflicts.get(id) ?? { revision: '' }
+  left.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })
+  const all = await Array.fromAsync(left.conflicts.list({ state: 'all' }))
+  expect(all.map(({ space, state }) => [space, state])).toEqual([
+    ['eu', 'open'],
+    ['us', 'closed'],
+  ])
+})
+
+test('[M22] applications cannot use the agent names of policies and resolvers', async () => {
+  const node = await openNode({ memory: true, agent: 'resolver:model' })
+  onTestFinished(() => node.close())
+  const space = node.space('s', defineSpace({ rules: [{ rule: 'effect', receipt: 'receipt', overwritten: true }] }))
+  for (const agent of ['ada', 'bob']) space.as({ agent }).record('t').set({ receipt: agent })
+  const [conflict] = await Array.fromAsync(node.conflicts.list())
+  const { id = '', revision = '' } = conflict ?? {}
+  for (const as of [{}, { agent: 'policy:any' }]) {
+    const proposal = { revision, choice: { kind: 'keep-both' }, ...as } as const
+    expect(() => node.conflicts.propose(id, proposal)).toThrow(expect.objectContaining({ code: 'invalid_key' }))
+  }
+})
+
+test('[M20] conflicts can be acknowledged, assigned, snoozed and proposed on, and listed by stage and owner', async () => {
+  const [left, right, { id, revision }] = await clash()
+  await until(() => right.conflicts.get(id))
+  await right.conflicts.ack(id, { agent: 'ada', reason: 'looking' }).reached({ peers: 1 })
+  await until(() => (left.conflicts.get(id)?.acknowledged?.agent === 'ada' ? true : undefined))
+  expect(left.conflicts.ack(id, { agent: 'ada' }).changed).toBe(false)
+  left.conflicts.assign(id, { to: 'ada', agent: 'boss' })
+  left.conflicts.propose(id, {
+    revision,
+    choice: { kind: 'keep-both' },
+    confidence: 0.7,
+    agent: 'model',
+    reason: 'both are',
+  })
+  expect(left.conflicts.get(id)).toMatchObject({
+    state: 'open',
+    stage: 'proposed',
+    owner: 'ada',
+    proposals: [{ agent: 'model', choice: { kind: 'keep-both' }, confidence: 0.7, reason: 'both are', revision }],
+  })
+  const count = async (options: ConflictOptions): Promise<number> =>
+    (await Array.fromAsync(left.conflicts.list(options))).length
+  expect(await count({ owner: 'ada', stage: 'proposed', severity: 'medium', prefix: 't-', overdue: false })).toBe(1)
+  for (const none of [
+    { owner: 'bob' },
+    { stage: 'open' },
+    { severity: 'high' },
+    { prefix: 'u-' },
+    { overdue: true },
+    { state: 'closed' },
+  ] as const) {
+    expect(await count(none)).toBe(0)
+  }
+  left.conflicts.snooze(id, { forMs: 60_000, agent: 'ada' })
+  expect(await count({ stage: 'snoozed' })).toBe(1)
+  left.conflicts.snooze(id, { untilMs: 0 })
+  left.conflicts.assign(id, { to: null })
+  expect(left.conflicts.get(id)).toMatchObject({ stage: 'proposed', owner: undefined, snoozed: undefined })
+  left.conflicts.resolve(id, { revision, choice: { kind: 'dismiss' }, reason: 'a test' })
+  expect(await count({ stage: 'dismissed' })).toBe(1)
+  const rejects = (work: () => unknown, code: string): void => expect(work).toThrow(expect.objectContaining({ code }))
+  rejects(() => left.conflicts.ack(id), 'conflict_closed')
+  rejects(() => left.conflicts.assign(id, { to: '' }), 'invalid_key')
+  rejects(() => left.conflicts.assign(id, {} as never), 'invalid_key')
+  rejects(() => left.conflicts.snooze(id, { forMs: 1, untilMs: 1 } as never), 'invalid_argument')
+  rejects(() => left.conflicts.snooze(id, {} as never), 'invalid_argument')
+  rejects(() => left.conflicts.snooze(id, { forMs: 1e15 }), 'invalid_argument')
+  const proposal = { revision, choice: { kind: 'dismiss' } } as const
+  rejects(() => left.conflicts.propose(id, { ...proposal, confidence: 2 }), 'invalid_argument')
+  rejects(() => left.conflicts.propose(id, proposal), 'conflict_closed')
+  await expect(count({ stage: 'none' } as never)).rejects.toMatchObject({ code: 'invalid_argument' })
+})
+
+test('[M20] a proposal must be based on the current revision and fit the conflict', async () => {
+  const [left, , { id, revision }] = await clash()
+  const rejects = (work: () => unknown, code: string): void => expect(work).toThrow(expect.objectContaining({ code }))
+  rejects(() => left.conflicts.propose(id, { revision: 'old', choice: { kind: 'dismiss' } }), 'conflict_changed')
+  rejects(() => left.conflicts.propose(id, { revision, choice: { kind: 'pick' } }), 'invalid_argument')
+})
+
+test('[M27] the audit log of each node is complete and intact', async () => {
+  const [left, right, { id, revision }] = await clash()
+  await until(() => right.conflicts.get(id))
+  right.conflicts.resolve(id, { revision, choice: { kind: 'dismiss' }, agent: 'ada', reason: 'a test' })
+  await until(() => (left.conflicts.get(id)?.state === 'closed' ? true : undefined))
+  for (const node of [left, right]) {
+    const lines = await Array.fromAsync(node.conflicts.audit({ id, space: 's' }))
+    expect(lines.at(-1)).toMatchObject({
+      what: 'settled',
+      agent: 'ada',
+      reason: 'a test',
+      details: { kind: 'dismiss' },
+    })
+    expect(lines.map(({ what }) => what)).toContain('opened')
+    expect(await Array.fromAsync(node.conflicts.audit({ after: lines.at(-1)?.number ?? 0 }))).toEqual([])
+    const { isIntact, lines: count, last } = await node.conflicts.verifyAudit()
+    expect({ isIntact, count, last }).toEqual({ isIntact: true, count: lines.length, last: lines.at(-1)?.hash })
+  }
+})
+
+test('[M9] open conflicts are counted by rule, with the age of the oldest', async () => {
+  const [left, right, { id, revision, raisedAt }] = await clash()
+  for (const node of [left, right]) {
+    await until(() => (node.conflicts.openIndex.byRule().get('field') === 1 ? true : undefined))
+    expect(node.conflicts.openIndex.oldest().get('medium')).toBeGreaterThanOrEqual(raisedAt - 1000)
+  }
+  left.conflicts.resolve(id, { revision, choice: { kind: 'dismiss' }, reason: 'a test' })
+  await until(() => (right.conflicts.openIndex.byRule().size === 0 ? true : undefined))
+  expect(left.conflicts.openIndex.byRule().size).toBe(0)
+})
+
+/** Raises conflicts on a single node: each of these entries is written based on a plan that has since changed. */
+function outdated(node: SkeinNode, keys: readonly string[]): void {
+  const space = node.space('s', defineSpace({ version: 1, rules: [{ rule: 'stale', field: 'basedOn' }] }))
+  space.record('plan').set({ state: 'go' })
+  const { version } = space.record('plan').get()
+  space.record('plan').set({ state: 'stop' })
+  for (const key of keys) space.record(key).set({ basedOn: { plan: version } })
+}
+
+test('[M9] listing open conflicts reads no closed ones and includes the latest changes', async () => {
+  const node = await open('agent-a', [])
+  outdated(node, [])
+  await until(() => node.conflicts.openIndex.ids('s'))
+  outdated(node, ['a', 'b', 'c'])
+  const ids = async (): Promise<string[]> => (await Array.fromAsync(node.conflicts.list())).map(({ id }) => id)
+  const pending = node.machine.conflicts.cases(node.replica.open('s')).pending.toSorted()
+  const [first, second, third] = pending as [string, string, string]
+  // This writes the case, whose event has not been delivered yet.
+  node.conflicts.ack(second)
+  expect(await ids()).toEqual([first, second, third])
+  for (const id of [first, third]) {
+    const { revision = '' } = node.conflicts.get(id) ?? {}
+    node.conflicts.resolve(id, { revision, choice: { kind: 'keep-both' } })
+  }
+  const evidence = vi.spyOn(SpaceCases.prototype, 'evidence')
+  await until(() => (node.conflicts.openIndex.byRule().get('stale') === 1 ? true : undefined))
+  expect(await ids()).toEqual([second])
+  expect(await node.conflicts.stats()).toMatchObject([{ open: 1, closed: 2 }])
+  expect(evidence.mock.calls.map(([id]) => id)).toEqual([second])
+})
+
+test('[M9] the open conflicts are known after the last search has ended', () => {
+  const openIndex = new OpenConflictIndex()
+  expect(openIndex.ids('s')).toBeUndefined()
+  const ends = [openIndex.search('s'), openIndex.search('s')] as const
+  ends[0]()
+  expect(openIndex.ids('s')).toBeUndefined()
+  ends[1]()
+  expect(openIndex.ids('s')).toEqual([])
+  for (const id of ['c', 'a', 'b']) openIndex.open('s', id, { rule: 'r', severity: 'low', sinceMs: 0, keys: [id] })
+  expect(openIndex.ids('s')).toEqual(['a', 'b', 'c'])
+  openIndex.remove('s', 'b')
+  expect(openIndex.ids('s')).toEqual(['a', 'c'])
+  openIndex.ended('s')
+  expect(openIndex.ids('s')).toBeUndefined()
+})
+
+test('[M9] purging an entry closes its conflicts', async () => {
+  const node = await open('agent-a', [])
+  outdated(node, ['a', 'b'])
+  await until(() => (node.conflicts.openIndex.byRule().get('stale') === 2 ? true : undefined))
+  await node.space('s').purge('a')
+  expect(node.conflicts.openIndex.byRule().get('stale')).toBe(1)
+  expect(node.space('s').record('plan').get().conflicts).toHaveLength(1)
+})
+
+test('[M9] open conflicts are counted again after a restart, and the audit log continues', async () => {
+  const dir = await mkdtemp(join(tmpdir(), 'skein-conflicts-'))
+  onTestFinished(() => rm(dir, { recursive: true, force: true }))
+  const listen = 'ws://127.0.0.1:0'
+  const first = await openNode({ dir, agent: 'agent-a' })
+  first.space('s', tasks).record('t-1').set({ status: 'todo' })
+  await first.close()
+  await using other = await openNode({ memory: true, listen, agent: 'agent-b' })
+  other.space('s').record('t-1').set({ status: 'done' })
+  const joined = await openNode({ dir, agent: 'agent-a', join: other.status().addresses })
+  await until(() => (joined.conflicts.openIndex.byRule().get('field') === 1 ? true : undefined))
+  const { next } = await joined.conflicts.verifyAudit()
+  expect(next).toBeGreaterThan(1)
+  await joined.close()
+  await using again = await openNode({ dir, agent: 'agent-a' })
+  await until(() => (again.conflicts.openIndex.byRule().get('field') === 1 ? true : undefined))
+  const [conflict] = await Array.fromAsync(again.conflicts.list())
+  if (conflict === undefined) throw new Error('no conflict')
+  again.conflicts.ack(conflict.id)
+  expect(await again.conflicts.verifyAudit()).toMatchObject({ isIntact: true, next: next + 1 })
+})
+
+test('[M2] a bound applies to the sum over a prefix, even after a restart', async () => {
+  const dir = await mkdtemp(join(tmpdir(), 'skein-together-'))
+  onTestFinished(() => rm(dir, { recursive: true, force: true }))
+  const rules = [{ rule: 'bound', prefix: 'spent-', together: true, max: 100 }]
+  const definition = defineSpace({ version: 1, rules })
+  const before = await openNode({ dir, agent: 'agent-a' })
+  before.space('s', definition).counter('spent-a').incr(40)
+  await before.close()
+  await using left = await openNode({ dir, agent: 'agent-a', listen: ['ws://127.0.0.1:0'] })
+  await using right = await openNode({ memory: true, agent: 'agent-b', join: left.status().addresses })
+  const there = right.space('s')
+  await until(() => (there.counter('spent-a').get().value === 40 ? true : undefined))
+  const events = left.conflicts.watch()
+  // Both write before either can have received the other's write.
+  left.space('s').counter('spent-a').incr(35)
+  there.counter('spent-b').incr(35)
+  const { id } = (await events.next()).value as ConflictEvent
+  expect(left.conflicts.get(id)).toMatchObject({ kind: 'bound', subject: ['spent-'], state: 'open' })
+})
+
+test('[M2] a write is compared with the version that its writer had read', async () => {
+  const node = await open('agent-a', [])
+  const space = node.space('s', defineSpace({ version: 1, rules: [{ rule: 'stale', field: 'basedOn' }] }))
+  space.record('plan').set({ state: 'go' })
+  const { version } = space.record('plan').get()
+  space.record('mail-1').set({ basedOn: { plan: version } })
+  space.record('plan').set({ state: 'stop' })
+  space.record('mail-2').set({ basedOn: { plan: version } })
+  const conflicts = await Array.fromAsync(node.conflicts.list())
+  expect(conflicts.map(({ subject }) => subject)).toEqual([['mail-2', 'plan']])
+})
+
+test('[M10] system entries are hidden from listings, watches and handles', async () => {
+  const node = await open('agent-a', [])
+  const space = node.space('s', tasks)
+  const watch = space.watch()
+  space.record('t-1').set({ status: 'todo' })
+  expect((await watch.next()).value).toMatchObject({ key: 't-1' })
+  await watch.return()
+  expect((await Array.fromAsync(space.entries())).map(({ key }) => key)).toEqual(['t-1'])
+  expect((await Array.fromAsync(space.entries('\u0000'))).map(({ key }) => key)).toEqual([])
+  const scanned = await Array.fromAsync(space.scan('', '', (entry) => readEntry(entry)?.key, ''))
+  expect(scanned.filter((key) => key !== undefined)).toEqual(['t-1'])
+  expect(() => space.record('\u0000rules').set({ a: 1 })).toThrow(expect.objectContaining({ code: 'invalid_key' }))
+  expect(() => space.delete('\u0000rules')).toThrow(expect.objectContaining({ code: 'invalid_key' }))
+})
+
+test('[M9] a watch reports changes, and a gap to a slow reader', async () => {
+  const node = await open('agent-a', [])
+  const signal = new AbortController()
+  const watch = node.conflicts.watch({ signal: signal.signal })
+  const event: ConflictEvent = {
+    space: 's',
+    id: 'x',
+    rule: 'field',
+    severity: 'low',
+    keys: ['k'],
+    change: 'opened',
+    local: true,
+  }
+  node.conflicts.publish(event)
+  expect((await watch.next()).value).toEqual(event)
+  for (let at = 0; at < 3000; at++) node.conflicts.publish(event)
+  const first = (await watch.next()).value as ConflictEvent | ConflictGap
+  expect(first).toEqual({ change: 'gap' })
+  signal.abort()
+  const rest = await Array.fromAsync(watch)
+  expect(rest.length).toBeLessThan(1100)
+})
+
+test('[M9] a watch keeps the process running until it ends', async () => {
+  const node = await open('agent-a', [])
+  const timers = (): number => process.getActiveResourcesInfo().filter((name) => name === 'Timeout').length
+  const signal = new AbortController()
+  const watch = node.conflicts.watch({ signal: signal.signal })
+  const before = timers()
+  const next = watch.next()
+  expect(timers()).toBe(before + 1)
+  signal.abort()
+  expect((await next).done).toBe(true)
+  expect(timers()).toBe(before)
+})
+
+test('[M9] invalid calls fail with their error codes', async () => {
+  const node = await open('agent-a', [])
+  node.space('s', tasks)
+  const rejects = (work: () => unknown, code: string): void => expect(work).toThrow(expect.objectContaining({ code }))
+  rejects(() => node.conflicts.get('x'), 'unknown_conflict')
+  rejects(() => node.conflicts.get('0'.repeat(32), { space: 'none' }), 'invalid_argument')
+  expect(node.conflicts.get('0'.repeat(32))).toBeUndefined()
+  const resolution = { revision: '', choice: { kind: 'dismiss' } } as const
+  rejects(() => node.conflicts.resolve('0'.repeat(32), resolution), 'unknown_conflict')
+  rejects(() => node.conflicts.resolve('0'.repeat(32), { choice: { kind: 'dismiss' } } as never), 'invalid_argument')
+  rejects(() => node.conflicts.resolve('0'.repeat(32), { revision: '' } as never), 'invalid_argument')
+  await expect(node.conflicts.list({ state: 'none' } as never).next()).rejects.toMatchObject({
+    code: 'invalid_argument',
+  })
+  rejects(() => node.space('s', defineSpace({ rules: [{ rule: 'claim' }] })), 'invalid_argument')
+  rejects(() => defineSpace({ version: 2 }), 'invalid_argument')
+  rejects(() => defineSpace({ rule: [] } as never), 'invalid_argument')
+  rejects(() => node.space('s', { rules: [{ rule: 'claim' }] } as never), 'invalid_argument')
+  rejects(() => node.space('s', { schema: { '~standard': {} } } as never), 'invalid_argument')
+  node.space('s', defineSpace({ rules: [{ rule: 'claim' }], version: 2 }))
+  node.space('s', tasks)
+  expect(await node.conflicts.stats()).toMatchObject([{ rulesVersion: 2, rules: ['claim'] }])
+})

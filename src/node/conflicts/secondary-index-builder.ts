@@ -1,0 +1,71 @@
+/** Runs the range scans for the secondary indexes of a space in the background; see `replica/space-indexes.ts`. */
+import type { RowScanner } from '../../base/row-interfaces.ts'
+import { SkeinError } from '../../base/errors.ts'
+import type { Replica } from '../../replica/replica.ts'
+import type { IndexScan } from '../../replica/space-indexes.ts'
+import type { Space } from '../../replica/space.ts'
+
+export interface IndexHost {
+  readonly replica: Replica
+  readonly store: RowScanner
+  /** The keys under a prefix that follow `after`, in order. It waits while a snapshot is being merged. */
+  keys(space: Space, prefix: string, after: string): AsyncIterable<string>
+  /** Wakes the state machine, and resolves when everything that has changed so far is stored. */
+  flush(): Promise<void>
+}
+
+/**
+ * Entries indexed before waiting for the store. The limit bounds the memory used by index rows that are not yet on
+ * disk. Untuned.
+ */
+const entriesPerBatch = 1_000
+
+export class IndexBuilder {
+  readonly #host: IndexHost
+  readonly #running = new Set<Space>()
+
+  constructor(host: IndexHost) {
+    this.#host = host
+  }
+
+  /**
+   * Builds the space's indexes. Does nothing if a run is already active, since that run continues until no work is
+   * left.
+   */
+  async run(space: Space): Promise<void> {
+    if (this.#running.has(space)) return
+    this.#running.add(space)
+    try {
+      while (!space.deleted) {
+        const scan = space.indexes.nextScan()
+        const obsolete = space.indexes.obsolete()
+        if (scan !== undefined) await this.#scan(space, scan)
+        else if (obsolete === undefined) return
+        else {
+          await this.#host.flush()
+          for await (const page of this.#host.store.range(obsolete.rows)) {
+            for (const [key] of page) this.#host.replica.remove(key)
+            await this.#host.flush()
+          }
+          obsolete.removed()
+        }
+        await this.#host.flush()
+      }
+    } catch (error) {
+      // The node is closing, its store has failed, or the space was deleted. The next start resumes the work.
+      if (!(error instanceof SkeinError)) throw error
+    } finally {
+      this.#running.delete(space)
+    }
+  }
+
+  async #scan(space: Space, scan: IndexScan): Promise<void> {
+    let count = 0
+    for await (const key of this.#host.keys(space, scan.prefix, scan.after)) {
+      this.#host.replica.read(space)
+      if (!scan.visit(key)) return
+      if (++count % entriesPerBatch === 0) await this.#host.flush()
+    }
+    scan.finish()
+  }
+}

@@ -1,0 +1,379 @@
+/** The driver: feeds every event to the state machine and executes its outputs in order. It makes no decisions. */
+import type { Input, Output, MachineEvent } from '../machine/input-output.ts'
+import { SkeinError } from '../../base/errors.ts'
+import type { Row } from '../../base/row-interfaces.ts'
+import { spaceRange, table } from '../../replica/row-keys.ts'
+import type { StoreSnapshot } from '../../store/store-interface.ts'
+import type { Connection, ConnectionHandlers, Transport } from '../../transport/transport-interface.ts'
+import type { NodeId } from '../../wire/frame-types.ts'
+import type { LinkId, LinkOutput } from '../machine/links.ts'
+import type { Machine } from '../machine/machine.ts'
+import { maxTimerMs } from '../../base/async/await-durable.ts'
+import type { NodeCore } from '../node-core-interface.ts'
+import type { ContentChange } from '../../replica/replica.ts'
+
+export type LinkFault = LinkOutput & { readonly kind: 'fault' }
+
+interface Traffic {
+  sentBytes: number
+  receivedBytes: number
+  sentMessages: number
+  receivedMessages: number
+}
+
+interface Scan {
+  readonly snapshot: StoreSnapshot
+  readonly pages: AsyncIterator<readonly Row[]>
+  /** The page after the current one. It is read ahead to know which page is the last. */
+  next: Promise<IteratorResult<readonly Row[]>>
+}
+
+/** The minimum event loop lag that is reported to the machine. Untuned. */
+const minReportedLagMs = 100
+
+export interface DriverObserver {
+  /** The machine took a step. */
+  stepped?(seconds: number): void
+  /** The event loop lag, measured twice a second. */
+  eventLoopLag?(lagMs: number): void
+  fault?(fault: LinkFault): void
+  linkFailed?(address: string, error: SkeinError): void
+}
+
+interface DriverHost extends Pick<NodeCore, 'machine' | 'store' | 'now'> {
+  readonly observer: DriverObserver
+  /** Returns 16 random hexadecimal digits. */
+  randomId(): string
+  /** Starts a commit if none is in progress. */
+  persist(): void
+  changed(change: ContentChange): void
+  event(event: MachineEvent): void
+  /** Stops all writing, because the in-memory state can no longer be trusted. */
+  halt(error: unknown): void
+}
+
+export class Driver {
+  /** The error of the most recent failed attempt to connect to a peer. */
+  lastConnectError: SkeinError | undefined
+  readonly traffic: Traffic = { sentBytes: 0, receivedBytes: 0, sentMessages: 0, receivedMessages: 0 }
+  readonly transports: readonly Transport[]
+  readonly #node: DriverHost
+  readonly #machine: Machine
+  readonly #connections = new Map<LinkId, Connection>()
+  readonly #dialling = new Map<LinkId, AbortController>()
+  readonly #scans = new Map<number, Scan>()
+  /** Links that accepted everything sent in this step and have nothing buffered. */
+  readonly #drained = new Set<LinkId>()
+  /**
+   * Outputs waiting to be executed. If executing an output makes the machine take another step, that step's outputs are
+   * appended here.
+   */
+  readonly #queue: Output[] = []
+  #nextIncoming = 1
+  #isExecuting = false
+  #willReportDrained = false
+  #stepPlanned = false
+  #isFinishing = false
+  #persists = false
+  #timer: NodeJS.Timeout | undefined
+  #timerAt = Infinity
+  #state: 'idle' | 'running' | 'stopped' = 'idle'
+
+  constructor(node: DriverHost, transports: readonly Transport[]) {
+    this.#node = node
+    this.#machine = node.machine
+    this.transports = transports
+  }
+
+  start(): void {
+    this.#state = 'running'
+    this.feed({ kind: 'timer' })
+  }
+
+  accept(connection: Connection): ConnectionHandlers {
+    if (this.#state !== 'running') return rejectConnection(connection)
+    const link = 2 * this.#nextIncoming++ - 1
+    return this.#opened(link, connection, false)
+  }
+
+  async stop(): Promise<void> {
+    if (this.#state === 'running') {
+      // Flush first: recently stored writes may not have been sent to peers yet, and a node without a disk would lose
+      // them.
+      this.#reportDrained()
+      this.feed({ kind: 'leave' })
+    }
+    this.#state = 'stopped'
+    clearTimeout(this.#timer)
+    for (const dial of this.#dialling.values()) dial.abort()
+    for (const connection of this.#connections.values()) connection.close()
+    this.#connections.clear()
+    for (const scan of this.#scans.keys()) this.#endScan(scan)
+    await Promise.all(this.transports.map((transport) => transport.close()))
+  }
+
+  /**
+   * Handles a write to the replica. Watchers are notified now; the machine steps once the current synchronous work is
+   * done.
+   */
+  wrote(): void {
+    this.#executeAll(this.#machine.written())
+    if (this.#stepPlanned) return
+    this.#stepPlanned = true
+    queueMicrotask(() => {
+      this.#stepPlanned = false
+      this.feed({ kind: 'local' })
+    })
+  }
+
+  feed(input: Input): void {
+    if (this.#state === 'stopped') return
+    this.step(() => this.#machine.handle(input, this.#node.now()))
+  }
+
+  step(run: () => readonly Output[]): void {
+    if (this.#state === 'stopped') return
+    const { observer } = this.#node
+    const startedMs = observer.stepped === undefined ? 0 : performance.now()
+    let outputs: readonly Output[]
+    try {
+      outputs = run()
+      observer.stepped?.((performance.now() - startedMs) / 1000)
+    } catch (error) {
+      return this.#node.halt(error)
+    }
+    this.#executeAll(outputs)
+    this.#finishSoon()
+  }
+
+  #executeAll(outputs: readonly Output[]): void {
+    if (this.#isExecuting) {
+      for (const output of outputs) this.#queue.push(output)
+      return
+    }
+    this.#isExecuting = true
+    try {
+      for (const output of outputs) this.#execute(output)
+      for (let at = 0; at < this.#queue.length; at++) this.#execute(this.#queue[at] as Output)
+    } finally {
+      this.#queue.length = 0
+      this.#isExecuting = false
+    }
+    if (this.#drained.size === 0 || this.#willReportDrained) return
+    this.#willReportDrained = true
+    setImmediate(this.#reportDrained)
+  }
+
+  /**
+   * Schedules the last work of a machine step, which is to start a commit and set the timer. This work runs in a
+   * microtask, so that the callers that the step has notified resume first.
+   */
+  #finishSoon(): void {
+    if (this.#isFinishing) return
+    this.#isFinishing = true
+    queueMicrotask(() => {
+      this.#isFinishing = false
+      if (this.#persists) this.#node.persist()
+      this.#persists = false
+      this.#planTimer()
+    })
+  }
+
+  /**
+   * Tells the machine which links have empty send buffers. This runs at the end of the event loop tick, so that all
+   * writes of the tick go out in one message per peer.
+   */
+  readonly #reportDrained = (): void => {
+    this.#willReportDrained = false
+    for (const link of this.#drained) {
+      this.#drained.delete(link)
+      this.feed({ kind: 'drained', link })
+    }
+  }
+
+  #execute(output: Output): void {
+    switch (output.kind) {
+      case 'send':
+        return this.#send(output.link, output.bytes)
+      case 'persist':
+        this.#persists = true
+        return
+      case 'dial':
+        return this.#dial(output.link, output.address)
+      case 'close': {
+        this.#dialling.get(output.link)?.abort()
+        this.#dialling.delete(output.link)
+        const connection = this.#connections.get(output.link)
+        this.#connections.delete(output.link)
+        this.#drained.delete(output.link)
+        return connection?.close()
+      }
+      case 'scan':
+        return this.#startScan(output)
+      case 'more':
+        return void this.#page(output.scan)
+      case 'end-scan':
+        return this.#endScan(output.scan)
+      case 'applied':
+      case 'merged':
+      case 'deleted':
+        return this.#node.changed(output)
+      case 'renew': {
+        const epoch = this.#node.randomId()
+        return queueMicrotask(() => this.feed({ kind: 'epoch', epoch }))
+      }
+      case 'event':
+        if (output.event.kind === 'rejected')
+          this.lastConnectError = new SkeinError('peer_rejected', output.event.reason)
+        return this.#node.event(output.event)
+      case 'fault':
+        this.lastConnectError = new SkeinError('peer_rejected', output.message)
+        return this.#node.observer.fault?.(output)
+    }
+  }
+
+  #send(link: LinkId, bytes: Uint8Array): void {
+    const connection = this.#connections.get(link)
+    if (connection === undefined) return
+    this.traffic.sentBytes += bytes.length
+    this.traffic.sentMessages++
+    if (connection.send(bytes)) this.#drained.add(link)
+    else this.#drained.delete(link)
+  }
+
+  #opened(link: LinkId, connection: Connection, outgoing: boolean): ConnectionHandlers {
+    this.#connections.set(link, connection)
+    this.feed({ kind: 'opened', link, outgoing, node: connection.node as NodeId | undefined })
+    return {
+      message: (bytes) => {
+        if (this.#connections.get(link) !== connection) return
+        this.traffic.receivedBytes += bytes.length
+        this.traffic.receivedMessages++
+        this.feed({ kind: 'message', link, bytes })
+      },
+      drained: () => {
+        if (this.#connections.get(link) === connection) this.feed({ kind: 'drained', link })
+      },
+      closed: (error) => {
+        if (this.#connections.get(link) !== connection) return
+        this.#connections.delete(link)
+        if (error !== undefined) this.#linkFailed('', error)
+        this.feed({ kind: 'closed', link })
+      },
+    }
+  }
+
+  #dial(link: LinkId, address: string): void {
+    const transport = this.transports.find((candidate) => candidate.supports(address))
+    const dialling = new AbortController()
+    this.#dialling.set(link, dialling)
+    const dialled =
+      transport === undefined
+        ? Promise.reject(
+            new SkeinError(
+              'invalid_argument',
+              `no transport supports ${address}: list an address of that kind in \`join\` to enable its transport`,
+              { address },
+            ),
+          )
+        : transport.dial(address, (connection) => this.#opened(link, connection, true), dialling.signal)
+    dialled
+      .catch((error: unknown) => {
+        if (this.#dialling.get(link) !== dialling) return
+        const failure =
+          error instanceof SkeinError
+            ? error
+            : new SkeinError('peer_unreachable', `connecting to ${address} failed`, { address }, error)
+        this.lastConnectError = failure
+        this.#linkFailed(address, failure)
+        this.feed({ kind: 'closed', link, reason: failure.message })
+      })
+      .finally(() => {
+        if (this.#dialling.get(link) === dialling) this.#dialling.delete(link)
+      })
+  }
+
+  #linkFailed(address: string, error: SkeinError): void {
+    this.#node.observer.linkFailed?.(address, error)
+    if (error.code === 'name_taken') this.#node.halt(error)
+  }
+
+  #startScan({ scan, space, rows }: Output & { readonly kind: 'scan' }): void {
+    try {
+      const snapshot = this.#node.store.snapshot()
+      const pages = snapshot.range(spaceRange(table[rows], space))[Symbol.asyncIterator]()
+      this.#scans.set(scan, { snapshot, pages, next: pages.next() })
+      this.#scans.get(scan)?.next.catch(() => undefined)
+    } catch (error) {
+      this.#scanFailed(scan, error)
+    }
+  }
+
+  async #page(number: number): Promise<void> {
+    const scan = this.#scans.get(number)
+    if (scan === undefined) return
+    try {
+      const page = await scan.next
+      if (this.#scans.get(number) !== scan) return
+      const rows = page.done === true ? [] : page.value
+      let isLast = page.done === true
+      if (!isLast) {
+        scan.next = scan.pages.next()
+        isLast = (await scan.next).done === true
+        if (this.#scans.get(number) !== scan) return
+      }
+      this.feed({ kind: 'page', scan: number, rows, done: isLast, snapshot: scan.snapshot })
+    } catch (error) {
+      if (this.#scans.get(number) === scan) this.#scanFailed(number, error)
+    }
+  }
+
+  #scanFailed(scan: number, error: unknown): void {
+    if (!(error instanceof SkeinError)) return this.#node.halt(error)
+    this.#endScan(scan)
+    const reason = error.message
+    queueMicrotask(() => this.feed({ kind: 'page-failed', scan, reason }))
+  }
+
+  #endScan(number: number): void {
+    const scan = this.#scans.get(number)
+    if (scan === undefined) return
+    this.#scans.delete(number)
+    // Dispose of the store snapshot only after the pending page read has finished, because that read still uses it.
+    const end = (): void => scan.snapshot[Symbol.dispose]()
+    scan.next.then(() => scan.pages.return?.()).then(end, end)
+  }
+
+  #planTimer(): void {
+    const { wakeAt } = this.#machine
+    if (wakeAt >= this.#timerAt || this.#state !== 'running') return
+    clearTimeout(this.#timer)
+    this.#timerAt = wakeAt
+    const waitMs = Math.min(Math.max(wakeAt - this.#node.now(), 0), maxTimerMs)
+    const dueMs = performance.now() + waitMs
+    this.#timer = setTimeout(() => {
+      this.#reportLag(performance.now() - dueMs)
+      // A timer that fires early means that the clock was stepped back. The machine must learn the new time, or its
+      // timers would stall until the clock caught up.
+      const isEarly = this.#node.now() < this.#timerAt - minReportedLagMs
+      const isPostponed = this.#machine.wakeAt > this.#timerAt && !isEarly
+      this.#timerAt = Infinity
+      if (isPostponed) this.#planTimer()
+      else this.feed({ kind: 'timer' })
+    }, waitMs)
+    this.#timer.unref()
+  }
+
+  /** Reports event loop lag to the observer and to the machine, which extends its timeouts by the lag. */
+  #reportLag(ms: number): void {
+    const lagMs = Math.max(0, Math.round(ms))
+    this.#node.observer.eventLoopLag?.(lagMs)
+    if (lagMs >= minReportedLagMs) this.feed({ kind: 'lag', lagMs })
+  }
+}
+
+/** Closes a connection while the node is not ready or is stopping. The peer will dial again. */
+export function rejectConnection(connection: Connection): ConnectionHandlers {
+  connection.close()
+  return { message: () => undefined, drained: () => undefined, closed: () => undefined }
+}

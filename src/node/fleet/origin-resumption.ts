@@ -1,0 +1,131 @@
+/**
+ * Lets a restarted node keep writing under its previous origin. Otherwise every start would add an origin to every
+ * space, which all members remember permanently. Reusing the origin is safe only if no copy of the data directory has
+ * already reused it, and a peer confirms this with a single-use ticket:
+ *
+ * 1. A stopping node stores all its writes, requests a ticket from a peer, and stores the ticket as its last row.
+ * 2. At the next start, the node presents the ticket. The peer accepts it only once, so of two copies of a data
+ *    directory only one can resume. An older state of the directory never can, because its ticket is spent.
+ * 3. If no peer accepts a ticket, as after a crash, the node writes under a new origin.
+ *
+ * Peers keep tickets in memory only, since a peer restored from a backup would accept a spent one. A ticket is also
+ * discarded if the node has since written under another origin. That happens if version 0.2, which does not know
+ * tickets, ran on the directory in between; it may have taken over the previous origin's budget account.
+ *
+ * The model in `test/model-check/ticket.scheduled.test.ts` explores all interleavings of these steps.
+ */
+import { randomUUID } from 'node:crypto'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { asFields, tryParseJson, asString } from '../../base/encoding/value.ts'
+import { localKey } from '../../replica/row-keys.ts'
+import { nodeOf } from '../../crdt/version-vector.ts'
+import type { Input } from '../machine/input-output.ts'
+import type { Replica } from '../../replica/replica.ts'
+import type { Store } from '../../store/store-interface.ts'
+import type { NodeId } from '../../wire/frame-types.ts'
+import type { NodeCore } from '../node-core-interface.ts'
+import type { Driver } from '../driver/driver.ts'
+
+export const ticketRow: Uint8Array = localKey('ticket')
+/** How long a node waits for a peer on stop and on start. Untuned: a few intercontinental round trips. */
+const waitMs = 1_000
+const pollIntervalMs = 10
+
+/**
+ * The peer's side of origin resumption: issues one ticket per stopping node, and accepts that ticket once when the node
+ * restarts.
+ */
+export class IssuedTickets {
+  readonly #tickets = new Map<NodeId, string>()
+
+  /** Issues a new ticket if `presented` is empty. Otherwise returns 'yes' for the valid ticket, once. */
+  respond(from: NodeId, presented: string, randomId: () => string = randomUUID): string | undefined {
+    const issued = this.#tickets.get(from)
+    this.#tickets.delete(from)
+    if (presented !== '') return presented === issued ? 'yes' : undefined
+    const ticket = randomId()
+    this.#tickets.set(from, ticket)
+    return ticket
+  }
+}
+
+interface TicketHost extends Pick<NodeCore, 'replica' | 'machine' | 'requestCommit'> {
+  readonly driver: Pick<Driver, 'feed'>
+  /** Tickets travel in the frames of the arbiter RPC. */
+  readonly exclusive: { readonly links: { ticket(peer: NodeId, presented: string): Promise<string | undefined> } }
+}
+
+const peersOf = ({ machine }: TicketHost): readonly NodeId[] =>
+  [...machine.links.peers].flatMap(({ node }) => (machine.replicaSets.buckets.has(node) ? [] : [node]))
+
+async function requestTicket(node: TicketHost, peer: NodeId, presented: string): Promise<string | undefined> {
+  const response = node.exclusive.links.ticket(peer, presented).catch(() => undefined)
+  // Use two timers of half the timeout each. If this process is paused, only the running timer expires, and the peer
+  // still has the second half to respond.
+  const half = (): Promise<undefined> => sleep(waitMs / 2, undefined, { ref: false })
+  return Promise.race([response, half().then(half)])
+}
+
+/**
+ * Counts this node's origins that have written to any space. The count grows by one for each run of the node that
+ * writes without resuming its previous origin.
+ */
+function countOwnOrigins({ origin, spaces }: Replica): number {
+  const origins = spaces.flatMap(({ vector }) => [...vector.keys()])
+  return new Set(origins.filter((writer) => nodeOf(writer) === nodeOf(origin))).size
+}
+
+/** Encodes a ticket, with the issuing peer and the current epoch, as the last row that a stopping node writes. */
+export function encodeTicket(replica: Replica, peer: NodeId, ticket: string): Uint8Array {
+  const epoch = replica.origin.slice(16)
+  return Buffer.from(JSON.stringify({ peer, ticket, incarnation: epoch, origins: countOwnOrigins(replica) }))
+}
+
+/** Decodes a stored ticket. Returns undefined if the node has since written under another origin. */
+export function decodeTicket(
+  replica: Replica,
+  row: Uint8Array,
+): ({ readonly peer: NodeId } & Record<'ticket' | 'epoch', string>) | undefined {
+  const fields = asFields(tryParseJson(Buffer.from(row).toString()))
+  const [peer = '', ticket = '', epoch = ''] = ['peer', 'ticket', 'incarnation'].map((name) => asString(fields[name]))
+  return fields['origins'] === countOwnOrigins(replica) ? { peer: peer as NodeId, ticket, epoch } : undefined
+}
+
+/**
+ * Switches this node to its previous origin, identified by `epoch`, after a peer has accepted its ticket. Does nothing
+ * if the node has already written under its new origin.
+ */
+export function resumeOrigin(replica: Replica, epoch: string, feed: (input: Input) => void): void {
+  const { origin, spaces } = replica
+  if (spaces.some(({ vector }) => vector.has(origin))) return
+  feed({ kind: 'epoch', epoch })
+  replica.retirement.unused(origin)
+}
+
+/**
+ * Obtains from a peer the ticket that lets this node reuse its origin after a restart, and stores the ticket. Call it
+ * after the last write has been stored.
+ */
+export async function storeTicket(node: TicketHost, store: Store): Promise<void> {
+  const [peer] = peersOf(node)
+  const ticket = peer && store.supports.persistent && (await requestTicket(node, peer, ''))
+  if (typeof ticket !== 'string') return
+  const batch = store.batch()
+  batch.put(ticketRow, encodeTicket(node.replica, peer as NodeId, ticket))
+  await store.write(batch, 'disk')
+}
+
+/** Redeems the stored ticket, if any, to resume the previous origin. Call it before the first write. */
+export async function redeemTicket(node: TicketHost, store: Store): Promise<void> {
+  const { replica, driver } = node
+  const row = store.get(ticketRow)
+  if (row === undefined) return
+  // Delete the ticket. Otherwise it would be presented again after a crash, although it is valid only once.
+  node.requestCommit(replica.putLocal(ticketRow, undefined), 'os')
+  const stored = decodeTicket(replica, row)
+  if (stored === undefined) return
+  const isLinked = (): boolean => peersOf(node).includes(stored.peer)
+  for (let pollsLeft = waitMs / pollIntervalMs; pollsLeft > 0 && !isLinked(); pollsLeft--) await sleep(pollIntervalMs)
+  if (!isLinked() || (await requestTicket(node, stored.peer, stored.ticket)) !== 'yes') return
+  resumeOrigin(replica, stored.epoch, (input) => driver.feed(input))
+}

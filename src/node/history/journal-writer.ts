@@ -1,0 +1,317 @@
+/**
+ * Records this node's observations in its journal: nodes and agents that come and go and, every minute, the state of
+ * budgets and drift.
+ */
+import { SkeinError } from '../../base/errors.ts'
+import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import { asFields, type Value } from '../../base/encoding/value.ts'
+import { isField } from '../../conflicts/rules/delta-edits.ts'
+import { budget } from '../../crdt/types/budget.ts'
+import { decodeRefill } from '../../crdt/types/budget-ledger.ts'
+import { recordedStatePrefix, decodeSweep, type Sweep } from '../../tasks/drift/resource-state-codec.ts'
+import type { MachineEvent } from '../machine/input-output.ts'
+import type { AppliedDelta } from '../../replica/replica.ts'
+import type { Space } from '../../replica/space.ts'
+import { taskName } from '../../tasks/task-record.ts'
+import type { SpaceHandle } from '../api/space-handle.ts'
+import { minuteMs, parseAgentLocation, type JournalName, type Journal } from './journal.ts'
+import type { DriftMetrics } from '../metrics/reconciler-drift.ts'
+import type { NodeCore } from '../node-core-interface.ts'
+import type { Driver } from '../driver/driver.ts'
+import type { Fleet, ReachOptions } from '../fleet/replication-progress.ts'
+import type { Peers } from '../fleet/peer-status.ts'
+import type { NodeTasks } from '../tasks/node-tasks.ts'
+import type { NodeHooks } from '../lifecycle-hooks.ts'
+
+/** Events within this interval are written to the journal together, in one row. */
+const gatherMs = 200
+/**
+ * The delay between a change to a budget and the check whether the budget is exhausted. The journal's exhaustion times
+ * are accurate to this delay.
+ */
+const budgetCheckMs = 1_000
+/**
+ * A peer that is missing at most this many deltas is not recorded as lagging, since a few deltas are always in flight.
+ * Untuned.
+ */
+const inFlightDeltas = 10
+/** How long the journal remembers an agent that disappeared together with its node. */
+const dayMs = 86_400_000
+const agentPrefix = `${recordedStatePrefix}agent/`
+const confirmMs = 200
+/**
+ * If this node was down for at least this long, the journal is backfilled for that period. The backfill samples at most
+ * `maxBackfillPoints` points in time, because each needs a point-in-time read. Untuned.
+ */
+const minBackfillMs = 5 * minuteMs
+const maxBackfillPoints = 24
+
+/** The journal's caller name in the fair scheduler. */
+const callerName = 'journal'
+
+interface JournalWriterHost extends Pick<NodeCore, 'replica' | 'machine' | 'scheduler' | 'now'> {
+  readonly journal: Journal
+  readonly driver: Pick<Driver, 'feed'>
+  readonly fleet: Pick<Fleet, 'confirm'>
+  readonly peers: Pick<Peers, 'list'>
+  readonly drift: Pick<DriftMetrics, 'sweeps'>
+  readonly tasks: Pick<NodeTasks, 'inUse'>
+  handleOf(space: Space): SpaceHandle
+  space(name: string): SpaceHandle
+  synced(options: ReachOptions): Promise<void>
+  asOf(
+    atMs: number,
+    caller: string,
+  ): Promise<Pick<JournalWriterHost, 'replica' | 'handleOf' | 'space'> & AsyncDisposable>
+}
+
+export class JournalWriter implements NodeHooks {
+  readonly #node: JournalWriterHost
+  /** Budgets that have changed since their state was last recorded in the journal. */
+  readonly #dirtyBudgets = new Map<string, readonly [Space, string]>()
+  /**
+   * For each budget that was too low for a request, the budget's balance at that time. The budget counts as exhausted
+   * until its balance rises above that value.
+   */
+  readonly #shortfalls = new Map<string, number>()
+  #started: Promise<number | undefined> | undefined
+  #timer: NodeJS.Timeout | undefined
+  #writeTimer: NodeJS.Timeout | undefined
+  #budgetTimer: NodeJS.Timeout | undefined
+
+  constructor(node: JournalWriterHost) {
+    this.#node = node
+  }
+
+  start(): void {
+    this.#timer = setInterval(() => void this.#minute(), minuteMs).unref()
+    this.#started = this.#node.journal.start()
+    void this.#begin(this.#started)
+  }
+
+  async #begin(started: Promise<number | undefined>): Promise<void> {
+    const lastMs = await started.catch(ignoreSkeinError)
+    const startMs = this.#node.now()
+    await this.#sample().catch(ignoreSkeinError)
+    if (lastMs === undefined || startMs - lastMs < minBackfillMs) return
+    // Backfilling needs the changes that peers made during the downtime. Wait at most a minute for an unreachable
+    // member.
+    await this.#node.synced({ timeoutMs: minuteMs }).catch(ignoreSkeinError)
+    await this.#backfill(lastMs, startMs).catch(ignoreSkeinError)
+  }
+
+  /** Reconstructs from the log the state of budgets and drift at points during this node's downtime. */
+  async #backfill(fromMs: number, toMs: number): Promise<void> {
+    const { journal } = this.#node
+    const stepMs = Math.max(minBackfillMs, (toMs - fromMs) / maxBackfillPoints)
+    const emptySince = new Map<string, number>()
+    for (let atMs = fromMs + stepMs; atMs < toMs; atMs += stepMs) {
+      await using pastNode = await this.#node.asOf(atMs, 'journal')
+      const values: (readonly [JournalName, Value])[] = []
+      for (const [name] of journal.all('budget')) {
+        const space = pastNode.replica.find(name[1] ?? '')
+        if (space === undefined) continue
+        const { granted, available } = pastNode
+          .handleOf(space)
+          .budget(name[2] ?? '')
+          .get().value
+        if (granted === 0) continue
+        const nameKey = JSON.stringify(name)
+        if (available > 0) emptySince.delete(nameKey)
+        else if (!emptySince.has(nameKey)) emptySince.set(nameKey, atMs)
+        values.push([name, available > 0 ? available : -(emptySince.get(nameKey) ?? atMs)])
+      }
+      for (const [kind, , { name }] of this.#node.drift.sweeps()) {
+        const sweep = decodeSweep(pastNode.space(name).record(`${recordedStatePrefix}${kind}`).get().value)
+        const differs = sweep && driftOf(sweep, atMs)
+        if (differs) values.push([['drift', name, kind], differs])
+      }
+      journal.add(atMs, values)
+    }
+    for (const [nameKey, atMs] of emptySince) {
+      const name = JSON.parse(nameKey) as JournalName
+      if (Number(journal.get(...name) ?? 0) < 0) journal.set(name, -atMs)
+    }
+  }
+
+  stop(): void {
+    clearInterval(this.#timer)
+    clearTimeout(this.#writeTimer)
+    clearTimeout(this.#budgetTimer)
+    this.#node.journal.write(true)
+  }
+
+  event(event: MachineEvent): void {
+    const { journal } = this.#node
+    const nowMs = this.#node.now()
+    if (event.kind === 'member') {
+      const { node, state } = event.member
+      const name: JournalName = ['node', node]
+      const isDown = Number(journal.get(...name) ?? 0) < 0
+      // A node that left cleanly is not expected back, so remove its journal value instead of recording it as down.
+      if (state === 'left') journal.set(name, null)
+      else if (state === 'dead') journal.set(name, isDown ? (journal.get(...name) ?? 0) : -nowMs)
+      else if (isDown || journal.get(...name) === undefined) journal.set(name, 0)
+      else return
+    } else if (event.kind === 'presence') {
+      const { space: id, agent, node, value } = event.change
+      const space = this.#node.replica.byId(id)?.name
+      if (space === undefined) return
+      const name: JournalName = ['agent', space, agent]
+      const isKnown = journal.get(...name) === node
+      // Record only arrivals and departures. An agent changes its value often, and may be present at several nodes.
+      if (isKnown === (value !== undefined)) return
+      if (value !== undefined) journal.set(name, node)
+      // The agent has disappeared, possibly because its node has failed, so record the time. If the node turns out to
+      // be up, the next `#sample` removes this record.
+      else journal.set(name, `${node}@${nowMs}`)
+    } else return
+    this.#writeSoon()
+  }
+
+  /** Records whether the store rejects writes, and advertises that to the other members. */
+  storeRejecting(error: SkeinError | undefined): void {
+    this.#node.journal.set(['disk'], error === undefined ? 0 : -this.#node.now())
+    const word = error === undefined ? '' : error.code === 'store_full' ? 'full' : 'failing'
+    this.#node.driver.feed({ kind: 'problem', code: word })
+    this.#writeSoon()
+  }
+
+  #writeSoon(): void {
+    this.#writeTimer ??= setTimeout(() => {
+      this.#writeTimer = undefined
+      void this.#checkBudgets()
+      this.#node.journal.write(false)
+    }, gatherMs).unref()
+  }
+
+  applied({ space, delta }: Pick<AppliedDelta, 'space' | 'delta'>): void {
+    for (const { key, type, path, value } of delta.writes) {
+      if (key.startsWith(agentPrefix) && isField(path, 'Ready')) {
+        const { is, reason, since } = asFields(value && tryDecodeValue(value))
+        const isDown = is === 'no' && (reason === 'degraded' || reason === 'asks')
+        this.#node.journal.set(['down', space.name, key.slice(agentPrefix.length)], isDown ? -Number(since) : 0)
+      }
+      if (type !== budget.id) continue
+      this.#dirtyBudgets.set(`${space.id} ${key}`, [space, key])
+      this.#budgetTimer ??= setTimeout(() => void this.#checkBudgets(), budgetCheckMs).unref()
+    }
+  }
+
+  /**
+   * Records the state of the budgets that have changed. One transaction can change a thousand budgets, each with its
+   * own refill schedule, so this method yields to other requests between budgets.
+   */
+  async #checkBudgets(): Promise<void> {
+    clearTimeout(this.#budgetTimer)
+    this.#budgetTimer = undefined
+    try {
+      for (const [id, [space, key]] of this.#dirtyBudgets) {
+        await this.#node.scheduler.enter(callerName)
+        this.#dirtyBudgets.delete(id)
+        this.#checkBudget(space, key)
+      }
+    } catch (error) {
+      this.#dirtyBudgets.clear()
+      ignoreSkeinError(error)
+    }
+  }
+
+  /**
+   * Called when this node lacked the escrow rights to spend `amount`. If all nodes together have less than `amount`
+   * left, the budget is recorded as exhausted.
+   */
+  rightsShortfall(space: Space, key: string, amount: number): void {
+    const left = budget.read(space.entry(key).cells(budget.id)).value.available
+    if (left >= amount || isRate(key)) return
+    this.#shortfalls.set(`${space.id} ${key}`, Math.max(0, left))
+    this.#dirtyBudgets.set(`${space.id} ${key}`, [space, key])
+    this.#writeSoon()
+  }
+
+  /**
+   * Records a budget's state in the journal. A refilling budget has one entry per period, but is recorded under its key
+   * without the period suffix.
+   */
+  #checkBudget(space: Space, key: string): void {
+    if (space.deleted || isRate(key)) return
+    const plain = key.replace(/@[^@]*$/, '')
+    const name = plain !== key && decodeRefill(space.entry(plain).cells(budget.id)) !== undefined ? plain : key
+    const { granted, available } = this.#node.handleOf(space).budget(name).get().value
+    const journalName: JournalName = ['budget', space.name, name]
+    const before = Number(this.#node.journal.get(...journalName) ?? 0)
+    if (granted === 0) return
+    if (available > (this.#shortfalls.get(`${space.id} ${key}`) ?? 0)) {
+      this.#shortfalls.delete(`${space.id} ${key}`)
+      this.#node.journal.set(journalName, available)
+    } else this.#node.journal.set(journalName, before < 0 ? before : -this.#node.now())
+    const after = Number(this.#node.journal.get(...journalName) ?? 0)
+    if (after < 0 !== before < 0) this.#writeSoon()
+  }
+
+  async #minute(): Promise<void> {
+    try {
+      await this.#started
+      await this.#sample()
+      this.#node.journal.write(true)
+    } catch (error) {
+      ignoreSkeinError(error)
+    }
+  }
+
+  async #sample(): Promise<void> {
+    const node = this.#node
+    const { journal, machine } = node
+    await node.fleet.confirm(confirmMs)
+    const peers = node.peers.list()
+    for (const [name] of journal.all('node')) if (!peers.some((peer) => peer.node === name[1])) journal.set(name, null)
+    for (const { node: peer, state, spaces, ...more } of peers) {
+      const { name } = more as { readonly name?: string }
+      if (name !== undefined) journal.set(['name', peer], name)
+      if (state !== 'alive' && state !== 'suspect') continue
+      const missing = spaces.reduce((sum, { missingOnPeer }) => sum + missingOnPeer, 0)
+      journal.set(['node', peer], missing > inFlightDeltas ? missing : 0)
+    }
+    for (const [name, at] of journal.all('agent')) {
+      const { peer, goneMs } = parseAgentLocation(at)
+      const isBack = Number(journal.get('node', peer) ?? 0) >= 0
+      if (goneMs !== undefined && (isBack || goneMs < node.now() - dayMs)) journal.set(name, null)
+    }
+    for (const { space, key } of machine.rights.own) this.#dirtyBudgets.set(`${space.id} ${key}`, [space, key])
+    await this.#checkBudgets()
+    for (const [kind, sweep, space] of node.drift.sweeps())
+      journal.set(['drift', space.name, kind], driftOf(sweep, node.now()))
+    const stuck = new Map<string, [JournalName, Set<string>]>()
+    for (const [space, tasks] of node.tasks.inUse) {
+      for await (const { key, by, stuck: why } of tasks.running()) {
+        if (why === undefined) continue
+        const name: JournalName = ['stuck', space.name, taskName(key)]
+        const group = stuck.get(JSON.stringify(name)) ?? [name, new Set()]
+        stuck.set(JSON.stringify(name), group)
+        group[1].add(by)
+      }
+    }
+    for (const [name] of journal.all('stuck')) if (!stuck.has(JSON.stringify(name))) journal.set(name, null)
+    for (const [name, agents] of stuck.values()) journal.set(name, agents.size)
+  }
+}
+
+/**
+ * Summarizes one pass of a reconciler: the number of drifted resources, the most frequent kind of difference, and the
+ * time of the oldest difference. Returns null if nothing has drifted.
+ */
+function driftOf({ drift, oldest }: Sweep, nowMs: number): Value {
+  const classes = Object.entries(drift)
+  const count = classes.reduce((sum, [, n]) => sum + n, 0)
+  const [topClass = ''] = classes.toSorted(([, a], [, b]) => b - a)[0] ?? []
+  return count === 0 ? null : [count, topClass, oldest ?? nowMs]
+}
+
+/** Reports whether a key is a task rate limit, which is also stored as a budget. */
+export const isRate = (key: string): boolean => /^rate\/.*\/rights$/.test(key)
+
+/** Ignores a `SkeinError`: the node is closing, or its store is corrupt, which is reported elsewhere. */
+function ignoreSkeinError(error: unknown): undefined {
+  if (!(error instanceof SkeinError)) throw error
+  return undefined
+}

@@ -1,0 +1,80 @@
+/** Builds the frames that push deltas to peers, chiefly for a delta that was just written or received. */
+import type { Broadcast } from '../../gossip/plumtree.ts'
+import type { AppliedDelta } from '../../replica/replica.ts'
+import { encodeCompactDelta } from '../../wire/compact-delta.ts'
+import { encodePacket } from '../../wire/codec.ts'
+import type { Deltas, OriginId, Run, SpaceId } from '../../wire/frame-types.ts'
+
+/**
+ * The compact encoding is used if a delta's context has at least this many dots. It saves 20 bytes per dot. Untuned.
+ */
+const minCompactDots = 4
+/**
+ * The minimum number of context dots for which an origin's first delta uses the compact encoding. It is higher than
+ * `minCompactDots`, because the context of a first delta lists all other writers. If those writers have also just
+ * started, the receiver may not know them yet, and could not decode the compact encoding. Untuned.
+ */
+const minCompactDotsFirst = 64
+
+/**
+ * A new delta, to be sent to all peers whose links are free. It is encoded only if there is such a peer, and the
+ * encoding is shared among them.
+ */
+export class FreshDelta {
+  readonly #applied: AppliedDelta
+  readonly #broadcast: Pick<Broadcast, 'hops'>
+  #fullFrame: Deltas | undefined
+  #compactFrame: Deltas | undefined
+  #packets: (Uint8Array | undefined)[] | undefined
+
+  constructor(applied: AppliedDelta, broadcast: Pick<Broadcast, 'hops'>) {
+    this.#applied = applied
+    this.#broadcast = broadcast
+  }
+
+  get frame(): Deltas {
+    return (this.#fullFrame ??= this.#frame(this.#applied.body))
+  }
+
+  #frame(body: Uint8Array): Deltas {
+    const { space, delta } = this.#applied
+    const run = { origin: delta.origin, seq: delta.seq, bodies: [body] }
+    const hops = this.#broadcast.hops(space.id, delta.origin)
+    return { kind: 'deltas', space: space.id, runs: [run], cause: 'push', more: false, hops }
+  }
+
+  /**
+   * Returns the encoded packet. `compressed` compresses it, for links where bytes are expensive. `compact` is for peers
+   * that can read the compact encoding.
+   */
+  packet(compressed: boolean, compact: boolean): Uint8Array {
+    const at = (compressed ? 1 : 0) + (compact ? 2 : 0)
+    this.#packets ??= []
+    return (this.#packets[at] ??= encodePacket(
+      [compact ? (this.#compactFrame ??= this.#encodeCompact()) : this.frame],
+      { compressed },
+    ))
+  }
+
+  #encodeCompact(): Deltas {
+    const { space, delta, body } = this.#applied
+    const { seq, context } = delta
+    if (context.length < (seq === 1 ? minCompactDotsFirst : minCompactDots)) return this.frame
+    // If a new origin has appeared recently, peers may not know it yet and could not decode the compact encoding.
+    if (!space.history.ranks.isUnchanged() && seq > 1) return this.frame
+    const compactBody = encodeCompactDelta(delta, body, space.history.ranks)
+    return compactBody === undefined ? this.frame : this.#frame(compactBody)
+  }
+}
+
+/** Groups runs into frames, in their order. All runs of a frame have the same hop count. */
+export function toPushFrames(space: SpaceId, runs: readonly Run[], hopsOf: (origin: OriginId) => number): Deltas[] {
+  const frames: (Deltas & { readonly runs: Run[] })[] = []
+  for (const run of runs) {
+    const hops = hopsOf(run.origin)
+    const last = frames.at(-1)
+    if (last?.hops === hops) last.runs.push(run)
+    else frames.push({ kind: 'deltas', space, runs: [run], cause: 'push', more: false, hops })
+  }
+  return frames
+}

@@ -1,0 +1,63 @@
+import { expect, test } from 'vitest'
+import { TestCluster, set, valueAt } from '../../../test/support/machine/machine.test-kit.ts'
+import { decodePacket } from '../../wire/codec.ts'
+import type { NodeId } from '../../wire/frame-types.ts'
+
+test('a space is deleted on a peer of an older protocol version without the deletion frame', () => {
+  for (const isUsedAgain of [false, true]) {
+    const cluster = new TestCluster()
+    cluster.legacyNodes.add(0).add(1)
+    const [first, second] = [cluster.add(), cluster.add()]
+    set(cluster, 0, 'k', 'old')
+    first.replica.deleteSpace('s')
+    if (isUsedAgain) set(cluster, 0, 'next', 1)
+    cluster.feed(0, { kind: 'local' })
+    cluster.advanceMs(20_000)
+    expect(second.replica.find('s')?.generation).toBe(isUsedAgain ? 2 : undefined)
+    expect([valueAt(cluster, 1, 'k'), second.replica.reclaimable]).toEqual([undefined, [0]])
+    const sent = cluster.outputs.flatMap(({ output }) =>
+      output.kind === 'send' ? decodePacket(output.bytes).frames : [],
+    )
+    expect(sent.map(({ kind }) => kind)).not.toContain('deletion')
+  }
+})
+
+test('[FL17] a returning member does not delete a space that was created long ago in its absence', () => {
+  const cluster = new TestCluster()
+  const [first, absent] = [cluster.add({ roster: ['0000000000000002'] }), cluster.add(), cluster.add()]
+  cluster.partition(1)
+  set(cluster, 0, 'k', 'of the fleet')
+  set(cluster, 1, 'k', 'its own')
+  absent.replica.deleteSpace('s')
+  cluster.feed(1, { kind: 'local' })
+  cluster.advanceMs(11 * 60_000)
+  cluster.heal(1)
+  cluster.advanceMs(5 * 60_000)
+  expect([...first.links.peers]).toHaveLength(2)
+  expect([0, 2].map((at) => valueAt(cluster, at, 'k'))).toEqual(['of the fleet', 'of the fleet'])
+})
+
+test("[M45] a new node that drops its empty space forwards the deletion only with the deleter's version vector", () => {
+  const cluster = new TestCluster()
+  const [deleter, writer] = [cluster.add(), cluster.add()]
+  set(cluster, 0, 'k', 'old')
+  cluster.partition(1)
+  set(cluster, 1, 'late', 1)
+  deleter.replica.deleteSpace('s')
+  cluster.feed(0, { kind: 'local' })
+  const joiner = cluster.add({ join: [] })
+  const old = joiner.replica.open('s')
+  // The writer knows that the joining node replicates the space, but its own announcement has not arrived there.
+  writer.replica.open('s').addReplica(joiner.replica.origin.slice(0, 16), true)
+  cluster.feed(2, { kind: 'discovered', node: deleter.replica.origin.slice(0, 16) as NodeId, address: 'node-0' })
+  cluster.advanceMs(1_000)
+  expect(old.deleted).toBe(true)
+  cluster.partition(0)
+  cluster.heal(1)
+  cluster.feed(2, { kind: 'discovered', node: writer.replica.origin.slice(0, 16) as NodeId, address: 'node-1' })
+  cluster.advanceMs(20_000)
+  const opened = cluster.outputs.flatMap(({ at, output }) =>
+    at === 2 && output.kind === 'event' && output.event.kind === 'conflict' ? [output.event.event] : [],
+  )
+  expect(opened).toMatchObject([{ rule: 'deleted-space', keys: ['late'] }])
+})

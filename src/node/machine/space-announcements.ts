@@ -1,0 +1,351 @@
+/**
+ * Tells peers which spaces this node replicates and which were deleted, and creates or deletes local spaces when peers
+ * report the same.
+ *
+ * There are three frames:
+ * - `spaces` lists the spaces that a node replicates. A newer generation in the list implies that the older one was
+ *   deleted.
+ * - `tombstones` lists deleted spaces whose names have not been reused. It goes to all peers at the time of the
+ *   deletion, and later to each new peer.
+ * - `deletion` (protocol version 1.2) answers a `spaces` frame that lists a deleted space. It carries the version
+ *   vector that the deleting node had seen. A node waits for this frame before it deletes a space that it shared with
+ *   the peer, so that it can rescue the writes beyond that vector (deleted-space-rescue.ts). `spaces` is resent
+ *   periodically, so a lost `deletion` is sent again too.
+ *
+ * Each node counts generations independently, so a reported deletion may concern an unrelated space of the same name.
+ * For example, a joining node may once have deleted a space of its own, and that must not delete the fleet's space. A
+ * space with content is therefore deleted only when a node that has replicated it reports the deletion. If only this
+ * node has written to a deleted generation, that content moves into the next generation.
+ */
+import { SkeinError } from '../../base/errors.ts'
+import { limits } from '../../base/limits.ts'
+import { none } from '../../base/collections/short-lists.ts'
+import { rescuedPrefix, rulesKey } from '../../conflicts/system-keys.ts'
+import { nodeOf } from '../../crdt/version-vector.ts'
+import { migrateToGeneration, maxMigrationAgeMs, type SystemKeys } from '../../replica/generation-migration.ts'
+import type { Replica } from '../../replica/replica.ts'
+import type { Space } from '../../replica/space.ts'
+import { deletionMinor } from '../../wire/codec.ts'
+import type {
+  DeletionFrame,
+  DeletedSpaces,
+  Frame,
+  Generation,
+  ReplicatedSpace,
+  NodeId,
+  SpaceId,
+  Spaces,
+} from '../../wire/frame-types.ts'
+
+/** Rules are declared for the name of a space, so they also apply to its next generation. */
+const systemKeysMoved: SystemKeys = { moved: [rulesKey], pinningPrefix: rescuedPrefix }
+
+/**
+ * A node with an older generation of a space gets this long to switch to the new generation. After that, the mismatch
+ * is reported. Untuned.
+ */
+const followMs = 10_000
+
+/**
+ * Records that a peer has a different generation of a space than this node has. This is briefly normal after a
+ * deletion.
+ */
+interface NameCollision {
+  readonly node: NodeId
+  readonly name: string
+  readonly here: number
+  readonly sinceMs: number
+  /** Whether the collision has been reported. That happens only after it has lasted for a while. */
+  isReported: boolean
+}
+
+interface PeerInfo {
+  readonly node: NodeId
+  readonly minor: number
+  /** Names of the peer's spaces that this node wants to replicate but could not create. */
+  unreplicatedSpaces: ReadonlySet<string>
+}
+
+interface SpaceAnnouncementsConfig {
+  readonly replica: Replica
+  holds(name: string): boolean
+  /**
+   * Called when a space of a peer could not be created here, or when this node has a different space of the same name.
+   */
+  failed(error: unknown): void
+}
+
+export class SpaceAnnouncements {
+  readonly #config: SpaceAnnouncementsConfig
+  /** Spaces that were deleted since the last announcement. */
+  readonly #deleted = new Set<ReplicatedSpace>()
+  /** For each space that an application created on this node: when, and the roster at that time. */
+  readonly #created = new WeakMap<Space, { readonly atMs: number; readonly roster: readonly NodeId[] }>()
+  /**
+   * Spaces that this node has dropped on a peer's report, but for which it has not yet received the `deletion` frame.
+   * This happens to spaces that no other node shared.
+   *
+   * The frame carries the version vector that the deleting node had seen. This node does not pass the deletion on until
+   * it has that vector, because other replicas need it to keep their concurrent writes.
+   */
+  readonly #awaitingDeletion = new Set<SpaceId>()
+  /**
+   * The number of the store batch that contains the latest space deletion requested on this node. Deletions are
+   * announced only once that batch is stored.
+   */
+  #deletionBatch = 0
+  readonly #collisions = new Map<string, NameCollision>()
+  /** The replica's `spacesVersion` at the last announcement. */
+  #announced = 0
+
+  constructor(config: SpaceAnnouncementsConfig) {
+    this.#config = config
+  }
+
+  get spacesFrame(): Spaces {
+    const { spaces } = this.#config.replica
+    return { kind: 'spaces', spaces: spaces.map(({ id, name, generation }) => ({ id, name, generation })) }
+  }
+
+  /**
+   * The frames for a new peer. They include deleted spaces, so that the peer does not create a space in a deleted
+   * generation.
+   */
+  get initialFrames(): readonly Frame[] {
+    const names = [...this.#config.replica.tombstones.keys()]
+    return [this.spacesFrame, ...this.#endedOf(names.slice(-limits.spaces))]
+  }
+
+  /**
+   * Returns the frames that tell a peer which of its announced spaces have been deleted. The reply to the peer's first
+   * announcement also includes tombstones. `initialFrames` carries only the most recent tombstones, which may not
+   * suffice for a peer that was absent for long.
+   */
+  deletionsAmong({ spaces }: Spaces, isFirst: boolean): readonly Frame[] {
+    const { tombstones: ended, storedBatch } = this.#config.replica
+    const deletions = storedBatch < this.#deletionBatch ? [] : this.#deletionsOf(spaces)
+    if (!isFirst) return deletions
+    const names = spaces.flatMap(({ name, generation }) => (generation <= (ended.get(name) ?? 0) ? [name] : []))
+    return [...deletions, ...this.#endedOf(names)]
+  }
+
+  /** The frames for all peers, if a space was added or removed. */
+  step(nowMs: number): readonly Frame[] {
+    const { spacesVersion, storedBatch } = this.#config.replica
+    // A deletion is announced only once it is stored. Otherwise a crash could undo it locally, and repeating the
+    // deletion would then delete a newer generation of the space.
+    if (this.#announced === spacesVersion || storedBatch < this.#deletionBatch) return none
+    this.#announced = spacesVersion
+    const { spaces, frontier, origin } = this.#config.replica
+    for (const space of spaces) {
+      const isNew = space.replicaSet.size === 0 && space.vector.size === (space.vector.has(origin) ? 1 : 0)
+      if (isNew && !this.#created.has(space)) this.#created.set(space, { atMs: nowMs, roster: frontier.roster })
+    }
+    const ended = [...this.#deleted]
+    const frames = [
+      ...this.#deletionsOf(ended),
+      this.spacesFrame,
+      ...this.#endedOf(new Set(ended.map(({ name }) => name))),
+    ]
+    this.#deleted.clear()
+    return frames
+  }
+
+  ended(space: ReplicatedSpace, isOwn: boolean): void {
+    this.#deleted.add(space)
+    if (isOwn) this.#deletionBatch = this.#config.replica.batch
+  }
+
+  /** Creates the spaces that a peer replicates, in the same generation. */
+  follow(peer: PeerInfo, { spaces }: Spaces, isFirst: boolean, nowMs: number): void {
+    const { replica } = this.#config
+    const { node } = peer
+    const failures = this.#forEachSpace(spaces, peer, ({ name, generation }) => {
+      const local = replica.find(name)
+      if (local !== undefined && generation < local.generation)
+        this.#noteDifference(local, node, generation, nowMs, followMs)
+      else if (local !== undefined && generation > local.generation && awaitsDeletion(local, peer)) return
+      else if (local !== undefined && generation > local.generation && !isShared(local, node)) {
+        if (migrateToGeneration(replica, local, generation, systemKeysMoved, nowMs)) return
+        replica.beginAfter(name, generation - 1)
+        // Report the differing generations as a name collision. If the peer's protocol version has `deletion` frames,
+        // wait first: such a frame may still arrive and remove the space, either from this peer or via the node that
+        // created the space.
+        this.#noteDifference(local, node, generation, nowMs, peer.minor >= deletionMinor ? followMs : 0)
+      } else {
+        this.#collisions.delete(`${node} ${name}`)
+        replica.openGeneration(name, generation)?.addReplica(node, isFirst)
+      }
+    })
+    const newFailure = [...failures].find(([name]) => !peer.unreplicatedSpaces.has(name))
+    peer.unreplicatedSpaces = new Set(failures.keys())
+    if (newFailure === undefined) return
+    const [name, { code, message }] = newFailure
+    const summary = `cannot replicate ${failures.size} spaces of node ${node}, including ${name}: ${message}`
+    this.#config.failed(new SkeinError(code, summary, { node }))
+  }
+
+  /**
+   * Returns the nodes that have, or have deleted, an unrelated space with the same name as the given space. Such a
+   * space is not synchronized with the local one.
+   */
+  nameCollisions({ name, generation }: Space): NodeId[] {
+    return [...this.#collisions.values()]
+      .filter((collision) => collision.isReported && collision.name === name && collision.here === generation)
+      .map(({ node }) => node)
+  }
+
+  /**
+   * Handles a peer's tombstones by deleting the spaces that they name. If this node has no space of that name, a space
+   * that it creates later starts at the generation after the deleted one.
+   */
+  end(peer: PeerInfo, { spaces }: DeletedSpaces, nowMs: number): void {
+    const { node } = peer
+    const { replica } = this.#config
+    const failures = this.#forEachSpace(spaces, peer, ({ name, generation }) => {
+      const local = replica.find(name)
+      // Record the deleted generation even if the local space is kept. If the local space is later deleted and
+      // recreated, it then gets a generation that no node considers deleted.
+      replica.beginAfter(name, generation)
+      if (local === undefined || local.generation > generation || awaitsDeletion(local, peer)) return
+      if (isShared(local, node)) replica.deleteSpace(name, false)
+      else if (!migrateToGeneration(replica, local, generation + 1, systemKeysMoved, nowMs))
+        this.#noteDifference(local, node, generation, nowMs, 0)
+    })
+    const [error] = failures.values()
+    if (error !== undefined) this.#config.failed(error)
+  }
+
+  /**
+   * Handles a peer's `deletion` frame: deletes the space, and opens its next generation if the peer replicates that
+   * generation.
+   */
+  deleted(node: NodeId, { space: id, seen, isKnown, next, isHeld }: DeletionFrame, nowMs: number): void {
+    const { replica } = this.#config
+    const vector = isKnown ? new Map(seen.map(({ origin, seq }) => [origin, seq])) : undefined
+    if (this.#awaitingDeletion.delete(id) && vector !== undefined) replica.deletions.learn(id, vector)
+    const space = replica.byId(id)
+    if (space === undefined || next <= space.generation) return
+    const failures = this.#forEachSpace([{ name: space.name, generation: next }], undefined, ({ name }) => {
+      if (!isShared(space, node)) {
+        if (vector === undefined || !this.#wasCreatedConcurrently(space, node, nowMs)) return
+        if (migrateToGeneration(replica, space, next, systemKeysMoved, nowMs))
+          return replica.deletions.learn(id, vector)
+      }
+      replica.beginAfter(name, next - 1)
+      replica.deleteSpace(name, false, vector)
+      // If this node has writes that the deleting node had not seen, start a new epoch. Those writes may be restored
+      // later, and list items and counter cells are addressed by origin, so new writes must not reuse their origin.
+      if ((space.vector.get(replica.origin) ?? 0) > (vector?.get(replica.origin) ?? 0) && isKnown) replica.renewSoon()
+      if (isHeld) replica.openGeneration(name, next)?.addReplica(node, false)
+    })
+    for (const error of failures.values()) this.#config.failed(error)
+  }
+
+  /**
+   * Reports whether a deletion by the peer `node` applies to a local space that the peer never replicated. It applies
+   * if this node created the space recently, while the peer was already on its roster, because both nodes then used the
+   * same name during a partition. It does not apply to an older space, because a single returning member must not wipe
+   * what the fleet has long been using.
+   */
+  #wasCreatedConcurrently(space: Space, node: NodeId, nowMs: number): boolean {
+    const created = this.#created.get(space)
+    return created !== undefined && nowMs - created.atMs < maxMigrationAgeMs && created.roster.includes(node)
+  }
+
+  #deletionsOf(spaces: readonly ReplicatedSpace[]): DeletionFrame[] {
+    const { replica } = this.#config
+    return spaces.flatMap(({ id, name, generation }) => {
+      const current = replica.find(name)
+      const next = current?.generation ?? (replica.tombstones.get(name) ?? 0) + 1
+      if (generation >= next || this.#awaitingDeletion.has(id)) return []
+      const vector = replica.deletions.seenByDeleter(id)
+      const seen = [...(vector ?? [])].flatMap(([origin, seq]) => (seq > 0 ? [{ origin, seq }] : []))
+      return [{ kind: 'deletion', space: id, seen, isKnown: vector !== undefined, next, isHeld: current !== undefined }]
+    })
+  }
+
+  /** Reports a name collision with a node once, after the collision has lasted for `afterMs`. */
+  #noteDifference({ name, generation }: Space, node: NodeId, theirs: number, nowMs: number, afterMs: number): void {
+    const id = `${node} ${name}`
+    let collision = this.#collisions.get(id)
+    if (collision?.here !== generation) {
+      if (collision === undefined && this.#collisions.size >= limits.spaces) return
+      collision = { node, name, here: generation, sinceMs: nowMs, isReported: false }
+      this.#collisions.set(id, collision)
+    }
+    if (collision.isReported || nowMs - collision.sinceMs < afterMs) return
+    collision.isReported = true
+    const message = `node ${node} has a different space named ${name} (generation ${theirs} or earlier); the local space (generation ${generation}) is retained`
+    this.#config.failed(new SkeinError('space_mismatch', message, { space: name, node }))
+  }
+
+  /**
+   * Calls `follow` for each reported space that this node has or wants to replicate. Continues after errors, and
+   * returns them by space name. Pass `peer` if the report is a space list or a tombstone, which the peer may follow up
+   * with a `deletion` frame. Pass undefined for the `deletion` frame itself.
+   */
+  #forEachSpace(
+    reported: readonly Generation[],
+    peer: PeerInfo | undefined,
+    follow: (space: Generation) => void,
+  ): Map<string, SkeinError> {
+    const { replica } = this.#config
+    const failures = new Map<string, SkeinError>()
+    for (const space of reported) {
+      // Skip spaces that this node neither wants nor has. A space that exists here is still processed if this node no
+      // longer wants it, so that deletions reach it.
+      if (!this.#config.holds(space.name) && replica.find(space.name) === undefined) continue
+      // No fleet deletes and recreates a space often enough to reach this generation, so the report is a bug or an
+      // attack.
+      if (space.generation > limits.generation) continue
+      try {
+        const before = replica.find(space.name)
+        follow(space)
+        const willSendDeletion =
+          peer !== undefined && peer.minor >= deletionMinor && this.#awaitingDeletion.size < limits.spaces
+        if (willSendDeletion && before?.deleted === true) this.#awaitingDeletion.add(before.id)
+      } catch (error) {
+        if (!(error instanceof SkeinError)) throw error
+        failures.set(space.name, error)
+      }
+    }
+    return failures
+  }
+
+  #endedOf(names: Iterable<string>): Frame[] {
+    const { replica } = this.#config
+    const spaces: Generation[] = []
+    for (const name of names) {
+      const generation = replica.tombstones.get(name)
+      if (generation !== undefined && replica.find(name) === undefined) spaces.push({ name, generation })
+    }
+    return spaces.length === 0 ? [] : [{ kind: 'tombstones', spaces: spaces.slice(-limits.spaces) }]
+  }
+}
+
+/** Filters out frames that the peer's protocol version does not support. */
+export function readableBy({ minor }: PeerInfo, frames: readonly Frame[]): readonly Frame[] {
+  return minor >= deletionMinor ? frames : frames.filter(({ kind }) => kind !== 'deletion')
+}
+
+/**
+ * Reports whether this node should wait for the peer's `deletion` frame before deleting the space. All of the following
+ * must hold:
+ * - The peer's protocol version has that frame.
+ * - The space has content or other replicas.
+ * - The peer has replicated or written to the space.
+ */
+function awaitsDeletion(space: Space, { node, minor }: PeerInfo): boolean {
+  return minor >= deletionMinor && space.vector.size + space.replicaSet.size > 0 && isShared(space, node)
+}
+
+/**
+ * Reports whether the peer `node` has replicated or written to the space. Also returns true for an empty space with no
+ * other replicas, because such a space can be dropped without loss.
+ */
+function isShared({ vector, replicaSet }: Space, node: NodeId): boolean {
+  if (replicaSet.has(node) || (vector.size === 0 && replicaSet.size === 0)) return true
+  for (const origin of vector.keys()) if (nodeOf(origin) === node) return true
+  return false
+}

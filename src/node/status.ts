@@ -1,0 +1,42 @@
+/** The status that a node reports about itself. */
+import type { OpeningReport } from '../store/store-interface.ts'
+import { listOf, object, oneOf, string, boolean, integer, type Schema, type ValueOf } from '../base/schema.ts'
+import { spaceFields } from './api/space-handle.ts'
+import { arbiterStatus } from './arbiter/verified-arbiter.ts'
+
+export const unreachableSeeds = {
+  ...listOf(object({ address: string, reason: string })),
+  description: 'Join addresses that currently lead to no peer, with the reason why the last attempt failed.',
+}
+
+export const nodeStatus = {
+  node: string,
+  version: { ...string, description: 'The Skein version that the node runs.' },
+  origin: string,
+  state: oneOf(
+    ['open', 'full', 'failing', 'closed'],
+    '`full` or `failing` while the store rejects writes. Accepted writes stay in memory and are retried.',
+  ),
+  waitingBytes: { ...integer, description: 'Bytes that have not been written to disk yet.' },
+  addresses: { ...listOf(string), description: 'Where other nodes can dial this one.' },
+  listening: {
+    ...listOf(string),
+    description: 'The bound addresses. They differ from `addresses` only if the node advertises others.',
+  },
+  join: listOf(string),
+  unreachableSeeds,
+  opening: { type: 'object', additionalProperties: true } as Schema<OpeningReport>,
+  'lastScrub?': object({ atMs: integer, damages: integer }, 'The most recent scrub of the store.'),
+  'verified?': object(
+    { atMs: integer, equal: boolean },
+    'The most recent comparison of all spaces with all peers; see `GET /v1/verify`.',
+  ),
+  'arbiter?': arbiterStatus,
+  'bucket?': object(
+    { name: string, requests: integer, 'snapshotMs?': integer },
+    'The bucket through which the node replicates, and the number of requests to it since the node started.',
+  ),
+  spaces: listOf(object(spaceFields)),
+}
+const status = object(nodeStatus)
+export interface NodeStatus extends ValueOf<typeof status> {}

@@ -1,0 +1,46 @@
+/** Evaluates cron expressions. Given the same start, all nodes compute the same times. */
+import { Cron } from 'croner'
+import { SkeinError } from '../../base/errors.ts'
+import type { ScheduleSpec } from '../../tasks/schedule.ts'
+
+/** Maximum length of an expression. Untuned: listing every minute, hour and day individually takes 400 characters. */
+const maxCronLength = 1_000
+
+function cronOf({ cron, timeZone = 'UTC' }: ScheduleSpec): Cron {
+  return new Cron(cron, { mode: '5-part', timezone: timeZone, paused: true })
+}
+
+/** Returns the schedule's first occurrence after `afterMs`, in wall-clock milliseconds. */
+export function nextTime(every: ScheduleSpec, afterMs: number): number | undefined {
+  return cronOf(every).nextRun(new Date(afterMs))?.getTime()
+}
+
+/** Returns the schedule's last `count` occurrences up to `nowMs`, latest first. */
+export function lastTimes(every: ScheduleSpec, nowMs: number, count: number): readonly number[] {
+  return cronOf(every)
+    .previousRuns(count, new Date(nowMs + 1))
+    .map((date) => date.getTime())
+}
+
+/** Formats a time for use in an entry key: `2026-03-30T07:00Z`. */
+export function timeName(ms: number): string {
+  return `${new Date(ms).toISOString().slice(0, 16)}Z`
+}
+
+/** Throws `invalid_argument` unless the schedule has a next time. */
+export function checkSchedule(every: ScheduleSpec, nowMs: number): void {
+  const invalidSchedule = (reason: string): SkeinError =>
+    new SkeinError('invalid_argument', `the schedule ${every.cron} ${reason}`, { argument: 'every' })
+  // No real schedule is this long, and parsing it would be slow.
+  if (every.cron.length > maxCronLength)
+    throw new SkeinError('invalid_argument', `a cron expression must have at most ${maxCronLength} characters`, {
+      argument: 'every',
+    })
+  let next: number | undefined
+  try {
+    next = nextTime(every, nowMs)
+  } catch (error) {
+    throw invalidSchedule(`in ${every.timeZone ?? 'UTC'} is invalid: ${(error as Error).message}`)
+  }
+  if (next === undefined) throw invalidSchedule('never occurs')
+}

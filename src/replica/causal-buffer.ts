@@ -1,0 +1,141 @@
+/**
+ * The causal buffer of a space. It holds deltas that arrived too early, because an earlier delta of their origin, or a
+ * delta that their writer had seen, is still missing. They wait here in decoded form, within limits, until the missing
+ * delta arrives. A buffered delta counts as seen. A delta that does not fit into the buffer does not count as seen, so
+ * anti-entropy delivers it again.
+ */
+import { limits } from '../base/limits.ts'
+import { none } from '../base/collections/short-lists.ts'
+import type { Delta } from '../crdt/delta.ts'
+import { covers, type Dot, type OriginId, type Seen } from '../crdt/version-vector.ts'
+import type { DeltaSource } from './replica.ts'
+
+export interface BufferedDelta {
+  readonly delta: Delta
+  readonly body: Uint8Array
+  readonly source: DeltaSource
+  readonly sinceMs: number
+}
+
+/** Totals across all causal buffers of a node. */
+export interface BufferUsage {
+  deltas: number
+  bytes: number
+}
+
+export class CausalBuffer {
+  readonly #usage: BufferUsage
+  readonly #byOrigin = new Map<OriginId, Map<number, BufferedDelta>>()
+  /** Maps an origin with a missing delta to the other origins whose next buffered delta depends on that delta. */
+  readonly #blocked = new Map<OriginId, Set<OriginId>>()
+
+  constructor(usage: BufferUsage) {
+    this.#usage = usage
+  }
+
+  get size(): number {
+    let size = 0
+    for (const deltas of this.#byOrigin.values()) size += deltas.size
+    return size
+  }
+
+  /** Arrival time of the oldest buffered delta, or Infinity if the buffer is empty. */
+  get sinceMs(): number {
+    let sinceMs = Infinity
+    for (const deltas of this.#byOrigin.values())
+      for (const buffered of deltas.values()) sinceMs = Math.min(sinceMs, buffered.sinceMs)
+    return sinceMs
+  }
+
+  has({ origin, seq }: Dot): boolean {
+    return this.#byOrigin.get(origin)?.has(seq) === true
+  }
+
+  /** Buffers a delta. Returns false if the buffer is full. */
+  hold(buffered: BufferedDelta, vector: Seen): boolean {
+    const { delta, body } = buffered
+    const usage = this.#usage
+    if (usage.deltas >= limits.causalBufferDeltas || usage.bytes + body.length > limits.causalBufferBytes) return false
+    const { origin, seq } = delta
+    let deltas = this.#byOrigin.get(origin)
+    if (deltas === undefined) this.#byOrigin.set(origin, (deltas = new Map<number, BufferedDelta>()))
+    deltas.set(seq, buffered)
+    usage.deltas++
+    usage.bytes += body.length
+    this.#block(delta, vector)
+    return true
+  }
+
+  /**
+   * Removes and returns the buffered deltas that can be applied now that a new delta of the origin `advanced` has been
+   * applied.
+   */
+  release(advanced: OriginId, vector: Seen): BufferedDelta[] {
+    if (this.#byOrigin.size === 0) return none
+    const ready: BufferedDelta[] = []
+    const origins = this.#blocked.get(advanced)
+    this.#blocked.delete(advanced)
+    this.#next(advanced, vector, ready)
+    if (origins !== undefined) for (const origin of origins) if (origin !== advanced) this.#next(origin, vector, ready)
+    return ready
+  }
+
+  /**
+   * Like `release`, but for when any origin may have advanced. Also drops the buffered deltas that the version vector
+   * now covers.
+   */
+  releaseAll(vector: Seen): BufferedDelta[] {
+    const ready: BufferedDelta[] = []
+    this.#blocked.clear()
+    for (const [origin, deltas] of this.#byOrigin) {
+      for (const buffered of deltas.values()) if (covers(vector, buffered.delta)) this.#remove(buffered)
+      this.#next(origin, vector, ready)
+    }
+    return ready
+  }
+
+  /**
+   * Drops the deltas that arrived at or before `beforeMs`, because no peer could supply their dependencies. Returns
+   * their dots.
+   */
+  drop(beforeMs: number): Dot[] {
+    const dropped: Dot[] = []
+    for (const deltas of this.#byOrigin.values()) {
+      for (const buffered of deltas.values()) {
+        if (buffered.sinceMs > beforeMs) continue
+        this.#remove(buffered)
+        dropped.push({ origin: buffered.delta.origin, seq: buffered.delta.seq })
+      }
+    }
+    return dropped
+  }
+
+  #next(origin: OriginId, vector: Seen, ready: BufferedDelta[]): void {
+    const next = this.#byOrigin.get(origin)?.get((vector.get(origin) ?? 0) + 1)
+    if (next === undefined || this.#block(next.delta, vector)) return
+    this.#remove(next)
+    ready.push(next)
+  }
+
+  /**
+   * If a delta is the next one of its origin but depends on a missing delta, records the origin of the missing delta
+   * and returns true. Otherwise returns false.
+   */
+  #block(delta: Delta, vector: Seen): boolean {
+    if (delta.seq !== (vector.get(delta.origin) ?? 0) + 1) return false
+    const missing = delta.context.find((dot) => !covers(vector, dot))
+    if (missing === undefined) return false
+    const origins = this.#blocked.get(missing.origin)
+    if (origins === undefined) this.#blocked.set(missing.origin, new Set([delta.origin]))
+    else origins.add(delta.origin)
+    return true
+  }
+
+  #remove({ delta, body }: BufferedDelta): void {
+    const deltas = this.#byOrigin.get(delta.origin) as Map<number, BufferedDelta>
+    deltas.delete(delta.seq)
+    if (deltas.size === 0) this.#byOrigin.delete(delta.origin)
+    this.#usage.deltas--
+    this.#usage.bytes -= body.length
+  }
+}

@@ -1,0 +1,410 @@
+/**
+ * Live cells in memory, in row format: the cells of an entry or of one of its chunks. Cells are sorted by name, and the
+ * siblings of a cell from oldest to newest. The bytes are copy-on-write, and sibling objects are created on demand.
+ *
+ * An entry in memory therefore takes little more space than its row, writing the row requires no encoding, and the
+ * objects created for a reader are short-lived.
+ *
+ *   cell     type, path (one value), count, siblings
+ *   count    number of siblings; negative if they carry expiries, which is rare
+ *   sibling  origin number, sequence, time, agent number, expiry if the count is negative, value
+ */
+import { assert } from '../base/assert.ts'
+import { interned } from '../base/encoding/bytes.ts'
+import { Reader, Writer, skipValue } from '../base/encoding/msgpack.ts'
+import { appended, none } from '../base/collections/short-lists.ts'
+import { cellKey } from '../crdt/change-set.ts'
+import type { Sibling, TypeId } from '../crdt/cell-model-and-merge.ts'
+import type { OriginId } from '../crdt/version-vector.ts'
+import type { InternTable } from './intern-table.ts'
+
+/** The tables that map origins and agents to the numbers used on disk. */
+export interface NameTables {
+  readonly origins: InternTable<OriginId>
+  readonly agents: InternTable<string>
+}
+
+/** A sibling together with its cell's name (type and path; see `cellKey`). Its value is a view into immutable bytes. */
+export class StoredSibling implements Sibling {
+  readonly name: string
+  readonly origin: OriginId
+  readonly seq: number
+  readonly time: number
+  readonly agent: string
+  readonly expires: number
+  readonly #bytes: Uint8Array
+  readonly #from: number
+  readonly #to: number
+  #value: Uint8Array | undefined = undefined
+
+  constructor(name: string, reader: Reader, { origins, agents }: NameTables, isExpiring: boolean) {
+    this.name = name
+    this.origin = origins.nameOf(reader.uint())
+    this.seq = reader.uint()
+    this.time = reader.uint()
+    this.agent = agents.nameOf(reader.uint())
+    this.expires = isExpiring ? reader.uint() : 0
+    this.#bytes = reader.bytes
+    this.#from = reader.at
+    this.#to = reader.at = skipValue(reader.bytes, reader.at)
+  }
+
+  get value(): Uint8Array {
+    return (this.#value ??= this.#bytes.subarray(this.#from, this.#to))
+  }
+}
+
+/**
+ * The encoded cells of one entry or chunk are called a page. A separate buffer for a short page would cost more than
+ * the page itself, so short pages are packed into shared buffers (slabs). A single live page keeps its whole slab in
+ * memory, so there are two kinds of slab:
+ *
+ * - Long-lived pages go into small slabs, which limits the memory that one page can retain.
+ * - Pages that are still being written go into large slabs, which are cheaper. Writing an entry cell by cell leaves
+ *   many obsolete copies of its page there, but they are all garbage after the next batch.
+ *
+ * A page longer than `shortBytes` gets its own buffer. The sizes are untuned.
+ */
+const slabBytes = 4096
+const shortBytes = 1024
+const scratchSlab = new Writer()
+const longLivedSlab = new Writer(slabBytes)
+/** A writer that allocates a separate buffer for each page, for pages too long to share one. */
+const unpooled = new Writer(0)
+
+function allocate(sizeBytes: number, slab: Writer): Writer {
+  const writer = sizeBytes > shortBytes ? unpooled : slab
+  writer.begin()
+  writer.reserve(sizeBytes)
+  return writer
+}
+const emptyBytes: Uint8Array = new Uint8Array(0)
+const noTypes: readonly TypeId[] = []
+/** A shared one-element list for each type, since nearly every entry has cells of only one type. */
+const onlyType: (readonly TypeId[])[] = []
+
+/**
+ * Upper bound on the encoded size of a sibling without its value. It also bounds the overhead of a cell: its type,
+ * sibling count and path header.
+ */
+const numbersBytes = 40
+
+// Outputs of `#seek`. `cellFrom` and `cellTo` are the bounds of a cell, or its insertion point. `siblingsAt` and
+// `siblingCount` describe the siblings of the cell examined last.
+let cellFrom = 0
+let cellTo = 0
+let siblingsAt = 0
+let siblingCount = 0
+
+/**
+ * These variables cache the last cell read, because applying a write reads the same cell again. A page's bytes are
+ * immutable, so the cache is valid as long as the buffer and the page's bounds are the same.
+ */
+let cachedBytes = emptyBytes
+let cachedFrom = 0
+let cachedTo = 0
+let cachedName = ''
+let cachedCellFrom = 0
+let cachedCellTo = 0
+let cachedSiblings: readonly StoredSibling[] = none
+
+export class CellPage {
+  #bytes = emptyBytes
+  #from = 0
+  #to = 0
+  /** The byte offset of the last written cell. Searches start here, which makes writes in name order fast. */
+  #written = 0
+
+  get sizeBytes(): number {
+    return this.#to - this.#from
+  }
+
+  get bytes(): Uint8Array {
+    return this.#bytes.subarray(this.#from, this.#to)
+  }
+
+  /**
+   * Makes the bytes of a row the content of this page, without copying them. The caller must not change them
+   * afterwards.
+   */
+  hold(bytes: Uint8Array): void {
+    this.#bytes = bytes
+    this.#from = 0
+    this.#to = bytes.length
+    this.#written = 0
+  }
+
+  /**
+   * Copies a short page into one of the small shared buffers for long-lived pages, so that its previous buffer can be
+   * freed.
+   */
+  settle(bytes: Uint8Array = this.bytes): void {
+    if (bytes.length > shortBytes) return
+    const into = allocate(bytes.length, longLivedSlab)
+    into.raw(bytes)
+    this.#take(into)
+  }
+
+  join(next: CellPage): void {
+    const into = allocate(this.sizeBytes + next.sizeBytes, scratchSlab)
+    into.rawPart(this.#bytes, this.#from, this.#to)
+    into.rawPart(next.#bytes, next.#from, next.#to)
+    this.#take(into)
+  }
+
+  #take(written: Writer): void {
+    this.#bytes = written.bytes
+    this.#from = written.start
+    this.#to = written.at
+    this.#written = written.start
+    written.close()
+  }
+
+  get single(): boolean {
+    if (this.#from === this.#to) return false
+    return cellEnd(this.#bytes, this.#from) === this.#to && Math.abs(siblingCount) === 1
+  }
+
+  /** Reports whether the cell exists. Sets `cellFrom` and `cellTo` to its bounds, or to its insertion point. */
+  #seek(name: string, from: number = this.#written): boolean {
+    const bytes = this.#bytes
+    const to = this.#to
+    const type = name.charCodeAt(0)
+    for (let at = from; at < to; at = cellTo) {
+      cellFrom = at
+      const first = bytes[at++] as number
+      const pathAt = first < 0x80 ? at : at + 1
+      const pathTo = skipValue(bytes, pathAt)
+      const order = (first < 0x80 ? first : (bytes[at] as number)) - type || comparePath(bytes, pathAt, pathTo, name)
+      if (order > 0) {
+        if (cellFrom === from && from > this.#from) return this.#seek(name, this.#from)
+        cellTo = cellFrom
+        return false
+      }
+      cellTo = siblingsEnd(bytes, pathTo)
+      if (order === 0) return true
+    }
+    cellFrom = to
+    cellTo = to
+    return false
+  }
+
+  has(name: string): boolean {
+    return this.#isCached(name) ? cachedSiblings.length > 0 : this.#seek(name)
+  }
+
+  cell(name: string, numbers: NameTables): readonly StoredSibling[] {
+    if (this.#isCached(name)) return cachedSiblings
+    return this.#remember(name, this.#seek(name) ? readSiblings(this.#bytes, name, numbers) : none)
+  }
+
+  #remember(name: string, siblings: readonly StoredSibling[]): readonly StoredSibling[] {
+    cachedBytes = this.#bytes
+    cachedFrom = this.#from
+    cachedTo = this.#to
+    cachedName = name
+    cachedCellFrom = cellFrom
+    cachedCellTo = cellTo
+    cachedSiblings = siblings
+    return siblings
+  }
+
+  #isCached(name: string): boolean {
+    return cachedBytes === this.#bytes && cachedFrom === this.#from && cachedTo === this.#to && cachedName === name
+  }
+
+  /** Replaces the siblings of a cell. They must be in order. */
+  setCell(name: string, siblings: readonly Sibling[], numbers: NameTables): void {
+    const isCached = this.#isCached(name)
+    if (!isCached) this.#seek(name)
+    const from = isCached ? cachedCellFrom : cellFrom
+    const to = isCached ? cachedCellTo : cellTo
+    const remainingBytes = this.sizeBytes - (to - from)
+    if (siblings.length === 0 && 2 * remainingBytes > this.#bytes.length && (from === this.#from || to === this.#to)) {
+      // Remove the first or last cell by narrowing the page's bounds instead of copying. This is done only while the
+      // page fills more than half of its buffer, so that little dead memory is retained.
+      if (from === this.#from) this.#from = to
+      else this.#to = from
+      this.#written = this.#from
+      return
+    }
+    let neededBytes = this.sizeBytes + name.length + numbersBytes
+    for (const { value } of siblings) neededBytes += value.length + numbersBytes
+    if (from === this.#to && siblings.length > 0 && this.#canGrowInPlace(neededBytes)) {
+      scratchSlab.begin()
+      writeSiblings(scratchSlab, name, siblings, numbers)
+      assert(this.#bytes === scratchSlab.bytes, 'the cell fits in the slab')
+      this.#to = scratchSlab.at
+      this.#written = from
+      return scratchSlab.close()
+    }
+    const into = allocate(neededBytes, scratchSlab)
+    into.rawPart(this.#bytes, this.#from, from)
+    if (siblings.length > 0) writeSiblings(into, name, siblings, numbers)
+    into.rawPart(this.#bytes, to, this.#to)
+    const before = from - this.#from
+    this.#take(into)
+    if (siblings.length > 0) this.#written += before
+  }
+
+  /**
+   * Reports whether a cell can be appended without copying the page. That requires the page to be the last one in the
+   * shared buffer, with room after it, which is usual while a new entry is written cell by cell.
+   */
+  #canGrowInPlace(needBytes: number): boolean {
+    if (this.#bytes !== scratchSlab.bytes || this.#to !== scratchSlab.start) return false
+    return needBytes <= shortBytes && this.#from + needBytes <= scratchSlab.bytes.length
+  }
+
+  /**
+   * Returns the cells in name order, starting at `name`. If `name` is not empty, only cells of the same CRDT type as
+   * `name` are returned.
+   */
+  from(name: string, numbers: NameTables): (readonly StoredSibling[])[] {
+    let cells: (readonly StoredSibling[])[] = none
+    if (name !== '') this.#seek(name)
+    const bytes = this.#bytes
+    for (let at = name === '' ? this.#from : cellFrom; at < this.#to; at = cellTo) {
+      const next = nameAt(bytes, at)
+      if (name !== '' && next.charCodeAt(0) !== name.charCodeAt(0)) break
+      cellFrom = at
+      cellTo = cellEnd(bytes, at)
+      cells = appended(cells, this.#remember(next, readSiblings(bytes, next, numbers)))
+    }
+    return cells
+  }
+
+  cellTypes(): readonly TypeId[] {
+    let types: readonly TypeId[] = noTypes
+    let latest = 0
+    for (let at = this.#from; at < this.#to; at = cellEnd(this.#bytes, at)) {
+      const type = typeAt(this.#bytes, at)
+      if (type === latest) continue
+      types = types.length === 0 ? (onlyType[type] ??= [type]) : [...types, type]
+      latest = type
+    }
+    return types
+  }
+
+  names(): string[] {
+    const names: string[] = []
+    for (let at = this.#from; at < this.#to; at = cellEnd(this.#bytes, at)) names.push(nameAt(this.#bytes, at))
+    return names
+  }
+
+  /**
+   * Returns the name of the cell before which to split a large page, or undefined if the page has only one cell. If the
+   * cell just written, `written`, is the last one, the page is split there, because lists grow at the end. Otherwise
+   * the page is split in the middle.
+   */
+  middle(written: string): string | undefined {
+    const bytes = this.#bytes
+    if (this.#seek(written) && cellTo === this.#to && cellFrom > this.#from) return written
+    const half = (this.#from + this.#to) / 2
+    let at = this.#from
+    for (let next = cellEnd(bytes, at); next < this.#to && at < half; next = cellEnd(bytes, at)) at = next
+    return at === this.#from ? undefined : nameAt(bytes, at)
+  }
+
+  giveFrom(name: string, to: CellPage): void {
+    this.#seek(name)
+    to.#bytes = this.#bytes
+    to.#from = cellFrom
+    to.#to = this.#to
+    to.#written = cellFrom
+    this.#to = cellFrom
+    this.#written = this.#from
+  }
+}
+
+function typeAt(bytes: Uint8Array, cell: number): TypeId {
+  const first = bytes[cell] as number
+  return first < 0x80 ? first : (bytes[cell + 1] as number)
+}
+
+function nameAt(bytes: Uint8Array, cell: number): string {
+  const path = (bytes[cell] as number) < 0x80 ? cell + 1 : cell + 2
+  return cellKey(typeAt(bytes, cell), interned.of(bytes, path, skipValue(bytes, path)))
+}
+
+/**
+ * Returns the offset after the encoded number at `at`. The bytes were validated on arrival, so they are not checked
+ * again.
+ */
+function skipNumber(bytes: Uint8Array, at: number): number {
+  const head = bytes[at] as number
+  return head < 0x80 || head >= 0xe0 ? at + 1 : head === 0xcb ? at + 9 : skipValue(bytes, at)
+}
+
+function cellEnd(bytes: Uint8Array, cell: number): number {
+  return siblingsEnd(bytes, skipValue(bytes, skipNumber(bytes, cell)))
+}
+
+/**
+ * Returns the offset at which a cell's siblings end. `from` is the offset of the cell's sibling count. Also sets
+ * `siblingCount` and `siblingsAt`.
+ */
+function siblingsEnd(bytes: Uint8Array, from: number): number {
+  const head = bytes[from] as number
+  let at = from + 1
+  if (head < 0x80) siblingCount = head
+  else if (head >= 0xe0) siblingCount = head - 0x100
+  else {
+    const reader = new Reader(bytes, from)
+    siblingCount = reader.number()
+    at = reader.at
+  }
+  siblingsAt = at
+  const isExpiring = siblingCount < 0
+  for (let left = Math.abs(siblingCount); left > 0; left--) {
+    at = skipNumber(bytes, skipNumber(bytes, skipNumber(bytes, skipNumber(bytes, at))))
+    if (isExpiring) at = skipNumber(bytes, at)
+    at = skipValue(bytes, at)
+  }
+  return at
+}
+
+/**
+ * Compares the cell path encoded in `bytes` with the path in `name`. A cell name is one character for the type,
+ * followed by the path.
+ */
+function comparePath(bytes: Uint8Array, from: number, to: number, name: string): number {
+  const length = Math.min(to - from, name.length - 1)
+  for (let i = 0; i < length; i++) {
+    const order = (bytes[from + i] as number) - name.charCodeAt(i + 1)
+    if (order !== 0) return order
+  }
+  return to - from - (name.length - 1)
+}
+
+/** Decodes the siblings of the cell that `siblingsEnd` examined last, using `siblingsAt` and `siblingCount`. */
+function readSiblings(bytes: Uint8Array, name: string, numbers: NameTables): StoredSibling[] {
+  let siblings: StoredSibling[] = none
+  const reader = new Reader(bytes, siblingsAt)
+  const isExpiring = siblingCount < 0
+  for (let left = Math.abs(siblingCount); left > 0; left--) {
+    siblings = appended(siblings, new StoredSibling(name, reader, numbers, isExpiring))
+  }
+  return siblings
+}
+
+function writeSiblings(
+  into: Writer,
+  name: string,
+  siblings: readonly Sibling[],
+  { origins, agents }: NameTables,
+): void {
+  into.number(name.charCodeAt(0))
+  into.rawBinary(name, 1)
+  let isExpiring = false
+  for (const { expires } of siblings) isExpiring ||= expires !== 0
+  into.number(isExpiring ? -siblings.length : siblings.length)
+  for (const { origin, seq, time, agent, expires, value } of siblings) {
+    into.number(origins.numberOf(origin))
+    into.number(seq)
+    into.number(time)
+    into.number(agents.numberOf(agent))
+    if (isExpiring) into.number(expires)
+    into.raw(value)
+  }
+}

@@ -1,0 +1,117 @@
+/**
+ * Moves a joining node's early writes into a newer generation of the space. A node may write before it meets its first
+ * peers, and then learn that they have a newer generation. Without the migration, the node would either lose these
+ * entries or remain isolated with them.
+ */
+import { limits } from '../base/limits.ts'
+import type { Sibling } from '../crdt/cell-model-and-merge.ts'
+import { timeToMs } from '../crdt/hybrid-clock.ts'
+import { bytesToWrite, decodeDelta } from '../crdt/delta.ts'
+import { nodeOf } from '../crdt/version-vector.ts'
+import type { Replica } from './replica.ts'
+import type { Space } from './space.ts'
+import type { StoredSibling } from './cell-page.ts'
+import { isSystemKey } from './system-keys.ts'
+
+/**
+ * Limits on the size of a migration, which runs in one synchronous step. Untuned; a migration of this size takes a few
+ * hundred milliseconds.
+ */
+const maxDeltas = 10_000
+const maxBytes = 8 * 2 ** 20
+/**
+ * A space is not migrated if it has a write older than this. Migrated entries get the migration's timestamp, so old
+ * values would appear new. Untuned.
+ */
+export const maxMigrationAgeMs: number = 10 * 60_000
+
+export interface SystemKeys {
+  /** System keys to migrate. Other system entries are discarded with their generation. */
+  readonly moved: readonly string[]
+  /** Entries under this prefix can be neither migrated nor dropped, so a space that has one is not migrated. */
+  readonly pinningPrefix: string
+}
+
+interface MigratedSibling {
+  readonly key: string
+  readonly sibling: Sibling & Pick<StoredSibling, 'name'>
+}
+
+/**
+ * Migrates a space to `generation`. Returns false and changes nothing if other nodes wrote to the space, if it is too
+ * old, too large or incomplete, or if too many writes are waiting for the disk.
+ */
+export function migrateToGeneration(
+  replica: Replica,
+  space: Space,
+  generation: number,
+  systemKeys: SystemKeys,
+  nowMs: number,
+): boolean {
+  const keys = migratableKeys(space, nodeOf(replica.origin), nowMs)
+  if (keys === undefined) return false
+  const moving: MigratedSibling[] = []
+  let remainingBytes = maxBytes
+  for (const key of keys) {
+    if (key.startsWith(systemKeys.pinningPrefix)) return false
+    if (isSystemKey(key) && !systemKeys.moved.includes(key)) continue
+    for (const sibling of space.entry(key).siblings()) {
+      const item = { key, sibling }
+      moving.push(item)
+      remainingBytes -= sizeOf(item)
+    }
+  }
+  // Check the size and the disk backlog now, because the writes must not fail once the old generation is deleted.
+  if (remainingBytes < 0 || replica.waitingBytes > limits.uncommittedBytes - 4 * maxBytes) return false
+  const next = replica.openGeneration(space.name, generation)
+  if (next === undefined) return false
+  for (const [agent, items] of Map.groupBy(moving, ({ sibling }) => sibling.agent)) {
+    let batch: MigratedSibling[] = []
+    let sizeBytes = 0
+    const write = (): void => {
+      replica.transact(next, { nowMs, agent, reason: 'moved' }, (change) => {
+        for (const { key, sibling } of batch) {
+          change.repair(next.entry(key), sibling.name, [], sibling.value, sibling.expires)
+        }
+      })
+      batch = []
+      sizeBytes = 0
+    }
+    for (const item of items) {
+      batch.push(item)
+      sizeBytes += sizeOf(item)
+      if (sizeBytes > limits.deltaBytes / 2 || batch.length >= limits.deltaWrites / 2) write()
+    }
+    if (batch.length > 0) write()
+  }
+  // Start a new epoch. List items are identified by dots, and migrated items keep their old ids. Sequence numbers
+  // restart in the new generation, so under the same epoch a new item could get the id of a migrated one.
+  replica.renewSoon()
+  return true
+}
+
+function sizeOf({ key, sibling: { name, value } }: MigratedSibling): number {
+  return bytesToWrite(key, name, value, 0)
+}
+
+/**
+ * Returns every key ever written to the space. Returns undefined if the space cannot be migrated: other nodes also
+ * wrote to it, it is too old or too large, or its log is incomplete.
+ */
+function migratableKeys({ replicaSet, logs }: Space, node: string, nowMs: number): Set<string> | undefined {
+  if (replicaSet.size > 0) return undefined
+  const keys = new Set<string>()
+  let deltas = 0
+  for (const log of logs.values()) {
+    deltas += log.seq
+    if (nodeOf(log.origin) !== node || log.fork !== undefined || deltas > maxDeltas) return undefined
+    for (let seq = 1; seq <= log.seq; seq++) {
+      const entry = log.entry(seq)
+      if (entry === undefined) return undefined
+      const { time, clears, writes } = decodeDelta(log.origin, seq, entry.body)
+      if (timeToMs(time) < nowMs - maxMigrationAgeMs) return undefined
+      for (const { key } of [...clears, ...writes]) keys.add(key)
+    }
+  }
+  return keys
+}

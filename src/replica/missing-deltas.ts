@@ -1,0 +1,58 @@
+/**
+ * The deltas that a peer is missing, in the order in which this node applied them. Any prefix of the list can therefore
+ * be sent on its own.
+ */
+import type { OriginId, ReadonlyVector } from '../crdt/version-vector.ts'
+import type { Run } from '../wire/frame-types.ts'
+import { insertSorted } from '../base/collections/binary-search.ts'
+import type { OriginLog } from './origin-delta-log.ts'
+import type { Space } from './space.ts'
+
+interface MissingDeltas {
+  readonly runs: readonly Run[]
+  readonly sizeBytes: number
+  readonly more: boolean
+  /** Some of the deltas have been pruned from the log, so only a Merkle tree sync can help. `runs` is then empty. */
+  readonly below: boolean
+}
+
+/** The next delta to send from one origin's log. */
+interface LogCursor {
+  readonly log: OriginLog
+  seq: number
+  localSeq: number
+}
+
+export function missingDeltas(space: Space, theirs: ReadonlyVector, maxBytes: number): MissingDeltas {
+  /** One cursor per log, in descending apply order, so that `pop` returns the log with the next delta to send. */
+  const sources: LogCursor[] = []
+  for (const log of space.logs.values()) {
+    const peerSeq = theirs.get(log.origin) ?? 0
+    if (log.seq <= peerSeq) continue
+    if (peerSeq + 1 >= (space.history.unpersistedFrom.get(log.origin) ?? Infinity)) continue
+    const localSeq = log.localSeqOf(peerSeq + 1)
+    if (localSeq === undefined) return { runs: [], sizeBytes: 0, more: false, below: true }
+    sources.push({ log, seq: peerSeq + 1, localSeq })
+  }
+  sources.sort((a, b) => b.localSeq - a.localSeq)
+  const runs: { origin: OriginId; seq: number; bodies: Uint8Array[] }[] = []
+  let sizeBytes = 0
+  for (let source = sources.pop(); source !== undefined; source = sources.pop()) {
+    const { origin } = source.log
+    const until = sources.at(-1)?.localSeq ?? Infinity
+    const run = { origin, seq: source.seq, bodies: [] as Uint8Array[] }
+    runs.push(run)
+    let next = space.history.sendable(origin, source.seq)
+    while (next !== undefined && next.localSeq < until && sizeBytes < maxBytes) {
+      run.bodies.push(next.body)
+      sizeBytes += next.body.length
+      next = space.history.sendable(origin, ++source.seq)
+    }
+    if (next !== undefined) {
+      source.localSeq = next.localSeq
+      insertSorted(sources, source, ({ localSeq }) => -localSeq)
+    }
+    if (sizeBytes >= maxBytes) return { runs, sizeBytes, more: sources.length > 0, below: false }
+  }
+  return { runs, sizeBytes, more: false, below: false }
+}

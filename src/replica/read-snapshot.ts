@@ -1,0 +1,68 @@
+/**
+ * A consistent view of the entries of a space at one instant, for a reader that runs concurrently with writers. It
+ * combines a store snapshot with copies of the entries that were not yet stored.
+ */
+import { assert } from '../base/assert.ts'
+import { compareUtf8 } from '../base/encoding/bytes.ts'
+import type { Row, RowReader } from '../base/row-interfaces.ts'
+import { nextVersion } from '../crdt/change-set.ts'
+import type { StoredEntry } from './entry.ts'
+import { entryKeyOf } from './row-keys.ts'
+import type { Space } from './space.ts'
+
+export class ReadSnapshot {
+  readonly #space: Space
+  readonly #rows: RowReader
+  /** A cached entry with a later version was changed or loaded after this view was created. */
+  readonly #version: number = nextVersion()
+  /** Copies of the entries that had changes not yet on disk when this view was created, sorted by key. */
+  readonly #unstored: readonly StoredEntry[]
+  #next = 0
+
+  /**
+   * `rows` must be a snapshot of the store that was taken just before this call, with no `await` in between. The view
+   * lists the keys that begin with `prefix` and sort after `after`.
+   */
+  constructor(space: Space, rows: RowReader, prefix: string, after: string) {
+    this.#space = space
+    this.#rows = rows
+    const keys = space.entries.unstored(prefix)
+    this.#unstored = (after === '' ? keys : keys.filter((key) => compareUtf8(key, after) > 0)).map((key) => {
+      const entry = space.entries.cached(key)
+      assert(entry !== undefined, 'an entry stays in memory until the store has it')
+      return entry.copy(rows)
+    })
+  }
+
+  /**
+   * Yields the entries up to the last row of `page`, or all remaining entries if there is no page. Read each entry
+   * before advancing the generator, because the entry may be the live cached object, which later writes change.
+   */
+  *entries(page?: readonly Row[]): Generator<StoredEntry, void, void> {
+    for (const [rowKey, row] of page ?? []) {
+      const key = entryKeyOf(rowKey)
+      yield* this.#unstoredBefore(key)
+      if (this.#unstored[this.#next]?.key === key) yield this.#liveOrCopy(this.#unstored[this.#next++] as StoredEntry)
+      else yield this.#unchanged(key) ?? this.#space.entries.fromRow(key, row, this.#rows)
+    }
+    if (page === undefined) yield* this.#unstoredBefore(undefined)
+  }
+
+  *#unstoredBefore(key: string | undefined): Generator<StoredEntry, void, void> {
+    for (let copy = this.#unstored[this.#next]; copy !== undefined; copy = this.#unstored[this.#next]) {
+      if (key !== undefined && compareUtf8(copy.key, key) >= 0) return
+      this.#next++
+      yield this.#liveOrCopy(copy)
+    }
+  }
+
+  #liveOrCopy(copy: StoredEntry): StoredEntry {
+    return this.#unchanged(copy.key) ?? copy
+  }
+
+  /** Returns the cached entry if it has not changed since the view was created. */
+  #unchanged(key: string): StoredEntry | undefined {
+    const entry = this.#space.entries.cached(key)
+    return entry !== undefined && entry.version < this.#version ? entry : undefined
+  }
+}

@@ -1,0 +1,482 @@
+/**
+ * Merges a snapshot of another replica into a space, a few entries at a time. A snapshot consists of that replica's
+ * version vector and its cells in some leaf ranges of the Merkle tree. A value is dropped if one side has seen it but
+ * no longer holds it (see `mergeCell`).
+ *
+ * The snapshot's cells are first written to temporary (staged) rows. A single commit record then makes the result
+ * visible, and advances the local version vector to cover the snapshot's. The entries themselves are merged afterwards,
+ * in two ways:
+ *
+ * - `advance` walks over all entries in key order, in bounded steps. All entries up to its cursor are merged.
+ * - An entry beyond the cursor is merged when it is first used. A marker row, written in the same batch as the entry,
+ *   prevents a second merge.
+ *
+ * If the snapshot has no cells for an entry, a second merge is harmless: it removes only values that the snapshot's
+ * version vector covers, never later writes. Such an entry therefore gets no marker, except under the `reconcile` rule.
+ *
+ * The Merkle tree is updated as entries are merged. Until the walk completes, its root corresponds to no version
+ * vector, and the space is catching up.
+ */
+import { compareBytes, compareUtf8, equalBytes } from '../base/encoding/bytes.ts'
+import { Reader, Writer } from '../base/encoding/msgpack.ts'
+import type { RowSink } from '../base/row-interfaces.ts'
+import { firstIndex } from '../base/collections/binary-search.ts'
+import { cellKey } from '../crdt/change-set.ts'
+import { compareSiblings, mergeCell, sameDot, type Sibling, type Siblings } from '../crdt/cell-model-and-merge.ts'
+import { covers, readOrigin, writeOrigin, type ReadonlyVector, type Vector } from '../crdt/version-vector.ts'
+import { decodeSnapshot } from '../crdt/canonical-snapshot.ts'
+import { winningSibling } from '../crdt/types/all-types.ts'
+import { assertIntact } from './assert-intact.ts'
+import type { StoredEntry } from './entry.ts'
+import type { Position } from './origin-delta-log.ts'
+import { KeyWriter, table } from './row-keys.ts'
+import type { Space } from './space.ts'
+import { leafCount, leafOf, type Sum } from './merkle-tree.ts'
+
+export type EntryCells = ReadonlyMap<string, Siblings>
+
+/** Merges a cell of this replica with the same cell of the snapshot. */
+export interface MergeRule {
+  (mine: Siblings, theirs: Siblings, key: string, name: string): Siblings
+  /**
+   * The version vectors of both sides. Set only for the ordinary CRDT join (`joinRule`), not for the rules that repair
+   * cells.
+   */
+  readonly joins?: { readonly ownVector: ReadonlyVector; readonly theirVector: ReadonlyVector }
+}
+
+/**
+ * The leaf ranges in which two Merkle trees differ, as a bitmap with one bit per range of adjacent leaves. An empty
+ * bitmap means the whole tree.
+ */
+export class LeafRanges {
+  readonly bits: Uint8Array
+
+  constructor(bits: Uint8Array) {
+    this.bits = bits
+  }
+
+  get width(): number {
+    return 8 * this.bits.length
+  }
+
+  has(leaf: number): boolean {
+    if (this.bits.length === 0) return true
+    const range = Math.floor((leaf * this.width) / leafCount)
+    return ((this.bits[range >> 3] as number) & (1 << (range & 7))) !== 0
+  }
+}
+
+/** The state of a space at one instant: everything another replica needs to merge a snapshot of it. */
+export interface SpaceState {
+  readonly positions: readonly Position[]
+  readonly vector: ReadonlyVector
+  readonly context: Uint8Array
+  readonly root: Sum
+}
+
+/**
+ * A request to capture the state of a space when the next batch is written. It is made by a reader that needs a state
+ * that matches the rows on disk.
+ */
+export interface PendingCheckpoint {
+  state: SpaceState | undefined
+  isStored: boolean
+}
+
+const keys = new KeyWriter()
+const row = new Writer()
+
+const part = { record: 0, progress: 1, staging: 2 } as const
+
+function snapshotMergeKey(space: number, which: number): Uint8Array {
+  return keys.start(table.snapshotMerge).short(space).ordered(which).bytes
+}
+
+export function chunkKey(space: number, number: number): Uint8Array {
+  return keys.start(table.staged).short(space).ordered(0).ordered(number).bytes
+}
+
+function markerKey(space: number, key: string): Uint8Array {
+  return keys.start(table.staged).short(space).ordered(1).text(key).bytes
+}
+
+export function joinRule(mine: ReadonlyVector, theirs: ReadonlyVector): MergeRule {
+  const join = (ours: Siblings, others: Siblings): Siblings => mergeCell(ours, mine, others, theirs)
+  return Object.assign(join, { joins: { ownVector: mine, theirVector: theirs } })
+}
+
+/**
+ * Returns the merge rule for repairing corrupt local cells. It takes the snapshot's siblings, and keeps only those
+ * local siblings that the snapshot's version vector does not cover.
+ */
+function replaceRule(theirVector: ReadonlyVector): MergeRule {
+  return (mine, theirs) => {
+    const merged = mine.filter((sibling) => !covers(theirVector, sibling))
+    for (const sibling of theirs) merged.push(mine.find((own) => isSame(own, sibling)) ?? sibling)
+    return merged.sort(compareSiblings)
+  }
+}
+
+/**
+ * Returns the merge rule for cells that differ although both replicas are intact and have seen the same deltas. A bug
+ * may have lost a sibling on either side, so a missing sibling is not treated as removed.
+ *
+ * Siblings that both sides have are kept. Among the siblings that only one side has, the rule picks the winner, and
+ * keeps it unless an already kept sibling is newer. Both replicas thus arrive at the same cells.
+ */
+function reconcileRule(seen: ReadonlyVector): MergeRule {
+  return (mine, theirs, _, name) => {
+    const merged = mine.filter((sibling) => !covers(seen, sibling) || theirs.some((other) => isSame(sibling, other)))
+    const disputed = [
+      ...mine.filter((sibling) => !merged.includes(sibling)),
+      ...theirs.filter((other) => !mine.some((own) => isSame(own, other))),
+    ]
+    const type = name.charCodeAt(0)
+    // The two sides may hold different values under the same dot. Break that tie by sorting the greater value first.
+    const best = winningSibling(
+      type,
+      disputed.sort((a, b) => compareSiblings(b, a) || compareBytes(b.value, a.value)),
+    )
+    if (best !== undefined && winningSibling(type, [...merged, best]) === best) merged.push(best)
+    return merged.sort(compareSiblings)
+  }
+}
+
+function isSame(a: Sibling, b: Sibling): boolean {
+  return (
+    sameDot(a, b) && a.time === b.time && a.agent === b.agent && a.expires === b.expires && equalBytes(a.value, b.value)
+  )
+}
+
+export const noCells: EntryCells = new Map()
+
+export interface SnapshotCommit {
+  readonly mine: ReadonlyVector
+  readonly theirs: ReadonlyVector
+  readonly ranges: LeafRanges
+  readonly lastKeys: readonly string[]
+  /** The amount by which the merge must change each 32-bit word of the Merkle root, if known. */
+  readonly expectedSum: Sum | undefined
+  readonly rule: (typeof rules)[number]
+}
+
+/** The ways to combine local cells with a snapshot's cells. Rows on disk identify a rule by its index in this list. */
+const rules = ['join', 'replace', 'reconcile'] as const
+/**
+ * The maximum number of entries that a merge reports as having differed although both replicas had seen the same
+ * deltas. Untuned; more than an operator would inspect.
+ */
+const maxReportedEntries = 1_000
+
+/** A committed snapshot that is being merged into the entries. */
+export class SnapshotMerge {
+  readonly #owner: Space
+  readonly #commit: SnapshotCommit
+  readonly #merge: MergeRule
+  #remainingSum: Sum | undefined
+  /** All entries up to and including this key are merged. No key is empty, so the empty string means that none are. */
+  #cursor = ''
+  #firstChunk = 0
+  /** The snapshot's chunks before this index have been deleted, either on disk or in the batch being written. */
+  #dropped = 0
+  #isNew: boolean
+  #isDirty = false
+  /** Keys of entries that differed although both sides had seen the same deltas. */
+  readonly reconciled: string[] = []
+  /**
+   * Keys beyond `#cursor` whose entries were merged early, since the last flush. The next flush writes a marker row for
+   * each, so that it is not merged again.
+   */
+  readonly #markersToWrite = new Set<string>()
+  readonly #markersToDelete = new Set<string>()
+  #walking = false
+  /** Caches the last decoded chunk, because neighbouring keys are usually needed next. */
+  #decoded: { readonly number: number; readonly entries: Map<string, Map<string, Sibling[]>> } | undefined
+  /** The snapshot chunk that `advance` has reached, its keys, and the position among them. */
+  #walk: { readonly number: number; readonly keys: readonly string[]; at: number } | undefined
+  /** The keys of local entries that `advance` has yet to merge, in order. The caller supplies them through `feed`. */
+  #local: string[] = []
+  #localDone = false
+
+  constructor(owner: Space, commit: SnapshotCommit, isNew: boolean) {
+    this.#owner = owner
+    this.#commit = commit
+    this.#isNew = isNew
+    this.#remainingSum = commit.expectedSum?.slice()
+    const { rule, mine, theirs } = commit
+    this.#merge =
+      rule === 'join' ? joinRule(mine, theirs) : rule === 'replace' ? replaceRule(theirs) : reconcileRule(theirs)
+  }
+
+  /** Merges the snapshot's cells into an entry, unless they are already merged. */
+  take(entry: StoredEntry): void {
+    if (this.#isMerged(entry)) {
+      entry.snapshotMerge = this
+      return
+    }
+    const theirs = this.#staged(entry.key)
+    const { root } = this.#owner.tree
+    const before = root.slice()
+    const changed = this.#owner.mergeEntry(entry, theirs, this.#merge)
+    // Mark the entry as merged only now, because `mergeEntry` throws without merging if the entry's rows are corrupt.
+    entry.snapshotMerge = this
+    const { rule } = this.#commit
+    if (changed && rule === 'reconcile' && this.reconciled.length < maxReportedEntries) this.reconciled.push(entry.key)
+    // Decide whether the entry needs a marker row that prevents a second merge. Repeating a join that changed nothing
+    // is harmless. Repeating the `replace` or `reconcile` rule could restore values that have been superseded since, or
+    // drop a newer conflict.
+    const mayRepeat = theirs.size === 0 && rule !== 'reconcile'
+    if (!changed && (rule === 'join' || mayRepeat)) return
+    if (this.#remainingSum !== undefined) {
+      for (let i = 0; i < before.length; i++) {
+        this.#remainingSum[i] = (this.#remainingSum[i] as number) - ((root[i] as number) - (before[i] as number))
+      }
+    }
+    this.#isDirty = true
+    if (!mayRepeat && !this.#walking) this.#markersToWrite.add(entry.key)
+    this.#owner.touch()
+  }
+
+  #isMerged({ key, leaf }: StoredEntry): boolean {
+    if (compareUtf8(key, this.#cursor) <= 0 || !this.#commit.ranges.has(leaf) || this.#markersToWrite.has(key))
+      return true
+    return this.#owner.rows.get(markerKey(this.#owner.number, key)) !== undefined
+  }
+
+  /** Returns the snapshot's cells for one entry. They may span several chunks. */
+  #staged(key: string): EntryCells {
+    const { lastKeys } = this.#commit
+    let merged: Map<string, Sibling[]> | undefined
+    const isReached = (chunk: number): boolean => compareUtf8(lastKeys[chunk] as string, key) >= 0
+    for (let at = firstIndex(lastKeys.length, isReached, this.#firstChunk); at < lastKeys.length; at++) {
+      const cells = this.#chunk(at).get(key)
+      if (cells === undefined) break
+      if (merged === undefined) merged = cells
+      else {
+        merged = new Map(merged)
+        for (const [name, siblings] of cells) merged.set(name, [...(merged.get(name) ?? []), ...siblings])
+      }
+      if (lastKeys[at] !== key) break
+    }
+    return merged ?? noCells
+  }
+
+  #chunk(number: number): Map<string, Map<string, Sibling[]>> {
+    if (this.#decoded?.number === number) return this.#decoded.entries
+    const bytes = this.#owner.rows.get(chunkKey(this.#owner.number, number))
+    assertIntact(bytes !== undefined, 'a staged chunk has no row')
+    const entries = new Map<string, Map<string, Sibling[]>>()
+    decodeSnapshot(bytes, new Map(), (key, type, path, sibling) => {
+      const cells = entries.get(key) ?? new Map<string, Sibling[]>()
+      const name = cellKey(type, path)
+      entries.set(key, cells.set(name, [...(cells.get(name) ?? []), sibling]))
+    })
+    this.#decoded = { number, entries }
+    return entries
+  }
+
+  /**
+   * Whether `advance` needs more keys of local entries. The caller then scans the entry rows and passes the keys, in
+   * order, to `feed`.
+   */
+  get wantsKeys(): boolean {
+    return this.#local.length === 0 && !this.#localDone
+  }
+
+  feed(localKeys: readonly string[], done: boolean): void {
+    for (const key of localKeys) {
+      if (compareUtf8(key, this.#cursor) > 0 && this.#commit.ranges.has(leafOf(key))) this.#local.push(key)
+    }
+    this.#localDone ||= done
+  }
+
+  /** Merges up to `maxEntries` entries. Returns true when all are merged. */
+  advance(maxEntries: number): boolean {
+    const { lastKeys } = this.#commit
+    let localAt = 0
+    for (let left = maxEntries; left > 0; left--) {
+      if (localAt === this.#local.length && !this.#localDone) break
+      const local = this.#local[localAt]
+      const staged = this.#nextStaged()
+      if (local === undefined && staged === undefined) break
+      const isStagedFirst = staged !== undefined && (local === undefined || compareUtf8(staged, local) < 0)
+      const key = isStagedFirst ? staged : (local as string)
+      if (!isStagedFirst) localAt++
+      this.#walking = true
+      try {
+        this.#owner.entry(key)
+      } finally {
+        this.#walking = false
+      }
+      if (!this.#markersToWrite.delete(key)) this.#markersToDelete.add(key)
+      this.#cursor = key
+      this.#isDirty = true
+      while (this.#firstChunk < lastKeys.length && compareUtf8(lastKeys[this.#firstChunk] as string, key) <= 0) {
+        this.#firstChunk++
+      }
+    }
+    this.#local.splice(0, localAt)
+    if (this.#isDirty) this.#owner.touch()
+    return this.#localDone && this.#local.length === 0 && this.#firstChunk >= lastKeys.length
+  }
+
+  #nextStaged(): string | undefined {
+    for (let number = this.#firstChunk; number < this.#commit.lastKeys.length; number++) {
+      if (this.#walk?.number !== number) this.#walk = { number, keys: [...this.#chunk(number).keys()], at: 0 }
+      const { keys: inChunk } = this.#walk
+      for (; this.#walk.at < inChunk.length; this.#walk.at++) {
+        const key = inChunk[this.#walk.at] as string
+        if (compareUtf8(key, this.#cursor) > 0) return key
+      }
+    }
+    return undefined
+  }
+
+  /** Whether the merged Merkle root differs from the one that the snapshot announced. False if it announced none. */
+  get hasRootMismatch(): boolean {
+    return this.#remainingSum?.some((lane) => lane !== 0) === true
+  }
+
+  flush(sink: RowSink): void {
+    const { number } = this.#owner
+    if (this.#isNew) {
+      sink.put(snapshotMergeKey(number, part.record), this.#encode())
+      sink.del(snapshotMergeKey(number, part.staging))
+    }
+    if (!this.#isDirty && !this.#isNew) return
+    this.#isNew = false
+    this.#isDirty = false
+    for (const key of this.#markersToWrite) sink.put(markerKey(number, key), new Uint8Array(0))
+    this.#markersToWrite.clear()
+    for (const key of this.#markersToDelete) {
+      if (this.#owner.rows.get(markerKey(number, key)) !== undefined) sink.del(markerKey(number, key))
+    }
+    this.#markersToDelete.clear()
+    for (; this.#dropped < this.#firstChunk; this.#dropped++) sink.del(chunkKey(number, this.#dropped))
+    row.rewind()
+    row.string(this.#cursor)
+    row.number(this.#firstChunk)
+    row.array(this.#remainingSum?.length ?? 0)
+    for (const lane of this.#remainingSum ?? []) row.number(lane)
+    sink.put(snapshotMergeKey(number, part.progress), row.bytes.subarray(0, row.at))
+  }
+
+  /** Deletes the remaining bookkeeping rows once everything is merged. */
+  finish(sink: RowSink): void {
+    this.flush(sink)
+    sink.del(snapshotMergeKey(this.#owner.number, part.record))
+    sink.del(snapshotMergeKey(this.#owner.number, part.progress))
+  }
+
+  #encode(): Uint8Array {
+    const { mine, theirs, ranges, lastKeys, rule } = this.#commit
+    row.rewind()
+    for (const vector of [mine, theirs]) {
+      row.array(2 * vector.size)
+      for (const [origin, seq] of vector) {
+        writeOrigin(row, origin)
+        row.number(seq)
+      }
+    }
+    row.bin(ranges.bits)
+    row.number(rules.indexOf(rule))
+    row.array(lastKeys.length)
+    for (const key of lastKeys) row.string(key)
+    return row.bytes.subarray(0, row.at)
+  }
+
+  /** Loads the commit record when the replica opens. The progress row is then passed to `resume`. */
+  static load(owner: Space, bytes: Uint8Array): SnapshotMerge {
+    const reader = new Reader(bytes)
+    const readVector = (): Vector => {
+      const vector: Vector = new Map()
+      for (let left = reader.array(); left > 0; left -= 2) vector.set(readOrigin(reader), reader.uint())
+      return vector
+    }
+    const mine = readVector()
+    const theirs = readVector()
+    const ranges = new LeafRanges(reader.bin().slice())
+    const rule = rules[reader.uint()] ?? 'join'
+    const lastKeys: string[] = []
+    for (let left = reader.array(); left > 0; left--) lastKeys.push(reader.string())
+    reader.finish()
+    return new SnapshotMerge(owner, { mine, theirs, ranges, lastKeys, expectedSum: undefined, rule }, false)
+  }
+
+  resume(bytes: Uint8Array): void {
+    const reader = new Reader(bytes)
+    this.#cursor = reader.string()
+    this.#firstChunk = this.#dropped = reader.uint()
+    const lanes = reader.array()
+    if (lanes > 0) this.#remainingSum = Uint32Array.from({ length: lanes }, () => reader.uint())
+  }
+}
+
+/**
+ * Writes the chunks of an incoming snapshot to temporary rows, until the snapshot is committed. A header row stores an
+ * upper bound on the number of chunks, so that they can be deleted if the transfer is abandoned.
+ */
+export class SnapshotStaging {
+  readonly #space: number
+  readonly #pending: Uint8Array[] = []
+  /** The number of chunks that were put into batches. */
+  #flushed = 0
+  storedCount = 0
+  #reserved = 0
+  #abandoned = false
+
+  constructor(space: number, reserved: number = 0) {
+    this.#space = space
+    this.#reserved = reserved
+  }
+
+  add(cells: Uint8Array): void {
+    this.#pending.push(cells)
+  }
+
+  get count(): number {
+    return this.#flushed + this.#pending.length
+  }
+
+  stored(): void {
+    this.storedCount = this.#flushed
+  }
+
+  abandon(): void {
+    this.#abandoned = true
+    this.#pending.length = 0
+  }
+
+  /**
+   * Writes the pending chunks, or deletes all chunks if the transfer was abandoned. Returns true in the second case,
+   * after which no further flush is needed.
+   */
+  flush(sink: RowSink): boolean {
+    if (this.#abandoned) {
+      for (let number = 0; number < this.#reserved; number++) sink.del(chunkKey(this.#space, number))
+      sink.del(snapshotMergeKey(this.#space, part.staging))
+      return true
+    }
+    if (this.count > this.#reserved) {
+      // Raise the stored upper bound on the number of chunks in large steps, so that its row is rarely rewritten.
+      this.#reserved = this.count + 256
+      row.rewind()
+      row.number(this.#reserved)
+      sink.put(snapshotMergeKey(this.#space, part.staging), row.bytes.subarray(0, row.at))
+    }
+    for (const cells of this.#pending) sink.put(chunkKey(this.#space, this.#flushed++), cells)
+    this.#pending.length = 0
+    return false
+  }
+
+  static load(space: number, bytes: Uint8Array): SnapshotStaging {
+    return new SnapshotStaging(space, new Reader(bytes).uint())
+  }
+}
+
+/** Returns which of a snapshot merge's bookkeeping rows this key identifies. */
+export function snapshotMergePart(key: Uint8Array): keyof typeof part {
+  const which = key.at(-1)
+  return which === part.record ? 'record' : which === part.progress ? 'progress' : 'staging'
+}

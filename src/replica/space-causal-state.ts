@@ -1,0 +1,301 @@
+/**
+ * The delta history of a space: one log per origin, the version vector over all of them, and the causal context for the
+ * next local delta.
+ */
+import { limits } from '../base/limits.ts'
+import type { RowReader, RowSink } from '../base/row-interfaces.ts'
+import { none } from '../base/collections/short-lists.ts'
+import { startChain, type Chain, type Delta } from '../crdt/delta.ts'
+import { covers, type Dot, type OriginId, type ReadonlyVector, type Seen, type Vector } from '../crdt/version-vector.ts'
+import type { ChainHead } from '../wire/frame-types.ts'
+import { Anchors } from './context-anchors.ts'
+import { Context } from './causal-context.ts'
+import { OriginLog, type LogEntry, type Position } from './origin-delta-log.ts'
+import type { InternTable } from './intern-table.ts'
+import { Ranks } from './origin-order.ts'
+import type { SpaceBase } from './space-base.ts'
+
+/**
+ * If a space has more origins than this, `unseenBy` compares only the origins that changed. Untuned: with fewer
+ * origins, comparing all of them is no slower.
+ */
+const maxFullCompareOrigins = 64
+
+export class History implements Omit<SpaceBase, 'agents'> {
+  readonly number: number
+  readonly name: string
+  readonly generation: number
+  readonly rows: RowReader
+  readonly origins: InternTable<OriginId>
+  readonly anchors: Anchors = new Anchors(this)
+  readonly logs: Map<OriginId, OriginLog> = new Map()
+  readonly vector: Vector = new Map()
+  readonly ranks: Ranks = new Ranks(this.vector)
+  /**
+   * Like the version vector, except that an origin closed by a fork maps to Infinity. All dots of a closed origin thus
+   * count as seen.
+   */
+  readonly reach: Seen = {
+    get: (origin) => (this.logs.get(origin)?.fork === undefined ? this.vector.get(origin) : Infinity),
+  }
+  /**
+   * For each of this node's origins, including earlier epochs, the first sequence number that must not be sent because
+   * it is not yet on disk.
+   */
+  readonly unpersistedFrom: Map<OriginId, number> = new Map()
+  /**
+   * Version vectors of snapshots that are being sent. Deltas beyond them are not pruned, because the peers will request
+   * them next.
+   */
+  readonly pins: Set<ReadonlyVector> = new Set()
+  /**
+   * The number of deltas applied on this node. Each delta takes the next number as its position in the local apply
+   * order.
+   */
+  lastLocalSeq = 0
+  /** `logBytes` is the total size of all logs. `unprunableBytes` is the size that the last pruning could not remove. */
+  logBytes = 0
+  unprunableBytes = 0
+  /**
+   * Describes the most recent delta that was pruned early to free space. `atMs` is when the delta was written, and
+   * `untilMs` is when its retention period would have ended.
+   */
+  earlyPrune: { readonly atMs: number; readonly untilMs: number } | undefined
+  /** A counter that increases whenever the result of `durableVector` may have changed. */
+  durableVersion = 0
+  /**
+   * Origins that advanced since this node wrote its last delta. The next local delta lists them as its causal context.
+   */
+  readonly #advancedSinceWrite = new Set<OriginId>()
+  /**
+   * A copy of the version vector as a `Context`, for fast comparisons. The copy is out of date for the origins in
+   * `#advanced`.
+   */
+  #context: Context = Context.none
+  readonly #advanced = new Set<OriginId>()
+  readonly #undurable = new Set<OriginLog>()
+  #isSwept = false
+
+  constructor({ number, name, generation, rows, origins }: SpaceBase) {
+    this.number = number
+    this.name = name
+    this.generation = generation
+    this.rows = rows
+    this.origins = origins
+  }
+
+  log(origin: OriginId): OriginLog {
+    let log = this.logs.get(origin)
+    if (log === undefined) this.logs.set(origin, (log = new OriginLog(this, origin)))
+    return log
+  }
+
+  /** Records a delta whose writes were just applied. The caller must already have advanced the hash chain of `log`. */
+  append(log: OriginLog, { origin, seq, time, context }: Delta, body: Uint8Array, own: boolean): void {
+    this.#advance(origin, seq)
+    if (!own) this.#advancedSinceWrite.add(origin)
+    else if (this.#advancedSinceWrite.size > 0) this.#advancedSinceWrite.clear()
+    log.append(body, ++this.lastLocalSeq, time, context)
+    this.logBytes += body.length
+  }
+
+  #advance(origin: OriginId, seq: number): void {
+    const { vector } = this
+    const previousSize = vector.size
+    this.#advanced.add(origin)
+    if (seq === 0) vector.delete(origin)
+    else vector.set(origin, seq)
+    if (vector.size !== previousSize) this.ranks.moved()
+  }
+
+  contextFor(own: OriginId): readonly Dot[] {
+    const isFirst = !this.vector.has(own)
+    if (!isFirst && this.#advancedSinceWrite.size === 0) return none
+    const context: Dot[] = []
+    for (const origin of isFirst ? this.vector.keys() : this.#advancedSinceWrite) {
+      if (origin !== own) context.push({ origin, seq: this.vector.get(origin) as number })
+    }
+    return context
+  }
+
+  /**
+   * Recomputes which origins have advanced since the last delta of the origin `own`, because that set is not persisted.
+   * Must be called before a node resumes an origin.
+   */
+  recomputeAdvanced(own: OriginId): void {
+    const context = this.logs.get(own)?.context
+    if (context === undefined) return
+    this.#advancedSinceWrite.clear()
+    for (const [origin, seq] of this.vector)
+      if (origin !== own && seq > (context.get(origin) ?? 0)) this.#advancedSinceWrite.add(origin)
+  }
+
+  /**
+   * Returns what `origin` had not seen when it wrote its last delta. For each other origin with such deltas, the result
+   * has the first unseen sequence number.
+   */
+  unseenBy(origin: OriginId): readonly (readonly [origin: OriginId, from: number])[] {
+    const { vector, origins } = this
+    const { context } = this.log(origin)
+    if (vector.size <= maxFullCompareOrigins) return context.lacks(vector)
+    this.#context = this.#context.changedBy(
+      Array.from(this.#advanced, (advanced) => [origins.numberOf(advanced), vector.get(advanced) ?? 0] as const),
+    )
+    this.#advanced.clear()
+    return context.lacks(context.differing(this.#context))
+  }
+
+  /** Returns the chain hash over all deltas of an origin that this replica has applied. */
+  chainOf(origin: OriginId): Chain {
+    return this.logs.get(origin)?.chain ?? startChain(this.name, this.generation, origin)
+  }
+
+  /**
+   * Returns an 8-byte digest of every origin's sequence number, chain hash and fork status. Nodes with equal digests
+   * have applied exactly the same deltas.
+   */
+  contextDigest(): Uint8Array {
+    const sum = new Uint32Array(2)
+    for (const log of this.logs.values()) if (log.seq > 0) log.addDigest(sum)
+    const bytes = new Uint8Array(8)
+    const view = new DataView(bytes.buffer)
+    view.setUint32(0, sum[0] as number)
+    view.setUint32(4, sum[1] as number)
+    return bytes
+  }
+
+  durableVector(): Vector {
+    const vector: Vector = new Map()
+    for (const { origin, durableSeq } of this.logs.values()) if (durableSeq > 0) vector.set(origin, durableSeq)
+    return vector
+  }
+
+  /** Returns a delta from the log, if it may be sent to peers. */
+  sendable(origin: OriginId, seq: number): LogEntry | undefined {
+    if (seq >= (this.unpersistedFrom.get(origin) ?? Infinity)) return undefined
+    return this.logs.get(origin)?.entry(seq)
+  }
+
+  ready(delta: Delta): boolean {
+    if (delta.seq !== (this.reach.get(delta.origin) ?? 0) + 1) return false
+    // Check the plain version vector first. It usually covers the dot, and needs one lookup where `reach` needs two.
+    for (const dot of delta.context) if (!covers(this.vector, dot) && !covers(this.reach, dot)) return false
+    return true
+  }
+
+  positions(): Position[] {
+    const positions: Position[] = []
+    for (const { origin, seq, chain, time, context, fork } of this.logs.values()) {
+      if (seq === 0) continue
+      positions.push({ origin, seq, chain: bytesOfChain(chain), time, context: context.whole(), ...(fork && { fork }) })
+    }
+    return positions
+  }
+
+  /**
+   * Returns each origin's last sequence number and chain hash, and its fork if it has one. The list is cut off at the
+   * number of origins that fit in a frame.
+   */
+  chainHeads(): ChainHead[] {
+    const heads: ChainHead[] = []
+    for (const { origin, seq, chain, fork } of this.logs.values()) {
+      if (heads.length >= limits.chainHeads) break
+      if (seq > 0) heads.push({ origin, seq, chain: bytesOfChain(chain), ...(fork && { fork }) })
+    }
+    return heads
+  }
+
+  /**
+   * Advances each origin's sequence number, chain hash and causal context to those of another replica, where that
+   * replica is ahead. The caller must also merge that replica's cells, before or after this call.
+   */
+  raise(positions: Iterable<Position>): void {
+    for (const position of positions) {
+      if (position.seq > (this.vector.get(position.origin) ?? 0)) this.adopt(position, true)
+    }
+  }
+
+  /**
+   * Replaces the local sequence number, chain hash and causal context of an origin with another replica's. `isPrefix`
+   * means that the deltas applied here are a prefix of that replica's history.
+   */
+  adopt(position: Position, isPrefix: boolean = false): void {
+    const { origin, seq, chain } = position
+    const log = this.log(origin)
+    this.logBytes -= log.bytes
+    log.adopt(position, chainOf(chain), this.lastLocalSeq, isPrefix)
+    this.#advance(origin, seq)
+    this.#advancedSinceWrite.add(origin)
+  }
+
+  dropHead(origin: OriginId): void {
+    const log = this.log(origin)
+    this.logBytes -= log.bytes
+    const chain = startChain(this.name, this.generation, origin)
+    log.adopt({ seq: 0, time: 0, context: Context.none }, chain, this.lastLocalSeq, false)
+    this.#advance(origin, 0)
+    this.#advancedSinceWrite.delete(origin)
+  }
+
+  get canPipeline(): boolean {
+    for (const log of this.logs.values()) if (log.dirty && !log.canPipeline) return false
+    return true
+  }
+
+  /** Writes the changed rows. Returns each changed log with its current sequence number. */
+  flush(sink: RowSink): (readonly [log: OriginLog, seq: number])[] {
+    if (!this.#isSwept) {
+      // Delete unused anchors (see context-anchors.ts) only in the first flush after opening. Few become unused later.
+      this.#isSwept = true
+      this.anchors.sweep(
+        Array.from(this.logs.values(), ({ context }) => context.anchor),
+        sink,
+      )
+    }
+    this.anchors.flush(sink)
+    const flushed: [OriginLog, number][] = []
+    for (const log of this.logs.values()) {
+      if (!log.dirty) continue
+      log.flush(sink)
+      flushed.push([log, log.seq])
+      if (log.seq === 0) this.logs.delete(log.origin)
+    }
+    return flushed
+  }
+
+  stored(flushed: readonly (readonly [log: OriginLog, seq: number])[]): void {
+    for (const [log, seq] of flushed) {
+      log.stored(seq)
+      this.#undurable.add(log)
+    }
+  }
+
+  /**
+   * Registers a log whose rows were read when the replica opened. Rows that the store returns may not be durable yet.
+   */
+  loaded(log: OriginLog): void {
+    this.logBytes += log.bytes
+    this.#advance(log.origin, log.seq)
+    this.#undurable.add(log)
+  }
+
+  /** Marks everything stored so far as durable, to the extent that this node can make it so. */
+  durable(): void {
+    for (const log of this.#undurable) log.durableSeq = log.storedSeq
+    this.#undurable.clear()
+    this.durableVersion++
+  }
+}
+
+/** Encodes a chain hash as the 16 bytes that frames carry. */
+export function bytesOfChain(chain: Chain): Uint8Array {
+  const bytes = new Uint8Array(16)
+  const view = new DataView(bytes.buffer)
+  for (let i = 0; i < 4; i++) view.setUint32(4 * i, chain[i] as number)
+  return bytes
+}
+
+export function chainOf(bytes: Uint8Array): Chain {
+  const view = new DataView(bytes.buffer, bytes.byteOffset, 16)
+  return Uint32Array.from([0, 4, 8, 12], (at) => view.getUint32(at))
+}

@@ -1,0 +1,99 @@
+/**
+ * Tracks the deleted spaces of a replica. The row of a deleted space remains as its tombstone. Its other rows are
+ * removed, but not while they may hold writes that the deleting node had not seen: those are rescued first
+ * (node/machine/deleted-space-rescue.ts).
+ */
+import { Reader, encodeValue, tryDecodeValue, type Writer } from '../base/encoding/msgpack.ts'
+import { asList } from '../base/encoding/value.ts'
+import type { OriginId, ReadonlyVector } from '../crdt/version-vector.ts'
+import type { SpaceId } from '../wire/frame-types.ts'
+import { spaceIdOf } from '../wire/short-ids.ts'
+import type { SpaceIdentity } from './space-base.ts'
+
+export interface SpaceDeletion {
+  /** The version vector of the node that deleted the space, at that moment. */
+  readonly seen: ReadonlyVector
+  /**
+   * Whether the space's rows may still hold writes that the deleting node had not seen. Those writes must be saved
+   * before the rows are removed.
+   */
+  readonly needsRescue: boolean
+}
+
+interface DeletedSpace extends SpaceIdentity {
+  /**
+   * What the deleting node had seen. Undefined if the deletion came from version 0.3 or through a bucket, because
+   * neither records that.
+   */
+  deletion: SpaceDeletion | undefined
+  touch(): void
+}
+
+export class Deletions<Space extends DeletedSpace> {
+  /** The numeric ids of deleted spaces whose rows may be removed from disk. The list only grows. */
+  readonly reclaimable: number[] = []
+  /** The last deleted generation of each space name, in the order of deletion. */
+  readonly tombstones: Map<string, number> = new Map()
+  /**
+   * Deleted spaces that may hold writes which the deleting node had not seen, oldest first. Their rows must stay until
+   * `rescued` is called.
+   */
+  readonly unrescued: Set<Space> = new Set()
+  readonly #seen = new Map<SpaceId, ReadonlyVector>()
+
+  /**
+   * Records a deleted space. The callback `space` is called only if the space may hold writes that must be saved before
+   * its rows are removed.
+   */
+  add({ number, name, generation }: SpaceIdentity, deletion: SpaceDeletion | undefined, space: () => Space): void {
+    this.tombstones.delete(name)
+    this.tombstones.set(name, generation)
+    if (deletion !== undefined) this.#seen.set(spaceIdOf(name, generation), deletion.seen)
+    if (deletion?.needsRescue === true) this.unrescued.add(Object.assign(space(), { deleted: true, deletion }))
+    else this.reclaimable.push(number)
+  }
+
+  /**
+   * Remembers what the deleting node had seen of a space, so that this version vector can be forwarded to peers. It is
+   * kept in memory only. Used when this node has no writes to save from the deleted space.
+   */
+  learn(space: SpaceId, seen: ReadonlyVector): void {
+    this.#seen.set(space, seen)
+  }
+
+  seenByDeleter(space: SpaceId): ReadonlyVector | undefined {
+    return this.#seen.get(space)
+  }
+
+  /**
+   * Reports that the writes which the deleting node had not seen have been saved, so that the space's rows may be
+   * removed. Batches are stored in order, so the removal cannot reach the disk before the saved values do.
+   */
+  rescued(space: Space): void {
+    this.unrescued.delete(space)
+    space.deletion &&= { ...space.deletion, needsRescue: false }
+    space.touch()
+    this.reclaimable.push(space.number)
+  }
+}
+
+/**
+ * Appends a `SpaceDeletion` to the row of a deleted space, as the number 0 followed by a binary value. Rows of version
+ * 0.3 have two numbers at this position, so the type of the second field tells the formats apart.
+ */
+export function writeDeletion(row: Writer, { seen, needsRescue }: SpaceDeletion): void {
+  row.number(0)
+  row.bin(encodeValue([needsRescue, [...seen]]))
+}
+
+const binHeaders: readonly unknown[] = [0xc4, 0xc5, 0xc6]
+
+/** Reads the row of a deleted space. */
+export function readDeletion(row: Uint8Array): SpaceDeletion | undefined {
+  const reader = new Reader(row)
+  reader.string()
+  for (let field = 0; field < 3; field++) reader.uint()
+  if (!binHeaders.includes(row[reader.at])) return undefined
+  const [needsRescue, seen] = asList(tryDecodeValue(reader.bin()))
+  return { needsRescue: needsRescue === true, seen: new Map(asList(seen) as readonly [OriginId, number][]) }
+}

@@ -1,0 +1,183 @@
+/** The in-memory entries of a space, and what is known about the rows of evicted entries. */
+import { compareUtf8 } from '../base/encoding/bytes.ts'
+import type { RowReader, RowSink } from '../base/row-interfaces.ts'
+import type { OriginId } from '../crdt/version-vector.ts'
+import type { EntryCache } from './entry-cache.ts'
+import { StoredEntry, type EntryOwner } from './entry.ts'
+import { EntryTable } from './entry-hash-table.ts'
+import { BloomFilter } from './bloom-filter.ts'
+import type { InternTable } from './intern-table.ts'
+import type { SpaceBase } from './space-base.ts'
+import { isSystemKey } from './system-keys.ts'
+import { keyHash, type MerkleTree } from './merkle-tree.ts'
+
+export class Entries implements EntryOwner {
+  readonly number: number
+  readonly rows: RowReader
+  readonly origins: InternTable<OriginId>
+  readonly agents: InternTable<string>
+  /** The number of entries that have a live cell, whether they are in memory or only on disk. */
+  count = 0
+  readonly #cache: EntryCache
+  readonly #tree: MerkleTree
+  #table = new EntryTable()
+  /** The most recently requested entry, which is usually requested again. */
+  #latest: StoredEntry | undefined = undefined
+  /**
+   * A Bloom filter of the keys that may have rows on disk. Keys stored before the space was loaded may be missing from
+   * it, so a negative answer is trusted only in two cases:
+   *
+   * - The key's Merkle leaf was empty when the space was loaded.
+   * - The key is a system key, and `markSystemKeysComplete` has been called.
+   */
+  readonly #keys = new BloomFilter()
+  #knowsSystem = false
+  #dirty: StoredEntry[] = []
+  readonly #inFlight: (readonly StoredEntry[])[] = []
+
+  constructor({ number, rows, origins, agents }: SpaceBase, cache: EntryCache, tree: MerkleTree) {
+    this.number = number
+    this.rows = rows
+    this.origins = origins
+    this.agents = agents
+    this.#cache = cache
+    this.#tree = tree
+  }
+
+  get(key: string): StoredEntry {
+    let entry = this.#latest
+    if (entry?.key !== key) {
+      const hash = keyHash(key)
+      entry = this.#table.get(key, hash)
+      if (entry === undefined) {
+        entry = new StoredEntry(this, key, hash)
+        if (this.#mayHaveRow(key, hash)) entry.read()
+        this.#table.add(entry)
+        this.#cache.add(entry)
+        return (this.#latest = entry)
+      }
+      this.#latest = entry
+    }
+    entry.used = true
+    return entry
+  }
+
+  /** Returns the entry if it is cached, whether or not a pending snapshot has been merged into it. */
+  cached(key: string): StoredEntry | undefined {
+    return this.#table.get(key, keyHash(key))
+  }
+
+  /**
+   * Decodes an entry from a row that a scan returned. If the entry has chunks, they are read from `rows`. The entry is
+   * not cached, so that scans do not pollute the cache.
+   */
+  fromRow(key: string, bytes: Uint8Array, rows: RowReader = this.rows): StoredEntry {
+    const entry = StoredEntry.detached(this, rows, key, keyHash(key))
+    entry.decode(bytes)
+    return entry
+  }
+
+  /**
+   * Frees memory after a scan has used an entry. If the entry is cached, trims the cache. Otherwise, frees the values
+   * that CRDT types have memoized for it.
+   */
+  releaseEntry(entry: StoredEntry): void {
+    if (this.#isCached(entry)) this.#cache.trim()
+    else entry.release()
+  }
+
+  #isCached(entry: StoredEntry): boolean {
+    return this.#table.get(entry.key, entry.hash) === entry
+  }
+
+  #mayHaveRow(key: string, hash: number): boolean {
+    const isFilterComplete = (this.#knowsSystem && isSystemKey(key)) || this.#tree.wasInitiallyEmpty(hash >>> 16)
+    return !isFilterComplete || this.#keys.mayHave(hash)
+  }
+
+  /**
+   * Reports whether the entry may have a row on disk. There are no false negatives, and the check is cheaper than
+   * reading the entry.
+   */
+  mayHold(key: string): boolean {
+    return this.#mayHaveRow(key, keyHash(key))
+  }
+
+  /**
+   * Records that a scan of the store found a row for this system key. A key that is written during the scan is recorded
+   * by the write itself.
+   */
+  hasSystemRow(key: string): void {
+    this.#keys.add(keyHash(key))
+  }
+
+  /**
+   * Declares that all system keys with rows have been recorded. From then on, looking up an absent system key needs no
+   * disk read.
+   */
+  markSystemKeysComplete(): void {
+    this.#knowsSystem = true
+  }
+
+  weigh(entry: StoredEntry): void {
+    if (this.#isCached(entry)) this.#cache.weigh(entry)
+  }
+
+  /** Keys of entries under a prefix whose latest state is not on disk, in key order. */
+  unstored(prefix: string): string[] {
+    const keys = new Set<string>()
+    for (const entries of [...this.#inFlight, this.#dirty]) {
+      for (const { key } of entries) if (key.startsWith(prefix)) keys.add(key)
+    }
+    return [...keys].sort(compareUtf8)
+  }
+
+  forget(entry: StoredEntry): void {
+    this.#table.delete(entry)
+    if (this.#latest === entry) this.#latest = undefined
+  }
+
+  changed(entry: StoredEntry, wasEmpty: boolean, batch: number): void {
+    if (entry.empty !== wasEmpty) {
+      this.count += wasEmpty ? 1 : -1
+      if (wasEmpty) this.#keys.add(entry.hash)
+    }
+    if (entry.dirtyIn === batch) return
+    entry.dirtyIn = batch
+    this.#dirty.push(entry)
+  }
+
+  flush(sink: RowSink): void {
+    for (const entry of this.#dirty) {
+      entry.flush(sink)
+      this.#cache.weigh(entry)
+    }
+    this.#inFlight.push(this.#dirty)
+    this.#dirty = []
+  }
+
+  stored(): void {
+    this.#inFlight.shift()
+  }
+
+  get areStored(): boolean {
+    return this.#dirty.length + this.#inFlight.length === 0
+  }
+
+  /** Discards the in-memory entries, because the Merkle tree is about to be repaired from the rows. */
+  distrust(): void {
+    this.#table = new EntryTable()
+    this.#latest = undefined
+    this.#knowsSystem = false
+  }
+
+  /** Removes all entries of a deleted space from the cache. A single cached entry would keep the whole space in memory. */
+  leaveCache(): void {
+    for (const entry of this.#table) {
+      entry.release()
+      this.#cache.remove(entry)
+    }
+    this.#table = new EntryTable()
+    this.#latest = undefined
+  }
+}

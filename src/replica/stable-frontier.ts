@@ -1,0 +1,154 @@
+/**
+ * Tracks the stable frontier: the deltas that every member of the operator's roster has durably applied. No member
+ * needs those deltas to catch up, so they may be pruned from the log. An earlier epoch of a node counts as finished
+ * (see origin-retirement.ts) once all its deltas are within the frontier.
+ *
+ * The frontier is derived from the members' durability reports. It is not persisted, so after a restart it does not
+ * advance until every member has reported.
+ */
+import type { Dot, OriginId, ReadonlyVector } from '../crdt/version-vector.ts'
+import type { NodeId, SpaceId } from '../wire/frame-types.ts'
+import { DurableVectors, type StoredVector } from './durable-vectors.ts'
+import type { History } from './space-causal-state.ts'
+
+export interface Blocker {
+  readonly node: NodeId
+  /** How long this member has been missing deltas that this node has on disk. */
+  readonly ageMs: number
+}
+
+/** What `checkLag` needs of a space to compare this node's durable version vector with those of the members. */
+interface CheckedSpace {
+  readonly id: SpaceId
+  readonly history: Pick<History, 'durableVersion' | 'durableVector'>
+}
+
+interface LaggingMembers {
+  readonly durableVersion: number
+  readonly nodes: readonly NodeId[]
+}
+
+export class StableFrontier {
+  #roster: readonly NodeId[] = []
+  /**
+   * The spaces that each member reports replicating. Until a member has reported, the frontier waits for it in every
+   * space.
+   */
+  readonly #spacesByMember = new Map<NodeId, ReadonlySet<SpaceId>>()
+  readonly #disks = new Map<SpaceId, DurableVectors>()
+  readonly #blockingSince = new Map<NodeId, number>()
+  /** The lagging members of each space, as last found by `checkLag`. Cached until a member reports something new. */
+  #lagging = new Map<SpaceId, LaggingMembers>()
+
+  get roster(): readonly NodeId[] {
+    return this.#roster
+  }
+
+  set roster(members: readonly NodeId[]) {
+    this.#roster = [...members]
+    this.#lagging.clear()
+    for (const node of this.#blockingSince.keys()) if (!members.includes(node)) this.#blockingSince.delete(node)
+  }
+
+  /**
+   * Records which spaces a roster member replicates. In all other spaces, deltas become stable without waiting for that
+   * member.
+   */
+  holds(node: NodeId, spaces: ReadonlySet<SpaceId>): void {
+    if (!this.#roster.includes(node)) return
+    const before = this.#spacesByMember.get(node)
+    this.#spacesByMember.set(node, spaces)
+    if (before?.size !== spaces.size || ![...spaces].every((space) => before.has(space))) this.#lagging.clear()
+  }
+
+  /** Returns the roster members that replicate the space. A member that has not reported its spaces yet is included. */
+  waitedFor(space: SpaceId): readonly NodeId[] {
+    return this.#roster.filter((node) => this.#waitsFor(node, space))
+  }
+
+  #waitsFor(node: NodeId, space: SpaceId): boolean {
+    return this.#spacesByMember.get(node)?.has(space) ?? true
+  }
+
+  /**
+   * Records a member's durable version vector. The latest report wins even if it is lower, because a backup may have
+   * been restored.
+   */
+  note(space: SpaceId, node: NodeId, stored: ReadonlyVector): void {
+    let disks = this.#disks.get(space)
+    if (disks === undefined) this.#disks.set(space, (disks = new DurableVectors()))
+    if (disks.note(node, stored)) this.#lagging.delete(space)
+  }
+
+  /** Discards a member's reports. It reports again if it returns. */
+  forget(node: NodeId): void {
+    for (const disks of this.#disks.values()) disks.forget(node)
+    this.#spacesByMember.delete(node)
+    this.#lagging.clear()
+  }
+
+  storedBy(space: SpaceId, node: NodeId, origin: OriginId): number {
+    return this.#disks.get(space)?.storedBy(node, origin) ?? 0
+  }
+
+  vectorOf(space: SpaceId, node: NodeId): StoredVector | undefined {
+    return this.#disks.get(space)?.vectorOf(node)
+  }
+
+  covers(space: SpaceId, { origin, seq }: Dot): boolean {
+    // Stop at the first member that lacks the dot, which is usually the first one checked. The roster is in the order
+    // in which members were met, and the earliest ones tend to have been unreachable longest.
+    return this.#roster.every((node) => this.storedBy(space, node, origin) >= seq || !this.#waitsFor(node, space))
+  }
+
+  /**
+   * Reports whether every member has stored exactly `seq` deltas of an origin. A member that has not reported yet never
+   * qualifies, even if `seq` is 0.
+   */
+  endsAt(space: SpaceId, origin: OriginId, seq: number): boolean {
+    return this.waitedFor(space).every((node) => {
+      return this.storedBy(space, node, origin) === seq && (seq > 0 || this.vectorOf(space, node) !== undefined)
+    })
+  }
+
+  elsewhere(space: SpaceId, origin: OriginId): number {
+    let max = 0
+    for (const node of this.#disks.get(space)?.nodes ?? []) max = Math.max(max, this.storedBy(space, node, origin))
+    return max
+  }
+
+  /**
+   * Finds the members that are missing deltas which this node has on disk. Call it periodically: the `ageMs` that
+   * `blockers` reports for a member counts from the first call that finds it lagging.
+   */
+  checkLag(spaces: Iterable<CheckedSpace>, nowMs: number): void {
+    const lagging = new Set<NodeId>()
+    const results = new Map<SpaceId, LaggingMembers>()
+    for (const space of spaces) {
+      const { id } = space
+      const { durableVersion } = space.history
+      const last = this.#lagging.get(id)
+      const current =
+        last?.durableVersion === durableVersion ? last : { durableVersion, nodes: this.#findLagging(space) }
+      results.set(id, current)
+      for (const node of current.nodes) lagging.add(node)
+    }
+    this.#lagging = results
+    for (const id of this.#disks.keys()) if (!results.has(id)) this.#disks.delete(id)
+    for (const node of this.#roster) {
+      if (!lagging.has(node)) this.#blockingSince.delete(node)
+      else if (!this.#blockingSince.has(node)) this.#blockingSince.set(node, nowMs)
+    }
+  }
+
+  #findLagging(space: CheckedSpace): readonly NodeId[] {
+    const members = this.waitedFor(space.id)
+    return (this.#disks.get(space.id) ?? new DurableVectors()).behind(members, space.history.durableVector())
+  }
+
+  blockers(nowMs: number): Blocker[] {
+    return [...this.#blockingSince]
+      .map(([node, sinceMs]) => ({ node, ageMs: nowMs - sinceMs }))
+      .sort((a, b) => b.ageMs - a.ageMs)
+  }
+}

@@ -1,0 +1,209 @@
+/** Callers and their permissions. `authorize` checks them before an operation runs. */
+import { SkeinError } from '../../base/errors.ts'
+import { idOfTask, isSystemTaskId, taskName, taskPrefix } from '../../tasks/task-record.ts'
+import type { Grant, Permission } from './permissions.ts'
+
+export { allPermissions, type Grant, type Permission } from './permissions.ts'
+
+/**
+ * The permission that an operation requires. Besides the ordinary permissions, there are two special values:
+ * - `any`: any permission in the space. For a request about the whole node, `read` or `admin` on anything.
+ * - `checked-inside`: the permission depends on the data that the request touches, so the operation does its own check.
+ */
+export type RequiredPermission = Permission | 'any' | 'checked-inside'
+
+export interface Caller {
+  /** Identifies the caller in limits and logs: the token's id, or where the request came from. */
+  readonly id: string
+  /** The agent to which writes are attributed. If undefined, the request may name one. */
+  readonly agent: string | undefined
+  /** Undefined grants all permissions. */
+  readonly grants: readonly Grant[] | undefined
+}
+
+/** Returns a caller that needs no token, because it is on this host or uses the node's own socket. */
+export function trustedCaller(id: string): Caller {
+  return { id, agent: undefined, grants: undefined }
+}
+
+/**
+ * Matches the keys of records that make a controller start processes on its host. Changing one requires the `run` or
+ * `admin` permission in addition to the usual one. These records are the definitions of agents and plans, their child
+ * resources, and their earlier revisions (because a revision can be restored).
+ */
+const executableKeys = /^(?:want\/(?:agent|plan|runtime-[^/]*|outside-[^/]*)|history\/(?:agent|plan|ran))\//
+
+/**
+ * Reports whether the caller has a permission. Without a key, the grant must cover the whole space. With `isPrefix`, it
+ * must cover all keys with that prefix.
+ */
+export function hasPermission(
+  caller: Caller,
+  permission: Permission,
+  space: string,
+  key: string = '',
+  isPrefix: boolean = false,
+): boolean {
+  const hasAny = (...accepted: readonly Permission[]): boolean =>
+    hasGrant(caller, ({ prefix, isKey = false, ...grant }) => {
+      const covers = isKey ? key === prefix && !isPrefix : key.startsWith(prefix)
+      return covers && accepted.some((candidate) => grant.permissions.includes(candidate)) && coversSpace(grant, space)
+    })
+  return hasAny(permission) && (!startsProcesses(permission, key) || hasAny('run', 'admin'))
+}
+
+function startsProcesses(permission: Permission, key: string): boolean {
+  return (permission === 'write' || permission === 'resolve') && executableKeys.test(key)
+}
+
+/** A caller with any permission in a space may know that the space exists. */
+export function isSpaceVisible(caller: Caller, space: string): boolean {
+  return hasGrant(caller, (grant) => coversSpace(grant, space))
+}
+
+function hasGrant({ grants }: Caller, matches: (grant: Grant) => boolean): boolean {
+  return grants === undefined || grants.some(matches)
+}
+
+function coversSpace(grant: Pick<Grant, 'space'>, space: string): boolean {
+  return grant.space === '*' || grant.space === space
+}
+
+function forbidden({ agent = 'this caller' }: Caller, action: string, where: string, details: object): SkeinError {
+  return new SkeinError('forbidden', `${agent} is not permitted to ${action} ${where}`, { ...details })
+}
+
+/**
+ * Throws unless the caller may know of the space. Must be called before anything about a space is revealed, even that
+ * it does not exist.
+ */
+export function requireSpaceVisible(caller: Caller, space: string): void {
+  if (!isSpaceVisible(caller, space)) throw forbidden(caller, 'see', `space ${space}`, { space })
+}
+
+/**
+ * Requires the permission for at least one key of the space. Used for data that belongs to the space rather than to a
+ * key.
+ */
+export function requirePermissionInSpace(
+  caller: Caller,
+  permission: Permission,
+  space: string,
+  alternative: Permission = permission,
+): void {
+  if (
+    hasGrant(
+      caller,
+      (grant) =>
+        coversSpace(grant, space) &&
+        (grant.permissions.includes(permission) || grant.permissions.includes(alternative)),
+    )
+  )
+    return
+  throw forbidden(caller, permission, `space ${space}`, { permission, space })
+}
+
+/** Requires the permission for a key, or for all keys with this prefix. */
+export function requirePermission(
+  caller: Caller,
+  permission: Permission,
+  space: string,
+  key: string = '',
+  isPrefix: boolean = false,
+): void {
+  if (hasPermission(caller, permission, space, key, isPrefix)) return
+  const where = key === '' ? `space ${space}` : `${key} in space ${space}`
+  // Name the right permission in the error. If the key also requires `run` and the caller lacks it, report `run`: the
+  // caller may well have `permission` itself.
+  const missing = startsProcesses(permission, key) && !hasPermission(caller, 'run', space, key) ? 'run' : permission
+  throw forbidden(caller, missing, where, { permission: missing, space })
+}
+
+/**
+ * Removes from an error the details that this caller may not see. Only a `constraint_violation` is affected, because it
+ * reveals other entries and their values. The caller gets the full error if it may read every key under the common
+ * prefix of those entries. Otherwise it learns only the rule and the key that it wrote.
+ */
+export function redactError(caller: Caller, error: unknown): unknown {
+  if (!(error instanceof SkeinError) || error.code !== 'constraint_violation') return error
+  const { rule, key, space, prefix } = error.details as Readonly<Record<string, string | undefined>>
+  if (space !== undefined && hasPermission(caller, 'read', space, prefix, true)) return error
+  const message = `the write violates rule ${rule}; the details require permission to read the entries involved`
+  return new SkeinError(error.code, message, { rule, ...(key !== undefined && { key }) })
+}
+
+/** The attributes of a write that determine which permissions it needs. */
+interface WriteTarget {
+  readonly key: string
+  readonly type?: string
+  /** The operation on the entry. */
+  readonly op?: string
+  /** The budget that a new task spends from. */
+  readonly spend?: unknown
+}
+
+/** Budget operations that need only the `spend` permission. */
+const spendOperations: readonly unknown[] = ['spend', 'reserve', 'settle', 'refund']
+
+/**
+ * Throws unless the caller has the permissions for a write. Writes that concern tasks need more than `permission`:
+ * - Writing a task's record directly needs `admin`, because it bypasses the task operations, which check who may take
+ *   and decide the task.
+ * - Adding a task that spends from a budget needs permission to spend from that budget.
+ * - Adding a compensation task needs `resolve`, because such a task normally results from a decision.
+ * - Adding a system task needs `admin`, because system tasks move money.
+ */
+export function requireWritePermission(
+  caller: Caller,
+  permission: Permission,
+  space: string,
+  { key, type, op, spend }: WriteTarget,
+): void {
+  const isSpending = permission === 'write' && type === 'budget' && spendOperations.includes(op)
+  if (isSpending && !hasPermission(caller, permission, space, key))
+    return requirePermission(caller, 'spend', space, key)
+  requirePermission(caller, permission, space, key)
+  if (type === 'task') {
+    if (taskName(key).endsWith(':undo')) requirePermission(caller, 'resolve', space, key)
+    if (isSystemTaskId(idOfTask(key))) requirePermission(caller, 'admin', space, key)
+    const { budget } = Object(spend) as { readonly budget?: unknown }
+    if (typeof budget === 'string')
+      requireWritePermission(caller, permission, space, { key: budget, type: 'budget', op: 'spend' })
+  } else if (permission === 'write' && key.startsWith(taskPrefix)) requirePermission(caller, 'admin', space, key)
+}
+
+/**
+ * Throws unless the caller has the required permission on whatever the arguments name: operations, a key, a prefix, a
+ * space, or the node.
+ */
+export function authorize(caller: Caller, need: RequiredPermission, args: Readonly<Record<string, unknown>>): void {
+  if (caller.grants === undefined || need === 'checked-inside') return
+  const { space, key, prefix, operation, operations } = args as {
+    readonly space?: string
+    readonly key?: string
+    readonly prefix?: string
+    readonly operation?: Omit<WriteTarget, 'key'>
+    readonly operations?: readonly WriteTarget[]
+  }
+  if (space === undefined) {
+    const isGranted =
+      need === 'any'
+        ? hasGrant(caller, ({ permissions }) => permissions.includes('read') || permissions.includes('admin'))
+        : hasPermission(caller, need, '*')
+    const permission = need === 'any' ? 'read' : need
+    if (!isGranted) throw forbidden(caller, permission, 'the node', { permission })
+  } else if (need === 'any') requireSpaceVisible(caller, space)
+  else if (operations !== undefined) for (const write of operations) requireWritePermission(caller, need, space, write)
+  else if (key !== undefined)
+    requireWritePermission(caller, need, space, { ...(operation?.type === 'budget' && operation), key })
+  else requirePermission(caller, need, space, prefix, true)
+}
+
+/** Returns the agent to which a write is attributed. If the token names an agent, the request cannot choose another. */
+export function agentOf(caller: Caller, requested: string | undefined): string | undefined {
+  if (caller.agent === undefined || requested === undefined || requested === caller.agent)
+    return caller.agent ?? requested
+  throw new SkeinError('forbidden', `the token of ${caller.agent} cannot write as ${requested}`, {
+    agent: caller.agent,
+  })
+}

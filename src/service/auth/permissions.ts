@@ -1,0 +1,27 @@
+/** The permissions that a caller can have, and their text syntax. */
+/**
+ * `work` allows taking and finishing tasks. `spend` allows spending from budgets, and is implied by `write`. `run`
+ * allows changing the records that determine which processes run on a host. `admin` covers spaces and the node itself;
+ * it implies `run`, but none of the other permissions.
+ */
+export const allPermissions = ['read', 'write', 'work', 'spend', 'resolve', 'run', 'admin'] as const
+export type Permission = (typeof allPermissions)[number]
+
+export interface Grant {
+  /** The name of a space, or `*` for all. */
+  readonly space: string
+  /** The grant covers only keys with this prefix. */
+  readonly prefix: string
+  readonly permissions: readonly Permission[]
+  /** The grant covers only the key that equals the prefix. */
+  readonly isKey?: boolean
+}
+
+/** Parses `PERMISSIONS[:SPACE[/PREFIX]]`. Returns undefined if the text does not match. */
+export function parseGrant(input: string): (Partial<Grant> & Pick<Grant, 'permissions'>) | undefined {
+  const [, list = '', space, prefix] = /^([a-z,]+)(?::([^/]+)(?:\/(.*))?)?$/.exec(input) ?? []
+  const names = list.split(',')
+  const isPermission = (word: string): word is Permission => (allPermissions as readonly string[]).includes(word)
+  if (!names.every(isPermission)) return undefined
+  return { permissions: names, ...(space !== undefined && { space }), ...(prefix !== undefined && { prefix }) }
+}

@@ -1,0 +1,260 @@
+/**
+ * Agent tokens, which grant permissions over HTTP. A token is 32 random bytes, and is shown only when it is created.
+ * The file stores its SHA-256, since random bytes need no slow hash. The file is replaced atomically by a rename. Other
+ * processes, such as the command line, may change it, so it is checked for changes at most once a second.
+ */
+import { createHash, createHmac, randomBytes, timingSafeEqual } from 'node:crypto'
+import { readFileSync, statSync } from 'node:fs'
+import { dirname } from 'node:path'
+import { SkeinError } from '../../base/errors.ts'
+import { limits } from '../../base/limits.ts'
+import { checkName } from '../../crdt/handles/write-settings.ts'
+import { allPermissions, type Caller, type Grant } from './authorize.ts'
+import { check, listOf, number, object, oneOf, string, boolean, type Schema, type ValueOf } from '../../base/schema.ts'
+import { replaceSecretFile } from '../../node/security/secret-file.ts'
+
+interface StoredToken extends Omit<ValueOf<typeof tokenFile>['tokens'][number], 'grants'> {
+  readonly grants: readonly Grant[]
+}
+type TokenInfo = Omit<StoredToken, 'hash'>
+
+interface NewToken {
+  readonly agent: string
+  /** By default, the token may read and write everything. */
+  readonly grants?: readonly (Partial<Pick<Grant, 'space' | 'prefix'>> & Pick<Grant, 'permissions'>)[]
+  readonly expiresMs?: number
+}
+
+const version = 1
+const reloadIntervalMs = 1000
+const tokenPattern = /^skt1_[A-Za-z0-9_-]{43}$/
+
+/**
+ * The only space that the metrics token may read. The space need not exist: `/metrics` merely checks for the `read`
+ * permission on it. A token can thus be allowed to read metrics without access to the entries of other spaces. Metrics
+ * need a permission because they reveal the names of tasks and agents in all spaces.
+ */
+export const metricsSpace = 'prometheus'
+
+/**
+ * Derives the metrics token from the fleet key, so that Prometheus can scrape all nodes of a fleet with one token. The
+ * token does not reveal the key.
+ */
+export function metricsToken(fleetKey: Uint8Array): string {
+  return `skt1_${createHmac('sha256', fleetKey).update('skein metrics token').digest('base64url')}`
+}
+
+const metricsReader: Caller = {
+  id: 'token:metrics',
+  agent: 'prometheus',
+  grants: [{ space: metricsSpace, prefix: '', permissions: ['read'] }],
+}
+
+export class TokenStore {
+  readonly #path: string
+  readonly #now: () => number
+  /** Hashes of the metrics tokens, which are not in the file. */
+  readonly #metrics: ReadonlySet<string>
+  #byHash = new Map<string, { readonly stored: StoredToken; readonly caller: Caller }>()
+  #stamp = ''
+  #lastCheckMs = -Infinity
+
+  /**
+   * `path` is the token file in the data directory, which need not exist yet. `metrics` are additional tokens that can
+   * read metrics.
+   */
+  constructor(path: string, now: () => number = Date.now, metrics: readonly string[] = []) {
+    this.#path = path
+    this.#now = now
+    this.#metrics = new Set(metrics.map((token) => hashOf(token).toString('hex')))
+    this.#refresh(true)
+  }
+
+  /**
+   * Whether a token was ever created. If so, every request on the TCP port except a health probe needs a token, even
+   * after all tokens have been revoked.
+   */
+  get isEnforced(): boolean {
+    this.#refresh()
+    return this.#stamp !== ''
+  }
+
+  list(): TokenInfo[] {
+    this.#refresh(true)
+    return [...this.#byHash.values()].map(({ stored: { hash: _hash, ...info } }) => info)
+  }
+
+  /** Creates a token, and removes those that have expired. Only this return value contains the secret. */
+  create({
+    agent,
+    grants = [{ permissions: ['read', 'write'] }],
+    expiresMs,
+  }: NewToken): TokenInfo & { readonly token: string } {
+    checkName(agent, 'agent name', limits.agentBytes)
+    this.#refresh(true)
+    const isValid = ({ expiresMs: endMs = Infinity }: TokenInfo): boolean => endMs > this.#now()
+    if (this.#stored().filter(isValid).length >= limits.agentTokens) {
+      throw new SkeinError('too_large', `the limit of ${limits.agentTokens} tokens per node has been reached`, {
+        limit: limits.agentTokens,
+      })
+    }
+    const token = `skt1_${randomBytes(32).toString('base64url')}`
+    const info: TokenInfo = {
+      id: randomBytes(6).toString('hex'),
+      agent,
+      grants: validateGrants(grants),
+      createdMs: this.#now(),
+      ...(expiresMs !== undefined && { expiresMs }),
+    }
+    this.#change((tokens) => [...tokens.filter(isValid), { ...info, hash: hashOf(token).toString('hex') }])
+    return { ...info, token }
+  }
+
+  /** Revokes a token at once. Returns false if there is no token with this id. */
+  revoke(id: string): boolean {
+    this.#refresh(true)
+    if (!this.#stored().some((stored) => stored.id === id)) return false
+    this.#change((tokens) => tokens.filter((stored) => stored.id !== id))
+    return true
+  }
+
+  /** The caller that owns this token, if it is valid. */
+  find(token: string): Caller | undefined {
+    if (!tokenPattern.test(token)) return undefined
+    this.#refresh()
+    const hash = hashOf(token)
+    // The map is searched by the token's hash, so the timing of the lookup reveals nothing useful about valid tokens.
+    // As a further precaution, the final comparison takes constant time.
+    const name = hash.toString('hex')
+    if (this.#metrics.has(name)) return metricsReader
+    // Reload the file for an unknown token, because another process may have just created the token.
+    if (!this.#byHash.has(name)) this.#refresh(true)
+    const record = this.#byHash.get(name)
+    if (record === undefined || !timingSafeEqual(hash, Buffer.from(record.stored.hash, 'hex'))) return undefined
+    const { expiresMs } = record.stored
+    return expiresMs !== undefined && expiresMs <= this.#now() ? undefined : record.caller
+  }
+
+  #stored(): StoredToken[] {
+    return [...this.#byHash.values()].map(({ stored }) => stored)
+  }
+
+  #refresh(force: boolean = false): void {
+    const nowMs = performance.now()
+    if (!force && nowMs - this.#lastCheckMs < reloadIntervalMs) return
+    this.#lastCheckMs = nowMs
+    const stats = statSync(this.#path, { throwIfNoEntry: false })
+    // If the file is missing, keep the tokens already loaded. Deleting the file must not turn authentication off.
+    if (stats === undefined) return
+    const stamp = `${stats.ino}:${stats.mtimeMs}:${stats.size}`
+    if (stamp === this.#stamp) return
+    this.#setTokens(parseTokenFile(readTokenFile(this.#path), this.#path), stamp)
+  }
+
+  #setTokens(tokens: readonly StoredToken[], stamp: string): void {
+    this.#byHash = new Map(
+      tokens.map((stored) => [
+        stored.hash,
+        { stored, caller: { id: `token:${stored.id}`, agent: stored.agent, grants: stored.grants } },
+      ]),
+    )
+    this.#stamp = stamp
+  }
+
+  /**
+   * Applies a change to the current content of the file while no other process can write it. Otherwise two processes
+   * could overwrite each other's changes, and a revoked token could return.
+   */
+  #change(change: (tokens: readonly StoredToken[]) => readonly StoredToken[]): void {
+    const content = (): string => {
+      this.#refresh(true)
+      const tokens = change(this.#stored()).map((token) => ({ ...token, grants: encodeGrants(token.grants) }))
+      return `${JSON.stringify({ version, tokens }, undefined, 2)}\n`
+    }
+    replaceSecretFile(this.#path, content, dirname(this.#path))
+    this.#refresh(true)
+  }
+}
+
+function hashOf(token: string): Buffer {
+  return createHash('sha256').update(token).digest()
+}
+
+function validateGrants(grants: NonNullable<NewToken['grants']>): Grant[] {
+  if (grants.length === 0 || grants.length > limits.tokenGrants) {
+    throw new SkeinError('invalid_argument', `a token must have 1 to ${limits.tokenGrants} grants`, {
+      argument: 'grants',
+    })
+  }
+  return grants.map(({ space = '*', prefix = '', permissions }) => {
+    checkName(space, 'space name', limits.spaceNameBytes)
+    if (permissions.length === 0 || !permissions.every((permission) => allPermissions.includes(permission))) {
+      throw new SkeinError('invalid_argument', `permissions must be one or more of ${allPermissions.join(', ')}`, {
+        argument: 'permissions',
+      })
+    }
+    return { space, prefix, permissions: [...new Set(permissions)] }
+  })
+}
+
+function readTokenFile(path: string): string {
+  try {
+    return readFileSync(path, 'utf8')
+  } catch (error) {
+    const { code = '' } = error as NodeJS.ErrnoException
+    throw new SkeinError(
+      'file_failed',
+      `cannot read ${path} (${code}): it must belong to the user that the node runs as`,
+      {},
+      error,
+    )
+  }
+}
+
+const grantScope = {
+  space: { ...string, description: 'A space name, or `*` for all spaces.' },
+  prefix: string,
+  'isKey?': { ...boolean, description: 'The grant covers only the entry whose key equals `prefix`.' },
+}
+
+export const grantsSchema = listOf(object({ ...grantScope, permissions: listOf(oneOf(allPermissions)) }))
+
+/** Grants as they are stored in the data directory, where `permissions` is named `rights`. */
+export const storedGrantsSchema = listOf(object({ ...grantScope, rights: listOf(oneOf(allPermissions)) }))
+
+export type StoredGrants = ValueOf<typeof storedGrantsSchema>
+
+export function encodeGrants(grants: readonly Grant[]): StoredGrants {
+  return grants.map(({ permissions, ...scope }) => ({ ...scope, rights: permissions }))
+}
+
+export function decodeGrants(stored: StoredGrants): readonly Grant[] {
+  return stored.map(({ rights, ...scope }) => ({ ...scope, permissions: rights }))
+}
+
+const tokenFile = object({
+  version: { type: 'integer', minimum: version, maximum: version } as Schema<number>,
+  tokens: listOf(
+    object({
+      /** Identifies the token in lists and logs. It reveals nothing about the secret. */
+      id: string,
+      agent: string,
+      /** SHA-256 of the whole token, in hexadecimal. */
+      hash: string,
+      createdMs: number,
+      'expiresMs?': number,
+      grants: storedGrantsSchema,
+    }),
+  ),
+})
+
+/** Parses the token file, and throws if it is invalid. Ignoring an invalid file could admit callers without a token. */
+function parseTokenFile(content: string, path: string): readonly StoredToken[] {
+  try {
+    const file = JSON.parse(content) as ValueOf<typeof tokenFile>
+    check(tokenFile, file)
+    return file.tokens.map((token) => ({ ...token, grants: decodeGrants(token.grants) }))
+  } catch (error) {
+    throw new SkeinError('malformed', `${path} is not a valid token file for this version`, {}, error)
+  }
+}

@@ -1,0 +1,92 @@
+/** Parameters that several operations share. */
+import { limits } from '../base/limits.ts'
+import { count, object, oneOf, string, boolean, type FieldsOf, type Schema, type ValueOf } from '../base/schema.ts'
+import type { Paging } from './service.ts'
+import { defaultTimeoutMs, waitPattern } from './entries/write-concern.ts'
+import type { VersionConditions, WriteRequest } from './entries/writes.ts'
+
+export const paging: FieldsOf<Paging> = {
+  'limit?': {
+    type: 'integer',
+    minimum: 1,
+    maximum: limits.pageItems,
+    description: `The number of items in a page: 100 by default, at most ${limits.pageItems}.`,
+  },
+  'cursor?': { ...string, description: 'The `cursor` of the previous page.' },
+}
+
+export const timeoutMs: Schema<number> = count(
+  `How long to wait, in milliseconds: ${defaultTimeoutMs} by default, at most ${limits.waitMs}.`,
+  limits.waitMs,
+)
+
+/** The arguments of a read that must wait for a write on another node. */
+export const afterVersion = {
+  'after?': {
+    ...string,
+    description: 'A version. The read waits until this node has applied the writes that it names.',
+  },
+  'timeoutMs?': timeoutMs,
+}
+
+/** Which changes a watch reports, and how. */
+export const watchParameters = {
+  'prefix?': { ...string, description: 'Only entries whose key begins with this prefix.' },
+  'key?': { ...string, description: 'Only this entry.' },
+  'values?': { ...boolean, description: 'Include the `value` of each entry, unless it is large or a document.' },
+  'remote?': { ...boolean, description: 'Only changes that came from other nodes.' },
+}
+const range = object({ space: string, ...watchParameters, 'since?': string })
+export type ChangeRange = ValueOf<typeof range>
+
+/** The author of a write and the reason for it. */
+export const authorship: FieldsOf<Pick<WriteRequest, 'agent' | 'reason'>> = {
+  'agent?': { ...string, description: 'The name of the writing agent. A token already names it.' },
+  'reason?': { ...string, description: 'The reason for the write, shown in history.' },
+}
+
+export const writeConcernParameters: FieldsOf<Pick<WriteRequest, 'durability' | 'once' | 'wait' | 'timeoutMs'>> = {
+  'durability?': oneOf(['memory', 'os', 'disk']),
+  'once?': {
+    type: 'integer',
+    minimum: 1,
+    description: 'The number of this write in the session of the stream.',
+  },
+  'wait?': {
+    ...string,
+    pattern: waitPattern,
+    examples: ['durable', 'peers:2'],
+    description: 'The write concern: `durable` (default), `none`, `peers:k` (on the disks of k peers) or `all`.',
+  },
+  'timeoutMs?': timeoutMs,
+}
+
+export const writeParameters: FieldsOf<WriteRequest> = {
+  ...authorship,
+  ...writeConcernParameters,
+  'ttlMs?': {
+    type: 'integer',
+    minimum: 1,
+    maximum: limits.ttlMs,
+    description: 'Time to live: deletes the written value after this time, unless it was overwritten.',
+  },
+  'idempotencyKey?': {
+    ...string,
+    minLength: 1,
+    maxLength: limits.idempotencyKeyLength,
+    description:
+      'A request that is retried with the same key within a day is executed once, and gets the same response.',
+  },
+}
+
+export const versionConditions: FieldsOf<VersionConditions> = {
+  'ifMatch?': { ...string, description: 'Only if the entry has this version on this node; `*`: only if it exists.' },
+  'ifNoneMatch?': {
+    ...string,
+    description: 'Only if the entry has a different version; `*`: only if it does not exist.',
+  },
+}
+
+export const writeStatuses: Readonly<Record<number, string>> = {
+  202: 'Applied on this node, but not yet as durable as requested.',
+}

@@ -1,0 +1,179 @@
+/** Requests with the same Idempotency-Key are executed once, even across a crash. */
+import { expect, test } from 'vitest'
+import { limits } from '../../base/limits.ts'
+import { prng } from '../../base/prng.ts'
+import { localKey } from '../../replica/row-keys.ts'
+import { FaultyStore, openCrashableStore } from '../../../test/support/store/faulty.test-kit.ts'
+import { openMemoryStore } from '../../store/memory-store.ts'
+import type { Store } from '../../store/store-interface.ts'
+import { SkeinNode } from '../../node/node.ts'
+import { Idempotency } from './idempotency.ts'
+import { serveNode, temporaryDir, type Requester } from '../../../test/support/service/http/server.test-kit.ts'
+import { seeds } from '../../../test/support/random-runs.ts'
+import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
+
+const incr = { type: 'counter', op: 'incr', by: 1 }
+const path = '/v1/spaces/s/entries/n/ops'
+
+test('a retried request is executed once and gets the same response; a different request with its key is rejected', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  const headers = { 'idempotency-key': 'one' }
+  const first = await it.request('POST', path, { body: incr, headers })
+  const again = await it.request('POST', path, { body: incr, headers })
+  expect(first).toMatchObject({ status: 200, body: { changed: true } })
+  expect(again).toMatchObject({ status: 200, body: { ...first.body, replayed: true } })
+  expect(again.headers.get('etag')).toBe(first.headers.get('etag'))
+  expect(it.node.space('s').counter('n').get().value).toBe(1)
+  expect(await it.request('POST', path, { body: { ...incr, by: 2 }, headers })).toMatchObject({
+    status: 422,
+    body: { code: 'idempotency_conflict' },
+  })
+  // A rejected request changed nothing, so it may be retried with its key.
+  const later = { 'idempotency-key': 'two' }
+  const spend = { type: 'budget', op: 'spend', amount: 5 }
+  expect(await it.request('POST', '/v1/spaces/s/entries/b/ops', { body: spend, headers: later })).toMatchObject({
+    status: 409,
+    body: { code: 'budget_exceeded' },
+  })
+  it.node.space('s').budget('b').grant(10)
+  expect(await it.request('POST', '/v1/spaces/s/entries/b/ops', { body: spend, headers: later })).toMatchObject({
+    status: 200,
+  })
+})
+
+test('concurrent requests with one key are one write', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  const headers = { 'idempotency-key': 'one' }
+  const responses = await Promise.all(
+    Array.from({ length: 20 }, () => it.request('POST', path, { body: incr, headers })),
+  )
+  expect(new Set(responses.map(({ body }) => body['version'])).size).toBe(1)
+  expect(it.node.space('s').counter('n').get().value).toBe(1)
+})
+
+test('a cached response survives a restart together with its write', async () => {
+  await using folder = await temporaryDir()
+  const dir = folder.path('data')
+  const headers = { 'idempotency-key': 'one' }
+  const operations = [
+    { key: 'n', ...incr },
+    { key: 'lock', type: 'claim', op: 'acquire', ttlMs: 60_000 },
+  ]
+  const body = { operations }
+  let first
+  {
+    await using it = await serveNode(await openNodeWithPlugins({ dir }))
+    first = await it.request('POST', '/v1/spaces/s/transact', { body, headers })
+  }
+  await using it = await serveNode(await openNodeWithPlugins({ dir }))
+  const again = await it.request('POST', '/v1/spaces/s/transact', { body, headers })
+  expect(again).toMatchObject({ status: 200, body: { ...first.body, replayed: true } })
+  expect(it.node.space('s').counter('n').get().value).toBe(1)
+})
+
+test('after a power failure, either both a write and its cached response exist, or neither', async () => {
+  for (const seed of seeds(3, 10)) {
+    const store = openCrashableStore()
+    const node = await nodeOn(store, '0000000000000001')
+    const it = await serveNode(node)
+    const count = 20
+    const increment = async (request: Requester, i: number) =>
+      request('POST', path, { body: incr, headers: { 'idempotency-key': `k${i}` } })
+    for (let i = 0; i < count; i++) expect((await increment(it.request, i)).status).toBe(200)
+    const left = store.crashPower('prefix', prng(seed))
+    await it.server.close()
+    await using next = await serveNode(await nodeOn(left, '0000000000000002'))
+    const survived = next.node.space('s').counter('n').get().value
+    const replayed = []
+    for (let i = 0; i < count; i++) replayed.push((await increment(next.request, i)).body['replayed'] ?? false)
+    expect(replayed).toEqual(Array.from({ length: count }, (_, i) => i < survived))
+    expect(next.node.space('s').counter('n').get().value).toBe(count)
+  }
+})
+
+test('a server starts with a full disk, and still has the cached responses', async () => {
+  const disk = openCrashableStore()
+  const headers = { 'idempotency-key': 'one' }
+  const before = await serveNode(await nodeOn(disk, '0000000000000001'))
+  await before.request('POST', path, { body: incr, headers })
+  const store = new FaultyStore(disk.crashProcess())
+  await before.server.close()
+  store.failWrites(1_000)
+  const node = await nodeOn(store, '0000000000000002')
+  // Peers continue to send changes, which wait for the disk.
+  node.replica.putLocal(localKey('waits'), Uint8Array.of(1))
+  await using it = await serveNode(node)
+  expect(it.node.status().state).toBe('full')
+  expect(await it.request('POST', path, { body: incr, headers })).toMatchObject({
+    status: 200,
+    body: { replayed: true },
+  })
+  store.failWrites(0)
+})
+
+function nodeOn(store: Store, epoch: string, now: () => number = Date.now): Promise<SkeinNode> {
+  return SkeinNode.open({
+    store,
+    agent: 'local',
+    durability: store.supports.durability === 'memory' ? 'memory' : 'os',
+    retention: { retentionMs: Infinity, retentionBytes: Infinity },
+    cacheBytes: 2 ** 25,
+    node: '00000000000000aa',
+    randomId: () => epoch,
+    now,
+  })
+}
+
+test('responses are cached for a day, up to a limit', async () => {
+  let nowMs = 1_800_000_000_000
+  const node = await nodeOn(openMemoryStore(), '0000000000000001', () => nowMs)
+  const table = await Idempotency.open(node)
+  for (let i = 0; i < limits.idempotencyKeys + 10; i++) {
+    table.retain('local', `k${i}`, 'f', i)
+    if (i % 1000 === 0) await node.flush()
+  }
+  expect(table.size).toBe(limits.idempotencyKeys)
+  expect(table.replay('local', 'k0', 'f')).toBeUndefined()
+  expect(table.replay('local', 'k10', 'f')).toMatchObject({ response: 10 })
+  expect(table.replay('another', 'k10', 'f')).toBeUndefined()
+  // A response that is cached again becomes the newest, so it is evicted last.
+  table.retain('local', 'k10', 'f', 'anew')
+  for (let i = 0; i < 3_000; i++) {
+    table.retain('local', `more${i}`, 'f', i)
+    if (i % 1000 === 0) await node.flush()
+  }
+  expect(table.size).toBe(limits.idempotencyKeys)
+  expect(table.replay('local', 'k10', 'f')).toMatchObject({ response: 'anew' })
+  expect(table.replay('local', 'k11', 'f')).toBeUndefined()
+  expect(table.replay('local', 'k3009', 'f')).toBeUndefined()
+  expect(table.replay('local', 'k3011', 'f')).toMatchObject({ response: 3011 })
+  await node.flush()
+  nowMs += limits.idempotencyMs - 1
+  const again = await Idempotency.open(node)
+  expect(again.size).toBe(limits.idempotencyKeys)
+  nowMs += 2
+  expect(again.replay('local', 'k10', 'f')).toBeUndefined()
+  await node.flush()
+  expect((await Idempotency.open(node)).size).toBe(0)
+  await node.close()
+})
+
+test('the caller with the most cached responses loses its oldest, also after a restart', async () => {
+  const node = await nodeOn(openMemoryStore(), '0000000000000001')
+  const table = await Idempotency.open(node)
+  const fill = async (filled: Idempotency, name: string): Promise<void> => {
+    for (let i = 0; i < limits.idempotencyKeys + 1000; i++) {
+      filled.retain('token:greedy', `${name}${i}`, 'f', i)
+      if (i % 1000 === 0) await node.flush()
+    }
+  }
+  table.retain('token:modest', 'refund', 'f', 'done')
+  await fill(table, 'k')
+  expect(table.replay('token:modest', 'refund', 'f')).toMatchObject({ response: 'done' })
+  await node.flush()
+  const again = await Idempotency.open(node)
+  await fill(again, 'more')
+  expect(again.replay('token:modest', 'refund', 'f')).toMatchObject({ response: 'done' })
+  expect(again.size).toBe(limits.idempotencyKeys)
+  await node.close()
+})

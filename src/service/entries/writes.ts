@@ -1,0 +1,395 @@
+/**
+ * Executes client writes. The preconditions of a write are checked in the same synchronous step as the write itself, so
+ * no other write on this node can intervene.
+ */
+import { SkeinError } from '../../base/errors.ts'
+import { limits } from '../../base/limits.ts'
+import type { Value } from '../../base/encoding/value.ts'
+import type { Receipt } from '../../node/api/receipt.ts'
+import { checkKey, checkName, type WriteSettings } from '../../crdt/handles/write-settings.ts'
+import type { SpaceHandle } from '../../node/api/space-handle.ts'
+import type { Transaction } from '../../node/api/transaction.ts'
+import type { SkeinNode } from '../../node/node.ts'
+import { agentOf, requireWritePermission, redactError, type Caller } from '../auth/authorize.ts'
+import type { FleetView } from '../fleet-view.ts'
+import { fingerprintOf, type Idempotency, type ReplayedResponse } from '../dedup/idempotency.ts'
+import { decodeBinaryArguments, jsonOf } from '../../base/encoding/json.ts'
+import { newTask } from '../../tasks/task-spec.ts'
+import { check, invalid, object } from '../../base/schema.ts'
+import { matchesVersion, versionAfter } from './client-versions-and-etags.ts'
+import { problemOf } from '../http/problem-details.ts'
+import {
+  awaitWriteConcern,
+  parseWriteConcern,
+  resolvesWithin,
+  type WriteConcernResult,
+  type WriteConcern,
+} from './write-concern.ts'
+import type { GroupResponse, GroupRow, GroupWriteResult } from './write-groups.ts'
+
+const newTaskSchema = object(newTask)
+
+/** The responses that a session retains, by write number. */
+export interface SessionResponses {
+  replay(number: number): ReplayedResponse | undefined
+  retained(number: number): ReplayedResponse | undefined
+  retain(number: number, response: Value): void
+}
+
+/** The arguments that all writes have in common. */
+export interface WriteRequest extends Omit<WriteSettings, 'basedOn'> {
+  readonly idempotencyKey?: string
+  /**
+   * Deduplicates the writes of a stream client, in place of an idempotency key: the client's session, and the number of
+   * this write in that session. The client sends only the number, and the server adds the session.
+   */
+  readonly once?: { readonly session: SessionResponses; readonly number: number }
+  readonly wait?: string
+  readonly timeoutMs?: number
+}
+
+/** Preconditions on the entry's version, with the meaning of the HTTP headers If-Match and If-None-Match. */
+export interface VersionConditions {
+  readonly ifMatch?: string | undefined
+  readonly ifNoneMatch?: string | undefined
+}
+
+type BasedWriteRequest = WriteRequest & Pick<WriteSettings, 'basedOn'>
+
+export type TypedOperation = Readonly<Record<string, unknown>> & { readonly type: string; readonly op: string }
+
+export type KeyedOperation = Readonly<Record<string, unknown>> & {
+  readonly key: string
+  /** Absent only if the operation deletes the whole entry. */
+  readonly type?: string
+  readonly op: string
+  readonly ifMatch?: string
+}
+
+/** The part of the response that is known as soon as the write has been applied. */
+export interface AppliedWrite {
+  readonly version: string
+  /** False if the write changed nothing. */
+  readonly changed: boolean
+  readonly result?: unknown
+}
+
+export interface TransactResult extends Omit<AppliedWrite, 'result'> {
+  readonly results: readonly unknown[]
+  readonly entries: readonly { readonly key: string; readonly version: string }[]
+}
+
+export type WriteOutcome<Result = AppliedWrite> = Result &
+  WriteConcernResult & {
+    /** True if this response was replayed from an earlier request. */
+    readonly replayed?: boolean
+  }
+
+export class Writes {
+  readonly #node: SkeinNode
+  readonly #fleet: FleetView
+  readonly #idempotency: Idempotency
+  /**
+   * Called with the error of each rejected write in a group of writes. The group's request succeeds as a whole, so the
+   * error would not be counted or logged otherwise.
+   */
+  onRejected: (error: unknown) => void = () => undefined
+
+  constructor(node: SkeinNode, fleet: FleetView, idempotency: Idempotency) {
+    this.#node = node
+    this.#fleet = fleet
+    this.#idempotency = idempotency
+  }
+
+  operate(
+    caller: Caller,
+    space: string,
+    key: string,
+    operation: TypedOperation,
+    request: BasedWriteRequest & VersionConditions,
+  ): Promise<WriteOutcome> {
+    return this.write(caller, space, [key], ['op', operation], request, (handle) => {
+      checkConditions(handle, key, request)
+      const { type, op, ...args } = operation
+      rejectBasedOn(args)
+      return appliedTo(handle, key, handle.run(key, type, op, decodeBinaryArguments(type, op, args)))
+    })
+  }
+
+  /**
+   * Applies a group of writes to individual entries. A rejected write does not stop later ones. In the client's
+   * session, the writes are numbered consecutively from `once.number`, and the response to each successful write is
+   * retained separately for retries.
+   */
+  async operateAll(
+    caller: Caller,
+    space: string,
+    rows: readonly GroupRow[],
+    request: WriteRequest,
+  ): Promise<GroupResponse> {
+    const { once, reason, durability, ttlMs } = request
+    const { timeoutMs } = parseWriteConcern(undefined, request.timeoutMs)
+    checkName(space, 'space name', limits.spaceNameBytes)
+    const settings = { agent: agentOf(caller, request.agent), reason, durability, ttlMs } as WriteSettings
+    // Check once for the whole group that the session has room to retain responses: `replay` throws if it has none. If
+    // there is room for the first write, all writes of the group are accepted.
+    const first = once?.session.replay(once.number)
+    const others: Record<string, GroupWriteResult> = {}
+    /**
+     * The durability promises of the writes. There is nearly always just one, because a group is applied synchronously
+     * and so belongs to one commit batch.
+     */
+    const stored = new Set<Promise<void>>()
+    const existed = this.#node.replica.find(space) !== undefined
+    let isNeeded = existed
+    const handle = this.#node.space(space).as(settings)
+    const run = (on: SpaceHandle | Transaction, [key, type, op, args]: GroupRow): Receipt<unknown> => {
+      requireWritePermission(caller, 'write', space, { key, ...(type === 'budget' && { type, op }) })
+      return on.run(checkKey(key), type, op, decodeBinaryArguments(type, op, args))
+    }
+    const areNew = rows.every((_, at) => once?.session.retained(once.number + at) === undefined)
+    const combined = areNew && !this.#tracksEffects(space) ? applyAsOneDelta(handle, rows, run) : undefined
+    for (const [at, row] of rows.entries()) {
+      const replay = at === 0 ? first : once?.session.retained(once.number + at)
+      if (replay !== undefined) {
+        others[at] = replay.response as unknown as AppliedWrite
+        stored.add(replay.durable())
+        continue
+      }
+      try {
+        const [receipt, applied] = appliedTo(handle, row[0], combined?.[at] ?? run(handle, row))
+        once?.session.retain(once.number + at, applied as unknown as Value)
+        stored.add(receipt.durable)
+        others[at] = applied
+        isNeeded = true
+      } catch (error) {
+        // If the node is closing, fail the whole request. The client retries the group on its next connection, and gets
+        // the retained responses for the writes that were already applied.
+        if (error instanceof SkeinError && error.code === 'closed') throw error
+        isNeeded ||= mayRetry(error)
+        this.onRejected(error)
+        others[at] = { problem: problemOf(redactError(caller, error)) }
+      }
+    }
+    if (!isNeeded) this.#removeSpace(space)
+    const [only = Promise.resolve()] = stored
+    const whenStored = stored.size < 2 ? only : Promise.all(stored).then(() => undefined)
+    return { others, durable: await resolvesWithin(whenStored, timeoutMs) }
+  }
+
+  remove(
+    caller: Caller,
+    space: string,
+    key: string,
+    request: BasedWriteRequest & VersionConditions,
+  ): Promise<WriteOutcome> {
+    return this.write(caller, space, [key], ['delete'], request, (handle) => {
+      checkConditions(handle, key, request)
+      if (!handle.has(key)) throw new SkeinError('not_found', `space ${space} has no entry ${key}`, { key })
+      return appliedTo(handle, key, handle.delete(key))
+    })
+  }
+
+  transact(
+    caller: Caller,
+    space: string,
+    operations: readonly KeyedOperation[],
+    request: BasedWriteRequest,
+  ): Promise<WriteOutcome<TransactResult>> {
+    const keys = [...new Set(operations.map(({ key }) => key))]
+    return this.write(caller, space, keys, ['transact', operations], request, (handle) => {
+      checkCost(operations)
+      for (const { key, ifMatch } of operations) checkConditions(handle, key, { ifMatch })
+      const receipt = handle.transact((tx) => operations.map((operation) => runInTransaction(tx, operation)))
+      const applied = {
+        version: receipt.version,
+        changed: receipt.changed,
+        results: receipt.result.map((result) => jsonOf(result) ?? null),
+        entries: keys.map((key) => ({ key, version: handle.version(key) })),
+      }
+      return [receipt, applied]
+    })
+  }
+
+  /**
+   * Performs a write and waits for its write concern. The checks, the write and the recording of its response happen
+   * synchronously, so no other request can intervene.
+   */
+  async write<Result extends AppliedWrite>(
+    caller: Caller,
+    space: string,
+    keys: readonly string[],
+    content: readonly unknown[],
+    request: BasedWriteRequest & VersionConditions,
+    write: (handle: SpaceHandle) => readonly [Receipt<unknown>, Result],
+  ): Promise<WriteOutcome<Result>> {
+    const { idempotencyKey, once, reason, durability, ttlMs, basedOn } = request
+    const wait = parseWriteConcern(request.wait, request.timeoutMs)
+    checkName(space, 'space name', limits.spaceNameBytes)
+    for (const key of keys) checkKey(key)
+    const agent = agentOf(caller, request.agent)
+    let fingerprint = ''
+    if (idempotencyKey !== undefined) {
+      const { ifMatch, ifNoneMatch } = request
+      // Include `basedOn` only if it is set, so that other requests keep the fingerprint that earlier Skein versions
+      // stored for them.
+      const based = basedOn === undefined ? [] : [basedOn]
+      fingerprint = fingerprintOf([space, keys, content, agent, reason, ttlMs, ifMatch, ifNoneMatch, ...based])
+      const cached = this.#idempotency.replay(caller.id, idempotencyKey, fingerprint)
+      if (cached !== undefined) return this.#replayResponse(space, cached, wait)
+    }
+    const replay = once?.session.replay(once.number)
+    if (replay !== undefined) return this.#replayResponse(space, replay, wait)
+    const settings = { agent, reason, durability, ttlMs, basedOn } as WriteSettings
+    const [receipt, applied] = this.#inSpace(space, (handle) => write(handle.as(settings)))
+    if (idempotencyKey !== undefined) {
+      // Choose whose quota the cached response counts against. A token identifies one agent, so its caller id suffices.
+      // Without tokens, all requests have the same caller, so the agent that the request names is added.
+      const holder = caller.agent === undefined && agent !== undefined ? `${caller.id} ${agent}` : caller.id
+      this.#idempotency.retain(caller.id, idempotencyKey, fingerprint, applied as unknown as Value, holder)
+    }
+    if (once !== undefined) once.session.retain(once.number, applied as unknown as Value)
+    // Wait for the resulting version, not only for this write's own delta. A write that changed nothing then still
+    // waits until the state that it observed is durable.
+    return {
+      ...applied,
+      ...(await awaitWriteConcern(this.#fleet, space, applied.version, () => receipt.durable, wait)),
+    }
+  }
+
+  /**
+   * Runs a write, creating its space if necessary. If the write fails permanently, a newly created space is removed
+   * again. If the error is retryable, the space is kept, because the node needs it to request budget rights from peers
+   * for the retry.
+   */
+  #inSpace<T>(name: string, write: (handle: SpaceHandle) => T): T {
+    const existed = this.#node.replica.find(name) !== undefined
+    const handle = this.#node.space(name)
+    try {
+      return write(handle)
+    } catch (error) {
+      if (!existed && !mayRetry(error)) this.#removeSpace(name)
+      throw error
+    }
+  }
+
+  /**
+   * Reports whether the space's invariants track external effects. If so, a group of independent writes must not be
+   * combined into one transaction. The reason is that the rules are waived for a whole transaction if it records a
+   * second receipt for an effect, so unrelated writes would escape the rules too.
+   */
+  #tracksEffects(name: string): boolean {
+    const space = this.#node.replica.find(name)
+    return space !== undefined && this.#node.machine.conflicts.of(space).invariants.tracksEffects
+  }
+
+  #removeSpace(name: string): void {
+    const { replica } = this.#node
+    const space = replica.find(name)
+    if (space !== undefined) replica.discardSpace(space)
+  }
+
+  async #replayResponse<Result extends AppliedWrite>(
+    space: string,
+    { response, durable }: ReplayedResponse,
+    wait: WriteConcern,
+  ): Promise<WriteOutcome<Result>> {
+    const applied = response as unknown as Result
+    return {
+      ...applied,
+      ...(await awaitWriteConcern(this.#fleet, space, applied.version, durable, wait)),
+      replayed: true,
+    }
+  }
+}
+
+/**
+ * The cost of an operation on each type, in units of a simple operation, which was measured at about 50 µs. The total
+ * cost of a transaction is limited, because a transaction runs synchronously and blocks all other requests. Each
+ * document in a transaction also adds the cost of opening it (`documentCost`).
+ */
+const costByType: Readonly<Record<string, number>> = { text: 8, list: 4, budget: 4, log: 2 }
+const [refillCost, documentCost] = [50, 20]
+
+function checkCost(operations: readonly KeyedOperation[]): void {
+  const documents = new Set(operations.flatMap(({ type, key }) => (type === 'doc' ? [key] : []))).size
+  let cost = documents * documentCost
+  for (const { type = '', op } of operations) {
+    cost +=
+      type === 'budget' && op === 'refill' ? refillCost : Object.hasOwn(costByType, type) ? (costByType[type] ?? 1) : 1
+  }
+  const limit = limits.transactOperations
+  if (cost <= limit) return
+  const message = `the transaction costs as much as ${cost} simple operations, but the limit transactOperations is ${limit}`
+  throw new SkeinError('too_large', `${message}: use fewer, larger operations, or split the transaction`, {
+    limit,
+  })
+}
+
+function mayRetry(error: unknown): boolean {
+  return error instanceof SkeinError && error.retryable
+}
+
+export function checkConditions(handle: SpaceHandle, key: string, { ifMatch, ifNoneMatch }: VersionConditions): void {
+  if (ifMatch === undefined && ifNoneMatch === undefined) return
+  const version = handle.version(key)
+  const exists = handle.has(key)
+  const met =
+    (ifMatch === undefined || matchesVersion(ifMatch, version, exists)) &&
+    (ifNoneMatch === undefined || !matchesVersion(ifNoneMatch, version, exists))
+  if (met) return
+  const problem = exists ? 'is at a different version' : 'does not exist'
+  throw new SkeinError('version_mismatch', `${key} ${problem}`, { key, version, exists })
+}
+
+type Written = Pick<Receipt<unknown>, 'result' | 'changed' | 'version' | 'durable'>
+
+/**
+ * Applies all rows as one delta, which takes a fifth less time than one delta per row. Returns undefined if a row is
+ * rejected or two rows write to the same entry; the caller then applies each row separately.
+ */
+function applyAsOneDelta(
+  handle: SpaceHandle,
+  rows: readonly GroupRow[],
+  run: (tx: Transaction, row: GroupRow) => Receipt<unknown>,
+): readonly Written[] | undefined {
+  const hasTask = rows.some(([, type]) => type === 'task')
+  if (rows.length < 2 || hasTask || new Set(rows.map(([key]) => key)).size < rows.length) return undefined
+  try {
+    const { result: receipts, version, durable } = handle.transact((tx) => rows.map((row) => run(tx, row)))
+    return receipts.map(({ result, changed }) => ({ result, changed, durable, version: changed ? version : '' }))
+  } catch {
+    return undefined
+  }
+}
+
+function appliedTo<R extends Written>(handle: SpaceHandle, key: string, receipt: R): readonly [R, AppliedWrite] {
+  const result = jsonOf(receipt.result)
+  const version = versionAfter(handle.version(key), receipt.version)
+  return [receipt, { version, changed: receipt.changed, ...(result !== undefined && { result }) }]
+}
+
+/**
+ * Throws if `basedOn` was passed as an argument of an operation instead of the request. Operations ignore unknown
+ * arguments, so the misplaced value would silently have no effect.
+ */
+function rejectBasedOn(args: object): void {
+  if ('basedOn' in args) throw invalid('basedOn', 'must be a parameter of the request, not an argument of an operation')
+}
+
+export function runInTransaction(tx: Transaction, operation: KeyedOperation): unknown {
+  const { key, type, op, ifMatch: _condition, ...args } = operation
+  rejectBasedOn(args)
+  if (type === undefined) {
+    if (op === 'delete') return tx.delete(key).result
+    throw new SkeinError('invalid_argument', `${key}: type is missing`, { argument: 'type', key })
+  }
+  try {
+    if (type === 'task') check(newTaskSchema, args)
+    return tx.run(key, type, op, decodeBinaryArguments(type, op, args)).result
+  } catch (error) {
+    if (!(error instanceof SkeinError && error.code === 'invalid_argument') || 'key' in error.details) throw error
+    // Add the key to the error, so that the caller can tell which operation of the transaction failed.
+    throw new SkeinError(error.code, `${key}: ${error.message}`, { ...error.details, key }, error)
+  }
+}

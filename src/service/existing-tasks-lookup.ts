@@ -1,0 +1,15 @@
+/** Access to the tasks of a space, for reports that cover all spaces. */
+import { taskPrefix } from '../tasks/task-record.ts'
+import type { SpaceTasks } from '../node/tasks/dispatcher-driver.ts'
+import type { Service } from './service.ts'
+
+/**
+ * Returns the task state of a space, or undefined if the space has no tasks. A node starts tracking a space's tasks on
+ * first use, so this checks for a task entry first: a report must not start that tracking for every space.
+ */
+export async function existingTasksOf({ node }: Service, name: string): Promise<SpaceTasks | undefined> {
+  const space = node.replica.find(name)
+  if (space === undefined) return undefined
+  for await (const _first of node.scans.entries(space, taskPrefix, '', () => true)) return node.tasks.of(space)
+  return undefined
+}

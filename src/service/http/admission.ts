@@ -1,0 +1,180 @@
+/**
+ * Decides whether an HTTP request may proceed, and identifies its caller.
+ *
+ * Listening on loopback is not enough protection: any web page in a local browser can send requests to loopback, and an
+ * attacker can rebind a DNS name to it. The Host header must therefore name this host. Requests from web pages are
+ * rejected unless the node serves the page itself or its origin is configured.
+ *
+ * A token then identifies the caller. If no token has ever been created, every process on this host has all
+ * permissions.
+ *
+ * After many invalid tokens from one address, further invalid ones are rate limited. Valid tokens from that address
+ * still work, because all clients of a proxy share one address, and 256 random bits cannot be guessed.
+ */
+import { isLoopback } from '../../base/loopback.ts'
+import type { IncomingMessage } from 'node:http'
+import { SkeinError } from '../../base/errors.ts'
+import { limits } from '../../base/limits.ts'
+import type { HttpOptions } from './create-http-api.ts'
+import type { TokenStore } from '../auth/tokens.ts'
+import { trustedCaller, type Caller } from '../auth/authorize.ts'
+
+interface AdmissionOptions extends Required<Pick<HttpOptions, 'names' | 'origins' | 'requestsPerSecond'>> {
+  readonly tokens: TokenStore | undefined
+  readonly now: () => number
+}
+
+const localCaller = trustedCaller('local')
+
+export class RequestAdmission {
+  readonly #names: ReadonlySet<string>
+  readonly #origins: ReadonlySet<string>
+  readonly #tokens: TokenStore | undefined
+  /** Limits the requests of each token. */
+  readonly #requests: RateLimiter
+  /** Limits authentication failures per address. */
+  readonly #authFailures: RateLimiter
+  /** The last Host header that was accepted. Nearly all requests repeat it, so they skip the check. */
+  #lastHost: string | undefined = undefined
+
+  constructor({ names, origins, tokens, requestsPerSecond, now }: AdmissionOptions) {
+    this.#names = new Set(['localhost', '127.0.0.1', '::1', ...names].map((name) => name.toLowerCase()))
+    this.#origins = new Set(origins)
+    this.#tokens = tokens
+    this.#requests = new RateLimiter('requests', requestsPerSecond, limits.agentTokens, now)
+    this.#authFailures = new RateLimiter(
+      'invalid tokens',
+      limits.invalidTokensPerSecond,
+      limits.invalidTokenAddresses,
+      now,
+    )
+  }
+
+  /**
+   * Checks the Host and Origin headers, and throws if the request must be rejected. If the request comes from a web
+   * page with a configured origin, returns that origin for the CORS headers of the response.
+   */
+  checkSource({ headers, rawHeaders, socket, url }: IncomingMessage): string | undefined {
+    const { host, origin } = headers
+    // Node uses the first Host header, but a proxy in front may have used the last.
+    if (countHostHeaders(rawHeaders) > 1)
+      throw new SkeinError('invalid_argument', 'a request must have exactly one Host header')
+    if (host === undefined || host !== this.#lastHost) {
+      const name = hostName(host ?? '')
+      // Accept the IP address on which the request arrived, even if it is not configured: a server that listens on all
+      // interfaces has several. This is safe because DNS rebinding needs a host name, and cannot use an address.
+      if (!this.#names.has(name) && name !== plainAddress(socket.localAddress)) {
+        throw new SkeinError(
+          'host_rejected',
+          `host ${JSON.stringify(host ?? '')} is not a configured name of this node`,
+        )
+      }
+      this.#lastHost = host
+    }
+    if (origin !== undefined) {
+      // Allow a page that this node serves itself. The Host header was checked above, so another site cannot have this
+      // origin.
+      if (origin === `${'encrypted' in socket ? 'https' : 'http'}://${host}`) return undefined
+      if (this.#origins.has(origin)) return origin
+      throw new SkeinError('origin_rejected', `origin ${JSON.stringify(origin)} is not allowed`)
+    }
+    // Browsers load images and scripts without an Origin header, but Sec-Fetch-Site still marks those requests as
+    // cross-site, so reject them. The exception is a link from another site that opens the console, because the
+    // console's files hold no data.
+    const site = headers['sec-fetch-site']
+    const isNavigation = url === '/' && headers['sec-fetch-dest'] === 'document'
+    if (site !== undefined && site !== 'same-origin' && site !== 'none' && !isNavigation) {
+      throw new SkeinError('origin_rejected', 'cross-site requests are not allowed')
+    }
+    return undefined
+  }
+
+  /**
+   * Authenticates a request and returns its caller.
+   *
+   * `requests` is the number of requests to count against the caller's rate limit. Pass 0 to check only that the caller
+   * is still authorized. `owner` is set if the request arrived on a socket that needs no token: it is the caller to
+   * which that socket belongs.
+   */
+  callerOf(request: IncomingMessage, owner: Caller | undefined, requests: number): Caller {
+    const { headers, socket } = request
+    // A web page cannot set the Authorization header of a WebSocket, so it offers its token as a subprotocol.
+    const [, offered] = /(?:^|, *)skein\.token\.([^ ,]+)/.exec(headers['sec-websocket-protocol'] ?? '') ?? []
+    const authorization = headers.authorization ?? (offered && `Bearer ${offered}`)
+    if (authorization === undefined) {
+      if (owner !== undefined) {
+        if (requests > 0 && owner.grants !== undefined) this.#requests.spend(owner.id, requests)
+        return owner
+      }
+      if (this.#tokens?.isEnforced !== true && isLoopback(socket.remoteAddress ?? '')) return localCaller
+      throw new SkeinError('unauthenticated', 'an agent token is required')
+    }
+    const secret = /^Bearer +(\S+)$/i.exec(authorization)?.[1]
+    const caller = secret === undefined ? undefined : this.#tokens?.find(secret)
+    if (caller === undefined) {
+      if (requests > 0) this.#authFailures.spend(socket.remoteAddress ?? '', 1)
+      throw new SkeinError('unauthenticated', 'the token is unknown, revoked or expired')
+    }
+    if (requests > 0) this.#requests.spend(caller.id, requests)
+    return caller
+  }
+}
+
+/** A token bucket per id, with a capacity of one second's worth. */
+class RateLimiter {
+  readonly #unit: string
+  readonly #perSecond: number
+  readonly #maxIds: number
+  readonly #now: () => number
+  readonly #buckets = new Map<string, { left: number; atMs: number }>()
+
+  constructor(unit: string, perSecond: number, maxIds: number, now: () => number) {
+    this.#unit = unit
+    this.#perSecond = perSecond
+    this.#maxIds = maxIds
+    this.#now = now
+  }
+
+  /** Throws if the bucket is empty. */
+  spend(id: string, count: number): void {
+    const nowMs = this.#now()
+    const capacity = this.#perSecond
+    let bucket = this.#buckets.get(id)
+    if (bucket === undefined) {
+      const [oldest] = this.#buckets.size >= this.#maxIds ? this.#buckets.keys() : []
+      if (oldest !== undefined) this.#buckets.delete(oldest)
+      this.#buckets.set(id, (bucket = { left: capacity, atMs: nowMs }))
+    }
+    bucket.left = Math.min(capacity, bucket.left + (Math.max(0, nowMs - bucket.atMs) * capacity) / 1000)
+    bucket.atMs = nowMs
+    if (bucket.left < 1) {
+      throw new SkeinError('rate_limited', `more than ${capacity} ${this.#unit} per second`, {
+        retryAfterMs: Math.ceil((1000 * (1 - bucket.left)) / capacity),
+      })
+    }
+    // A stream frame with many requests may take the bucket below zero. Further requests are then limited until the
+    // bucket has refilled.
+    bucket.left -= count
+  }
+}
+
+/** Counts the Host headers. `rawHeaders` alternates names and values. */
+function countHostHeaders(rawHeaders: readonly string[]): number {
+  let count = 0
+  for (let at = 0; at < rawHeaders.length; at += 2) {
+    const name = rawHeaders[at] as string
+    if (name.length === 4 && name.toLowerCase() === 'host') count++
+  }
+  return count
+}
+
+/** The host without its port, and without the brackets of an IPv6 address. */
+function hostName(host: string): string {
+  const [, bracketed, plain] = /^(?:\[([^\]]*)\]|([^:]*))(?::\d{1,5})?$/.exec(host) ?? []
+  return (bracketed ?? plain ?? '').toLowerCase()
+}
+
+/** Converts an IPv4-mapped IPv6 address to plain IPv4. Dual-stack sockets report the mapped form. */
+function plainAddress(address: string | undefined): string | undefined {
+  return address?.startsWith('::ffff:') === true ? address.slice(7) : address
+}

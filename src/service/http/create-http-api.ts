@@ -1,0 +1,259 @@
+/**
+ * The local HTTP API of a node: a route table behind admission control. It listens on a loopback port, and on a socket
+ * in the data directory whose file permissions decide who has full access. Data logic belongs to the service, not to
+ * this file.
+ */
+import { isLoopback } from '../../base/loopback.ts'
+import { chmod, rm } from 'node:fs/promises'
+import type { AddressInfo } from 'node:net'
+import { dirname } from 'node:path'
+import type { FastifyBaseLogger } from 'fastify'
+import { SkeinError } from '../../base/errors.ts'
+import { limits } from '../../base/limits.ts'
+import type { mcpServer } from '../mcp/server.ts'
+import type { SkeinNode } from '../../node/node.ts'
+import type { TokenStore } from '../auth/tokens.ts'
+import type { Caller } from '../auth/authorize.ts'
+import { serveAgents } from './agent-sockets.ts'
+import { createApp } from './request-pipeline.ts'
+import { Connections } from './connection-tracker.ts'
+import { EventStreams } from './server-sent-events.ts'
+import { RequestAdmission } from './admission.ts'
+import { Idempotency } from '../dedup/idempotency.ts'
+import { problemOf } from './problem-details.ts'
+import { listen, closeServer, type Tls } from './port-and-socket-listeners.ts'
+import { Service, type Deadlines } from '../service.ts'
+import { Sessions } from '../dedup/sessions.ts'
+import { ServerSlots } from '../fair-quota.ts'
+import { loadOperations } from '../operations/all-operations.ts'
+import { allRoutes } from './routes/all-routes.ts'
+import { Streams } from './websocket-streams.ts'
+
+export interface HttpOptions {
+  readonly node: SkeinNode
+  /** The address to listen on. Any address beyond loopback requires tokens. */
+  readonly host?: string
+  /** 0 picks a free port. False opens no port, only the socket. */
+  readonly port?: number | false
+  /**
+   * Enables HTTPS on the port. The fields of this object are read again for each new connection, so the certificate can
+   * be renewed without a restart.
+   */
+  readonly tls?: Tls
+  /** A socket in the data directory. Every process that can open the file has all permissions. */
+  readonly socketPath?: string
+  /** Without a token store, every process on this host has all permissions. */
+  readonly tokens?: TokenStore
+  /** Further host names that requests may use, besides those of loopback and `host`. */
+  readonly names?: readonly string[]
+  /** Origins of web pages that may send requests, such as `https://ops.example`. */
+  readonly origins?: readonly string[]
+  /** Returns the body of `/metrics`. */
+  readonly metrics?: () => string | Promise<string>
+  /** Called after each complete backup. */
+  readonly onBackup?: () => void
+  readonly deadlines?: () => Deadlines
+  /** Called after each response. */
+  readonly onResponse?: (request: CompletedRequest) => void
+  /** Called with the caller of each admitted request, or of each batch of requests on a stream. */
+  readonly onRequest?: (caller: Caller, requests: number) => void
+  /** Called for each rejection that `onResponse` does not report. */
+  readonly onRejected?: (rejection: RejectedRequest) => void
+  /** A pino logger or a compatible one. Without it nothing is logged. */
+  readonly logger?: FastifyBaseLogger
+  /** Creates the server for an MCP client. Protocol tests override it to supply their own tools. */
+  readonly mcpServer?: typeof mcpServer
+  /** The rate limit of each agent token. */
+  readonly requestsPerSecond?: number
+  readonly heartbeatMs?: number
+  /** A connection with unsent data is closed when its reader stalls for this long. */
+  readonly stalledMs?: number
+  /** How long open requests may take to finish when the server closes. */
+  readonly graceMs?: number
+}
+
+/** A request and its response, for metrics. */
+export interface CompletedRequest {
+  readonly method: string
+  /** The path pattern of the route, with parameter names instead of values; `none` if no route matched. */
+  readonly route: string
+  readonly status: number
+  /** Undefined for event streams: they last as long as their readers stay. */
+  readonly seconds: number | undefined
+}
+
+export interface RejectedRequest {
+  /**
+   * What was rejected: a connection over the limit, an unparsable request, an upgrade, or a request on an open stream.
+   */
+  readonly at: 'connection' | 'request' | 'upgrade' | 'stream'
+  /** The error code. A connection over the limit is closed without a response, and counts as `rate_limited`. */
+  readonly code: string
+}
+
+interface ResourceUsage {
+  /** `responses` are those cached for Idempotency-Keys. */
+  readonly resource: 'connections' | 'streams' | 'watches' | 'responses'
+  /** The caller's id. Without tokens, the name of the agent may follow it. */
+  readonly caller: string
+  readonly count: number
+}
+
+export interface HttpServer extends AsyncDisposable {
+  /** For example `http://127.0.0.1:7401`, or `https:`. Without a port, `unix:` and the path of the socket. */
+  readonly url: string
+  /** 0 if the server has no port. */
+  readonly port: number
+  readonly socketPath: string | undefined
+  /** How much of each shared resource every caller holds. */
+  usage(): readonly ResourceUsage[]
+  /** How long the server has had no connections. */
+  idleMs(): number
+  /** The service behind this server, for use by other parts of this process. */
+  readonly service: Service
+  /**
+   * True if no token is required, so that every process on this host has all permissions. This deserves a warning at
+   * startup.
+   */
+  readonly isOpen: boolean
+  /**
+   * Rejects new requests, ends streams with a final event, and aborts requests that wait for other nodes or for a task.
+   * Other open requests have `graceMs` to finish. The node stays open.
+   */
+  close(): Promise<void>
+}
+
+/** The port of `skein up`. */
+const defaultPort = 7401
+const heartbeatMs = 15_000
+const stalledMs = 60_000
+const defaultGraceMs = 5_000
+const sweepMs = 20
+export async function createHttp(options: HttpOptions): Promise<HttpServer> {
+  const { node, host = '127.0.0.1', port = defaultPort, socketPath, tokens, metrics } = options
+  if (!isLoopback(host) && tokens?.isEnforced !== true) {
+    throw new SkeinError(
+      'invalid_argument',
+      `listening on ${host}, which is not a loopback address, requires an agent token; create one first`,
+      {
+        argument: 'host',
+      },
+    )
+  }
+  if (port === false && socketPath === undefined) {
+    throw new SkeinError('invalid_argument', 'a server without a port must have a socket', { argument: 'socketPath' })
+  }
+  const admission = new RequestAdmission({
+    names: [host, ...(options.names ?? [])],
+    origins: options.origins ?? [],
+    tokens,
+    requestsPerSecond: options.requestsPerSecond ?? limits.httpRequestsPerSecond,
+    now: () => performance.now(),
+  })
+  const idempotency = await Idempotency.open(node)
+  const operations = await loadOperations(node.plugins)
+  const service = new Service(node, idempotency, {
+    operations,
+    metrics: async () => (await metrics?.()) ?? '',
+    onBackup: options.onBackup,
+    deadlines: options.deadlines,
+  })
+  const timing = {
+    heartbeatMs: options.heartbeatMs ?? heartbeatMs,
+    stalledMs: options.stalledMs ?? stalledMs,
+  }
+  const graceMs = options.graceMs ?? defaultGraceMs
+  const slots = new ServerSlots()
+  const events = new EventStreams(timing, slots.streams)
+  const sessions = await Sessions.open(node)
+  const onRejected = (error: unknown): void => {
+    if (!(error instanceof SkeinError)) options.logger?.error(error)
+    options.onRejected?.({ at: 'stream', code: problemOf(error).code })
+  }
+  service.writes.onRejected = onRejected
+  const streams = new Streams({ service, sessions, slots, timing, onRejected })
+  const connections = new Connections(slots.connections)
+  const parts = { service, routes: allRoutes(operations), admission, connections, slots, events, streams }
+  const { app, servers, enter } = await createApp(parts, options, timing.stalledMs)
+  const { port: main, socket: admin } = servers
+  /** A named pipe on Windows has no file. */
+  const hasFile = process.platform !== 'win32'
+  let closeAgents = (): Promise<unknown> => Promise.resolve()
+  try {
+    if (port !== false) await listen(main, { host, port })
+    if (socketPath !== undefined) {
+      if (hasFile) await rm(socketPath, { force: true })
+      await listen(admin, { path: socketPath })
+      if (hasFile) {
+        await chmod(socketPath, 0o600)
+        closeAgents = serveAgents(dirname(socketPath), enter, (error) => options.logger?.error(error))
+      }
+    }
+  } catch (error) {
+    service.close()
+    main.close()
+    await app.close()
+    const where = port === false ? String(socketPath) : `${host}:${port}`
+    throw new SkeinError('listen_failed', `cannot listen on ${where}`, { host, port }, error)
+  }
+  let connected = 0
+  let lastDisconnectMs = performance.now()
+  for (const server of [main, admin]) {
+    server.on('connection', (socket) => {
+      connected++
+      socket.once('close', () => {
+        connected--
+        lastDisconnectMs = performance.now()
+      })
+    })
+  }
+
+  let closing: Promise<void> | undefined
+  const close = async (): Promise<void> => {
+    const ended = Promise.all([closeServer(main), closeServer(admin), closeAgents()])
+    service.close()
+    await Promise.all([events.close(), streams.close(graceMs)])
+    // Without this, a connection would stay idle after its last response until the client closes it.
+    const sweep = setInterval(() => {
+      main.closeIdleConnections()
+      admin.closeIdleConnections()
+    }, sweepMs)
+    const graceTimer = setTimeout(() => {
+      main.closeAllConnections()
+      admin.closeAllConnections()
+    }, graceMs)
+    await ended
+    clearTimeout(graceTimer)
+    clearInterval(sweep)
+    await app.close()
+    if (socketPath !== undefined && hasFile) await rm(socketPath, { force: true })
+  }
+  return {
+    ...addressOf(main.address() as AddressInfo | null, socketPath, options.tls === undefined ? 'http' : 'https'),
+    socketPath,
+    isOpen: tokens?.isEnforced !== true,
+    usage: () =>
+      (
+        [
+          ['connections', slots.connections.taken()],
+          ['streams', slots.streams.taken()],
+          ['watches', service.watches.taken()],
+          ['responses', idempotency.sizes()],
+        ] as const
+      ).flatMap(([resource, sizes]) => [...sizes].map(([caller, count]) => ({ resource, caller, count }))),
+    idleMs: () => (connected > 0 ? 0 : performance.now() - lastDisconnectMs),
+    service,
+    close: () => (closing ??= close()),
+    [Symbol.asyncDispose]: () => (closing ??= close()),
+  }
+}
+
+function addressOf(
+  bound: AddressInfo | null,
+  socketPath: string | undefined,
+  scheme: 'http' | 'https',
+): { readonly url: string; readonly port: number } {
+  if (bound === null) return { url: `unix:${socketPath}`, port: 0 }
+  const name = bound.family === 'IPv6' ? `[${bound.address}]` : bound.address
+  return { url: `${scheme}://${name}:${bound.port}`, port: bound.port }
+}

@@ -1,0 +1,143 @@
+/** Maps HTTP requests to the arguments of an operation, and its result to an HTTP response. */
+import type { FastifyReply, FastifyRequest } from 'fastify'
+import { SkeinError } from '../../base/errors.ts'
+import type { EndpointSpec } from '../operation.ts'
+import { invalid, type Schema } from '../../base/schema.ts'
+import { etagOf } from '../entries/client-versions-and-etags.ts'
+
+/** Header names of the arguments that are passed in headers. */
+export const headers: Readonly<Record<string, string>> = {
+  agent: 'Skein-Agent',
+  reason: 'Skein-Reason',
+  ifMatch: 'If-Match',
+  ifNoneMatch: 'If-None-Match',
+  idempotencyKey: 'Idempotency-Key',
+  lastEventId: 'Last-Event-ID',
+}
+
+/** The location of one argument in a request. */
+interface ArgumentLocation {
+  readonly argument: string
+  readonly in: 'path' | 'query' | 'header' | 'body'
+  readonly name: string
+  readonly schema: Schema
+  readonly isRequired: boolean
+}
+
+export function methodOf({ http = '' }: EndpointSpec): 'GET' | 'PUT' | 'POST' | 'DELETE' {
+  return http.slice(0, http.indexOf(' ')) as 'GET'
+}
+
+export function routePath({ http = '' }: EndpointSpec): string {
+  return http.slice(http.indexOf(' ') + 1)
+}
+
+/** Returns where each argument of a route is passed. The schema of the body as a whole is built by `bodyOf`. */
+export function argumentLocations(route: EndpointSpec): ArgumentLocation[] {
+  const { properties, required } = route.parameters as unknown as {
+    readonly properties: Readonly<Record<string, Schema>>
+    readonly required: readonly string[]
+  }
+  const { names = {}, body = [] } = route
+  return Object.entries(properties).flatMap(([argument, schema]): ArgumentLocation[] => {
+    // `once` numbers a write within a stream session, so it has no place in an HTTP request.
+    if (argument === 'once') return []
+    const locate = (where: ArgumentLocation['in'], name: string): ArgumentLocation => {
+      return { argument, in: where, name, schema, isRequired: required.includes(argument) }
+    }
+    const name = names[argument] ?? (argument === 'timeoutMs' ? 'timeout' : argument)
+    if (routePath(route).includes(`{${name}}`)) return [locate('path', name)]
+    const inBody = [body].flat().includes(argument) ? [locate('body', argument)] : []
+    const header = headers[argument]
+    if (header !== undefined) return [locate('header', header), ...inBody]
+    return inBody.length > 0 ? inBody : [locate('query', name)]
+  })
+}
+
+/** Returns a function that collects the arguments of a request. They are not checked yet. */
+export function argumentReader(route: EndpointSpec): (request: FastifyRequest) => Readonly<Record<string, unknown>> {
+  const locations = argumentLocations(route)
+  const inPath = locations.filter((location) => location.in === 'path')
+  const inHeaders = locations.filter((location) => location.in === 'header')
+  const inQuery = new Map(
+    locations.filter((location) => location.in === 'query').map((location) => [location.name, location]),
+  )
+  const inBody = new Set(locations.filter((location) => location.in === 'body').map(({ argument }) => argument))
+  const isUnconditional = methodOf(route) !== 'GET' && !inHeaders.some(({ argument }) => argument === 'ifMatch')
+  return ({ params, query, body, raw }) => {
+    const args: Record<string, unknown> = {}
+    for (const { argument, name } of inPath) args[argument] = (params as Record<string, unknown>)[name]
+    for (const name in query as object) {
+      const location = inQuery.get(name)
+      if (location === undefined) throw invalid(name, 'is not a parameter of this route')
+      args[location.argument] = fromQuery((query as Record<string, unknown>)[name], location.schema)
+    }
+    for (const { argument, name } of inHeaders) {
+      const value = raw.headers[name.toLowerCase()]
+      if (value !== undefined)
+        args[argument] = name.startsWith('Skein-') ? decodeHeader(value, name) || undefined : value
+    }
+    if (isUnconditional && (raw.headers['if-match'] ?? raw.headers['if-none-match']) !== undefined) {
+      throw new SkeinError(
+        'invalid_argument',
+        'this request does not support If-Match; in `transact`, set ifMatch on each operation',
+      )
+    }
+    if (typeof route.body === 'string') args[route.body] = body ?? undefined
+    else if (inBody.size > 0 && body !== undefined && body !== null) {
+      if (typeof body !== 'object' || Array.isArray(body)) throw invalid('the body', 'must be an object')
+      for (const [name, value] of Object.entries(body)) {
+        if (!inBody.has(name)) throw invalid(name, 'is not a field of this request body')
+        args[name] = value
+      }
+    }
+    return args
+  }
+}
+
+/**
+ * Coerces a query value to the schema's type. A malformed value is returned unchanged, for argument validation to
+ * report.
+ */
+function fromQuery(value: unknown, { type }: Schema): unknown {
+  if (type === 'array') return Array.isArray(value) ? value : [value]
+  if (typeof value !== 'string') return value
+  if (type === 'integer' && /^\d{1,16}$/.test(value)) return Number(value)
+  if (type === 'boolean' && (value === 'true' || value === 'false')) return value === 'true'
+  return value
+}
+
+/**
+ * Decodes a percent-encoded header value. The encoding is needed because header values are ASCII, whereas agent names
+ * may contain any character.
+ */
+export function decodeHeader(header: string | readonly string[], name: string): string {
+  // Accept only printable ASCII. Node.js decodes other bytes as Latin-1, whatever encoding the client used.
+  if (typeof header === 'string' && /^[ -~]*$/.test(header)) {
+    try {
+      return decodeURIComponent(header)
+    } catch {
+      // Reported below.
+    }
+  }
+  throw invalid(name, 'must be a single percent-encoded UTF-8 value')
+}
+
+interface ResultFields {
+  readonly version?: unknown
+  readonly unchanged?: true
+  readonly created?: boolean
+  readonly durable?: boolean
+  readonly reached?: { readonly met?: boolean }
+}
+
+/** Sets status and ETag, and returns the body. */
+export function toHttpResponse(reply: FastifyReply, result: unknown): unknown {
+  const { version, unchanged, created, durable, reached } = result as ResultFields
+  // Set an ETag only for the version of an entry, which is the only kind of version with a digest after `~`.
+  if (typeof version === 'string' && version.includes('~')) reply.header('etag', etagOf(version))
+  if (unchanged === true) return void reply.code(304)
+  if (created === true) reply.code(201)
+  else if (durable === false || reached?.met === false) reply.code(202)
+  return result
+}

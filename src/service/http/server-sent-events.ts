@@ -1,0 +1,147 @@
+/**
+ * Streams changes as server-sent events. The id of an event is its watch token, so a client that reconnects with
+ * Last-Event-ID resumes after that event. If a reader is slow, changes accumulate in the node's bounded queue, and a
+ * `gap` reports any that the queue drops. A reader that stalls for too long is disconnected, and can reconnect with its
+ * last token.
+ */
+import { once } from 'node:events'
+import type { ServerResponse } from 'node:http'
+import type { FastifyReply } from 'fastify'
+import type { Caller } from '../auth/authorize.ts'
+import type { Slots } from '../fair-quota.ts'
+
+/** A single server-sent event. */
+export interface ServerSentEvent {
+  /** Without a name, the event only updates the client's token. */
+  readonly name?: string
+  /** The token from which a client can resume, if there is one. */
+  readonly id?: string
+  readonly data?: unknown
+}
+
+export interface EventTiming {
+  /** After this long without output, a comment line shows that the connection is alive. */
+  readonly heartbeatMs: number
+  /** How long a reader may stall before it is disconnected. */
+  readonly stalledMs: number
+}
+
+/** A request for an event stream. */
+interface Listener {
+  readonly caller: Caller
+  readonly reply: FastifyReply
+  /** Throws once the caller is no longer authorized. */
+  readonly recheck: () => void
+}
+
+export class EventStreams {
+  readonly #timing: EventTiming
+  readonly #open = new Set<AbortController>()
+  readonly #streams = new Set<Promise<void>>()
+  readonly #slots: Slots
+
+  constructor(timing: EventTiming, slots: Slots) {
+    this.#timing = timing
+    this.#slots = slots
+  }
+
+  /**
+   * Starts sending events as the response. If `open` throws, the error propagates and Fastify sends an ordinary error
+   * response. A later error only ends the stream.
+   */
+  send(
+    { caller, reply, recheck }: Listener,
+    open: (signal: AbortSignal) => AsyncIterable<ServerSentEvent>,
+  ): FastifyReply {
+    const stop = new AbortController()
+    const release = this.#slots.take(caller.id, () => reply.raw.destroy())
+    let events: AsyncIterable<ServerSentEvent>
+    try {
+      events = open(stop.signal)
+    } catch (error) {
+      release()
+      throw error
+    }
+    reply.hijack()
+    const out = reply.raw
+    for (const [name, value] of Object.entries(reply.getHeaders())) if (value !== undefined) out.setHeader(name, value)
+    out.writeHead(200, {
+      'content-type': 'text/event-stream; charset=utf-8',
+      'cache-control': 'no-store',
+      'x-accel-buffering': 'no',
+    })
+    out.on('error', () => undefined)
+    out.on('close', () => stop.abort())
+    out.flushHeaders()
+    this.#open.add(stop)
+    const stream = this.#run(out, events, stop, recheck)
+      .catch(() => {
+        // The node was closed, or a row could not be read. The client reconnects and receives the error.
+        out.destroy()
+      })
+      .finally(() => {
+        release()
+        stop.abort()
+        this.#open.delete(stop)
+        this.#streams.delete(stream)
+      })
+    this.#streams.add(stream)
+    return reply
+  }
+
+  async #run(
+    out: ServerResponse,
+    events: AsyncIterable<ServerSentEvent>,
+    stop: AbortController,
+    recheck: () => void,
+  ): Promise<void> {
+    const { heartbeatMs, stalledMs } = this.#timing
+    let isIdle = false
+    const heartbeat = setInterval(() => {
+      try {
+        recheck()
+      } catch {
+        // The token was revoked or has expired.
+        out.destroy()
+        return
+      }
+      if (isIdle && !out.writableNeedDrain) out.write(': alive\n\n')
+      isIdle = true
+    }, heartbeatMs)
+    out.write(': open\n\n')
+    try {
+      for await (const event of events) {
+        isIdle = false
+        if (!out.write(formatEvent(event)) && !(await drained(out, stop, stalledMs))) return
+      }
+      if (!out.destroyed) out.end(formatEvent({ name: 'end', data: { kind: 'end', reason: this.#reason } }))
+    } finally {
+      clearInterval(heartbeat)
+    }
+  }
+
+  #reason: 'over' | 'closing' = 'over'
+
+  /** Ends every stream with a final event. */
+  async close(): Promise<void> {
+    this.#reason = 'closing'
+    for (const stop of this.#open) stop.abort()
+    await Promise.all(this.#streams)
+  }
+}
+
+function formatEvent({ name, id, data }: ServerSentEvent): string {
+  const fields = name === undefined ? '' : `event: ${name}\ndata: ${JSON.stringify(data)}\n`
+  return `${id === undefined ? '' : `id: ${id}\n`}${fields}\n`
+}
+
+/** Waits until the data was read or the server closes. False if the reader disconnected or took too long. */
+async function drained(out: ServerResponse, { signal }: AbortController, stalledMs: number): Promise<boolean> {
+  const timeout = AbortSignal.timeout(stalledMs)
+  try {
+    await once(out, 'drain', { signal: AbortSignal.any([signal, timeout]) })
+  } catch {
+    if (!signal.aborted) out.destroy()
+  }
+  return !out.destroyed
+}

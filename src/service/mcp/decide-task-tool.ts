@@ -1,0 +1,69 @@
+/**
+ * The MCP tool that decides escalated tasks. If the agent has a token, the token's permissions determine what it may
+ * decide. Without a token, the node cannot tell the agent from the person who uses the MCP client. For decisions that
+ * are reserved for people, the tool then has the client prompt that person.
+ */
+import { SkeinError } from '../../base/errors.ts'
+import { rejectSelfApproval } from '../auth/self-approval.ts'
+import type { ResponseOf } from '../operation-types.ts'
+import { hasPermission, type Caller } from '../auth/authorize.ts'
+import { object, string } from '../../base/schema.ts'
+import { isSystemTaskId, keyOfTask } from '../../tasks/task-record.ts'
+import { tool, defaultToolSpace, type ToolContext, type Tool } from './tool.ts'
+
+type EscalatedTask = ResponseOf<'verifyTask'>
+
+export const decideTaskTool: Tool = tool({
+  name: 'decide_task',
+  access: 'add',
+  description: 'Decide an escalated task. Decisions reserved for people are put to your user.',
+  input: object({ task: string, 'choice?': string, 'reason?': string, 'space?': string }),
+  async run(context, { task, choice, reason, space = defaultToolSpace }) {
+    const caller = (await context.read('me', {})) as Caller
+    if (!hasPermission(caller, 'resolve', space, keyOfTask(task))) {
+      const message = `${caller.agent} lacks the permission to decide ${task}`
+      throw new SkeinError('forbidden', `${message}. ${fallbackHint(space, task)}`, { permission: 'resolve', space })
+    }
+    if (choice !== undefined && caller.agent !== undefined) {
+      return context.write('decideTask', { space, task, choice, reason })
+    }
+    const { escalation, summary, input } = await context.read('verifyTask', { space, task })
+    const conflict = escalation && (await context.read('conflict', { conflict: escalation.conflict }))
+    if (choice !== undefined && conflict?.decides !== 'person' && !isSystemTaskId(task)) {
+      return context.write('decideTask', { space, task, choice, reason })
+    }
+    if (escalation === undefined || conflict === undefined) {
+      throw new SkeinError('conflict_closed', `${task} is not escalated`, { task })
+    }
+    // Do not prompt the person for a decision that would be rejected.
+    rejectSelfApproval(caller, conflict, 'yes')
+    return context.write('decideTask', {
+      space,
+      task,
+      choice: elicit(context, { space, task, summary, input, escalation }),
+      reason: reason ?? "decided by the client's user",
+    })
+  },
+})
+
+function elicit(
+  context: ToolContext,
+  {
+    space,
+    task,
+    summary,
+    input,
+    escalation,
+  }: Required<Pick<EscalatedTask, 'summary' | 'input' | 'escalation'>> & {
+    readonly space: string
+    readonly task: string
+  },
+): string {
+  const { observation, advice, options } = escalation
+  const facts = [`${task}: ${summary}`, JSON.stringify(input), observation && `Now: ${observation.summary}`, advice]
+  return context.elicit(facts.filter(Boolean).join('\n'), options, fallbackHint(space, task))
+}
+
+function fallbackHint(space: string, task: string): string {
+  return `An operator can decide it in the console, which \`skein ui\` opens, or with: skein tasks decide ${space} ${task} CHOICE`
+}

@@ -1,0 +1,103 @@
+/**
+ * MCP over HTTP. Clients of the 2026 protocol are stateless, and each of their requests gets its own server. Clients of
+ * the 2025 protocol open a session, so that they can be prompted for input and notified of changes. A request that
+ * names a session that the node no longer knows is served statelessly.
+ */
+import { randomUUID } from 'node:crypto'
+import type { ServerEventBus } from '@modelcontextprotocol/server'
+import { limits } from '../../base/limits.ts'
+import { FairQuota } from '../fair-quota.ts'
+import { AgentTasks } from './running-task-tracker.ts'
+import { WebStandardStreamableHTTPServerTransport, createMcpHandler, isInitializeRequest } from './sdk.ts'
+import { Subscriptions, watchResources, subscribedUris, type WatchResource } from './resources.ts'
+import { mcpServer, type McpOptions } from './server.ts'
+
+export interface McpRequest extends McpOptions {
+  readonly request: Request
+  /** The parsed request body. */
+  readonly body: unknown
+  /** Identifies the caller and its permissions. A session is bound to both, so it ends when the permissions change. */
+  readonly caller: string
+  readonly watch: WatchResource
+}
+
+/** Time limit for releasing the tasks of an agent whose client has disconnected. Untuned. */
+const releaseTimeoutMs = 5_000
+
+interface Session {
+  readonly caller: string
+  readonly tasks: AgentTasks
+  readonly transport: WebStandardStreamableHTTPServerTransport
+}
+
+export class McpHandler {
+  readonly #createServer: typeof mcpServer
+  readonly #sessions = new Map<string, Session>()
+  /**
+   * Counts the sessions of each caller. Few clients end their sessions, so when the limit is reached, the caller with
+   * the most sessions loses its oldest session.
+   */
+  readonly #quota = new FairQuota<() => void>()
+
+  constructor(closing: AbortSignal, createServer: typeof mcpServer = mcpServer) {
+    closing.addEventListener('abort', () => {
+      for (const { transport } of this.#sessions.values()) void transport.close()
+    })
+    this.#createServer = createServer
+  }
+
+  async handle(mcpRequest: McpRequest): Promise<Response> {
+    const { request, body, caller } = mcpRequest
+    const session = this.#sessions.get(request.headers.get('mcp-session-id') ?? '')
+    const parsed = body === undefined || body === null ? {} : { parsedBody: body }
+    if (session?.caller === caller) {
+      if (request.method === 'DELETE') await session.tasks.release(AbortSignal.timeout(releaseTimeoutMs))
+      return session.transport.handleRequest(request, parsed)
+    }
+    if (isInitializeRequest(body)) return this.#openSession(mcpRequest)
+    const { fetch } = createMcpHandler(() => this.#createServer(mcpRequest), { bus: busOf(mcpRequest) })
+    return fetch(request, parsed)
+  }
+
+  async #openSession({ request, body, caller, watch, ...options }: McpRequest): Promise<Response> {
+    const tasks = new AgentTasks(options.call)
+    const session = randomUUID()
+    const server = this.#createServer({ ...options, call: tasks.call, reads: { ...options.reads, session } })
+    const end = (): void => void server.close()
+    const slot = this.#quota.hold(caller, end)
+    if (this.#quota.size > limits.mcpSessions) this.#quota.oldestOfLargest()?.item()
+    const transport = new WebStandardStreamableHTTPServerTransport({
+      sessionIdGenerator: () => session,
+      onsessioninitialized: (id) => void this.#sessions.set(id, { caller, transport, tasks }),
+    })
+    const subscriptions = new Subscriptions(watch, (uri) => void server.server.sendResourceUpdated({ uri }))
+    await server.connect(transport)
+    const { onclose } = transport
+    transport.onclose = () => {
+      onclose?.()
+      this.#quota.release(slot)
+      subscriptions.close()
+      this.#sessions.delete(transport.sessionId ?? '')
+    }
+    subscriptions.listenTo(transport)
+    return transport.handleRequest(request, { parsedBody: body })
+  }
+}
+
+/**
+ * Returns an event bus that notifies subscribers of changes from now on. `publish` is a no-op, because the changes come
+ * from the node.
+ */
+function busOf({ request, body, watch }: McpRequest): ServerEventBus {
+  const listeners = new Set<Parameters<ServerEventBus['subscribe']>[0]>()
+  watchResources(subscribedUris(body), watch, request.signal, (uri) => {
+    for (const listener of listeners) listener({ kind: 'resource_updated', uri })
+  })
+  return {
+    publish: () => undefined,
+    subscribe(listener) {
+      listeners.add(listener)
+      return () => listeners.delete(listener)
+    },
+  }
+}

@@ -1,0 +1,46 @@
+/**
+ * Tracks the tasks that the agent on one MCP connection is running. When the agent's client disconnects, these tasks
+ * are released at once, rather than when their ten-minute leases expire.
+ */
+import type { ToolInput } from './tool.ts'
+import type { McpOptions } from './server.ts'
+
+type CallOperation = McpOptions['call']
+
+export class AgentTasks {
+  readonly #call: CallOperation
+  /** The `finishTask` arguments for each running attempt, by attempt id. */
+  readonly #attempts = new Map<unknown, ToolInput>()
+
+  constructor(call: CallOperation) {
+    this.#call = call
+  }
+
+  /** Forwards a call to the node, and records which tasks are taken and finished. */
+  readonly call: CallOperation = async (operation, args, signal) => {
+    const response = await this.#call(operation, args, signal)
+    const { task } = Object(response) as { readonly task?: { readonly id: string; readonly attempt: string } }
+    if (operation === 'finishTask') this.#attempts.delete(args['attempt'])
+    if (operation === 'nextTask' && task !== undefined) {
+      const { space, agent } = args
+      this.#attempts.set(task.attempt, {
+        space,
+        task: task.id,
+        attempt: task.attempt,
+        ...(agent !== undefined && { agent }),
+      })
+    }
+    return response
+  }
+
+  /**
+   * Fails all running attempts after the client has disconnected. Their external effects are unknown, as after a crash.
+   * An attempt that another agent has taken over is left unchanged.
+   */
+  async release(signal: AbortSignal): Promise<void> {
+    const attempts = [...this.#attempts.values()]
+    this.#attempts.clear()
+    const error = "the agent's client disconnected"
+    await Promise.allSettled(attempts.map((args) => this.#call('finishTask', { ...args, error }, signal)))
+  }
+}

@@ -1,0 +1,36 @@
+/** The sets of MCP tools from which a client chooses: those of the core, and one for each plugin that has tools. */
+import { SkeinError } from '../../base/errors.ts'
+import type { Plugin, ToolSet } from '../plugin.ts'
+import { toolOf, type Tool } from './tool.ts'
+
+export interface LoadedToolSet extends Omit<ToolSet, 'list'> {
+  readonly tools: readonly Tool[]
+}
+
+const coreSets: Readonly<Record<string, ToolSet>> = {
+  work: {
+    list: async () => (await import('./work-tools.ts')).workTools,
+    use: 'Take work with next_task and end it with finish_task.',
+  },
+  decide: { list: async () => (await import('./conflict-tools.ts')).conflictTools.map(toolOf) },
+  docs: { list: async () => (await import('./document-tools.ts')).documentTools },
+  wait: { list: async () => (await import('./wait-tool.ts')).waitTools },
+}
+
+/** Returns every available set, by name. */
+export function availableToolSets(plugins: readonly Plugin[]): ReadonlyMap<string, ToolSet> {
+  const added = plugins.flatMap(({ name, tools }) => (tools === undefined ? [] : [[name, tools] as const]))
+  return new Map([...Object.entries(coreSets), ...added])
+}
+
+/** Loads the sets in a comma-separated list of names. */
+export function loadToolSets(plugins: readonly Plugin[], names: string = 'work'): Promise<readonly LoadedToolSet[]> {
+  const available = availableToolSets(plugins)
+  const load = async (name: string): Promise<LoadedToolSet> => {
+    const set = available.get(name)
+    if (set !== undefined) return { ...set, tools: await set.list() }
+    const choices = [...available.keys()].join(', ')
+    throw new SkeinError('invalid_argument', `unknown tool set ${name}: must be one of ${choices}`)
+  }
+  return Promise.all([...new Set(names.split(','))].map(load))
+}

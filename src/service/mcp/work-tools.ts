@@ -1,0 +1,169 @@
+/** The tools that every agent gets: tasks, effects, escalations, budgets and history. */
+import type { ResponseOf } from '../operation-types.ts'
+import { SkeinError } from '../../base/errors.ts'
+import { anything, listOf, object, oneOf, string, boolean, type Schema } from '../../base/schema.ts'
+import { entryOfTask, keyOfTask } from '../../tasks/task-record.ts'
+import { taskStateNames } from '../../tasks/task-view.ts'
+import { createBudgetAction } from '../views/budgets.ts'
+import { commandText } from '../views/presentation-model.ts'
+import { decideTaskTool } from './decide-task-tool.ts'
+import { explainEmptyResponse } from './no-task-reasons.ts'
+import { unlessNotFound, pickFields, tool, toolOf, defaultToolSpace } from './tool.ts'
+import type { ToolContext, ToolInput, OperationTool, Tool } from './tool.ts'
+
+/**
+ * The lease of a task taken through MCP. It is longer than that of an ordinary worker, because models seldom call
+ * `heartbeat_task`.
+ */
+const leaseMs = 600_000
+/** Maximum time for which a tool waits. Many clients give up on a call after 60 s. */
+export const maxToolWaitMs = 25_000
+const defaultHistoryItems = 20
+
+const task = { ...string, description: 'NAME/ID, such as review/40' }
+const limit: Schema<number> = { type: 'integer', minimum: 1, maximum: 100 }
+const idempotencyKey = { ...string, description: 'Reuse it when retrying the call' }
+
+/** Tools that wrap one operation, with fewer arguments. */
+export const taskTools: readonly OperationTool[] = [
+  {
+    name: 'add_task',
+    operation: 'addTask',
+    access: 'add',
+    description: 'Add a task for an agent, or a question for an operator. Idempotent.',
+    fields: {
+      task,
+      input: anything,
+      'after?': { ...listOf(string), description: 'Tasks that must be done first' },
+      'effect?': { type: 'object', description: '{} if it has an external side effect, such as a payment' },
+      'approve?': { ...boolean, description: 'Require approval first' },
+      'ask?': object({ question: string, 'options?': listOf(string) }),
+    },
+  },
+  {
+    name: 'next_task',
+    operation: 'nextTask',
+    access: 'add',
+    isIdempotent: false,
+    description:
+      'Lease a task for 10 minutes. Pass its idempotencyKey to external calls. isDoubtful: an earlier attempt may have acted, so check first.',
+    fields: {
+      names: { ...listOf(string), description: 'Such as ["review"]' },
+      'waitMs?': { type: 'integer', minimum: 0, maximum: maxToolWaitMs },
+      'request?': idempotencyKey,
+    },
+    defaults: { leaseMs },
+    complete: explainEmptyResponse,
+  },
+  {
+    name: 'heartbeat_task',
+    operation: 'heartbeatTask',
+    access: 'add',
+    description: 'Renew a lease for 10 minutes, with a note for the next agent.',
+    fields: { task: string, attempt: string, 'note?': anything },
+  },
+  {
+    name: 'finish_task',
+    operation: 'finishTask',
+    access: 'add',
+    description:
+      'End an attempt with a result or an error. isRejected: no external effect. isNonRetryable: a retry would fail too. isUnknown: unknown outcome. laterMs: you did nothing, requeue. After stale_fence, stop: another agent has the task.',
+    fields: {
+      task: string,
+      attempt: string,
+      'result?': anything,
+      'receipt?': { ...string, description: "The provider's id for the resource" },
+      'error?': string,
+      'isRejected?': boolean,
+      'isNonRetryable?': boolean,
+      'isUnknown?': boolean,
+      'laterMs?': { type: 'integer', minimum: 0 },
+    },
+  },
+]
+
+export const workTools: readonly Tool[] = [
+  ...taskTools.map(toolOf),
+  decideTaskTool,
+  tool({
+    name: 'list_tasks',
+    access: 'read',
+    description: 'List tasks, or show one with its attempts and escalation.',
+    input: object({
+      'task?': string,
+      'name?': string,
+      'state?': oneOf(taskStateNames),
+      'limit?': limit,
+      'cursor?': string,
+      'space?': string,
+    }),
+    async run(context, { space = defaultToolSpace, task: id, ...query }) {
+      if (id !== undefined) return context.read('task', { space, task: id })
+      const page = await unlessNotFound(context.read('listTasks', { space, limit: 20, ...query }))
+      const fields = ['id', 'state', 'summary', 'input', 'escalation', 'result']
+      return { tasks: (page?.tasks ?? []).map((item) => pickFields(fields, item)), cursor: page?.cursor }
+    },
+  }),
+  tool({
+    name: 'spend_budget',
+    access: 'add',
+    isIdempotent: false,
+    description: 'Spend from a shared budget before you act. Never overspends.',
+    input: object({
+      budget: string,
+      amount: { type: 'integer', minimum: 1 },
+      'idempotencyKey?': idempotencyKey,
+      'space?': string,
+    }),
+    async run(context, { budget: key, amount, space = defaultToolSpace, idempotencyKey: name = crypto.randomUUID() }) {
+      const operation = { type: 'budget', op: 'spend', amount }
+      try {
+        await context.write('op', { space, key, operation, idempotencyKey: name })
+      } catch (error) {
+        const isGranted = error instanceof SkeinError && error.details['inFleet'] !== undefined
+        if (isGranted || !(error instanceof SkeinError) || error.code !== 'budget_exceeded') throw error
+        const grant = `An operator can grant it with: ${commandText(createBudgetAction(space, key))}`
+        throw new SkeinError('not_found', `budget ${key} not found in space ${space}. ${grant}`, { key })
+      }
+      return { spent: amount }
+    },
+  }),
+  tool({
+    name: 'history',
+    access: 'read',
+    description: 'Show who changed an entry or a task, when and why: the newest changes, in order.',
+    input: object({ key: string, 'limit?': limit, 'space?': string }),
+    async run(context, { key, space = defaultToolSpace, limit: maxItems = defaultHistoryItems }) {
+      const items = await newestChanges(context, { space, key }, maxItems)
+      if (items.length > 0 || entryOfTask(key) === undefined) return { items }
+      return { items: await newestChanges(context, { space, key: keyOfTask(key) }, maxItems) }
+    },
+  }),
+  tool({
+    name: 'list_conflicts',
+    access: 'read',
+    description: 'List conflicts: incompatible concurrent writes by agents.',
+    input: object({ 'limit?': limit, 'cursor?': string, 'space?': string }),
+    async run(context, query) {
+      const { conflicts, cursor } = await context.read('conflicts', { limit: 10, ...query })
+      const fields = ['id', 'space', 'severity', 'summary', 'keys', 'advice']
+      return { conflicts: conflicts.map((conflict) => pickFields(fields, conflict)), cursor }
+    },
+  }),
+]
+
+/**
+ * Returns the newest `count` changes of an entry. The node lists history oldest first, so this has to read all pages.
+ * The log's retention bounds their number.
+ */
+async function newestChanges(context: ToolContext, entry: ToolInput, count: number): Promise<readonly unknown[]> {
+  let items: readonly unknown[] = []
+  let cursor: string | undefined
+  do {
+    const args = { ...entry, limit: 1_000, ...(cursor !== undefined && { cursor }) }
+    const page: ResponseOf<'history'> = await context.read('history', args)
+    items = [...items, ...page.items].slice(-count)
+    ;({ cursor } = page)
+  } while (cursor !== undefined)
+  return items
+}

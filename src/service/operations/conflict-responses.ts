@@ -1,0 +1,21 @@
+/** Response schemas for conflicts. */
+import { auditFields } from '../../conflicts/record/audit-log.ts'
+import { listOf, object, string, boolean } from '../../base/schema.ts'
+import { dot } from '../../conflicts/record/choice.ts'
+import { historyFields, writeResponseFields } from './common-response-schemas.ts'
+import { conflict } from '../../conflicts/resolve/evidence.ts'
+
+export const conflictHistory = {
+  ...listOf(object({ key: string, ...historyFields, isBranch: boolean, seenBy: listOf(dot) })),
+  description:
+    'The changes to the entries around the time of the conflict, oldest first, as far back as the log of this node reaches.',
+}
+
+export const renderedAuditLine = object({
+  ...auditFields,
+  subject: { ...string, description: 'The entries, task or resource that the line concerns.' },
+  summary: { ...string, description: "The agent's action, as a phrase." },
+})
+
+export const actionFields = { ...writeResponseFields, space: string, 'conflict?': conflict }
+export const actionResponse = object(actionFields)

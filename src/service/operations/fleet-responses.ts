@@ -1,0 +1,58 @@
+/** The response schemas of the fleet operations, from which the types of `FleetView` are derived. */
+import { listOf, number, object, oneOf, string, boolean, integer } from '../../base/schema.ts'
+import { peerFields } from '../../node/fleet/peer-status.ts'
+import { nodeStatus } from '../../node/status.ts'
+import { latencies } from '../../node/metrics/write-latency.ts'
+
+export const peer = object({
+  ...peerFields,
+  'address?': string,
+  'lastSeenAgoMs?': { ...number, description: 'Time since its last message.' },
+  missing: object(
+    { locally: integer, onPeer: integer },
+    'Known missing changes: `locally` those that only the peer has, `onPeer` those that only this node has.',
+  ),
+  queueBytes: { ...integer, description: 'Bytes queued for it.' },
+  'pruning?': {
+    ...string,
+    description: 'How long its missing changes have blocked log pruning. Absent if they block none.',
+  },
+})
+
+export const verdict = object({
+  space: string,
+  root: string,
+  peers: listOf(
+    object({
+      node: string,
+      verdict: oneOf(
+        ['equal', 'different', 'undecided', 'unreachable', 'name_collision'],
+        '`undecided`: the peer has applied other writes than this node, so their roots cannot match yet.',
+      ),
+      'root?': string,
+      keys: { ...listOf(string), description: 'The keys that are known to differ.' },
+    }),
+  ),
+})
+
+export const session = object({
+  space: string,
+  peer: string,
+  outcome: oneOf(['equal', 'synced', 'failed']),
+  deltas: integer,
+  cells: integer,
+  sizeBytes: integer,
+})
+
+export const nodeView = object({
+  ...nodeStatus,
+  name: { ...string, description: "The node's name: `--name`, or else its host name." },
+  latency: latencies,
+  peers: listOf(peer),
+  fleet: object({
+    gaps: integer,
+    lagMs: number,
+    queueBytes: integer,
+    'joining?': { ...boolean, description: 'The node has not completed its initial sync.' },
+  }),
+})

@@ -1,0 +1,176 @@
+/** Views of budgets: how long they will last, which agents spend them, and which nodes hold the rights. */
+import { countText } from '../../base/text/format.ts'
+import type { ResponseOf } from '../operation-types.ts'
+import {
+  sentence,
+  sentencesOf,
+  type NextAction,
+  type ResultPage,
+  type Detail,
+  type Sentence,
+} from './presentation-model.ts'
+
+export type Budget = ResponseOf<'budget'>
+
+/**
+ * An agent's spending is flagged as anomalous once it reaches this multiple of the agent's baseline, its usual
+ * spending. Untuned.
+ */
+const anomalyFactor = 3
+
+/** Returns an agent's spending as a multiple of its baseline, if that multiple is anomalous. */
+export function spendingAnomaly({ amount, baseline = 0 }: Budget['spenders'][number]): number | undefined {
+  const times = baseline > 0 ? Math.round(amount / baseline) : 0
+  return times >= anomalyFactor ? times : undefined
+}
+
+function baselineText(spender: Budget['spenders'][number]): Detail | Sentence {
+  const times = spendingAnomaly(spender)
+  if (times !== undefined) return { is: 'warn', label: `${times} × baseline` }
+  return spender.baseline === undefined ? undefined : sentence`${spender.baseline}`
+}
+
+export function createBudgetAction(space: string, key: string): NextAction {
+  return { label: 'create it', command: 'budget grant --new', args: [space, key, 'AMOUNT'] }
+}
+
+export function budgetsPage({ budgets }: ResponseOf<'budgets'>): ResultPage {
+  const empty = budgets.filter(({ value }) => value.available <= 0).length
+  const next = budgets.find(({ emptyAt }) => emptyAt !== undefined)
+  const lasts =
+    next?.emptyAt === undefined ? undefined : sentence`${next.key} lasts until about ${{ time: next.emptyAt }}`
+  const others = lasts && sentence`, and ${lasts}`
+  const rows = budgets.map((budget) => ({
+    space: budget.space,
+    budget: { name: budget.key, at: ['budgets', budget.space, budget.key] },
+    granted: budget.value.granted,
+    spent: budget.value.spent,
+    reserved: budget.value.held,
+    available: availableDetail(budget),
+    'per hour': budget.hourly,
+    exhausted: emptyText(budget),
+  }))
+  return {
+    title:
+      empty > 0
+        ? sentence`${empty} of ${countText(budgets.length, 'budget')} ${empty === 1 ? 'is' : 'are'} exhausted${others}`
+        : (lasts ?? [budgets.length === 0 ? 'There are no budgets' : 'No budget is close to exhaustion']),
+    lists: [{ rows, minor: ['granted', 'spent', 'reserved'], empty: newBudget }],
+  }
+}
+
+const newBudget = {
+  message: 'A budget limits the combined spending of all agents',
+  label: 'create one',
+  command: 'budget grant --new',
+  args: ['SPACE', 'BUDGET', 'AMOUNT'],
+}
+
+export function budgetPage(budget: Budget): ResultPage {
+  const { space, key, value, hourly, baseline, emptyAt, emptySince, spenders, waiting, holders } = budget
+  const { granted, revoked, spent, held, available, overspent, refill, reservations } = value
+  const rightsOf = (matches: (state: string) => boolean): number =>
+    holders.reduce((sum, { state, rights }) => sum + (matches(state) ? rights : 0), 0)
+  const forgotten = rightsOf((state) => state === 'forgotten')
+  const unreachable = rightsOf((state) => isUnreachable(state) && state !== 'forgotten')
+  const next = (change: string, label: string, argument: string): NextAction => {
+    return { label, command: `budget ${change}`, args: [space, key, argument] }
+  }
+  const spentLately = spenders.reduce((sum, { amount }) => sum + amount, 0)
+  const worst = spenders.find(spendingAnomaly)
+  const open = Object.entries(reservations)
+  return {
+    title:
+      available > 0
+        ? emptyAt === undefined
+          ? sentence`Budget ${key} has ${available} left`
+          : sentence`Budget ${key} lasts until about ${{ time: emptyAt }}`
+        : emptySince === undefined
+          ? sentence`Budget ${key} is exhausted`
+          : sentence`Budget ${key} was exhausted at ${{ time: emptySince }}`,
+    summary: sentencesOf(
+      waiting.length > 0 &&
+        sentence`${countText(waiting.length, 'task')} ${waiting.length === 1 ? 'is' : 'are'} blocked on it.`,
+      worst && sentence`${worst.agent} has spent ${spendingAnomaly(worst)} times its baseline in the last hour.`,
+      hourly !== undefined &&
+        sentence`The burn rate is ${hourly} per hour${baseline === undefined ? '' : sentence`, against a baseline of ${baseline}`}.`,
+      refill && sentence`It refills to ${refill.amount} on the schedule ${refill.every} (${refill.timeZone}).`,
+      unreachable > 0 && sentence`${unreachable} cannot be spent until the nodes that hold the rights are reachable.`,
+      forgotten > 0 &&
+        sentence`${forgotten} are held by forgotten nodes, and are unavailable unless those nodes return.`,
+      overspent > 0 && sentence`A node wrote under a retired origin and overspent: see ${'`skein doctor`'}.`,
+    ),
+    facts: {
+      granted,
+      revoked: revoked || undefined,
+      spent,
+      reserved: held,
+      available: availableDetail(budget),
+      overspent: overspent || undefined,
+    },
+    lists: [
+      {
+        name: 'Spent in the last hour',
+        rows: spenders.map((spender) => ({
+          agent: { name: spender.agent, at: ['agent', spender.agent], space },
+          amount: {
+            amount: spender.amount,
+            of: spentLately,
+            is: spendingAnomaly(spender) === undefined ? undefined : 'warn',
+          },
+          baseline: baselineText(spender),
+        })),
+      },
+      {
+        name: 'Blocked tasks',
+        rows: waiting.map(({ id, summary }) => ({ task: { name: id, at: ['tasks', space, id] }, summary })),
+      },
+      {
+        name: 'Rights holders',
+        rows: holders.map(({ node, name, state, rights }) => ({
+          node: { name, at: ['node', node] },
+          amount: rights,
+          state: { is: isUnreachable(state) ? 'away' : 'ok', label: state },
+          id: node,
+        })),
+        minor: ['id'],
+      },
+      {
+        name: 'Reservations',
+        rows: open.map(([id, { amount, origin }]) => ({
+          id,
+          amount,
+          node: sentence`at ${origin.slice(0, 16)}`,
+          expires: expiryText(id),
+        })),
+      },
+    ],
+    next: [
+      ...(available - forgotten > 0 ? [] : [next('grant', 'grant more', 'AMOUNT')]),
+      // Suggest a refund if reservations are open. This is meant for reservations made outside tasks; a task's
+      // reservation is released when the task ends.
+      ...(open.length === 0 ? [] : [next('refund', 'release a reservation whose process has died', 'ID')]),
+    ],
+  }
+}
+
+function availableDetail({ value: { available, granted }, emptyAt }: Pick<Budget, 'value' | 'emptyAt'>): Detail {
+  return { amount: available, of: granted, is: available <= 0 ? 'danger' : emptyAt === undefined ? undefined : 'warn' }
+}
+
+function emptyText({
+  value,
+  emptyAt,
+  emptySince,
+}: Pick<Budget, 'value' | 'emptyAt' | 'emptySince'>): Sentence | undefined {
+  if (emptyAt !== undefined) return sentence`about ${{ time: emptyAt }}`
+  return emptySince === undefined || value.available > 0 ? undefined : sentence`since ${{ time: emptySince }}`
+}
+
+const isUnreachable = (state: string): boolean => !['local', 'alive', 'suspect', 'restarted'].includes(state)
+
+/** Formats the expiry of a reservation, which is encoded in its id if it has one. */
+function expiryText(id: string) {
+  const time = Number(id.split('@')[0]?.split('.')[1] ?? Number.NaN)
+  return Number.isNaN(time) ? undefined : sentence`expires at ${{ time }}`
+}

@@ -1,0 +1,225 @@
+/**
+ * Manages the data directory around the database: its owner, its format version, and its quarantine.
+ *
+ * | name | content |
+ * | --- | --- |
+ * | format | marks the directory as a Skein store and gives its version; written first, and atomically |
+ * | mark | the high-water mark; see high-water-mark.ts |
+ * | lock/ | an empty LevelDB, opened only for its lock; see level.ts |
+ * | db/ | the database |
+ * | db.trial/ | a copy of the database while its log is being truncated; see unsynced-tail.ts |
+ * | identity.key, tokens.json, operator.token | the node's identity and access tokens, not owned by the store; see docs/internals/storage.md |
+ * | agents/ | the agent processes on this host, not owned by the store |
+ * | cut-logs-…/ | logs as they were before truncation; nothing reads them |
+ * | probe, format.new, identity.key.new | left by a crash; removed |
+ */
+import { statSync } from 'node:fs'
+import { chmod, mkdir, mkdtemp, open, readFile, readdir, rename, rm, stat, writeFile } from 'node:fs/promises'
+import { basename, dirname, join } from 'node:path'
+import { utf8 } from '../base/encoding/bytes.ts'
+import { SkeinError } from '../base/errors.ts'
+import { checksum32 } from '../base/encoding/murmur-hash.ts'
+import { asFields, tryParseJson } from '../base/encoding/value.ts'
+import { readMark } from './high-water-mark.ts'
+
+const PRODUCT = 'skein'
+/** Increased when older versions cannot read what this one writes. */
+const FORMAT_VERSION = 1
+const CHECK_SEED = 0x736b6569 // "skei"
+
+export const names = {
+  format: 'format',
+  formatNew: 'format.new',
+  mark: 'mark',
+  lock: 'lock',
+  db: 'db',
+  probe: 'probe',
+  trial: 'db.trial',
+  identity: 'identity.key',
+  identityNew: 'identity.key.new',
+  tokens: 'tokens.json',
+  operatorToken: 'operator.token',
+  /** The directory of the agent processes on this host. Processes that were started without a node use it too. */
+  agents: 'agents',
+  log: 'node.log',
+  starting: 'starting',
+  /** The name prefix of a directory that holds LevelDB's logs as they were before a truncation. A timestamp follows. */
+  cutLogs: 'cut-logs-',
+} as const
+
+const ownNames: ReadonlySet<string> = new Set(Object.values(names))
+/**
+ * The files that hold access tokens. They may exist before the first start. When a corrupt data directory is
+ * quarantined, they are copied to its replacement, because a directory without tokens gives access to every user of the
+ * host.
+ */
+const accessFiles: readonly string[] = [names.tokens, names.operatorToken]
+/** The names that a directory may contain before its `format` file exists. Some are left by a crash during creation. */
+const namesBeforeFormat: ReadonlySet<string> = new Set([
+  names.formatNew,
+  names.lock,
+  names.agents,
+  names.log,
+  names.starting,
+  ...accessFiles,
+])
+
+/**
+ * Determines, without writing, whether `dir` holds a Skein store or nothing yet. Throws `store_foreign` if it holds
+ * other files, `store_newer` if its format version is too new, and `store_corrupt` if it is a Skein store whose
+ * `format` file is missing or corrupt.
+ */
+export async function inspectDirectory(dir: string): Promise<'new' | 'ours'> {
+  const files = await readdir(dir).catch((error: NodeJS.ErrnoException): string[] => {
+    if (error.code === 'ENOENT') return []
+    throw error
+  })
+  const text = await readFile(join(dir, names.format), 'utf8').catch((error: NodeJS.ErrnoException) => {
+    if (error.code === 'ENOENT' || error.code === 'EISDIR') return undefined
+    throw error
+  })
+  if (text === undefined && files.every((name) => namesBeforeFormat.has(name))) return 'new'
+  const format = text === undefined ? undefined : parseFormat(text)
+  if (format === undefined) {
+    const wasOurs = files.includes(names.db) && readMark(join(dir, names.mark)).state !== undefined
+    if (wasOurs || (text?.includes(PRODUCT) === true && files.every((name) => ownNames.has(name)))) {
+      throw new SkeinError(
+        'store_corrupt',
+        `The file "format" in ${dir} ${text === undefined ? 'is missing' : 'has a checksum mismatch'}`,
+        { file: names.format },
+      )
+    }
+    throw new SkeinError('store_foreign', `${dir} contains files that are not a Skein store; nothing was changed.`, {
+      dir,
+      found: files.slice(0, 8),
+    })
+  }
+  if (format.version > FORMAT_VERSION) {
+    throw new SkeinError(
+      'store_newer',
+      `${dir} has format version ${format.version}; this version of Skein reads up to ${FORMAT_VERSION}.`,
+      { dir, version: format.version, reads: FORMAT_VERSION },
+    )
+  }
+  return 'ours'
+}
+
+/**
+ * Builds the content of the `format` file: one line of JSON that ends with the checksum of everything before it. Every
+ * later version must keep the checksum, so that a flipped digit is not mistaken for a newer version. The content
+ * includes a random id, which lets restore-detection-mark.ts tell stores apart.
+ */
+export function formatText(version: number, created: string): string {
+  const body = JSON.stringify({ product: PRODUCT, version, created, id: crypto.randomUUID() }).slice(0, -1)
+  const bytes = utf8(body)
+  return `${body},"check":"${checksum32(bytes, 0, bytes.length, CHECK_SEED).toString(16).padStart(8, '0')}"}\n`
+}
+
+function parseFormat(text: string): { version: number } | undefined {
+  const end = text.lastIndexOf(',"check":"')
+  if (end === -1) return undefined
+  const bytes = utf8(text.slice(0, end))
+  const check = checksum32(bytes, 0, bytes.length, CHECK_SEED).toString(16).padStart(8, '0')
+  if (text.slice(end) !== `,"check":"${check}"}\n`) return undefined
+  const { product, version } = asFields(tryParseJson(text))
+  return product === PRODUCT && typeof version === 'number' ? { version } : undefined
+}
+
+/** Writes the `format` file atomically. Until that file exists, the directory counts as new. */
+export async function createFormat(dir: string): Promise<void> {
+  const fresh = join(dir, names.formatNew)
+  await using file = await open(fresh, 'w')
+  await file.writeFile(formatText(FORMAT_VERSION, new Date().toISOString()))
+  await file.sync()
+  await rename(fresh, join(dir, names.format))
+  await syncDirectory(dir)
+}
+
+/**
+ * Creates the directory and its missing parents, accessible to this user only, and makes each new directory entry
+ * durable.
+ */
+export async function makeDirectory(dir: string): Promise<void> {
+  const parent = dirname(dir)
+  try {
+    await mkdir(dir, { mode: 0o700 })
+  } catch (error) {
+    if ((await stat(dir).catch(() => undefined))?.isDirectory() === true) return
+    // Create missing parents here rather than with Node's `recursive` option, which loops forever on a file system that
+    // cannot create directories, such as /proc.
+    if ((error as NodeJS.ErrnoException).code !== 'ENOENT' || (await pathExists(parent))) throw error
+    await makeDirectory(parent)
+    return makeDirectory(dir)
+  }
+  await syncDirectory(parent)
+}
+
+/**
+ * Reports whether every user of the host can open the files in `dir`. LevelDB makes its files world-readable, so only a
+ * directory along the path can keep others out. Windows has a different permission model, which Node cannot read.
+ */
+export function isOpenToOthers(dir: string): boolean {
+  if (process.platform === 'win32') return false
+  for (let at = dir; ; at = dirname(at)) {
+    if ((statSync(at).mode & 0o001) === 0) return false
+    if (at === dirname(at)) return true
+  }
+}
+
+export function pathExists(path: string): Promise<boolean> {
+  return stat(path).then(
+    () => true,
+    () => false,
+  )
+}
+
+/**
+ * Syncs a directory, so that the files created or renamed in it survive a power failure. Windows has no such call and
+ * needs none.
+ */
+export async function syncDirectory(dir: string): Promise<void> {
+  if (process.platform === 'win32') return
+  await using handle = await open(dir, 'r')
+  await handle.sync()
+}
+
+/**
+ * Renames a corrupt data directory to an unused name in the same parent, and returns the new path. A fresh directory
+ * with the same access tokens takes its place. Nothing is deleted or overwritten.
+ */
+export async function quarantineDirectory(dir: string, now: Date): Promise<string> {
+  const stamp = now.toISOString().replaceAll(/[-:]|\.\d+/g, '')
+  // Copy the access tokens into the fresh directory before moving it into place, so that a crash cannot leave a data
+  // directory that requires no token.
+  const fresh = await mkdtemp(`${dir}.`)
+  try {
+    // Keep the directory's permissions, so that other users on the host can still reach the node's socket.
+    await chmod(fresh, (await stat(dir)).mode)
+    for (const name of accessFiles) await copySecret(join(dir, name), join(fresh, name))
+    for (let attempt = 1; ; attempt++) {
+      const target = join(dirname(dir), `${basename(dir)}.damaged-${stamp}${attempt === 1 ? '' : `-${attempt}`}`)
+      // Skip a name that is taken. `rename` would silently replace an empty directory of that name.
+      if ((await stat(target).catch(() => undefined)) !== undefined) continue
+      await rename(dir, target)
+      await rename(fresh, dir)
+      await syncDirectory(dirname(dir))
+      return target
+    }
+  } catch (error) {
+    await rm(fresh, { recursive: true, force: true })
+    throw error
+  }
+}
+
+async function copySecret(from: string, to: string): Promise<void> {
+  const bytes = await readFile(from).catch((error: NodeJS.ErrnoException) => {
+    if (error.code === 'ENOENT') return undefined
+    throw error
+  })
+  if (bytes !== undefined) await writeFile(to, bytes, { mode: 0o600, flush: true })
+}
+
+export async function removeLeftovers(dir: string): Promise<void> {
+  const leftovers = [names.probe, names.formatNew, names.identityNew]
+  for (const name of leftovers) await rm(join(dir, name), { force: true })
+}

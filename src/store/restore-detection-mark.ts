@@ -1,0 +1,86 @@
+/**
+ * Detects that a data directory was restored from a backup or disk snapshot. The last acknowledged batch is recorded in
+ * the host's shared memory, which no backup contains and which does not survive a reboot.
+ *
+ * If the directory lacks the recorded batch, it was rolled back. If it has the batch, it also has every write that this
+ * node may have sent to a peer.
+ */
+import { randomBytes } from 'node:crypto'
+import { closeSync, constants, fstatSync, openSync, readFileSync, readSync, statSync, writeSync } from 'node:fs'
+import { join } from 'node:path'
+import { equalBytes } from '../base/encoding/bytes.ts'
+import { digestOf } from '../base/encoding/value-digest.ts'
+import { names } from './data-directory-layout.ts'
+import { CHAIN_BYTES, type MarkedBatch } from './high-water-mark.ts'
+
+const continuityBytes = 16
+const chainAt = continuityBytes + 8
+const directoryIdAt = chainAt + CHAIN_BYTES
+
+export class HostMark {
+  /** See `Store.continuity`. */
+  readonly continuity: Uint8Array
+  readonly #file: number
+  readonly #bytes: Buffer
+
+  private constructor(file: number, bytes: Buffer) {
+    this.continuity = Uint8Array.from(bytes.subarray(0, continuityBytes))
+    this.#file = file
+    this.#bytes = bytes
+  }
+
+  /**
+   * Opens or creates the store's record in shared memory. Returns undefined if the system has no /dev/shm (only Linux
+   * does), or if another user owns the file.
+   *
+   * The store keeps its continuity id (see `Store.continuity`) only if both conditions hold, and gets a new one
+   * otherwise:
+   *
+   * - The recorded batch is among `batches`, the database's most recent ones, so the directory was not rolled back.
+   * - The directory has the recorded device and inode, so it is not a copy.
+   */
+  static open(dir: string, batches: readonly MarkedBatch[], last: MarkedBatch): HostMark | undefined {
+    const bytes = Buffer.alloc(directoryIdAt + 16)
+    try {
+      const { dev, ino } = statSync(dir, { bigint: true })
+      const { O_RDWR, O_CREAT, O_NOFOLLOW } = constants
+      const file = openSync(
+        `/dev/shm/skein-${digestOf([readFileSync(join(dir, names.format), 'utf8')])}`,
+        O_RDWR | O_CREAT | O_NOFOLLOW,
+        0o600,
+      )
+      if (fstatSync(file).uid !== process.getuid?.()) {
+        closeSync(file)
+        return undefined
+      }
+      readSync(file, bytes, 0, bytes.length, 0)
+      const [number, chain] = [bytes.readDoubleLE(continuityBytes), bytes.subarray(chainAt, directoryIdAt)]
+      const directoryId = Buffer.alloc(16)
+      directoryId.writeBigUInt64LE(dev, 0)
+      directoryId.writeBigUInt64LE(ino, 8)
+      const isContinuous =
+        equalBytes(bytes.subarray(directoryIdAt), directoryId) &&
+        batches.some((batch) => batch.number === number && equalBytes(batch.chain, chain))
+      if (!isContinuous) randomBytes(continuityBytes).copy(bytes)
+      directoryId.copy(bytes, directoryIdAt)
+      const mark = new HostMark(file, bytes)
+      mark.record(last)
+      return mark
+    } catch {
+      return undefined
+    }
+  }
+
+  /**
+   * Writes a batch to shared memory as the last acknowledged one. Called after the commit, before it is acknowledged.
+   */
+  record({ number, chain }: MarkedBatch): void {
+    this.#bytes.writeDoubleLE(number, continuityBytes)
+    this.#bytes.set(chain, chainAt)
+    writeSync(this.#file, this.#bytes, 0, this.#bytes.length, 0)
+  }
+
+  close(): void {
+    closeSync(this.#file)
+  }
+}

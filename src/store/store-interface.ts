@@ -1,0 +1,208 @@
+/**
+ * The contract between a node and its row store: synchronous point reads, one atomic batch per commit, and ordered
+ * scans of a snapshot. There are two adapters (level.ts, memory-store.ts). Any other must pass store.suite.ts.
+ *
+ * Every adapter guarantees:
+ *
+ * - A batch is visible and durable as a whole or not at all. Batches persist in write order, so a crash leaves a prefix
+ *   of them.
+ * - A read returns the value that was written, or throws `store_corrupt`. It never returns corrupt data.
+ * - Keys are in byte order, are not empty, and never start with `reservedByte`.
+ *
+ * The rest is up to the driver, the code that calls the store. It groups changes into commits, keeps one write in
+ * flight at a time, and decides when to retry. Uncommitted rows are read from the replica, not from the store.
+ */
+import type { Row, RowRange, RowReader, RowScanner, RowSink, Durability } from '../base/row-interfaces.ts'
+
+export type { Row, RowRange }
+
+const durabilityRank = { memory: 0, os: 1, disk: 2 } as const satisfies Record<Durability, number>
+
+/** Reports whether durability `have` is at least as strong as `want`. */
+export function satisfiesDurability(have: Durability, want: Durability): boolean {
+  return durabilityRank[have] >= durabilityRank[want]
+}
+
+/**
+ * Keys that start with this byte belong to the adapter. Users of the contract cannot write them, and scans never
+ * return them.
+ */
+export const reservedByte = 0xff
+
+/** What an adapter can do, and the reason for what it cannot. */
+export interface StoreSupport {
+  /** The highest durability that `write` accepts. A higher one is rejected with `invalid_argument`. */
+  readonly durability: Durability
+  /** Why `durability` is lower than `disk`. Absent if it is `disk`. */
+  readonly reason?: string
+  /** Whether the data survives `close`, so that the store can be opened again. */
+  readonly persistent: boolean
+}
+
+/** A range of batches, by number and, if known, by wall time. */
+export interface BatchRange {
+  readonly from: number
+  readonly to: number
+  /**
+   * The wall times, in milliseconds, that bound a range of missing batches. Nothing that was acknowledged before
+   * `sinceMs` is missing. `untilMs` is the time of the last batch known to have been acknowledged.
+   */
+  readonly sinceMs?: number
+  readonly untilMs?: number
+}
+
+/**
+ * What the store found when it opened. The node logs the report, and uses it to decide whether it must catch up from
+ * its peers before it serves requests.
+ */
+export interface OpeningReport {
+  /**
+   * `fresh`: just created. `clean`: closed properly. `unclean`: the process or the machine stopped without closing
+   * it.
+   */
+  readonly found: 'fresh' | 'clean' | 'unclean'
+  /** Number of the last batch in the store, or 0. */
+  readonly lastBatch: number
+  /**
+   * Batches that were acknowledged at durability `os` and are missing, as after a power failure. None of them was
+   * acknowledged at durability `disk`.
+   */
+  readonly lostUnsynced?: BatchRange & {
+    /**
+     * Whether the machine was rebooted since these batches were written. `false` rules out a power failure as the cause
+     * of the loss.
+     */
+    readonly restarted?: boolean
+  }
+  /** The corrupt data directory was quarantined at `path`, and this store is new and empty. */
+  readonly quarantined?: {
+    readonly path: string
+    readonly reason: string
+    /** What may be lost unless peers have it. Absent if unknown. */
+    readonly mayBeLost?: BatchRange
+  }
+  /**
+   * Set if the database was too large to verify completely at opening. `scrub` verifies the tables that were skipped.
+   */
+  readonly hasUnread?: true
+  /** Messages for the log. Nothing is known to be missing, but one of the checks could not be made. */
+  readonly warnings: readonly string[]
+}
+
+/**
+ * The rows of one commit. Created by `Store.batch`, filled by the replica, written by the driver. Of several
+ * operations on one key, the last one wins. `put` and `del` copy their arguments. A batch whose write was rejected
+ * keeps its rows: it can be written again, also after adding more. A batch that was written cannot be used again.
+ */
+export interface Batch extends RowSink {
+  readonly count: number
+  /** The total size of the keys and values. */
+  readonly sizeBytes: number
+  /** Declares the batch complete. Sealing it ahead of time lets the write start at once. */
+  seal(): void
+}
+
+/** The state of the store at one moment. A snapshot keeps overwritten rows on disk until it is disposed of. */
+export interface StoreSnapshot extends RowReader, RowScanner, Disposable {}
+
+export interface ScrubOptions {
+  /**
+   * Makes the scrub suitable for the background: it checks only the files, not each row, and pauses most of the time.
+   */
+  readonly isGentle?: boolean
+  readonly signal?: AbortSignal
+  readonly onProgress?: (progress: ScrubProgress) => void
+}
+
+interface ScrubProgress {
+  readonly rows: number
+  readonly files: number
+  readonly sizeBytes: number
+}
+
+export interface Corruption {
+  /** Relative to the data directory. Undefined if the corruption is in a row. */
+  readonly file?: string
+  readonly offset?: number
+  /** The first and the last key that are known to be affected. Both may be unreadable. */
+  readonly firstKey?: Uint8Array
+  readonly lastKey?: Uint8Array
+  readonly message: string
+}
+
+export interface ScrubReport extends ScrubProgress {
+  readonly corruptions: readonly Corruption[]
+  /** False if `signal` ended it early. */
+  readonly complete: boolean
+}
+
+/**
+ * `open`: everything works. `failing`: the last write failed; reads work, and the next write tries to recover.
+ * `reopening`: that recovery is running, and reads throw `busy` for some milliseconds. `closed`: after `close`.
+ */
+export type StoreStatus = 'open' | 'failing' | 'reopening' | 'closed'
+
+export interface Store extends RowReader, RowScanner, AsyncDisposable {
+  readonly supports: StoreSupport
+  readonly opening: OpeningReport
+  readonly status: StoreStatus
+  /** Number of the last batch that was written. The first is 1. */
+  readonly lastBatch: number
+  /**
+   * An id that stays the same, across any number of opens, for as long as the store has every batch that it
+   * acknowledged. It changes when the directory may have been rolled back: after a reboot, a restore or a copy.
+   * Undefined if that cannot be determined.
+   */
+  readonly continuity?: Uint8Array | undefined
+
+  /**
+   * Returns the value of a row. The replica calls this at any time. Throws `store_corrupt`, `closed`, or `busy` while
+   * reopening.
+   */
+  get(key: Uint8Array): Uint8Array | undefined
+
+  /**
+   * Yields the rows of a range in pages, as they were at the first call of `next`. Later writes are not visible.
+   *
+   * The iteration never ends early without an error. It throws `store_corrupt` for a corrupt row, `closed` if the store
+   * is closed meanwhile, and `busy` if it is reopened.
+   */
+  range(range: RowRange): AsyncIterable<readonly Row[]>
+
+  /** A snapshot to read several ranges as of one moment, for sync sessions and backups. Throws like `get`. */
+  snapshot(): StoreSnapshot
+
+  /** An empty batch. It is cheap, and costs nothing if it is never written. */
+  batch(): Batch
+
+  /**
+   * Commits a batch atomically. Only one call may be in flight (asserted). When it resolves, reads show the batch, and
+   * it is as durable as requested, together with every batch before it. An empty batch at `disk` syncs earlier batches.
+   *
+   * A rejection with `store_full` or `store_failed` means that the batch is not acknowledged. Its bytes may still have
+   * reached the disk, so a later open or retry may find the whole batch, but never part of it. Reads show all of it or,
+   * usually, none. The rows must be written again before any others, in the same batch or in one that contains them.
+   * The next `write` first tries to recover. If the batch did reach the disk, it is recognised and not applied twice.
+   *
+   * `store_corrupt` is final, because acknowledged batches are missing. So is `closed`.
+   */
+  write(batch: Batch, durability: Durability): Promise<void>
+
+  /**
+   * Reads every row and file and verifies the checksums. A job runs it periodically. Reads and writes may continue.
+   * Corruption is reported rather than thrown, but the call may throw `closed` or `busy`.
+   */
+  scrub(options?: ScrubOptions): Promise<ScrubReport>
+
+  /**
+   * Rewrites the store's files to erase old data. When it resolves, no file holds values that were overwritten or
+   * removed before the call, except those that a snapshot or a scan still reads. Reads and writes may continue.
+   */
+  compact(): Promise<void>
+
+  /**
+   * Waits for the write in flight, ends scans with `closed`, and marks the store as closed properly. May be called
+   * twice.
+   */
+  close(): Promise<void>
+}

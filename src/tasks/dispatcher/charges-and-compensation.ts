@@ -1,0 +1,96 @@
+/**
+ * Reacts to task changes, including changes that arrive after a partition heals, with two kinds of follow-up work. It
+ * makes the budget payments and refunds for which this node is responsible. It also compensates a resource that one
+ * side of a partition created while the other side undid the task.
+ */
+import { SkeinError } from '../../base/errors.ts'
+import type { Value } from '../../base/encoding/value.ts'
+import { nodeOf } from '../../crdt/version-vector.ts'
+import { endUndo } from '../task-transitions.ts'
+import { balanceCharges, isUnbalanced } from './budget-charges.ts'
+import { compensateLate } from '../decisions.ts'
+import { phaseOf } from '../task-state.ts'
+import { keyOfTask, taskName, type Task } from '../task-record.ts'
+import type { DispatcherHost, EntryHandles } from './input-output.ts'
+import { openTaskEntry } from './open-task-record.ts'
+
+/**
+ * Retry interval for payments that the budget could not cover. Untuned: escrow rights from other nodes usually arrive
+ * within this time.
+ */
+const retryMs = 2_000
+
+export class Settlement {
+  readonly #host: DispatcherHost<EntryHandles>
+  readonly #node: string
+  /** Keys of the tasks for which this node still owes a payment or is due a refund. */
+  readonly #unbalanced = new Set<string>()
+  #nextRetryMs = 0
+
+  constructor(host: DispatcherHost<EntryHandles>) {
+    this.#host = host
+    this.#node = nodeOf(host.origin)
+  }
+
+  /**
+   * Called for each task that is loaded from disk. If this node still has a payment or refund to make for the task, the
+   * next `retry` makes it.
+   */
+  loaded(key: string, task: Task): void {
+    if (isUnbalanced(task, this.#node)) this.#unbalanced.add(key)
+  }
+
+  owes(key: string): boolean {
+    return this.#unbalanced.has(key)
+  }
+
+  changed(key: string, task: Task | undefined): void {
+    this.#balance(key, task)
+    if (task !== undefined) this.#compensateLate(key, task)
+  }
+
+  retry(nowMs: number): void {
+    if (this.#unbalanced.size === 0 || nowMs < this.#nextRetryMs) return
+    this.#nextRetryMs = nowMs + retryMs
+    const keys = Array.from(this.#unbalanced)
+    for (const key of keys) this.#balance(key, this.#host.read(key))
+  }
+
+  #balance(key: string, task: Task | undefined): void {
+    this.#unbalanced.delete(key)
+    if (task === undefined || !isUnbalanced(task, this.#node)) return
+    this.#unbalanced.add(key)
+    this.#write((tx) => balanceCharges(tx, openTaskEntry(tx, key), this.#node))
+  }
+
+  #compensateLate(key: string, task: Task): void {
+    const { kind } = phaseOf(task)
+    const { of } = Object(taskName(key).endsWith(':undo') ? task.inputs[0] : undefined) as { readonly of?: Value }
+    // If this is a finished compensation task, record the resources that it covers as removed. This is repeated on
+    // every change, because the other side of a partition may have assigned the same compensation task to another
+    // attempt of the original task.
+    if (kind === 'done' && typeof of === 'string') this.#write((tx) => endUndo(openTaskEntry(tx, key), true))
+    // Check whether a workflow step needs late compensation at three points: when the step completes, when its workflow
+    // is cancelled, and when that workflow's compensation finishes.
+    const workflow = kind === 'done' && typeof of === 'string' ? this.#host.read(keyOfTask(of)) : task
+    const isCancelled = kind === 'cancelled' || workflow !== task || task.decision?.choice === 'drop'
+    const isCreated = kind === 'done' && (task.for.length > 0 || task.decision?.choice === 'undo')
+    const steps = isCancelled ? (workflow?.steps ?? []).map(keyOfTask) : []
+    const writer = { agent: this.#host.space.agent, nowMs: this.#host.clocks().wallMs }
+    for (const stepKey of isCreated ? [key, ...steps] : steps) {
+      if (this.#host.rank(stepKey) === 0) this.#write((tx) => compensateLate(openTaskEntry(tx, stepKey), writer))
+    }
+  }
+
+  /**
+   * Runs `write` in a transaction. A `SkeinError` is ignored, because the write will be retried later or made by
+   * another node.
+   */
+  #write(write: (tx: EntryHandles) => unknown): void {
+    try {
+      this.#host.space.transact((tx) => void write(tx))
+    } catch (error) {
+      if (!(error instanceof SkeinError)) throw error
+    }
+  }
+}

@@ -1,0 +1,160 @@
+/**
+ * Limits how many attempts the whole fleet may start per time window, for each task name. The record `rate/<name>`
+ * holds the limit.
+ *
+ * The limit is enforced with a budget, `rate/<name>/rights`, that works like a pool of tokens. For 10 attempts per
+ * second, the budget holds 10 escrow rights, and each attempt reserves one right for one second. Rights are never
+ * spent, so they return when the reservations expire. Because it is a budget, the limit holds during a partition, and a
+ * restarted node still knows its reservations.
+ */
+import type { SkeinError } from '../../base/errors.ts'
+import { limits } from '../../base/limits.ts'
+import { graceMs } from '../rendezvous.ts'
+import { nodeOf, type OriginId } from '../../crdt/version-vector.ts'
+import { reservationEnd } from '../../crdt/types/budget-ledger.ts'
+import { taskName } from '../task-record.ts'
+import type { SchedulingState } from '../task-view.ts'
+import type { DispatcherHost, EntryHandles } from './input-output.ts'
+
+/**
+ * The maximum number of attempts per rate-limit window. A higher limit is scaled down to a shorter window: 1,000 per
+ * second becomes 100 per 100 ms. This keeps the list of reservations short, since it is stored in one value that every
+ * attempt rewrites.
+ */
+const maxRights = 100
+/**
+ * Maximum delay before retrying a rate-limited task, since other nodes may transfer rights before a local reservation
+ * expires. Untuned.
+ */
+const retryMs = 500
+
+/** How long tasks are still displayed as rate-limited after their retry has become due. */
+const displayMs = 1_000
+const throttleRetentionMs = 10_000
+
+interface Rate {
+  /** Human-readable description of the limit. */
+  readonly description: string
+  readonly rights: number
+  readonly perMs: number
+}
+
+interface Throttle {
+  readonly reason: string
+  readonly sinceMs: number
+  readonly untilMs: number
+}
+
+const keyOf = (name: string): string => `rate/${name}`
+const rightsKeyOf = (name: string): string => `rate/${name}/rights`
+
+export class RateLimiter {
+  readonly #host: DispatcherHost<EntryHandles>
+  /**
+   * The task names that are throttled because this node has no escrow rights left for them. Times are monotonic, in
+   * milliseconds.
+   */
+  readonly #throttles = new Map<string, Throttle>()
+
+  constructor(host: DispatcherHost<EntryHandles>) {
+    this.#host = host
+  }
+
+  get #nowMs(): number {
+    return this.#host.clocks().monotonicMs
+  }
+
+  #rateOf(name: string): Rate | undefined {
+    const { space } = this.#host
+    if (!space.has(keyOf(name), 'record')) return undefined
+    const value = space.record(keyOf(name)).get().value as Readonly<Record<string, unknown>> | undefined
+    const { limit, perMs } = value ?? {}
+    if (!isCount(limit) || !isCount(perMs) || perMs > limits.ttlMs) return undefined
+    const parts = Math.ceil(limit / maxRights)
+    const description = `the fleet-wide rate limit is ${limit} attempts per ${perMs / 1_000} s`
+    return { description, rights: Math.floor(limit / parts), perMs: Math.ceil(perMs / parts) }
+  }
+
+  /**
+   * Grants or revokes escrow rights so that their total equals the rate limit for this task name. Call it before an
+   * attempt begins. The total can be wrong because a removed node held rights, because the limit changed, or because
+   * two nodes set the limit concurrently.
+   */
+  prepare(name: string): void {
+    const rate = this.#rateOf(name)
+    if (rate === undefined) return
+    const { origin, space } = this.#host
+    const { rights, reservations } = space.budget(rightsKeyOf(name)).get().value
+    const reserved = Object.values(reservations).map((reservation) => [reservation.origin, reservation.amount] as const)
+    const holdings = [...Object.entries(rights), ...reserved].filter(([of, amount]) => {
+      const node = nodeOf(of as OriginId)
+      return amount > 0 && (node === nodeOf(origin) || this.#host.isMember(node))
+    })
+    const missing = holdings.reduce((left, [, amount]) => left - amount, rate.rights)
+    if (missing > 0) {
+      // The first node in rendezvous order grants the missing rights. The other nodes do so after a grace period, in
+      // case the first node has no workers.
+      const nowMs = this.#nowMs
+      const { sinceMs = nowMs } = this.#throttles.get(name) ?? {}
+      if (nowMs >= sinceMs + graceMs * this.#host.rank(keyOf(name))) space.budget(rightsKeyOf(name)).grant(missing)
+    }
+    const free = rights[origin] ?? 0
+    // Only one node at a time revokes surplus rights.
+    const isFirst = holdings.every(([of]) => of >= origin)
+    if (missing < 0 && free > 0 && isFirst) space.budget(rightsKeyOf(name)).revoke(Math.min(free, -missing))
+  }
+
+  /**
+   * Counts an attempt against the rate limit, by reserving one escrow right in the transaction that begins the attempt.
+   * Returns `begun` unchanged. Throws `budget_exceeded` if the limit is reached.
+   */
+  take<T>(tx: EntryHandles, name: string, begun: T): T {
+    const rate = this.#rateOf(name)
+    if (rate !== undefined) tx.budget(rightsKeyOf(name)).reserve(1, { ttlMs: rate.perMs })
+    return begun
+  }
+
+  /** Reports whether the error was caused by the rate limit, and if so throttles the tasks of this name. */
+  hasStopped(name: string, { code, details }: SkeinError): boolean {
+    if (code !== 'budget_exceeded' || details['key'] !== rightsKeyOf(name)) return false
+    const { monotonicMs: nowMs, wallMs } = this.#host.clocks()
+    const { reservations } = this.#host.space.budget(rightsKeyOf(name)).get().value
+    const waits = Object.keys(reservations).map((id) => reservationEnd(id) - wallMs)
+    const untilMs = nowMs + Math.max(1, Math.min(retryMs, ...waits.filter((ms) => ms > 0)))
+    const reason = this.#rateOf(name)?.description ?? ''
+    this.#throttles.set(name, { reason, sinceMs: this.#throttles.get(name)?.sinceMs ?? nowMs, untilMs })
+    return true
+  }
+
+  /** Returns those task names that are not currently rate-limited on this node. */
+  free(names: readonly string[]): readonly string[] {
+    return this.#throttles.size === 0 ? names : names.filter((name) => !this.#isThrottled(name))
+  }
+
+  #isThrottled(name: string): boolean {
+    return (this.#throttles.get(name)?.untilMs ?? 0) > this.#nowMs
+  }
+
+  /**
+   * Returns the scheduling state of a task, with `ready` changed to `waiting` if tasks of its name are rate-limited.
+   */
+  schedulingOf(key: string, scheduling: SchedulingState): SchedulingState {
+    const throttle = this.#throttles.get(taskName(key))
+    if (scheduling.state !== 'ready' || throttle === undefined || this.#nowMs > throttle.untilMs + displayMs)
+      return scheduling
+    return { state: 'waiting', waitMs: 0, reason: throttle.reason }
+  }
+
+  /** Returns the throttled names that are due for a retry. */
+  due(): readonly string[] {
+    const names = [...this.#throttles.keys()].filter((name) => !this.#isThrottled(name))
+    for (const name of names) {
+      if (this.#nowMs > (this.#throttles.get(name)?.untilMs ?? 0) + throttleRetentionMs) this.#throttles.delete(name)
+    }
+    return names
+  }
+}
+
+function isCount(value: unknown): value is number {
+  return Number.isSafeInteger(value) && Number(value) > 0
+}

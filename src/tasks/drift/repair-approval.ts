@@ -1,0 +1,56 @@
+/**
+ * Formats the approval prompt that a reconciler raises before a repair. The console and the command line show the same
+ * text.
+ */
+import { countText } from '../../base/text/format.ts'
+import { differenceNames } from './stored-field-names.ts'
+
+const verbs: Readonly<Record<string, string>> = {
+  create: 'Create',
+  update: 'Update',
+  remove: 'Remove',
+  restart: 'Restart',
+  quarantine: 'Quarantine',
+}
+
+/**
+ * For adapters that manage a resource on behalf of an agent, how the prompt names that resource. All other adapters run
+ * the agent's own process.
+ */
+const childResources: Readonly<Record<string, string>> = {
+  stripe: 'the subscription',
+  telegram: 'the webhook',
+}
+const runtimes: readonly unknown[] = ['processes', 'docker', 'pm2', 'systemd', 'tmux']
+
+interface RepairApprovalPrompt {
+  readonly title: string
+  readonly detail: string
+  /** Grouping key: prompts with the same value can be decided together. */
+  readonly alike: string
+  /** The decision that destroys nothing. */
+  readonly harmless?: 'yes' | 'no'
+}
+
+/** Builds the prompt from the input of the waiting task. Returns undefined if the task is not a repair. */
+export function repairApprovalPrompt(input: unknown): RepairApprovalPrompt | undefined {
+  const { id, difference, repeats } = (input ?? {}) as Readonly<Record<string, unknown>>
+  const { plannedAction, reason, adapter }: Readonly<Record<string, unknown>> = differenceNames.decode(difference)
+  const verb = typeof plannedAction === 'string' ? verbs[plannedAction] : undefined
+  if (typeof id !== 'string' || typeof reason !== 'string' || verb === undefined) return undefined
+  const times = typeof repeats === 'number' ? repeats : 0
+  const alike = `${String(plannedAction)} ${String(adapter)}`
+  if (plannedAction === 'create' && runtimes.includes(adapter)) {
+    const detail = times > 0 ? `it has exited ${countText(times + 1, 'time')} within a day` : 'it is not running'
+    return { title: times > 0 ? `Start ${id} again?` : `Start ${id}?`, detail, alike, harmless: 'yes' }
+  }
+  const childResource = typeof adapter === 'string' ? childResources[adapter] : undefined
+  const subject = childResource === undefined ? id : `${childResource} of ${id} in ${String(adapter)}`
+  const before = times > 0 ? `, although it was repaired ${countText(times, 'time')} within a day` : ''
+  return {
+    title: `${verb} ${subject}${times > 0 ? ' again' : ''}?`,
+    detail: `${reason}${before}`,
+    alike,
+    ...(plannedAction === 'remove' && { harmless: 'no' }),
+  }
+}

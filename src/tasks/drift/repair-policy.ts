@@ -1,0 +1,230 @@
+/**
+ * The repair policy: decides which differences are repaired automatically, escalated to an operator, or only reported.
+ */
+import { asFields, type Fields } from '../../base/encoding/value.ts'
+import { limits } from '../../base/limits.ts'
+import { decisionRequiresAction } from './decisions.ts'
+import { isEqual, type Difference, type DriftClass, type RepairAction } from './drift-types.ts'
+import { decodeDifference } from './resource-state-codec.ts'
+import { differenceNames } from './stored-field-names.ts'
+
+/** A difference, with the id of its resource. */
+export interface Drift extends Difference {
+  readonly id: string
+}
+
+/** Determines whether a difference is repaired, escalated or only reported. */
+export interface RepairPolicy {
+  /**
+   * Classes to repair automatically. A class that is also in `escalate` is repaired only at full confidence, and
+   * escalated otherwise.
+   */
+  readonly repair: readonly DriftClass[]
+  /** Classes to escalate to an operator. */
+  readonly escalate: readonly DriftClass[]
+  /** Reports whether the adapter supports the action. */
+  can(adapter: string, action: RepairAction): boolean
+}
+
+/** The classes that are escalated by default, because their correct repair cannot be determined automatically. */
+export const defaultEscalatedClasses: readonly DriftClass[] = ['duplicate', 'unowned', 'unclear']
+
+/** Returns why a difference is not repaired automatically, or undefined if it is. */
+export function repairSkipReason(difference: Difference, policy: RepairPolicy): string | undefined {
+  const { class: kind, adapter, triage, plannedAction, confidence, notBefore, decision } = difference
+  if (kind === 'quarantined') return 'it stays quarantined until an operator removes it'
+  if (decision !== undefined) {
+    if (!decisionRequiresAction(difference)) return `an operator decided: ${decision}`
+    return plannedAction !== undefined && policy.can(adapter, plannedAction)
+      ? undefined
+      : `${adapter} does not support the chosen action`
+  }
+  if (isAwaitingDecision(difference) || shouldEscalate(difference, policy)) return 'an operator must decide'
+  if (triage === 'lag') return 'it may still resolve by itself'
+  if (notBefore !== undefined) return 'the resource is new, and its record may still be in flight'
+  if (plannedAction === undefined) return 'an operator must decide'
+  if (triage !== 'drift') return 'a repair could do harm'
+  if (!policy.repair.includes(kind)) return `the policy does not repair the class ${kind}`
+  if (!policy.can(adapter, plannedAction)) return `${adapter} does not support ${plannedAction}`
+  return confidence < requiredConfidence(difference, policy) ? 'confidence is too low' : undefined
+}
+
+function requiredConfidence({ class: kind, plannedAction }: Difference, { escalate }: RepairPolicy): number {
+  return plannedAction === 'remove' || plannedAction === 'restart' || escalate.includes(kind) ? 1 : minConfidence
+}
+
+/** Reports whether the difference should be escalated to an operator. */
+export function shouldEscalate(difference: Difference, policy: RepairPolicy): boolean {
+  const { class: kind, triage, plannedAction, confidence, notBefore, decision } = difference
+  if (decision !== undefined || triage === 'lag' || notBefore !== undefined) return false
+  if (triage !== 'drift') return policy.escalate.includes(kind) || policy.repair.includes(kind)
+  if (plannedAction === undefined || !policy.escalate.includes(kind) || confidence < minConfidence) return false
+  return !policy.repair.includes(kind) || confidence < requiredConfidence(difference, policy)
+}
+
+const minConfidence = 0.6
+
+/**
+ * The number of resources that one sweep may change without approval. The limit exists because a wrong response from a
+ * provider, such as an empty list, looks as if every resource were gone.
+ */
+const maxRepairsPerSweep = 10
+/** A sweep may exceed `maxRepairsPerSweep` without approval if it changes at most this fraction of all resources. */
+const maxRepairFraction = 1 / 10
+
+/** Reports whether creating, removing or restarting `count` of `total` resources requires an operator's approval. */
+export function exceedsRepairLimit(count: number, total: number, max: number = maxRepairsPerSweep): boolean {
+  return count > max && count > maxRepairFraction * total
+}
+
+/** Reports whether the difference is escalated and still undecided. */
+export function isAwaitingDecision({ escalation, decision }: Difference): boolean {
+  return escalation !== undefined && decision === undefined
+}
+
+/**
+ * Reports whether the difference counts towards the limit on disruptive repairs without approval. There are two
+ * exemptions:
+ * - An operator has decided the difference, and so has already approved the repair of its resources.
+ * - The repair is a creation and `isOwnHost` is set. A host that has lost its processes must be able to restart all of
+ *   them.
+ */
+export function countsTowardRepairLimit(difference: Difference, isOwnHost: boolean): boolean {
+  const { plannedAction, decision, skipReason } = difference
+  const isDisruptive =
+    plannedAction === 'remove' ||
+    plannedAction === 'restart' ||
+    plannedAction === 'quarantine' ||
+    plannedAction === 'create'
+  if (decision !== undefined || !isDisruptive || (isOwnHost && plannedAction === 'create')) return false
+  return skipReason === undefined || isAwaitingDecision(difference)
+}
+
+/** The suffix that turns a resource kind into the name of its repair task. */
+export const repairSuffix = ':repair'
+
+/** The input of a repair task. */
+export interface Repair {
+  readonly id: string
+  readonly difference: Difference
+  /**
+   * The sequence number of this repair among the resource's repairs of the same type. It is deterministic, so two
+   * observations of the same difference request the same repair.
+   */
+  readonly number: number
+  /**
+   * The number of consecutive earlier repairs, each within a day of the next. Capped at the number that causes an
+   * escalation.
+   */
+  readonly repeats: number
+}
+
+/**
+ * The result of a repair task. Together with the input, it forms the audit record. Users read it from the task, so the
+ * names are part of the stored format.
+ */
+export interface RepairResult {
+  readonly did: RepairAction | 'nothing'
+  /** When the repair was made. */
+  readonly at?: number
+  readonly before?: Fields
+  readonly after?: Fields
+  /** The adapters that responded to the last observation before the repair. */
+  readonly looked?: readonly string[]
+  /** Descriptions of what remains uncertain after the repair. */
+  readonly doubts?: readonly string[]
+}
+
+/** A repair as its task stores it. */
+export interface StoredRepair extends Omit<Repair, 'difference'> {
+  readonly difference: Fields
+}
+
+export function encodeRepair({ difference, ...repair }: Repair): StoredRepair {
+  return { ...repair, difference: differenceNames.encode(difference) }
+}
+
+/** Validates the input of a repair task. Any member may add such a task, with arbitrary input. */
+export function decodeRepair(input: unknown): Repair | undefined {
+  const { id, difference: rawDifference, number, repeats } = asFields(input)
+  const difference = decodeDifference(rawDifference)
+  if (typeof id !== 'string' || difference === undefined) return undefined
+  return { id, difference, number: Number(number), repeats: Number(repeats) }
+}
+
+/** An earlier repair task for the same resource, class and adapter. */
+export interface EarlierRepair {
+  /** `doubtful` means that the task is waiting and has an attempt whose outcome is still unknown. */
+  readonly state: 'done' | 'cancelled' | 'running' | 'waiting' | 'doubtful'
+  /** When the repair completed or, failing that, when its last attempt began. */
+  readonly at: number
+  /**
+   * Whether the repair found the difference still present and acted on it automatically, without an operator's
+   * decision.
+   */
+  readonly hasActed: boolean
+  /** The difference at the time when the repair was requested. */
+  readonly difference: Difference | undefined
+}
+
+export function earlierRepair({
+  state,
+  label,
+  attempts,
+  input,
+  result,
+}: {
+  readonly state: string
+  readonly label?: string
+  readonly attempts: readonly { readonly at: number }[]
+  readonly input: unknown
+  readonly result?: unknown
+}): EarlierRepair {
+  const { did, at } = asFields(result)
+  const difference = decodeRepair(input)?.difference
+  const isInDoubt = label === 'verification_required' || label === 'unknown_outcome'
+  return {
+    state:
+      state === 'done' || state === 'cancelled' || state === 'running' ? state : isInDoubt ? 'doubtful' : 'waiting',
+    at: typeof at === 'number' ? at : (attempts.at(-1)?.at ?? 0),
+    hasActed: did !== 'nothing' && attempts.length > 0 && difference?.decision === undefined,
+    difference,
+  }
+}
+
+/**
+ * Reports whether another repair may follow the previous repair, `last`. A completed repair must first have had time to
+ * show at the provider, which is the case if it finished before the time `visibleMs`.
+ */
+export function mayRepairAgain(
+  { since }: Difference,
+  last: EarlierRepair | undefined,
+  visibleMs: number,
+  nowMs: number = Infinity,
+): boolean {
+  if (last === undefined) return true
+  // A cancelled repair blocks further repairs only for the same occurrence of the difference, identified by `since`.
+  if (last.state === 'cancelled') return last.difference?.since !== since
+  // Do not wait for a repair dated more than a minute in the future. Its time must come from a wrong clock, since nodes
+  // reject peers whose clocks are more than a minute off.
+  return last.state === 'done' && (last.at < visibleMs || last.at > nowMs + 60_000)
+}
+
+/**
+ * Counts how many times in a row a resource has been repaired, with at most a day between repairs. `earlier` lists the
+ * recent repairs, newest first. Repairs before `sinceMs` do not count. `to` holds the values that the next repair would
+ * write, and repairs that wrote other values do not count either, because they were for an earlier desired state.
+ */
+export function countRepeatedRepairs(
+  earlier: readonly EarlierRepair[],
+  nowMs: number,
+  to: Fields = {},
+  sinceMs: number = 0,
+): number {
+  const same = earlier.filter(
+    ({ hasActed, difference, at }) => hasActed && at >= sinceMs && isEqual(difference?.to ?? {}, to),
+  )
+  const times = [nowMs, ...same.map(({ at }) => at)]
+  const first = times.findIndex((at, index) => index > 0 && (times[index - 1] ?? at) - at > limits.recurrenceMs)
+  return Math.min(first === -1 ? times.length - 1 : first - 1, limits.repeatedRepairs)
+}

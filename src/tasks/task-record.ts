@@ -1,0 +1,530 @@
+/**
+ * Parses the stored form of a task, a record under `task/<name>/<key>`. The record has no field for the task's state,
+ * because several nodes may write to it concurrently. Instead, every node derives the state from the fields below, so
+ * nodes with equal records agree. A value in brackets is wrapped in an array, which makes it a single cell, so that
+ * concurrent values never mix.
+ *
+ * - `input`: [value].
+ * - `options`: [TaskSettings]. They are stored with the task, so that all versions of a worker treat it alike.
+ * - `priority`: 0 (highest) to 4; 2 if absent.
+ * - `notBefore`: a wall-clock time in milliseconds.
+ * - `after`: the ids of the tasks that must be done first.
+ * - `attempts`: the attempts by id; see below.
+ * - `decision`: [{ answer, isAgreed, fence, settles, by, at, reason }]. It covers the attempts up to the fencing token
+ *   `fence`.
+ * - `permit`: the only node that may begin the task. Only tasks added by version 0.2 have it.
+ * - `steps`: in a workflow, the ids of the tasks that it requested, with their order.
+ * - `schedule`: [Schedule]. Nodes add a task for each run, and this task itself never runs.
+ * - `for`: in a step, the ids of the workflows that requested it, and `*` if another caller did so first.
+ *
+ * Each field of an attempt is written atomically, and the fields have different writers:
+ * - The attempt itself writes `start`, `beat`, `note` and `end`. `start` includes the id of its budget reservation.
+ * - A node that saw no heartbeat writes `lost`, and the paying node writes `paid`.
+ * - A finished compensation task writes `removed`.
+ * - `asks` requests an escalation, and decisions write `kept`, `undone` and `undo`.
+ *
+ * Where a stored name differs from the one in the code, `stored-field-names.ts` maps between them.
+ */
+import { defaultLeaseMs } from '../base/lease-timing.ts'
+import { compareBytes } from '../base/encoding/bytes.ts'
+import { encodeValue } from '../base/encoding/msgpack.ts'
+import {
+  isStringArray,
+  asFields,
+  isObject,
+  isNonNegativeInteger,
+  asString,
+  type Value,
+  type Fields,
+} from '../base/encoding/value.ts'
+import { latestSchedule, type Schedule } from './schedule.ts'
+import { decodeAttemptEnd, decodeDecision, decodeSettings, decodeSpend } from './stored-field-names.ts'
+import { maxLeaseMs, lowestPriority, spend, taskSettings } from './task-spec.ts'
+import type { WorkerRequirements, Spend, TaskSettings } from './task-spec.ts'
+import { parseLenient } from '../base/schema.ts'
+
+/** A task's entry, as read through the record type. */
+export interface TaskRecord {
+  readonly value: Fields
+  /** Values of concurrent writes that `value` does not show. */
+  readonly concurrent: readonly { readonly value: unknown }[]
+}
+
+export type AttemptEnd =
+  | { readonly kind: 'done'; readonly at: number; readonly result: Value; readonly receipt?: string }
+  /** The attempt had no external effect. */
+  | {
+      readonly kind: 'failed'
+      readonly at: number
+      readonly error: string
+      /** A retry would be rejected too. */
+      readonly isNonRetryable?: boolean
+    }
+  /** The effect may have happened. */
+  | {
+      readonly kind: 'unknown'
+      readonly at: number
+      readonly error: string
+      /**
+       * The provider accepted the call, so the call is not repeated. The provider's id for the resource (the receipt)
+       * is still pending.
+       */
+      readonly isAccepted?: boolean
+    }
+  /** The attempt did nothing. The task waits for `waitMs`, or until the task `blockedBy` has finished. */
+  | {
+      readonly kind: 'later'
+      readonly at: number
+      readonly waitMs: number
+      readonly blockedBy?: string
+      /** A lookup at the provider did not find the resource. */
+      readonly wasNotFound?: boolean
+      /** What the attempt was missing, such as remaining budget. */
+      readonly error?: string
+    }
+
+export interface Attempt {
+  readonly id: string
+  /**
+   * The fencing token, which increases with each attempt. Concurrent attempts may share a token, and are then ordered
+   * by `id`.
+   */
+  readonly fence: number
+  readonly by: string
+  /** For an exclusive task, the node that held the arbiter lock. */
+  readonly node: string | undefined
+  /** Wall-clock time at which the attempt began. */
+  readonly at: number
+  readonly leaseMs: number
+  readonly beat: number
+  readonly note: Value | undefined
+  readonly end: AttemptEnd | undefined
+  readonly isLost: boolean
+  /** The attempt requests escalation: its outcome can no longer be determined, or a retry would be pointless. */
+  readonly requestsEscalation: boolean
+  /**
+   * For an effect, the ids of the earlier attempts whose outcome was unknown when this attempt began. This attempt is
+   * responsible for finding out what they did.
+   */
+  readonly inDoubtIds: readonly string[]
+  /** An operator has decided to keep this attempt's resource alongside those of other attempts. */
+  readonly isKept: boolean
+  readonly isUndone: boolean
+  /**
+   * If the attempt was undone, identifies the task that compensates it. The value is an attempt id to pass to `undoId`.
+   * Attempts that created the same resource share one compensation task, so it may be the id of another attempt.
+   */
+  readonly undo: string | undefined
+  /** The compensation task is done, so the resource no longer exists. */
+  readonly isRemoved: boolean
+  /** Part of the idempotency key. Attempts with the same round call the provider under the same key. */
+  readonly round: number
+  /**
+   * Whether an effect whose first failure was this attempt is retried for a day (`effectRetryWindowMs` in
+   * task-state.ts). False only for attempts started by version 0.2, which escalated the task after a fixed number of
+   * attempts.
+   */
+  readonly hasRetryWindow: boolean
+  /** The id of the budget reservation that this attempt made to pay for the task. */
+  readonly reserved: string | undefined
+  /** The budget and the amount of the reservation `reserved`. */
+  readonly spend: Spend | undefined
+  /** The node that pays for the attempt's resource. Undefined if the task had no cost when the attempt began. */
+  readonly payer: string | undefined
+  /** The amount paid from a budget and not reimbursed. */
+  readonly paid: Spend | undefined
+  /** True if the attempt's reservation was closed, or the paying node has paid without a reservation. */
+  readonly isSettled: boolean
+  /**
+   * Identifies the run of the node's process, from startup to exit, in which the attempt began. Set only if the worker
+   * ran in that same process.
+   */
+  readonly nodeRun: string | undefined
+  /** The version of the task that the attempt's worker implements. */
+  readonly version: number
+}
+
+export interface Decision {
+  /** The chosen option, such as `done`, without the provider's resource id (the receipt) that may follow it. */
+  readonly choice: string
+  /** An operator has approved this input, and the task has not been cancelled since. */
+  readonly isApproved: boolean
+  readonly receipt: string | undefined
+  readonly fence: number
+  /**
+   * For an effect, the ids of the attempts whose unknown outcome this decision resolves. They are listed explicitly,
+   * because other attempts may have begun concurrently on the other side of a partition.
+   */
+  readonly settles: readonly string[]
+  readonly by: string
+  readonly at: number
+  readonly reason: string | undefined
+}
+
+export interface Task {
+  /**
+   * The task's input. There are several if different inputs were written concurrently, and every node lists them in the
+   * same order.
+   */
+  readonly inputs: readonly Value[]
+  readonly settings: TaskSettings
+  readonly maxAttempts: number
+  readonly leaseMs: number
+  readonly priority: number
+  readonly notBefore: number
+  readonly after: readonly string[]
+  /** The attempts, ordered by fencing token and then by id. The last attempt is the current one. */
+  readonly attempts: readonly Attempt[]
+  readonly decision: Decision | undefined
+  /** The only node that may begin the task. Set only in tasks added by version 0.2. */
+  readonly permit: string | undefined
+  /** The workflow's steps, in the order in which they were requested. */
+  readonly steps: readonly string[]
+  /** The workflows that requested this task as a step. */
+  readonly for: readonly string[]
+  /** Set for a schedule, which never runs itself. */
+  readonly schedule?: Schedule | undefined
+}
+
+const noSettings: TaskSettings = {}
+
+export const taskPrefix = 'task/'
+/** The name prefix of system tasks. Listings omit them unless they are requested explicitly or escalated. */
+export const systemTaskPrefix = 'skein:'
+const defaultPriority = 2
+const defaultMaxAttempts = 5
+/**
+ * Attempts with a higher fencing token are ignored. The bound is needed because any node may write arbitrary values to
+ * a record.
+ */
+const maxFence = Number.MAX_SAFE_INTEGER - 1
+/** The number of attempts that a record retains. */
+export const maxRetainedAttempts = 100
+
+export function parseTask({ value, concurrent }: TaskRecord): Task | undefined {
+  const inputs = parseInputs(value['input'], concurrent)
+  if (inputs.length === 0) return undefined
+  const settings = mergeSettings(value['options'], concurrent)
+  const { after } = value
+  return {
+    inputs,
+    settings,
+    maxAttempts: settings.attempts ?? defaultMaxAttempts,
+    leaseMs: parseLeaseMs(settings.leaseMs),
+    priority: Math.min(integerOr(value['priority'], defaultPriority), lowestPriority),
+    notBefore: integerOr(value['notBefore'], 0),
+    after: Array.isArray(after) ? after.filter((id) => typeof id === 'string') : [],
+    attempts: applyLockOrder(parseAttempts(value['attempts'])),
+    decision: mergeDecisions(value['decision'], concurrent, settings.ask !== undefined),
+    permit: parsePermit(value['permit']),
+    steps: Object.entries(asFields(value['steps']))
+      .sort(([, a], [, b]) => integerOr(a, 0) - integerOr(b, 0))
+      .map(([id]) => id),
+    for: Object.keys(asFields(value['for'])),
+    schedule: latestSchedule([unwrap(value['schedule']), ...concurrentValues('schedule', concurrent)]),
+  }
+}
+
+/**
+ * Parses the `permit` field, the id of the only node that may run the task. Ignores values that start with `@`: version
+ * 0.2 stores such markers for schedules and exclusive tasks, and they are not node ids.
+ */
+function parsePermit(value: Value | undefined): string | undefined {
+  const node = asString(value)
+  return node?.startsWith('@') === true ? undefined : node
+}
+
+/**
+ * Merges concurrently written task settings. The winning value takes precedence, but a requirement such as `exclusive`
+ * or `approve` is kept if any of the writers set it.
+ */
+function mergeSettings(winner: Value | undefined, concurrent: TaskRecord['concurrent']): TaskSettings {
+  const settings = parseSettings(unwrap(winner))
+  return concurrentValues('options', concurrent).reduce<TaskSettings>((merged, value) => {
+    const { effect, exclusive, approve, spend, undo } = parseSettings(value)
+    const requirements = { effect, exclusive, approve, spend, undo }
+    const defined = Object.entries(requirements).filter(([, requirement]) => requirement !== undefined)
+    return { ...(Object.fromEntries(defined) as WorkerRequirements), ...merged }
+  }, settings)
+}
+
+/**
+ * Parses a task's settings. Invalid fields are ignored, since any node may have written them. A setting that is false
+ * is treated as absent.
+ */
+function parseSettings(value: Value | undefined): TaskSettings {
+  if (value === undefined) return noSettings
+  return Object.fromEntries(
+    Object.entries(parseLenient(taskSettings, decodeSettings(value)) ?? {}).filter(([, setting]) => setting !== false),
+  )
+}
+
+function parseSpend(value: Value | undefined): Spend | undefined {
+  return value !== undefined && isObject(value) ? parseLenient(spend, decodeSpend(value)) : undefined
+}
+
+function parseInputs(winner: Value | undefined, concurrent: TaskRecord['concurrent']): readonly Value[] {
+  const input = unwrap(winner)
+  if (input === undefined) return []
+  const others = concurrentValues('input', concurrent)
+  if (others.length === 0) return [input]
+  const byBytes = new Map(
+    [input, ...others.map((candidate) => candidate ?? null)].map((candidate) => [
+      encodeValue(candidate).toString(),
+      candidate,
+    ]),
+  )
+  return [...byBytes.values()].sort((a, b) => compareBytes(encodeValue(a), encodeValue(b)))
+}
+
+/**
+ * Unwraps a one-element array. Some fields are wrapped so that they merge atomically, whereas an object would merge
+ * field by field.
+ */
+function unwrap(value: Value | undefined): Value | undefined {
+  return Array.isArray(value) ? ((value as readonly Value[])[0] ?? null) : undefined
+}
+
+/** Returns the values written to the field concurrently with the winning one. */
+function concurrentValues(name: string, concurrent: TaskRecord['concurrent']): readonly (Value | undefined)[] {
+  if (concurrent.length === 0) return []
+  const isField = (path: Value | undefined): boolean => Array.isArray(path) && path.length === 1 && path[0] === name
+  return concurrent.flatMap((sibling) => {
+    const { path, value } = asFields(sibling.value)
+    return isField(path) ? [unwrap(value)] : []
+  })
+}
+
+export function parseAttempts(value: Value | undefined): readonly Attempt[] {
+  const attempts: Attempt[] = []
+  for (const [id, fields] of Object.entries(asFields(value))) {
+    const { start, beat, note, end, lost, asks, kept, undone, undo, removed, paid } = asFields(fields)
+    const { by, node, at, leaseMs, round, reservation, spend, payer, life, version, doubts, patient } = asFields(
+      unwrap(start),
+    )
+    const fence = Number.parseInt(id, 10)
+    if (typeof by !== 'string' || !(fence > 0 && fence <= maxFence)) continue
+    attempts.push({
+      id,
+      fence,
+      by,
+      node: asString(node),
+      at: integerOr(at, 0),
+      leaseMs: parseLeaseMs(leaseMs),
+      beat: integerOr(beat, 0),
+      note: unwrap(note),
+      end: parseAttemptEnd(unwrap(end)),
+      isLost: lost === true,
+      requestsEscalation: asks === true,
+      inDoubtIds: isStringArray(doubts) ? doubts : [],
+      isKept: kept === true,
+      isUndone: undone === true,
+      undo: asString(undo),
+      isRemoved: removed === true,
+      hasRetryWindow: patient === true,
+      round: integerOr(round, 0),
+      reserved: asString(reservation),
+      spend: parseSpend(spend),
+      payer: asString(payer),
+      paid: parseSpend(unwrap(paid)),
+      isSettled: Array.isArray(paid),
+      nodeRun: asString(life),
+      version: integerOr(version, 0),
+    })
+  }
+  // Drop placeholder attempts that are no longer needed. A placeholder stands in for attempts that a former holder of
+  // the arbiter lock may have made, but that have not replicated here. If a successful attempt under that same lock has
+  // now arrived, nothing is missing any more, because no attempt follows a success.
+  const done = new Set(attempts.filter(({ end }) => end?.kind === 'done').map(lockNumberOf))
+  const arrived = attempts.filter(
+    (attempt) => !attempt.id.endsWith(missingAttemptSuffix) || !done.has(lockNumberOf(attempt)),
+  )
+  return arrived.sort((a, b) => a.fence - b.fence || (a.id < b.id ? -1 : 1))
+}
+
+/**
+ * The id suffix of a placeholder attempt. A placeholder stands for attempts by a former holder of the task's arbiter
+ * lock, which may have had an effect but have not replicated to this node.
+ */
+export const missingAttemptSuffix = '-missing'
+
+/**
+ * The size of the range of fencing tokens for each arbiter lock. An attempt's token is the lock number times this
+ * constant, plus the attempt's number under that lock.
+ */
+export const fencesPerLock = 1_000
+
+/** Returns the number of the arbiter lock under which the attempt began, or 0 if the task was not exclusive then. */
+export function lockNumberOf({ fence }: Pick<Attempt, 'fence'>): number {
+  return Math.floor(fence / fencesPerLock)
+}
+
+/**
+ * Applies the rule that a later arbiter lock ends all attempts under earlier locks. This is done on every read, so it
+ * also covers attempts that replicate here late.
+ * - An unfinished attempt under an earlier lock is treated as lost.
+ * - If an attempt under an earlier lock has an unknown outcome, its id is added to `inDoubtIds` of the attempts under
+ *   later locks. Their holders either knew of the attempt, or recorded a placeholder attempt in its place.
+ */
+function applyLockOrder(attempts: readonly Attempt[]): readonly Attempt[] {
+  const [first, last] = [attempts[0], attempts.at(-1)]
+  if (first === undefined || last === undefined || lockNumberOf(first) === lockNumberOf(last)) return attempts
+  const fenced = attempts.map((attempt) =>
+    attempt.end === undefined && lockNumberOf(attempt) < lockNumberOf(last) ? { ...attempt, isLost: true } : attempt,
+  )
+  const unknown = fenced.filter((attempt) => lockNumberOf(attempt) > 0 && hasUnknownOutcome(attempt))
+  if (unknown.length === 0) return fenced
+  return fenced.map((attempt) => {
+    const before = unknown.filter((other) => lockNumberOf(other) < lockNumberOf(attempt)).map(({ id }) => id)
+    return before.length === 0 ? attempt : { ...attempt, inDoubtIds: [...new Set([...attempt.inDoubtIds, ...before])] }
+  })
+}
+
+/** Reports whether the attempt was lost or ended with an unknown outcome, so that its effect may have happened. */
+export function hasUnknownOutcome({ end, isLost }: Attempt): boolean {
+  return end === undefined ? isLost : end.kind === 'unknown'
+}
+
+/**
+ * Reports whether the attempt's budget reservation still matches the task's cost. A worker may have changed the cost
+ * since the reservation was made.
+ */
+export function hasMatchingReservation({ reserved, spend }: Attempt, { settings }: Task): boolean {
+  const { budget, amount } = settings.spend ?? {}
+  return reserved !== undefined && spend?.budget === budget && spend?.amount === amount
+}
+
+/** Returns the ids of the open reservations that can pay for the next resource. */
+export function openReservations(task: Task): readonly string[] {
+  return task.attempts.flatMap((attempt) =>
+    !attempt.isSettled && hasMatchingReservation(attempt, task) ? (attempt.reserved ?? []) : [],
+  )
+}
+
+function parseAttemptEnd(value: Value | undefined): AttemptEnd | undefined {
+  const {
+    kind,
+    at: rawAt,
+    result,
+    receipt,
+    error,
+    isAccepted,
+    isNonRetryable,
+    waitMs,
+    blockedBy,
+    wasNotFound,
+  } = decodeAttemptEnd(value)
+  const at = integerOr(rawAt, 0)
+  if (kind === 'done') {
+    return { kind, at, result: result ?? null, ...(typeof receipt === 'string' && { receipt }) }
+  }
+  if (kind === 'failed')
+    return { kind, at, error: asString(error) ?? '', ...(isNonRetryable === true && { isNonRetryable }) }
+  if (kind === 'unknown') {
+    return { kind, at, error: asString(error) ?? '', ...(isAccepted === true && { isAccepted }) }
+  }
+  if (kind !== 'later') return undefined
+  return {
+    kind,
+    at,
+    waitMs: integerOr(waitMs, 0),
+    ...(typeof blockedBy === 'string' && { blockedBy }),
+    ...(wasNotFound === true && { wasNotFound }),
+    ...(typeof error === 'string' && { error }),
+  }
+}
+
+/**
+ * Merges concurrent decisions on a task. The last-writer-wins value is used, with two exceptions:
+ * - An approval yields to a concurrent decision that is not an approval.
+ * - Different answers to a question cancel out, so the question is asked again.
+ *
+ * The losing decisions remain in the history.
+ */
+function mergeDecisions(
+  winner: Value | undefined,
+  concurrent: TaskRecord['concurrent'],
+  isQuestion: boolean,
+): Decision | undefined {
+  const decision = parseDecision(unwrap(winner), isQuestion)
+  const others = concurrentValues('decision', concurrent).map((value) => parseDecision(value, isQuestion))
+  if (isQuestion && others.some((other) => other?.choice !== decision?.choice)) return undefined
+  return (decision?.isApproved === true ? others.find((other) => other?.isApproved === false) : undefined) ?? decision
+}
+
+/** Version 0.2 stored a `retry` decision under this name when the retry needed a new approval. */
+const legacyRetryChoice = 'again'
+
+function parseDecision(value: Value | undefined, isQuestion: boolean): Decision | undefined {
+  const { choice, isApproved, receipt, fence, settles, by, at, reason } = decodeDecision(value)
+  if (typeof choice !== 'string' || typeof by !== 'string') return undefined
+  return {
+    choice: choice === legacyRetryChoice && !isQuestion ? 'retry' : choice,
+    isApproved: isApproved === true || choice === 'yes',
+    receipt: asString(receipt),
+    fence: integerOr(fence, 0),
+    settles: isStringArray(settles) ? settles : [],
+    by,
+    at: integerOr(at, 0),
+    reason: asString(reason),
+  }
+}
+
+function parseLeaseMs(value: unknown): number {
+  return Math.min(integerOr(value, defaultLeaseMs), maxLeaseMs)
+}
+
+function integerOr(value: unknown, fallback: number): number {
+  return isNonNegativeInteger(value) ? value : fallback
+}
+
+/** Returns the entry key of a task id: `task/review/40` for `review/40`. */
+export function keyOfTask(id: string): string {
+  return taskPrefix + id
+}
+
+/**
+ * Reports whether this is a system task, which only Skein itself adds and runs. `id` may also be a name followed by a
+ * slash.
+ */
+export function isSystemTaskId(id: string): boolean {
+  // A question or timer task that a workflow created is a system task only if that workflow is one.
+  const [, workflow] = /^skein:(?:question|timer)\/(.*)/s.exec(id) ?? []
+  return workflow === undefined ? id.startsWith(systemTaskPrefix) : isSystemTaskId(workflow)
+}
+
+/** Strips the system prefix, which leaves the display name of the task: its resource kind or its action. */
+export function stripSystemPrefix(name: string): string {
+  return name.startsWith(systemTaskPrefix) ? name.slice(systemTaskPrefix.length) : name
+}
+
+/** Returns the minimum version that a worker needs to take the task. */
+export function taskVersion({ settings, attempts }: Task): number {
+  return attempts.reduce((max, { version }) => Math.max(max, version), settings.version ?? 0)
+}
+
+export function idOfTask(key: string): string {
+  return key.slice(taskPrefix.length)
+}
+
+/**
+ * Returns the id of the task that compensates an attempt. The workers that define the original task also run the
+ * compensation task. The id includes the attempt id rather than its fencing token, because concurrent attempts can
+ * share a token.
+ */
+export function undoId(id: string, attempt: string | undefined): string {
+  const end = id.indexOf('/')
+  return `${id.slice(0, end)}:undo${id.slice(end)}/${attempt ?? 0}`
+}
+
+export function taskName(key: string): string {
+  const end = key.indexOf('/', taskPrefix.length)
+  return end === -1 ? '' : key.slice(taskPrefix.length, end)
+}
+
+/** Returns the entry key for a task id, or undefined if the id lacks a name or a key. */
+export function entryOfTask(id: string): string | undefined {
+  const key = keyOfTask(id)
+  const name = taskName(key)
+  return name === '' || key.length === taskPrefix.length + name.length + 1 ? undefined : key
+}

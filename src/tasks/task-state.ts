@@ -1,0 +1,337 @@
+/** Derives a task's state from its record: whether it is done, which attempt holds it, and why it is escalated. */
+import type { Value } from '../base/encoding/value.ts'
+import { hasUnknownOutcome, type Attempt, type Decision, type AttemptEnd, type Task } from './task-record.ts'
+
+export const escalationReasons = [
+  /** An operator must approve the task before the first attempt. */
+  'approve',
+  /** The task is itself a question. */
+  'ask',
+  /** An attempt's effect may have happened, and there is no way to verify it. */
+  'unknown',
+  /** An effect happened twice. */
+  'duplicate_effect',
+  /** Different inputs were written concurrently. */
+  'input',
+  /** All attempts failed or were lost, or a retry would be pointless. */
+  'attempts_exhausted',
+] as const
+/** The reason why a task is escalated. */
+export type EscalationReason = (typeof escalationReasons)[number]
+
+export interface Escalation {
+  readonly reason: EscalationReason
+  /** The valid decisions. `done` may be followed by a receipt. If the list is empty, any text is accepted. */
+  readonly options: readonly string[]
+  /** The fencing token of the last attempt that the escalation covers. */
+  readonly fence: number
+}
+
+export type Phase =
+  | {
+      readonly kind: 'done'
+      readonly by: string
+      readonly at: number
+      readonly result: Value
+      readonly receipt: string | undefined
+    }
+  | { readonly kind: 'cancelled'; readonly decision: Decision }
+  | { readonly kind: 'escalated'; readonly escalation: Escalation }
+  | { readonly kind: 'running'; readonly attempt: Attempt }
+  | OpenPhase
+
+/**
+ * A task that awaits its next attempt. The attempt may begin `waitMs` after `last` ended, provided that `notBefore` has
+ * passed, the tasks in `after` are done, and the task `blockedBy` has finished.
+ */
+export interface OpenPhase {
+  readonly kind: 'open'
+  readonly last: Attempt | undefined
+  readonly waitMs: number
+  readonly blockedBy: string | undefined
+  /** The in-doubt attempts, whose effects may have happened. */
+  readonly inDoubt: readonly Attempt[]
+}
+
+/** The backoff after the first failure. It doubles with each further failure, up to `maxBackoffMs`. */
+const initialBackoffMs = 1_000
+const maxBackoffMs = 300_000
+/**
+ * How long an effect may keep failing before it is escalated, unless its task sets an attempt limit. It is a day
+ * because a provider may be down for hours. `maxEffectBackoffMs` is long enough for all attempts of that day to fit in
+ * the record. Untuned.
+ */
+const effectRetryWindowMs = 86_400_000
+const maxEffectBackoffMs = 1_800_000
+
+const unknownOptions = ['done', 'repeat', 'drop'] as const
+
+/** The decisions that cancel a task. A cancelled task can still be retried. */
+const cancellingChoices: readonly string[] = ['drop', 'no', 'undo']
+
+function isCancellation({ choice }: Decision, { settings: { ask } }: Task): boolean {
+  return ask === undefined
+    ? cancellingChoices.includes(choice)
+    : choice === 'drop' && ask.options?.includes(choice) !== true
+}
+
+/**
+ * Reports whether the task is a cancelled workflow. Its steps are compensated, so the cancellation also ends attempts
+ * that began on the other side of a partition.
+ */
+function isCancelledWorkflow(task: Task): boolean {
+  const { decision, steps } = task
+  return steps.length > 0 && decision !== undefined && isCancellation(decision, task)
+}
+
+/** Derives the phase of a task. The first matching check wins. */
+export function phaseOf(task: Task): Phase {
+  const { attempts, decision, inputs, maxAttempts, settings } = task
+  const last = attempts.at(-1)
+  const fence = last?.fence ?? 0
+  const escalated = (reason: EscalationReason, options: readonly string[]): Phase => ({
+    kind: 'escalated',
+    escalation: { reason, options, fence },
+  })
+  const successes = successfulAttempts(task)
+  if (settings.effect !== undefined && hasDuplicateEffect(task, successes)) {
+    const undos = settings.undo === true ? receiptsOf({ attempts: successes }).map((receipt) => `undo ${receipt}`) : []
+    return escalated('duplicate_effect', ['keep', ...undos])
+  }
+  // One side of a partition finished the workflow, while the other cancelled it and compensated its steps.
+  if (isCancelledWorkflow(task) && successes.some(({ isKept }) => !isKept))
+    return escalated('duplicate_effect', ['keep', 'undo'])
+  // The task completed with one of several inputs, and no operator has confirmed that the others are not needed.
+  if (inputs.length > 1 && successes.some(({ isKept }) => !isKept)) return escalated('input', ['keep'])
+  const done = successes.at(-1)
+  if (done?.end?.kind === 'done') {
+    const { at, result, receipt } = done.end
+    return { kind: 'done', by: done.by, at, result, receipt }
+  }
+  const decidedFence = decision?.fence ?? 0
+  if (
+    decision !== undefined &&
+    isCancellation(decision, task) &&
+    (decidedFence >= fence || isCancelledWorkflow(task))
+  ) {
+    // Escalate instead if an attempt may have had an effect that the cancellation did not know of, as on the other side
+    // of a partition.
+    return inDoubtAttempts(task).length === 0 ? { kind: 'cancelled', decision } : escalated('unknown', unknownOptions)
+  }
+  // An operator declared the task done with a receipt whose resource another node has concurrently removed.
+  const isGone = (attempt: Attempt): boolean => attempt.isRemoved && receiptOfEnd(attempt.end) === decision?.receipt
+  if (decision?.choice === 'done' && decision.receipt !== undefined && attempts.some(isGone))
+    return escalated('attempts_exhausted', ['retry', 'drop'])
+  if (
+    decision?.choice === 'done' ||
+    (settings.ask !== undefined && decision !== undefined && decision.choice !== 'retry')
+  ) {
+    const { by, at, choice, receipt } = decision
+    return { kind: 'done', by, at, result: settings.ask === undefined ? null : choice, receipt }
+  }
+  if (settings.ask !== undefined) return escalated('ask', settings.ask.options ?? [])
+  if (inputs.length > 1) return escalated('input', [...inputs.map((_, at) => `${at + 1}`), 'drop'])
+  // Require an explicit approval even if the task already has attempts, because their workers may not have known that
+  // approval is required.
+  if (settings.approve === true && decision?.isApproved !== true) return escalated('approve', ['yes', 'no'])
+  const holder = holderOf(task)
+  if (holder !== undefined) return { kind: 'running', attempt: holder }
+  const failed = attempts.filter((attempt) => attempt.fence > decidedFence && hasFailed(attempt))
+  const hasRetryWindow =
+    settings.effect !== undefined && settings.attempts === undefined && failed[0]?.hasRetryWindow !== false
+  const isExhausted = failed.length >= maxAttempts && (!hasRetryWindow || failingMs(failed) >= effectRetryWindowMs)
+  const inDoubt = inDoubtAttempts(task)
+  if (inDoubt.length > 0 && (isUnverifiable(task, inDoubt) || isExhausted)) {
+    return escalated('unknown', unknownOptions)
+  }
+  // The worker reported that a retry would be pointless.
+  const isNonRetryable =
+    settings.effect === undefined &&
+    attempts.some((attempt) => attempt.fence > decidedFence && attempt.requestsEscalation)
+  if (isExhausted || isNonRetryable) return escalated('attempts_exhausted', ['retry', 'drop'])
+  const later = last?.end?.kind === 'later' ? last.end : undefined
+  // A decision to retry skips the backoff, but not the provider's visibility delay.
+  const mustWait = fence > decidedFence || later?.wasNotFound === true
+  const waitMs =
+    last !== undefined && mustWait
+      ? backoffAfter(last, failed.length, hasRetryWindow ? maxEffectBackoffMs : maxBackoffMs)
+      : 0
+  const blockedBy = later?.blockedBy
+  return { kind: 'open', last, waitMs, blockedBy, inDoubt }
+}
+
+/** Returns the attempts that succeeded and were not undone. */
+export function successfulAttempts({ attempts }: Task): readonly Attempt[] {
+  return attempts.filter(({ end, isUndone }) => end?.kind === 'done' && !isUndone)
+}
+
+/**
+ * Identifies the resource that an attempt at an effect created. This is normally its receipt, the provider's id for the
+ * resource. Without a receipt, attempts that share an idempotency key are taken to have created the same resource, and
+ * any other attempt a resource of its own.
+ */
+export function resourceIdOf({ settings }: Task, { id, end, round }: Attempt): string {
+  return receiptOfEnd(end) ?? (settings.effect?.idempotencyWindowMs !== undefined ? `round ${round}` : id)
+}
+
+/** Returns the ids of the resources that were created and not undone. */
+export function createdResources(task: Task): readonly string[] {
+  const { decision } = task
+  const names = successfulAttempts(task).map((attempt) => resourceIdOf(task, attempt))
+  const declared = decision?.choice === 'done' ? (decision.receipt ?? []) : []
+  return [...new Set(names.concat(declared))]
+}
+
+/** Reports whether the effect happened more than once, or may have, and no operator has accepted that. */
+function hasDuplicateEffect(task: Task, successes: readonly Attempt[]): boolean {
+  if (successes.some(({ isKept }) => !isKept) && createdResources(task).length > 1) return true
+  if (successes.length > 0) return mayHaveDuplicateEffect(task, successes)
+  // An operator may have declared the task done without knowing of an attempt that may have created a second resource.
+  // That is no duplicate if the provider supports idempotency keys, because both calls then yield the same resource.
+  const isDeclaredDone = task.decision?.choice === 'done' && task.settings.effect?.idempotencyWindowMs === undefined
+  return isDeclaredDone && inDoubtAttempts(task).length > 0
+}
+
+/** Maximum assumed error of a wall clock. */
+const clockErrorMs = 3_600_000
+
+/** Returns how long after the first call the provider is certain to recognise the idempotency key. */
+export function safeIdempotencyWindowMs({ settings }: Task): number {
+  const idempotencyWindowMs = settings.effect?.idempotencyWindowMs ?? 0
+  return idempotencyWindowMs - Math.min(clockErrorMs, idempotencyWindowMs / 2)
+}
+
+/**
+ * Reports whether the effect may have happened twice. That is the case if an attempt has an unknown outcome, and
+ * another attempt that succeeded or may have acted ran independently, meaning that neither knew of the other. A later
+ * lookup at the provider cannot rule out such a duplicate, because it finds only one resource.
+ *
+ * An attempt that knew of an earlier attempt is not independent of it, because it looked for the earlier resource
+ * before making its own call.
+ */
+function mayHaveDuplicateEffect(task: Task, successes: readonly Attempt[]): boolean {
+  const { attempts, decision } = task
+  const unknown = attempts.filter(
+    (attempt) => hasUnknownOutcome(attempt) && decision?.settles.includes(attempt.id) !== true,
+  )
+  if (unknown.length === 0) return false
+  const predecessors = new Map<string, ReadonlySet<string>>()
+  const cleared = new Set<string>()
+  for (const attempt of attempts) {
+    const { id, inDoubtIds } = attempt
+    const before = new Set(inDoubtIds.flatMap((doubtId) => [doubtId, ...(predecessors.get(doubtId) ?? [])]))
+    predecessors.set(id, before)
+    if (hasVerifiedAbsence(task, attempt)) for (const earlier of before) cleared.add(earlier)
+  }
+  const areIndependent = (a: Attempt, b: Attempt): boolean =>
+    a !== b &&
+    // With the same key the provider creates one resource, unless the key expired between the two calls.
+    (a.round !== b.round || Math.abs(a.at - b.at) >= safeIdempotencyWindowMs(task)) &&
+    predecessors.get(a.id)?.has(b.id) !== true &&
+    predecessors.get(b.id)?.has(a.id) !== true
+  const suspects = unknown.filter(({ id }) => !cleared.has(id))
+  return suspects.some((suspect) =>
+    [...suspects, ...successes].some((other) => areIndependent(suspect, other) && !(suspect.isKept && other.isKept)),
+  )
+}
+
+/**
+ * Reports whether a failed attempt proves that earlier attempts had no effect. That is the case if the attempt looked
+ * for the resource at the provider before making its own call. Attempts do so unless they can rely on the idempotency
+ * key, so the answer is derived from whether this attempt could rely on the key.
+ */
+export function hasVerifiedAbsence(task: Task, { end, round, fence }: Attempt): boolean {
+  const isKeyed = task.settings.effect?.idempotencyWindowMs !== undefined && !isPermanentlyRejected(task, round, fence)
+  return end?.kind === 'failed' && !isKeyed
+}
+
+/**
+ * Reports whether the provider has permanently rejected a call under the idempotency key of `round`, in an attempt
+ * whose fencing token is below `before`. After such a rejection, only a lookup at the provider can tell what earlier
+ * calls did.
+ */
+export function isPermanentlyRejected({ attempts }: Task, round: number, before: number = Infinity): boolean {
+  return attempts.some(
+    (attempt) =>
+      attempt.round === round &&
+      attempt.fence < before &&
+      attempt.end?.kind === 'failed' &&
+      attempt.end.isNonRetryable === true,
+  )
+}
+
+/** Returns the receipts of all attempts, including those that were undone. */
+export function receiptsOf({ attempts }: Pick<Task, 'attempts'>): readonly string[] {
+  return [...new Set(attempts.flatMap(({ end }) => receiptOfEnd(end) ?? []))]
+}
+
+export function receiptOfEnd(end: AttemptEnd | undefined): string | undefined {
+  return end?.kind === 'done' ? end.receipt : undefined
+}
+
+/** Returns the time from the start of the first failed attempt to the end of the last. */
+function failingMs(failed: readonly Attempt[]): number {
+  const last = failed.at(-1)
+  return (last?.end?.at ?? last?.at ?? 0) - (failed[0]?.at ?? 0)
+}
+
+function hasFailed({ end, isLost }: Attempt): boolean {
+  return end === undefined ? isLost : end.kind === 'failed' || end.kind === 'unknown'
+}
+
+/**
+ * Returns the in-doubt attempts: those whose effect may have happened, and whose outcome nothing has resolved since. A
+ * decision can resolve an attempt. So can a later attempt that knew of it, because the later attempt queried the
+ * provider first. An attempt on the other side of a partition did not know of it, and so does not resolve it.
+ */
+export function inDoubtAttempts(task: Task): readonly Attempt[] {
+  const { attempts, decision, settings } = task
+  if (settings.effect === undefined) return []
+  const unknown = attempts.filter(
+    (attempt) => hasUnknownOutcome(attempt) && !attempt.isKept && decision?.settles.includes(attempt.id) !== true,
+  )
+  if (unknown.length === 0) return unknown
+  const isResolving = (attempt: Attempt): boolean =>
+    attempt.end?.kind !== 'later' && (attempt.end?.kind !== 'failed' || hasVerifiedAbsence(task, attempt))
+  const resolved = new Set(attempts.filter(isResolving).flatMap(({ inDoubtIds }) => inDoubtIds))
+  return unknown.filter(({ id }) => !resolved.has(id))
+}
+
+function isUnverifiable({ settings: { effect } }: Task, inDoubt: readonly Attempt[]): boolean {
+  return (
+    inDoubt.some(({ requestsEscalation }) => requestsEscalation) ||
+    (effect?.idempotencyWindowMs === undefined && effect?.visibilityDelayMs === undefined)
+  )
+}
+
+/** Returns the attempt that may write on behalf of the task. */
+export function holderOf(task: Task): Attempt | undefined {
+  // No attempt holds the task once any attempt has succeeded, even an earlier attempt whose result arrived late.
+  return successfulAttempts(task).length > 0 ? undefined : unfinishedAttempt(task)
+}
+
+/**
+ * Returns the task's last attempt if it has neither ended nor been lost. For an effect, returns the latest such attempt
+ * even if it is not the last, because an earlier attempt may be acting concurrently with the one that holds the task.
+ */
+export function unfinishedAttempt(task: Task): Attempt | undefined {
+  const { attempts, decision, settings } = task
+  const isOpen = ({ end, isLost }: Attempt): boolean => end === undefined && !isLost
+  if (settings.effect === undefined) {
+    if (isCancelledWorkflow(task)) return undefined
+    return attempts.slice(-1).find((attempt) => isOpen(attempt) && attempt.fence > (decision?.fence ?? 0))
+  }
+  return attempts.findLast((attempt) => isOpen(attempt) && decision?.settles.includes(attempt.id) !== true)
+}
+
+/**
+ * Computes the backoff after an attempt. A jitter of up to a third, derived from the attempt id, keeps tasks that
+ * failed together from being retried together.
+ */
+function backoffAfter({ id, end }: Attempt, failures: number, maxMs: number): number {
+  if (end?.kind === 'later') return end.waitMs
+  const waitMs = Math.min(initialBackoffMs * 2 ** (failures - 1), maxMs)
+  let mixed = 0
+  for (const unit of id) mixed = (31 * mixed + unit.charCodeAt(0)) % 1_000
+  return Math.round(waitMs * (1 - mixed / 3_000))
+}

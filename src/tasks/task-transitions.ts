@@ -1,0 +1,455 @@
+/**
+ * State transitions of a task. Each is one transaction, and depends only on the record that it reads in that
+ * transaction.
+ */
+import { SkeinError } from '../base/errors.ts'
+import { equalBytes } from '../base/encoding/bytes.ts'
+import { digestOf } from '../base/encoding/value-digest.ts'
+import { encodeValue } from '../base/encoding/msgpack.ts'
+import { asString, isObject, type Value, type Fields } from '../base/encoding/value.ts'
+import {
+  hasVerifiedAbsence,
+  holderOf,
+  isPermanentlyRejected,
+  safeIdempotencyWindowMs,
+  successfulAttempts,
+  phaseOf,
+  unfinishedAttempt,
+} from './task-state.ts'
+import { encodeAttemptEnd, encodeDecision, encodeSettings, encodeSpend } from './stored-field-names.ts'
+import {
+  parseAttempts,
+  lockNumberOf,
+  entryOfTask,
+  fencesPerLock,
+  missingAttemptSuffix,
+  hasUnknownOutcome,
+  maxRetainedAttempts,
+  keyOfTask,
+  openReservations,
+  parseTask,
+  undoId,
+} from './task-record.ts'
+import type { Attempt, AttemptEnd, Decision, Task, TaskRecord } from './task-record.ts'
+import { workerRequirements, leaseMs as leaseSchema, taskSchema } from './task-spec.ts'
+import type { WorkerRequirements, NewTask, TaskSettings } from './task-spec.ts'
+import { check, invalid } from '../base/schema.ts'
+
+/** The record of one task within a transaction. */
+export interface TaskEntry {
+  readonly key: string
+  read(): TaskRecord | undefined
+  set(fields: Fields): void
+  unset(paths: readonly (readonly string[])[]): void
+  /** Opens the record of another task, in the same transaction. */
+  other(key: string): TaskEntry
+}
+
+export interface RecordWriter {
+  readonly agent: string
+  readonly nowMs: number
+}
+
+/**
+ * Adds a task idempotently. Returns false if it already exists with the same input, and throws `idempotency_conflict`
+ * if the input differs. Adding a task that was compensated makes it run again.
+ */
+export function addTask(entry: TaskEntry, task: NewTask): boolean {
+  check(taskSchema, task)
+  const { input, priority, notBefore, after, ...options } = task
+  // Open the budget's key only to validate it: `other` throws if the key is invalid.
+  if (options.spend !== undefined) entry.other(options.spend.budget)
+  if ((after ?? []).some((id) => keyOfTask(id) === entry.key)) throw invalid('after', 'must not name the task itself')
+  const existing = readTask(entry)
+  if (existing !== undefined) {
+    const isSameInput = existing.inputs.some((existingInput) =>
+      equalBytes(encodeValue(existingInput), encodeValue(input)),
+    )
+    // A question without an input is identified by its text, because its answer refers to that text.
+    if (!isSameInput || (input === null && existing.settings.ask?.question !== options.ask?.question)) {
+      const problem = `already exists with a different ${isSameInput ? 'question' : 'input'}: use another key`
+      throw new SkeinError('idempotency_conflict', `${entry.key} ${problem}`, { key: entry.key })
+    }
+    // If any caller declares the task exclusive, it becomes exclusive.
+    if (options.exclusive === true && existing.settings.exclusive !== true) {
+      writeSettings(entry, { ...existing.settings, exclusive: true })
+    }
+    const phase = phaseOf(existing)
+    if (phase.kind !== 'cancelled' || phase.decision.choice !== 'undo') return false
+    writeDecision(entry, { ...phase.decision, choice: 'retry' })
+    return true
+  }
+  const settings = encodeSettings(withoutUndefined(options))
+  entry.set({
+    input: [input],
+    ...(Object.keys(settings).length > 0 && { options: [settings] }),
+    ...withoutUndefined({ priority, notBefore, after }),
+  })
+  return true
+}
+
+/**
+ * Throws if the caller passes the `permit` option, which existed in version 0.2 and has been removed. Ignoring the
+ * option would silently drop the guarantee that only one node runs the task.
+ */
+export function rejectPermit(options: object = {}): void {
+  if (!('permit' in options)) return
+  const problem =
+    'the permit option was removed. Use `exclusive: true`, which also holds if both sides of a partition add the task'
+  const remedy = 'It requires an arbiter, which can be a node of the fleet: set `arbiter` to `node:ID`'
+  throw new SkeinError('invalid_argument', `${problem}. ${remedy}`, { argument: 'permit' })
+}
+
+/**
+ * Writes the settings that a worker requires into the task's record. They override the settings of the caller that
+ * added the task. A worker can turn on `exclusive`, `approve` and `undo`, but cannot turn them off.
+ */
+export function applyRequirements(entry: TaskEntry, requirements: WorkerRequirements): void {
+  check(workerRequirements, requirements)
+  const task = readTask(entry)
+  if (task === undefined) return
+  const { settings, attempts } = task
+  const { effect, exclusive, approve, spend, undo } = requirements
+  const overrides = withoutUndefined({
+    effect,
+    spend,
+    exclusive: exclusive || undefined,
+    approve: approve || undefined,
+    undo: undo || undefined,
+  })
+  writeSettings(entry, { ...settings, ...overrides })
+  if (effect === undefined || settings.effect !== undefined) return
+  // The task has just become an effect. A failed attempt at an ordinary task is assumed to have changed nothing, but a
+  // failed attempt at an effect may have changed external state. So mark the earlier failures as having an unknown
+  // outcome.
+  const failed = attempts.filter(({ end }) => end?.kind === 'failed')
+  const unknown = failed.map(({ id, end }) => [id, { end: [encodeAttemptEnd({ ...end, kind: 'unknown' })] }])
+  if (failed.length > 0) entry.set({ attempts: Object.fromEntries(unknown) as Fields })
+}
+
+function writeSettings(entry: TaskEntry, settings: TaskSettings): void {
+  entry.set({ options: [encodeSettings(withoutUndefined(settings))] })
+}
+
+/** Replaces the task's decision. Undefined fields are omitted. */
+export function writeDecision(
+  entry: TaskEntry,
+  decision: { readonly [Name in keyof Decision]?: Decision[Name] | undefined },
+): void {
+  entry.set({ decision: [encodeDecision(withoutUndefined(decision))] })
+}
+
+/** Recursively removes undefined fields, which a record cannot hold. */
+export function withoutUndefined(fields: object): Fields {
+  return Object.fromEntries(
+    Object.entries(fields)
+      .filter(([, value]) => value !== undefined)
+      .map(([name, value]) => [name, isObject(value as Value) ? withoutUndefined(value as object) : (value as Value)]),
+  )
+}
+
+/** The parameters for starting an attempt. */
+interface AttemptStart extends RecordWriter {
+  /**
+   * The suffix of the attempt id. It distinguishes this attempt from attempts that begin concurrently on other nodes.
+   */
+  readonly unique: string
+  readonly leaseMs?: number | undefined
+  /** The node on which the attempt begins. */
+  readonly node?: string
+  /**
+   * Identifies the current run of the node's process, from startup to exit. Set only if the worker runs inside the
+   * node's process, so that after a restart the node can tell that the worker is gone.
+   */
+  readonly nodeRun?: string | undefined
+  readonly version?: number | undefined
+  /**
+   * The generation of the space. It starts at 1, and grows when the space is deleted and recreated under the same name.
+   */
+  readonly generation?: number
+  /** For an exclusive task, the lock that the arbiter has granted to the node. */
+  readonly lock?: HeldLock | undefined
+  /**
+   * Reserves the task's cost in its budget, and returns the id of the new reservation. Returns undefined instead if one
+   * of the `earlier` reservations is still open.
+   */
+  readonly reserve?: (spend: NonNullable<TaskSettings['spend']>, earlier: readonly string[]) => string | undefined
+}
+
+/** The arbiter lock on an exclusive task. Only one node holds it at a time. */
+export interface HeldLock {
+  /** The lock number, which increases each time the lock is acquired. */
+  readonly number: number
+  /**
+   * True if the lock's previous holder disappeared without releasing it. That holder may have worked on the task
+   * without the other nodes knowing.
+   */
+  readonly isTakeover: boolean
+}
+
+export interface StartedAttempt {
+  readonly task: Task
+  readonly attempt: Attempt
+  /**
+   * An earlier attempt may have had an external effect, and the idempotency key does not protect against a duplicate.
+   */
+  readonly isDoubtful: boolean
+  /** The provider has accepted an earlier call. */
+  readonly isAccepted: boolean
+  /**
+   * True if the previous attempt looked for the resource at the provider without finding it, and the provider's
+   * visibility delay has passed since.
+   */
+  readonly hasWaited: boolean
+}
+
+/** Starts the next attempt. Returns undefined if the task is no longer open, or cannot be attempted here and now. */
+export function beginAttempt(entry: TaskEntry, params: AttemptStart): StartedAttempt | undefined {
+  const { agent, nowMs, unique, leaseMs, node = '', nodeRun, version, generation = 1, lock, reserve } = params
+  if (leaseMs !== undefined) check(leaseSchema, leaseMs, 'leaseMs')
+  if (lock !== undefined) takeOver(entry, lock, node, nowMs, generation)
+  const task = readTask(entry)
+  const phase = task && phaseOf(task)
+  if (task === undefined || phase?.kind !== 'open') return undefined
+  if (task.settings.exclusive === true && lock === undefined) return undefined
+  // A task added by version 0.2 may name the only node that is permitted to run it. That node may have started it
+  // without this node knowing.
+  if (task.permit !== undefined && task.permit !== node) return undefined
+  const { settings, attempts } = task
+  const { last, inDoubt: unresolved } = phase
+  const inDoubt = unresolved.at(-1)
+  const isRejected = isPermanentlyRejected(task, roundOf(task))
+  const isKeyed = settings.effect?.idempotencyWindowMs !== undefined && !isRejected && nowMs < keyEndMs(task)
+  if (inDoubt !== undefined && !isKeyed && settings.effect?.visibilityDelayMs === undefined) {
+    entry.set({ attempts: { [inDoubt.id]: { asks: true } } })
+    return undefined
+  }
+  const fence = Math.max(last?.fence ?? 0, fencesPerLock * (lock?.number ?? 0)) + 1
+  const id = `${fence}-${unique}`
+  const lease = leaseMs ?? task.leaseMs
+  const lastNote = attempts.findLastIndex(({ note }) => note !== undefined)
+  const obsolete = attempts.filter(({ end, reserved, isSettled }, at) => {
+    const isOld =
+      at <= attempts.length - Math.max(maxRetainedAttempts, task.maxAttempts + 1) ||
+      (end?.kind === 'later' && at !== lastNote)
+    // Keep attempts with a reservation, which is closed only when the task is over.
+    return reserved === undefined && !isSettled && isOld
+  })
+  if (obsolete.length > 0) entry.unset(obsolete.slice(0, maxRetainedAttempts).map((old) => ['attempts', old.id]))
+  const { spend } = settings
+  const reserved = spend && reserve?.(spend, openReservations(task))
+  const round = attempts.length === 0 ? firstRound(generation) : roundOf(task)
+  const inDoubtIds = unresolved.map((earlier) => earlier.id)
+  const start = {
+    by: agent,
+    ...(lock !== undefined && { node }),
+    at: nowMs,
+    leaseMs: lease,
+    life: nodeRun,
+    ...(reserved !== undefined && { reservation: reserved, spend: spend && encodeSpend(spend) }),
+    ...(spend !== undefined && node !== '' && { payer: node }),
+    version,
+    patient: true,
+    ...(round > 0 && { round }),
+    ...(inDoubtIds.length > 0 && { doubts: inDoubtIds }),
+  }
+  entry.set({ attempts: { [id]: { start: [withoutUndefined(start)] } } })
+  const attempt = parseAttempts({ [id]: { start: [withoutUndefined(start)] } })[0] as Attempt
+  return {
+    task,
+    attempt,
+    isDoubtful: inDoubt !== undefined && !isKeyed,
+    isAccepted: unresolved.some(({ end }) => end?.kind === 'unknown' && end.isAccepted === true),
+    hasWaited:
+      last?.end?.kind === 'later' &&
+      last.end.wasNotFound === true &&
+      inDoubtIds.every((doubtId) => last.inDoubtIds.includes(doubtId)),
+  }
+}
+
+/**
+ * Updates an exclusive task after this node has acquired its arbiter lock: marks the unfinished attempts of the
+ * previous holder as lost.
+ *
+ * The previous holder's last attempt may not have replicated to this node. So if the task is an effect, and the record
+ * shows no attempt of that holder that may have acted, a placeholder attempt is added and marked as lost.
+ */
+export function takeOver(entry: TaskEntry, lock: HeldLock, node: string, nowMs: number, generation: number): void {
+  const task = readTask(entry)
+  if (task === undefined || task.attempts.some((attempt) => lockNumberOf(attempt) >= lock.number)) return
+  const isAbandoned = (attempt: Attempt): boolean =>
+    lockNumberOf(attempt) > 0 && attempt.node !== node && attempt.end === undefined && !attempt.isLost
+  const lost: [string, Fields][] = task.attempts.filter(isAbandoned).map(({ id }) => [id, { lost: true }])
+  const mayBeHidden = lock.isTakeover && task.settings.effect !== undefined && successfulAttempts(task).length === 0
+  if (
+    mayBeHidden &&
+    !task.attempts.some((attempt) => lockNumberOf(attempt) === lock.number - 1 && isOpenOrInDoubt(attempt))
+  ) {
+    const fence = fencesPerLock * lock.number - 1
+    lost.push([
+      `${fence}${missingAttemptSuffix}`,
+      { start: [{ by: 'unknown', at: nowMs, patient: true, round: firstRound(generation) }], lost: true },
+    ])
+  }
+  if (lost.length > 0) entry.set({ attempts: Object.fromEntries(lost) })
+}
+
+function isOpenOrInDoubt(attempt: Attempt): boolean {
+  return attempt.end === undefined || hasUnknownOutcome(attempt)
+}
+
+/** Returns the time until which the provider is certain to recognise the idempotency key of the next attempt. */
+function keyEndMs(task: Task): number {
+  const round = roundOf(task)
+  const sameKey = task.attempts.filter((attempt) => attempt.round === round && attempt.end?.kind !== 'later')
+  const firstMs = Math.min(...sameKey.map(({ at }) => at))
+  return firstMs + safeIdempotencyWindowMs(task)
+}
+
+/**
+ * Returns the round of the task's next attempt. A new round begins each time the effect is known not to have happened,
+ * or is compensated. The round is part of the idempotency key, because a provider would replay its earlier response if
+ * the key stayed the same.
+ */
+function roundOf(task: Task): number {
+  const { attempts, decision, settings } = task
+  // A rejected attempt normally ends its round. The exception is if an earlier attempt with the same idempotency key is
+  // in doubt: that attempt may have acted, so the key must stay the same. The doubt is lifted if the rejected attempt
+  // first looked for the resource at the provider and did not find it.
+  const isRejected = (attempt: Attempt): boolean =>
+    settings.effect !== undefined &&
+    attempt.end?.kind === 'failed' &&
+    (attempt.inDoubtIds.length === 0 || hasVerifiedAbsence(task, attempt))
+  const endsRound = (attempt: Attempt): boolean => attempt.isUndone || isRejected(attempt)
+  const round = attempts.reduce((max, attempt) => Math.max(max, attempt.round + (endsRound(attempt) ? 1 : 0)), 0)
+  const isRepeated = decision?.choice === 'repeat' && decision.fence >= (attempts.at(-1)?.fence ?? 0)
+  return isRepeated ? round + 1 : round
+}
+
+/**
+ * Returns the first round for tasks in this generation of a space. The round is part of a task's idempotency key, so
+ * tasks in a space that was deleted and recreated get different keys from those in the earlier space. The first
+ * generation starts at round 0, so that an attempt started by version 0.2 keeps its key.
+ */
+const firstRound = (generation: number): number => (generation - 1) * 1_000_000
+
+/**
+ * Derives the idempotency key for calls to the provider. It depends only on the space, the task id and the attempt's
+ * round, never on randomness or time, so all attempts of one round share it.
+ */
+export function providerKey(space: string, id: string, { round }: Attempt): string {
+  return digestOf([space, id, round])
+}
+
+/** Records a heartbeat of the attempt. `note` tells the next attempt how far this one got. */
+export function renewAttempt(entry: TaskEntry, id: string, note?: Value): void {
+  const { beat } = heldAttempt(entry, id)
+  entry.set({ attempts: { [id]: { beat: beat + 1, ...(note !== undefined && { note: [note] }) } } })
+}
+
+/**
+ * Records the outcome of an attempt. Returns whether the writes that the worker sent with the outcome should be
+ * applied. Returns false in two cases:
+ * - The same outcome is already recorded, because the worker is retrying after a lost response.
+ * - An earlier attempt has already completed the task.
+ */
+export function endAttempt(entry: TaskEntry, id: string, end: AttemptEnd): boolean {
+  const task = readTask(entry)
+  const attempt = task?.attempts.find((candidate) => candidate.id === id)
+  if (attempt?.end !== undefined && isSameEnd(attempt.end, end)) return false
+  const isHolder = task !== undefined && holderOf(task)?.id === id
+  const isDone = end.kind === 'done'
+  // Normally only the attempt that holds the task may record an outcome, and `heldAttempt` throws for any other. An
+  // effect is the exception: its outcome describes external state, so a new outcome is recorded even if another attempt
+  // has taken over the task.
+  const isNewOutcome = attempt !== undefined && (attempt.end === undefined || (isDone && attempt.end.kind !== 'done'))
+  if (task?.settings.effect === undefined || !isNewOutcome) heldAttempt(entry, id)
+  const isFirst = task !== undefined && phaseOf(task).kind !== 'done'
+  entry.set({ attempts: { [id]: { end: [encodeAttemptEnd(end)] } } })
+  if (isDone) endUndo(entry, true, attempt?.at)
+  return isHolder || (isDone && isFirst)
+}
+
+/**
+ * Called when the compensation task `undo` ends, to update the task that it compensates.
+ * - If `isRemoved` is true, the compensation succeeded, and the resource is recorded as removed.
+ * - If it is false, the resource still exists, and the original task counts as done again.
+ *
+ * `beganAt` is when the compensation attempt started. The other side of a partition may have recreated the resource
+ * under the same name before then. The compensation has removed that resource too, so it is also recorded as removed.
+ */
+export function endUndo(undo: TaskEntry, isRemoved: boolean, beganAt = 0): void {
+  const { of, receipt } = Object(readTask(undo)?.inputs[0]) as Fields
+  const key = typeof of === 'string' ? entryOfTask(of) : undefined
+  if (typeof of !== 'string' || key === undefined || !undo.key.startsWith(keyOfTask(undoId(of, '')))) return
+  const entry = undo.other(key)
+  const { attempts = [], decision } = readTask(entry) ?? {}
+  const isOfUndo = (attempt: Attempt): boolean =>
+    attempt.undo !== undefined && keyOfTask(undoId(of, attempt.undo)) === undo.key
+  const undone = attempts.filter((attempt) => attempt.isUndone && isOfUndo(attempt))
+  if (undone.length === 0) return
+  const update: Fields = isRemoved ? { removed: true } : { undone: false }
+  entry.set({ attempts: Object.fromEntries(undone.map(({ id }) => [id, update])) })
+  const recreated = attempts.filter(
+    ({ end, isUndone }) => end?.kind === 'done' && !isUndone && end.receipt === receipt && end.at < beganAt,
+  )
+  if (receipt !== undefined && recreated.length > 0) {
+    const removal = withoutUndefined({ undone: true, undo: undone[0]?.undo, removed: true })
+    entry.set({ attempts: Object.fromEntries(recreated.map(({ id }) => [id, removal])) })
+    if (decision?.choice === 'undo') writeDecision(entry, { ...decision, fence: attempts.at(-1)?.fence })
+  }
+  const isReplaced = !isRemoved && ['undo', 'retry'].includes(decision?.choice ?? '')
+  if (isReplaced) writeDecision(entry, { ...decision, choice: 'done', receipt: asString(receipt) })
+}
+
+function isSameEnd(a: AttemptEnd, b: AttemptEnd): boolean {
+  return equalBytes(encodeValue({ ...a, at: 0 }), encodeValue({ ...b, at: 0 }))
+}
+
+/** Marks an attempt as lost. Returns false if it has ended or sent a heartbeat in the meantime. */
+export function loseAttempt(entry: TaskEntry, { id, beat }: Pick<Attempt, 'id' | 'beat'>): boolean {
+  const task = readTask(entry)
+  const attempt = task && unfinishedAttempt(task)
+  if (attempt?.id !== id || attempt.beat !== beat) return false
+  entry.set({ attempts: { [id]: { lost: true } } })
+  return true
+}
+
+/**
+ * Returns the attempt with this id if it is the one that may currently write for the task. Otherwise throws
+ * `stale_fence`.
+ */
+export function heldAttempt(entry: TaskEntry, id: string): Attempt {
+  const task = readTask(entry)
+  const holder = task && holderOf(task)
+  if (holder?.id === id) return holder
+  const reason = holder === undefined ? explainNoHolder(task) : `${holder.by} has started attempt ${holder.fence}`
+  throw new SkeinError('stale_fence', `attempt ${id} no longer holds ${entry.key}: ${reason}`, { key: entry.key })
+}
+
+function explainNoHolder(task: Task | undefined): string {
+  if (task === undefined) return 'the task was deleted'
+  const phase = phaseOf(task)
+  if (phase.kind === 'cancelled') return `${phase.decision.by} cancelled the task`
+  if (phase.kind === 'done') return `${phase.by} has finished the task`
+  return 'the attempt has ended, or its lease expired without a heartbeat'
+}
+
+export function readTask(entry: TaskEntry): Task | undefined {
+  const record = entry.read()
+  return record && parseTask(record)
+}
+
+/**
+ * Checks that the attempt may still write for the task, and records the id `request` for deduplication. Returns false
+ * if the attempt's previous write had the same id, which means that the caller is retrying it.
+ */
+export function writeForAttempt(entry: TaskEntry, id: string, request?: string): boolean {
+  heldAttempt(entry, id)
+  if (request === undefined) return true
+  const { attempts } = entry.read()?.value ?? {}
+  const { written } = (attempts as Readonly<Record<string, Fields>>)[id] ?? {}
+  if (written === request) return false
+  entry.set({ attempts: { [id]: { written: request } } })
+  return true
+}

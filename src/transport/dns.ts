@@ -1,0 +1,80 @@
+/**
+ * Resolves addresses like `dns:skein.default.svc:7400`, where one name stands for many nodes, as with a headless
+ * service in Kubernetes. Each dial resolves the name again and picks one of its addresses at random. The node that
+ * responds then supplies the addresses of the others.
+ */
+import { randomInt } from 'node:crypto'
+import { lookup as lookUp } from 'node:dns'
+import { lookup } from 'node:dns/promises'
+import { isIPv6, type LookupFunction } from 'node:net'
+import { SkeinError } from '../base/errors.ts'
+import { multiaddressText } from './multiaddress.ts'
+import type { Transport } from './transport-interface.ts'
+
+const dnsPrefix = 'dns:'
+
+/** The protocol used to dial the resolved addresses. */
+type Scheme = 'ws' | 'wss' | 'libp2p'
+
+export function isDnsAddress(address: string): boolean {
+  return address.startsWith(dnsPrefix)
+}
+
+/**
+ * Resolves a name and rotates the result to start at a random address. The system resolver lists this host's own
+ * address first, so a node would otherwise dial itself.
+ */
+export const lookupAtRandom: LookupFunction = (name, options, done) => {
+  lookUp(name, options, (error, addresses, family) => {
+    const at = Array.isArray(addresses) && addresses.length > 1 ? randomInt(addresses.length) : 0
+    done(error, Array.isArray(addresses) ? [...addresses.slice(at), ...addresses.slice(0, at)] : addresses, family)
+  })
+}
+
+/** Adds support for `dns:` addresses to a transport. */
+export function withDnsAddresses(transport: Transport, scheme: Scheme): Transport {
+  const target = (address: string) =>
+    isDnsAddress(address) ? resolveDnsAddress(address, scheme) : Promise.resolve(address)
+  const supports = (address: string): boolean => isDnsAddress(address) || transport.supports(address)
+  return Object.defineProperty(redirected(transport, target), 'supports', { value: supports })
+}
+
+/**
+ * Wraps a transport so that `target` translates each address before it is dialled, for example to resolve a DNS name.
+ */
+export function redirected(transport: Transport, target: (address: string) => Promise<string>): Transport {
+  return {
+    name: transport.name,
+    get addresses() {
+      return transport.addresses
+    },
+    get bound() {
+      return transport.bound
+    },
+    supports: (address) => transport.supports(address),
+    listen: (accept) => transport.listen(accept),
+    dial: async (address, opened, signal) => transport.dial(await target(address), opened, signal),
+    close: () => transport.close(),
+    [Symbol.asyncDispose]: () => transport.close(),
+  }
+}
+
+async function resolveDnsAddress(address: string, scheme: Scheme): Promise<string> {
+  const at = address.lastIndexOf(':')
+  const name = address.slice(dnsPrefix.length, at)
+  const port = address.slice(at + 1)
+  if (name === '' || !/^\d{1,5}$/.test(port)) {
+    throw new SkeinError('invalid_address', `invalid address ${address}: it must have the form dns:name:7400`, {
+      address,
+    })
+  }
+  // A certificate is issued for the name, so dial the name instead of an IP address.
+  if (scheme === 'wss') return `wss://${name}:${port}`
+  const records = await lookup(name, { all: true }).catch((error: unknown) => {
+    throw new SkeinError('peer_unreachable', `the name ${name} cannot be resolved`, { address }, error)
+  })
+  const record = records[records.length > 1 ? randomInt(records.length) : 0]
+  if (record === undefined) throw new SkeinError('peer_unreachable', `${name} has no address`, { address })
+  if (scheme === 'libp2p') return multiaddressText(record.address, Number(port))
+  return `ws://${isIPv6(record.address) ? `[${record.address}]` : record.address}:${port}`
+}

@@ -1,0 +1,71 @@
+/**
+ * Packet compression. A compressed packet is the single frame [0x3f, size, bytes], where `bytes` is the plain packet
+ * compressed with raw DEFLATE (RFC 1951). It cannot contain another compressed packet. The sender decides per link
+ * whether to compress, and every receiver accepts both forms.
+ *
+ * Two limits are checked before anything is allocated: the packet size, and a maximum compression ratio, so that a few
+ * bytes cannot expand to a megabyte.
+ */
+import { deflateRawSync, inflateRawSync } from 'node:zlib'
+import { SkeinError } from '../base/errors.ts'
+import { limits } from '../base/limits.ts'
+import { Reader, Writer, skipValue } from '../base/encoding/msgpack.ts'
+import { bounded } from './frame-fields.ts'
+
+export const compressedCode = 0x3f
+
+/** Smaller packets are not worth compressing. Measured: see docs/internals/decisions/compression.md. */
+const minCompressBytes = 512
+/** The DEFLATE compression level. Higher levels save about 5% more bytes and take twice as long. */
+const level = 1
+
+const writer = new Writer()
+
+/**
+ * Compresses the packet. Returns the packet unchanged if it is short, if it shrinks by less than an eighth, or if it
+ * would exceed the maximum compression ratio.
+ */
+export function compressPacket(plain: Uint8Array): Uint8Array {
+  if (plain.length < minCompressBytes) return plain
+  const bytes = deflateRawSync(plain, { level })
+  if (bytes.length > plain.length - plain.length / 8) return plain
+  if (plain.length > limits.compressionRatio * bytes.length) return plain
+  writer.begin()
+  writer.array(3)
+  writer.number(compressedCode)
+  writer.number(plain.length)
+  writer.bin(bytes)
+  return writer.finish()
+}
+
+/**
+ * Converts a Buffer to a plain Uint8Array without copying. Decoded frames hold views of the packet, and their users
+ * expect `slice` to copy, which a Buffer's `slice` does not.
+ */
+function plainBytes(bytes: Uint8Array): Uint8Array {
+  if (bytes.constructor === Uint8Array) return bytes
+  return new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.length)
+}
+
+/** Decompresses a packet. An uncompressed packet is returned without being copied. */
+export function decompressPacket(packet: Uint8Array): Uint8Array {
+  // Recognize a compressed packet: a MessagePack array whose first item is `compressedCode`. It has three items, but
+  // later minor versions may use up to 15.
+  if (packet[1] !== compressedCode || ((packet[0] as number) & 0xf0) !== 0x90) return plainBytes(packet)
+  const end = skipValue(packet, 0)
+  const reader = new Reader(packet, 1, end)
+  reader.byte()
+  const size = reader.uint()
+  const bytes = reader.bin()
+  if (end !== packet.length) reader.fail('trailing bytes after a compressed packet')
+  bounded(size, limits.packetBytes, 'bytes of a packet')
+  bounded(size, limits.compressionRatio * bytes.length, 'decompressed bytes of a packet, for its compressed size')
+  let plain: Uint8Array
+  try {
+    plain = plainBytes(inflateRawSync(bytes, { maxOutputLength: Math.max(size, 1) }))
+  } catch (error) {
+    throw new SkeinError('malformed', 'malformed encoding: the packet cannot be decompressed', {}, error)
+  }
+  if (plain.length !== size) reader.fail('the decompressed packet does not have its declared size')
+  return plain
+}

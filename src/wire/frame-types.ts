@@ -1,0 +1,468 @@
+/**
+ * The types of the frames that nodes exchange. A message on a link holds one or more frames, which codec.ts encodes and
+ * decodes. docs/internals/protocol.md specifies them precisely enough for a second implementation.
+ *
+ * Frame codes below 0x40 belong to protocol 1. A reader skips unknown kinds, and unknown fields at the end of a frame,
+ * so a later minor version may add both.
+ */
+import type { Dot, OriginId } from '../crdt/version-vector.ts'
+
+export type { Dot, OriginId }
+
+declare const nodeBrand: unique symbol
+/** 16 hexadecimal digits: the part of an origin that stays the same across all runs of a node. */
+export type NodeId = string & { readonly [nodeBrand]: true }
+
+declare const spaceBrand: unique symbol
+/** 16 hexadecimal digits: a hash of the space's name and generation. Frames refer to spaces by it. */
+export type SpaceId = string & { readonly [spaceBrand]: true }
+
+/** The first frame in each direction. Frames before it are ignored. */
+export interface Hello {
+  readonly kind: 'hello'
+  readonly major: number
+  readonly minor: number
+  /** 16 hexadecimal digits. Nodes of different fleets reject each other. */
+  readonly fleet: string
+  readonly node: NodeId
+  /** The epoch of the sender's origin: 16 hexadecimal digits, new each time the node opens. */
+  readonly epoch: string
+  /**
+   * The sender's wall clock. A peer with too much clock skew is rejected when it connects, so that its individual
+   * deltas never have to be rejected.
+   */
+  readonly nowMs: number
+  /** The address at which the sender can be dialled, or empty. */
+  readonly address: string
+}
+
+/** The last frame on a link, with the reason for closing it. */
+interface RejectFrame {
+  readonly kind: 'reject'
+  readonly code: string
+  readonly reason: string
+}
+
+/** A space name can be used again after the space was deleted. Each use is a new generation. */
+export interface Generation {
+  readonly name: string
+  readonly generation: number
+}
+
+export interface ReplicatedSpace extends Generation {
+  readonly id: SpaceId
+}
+
+/** All spaces that the sender replicates. Sent after hello and after each change. */
+export interface Spaces {
+  readonly kind: 'spaces'
+  readonly spaces: readonly ReplicatedSpace[]
+}
+
+/**
+ * Space tombstones: the deleted spaces, each with its last generation. If a space was recreated, the sender lists the
+ * new generation in `spaces` instead.
+ */
+export interface DeletedSpaces {
+  readonly kind: 'tombstones'
+  readonly spaces: readonly Generation[]
+}
+
+/**
+ * Reports a deleted space, with the version vector that the deleting node had at the time. Since protocol version 1.2.
+ */
+export interface DeletionFrame {
+  readonly kind: 'deletion'
+  readonly space: SpaceId
+  /** The deleter's version vector. Empty unless `isKnown`. */
+  readonly seen: readonly Dot[]
+  /** False if the sender learned of the deletion without the version vector. */
+  readonly isKnown: boolean
+  /** The generation of the space that succeeds the deleted one under the same name. */
+  readonly next: number
+  /** Whether the sender replicates the generation `next`. */
+  readonly isHeld: boolean
+}
+
+export type MemberState = 'alive' | 'suspect' | 'dead' | 'left'
+
+/**
+ * A SWIM membership update. Of two updates about one member, the higher incarnation wins. At equal incarnations, the
+ * worse state wins.
+ */
+export interface MemberUpdate {
+  readonly node: NodeId
+  readonly address: string
+  /** SWIM's incarnation number, which is unrelated to an origin's epoch. */
+  readonly incarnation: number
+  readonly state: MemberState
+  readonly zone: string
+  /**
+   * The member's protocol version, as major * 1000 + minor. Higher decimal digits of the same number may encode the
+   * member's Skein release; see `versionNumber`.
+   */
+  readonly version: number
+  /**
+   * The node that issued the update. Lifeguard, an extension of SWIM, uses it to count how many different nodes confirm
+   * a suspicion.
+   */
+  readonly by: NodeId
+}
+
+export interface Ping {
+  readonly kind: 'ping'
+  readonly seq: number
+  readonly updates: readonly MemberUpdate[]
+}
+
+/** The response to a ping, with the same `seq`. */
+export interface Ack {
+  readonly kind: 'ack'
+  readonly seq: number
+  readonly updates: readonly MemberUpdate[]
+}
+
+/** Asks the receiver to ping `target`, and to respond with an ack or a nack. */
+export interface PingRequest {
+  readonly kind: 'ping-request'
+  readonly seq: number
+  readonly target: NodeId
+  readonly address: string
+  readonly updates: readonly MemberUpdate[]
+}
+
+/** The response to a `ping-request` whose target has not responded yet. From Lifeguard, an extension of SWIM. */
+export interface Nack {
+  readonly kind: 'nack'
+  readonly seq: number
+}
+
+/** Membership updates, or the sender's full member list, which is sent to a joining node and periodically. */
+export interface Members {
+  readonly kind: 'members'
+  readonly members: readonly MemberUpdate[]
+  /** Requests the receiver's member list. */
+  readonly wantsReply: boolean
+}
+
+/** Deltas of one origin with consecutive sequence numbers. */
+export interface Run {
+  readonly origin: OriginId
+  /** The sequence number of the first body. */
+  readonly seq: number
+  readonly bodies: readonly Uint8Array[]
+}
+
+/** Complete deltas, in an order in which they can be applied. */
+export interface Deltas {
+  readonly kind: 'deltas'
+  readonly space: SpaceId
+  readonly runs: readonly Run[]
+  /** `push` for a broadcast or the response to a pull. `catch-up` for the response to a version vector. */
+  readonly cause: 'push' | 'catch-up'
+  /** The number of hops from the writer to the sender, at most 31. 0 for the sender's own deltas, and in a catch-up. */
+  readonly hops: number
+  /**
+   * Used only when `cause` is `catch-up`. In a frame with runs, it means that more deltas follow. In a frame without
+   * runs, it means that the sender's log no longer has the deltas that the receiver is missing.
+   */
+  readonly more: boolean
+}
+
+/**
+ * Plumtree's lazy push (IHAVE): the sender has the deltas of these origins up to these sequence numbers. An IHAVE
+ * without dots means that the sender has chosen the receiver as a neighbour.
+ */
+export interface IHave {
+  readonly kind: 'ihave'
+  readonly space: SpaceId
+  readonly dots: readonly Dot[]
+}
+
+/**
+ * Requests the deltas that follow these dots. With `graft`, it also asks the receiver to push new deltas to the sender
+ * from then on.
+ */
+export interface Pull {
+  readonly kind: 'pull'
+  readonly space: SpaceId
+  readonly after: readonly Dot[]
+  readonly graft: boolean
+}
+
+/**
+ * Plumtree's PRUNE: asks the receiver to stop pushing the deltas of these writers, and only announce them with `ihave`.
+ */
+export interface Prune {
+  readonly kind: 'prune'
+  readonly space: SpaceId
+  /** If empty, the sender no longer treats the receiver as a neighbour in this space. */
+  readonly writers: readonly NodeId[]
+}
+
+/**
+ * Step 1 of anti-entropy: a digest of the sender's replica of a space, in about 24 bytes. Equal digests need no
+ * response.
+ */
+export interface SyncDigest {
+  readonly kind: 'digest'
+  readonly space: SpaceId
+  /** 8 bytes: a checksum of the version vector and the chain hashes. */
+  readonly context: Uint8Array
+  /** The first 8 bytes of the Merkle root. */
+  readonly root: Uint8Array
+  /** The number of live siblings. */
+  readonly count: number
+  /** Everything that the digest covers is on the sender's disk. */
+  readonly durable: boolean
+  /**
+   * The sender is fetching or merging a snapshot. Even if the digests match, the replicas then do not count as equal.
+   */
+  readonly catchingUp: boolean
+  /** Requests a digest in return, even if the digests are equal. */
+  readonly wantsReply: boolean
+}
+
+/** Step 2 of anti-entropy: the sender's version vector. */
+export interface VectorFrame {
+  readonly kind: 'vector'
+  readonly space: SpaceId
+  readonly entries: readonly VectorEntry[]
+  /**
+   * The `short` form names origins by 32-bit hashes. The hashes suffice to decide which deltas to send, but may
+   * collide, so they do not prove that two vectors are equal.
+   */
+  readonly form: 'full' | 'short'
+  /** Requests the receiver's version vector, because the sender may be missing deltas. */
+  readonly wantsReply: boolean
+}
+
+export interface VectorEntry {
+  /** In a `full` vector, the origin's id. In a `short` vector, a hash of that id as 8 hexadecimal digits. */
+  readonly origin: string
+  readonly seq: number
+}
+
+/**
+ * Reports which deltas the sender has on disk, for computing the stable frontier (replica/stable-frontier.ts). A
+ * sequence number may be lower than previously reported, and 0 withdraws the report for its origin.
+ */
+interface Stored {
+  readonly kind: 'stored'
+  readonly space: SpaceId
+  readonly vector: readonly Dot[]
+}
+
+/**
+ * Asks the receiver to send a `stored` frame once these dots are on its disk. Without dots, it asks for a report of
+ * what is on the receiver's disk now.
+ */
+export interface StoredRequest {
+  readonly kind: 'stored-request'
+  readonly space: SpaceId
+  readonly vector: readonly Dot[]
+}
+
+export interface ChainHead {
+  readonly origin: OriginId
+  readonly seq: number
+  /** The chain hash over the origin's deltas up to `seq`: 16 bytes. */
+  readonly chain: Uint8Array
+  /** Present if the origin has forked. `seq` and `chain` then describe the last delta of the winning history. */
+  readonly fork?: Fork
+}
+
+/**
+ * The point at which two histories of an origin diverge, as precisely as the nodes that compared them could determine
+ * it.
+ */
+export interface Fork {
+  /** The histories are equal below this sequence number. */
+  readonly seq: number
+  /** The first sequence number at which the histories are known to differ. */
+  readonly at: number
+  /** The first 8 bytes of the winning history's chain hash at sequence number `at`. */
+  readonly link: Uint8Array
+}
+
+/** Chain hashes of an origin at consecutive sequence numbers, starting at `from`, 8 bytes each. */
+export interface ChainHashRun {
+  readonly origin: OriginId
+  readonly from: number
+  readonly links: Uint8Array
+}
+
+/**
+ * Chain hashes, used to locate a fork. Sent when two replicas have equal version vectors but different `context`
+ * checksums in their digests, or when a delta does not continue its origin's hash chain.
+ */
+export interface Chains {
+  readonly kind: 'chains'
+  readonly space: SpaceId
+  readonly heads: readonly ChainHead[]
+  /**
+   * Earlier chain hashes of those origins in `heads` whose histories seem to differ. An origin's list is empty if the
+   * sender has only its last hash.
+   */
+  readonly links: readonly ChainHashRun[]
+  readonly wantsReply: boolean
+}
+
+/**
+ * Step 3 of anti-entropy: requests a snapshot transfer, because the sender is new or corrupt, or needs deltas that the
+ * receiver has pruned from its log.
+ */
+export interface SnapshotRequest {
+  readonly kind: 'snapshot-request'
+  readonly space: SpaceId
+  /** Chosen by the requester, and unique on this link. */
+  readonly session: number
+  readonly vector: readonly ChainHead[]
+  /** One 8-byte digest for each range of adjacent Merkle leaves. Empty if the requester's replica is empty. */
+  readonly sums: Uint8Array
+  /** Resumes an earlier session after this key. Empty for a new session. */
+  readonly after: string
+}
+
+export interface Head extends ChainHead {
+  readonly time: number
+  /**
+   * The causal context of the origin's last delta. The first `Head` in a frame lists its whole causal context. Each
+   * later one lists only the dots that differ from the previous one, and sequence number 0 removes an origin.
+   */
+  readonly context: readonly Dot[]
+  /** The chain hashes before `seq` that the sender still has, 8 bytes each. The last one is for `seq - 1`. */
+  readonly links?: Uint8Array
+}
+
+/**
+ * The response to `snapshot-request`, which begins a snapshot transfer. It carries the sender's position in each origin
+ * at the time of the snapshot, and the ranges of Merkle leaves that differ. If the origins do not fit in one frame,
+ * several of these frames precede the first cells.
+ */
+export interface SnapshotBegin {
+  readonly kind: 'snapshot-begin'
+  readonly space: SpaceId
+  readonly session: number
+  readonly heads: readonly Head[]
+  /** One bit per range of Merkle leaves, set if the two replicas differ in that range. Empty if all ranges differ. */
+  readonly ranges: Uint8Array
+  /** The number of live siblings in the snapshot, for progress reporting. */
+  readonly count: number
+  /** The Merkle root of the snapshot, 16 bytes. A receiver that started empty must arrive at this root and count. */
+  readonly root: Uint8Array
+}
+
+/**
+ * One chunk of a snapshot: cell values (siblings) from the ranges of Merkle leaves that differ, in snapshot order and
+ * canonical encoding. A chunk may end after any sibling, and lists only the origins that occur in it. It is empty if
+ * the replicas do not differ.
+ */
+export interface SnapshotChunk {
+  readonly kind: 'snapshot-chunk'
+  readonly space: SpaceId
+  readonly session: number
+  /** Numbered from 1, and acknowledged by `snapshot-ack`. */
+  readonly seq: number
+  readonly cells: Uint8Array
+  readonly last: boolean
+}
+
+/** Flow control: the requester has processed the chunks up to `seq`, and can accept more. */
+export interface SnapshotAck {
+  readonly kind: 'snapshot-ack'
+  readonly space: SpaceId
+  readonly session: number
+  readonly seq: number
+  /** Ends the session at once. Either side may send it. */
+  readonly stop: boolean
+}
+
+/** Asks the receiver to transfer budget rights to the sender. */
+export interface RightsRequest {
+  readonly kind: 'rights-request'
+  readonly space: SpaceId
+  readonly key: string
+  readonly to: OriginId
+  readonly amount: number
+}
+
+/**
+ * A value that an agent publishes about itself at a node for a limited time. It is not part of any delta or version
+ * vector, and is never stored.
+ */
+export interface PresenceUpdate {
+  readonly node: NodeId
+  readonly agent: string
+  /** Of two updates for the same agent at the same node, the higher version is newer. */
+  readonly version: number
+  /** The remaining time to live, according to the sender. It is a duration, so that clocks need not agree. */
+  readonly leftMs: number
+  /** The published value, in canonical encoding. Empty if the agent is no longer present. */
+  readonly value: Uint8Array
+}
+
+/** Presence updates for a space: new ones, or older ones that the receiver may have missed. */
+export interface PresenceFrame {
+  readonly kind: 'presence'
+  readonly space: SpaceId
+  readonly updates: readonly PresenceUpdate[]
+}
+
+/** Asks the receiver, which hosts the fleet's arbiter, to read or write one of its objects. */
+export interface ArbiterRequestFrame {
+  readonly kind: 'arbiter-request'
+  /** The request's id, unique since the sender last started. The response repeats it. */
+  readonly seq: number
+  readonly isWrite: boolean
+  readonly key: string
+  /** Empty for a read. */
+  readonly value: string
+  /** The version to replace. Empty if the object must not exist. */
+  readonly version: string
+}
+
+/**
+ * The response to an `arbiter-request`, with the `seq` of that request. For a write, it is sent once the write is on
+ * disk.
+ */
+export interface ArbiterResponseFrame {
+  readonly kind: 'arbiter-response'
+  readonly seq: number
+  /** For a read, whether the object exists. For a write, whether it was written. */
+  readonly ok: boolean
+  /** The value that was read. Empty for a write. */
+  readonly value: string
+  readonly version: string
+  /** If the node that hosts the arbiter is rejecting requests, the reason. Normally empty. */
+  readonly rejection: string
+}
+
+export type Frame =
+  | Hello
+  | RejectFrame
+  | Spaces
+  | DeletedSpaces
+  | DeletionFrame
+  | Ping
+  | Ack
+  | PingRequest
+  | Nack
+  | Members
+  | Deltas
+  | IHave
+  | Pull
+  | Prune
+  | SyncDigest
+  | VectorFrame
+  | Stored
+  | StoredRequest
+  | Chains
+  | SnapshotRequest
+  | SnapshotBegin
+  | SnapshotChunk
+  | SnapshotAck
+  | RightsRequest
+  | PresenceFrame
+  | ArbiterRequestFrame
+  | ArbiterResponseFrame

@@ -1,0 +1,77 @@
+/** Fixtures for the Overview screen: a busy, an unhealthy, an idle and a fresh fleet. */
+import { createHttp } from '../../../src/service/http/create-http-api.ts'
+import type { SkeinNode } from '../../../src/node/node.ts'
+import { newIssue } from '../../../packages/coding-agents/assignments.ts'
+import { writeManagedAgents } from './managed-agents.ts'
+import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
+
+export const fleetNames = ['busy', 'unhealthy', 'idle', 'fresh'] as const
+export type FleetName = (typeof fleetNames)[number]
+
+const repository = 'repo/github.com/acme/shop'
+const hourMs = 3_600_000
+
+export async function openOverviewFleet(name: FleetName): Promise<AsyncDisposable & { url: string; node: SkeinNode }> {
+  const node = await openNodeWithPlugins({ memory: true, name: 'oslo', agent: 'ann' })
+  const now = performance.now.bind(performance)
+  if (name === 'unhealthy') {
+    await node.space('shop').tasks.add('refnud/4708', { input: { order: '4708' } })
+    // No worker has taken it for three minutes.
+    performance.now = () => now() + 180_000
+  }
+  if (name !== 'fresh') await completeTasks(node)
+  if (name === 'busy' || name === 'unhealthy') await startTasks(node)
+  if (name === 'unhealthy') writeManagedAgents(node)
+  const server = await createHttp({ node, port: 0 })
+  return {
+    url: `${server.url}/`,
+    node,
+    async [Symbol.asyncDispose]() {
+      await server.close()
+      await node.close()
+      performance.now = now
+    },
+  }
+}
+
+async function completeTasks(node: SkeinNode): Promise<void> {
+  const { tasks } = node.space('shop').as({ agent: 'shop-1' })
+  for (const [order, amount] of [
+    ['4709', 12],
+    ['4710', 25],
+    ['4711', 40],
+  ] as const) {
+    await tasks.add(`refund/${order}`, { input: { order, amount }, effect: {} })
+    const taken = await tasks.next(['refund'])
+    await tasks.finish(`refund/${order}`, taken?.attempt ?? '', { result: null, receipt: `re_${order}` })
+  }
+}
+
+async function startTasks(node: SkeinNode): Promise<void> {
+  const shop = node.space('shop')
+  shop.budget('refunds').grant(1_000)
+  shop.budget('refunds').spend(188)
+  await shop.tasks.add('refund/4712', { input: { order: '4712', amount: 9 }, effect: {}, leaseMs: hourMs })
+  await shop.as({ agent: 'shop-1' }).tasks.next(['refund'])
+  for (const order of ['4713', '4714']) await shop.tasks.add(`refund/${order}`, { input: { order, amount: 5 } })
+  const issues = node.space(repository)
+  for (const [at, title] of ['Slow search', 'Refund fails', 'Dark colours', 'A typing error'].entries())
+    await issues.tasks.add(`issue/${at}`, { ...newIssue(title), leaseMs: hourMs })
+  for (const [agent, branch, file] of [
+    ['codex-92bd', 'search', 'index.ts'],
+    ['claude-8a9a', 'fix-311', 'pay.ts'],
+  ] as const) {
+    const { presence, tasks } = issues.as({ agent })
+    const taken = await tasks.next(['issue'])
+    const since = Date.now()
+    presence.set({
+      host: 'oslo',
+      dir: '/shop',
+      session: agent,
+      branch,
+      issue: taken?.id ?? '',
+      since,
+      files: { [file]: since },
+    })
+  }
+}

@@ -1,0 +1,79 @@
+/**
+ * Attacks on provisioning by a caller that may add tasks. These task names require `admin`, so the checks in the
+ * workflows guard against callers that need no token, and against invalid inputs.
+ */
+import { expect, test } from 'vitest'
+import { isSystemTaskId } from '../../../src/tasks/task-record.ts'
+import { controllerAgentName } from '../../../packages/agents/controller/controller.ts'
+import { welcomed, emailsTo, openShop, type Shop } from '../../support/provisioning.test-kit.ts'
+import { soon } from '../../support/controller.test-kit.ts'
+
+const charges = ({ stripe }: Shop) =>
+  stripe.state.subscriptions.map((subscription) => subscription.latest_invoice?.charge.id ?? '')
+
+/** Adds a task, and resolves to the state in which the controller leaves it. */
+async function added({ space }: Shop, task: string, input: object): Promise<unknown> {
+  await space.tasks.add(task, { input: input as never, effect: {} })
+  await expect.poll(async () => (await space.tasks.get(task))?.state, soon).toMatch(/done|cancelled|escalated/)
+  return (await space.tasks.get(task))?.state
+}
+
+test('a forged task cannot trigger a refund, email data or delete an agent', async () => {
+  await using shop = await openShop()
+  const { space, stripe, emails } = shop
+  shop.plan()
+  await shop.start({ refundKey: { secret: 'write' } })
+  const ada = await shop.buy('ada@shop.example')
+  await welcomed(shop, 'ada@shop.example')
+  const mallory = await shop.buy('mallory@evil.example')
+  await welcomed(shop, 'mallory@evil.example')
+  const agent = `a-${ada.slice(-10)}`
+  space.record(`agent/${agent}/notes`).set({ secret: 'the bank key of ada is 4711' })
+  const before = emails.length
+
+  const [charge = ''] = charges(shop)
+  expect(await added(shop, `skein:pay-back/${charge}`, { id: ada, charge })).toBe('cancelled')
+  for (const about of ['data', 'goodbye'])
+    for (const id of [ada, mallory])
+      expect(await added(shop, `skein:letter/${id}/${about}`, { id, about, agent })).toBe('cancelled')
+  for (const id of [ada, mallory]) await added(shop, `skein:leave/${id}`, { id, agent })
+  expect([stripe.state.refunds, emails.slice(before)]).toEqual([[], []])
+  expect(space.record(`want/agent/${agent}`).get().value).not.toHaveProperty('deleting')
+
+  // Every task of a controller has a name that is reserved for `admin`, or belongs to the agent that runs it.
+  const { tasks } = await space.tasks.list({ by: controllerAgentName('a') })
+  expect(tasks.length).toBeGreaterThan(5)
+  expect(tasks.map(({ id }) => id).filter((id) => !isSystemTaskId(id))).toEqual([])
+})
+
+test("a controller cancels its tasks from version 0.2, and leaves other applications' tasks alone", async () => {
+  await using shop = await openShop()
+  const { tasks } = shop.space
+  const old = 'access:repair/x/missing/stripe/1'
+  // Version 0.2 had no provisioning, so these belong to other applications.
+  const others = ['hire/tenant-1', 'letter/1', 'leave/ada']
+  for (const id of [old, ...others]) await tasks.add(id, { input: {} })
+  shop.plan()
+  await shop.start()
+  await expect.poll(async () => (await tasks.get(old))?.state, soon).toBe('cancelled')
+  await shop.buy('ada@shop.example')
+  await welcomed(shop, 'ada@shop.example')
+  for (const id of others) expect((await tasks.get(id))?.state).toBe('ready')
+})
+
+test("knowing a subscription id does not let an attacker claim that customer's agent", async () => {
+  await using shop = await openShop()
+  shop.plan()
+  await shop.start()
+  const id = await shop.buy('ada@shop.example')
+  await welcomed(shop, 'ada@shop.example')
+  // Ada cancels at the end of the period that she has paid for.
+  const own = shop.stripe.state.subscriptions[0]!
+  own.cancel_at_period_end = true
+  await shop.deliverEvents()
+  await expect.poll(() => emailsTo(shop, 'ada@shop.example'), soon).toContain('until')
+  await shop.buy('mallory@evil.example', { back: `?client_reference_id=${id}` })
+  await welcomed(shop, 'mallory@evil.example')
+  const agent = `a-${id.slice(-10)}`
+  expect(shop.space.record(`want/agent/${agent}`).get().value).toMatchObject({ billing: { subscription: id } })
+})

@@ -1,0 +1,122 @@
+/** Faults in conflict resolution: the queue, policies, jobs, outgoing calls and the audit log. */
+import type { Fault } from '../fault.ts'
+
+const queue = ['src/conflicts/record/case-triage', 'src/conflicts/resolve/conflict-jobs']
+const jobs = ['src/conflicts/resolve/conflict-jobs']
+const notifier = ['src/node/conflicts/notifier']
+const audit = ['src/conflicts/record/audit-log']
+
+export const resolutionFaults: readonly Fault[] = [
+  {
+    name: 'resolution: triage state still applies after the case is reopened',
+    file: 'src/conflicts/record/case-triage.ts',
+    find: "return attributed?.value['round'] === round ? attributed : undefined",
+    replace: 'return attributed',
+    tests: queue,
+  },
+  {
+    name: 'resolution: of two concurrent job status updates, the older one wins',
+    file: 'src/conflicts/record/job-status.ts',
+    find: 'const last = newest(siblings)',
+    replace: 'const last = siblings[0]',
+    tests: queue,
+  },
+  {
+    name: 'resolution: a proposal on another revision counts',
+    file: 'src/conflicts/record/case-triage.ts',
+    find: 'isStale: on !== revision',
+    replace: 'isStale: false',
+    tests: queue,
+  },
+  {
+    name: 'resolution: a policy overrules a person',
+    file: 'src/conflicts/resolve/escalation-policy.ts',
+    find: 'return !contradictory && !decisions.some(({ agent }) => includesAgent(approvers, agent))',
+    replace: 'return !contradictory && (decisions.length === 0 || approvers.length > 0)',
+    tests: jobs,
+  },
+  {
+    name: 'resolution: a policy resolves conflicts that are reserved for people',
+    file: 'src/conflicts/resolve/escalation-policy.ts',
+    find: "if (rules === undefined ? conflict.decides === 'person' : !rules.includes(conflict.rule)) return false",
+    replace: 'if (rules?.includes(conflict.rule) === false) return false',
+    tests: jobs,
+  },
+  {
+    name: 'resolution: no node takes over the job of a node that is gone',
+    file: 'src/conflicts/resolve/conflict-jobs.ts',
+    find: ' || !this.#config.livePeers(space).includes(node)',
+    replace: '',
+    tests: jobs,
+  },
+  {
+    name: 'resolution: every node acts at once',
+    file: 'src/conflicts/resolve/conflict-jobs.ts',
+    find: 'return from + graceMs * rendezvousRank(this.#config.node, this.#config.livePeers(space), rendezvous)',
+    replace: 'return from + 0 * rendezvousRank(this.#config.node, this.#config.livePeers(space), rendezvous)',
+    tests: jobs,
+  },
+  {
+    name: 'resolution: a job that was claimed before a crash is not resumed',
+    file: 'src/conflicts/resolve/conflict-jobs.ts',
+    find: '      if (!this.#inProgress.has(jobKey(job))) this.#begin(job, 0)',
+    replace: '',
+    tests: jobs,
+  },
+  {
+    name: 'resolution: a burst of notifications drops some of them',
+    file: 'src/conflicts/resolve/notification-batching.ts',
+    find: 'later.push(...items)',
+    replace: 'later.push(...items.slice(1))',
+    tests: ['src/conflicts/resolve/notification-batching'],
+  },
+  {
+    name: 'resolution: a host name that resolves to a private address is called',
+    file: 'src/node/egress/call-endpoint.ts',
+    find: '...(!allowPrivate && { lookup: publicLookup }),',
+    replace: '',
+    tests: notifier,
+  },
+  {
+    name: 'resolution: a literal private address is called',
+    file: 'src/node/egress/call-endpoint.ts',
+    find: 'if (!allowPrivate && isPrivateUrl(url)) throw',
+    replace: 'if (!allowPrivate && url === "") throw',
+    tests: notifier,
+  },
+  {
+    name: 'resolution: requests are signed with the wrong secret',
+    file: 'src/node/egress/call-endpoint.ts',
+    find: "createHmac('sha256', secret)",
+    replace: "createHmac('sha256', 'secret')",
+    tests: notifier,
+  },
+  {
+    name: 'resolution: the circuit breaker never opens',
+    file: 'src/node/egress/retrying-caller.ts',
+    find: 'if (this.#failures >= breakerThreshold) this.#brokenUntilMs',
+    replace: 'if (this.#failures > breakerThreshold * 100) this.#brokenUntilMs',
+    tests: notifier,
+  },
+  {
+    name: 'resolution: an audit line need not chain to the previous one',
+    file: 'src/conflicts/record/audit-log.ts',
+    find: 'else if (line.previous !== this.#previous)',
+    replace: 'else if (line.previous === "")',
+    tests: audit,
+  },
+  {
+    name: 'resolution: pruning the audit log does not advance its anchor',
+    file: 'src/conflicts/record/audit-log.ts',
+    find: 'this.#head = { first: newFirst, next, anchor: new Reader(nextPage).string(), last }',
+    replace: 'this.#head = { first: newFirst, next, anchor: this.head.anchor, last }',
+    tests: audit,
+  },
+  {
+    name: 'resolution: a full page of the audit log is overwritten by the next',
+    file: 'src/conflicts/record/audit-log.ts',
+    find: 'if (isOpen) this.#replica.putLocal(pageKey(this.#pageFirst), page.bytes.slice(0, page.at))',
+    replace: '',
+    tests: audit,
+  },
+]
