@@ -13,7 +13,7 @@ import { dirname, join } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 
 const root = dirname(dirname(fileURLToPath(import.meta.url)))
-const built = join(root, 'dist', 'packages', 'cli', 'main.js')
+const built = join(root, 'dist', 'cli-main.js')
 const source = join(root, 'packages', 'cli', 'main.ts')
 const isCheckout = existsSync(source)
 /** The sources need unflagged type stripping. The build needs only the version that package.json declares. */

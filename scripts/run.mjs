@@ -116,7 +116,7 @@ const tasks = {
   check: { summary: checks.map((step) => step.title).join(', '), run: check },
   bench: { summary: 'run the benchmarks', run: (args) => pass(['bench/harness/run.ts', ...args]) },
   docs: { summary: 'regenerate the reference tables; `site [DIR]` builds the web site instead', run: docs },
-  build: { summary: 'compile the sources, and pack the published packages as dist/*.tgz', run: build },
+  build: { summary: 'bundle the sources, and pack the published packages as dist/*.tgz', run: build },
   release: {
     summary: 'with --dry-run: build the release artifacts, and install each on a minimal system',
     run: (args) => pass(['scripts/release/run.ts', ...args]),
@@ -391,7 +391,8 @@ async function check(/** @type {string[]} */ only) {
 /** Empties dist first, so that a renamed file does not remain in the package. */
 async function build() {
   rmSync(at('dist'), { recursive: true, force: true })
-  const steps = [['tsc', '-p', 'tsconfig.build.json'], ['scripts/build/packages.mjs']]
+  // `npm run check` checks the types. Here the compiler only writes the declarations, in a third of the time.
+  const steps = [['tsc', '-p', 'tsconfig.build.json', '--noCheck'], ['scripts/build/packages.mjs']]
   for (const step of steps) {
     const code = await pass(step)
     if (code !== 0) return code

@@ -17,6 +17,7 @@ export type { Retention } from './replica/log-pruning.ts'
 // Spaces and their schemas
 export { defineSpace, type SpaceDefinition } from './node/api/define-space.ts'
 export type { SpaceSchemas } from './crdt/handles/space-schema-types.ts'
+export type { AnySpace } from './node/api/any-space.ts'
 export type { EntryRead } from './node/api/untyped-entry-read.ts'
 export type { EntriesQuery, EntryRow, SpaceHandle, SpaceStatus } from './node/api/space-handle.ts'
 export type { Transaction } from './node/api/transaction.ts'

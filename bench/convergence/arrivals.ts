@@ -1,6 +1,6 @@
 /** The changes of other nodes that arrived in one phase: when, and how late. */
 import type { Arrived } from './control.ts'
-import { Histogram } from './histogram.ts'
+import { Histogram } from '../../packages/cli/bench/histogram.ts'
 import type { Stamp } from './stamp.ts'
 
 const tenthUs = 100_000

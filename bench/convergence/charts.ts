@@ -1,7 +1,17 @@
 /**
- * Draws figures as inline SVG for a quick look. Skein has one strong colour, floors are grey, and the others are
- * muted.
+ * The charts that compare systems, built on those of `skein bench`. Skein has one strong colour, floors are grey, and the
+ * others are muted.
  */
+import {
+  brief,
+  labelWidth,
+  logarithmic,
+  right,
+  rowHeight,
+  svg,
+  svgText,
+  width,
+} from '../../packages/cli/bench/charts.ts'
 import type { Timeline } from './sample.ts'
 import type { Kind } from './system.ts'
 
@@ -11,99 +21,6 @@ export const colours: Readonly<Record<Kind, string>> = {
   server: '#b8621b',
   broadcast: '#7b4fa3',
   floor: '#8b9199',
-}
-
-export function escaped(text: string): string {
-  return text.replaceAll('&', '&amp;').replaceAll('<', '&lt;').replaceAll('>', '&gt;').replaceAll('"', '&quot;')
-}
-
-/** Three significant digits, with separators. */
-export function brief(value: number): string {
-  if (!Number.isFinite(value)) return '–'
-  if (Math.abs(value) >= 1000) return Math.round(value).toLocaleString('en')
-  return String(Number(value.toPrecision(3)))
-}
-
-const width = 860
-const labelWidth = 170
-const rowHeight = 24
-const right = 70
-
-interface Axis {
-  readonly low: number
-  readonly high: number
-  place(value: number): number
-  readonly ticks: readonly number[]
-}
-
-function logarithmic(values: readonly number[], from: number, to: number): Axis {
-  const positive = values.filter((value) => value > 0 && Number.isFinite(value))
-  const low = 10 ** Math.floor(Math.log10(Math.min(...positive, 1)))
-  const high = Math.max(low * 10, 10 ** Math.ceil(Math.log10(Math.max(...positive, low * 10))))
-  const ticks = Array.from({ length: Math.round(Math.log10(high / low)) + 1 }, (_, at) => low * 10 ** at)
-  const place = (value: number): number => {
-    const share = Math.log10(Math.max(value, low) / low) / Math.log10(high / low)
-    return from + Math.min(1, share) * (to - from)
-  }
-  return { low, high, place, ticks }
-}
-
-function svg(height: number, title: string, parts: readonly string[]): string {
-  return [
-    `<svg viewBox="0 0 ${width} ${height}" width="${width}" height="${height}" role="img">`,
-    `<title>${escaped(title)}</title>`,
-    ...parts,
-    '</svg>',
-  ].join('\n')
-}
-
-function text(x: number, y: number, words: string, more = ''): string {
-  return `<text x="${x.toFixed(1)}" y="${y.toFixed(1)}" ${more}>${escaped(words)}</text>`
-}
-
-function grid(axis: Axis, height: number, unit: string): string[] {
-  return axis.ticks.flatMap((tick) => {
-    const x = axis.place(tick)
-    return [
-      `<line class="grid" x1="${x}" x2="${x}" y1="6" y2="${height - 22}"/>`,
-      text(x, height - 8, `${brief(tick)} ${unit}`, 'class="tick" text-anchor="middle"'),
-    ]
-  })
-}
-
-export interface StripRow {
-  readonly name: string
-  readonly kind: Kind
-  readonly p50: number
-  readonly p90: number
-  readonly p99: number
-  readonly max: number
-}
-
-/**
- * One row per system. The dot is the median, the thick line reaches to 90 %, the thin line to 99 %, and the tick is
- * the maximum.
- */
-export function strips(title: string, rows: readonly StripRow[], unit: string): string {
-  const height = rows.length * rowHeight + 34
-  const all = rows.flatMap(({ p50, max }) => [p50, max])
-  const axis = logarithmic(all, labelWidth, width - right)
-  const parts = rows.map(({ name, kind, p50, p90, p99, max }, at) => {
-    const y = 18 + at * rowHeight
-    const colour = colours[kind]
-    const line = (from: number, to: number, thick: number): string =>
-      `<line x1="${axis.place(from).toFixed(1)}" x2="${axis.place(to).toFixed(1)}" y1="${y}" y2="${y}" stroke="${colour}" stroke-width="${thick}" stroke-linecap="round"/>`
-    const end = axis.place(max).toFixed(1)
-    return [
-      text(labelWidth - 12, y + 4, name, `text-anchor="end" class="${kind === 'skein' ? 'own' : ''}"`),
-      line(p90, p99, 2),
-      line(p50, p90, 7),
-      `<line x1="${end}" x2="${end}" y1="${y - 5}" y2="${y + 5}" stroke="${colour}" stroke-width="1.5"/>`,
-      `<circle cx="${axis.place(p50).toFixed(1)}" cy="${y}" r="6" fill="${colour}" stroke="#fff" stroke-width="1.5"/>`,
-      text(width - right + 10, y + 4, brief(p50), 'class="value"'),
-    ].join('')
-  })
-  return svg(height, title, [...grid(axis, height, unit), ...parts])
 }
 
 export interface BarRow {
@@ -128,10 +45,10 @@ export function bars(title: string, rows: readonly BarRow[], unit: string): stri
         ? `<line class="range" x1="${place(low).toFixed(1)}" x2="${place(high).toFixed(1)}" y1="${y}" y2="${y}"/>`
         : ''
     return [
-      text(labelWidth - 12, y + 4, name, `text-anchor="end" class="${kind === 'skein' ? 'own' : ''}"`),
+      svgText(labelWidth - 12, y + 4, name, `text-anchor="end" class="${kind === 'skein' ? 'own' : ''}"`),
       `<rect x="${from}" y="${y - 8}" width="${Math.max(1.5, place(value) - from).toFixed(1)}" height="16" rx="2" fill="${colours[kind]}"/>`,
       range,
-      text(place(Math.max(value, high)) + 8, y + 4, `${brief(value)} ${unit}`, 'class="value"'),
+      svgText(place(Math.max(value, high)) + 8, y + 4, `${brief(value)} ${unit}`, 'class="value"'),
     ].join('')
   })
   return svg(height, title, parts)
@@ -156,9 +73,9 @@ export function lines(title: string, of: readonly Line[], unitX: string, unitY: 
   const marks = [
     ...axis.ticks.flatMap((tick) => [
       `<line class="grid" x1="60" x2="${width - 200}" y1="${axis.place(tick)}" y2="${axis.place(tick)}"/>`,
-      text(52, axis.place(tick) + 4, `${brief(tick)} ${unitY}`, 'class="tick" text-anchor="end"'),
+      svgText(52, axis.place(tick) + 4, `${brief(tick)} ${unitY}`, 'class="tick" text-anchor="end"'),
     ]),
-    ...xs.map((x) => text(placeX(x), foot + 20, `${x} ${unitX}`, 'class="tick" text-anchor="middle"')),
+    ...xs.map((x) => svgText(placeX(x), foot + 20, `${x} ${unitX}`, 'class="tick" text-anchor="middle"')),
   ]
   // Labels that would overlap are moved apart, keeping their order.
   const ends = of
@@ -177,7 +94,7 @@ export function lines(title: string, of: readonly Line[], unitX: string, unitY: 
       `<polyline points="${places.map((place) => place.join(',')).join(' ')}" fill="none" stroke="${colour}" stroke-width="${isOwn ? 3 : 1.5}" ${kind === 'floor' ? 'stroke-dasharray="5 4"' : ''}/>`,
       ...places.map(([px, py]) => `<circle cx="${px}" cy="${py}" r="${isOwn ? 4 : 2.5}" fill="${colour}"/>`),
       `<line x1="${x + 5}" y1="${y}" x2="${width - 192}" y2="${at}" stroke="${colour}" stroke-width="0.5"/>`,
-      text(width - 188, at + 4, name, `fill="${colour}" class="${isOwn ? 'own' : ''}"`),
+      svgText(width - 188, at + 4, name, `fill="${colour}" class="${isOwn ? 'own' : ''}"`),
     ].join('')
   })
   return svg(height, title, [...marks, ...parts])
@@ -217,14 +134,14 @@ export function timelines(title: string, rows: readonly TimelineRow[]): string {
       ...timeline.marks.map(
         ({ second, says }, index) =>
           `<line class="mark" x1="${placeX(second).toFixed(1)}" x2="${placeX(second).toFixed(1)}" y1="${foot - band + 14}" y2="${foot}"/>` +
-          text(placeX(second) + 3, foot - band + 16 + (index === 2 ? 10 : 0), says, 'class="tick"'),
+          svgText(placeX(second) + 3, foot - band + 16 + (index === 2 ? 10 : 0), says, 'class="tick"'),
       ),
       `<line class="grid" x1="${labelWidth}" x2="${width - 10}" y1="${foot}" y2="${foot}"/>`,
-      text(labelWidth - 12, foot - 18, name, `text-anchor="end" class="${kind === 'skein' ? 'own' : ''}"`),
+      svgText(labelWidth - 12, foot - 18, name, `text-anchor="end" class="${kind === 'skein' ? 'own' : ''}"`),
     ]
   })
   const seconds = Array.from({ length: Math.floor(end / step) + 1 }, (_, at) =>
-    text(placeX(at * step), height - 6, `${at * step} s`, 'class="tick" text-anchor="middle"'),
+    svgText(placeX(at * step), height - 6, `${at * step} s`, 'class="tick" text-anchor="middle"'),
   )
   return svg(height, title, [...parts, ...seconds])
 }

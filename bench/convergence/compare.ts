@@ -5,7 +5,7 @@
  */
 import { prng, type Prng } from '../../src/base/prng.ts'
 import { spread } from '../harness/measure.ts'
-import { brief } from './charts.ts'
+import { brief } from '../../packages/cli/bench/charts.ts'
 import { asRounds, readResults } from './files.ts'
 import { samplesOf, settingsOf, type Results } from './results.ts'
 import { hasFailed, metrics, type MetricName, type Sample } from './sample.ts'

@@ -2,7 +2,7 @@
  * The commands that the benchmark sends to the processes of a fleet, and their responses. They use IPC, and are never
  * sent while a write is in flight.
  */
-import type { HistogramData } from './histogram.ts'
+import type { HistogramData } from '../../packages/cli/bench/histogram.ts'
 import type { HubPlace, Place, NodeStats } from './system.ts'
 
 /** Writes on a fixed schedule, independent of the progress of earlier writes. */

@@ -15,7 +15,6 @@ import { nowUs, untilUs } from './clock.ts'
 import { contestants, type Contestant } from './contestant.ts'
 import { edited, session } from './edits.ts'
 import { Fleet } from './fleet.ts'
-import { Histogram } from './histogram.ts'
 import { campaign } from './campaign.ts'
 import { maxSeconds, planned, quickSystems, type Plan } from './plan.ts'
 import { convergence } from './run.ts'
@@ -34,20 +33,6 @@ async function contestant(id: string): Promise<Contestant> {
   if (found === undefined) throw new Error(`${id} is not there`)
   return found
 }
-
-test('the quantiles of a histogram are within 0.8 % of the exact ones, also after a merge', () => {
-  const values = Array.from({ length: 5_000 }, (_, at) => Math.round(1.003 ** at))
-  const halves = [new Histogram(), new Histogram()]
-  for (const [at, value] of values.entries()) halves[at % 2]?.record(value)
-  const whole = Histogram.of(...halves.map((half) => half.data()))
-  for (const share of [0.001, 0.1, 0.5, 0.9, 0.99, 0.999, 1]) {
-    const exact = values[Math.ceil(share * values.length) - 1] ?? 0
-    expect(Math.abs(whole.quantile(share) - exact) / exact).toBeLessThan(0.008)
-  }
-  expect(whole.count).toBe(values.length)
-  expect(whole.max).toBe(values.at(-1))
-  expect(whole.curve().at(-1)).toEqual([whole.max, 1])
-})
 
 test('a stamp can be read from its value, which has the requested length', () => {
   const stamp = {

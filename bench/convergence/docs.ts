@@ -1,7 +1,7 @@
 /** The section in bench/results.md: the same figures as on the page, as tables. */
 import { number, goalText } from '../harness/report.ts'
 import { verdict } from '../harness/scenario.ts'
-import { brief } from './charts.ts'
+import { brief } from '../../packages/cli/bench/charts.ts'
 import { caveats, method } from './method.ts'
 import { explainAhead } from './reasons.ts'
 import {

@@ -228,7 +228,7 @@ export class Fleet implements AsyncDisposable {
   async cut(some: readonly number[], how: 'hold' | 'reset'): Promise<void> {
     const others = Array.from({ length: this.nodes }, (_, index) => index).filter((index) => !some.includes(index))
     if (this.hubParty !== undefined) others.push(this.hubParty)
-    await this.shaper?.between(some, others, { cut: how })
+    await this.shaper?.between(some, others, { partition: how === 'hold' ? 'blackhole' : 'reset' })
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

@@ -2,7 +2,8 @@
 import { goalText, number } from '../harness/report.ts'
 import { svgOf } from '../harness/plot.ts'
 import { verdict, type Figure, type Series } from '../harness/scenario.ts'
-import { bars, brief, colours, escaped, legend, lines, strips, timelines } from './charts.ts'
+import { brief, escaped, htmlPage, strips } from '../../packages/cli/bench/charts.ts'
+import { bars, colours, legend, lines, timelines } from './charts.ts'
 import { caveats, method } from './method.ts'
 import type { ProcessTook } from './fleet.ts'
 import { explainAhead } from './reasons.ts'
@@ -22,19 +23,8 @@ import { metrics, type CoursePoint, type MetricName } from './sample.ts'
 import type { Scenario } from './scenario.ts'
 
 const style = `
-:root{--ink:#1d2126;--soft:#5b636d;--line:#dfe3e8;--paper:#fff;--tint:#f5f7f9;--own:#0b7a5b;--short:#a8321e}
-@media (prefers-color-scheme:dark){:root{--ink:#e8eaed;--soft:#a2a9b2;--line:#3a4048;--paper:#16191d;--tint:#1f2328;--own:#3fc39a;--short:#ff8a73}}
-body{margin:0;background:var(--paper);color:var(--ink);font:15px/1.5 system-ui,sans-serif}
-main{max-width:920px;margin:0 auto;padding:32px 24px 80px}
-h1{font-size:28px;margin:0 0 4px}h2{font-size:21px;margin:56px 0 4px;border-top:1px solid var(--line);padding-top:24px}h3{font-size:15px;margin:28px 0 6px}
-p{margin:6px 0 12px;max-width:76ch}.soft,caption{color:var(--soft)}small{color:var(--soft)}
-table{border-collapse:collapse;width:100%;font-size:13px;font-variant-numeric:tabular-nums;margin:8px 0}
-.wide{overflow-x:auto}th{font-weight:600;text-align:right;color:var(--soft);vertical-align:bottom;padding:4px 8px}
-th:first-child,td:first-child{text-align:left}td{padding:4px 8px;border-top:1px solid var(--line);text-align:right;white-space:nowrap}
-td.words{white-space:normal;text-align:left}tr.skein td:first-child{color:var(--own);font-weight:700}tr.skein{background:var(--tint)}
-.ok{color:var(--own);font-weight:600}.short{color:var(--short);font-weight:600}
-svg{max-width:100%;height:auto;font:12px system-ui,sans-serif}svg text{fill:var(--ink)}svg .tick{fill:var(--soft);font-size:11px}svg .own{font-weight:700}
-svg .value{font-variant-numeric:tabular-nums}svg .grid{stroke:var(--line)}svg .range{stroke:var(--ink);stroke-width:1;opacity:.55}svg .cut{fill:#d9822b;opacity:.16}svg .mark{stroke:var(--soft);stroke-dasharray:2 2}
+tr.skein td:first-child{color:var(--own);font-weight:700}tr.skein{background:var(--tint)}
+svg .range{stroke:var(--ink);stroke-width:1;opacity:.55}svg .cut{fill:#d9822b;opacity:.16}
 nav{margin:12px 0;font-size:14px}nav a{color:inherit;margin-right:14px}.legend span{margin-right:16px;white-space:nowrap;font-size:13px}.legend i{display:inline-block;width:10px;height:10px;border-radius:50%;margin-right:6px}
 .glance td{vertical-align:top;padding:10px 12px 8px 0;white-space:normal;text-align:left;width:24%}.glance th{text-align:left;padding-left:0}.glance td:first-child{width:28%}.glance b{font-size:16px}.bar{height:8px;border-radius:2px;margin-top:4px;min-width:2px}
 .many{font-size:13px}.many li{margin:1px 0}.glance a{color:inherit}summary{cursor:pointer;margin:12px 0}ul{padding-left:20px}li{margin:4px 0;max-width:86ch}
@@ -58,8 +48,6 @@ export function page(results: Results, scenarios: readonly Scenario[]): string {
   const goals = there.flatMap(({ letter, goals: of }) => of.flatMap((goal) => judged(results, letter, goal) ?? []))
   const shows = Object.fromEntries(there.map(({ letter, shows: shown }) => [letter, shown]))
   const parts = [
-    '<!doctype html><html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width">',
-    `<title>Skein: convergence, ${results.date.slice(0, 10)}</title><style>${style}</style><main>`,
     '<h1>How long until every node knows</h1>',
     ...(results.quick ? ['<p><b>A quick run, to check that everything works. Do not quote its figures.</b></p>'] : []),
     ...originsOf(results).map(
@@ -79,9 +67,8 @@ export function page(results: Results, scenarios: readonly Scenario[]): string {
     '<h3>What is not comparable</h3>',
     list([...caveats, ...ownCaveats(results)]),
     took(results),
-    '</main></html>',
   ]
-  return `${parts.join('\n')}\n`
+  return htmlPage(`Skein: convergence, ${results.date.slice(0, 10)}`, style, parts)
 }
 
 function list(sentences: readonly string[]): string {
@@ -180,10 +167,18 @@ function sorted(results: Results, letter: string, setting: string, metric: Metri
 function lagChart(results: Results, letter: string, setting: string): string {
   const rows = sorted(results, letter, setting, 'p50').map(([{ id, kind }, p50]) => {
     const of = (metric: MetricName): number => valueOf(samplesOf(results, letter, setting, id), metric)?.median ?? p50
-    return { name: id, kind, p50, p90: of('p90'), p99: of('p99'), max: of('max') }
+    return {
+      name: id,
+      colour: colours[kind],
+      isBold: kind === 'skein',
+      p50,
+      p90: of('p90'),
+      p99: of('p99'),
+      max: of('max'),
+    }
   })
   if (rows.length === 0) return ''
-  return `<p class="soft">Lag: the dot is the median (the number at the right, in ms), the thick line reaches to 90 % of all changes, the thin one to 99 %, and the tick is the maximum. The scale is logarithmic.</p>${strips(`Lag, ${setting}`, rows, 'ms')}`
+  return `<p class="soft">Lag: the dot is the median, the thick line reaches to 90 % of all changes, the thin one to 99 %, and the tick is the maximum. The scale is logarithmic.</p>${strips(`Lag, ${setting}`, rows)}`
 }
 
 function barChart(results: Results, letter: string, setting: string, metric: MetricName): string {

@@ -2,7 +2,7 @@
  * Why other systems are ahead of Skein at `os`: the known differences between them. The first reason that fits is
  * given. A figure without a known reason should be investigated.
  */
-import { brief } from './charts.ts'
+import { brief } from '../../packages/cli/bench/charts.ts'
 import { ahead, type Ahead, type Results, type SystemFacts } from './results.ts'
 import { metrics, type MetricName } from './sample.ts'
 

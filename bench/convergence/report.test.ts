@@ -7,10 +7,11 @@ import { differences } from '../harness/baseline.ts'
 import { compare, compared, ratioOf, verdictOf } from './compare.ts'
 import { markdown } from './docs.ts'
 import { asRounds, joined } from './files.ts'
-import { Histogram } from './histogram.ts'
+import { Histogram, percentilesMs } from '../../packages/cli/bench/histogram.ts'
 import { page } from './page.ts'
+import { lagPlot, numbersIn, readPublished, regressions, rowsOf } from './published.ts'
 import { ahead, judged, ownFailures, repeatability, valueOf } from './results.ts'
-import type { Results, SystemFacts } from './results.ts'
+import type { Judged, Results, SystemFacts } from './results.ts'
 import { convergence } from './run.ts'
 import type { Figures, Sample } from './sample.ts'
 import { scenarios } from './scenarios.ts'
@@ -204,6 +205,72 @@ test('a report can be made from files, and only complete runs go into the docs',
   expect(await convergence([file, '--quick'])).toBe(2)
   output.mockRestore()
   warned.mockRestore()
+})
+
+/** Reports a run from a file, and returns the exit code, the terminal output and the page. */
+async function reportOf(run: Results, ...options: string[]): Promise<{ code: number; printed: string; html: string }> {
+  await using folder = await mkdtempDisposable(join(tmpdir(), 'skein-report-'))
+  const [file, html] = [join(folder.path, 'run.json'), join(folder.path, 'run.html')]
+  await writeFile(file, JSON.stringify(run))
+  using output = vi.spyOn(process.stdout, 'write').mockReturnValue(true)
+  const code = await convergence([file, '--html', html, ...options])
+  return { code, printed: output.mock.calls.join(''), html: await readFile(html, 'utf8') }
+}
+
+test('the terminal and the page show the same percentiles, those of all rounds together', async () => {
+  const rounds = [23, 69].map((ms, round): Sample => {
+    const lag = new Histogram()
+    lag.record(1000 * ms)
+    return { scenario: 'a', setting: 'N = 3', system: 'skein os', round, figures: percentilesMs(lag), lag: lag.data() }
+  })
+  const { printed, html } = await reportOf(results(rounds))
+  expect(printed).toMatch(/p99 69 ms.*max 69 ms/)
+  expect(html).toContain('2 rounds">69<')
+})
+
+test('--check passes a missed goal that is no worse than published, and fails on a regression', async () => {
+  // The goal is 1.5 times the floor, and the published run has about 3 times.
+  const run = (p50: number): Results =>
+    results([...samples('skein os', [{ p50, p99: 9 }]), ...samples('raw ws', [{ p50: 1, p99: 9 }])])
+  expect(await reportOf(run(3), '--check')).toMatchObject({
+    code: 0,
+    printed: expect.stringContaining('Missed goals') as string,
+  })
+  expect(await reportOf(run(6), '--check')).toMatchObject({
+    code: 1,
+    printed: expect.stringContaining('6.00 x, published') as string,
+  })
+  expect(await reportOf({ ...run(6), quick: true }, '--check')).toMatchObject({ code: 0 })
+})
+
+test('the published figures pass --check, unless they are made worse', () => {
+  const published = readPublished()
+  const goals = rowsOf(published).flatMap(([where = '', name = '', measured = '', , goal = '']): Judged[] => {
+    if (!/^at (?:most|least) /.test(goal)) return []
+    const [median = NaN, bound = NaN] = numbersIn(`${measured} ${goal}`)
+    return [
+      {
+        scenario: where.slice(0, 1),
+        setting: where.slice(3),
+        name,
+        unit: 'x',
+        value: { median, low: median, high: median, rounds: 1 },
+        goal: goal.startsWith('at most') ? { atMost: bound } : { atLeast: bound },
+        isRatio: name.startsWith('skein os / ') || name.startsWith('skein memory / '),
+      },
+    ]
+  })
+  expect(goals.length).toBeGreaterThan(20)
+  expect(regressions(goals, published, false)).toEqual([])
+  const worse = goals.map((figure) => {
+    const median = figure.goal?.atMost === undefined ? figure.value.median / 10 : 10 * figure.value.median + 1
+    return { ...figure, value: { ...figure.value, median } }
+  })
+  expect(regressions(worse, published, false)).toHaveLength(goals.length)
+})
+
+test('docs/guide/lag.svg shows the published figures; `npm run bench -- convergence --plot` redraws it', async () => {
+  expect(await readFile(new URL('../../docs/guide/lag.svg', import.meta.url), 'utf8')).toBe(lagPlot(readPublished()))
 })
 
 test('systems ahead of Skein are listed under the reason, or under "No reason is known"', () => {

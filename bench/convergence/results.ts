@@ -5,8 +5,8 @@ import { machineLines, number } from '../harness/report.ts'
 import type { Figure, Spread } from '../harness/scenario.ts'
 import type { Timing } from './campaign.ts'
 import type { Absent, Contestant } from './contestant.ts'
-import { Histogram } from './histogram.ts'
-import { hasFailed, lagFigures, metrics, type Metric, type MetricName, type Sample } from './sample.ts'
+import { Histogram, percentilesMs } from '../../packages/cli/bench/histogram.ts'
+import { hasFailed, metrics, type Figures, type Metric, type MetricName, type Sample } from './sample.ts'
 import type { Goal } from './scenario.ts'
 import type { Durability, Kind } from './system.ts'
 
@@ -106,7 +106,8 @@ export function valueOf(samples: readonly Sample[], metric: MetricName): Spread 
   if (values.length === 0) return undefined
   const lags = samples.flatMap(({ lag }) => lag ?? [])
   if (!ofLag.includes(metric) || lags.length === 0) return spread(values)
-  return { ...spread(values), median: lagFigures(Histogram.of(...lags))[metric] ?? Number.NaN }
+  const pooled: Figures = percentilesMs(Histogram.of(...lags))
+  return { ...spread(values), median: pooled[metric] ?? Number.NaN }
 }
 
 export interface Judged extends Figure {
@@ -114,6 +115,8 @@ export interface Judged extends Figure {
   readonly setting: string
   /** Why a figure with a goal is missing. This counts as a missed goal. */
   readonly failed?: string
+  /** The figure is a ratio to another system or to a floor. */
+  readonly isRatio?: boolean
   /** The figure is a ratio to a floor. */
   readonly isOverFloor?: boolean
 }
@@ -152,7 +155,16 @@ export function judged(results: Results, scenario: string, goal: Goal): Judged |
   })
   const name = `${of} / ${over.says}${over.kinds === undefined ? '' : ` (${other})`}: ${says}`
   const isOverFloor = results.systems.some(({ id, kind }) => id === other && kind === 'floor')
-  return { scenario, setting, name, unit, value: { ...spread(ratios), median: whole }, goal: bounds, isOverFloor }
+  return {
+    scenario,
+    setting,
+    name,
+    unit,
+    value: { ...spread(ratios), median: whole },
+    goal: bounds,
+    isRatio: true,
+    isOverFloor,
+  }
 }
 
 /** The systems that a scenario leaves out, by reason. Empty if it includes all. */

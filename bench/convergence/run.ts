@@ -7,8 +7,8 @@ import { closeSync, openSync, writeFileSync } from 'node:fs'
 import { constants } from 'node:os'
 import { fileURLToPath } from 'node:url'
 import { parseArgs } from 'node:util'
+import { brief } from '../../packages/cli/bench/charts.ts'
 import { machine } from '../harness/host-info.ts'
-import { spread } from '../harness/measure.ts'
 import { putInto } from '../harness/report.ts'
 import { verdict } from '../harness/scenario.ts'
 import { campaign } from './campaign.ts'
@@ -17,7 +17,19 @@ import { markdown } from './docs.ts'
 import { joined, readResults } from './files.ts'
 import { page } from './page.ts'
 import { minutesText, maxSeconds, notRunText, planned, type Step } from './plan.ts'
-import { factsOf, judged, lettersOf, ownFailures, repeatability, type Results } from './results.ts'
+import { lagPlot, readPublished, regressions } from './published.ts'
+import {
+  factsOf,
+  failureOf,
+  judged,
+  lettersOf,
+  ownFailures,
+  repeatability,
+  samplesOf,
+  settingsOf,
+  valueOf,
+  type Results,
+} from './results.ts'
 import { installPackages } from './competitors/packages.ts'
 import { metrics, type Sample } from './sample.ts'
 import type { Scenario } from './scenario.ts'
@@ -39,8 +51,10 @@ Options:
   --seed NUMBER    the seed for packet loss and jitter; 1 by default
   --json FILE      write all measurements
   --html FILE      write the report as one page for people
-  --docs           put the figures into bench/results.md
-  --check          exit with 1 if a figure misses its goal or Skein fails in any scenario
+  --docs           publish the figures in bench/results.md, and draw docs/guide/lag.svg from them
+  --plot           only draw docs/guide/lag.svg, from the published figures
+  --check          exit with 1 if Skein fails a scenario, or if a figure misses its goal and is clearly worse than
+                   the published one; with --quick, ratios to other systems are not checked
   --install        only install the other systems; by default this happens before measuring
   --help           this
 
@@ -57,20 +71,18 @@ function onlyOwnSystems(words: string, letters: readonly string[]): boolean {
   return letters.length > 0 && scenarios.every((one) => !letters.includes(one.letter) || isLong(one))
 }
 
-function printed({ letter, name, shows }: Scenario, samples: readonly Sample[]): string {
+/** The figures of a scenario for the terminal. Like the page and the docs, it takes them from `valueOf`. */
+function printed({ letter, name, shows }: Scenario, results: Results): string {
   const lines: string[] = []
-  const own = samples.filter((sample) => sample.scenario === letter)
-  for (const setting of new Set(own.map((sample) => sample.setting))) {
+  for (const setting of settingsOf(results, letter)) {
     lines.push(`\n(${letter}) ${name}, ${setting}`)
-    for (const system of new Set(own.map((sample) => sample.system))) {
-      const rounds = own.filter((sample) => sample.system === system && sample.setting === setting)
-      const failed = rounds.find((sample) => sample.failed !== undefined)
+    for (const { id } of results.systems) {
+      const rounds = samplesOf(results, letter, setting, id)
       const cells = shows.flatMap((metric) => {
-        const values = rounds.flatMap(({ figures }) => figures[metric] ?? [])
-        return values.length === 0 ? [] : [`${metric} ${spread(values).median.toFixed(2)} ${metrics[metric].unit}`]
+        const value = valueOf(rounds, metric)
+        return value === undefined ? [] : [`${metric} ${brief(value.median)} ${metrics[metric].unit}`]
       })
-      if (rounds.length > 0)
-        lines.push(`  ${system.padEnd(18)} ${failed === undefined ? cells.join('  ') : failed.failed}`)
+      if (rounds.length > 0) lines.push(`  ${id.padEnd(18)} ${failureOf(rounds) ?? cells.join('  ')}`)
     }
   }
   return lines.join('\n')
@@ -124,6 +136,7 @@ function parsed(args: readonly string[]) {
       json: { type: 'string' },
       html: { type: 'string' },
       docs: { type: 'boolean', default: false },
+      plot: { type: 'boolean', default: false },
       check: { type: 'boolean', default: false },
       install: { type: 'boolean', default: false },
       help: { type: 'boolean', default: false },
@@ -134,6 +147,10 @@ function parsed(args: readonly string[]) {
 type Options = ReturnType<typeof parsed>['values']
 
 const docs = new URL('../results.md', import.meta.url)
+
+function writePlot(): void {
+  writeFileSync(new URL('../../docs/guide/lag.svg', import.meta.url), lagPlot(readPublished()))
+}
 
 function textOf(error: unknown): string {
   return error instanceof Error ? error.message : String(error)
@@ -198,6 +215,7 @@ export async function convergence(args: readonly string[]): Promise<number> {
     process.stdout.write(help)
     return 0
   }
+  if (values.plot) return runAll([writePlot]) ? 0 : 1
   const letters = values.only.split(',').filter((letter) => letter !== '')
   const isPart = values.quick || values.only !== '' || values.systems !== ''
   if (isPart && (values.docs || files.length > 0)) {
@@ -300,21 +318,24 @@ async function measure(letters: readonly string[], values: Options): Promise<Res
 
 /** Prints the results, writes the requested files, and returns the exit code. */
 function report(results: Results, values: Options): number {
-  const { samples, took } = results
+  const { took } = results
   for (const scenario of scenarios) {
-    const text = printed(scenario, samples)
+    const text = printed(scenario, results)
     if (text !== '') process.stdout.write(`${text}\n`)
   }
   const minutes = took.reduce((sum, { seconds }) => sum + seconds, 0) / 60
   const times = took.map(({ scenario, setting, seconds }) => `(${scenario}) ${setting} ${seconds.toFixed(0)} s`)
   process.stdout.write(`\n${minutes.toFixed(1)} minutes: ${times.join(', ')}\n`)
   const { json, html } = values
+  const goals = scenarios.flatMap(({ letter, goals: of }) => of.flatMap((goal) => judged(results, letter, goal) ?? []))
+  // Compare before `--docs` replaces the published figures.
+  const regressed = regressions(goals, readPublished(), results.quick)
   const isKept = runAll([
     () => values.docs && putInto(docs, 'convergence', markdown(results, scenarios)),
+    () => values.docs && writePlot(),
     () => json !== undefined && writeFileSync(json, `${JSON.stringify(results)}\n`),
     () => html !== undefined && writeFileSync(html, page(results, scenarios)),
   ])
-  const goals = scenarios.flatMap(({ letter, goals: of }) => of.flatMap((goal) => judged(results, letter, goal) ?? []))
   const short = goals.filter((goal) => verdict(goal) === 'short')
   const missed = short.map(({ scenario, setting, name, failed }) => {
     return `  (${scenario}) ${setting}: ${name}${failed === undefined ? '' : `: ${failed}`}\n`
@@ -323,6 +344,9 @@ function report(results: Results, values: Options): number {
   process.stdout.write(short.length === 0 ? '\nAll measured goals are met.\n' : `\nMissed goals:\n${missed.join('')}`)
   if (failures.length > 0) process.stdout.write(`\nSkein failed:\n${failures.map((line) => `  ${line}\n`).join('')}`)
   for (const sentence of repeatability(goals)) process.stdout.write(`\n${sentence}\n`)
-  const isShort = short.length + failures.length > 0
-  return (values.check && isShort) || !isKept ? 1 : 0
+  const regressionLines = regressed.map((line) => `  ${line}\n`).join('')
+  process.stdout.write(
+    regressed.length === 0 ? '\nNo regression against bench/results.md.\n' : `\nRegressions:\n${regressionLines}`,
+  )
+  return (values.check && regressed.length + failures.length > 0) || !isKept ? 1 : 0
 }

@@ -1,7 +1,7 @@
 /** A sample is one measurement. Reports and comparisons are made from samples. */
 import type { Arrived } from './control.ts'
 import type { ProcessTook, Taken } from './fleet.ts'
-import { Histogram, type HistogramData } from './histogram.ts'
+import { Histogram, percentilesMs, type HistogramData } from '../../packages/cli/bench/histogram.ts'
 
 /** The unit of a metric, and which direction is better. */
 export interface Metric {
@@ -125,11 +125,6 @@ export function hasFailed({ failed }: Sample): boolean {
   return failed !== undefined && failed !== leftOut
 }
 
-export function lagFigures(lag: Histogram): Figures {
-  const at = (share: number): number => lag.quantile(share) / 1000
-  return { p50: at(0.5), p90: at(0.9), p99: at(0.99), p999: at(0.999), max: lag.max / 1000 }
-}
-
 /**
  * The lag of the changes that arrived at these nodes, and the share that arrived. The lag of missing changes is the
  * whole time that was waited.
@@ -143,7 +138,7 @@ export function lagOf(
   const seen = (100 * whole.count) / expected
   while (whole.count < expected) whole.record(waitedUs)
   const service = Histogram.of(...arrived.map((item) => item.service)).data()
-  return { figures: { ...lagFigures(whole), seen }, lag: whole.data(), service }
+  return { figures: { ...percentilesMs(whole), seen }, lag: whole.data(), service }
 }
 
 /** The usage of a fleet between two measurements. */

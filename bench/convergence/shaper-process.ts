@@ -3,8 +3,10 @@
  * processor time is not counted for any of them.
  */
 import { readFileSync } from 'node:fs'
-import { Proxies, clear } from '../../test/cluster/proxy.ts'
-import { processOf } from '../../test/cluster/dialler.ts'
+import type { Socket } from 'node:net'
+import { healthyLink } from '../../packages/testing/cluster/network.ts'
+import { Proxies } from '../../packages/testing/cluster/proxies.ts'
+import { processOf } from './dialler.ts'
 import { prng } from '../../src/base/prng.ts'
 import type { ShaperResponse, ShaperCommand } from './shaper.ts'
 
@@ -21,15 +23,15 @@ function startedBy(pid: number): number[] {
   }
 }
 
-const proxies = new Proxies(
-  (port, localPort) => {
-    const families = pids.map((of) => of.flatMap((pid) => [pid, ...startedBy(pid)]))
-    const pid = processOf(port, localPort, families.flat())
-    const party = families.findIndex((of) => pid !== undefined && of.includes(pid))
-    return party < 0 ? undefined : party
-  },
-  () => random.uint32() / 2 ** 32,
-)
+/** Competitors cannot be made to dial one proxy for each pair of parties, so the kernel must identify the dialler. */
+function partyOf({ remotePort = 0, localPort = 0 }: Socket): number | undefined {
+  const families = pids.map((of) => of.flatMap((pid) => [pid, ...startedBy(pid)]))
+  const pid = processOf(remotePort, localPort, families.flat())
+  const party = families.findIndex((of) => pid !== undefined && of.includes(pid))
+  return party < 0 ? undefined : party
+}
+
+const proxies = new Proxies(() => random.uint32() / 2 ** 32)
 
 async function execute(command: ShaperCommand): Promise<ShaperResponse> {
   switch (command.kind) {
@@ -37,9 +39,8 @@ async function execute(command: ShaperCommand): Promise<ShaperResponse> {
       random = prng(command.seed)
       const ports: number[] = []
       for (const [party, port] of command.ports.entries()) {
-        await proxies.open(party, port)
-        proxies.up(party, true)
-        ports.push(Number(new URL(proxies.place(party).advertise).port))
+        ports.push(await proxies.listen(partyOf, party))
+        proxies.forward(party, port)
       }
       return { ports }
     }
@@ -47,10 +48,10 @@ async function execute(command: ShaperCommand): Promise<ShaperResponse> {
       pids = command.pids
       break
     case 'rules':
-      for (const { from, to, rule } of command.rules) proxies.set(from, to, { ...clear, ...rule })
+      for (const { from, to, rule } of command.rules) proxies.set(from, to, { ...healthyLink, ...rule })
       break
     case 'heal':
-      proxies.heal()
+      proxies.clear()
   }
   return { ports: [] }
 }

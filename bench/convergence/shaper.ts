@@ -2,12 +2,12 @@
 import { fork, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { fileURLToPath } from 'node:url'
-import type { Rule } from '../../test/cluster/proxy.ts'
+import type { LinkRule } from '../../packages/testing/cluster/network.ts'
 
 export interface DirectedRule {
   readonly from: number
   readonly to: number
-  readonly rule: Partial<Rule>
+  readonly rule: Partial<LinkRule>
 }
 
 export type ShaperCommand =
@@ -46,7 +46,7 @@ export class Shaper {
   }
 
   /** Sets the rule between each of `some` and each of `others`, in both directions. */
-  async between(some: readonly number[], others: readonly number[], rule: Partial<Rule>): Promise<void> {
+  async between(some: readonly number[], others: readonly number[], rule: Partial<LinkRule>): Promise<void> {
     const rules: DirectedRule[] = []
     for (const one of some) {
       for (const other of others) {

@@ -1,7 +1,7 @@
 /** The writer in a process of a fleet: on a fixed schedule, or as fast as the system accepts writes. */
 import { nowUs, untilUs } from './clock.ts'
 import type { Keys, Note, Pace, Burst, Written } from './control.ts'
-import { Histogram } from './histogram.ts'
+import { Histogram } from '../../packages/cli/bench/histogram.ts'
 import { stamped } from './stamp.ts'
 import type { OpenNode } from './system.ts'
 

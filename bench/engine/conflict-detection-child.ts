@@ -30,7 +30,8 @@ const pollIntervalMs = 50
 
 const [task = '', dir = '', agent = '', given = '', kind = '', address = ''] = process.argv.slice(2)
 const count = Number(given)
-const rules: readonly RuleDeclaration[] = kind === 'indexed' ? indexed : kind === 'none' ? [] : [{ rule: kind }]
+const rules: readonly RuleDeclaration[] =
+  kind === 'indexed' ? indexed : kind === 'none' ? [] : [{ rule: kind } as RuleDeclaration]
 const declared = rules.length === 0 ? {} : defineSpace({ rules })
 
 async function write(): Promise<void> {

@@ -2,6 +2,7 @@
 import { writeFileSync } from 'node:fs'
 import { parseArgs } from 'node:util'
 import { abuse } from '../service/abuse.ts'
+import { accuracy } from '../convergence/accuracy.ts'
 import { agents } from '../tasks/agents.ts'
 import { baseline } from './baseline.ts'
 import { bucket } from '../replication/bucket.ts'
@@ -26,6 +27,7 @@ import { machineLines, printed, requestRights, writeInto, type Measured, type Re
 import { recallSuite } from '../integrations/recall/suite.ts'
 import { scale } from '../replication/scale.ts'
 import type { Suite } from './scenario.ts'
+import { startup } from '../engine/startup.ts'
 import { store } from '../engine/store.ts'
 import { sync } from '../replication/sync.ts'
 import { tasks } from '../tasks/task-throughput.ts'
@@ -35,6 +37,7 @@ const suites: readonly Suite[] = [
   crdt,
   store,
   memory,
+  startup,
   http,
   abuse,
   hop,
@@ -61,6 +64,7 @@ ${suites.map(({ name, description }) => `  ${name.padEnd(8)} ${description}`).jo
 Other commands, each with its own --help:
   convergence  fleets of processes, compared with other systems
   compare      compares two convergence runs: regression or noise
+  accuracy     checks that skein bench reports a known delay, on four hosts in network namespaces
   baseline     compares bytes, round trips, copies and hops with the committed figures
   conflicts    recall and precision of conflict detection, for five ways in which two writes meet
   meaning      precision, recall and cost of a model as the detector of contradictions
@@ -128,6 +132,7 @@ async function runSuite({ name, scenarios }: Suite, quick: boolean, only: string
 }
 
 if (process.argv[2] === 'convergence') process.exit(await convergence(process.argv.slice(3)))
+if (process.argv[2] === 'accuracy') process.exit(await accuracy(process.argv.slice(3)))
 if (process.argv[2] === 'baseline') process.exit(await baseline(process.argv.slice(3)))
 if (process.argv[2] === 'conflicts') process.exit(await benchConflicts(process.argv.slice(3)))
 if (process.argv[2] === 'meaning') process.exit(await meaning(process.argv.slice(3)))

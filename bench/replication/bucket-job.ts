@@ -2,7 +2,7 @@
  * A short-lived bucket job: it starts, reads everything, writes, waits for the bucket's acknowledgement and exits.
  * Prints the number of entries that it found.
  */
-import { openNode } from '../../src/index.ts'
+import { openNode } from 'skein'
 
 const [bucket = '', fleetKey = ''] = process.argv.slice(2)
 const node = await openNode({ bucket, fleetKey })

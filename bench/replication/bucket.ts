@@ -3,12 +3,12 @@
  * job.
  */
 import { execFile } from 'node:child_process'
-import { mkdir, symlink, writeFile } from 'node:fs/promises'
+import { copyFile, mkdir } from 'node:fs/promises'
 import { setPriority } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { fileURLToPath } from 'node:url'
 import { promisify } from 'node:util'
+import { projectWithSkein } from '../../scripts/release/npm.ts'
 import { openNode } from '../../src/index.ts'
 import { set } from '../../test/support/machine/machine.test-kit.ts'
 import { newFleetKey } from '../../src/node/security/fleet-key.ts'
@@ -43,23 +43,11 @@ async function withBucket(work: (fleetKey: string, dir: string) => Promise<Outco
   })
 }
 
-/** The job as users run it, compiled to JavaScript. */
-async function compiled(dir: string): Promise<string> {
-  const root = fileURLToPath(new URL('../..', import.meta.url))
-  const settings = join(dir, 'tsconfig.json')
-  const extended = {
-    extends: join(root, 'tsconfig.build.json'),
-    include: [fileURLToPath(new URL('bucket-job.ts', import.meta.url))],
-    exclude: [],
-  }
-  await writeFile(
-    settings,
-    JSON.stringify({ ...extended, compilerOptions: { rootDir: root, outDir: join(dir, 'dist') } }),
-  )
-  await writeFile(join(dir, 'package.json'), '{ "type": "module" }')
-  await symlink(join(root, 'node_modules'), join(dir, 'node_modules'))
-  await promisify(execFile)(join(root, 'node_modules', '.bin', 'tsc'), ['-p', settings])
-  return join(dir, 'dist', 'bench', 'replication', 'bucket-job.js')
+/** Installs the package in a project in `dir`, and returns the path of the job there. The job has no type annotations. */
+async function installJob(dir: string): Promise<string> {
+  const program = join(await projectWithSkein(dir), 'job.js')
+  await copyFile(new URL('bucket-job.ts', import.meta.url), program)
+  return program
 }
 
 /** The mean interval between the writes of each member. */
@@ -200,7 +188,7 @@ const job: Scenario = {
       await host.synced()
       await host.close()
       const seconds: number[] = []
-      const program = await compiled(dir)
+      const program = await installJob(dir)
       for (let round = 0; round < (quick ? 3 : 15); round++) {
         const startMs = performance.now()
         const { stdout } = await promisify(execFile)(process.execPath, [program, bucket, fleetKey])

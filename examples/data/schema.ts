@@ -3,10 +3,15 @@ import { SkeinError, defineSpace, openNode } from 'skein'
 import { z } from 'zod'
 
 const tasks = defineSpace({
-  schema: z.object({
-    status: z.enum(['todo', 'doing', 'done']),
-    owner: z.object({ name: z.string(), shift: z.number().int().optional() }).optional(),
-  }),
+  schemas: {
+    // A schema applies to the records whose keys have its prefix.
+    't-': z.object({
+      status: z.enum(['todo', 'doing', 'done']),
+      owner: z.object({ name: z.string(), shift: z.number().int().optional() }).optional(),
+    }),
+    // Other types are named: the elements of a set, log or list, or the value of a register.
+    'audit/': { log: z.object({ did: z.string() }) },
+  },
 })
 
 await using node = await openNode({ memory: true })
@@ -27,9 +32,7 @@ try {
 }
 console.log(space.record('t-1').get().value?.status)
 
-// A space can have one schema per type: for the elements of a set, log or list, or for the value of a register.
-const mixed = defineSpace({ schema: { log: z.object({ did: z.string() }), register: z.number() } })
-const audit = node.space('audit', mixed).log('today')
+const audit = space.log('audit/today')
 audit.append({ did: 'refund' })
 console.log(audit.get().value[0]?.did)
 

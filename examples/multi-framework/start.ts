@@ -26,7 +26,7 @@ const oslo = await Host.open('oslo')
 const [lima, cairo] = await Promise.all([Host.open('lima', oslo), Host.open('cairo', oslo)])
 const client = await connect({ node: oslo.http, agent: 'editor' })
 // A review says which version of the notes it is about. If they have changed since then, that is a conflict.
-const rules = [{ rule: 'stale', prefix: 'review/', field: 'basedOn' }]
+const rules = [{ rule: 'stale', prefix: 'review/', field: 'basedOn' }] as const
 const space = client.space('fleet', defineSpace({ rules }))
 await space.budget('lines').grant(8).durable
 const world = createWorker(space)

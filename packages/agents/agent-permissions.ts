@@ -1,4 +1,7 @@
-/** The permissions of an agent: those implied by its manifest and plan, and those that they list explicitly. */
+/**
+ * Derives an agent's permissions from its manifest and its plan. Some permissions are implied, and others are listed
+ * explicitly under `rights`.
+ */
 import { parseGrant, type Grant } from '@skein/core/permissions'
 import type { ResolvedAgent } from './manifest.ts'
 

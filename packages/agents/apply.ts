@@ -44,7 +44,8 @@ export interface Authored extends Pick<WriteRequest, 'agent' | 'reason'> {
 const maxManifestBytes = 16_384
 /**
  * Maximum number of operations per delta. Each agent needs two operations, one for its record and one for its revision,
- * so a delta covers four agents. Four manifests of the maximum size stay far below a delta's limits.
+ * so a delta covers four agents. Even with four manifests of the maximum size, the delta stays far below its size
+ * limits.
  */
 const operationsPerDelta = 8
 
@@ -161,7 +162,7 @@ function parseManifest(file: unknown, at: number): ParsedManifest {
   const fields = asFields(file)
   const kind = validateManifest(file)
   const id = fields[kind] as string
-  // Encoding also rejects values that cannot be stored.
+  // `encodeValue` measures the manifest's size here, and also throws if a value cannot be stored.
   if (encodeValue(fields).length > maxManifestBytes) {
     throw new SkeinError('too_large', `the manifest of ${kind} ${id} must not exceed ${maxManifestBytes} bytes`)
   }

@@ -1,6 +1,7 @@
 /**
- * Derives an agent's child resources: the desired state that each reconciler is given for it. The controller writes
- * them to `want/<kind>/<id>`. The result is a pure function of the `AgentContext`.
+ * Derives an agent's child resources, such as its runtime, channels and subscription, as a pure function of the
+ * `AgentContext`. The controller writes the desired state of each child resource to `want/<kind>/<id>`, and the
+ * reconciler for that kind acts on it.
  */
 import { valueText, type Fields } from '@skein/core/common'
 import { channelNames, fillPlaceholders, spanMs, withPlan } from './manifest.ts'
@@ -64,9 +65,10 @@ export function channelsOf({ channels = {} }: ResolvedAgent): readonly (readonly
 }
 
 /**
- * Returns the child resources that the agent should have, such as its runtime and its channels. Preconditions only
- * delay adding a child resource. For example, a channel is added once the agent is running, and stays if the agent
- * later crashes. Only a change in payment or an operator removes a child resource.
+ * Returns the child resources that the agent should have, such as its runtime and its channels. A child resource is
+ * added only once its preconditions hold, but it is not removed if they stop holding. For example, a channel is added
+ * once the agent is running, and stays if the agent later crashes. Only a change in payment or an operator's action
+ * removes a child resource.
  *
  * Returns undefined if the child resources must be left as they are, because the agent is paused or its plan has no
  * record.
@@ -102,7 +104,8 @@ export function childResourcesOf(context: AgentContext): readonly ChildResource[
     )
   }
 
-  // Two instances would both reply to every customer, so an instance on another host must be removed first.
+  // Do not start the agent while it still has an instance on another host. Two instances would both reply to every
+  // customer.
   const isElsewhere = [...remainingKinds, ...desiredKinds].some((kind) => isRuntime(kind) && kind !== runtime[0]?.kind)
   const mayBegin = isTrue('Paid') && isTrue('ModelReady') && !isElsewhere
   const runs = runtime.filter(({ kind }) => mayBegin || (desiredKinds.includes(kind) && conditions.Paid?.is !== 'no'))
@@ -112,7 +115,8 @@ export function childResourcesOf(context: AgentContext): readonly ChildResource[
     ...(isStopped(agent, holds) ? [] : runs),
     ...channelsOf(agent)
       .filter(([kind]) => isTrue('Running') || desiredKinds.includes(kind))
-      // Desiring `error: null` causes a channel that reports an error to be set up again.
+      // Add `error: null` to each channel's desired state. If the provider reports an error for the channel, that error
+      // counts as drift, and the reconciler sets the channel up again.
       .map(([kind, fields]) => ({ kind, id, fields: { ...fields, error: null } })),
   ]
 }
@@ -130,8 +134,8 @@ export function volumeExpiresAt({ deleting, onDelete }: AgentRecord): number | u
 }
 
 /**
- * Reports whether `kind` is a kind of child resource that the controller manages for agents. The id of a record does
- * not show this, because other kinds, such as those of user-defined reconcilers, may also use an agent's id.
+ * Reports whether `kind` is one of the kinds of child resource that the controller manages for agents. A resource's id
+ * is not enough to tell, because a user-defined reconciler may also use agent names as ids.
  */
 export function isChildResourceKind(kind: string): boolean {
   return (

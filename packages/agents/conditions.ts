@@ -58,7 +58,7 @@ export function parseConditions(value: unknown): Conditions {
 export interface ChildObservation {
   /** The recorded state, from `seen/<kind>/<id>`. */
   readonly recorded: RecordedState
-  /** Why the resource's system could not be queried in the last sweep. */
+  /** Why the resource's provider could not be queried in the last sweep. */
   readonly failed?: string
   /** The error of the last repair, while the repair is still needed. */
   readonly error?: string
@@ -129,8 +129,8 @@ function paid(observed: FullObservation): Finding {
   const { recorded, uncertainty } = childState(observed, 'access')
   if (uncertainty !== undefined && Object.keys(recorded.observed).length === 0) return uncertainty
   const subscriptions = Object.values(recorded.observed).flat()
-  // If a repair is planned for the subscription's status, use the status that the repair would write, because it comes
-  // from the authoritative side. Otherwise use the observed status.
+  // Determine the subscription's status. If the recorded drift plans to change the status, use the planned value,
+  // because that value comes from the source of truth. Otherwise use the observed status.
   const status =
     recorded.drift.find(({ to = {} }) => 'status' in to)?.to?.['status'] ??
     subscriptions.find(({ fields }) => 'status' in fields)?.fields['status']
@@ -249,7 +249,7 @@ function working({ agent: { checks }, isIdle = false }: FullObservation): Findin
   return no('idle', `it has not picked up a task within ${checks.takesTaskWithin}`)
 }
 
-/** Returns the string that a system reports in a field of the resource. */
+/** Returns the string that the provider reports in a field of the resource. */
 function observedText({ observed }: RecordedState, field: string): string | undefined {
   const values = Object.values(observed).flatMap((resources) => resources.map(({ fields }) => fields[field]))
   return values.find((value) => typeof value === 'string')

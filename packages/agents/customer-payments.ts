@@ -75,7 +75,9 @@ interface Subscription {
 }
 
 type OwnerLookup = (subscription: Subscription) => string | undefined
-/** Cached, because a sweep over all payments needs the lookup once per payment. */
+/**
+ * Caches the result of `subscriptionOwnerLookup`, because a scan of all payments calls that function once per payment.
+ */
 const ownerLookupCache = new WeakMap<AgentEntries, { readonly version: number; readonly owners: OwnerLookup }>()
 
 /**

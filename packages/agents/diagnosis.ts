@@ -283,7 +283,10 @@ const conditionLabels: Readonly<Record<Exclude<ConditionName, 'Ready'>, string>>
   Working: 'tasks',
 }
 
-/** Reasons for which a condition holds vacuously, because there is nothing that could fail. */
+/**
+ * Reasons that make a condition true only because there is nothing to check. For example, `Paid` is true with the
+ * reason `free` if the plan has no price.
+ */
 const vacuousReasons: readonly string[] = ['free', 'no_pool', 'no_channel', 'no_checks']
 
 /**

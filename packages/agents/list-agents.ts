@@ -154,7 +154,8 @@ async function collectFacts(service: Service, caller: Caller, name: string): Pro
   for await (const { agent, status, host, conditions } of listManagedAgents(service, caller, name)) {
     const facts = factsOf(agent)
     facts.status = status
-    // A controller watches the process, so the agent need not publish presence itself.
+    // Derive the agent's state from its `Running` condition. A controller watches the agent's process, so this works
+    // even if the agent publishes no presence.
     const running = conditions.Running?.is
     const node = agents.get(`keeper@${host}`)?.node
     if (running === 'yes' && node !== undefined) facts.node ??= node
@@ -163,7 +164,7 @@ async function collectFacts(service: Service, caller: Caller, name: string): Pro
   return agents
 }
 
-/** The number of a coding agent's files that are shown. */
+/** Maximum number of file names shown for a coding agent. */
 const maxFilesShown = 2
 
 function describeActivity(value: unknown): string | undefined {
@@ -213,7 +214,10 @@ export async function* listManagedAgents(
   }
 }
 
-/** Returns the problem that a reconciler has found, ignoring lag. */
+/**
+ * Returns the problem that a reconciler has found with an agent. Differences that are too recent to count as drift
+ * (`lag`) are ignored.
+ */
 function problemOf(drift: readonly Difference[]): AgentFacts['problem'] {
   const find = (kind: Difference['class']): Difference | undefined =>
     drift.find(

@@ -115,9 +115,9 @@ const tools = {
 
 const permission = `(${allPermissions.join('|')})`
 /**
- * Matches the placeholder `{agent}` or `{tenant}` in a permission. Customers may choose these names, so the pattern
- * below restricts placeholders in two ways. A placeholder cannot be the whole name of a space. It also cannot end a key
- * prefix, because the prefix would then match the longer names of other customers too.
+ * Matches the placeholder `{agent}` or `{tenant}` in a permission. Customers may choose their agent and tenant names,
+ * so the pattern below restricts where a placeholder may appear. It cannot be the whole name of a space. It also cannot
+ * be at the end of a key prefix, because the prefix for the tenant `acme` would then also match the keys of `acme2`.
  */
 const placeholder = '\\{(agent|tenant)\\}'
 const extraPermissions = described(
@@ -284,8 +284,8 @@ export function withPlan(agent: AgentRecord, plan: AgentPlan): ResolvedAgent {
   const { plan: _, version: _version, channels: planned = {}, ...defaults } = fillPlaceholders(allowed, names)
   const { most: _most, ...channelDefaults } = planned
   const own = agent.channels ?? {}
-  // An agent inherits a channel from its plan in two cases: the agent names the channel itself, or the plan supplies
-  // the channel's secret, so that the agent needs to configure nothing.
+  // An agent inherits a channel from its plan in two cases. Either the agent's manifest names the channel too, or the
+  // plan supplies the channel's secret, which leaves nothing for the manifest to configure.
   const inherited = Object.entries(channelDefaults).filter(
     ([name, config]) => name in own || config?.secret !== undefined,
   )

@@ -31,8 +31,8 @@ export function observeOnlyUntil(record: unknown): number {
 
 /**
  * Returns the fields that a starting controller must set in the observe-only record, or undefined if there is nothing
- * to write. A controller writes its `repair` setting in two cases: no host has recorded a setting yet, or this host has
- * recorded a different one.
+ * to write. A controller writes its `repair` setting in two cases: no host has recorded a setting yet, or this host's
+ * setting has changed since it was recorded.
  */
 export function beginObserveOnly(
   record: unknown,

@@ -68,7 +68,8 @@ export function advanceRollout(
 /** Returns the time at which this agent reverts to the previous plan unless it recovers. */
 export function revertsAt(agent: string, record: unknown, { Ready }: Conditions): number | undefined {
   const current = parseRollout(record)
-  // An escalation (`asks`) counts as unhealthy too, because an agent in a crash loop is escalated after its third exit.
+  // The reason `asks`, which means that an escalation is open, also counts as unhealthy. An agent in a crash loop gets
+  // that reason, because it is escalated after its third exit.
   const isUnhealthy = Ready?.reason === 'degraded' || Ready?.reason === 'asks'
   return current !== undefined && isUnhealthy && Ready.since >= current.at && reaches(current, agent)
     ? Ready.since + soakTimeMs
@@ -81,7 +82,8 @@ export function revertsAt(agent: string, record: unknown, { Ready }: Conditions)
  */
 export function beginRollout(before: Fields, first: string | undefined, nowMs: number): Fields {
   if (first === undefined) return { earlier: null, rollout: null }
-  // If a rollout is in progress or was stopped, most agents still run the plan that preceded it.
+  // Choose the plan to roll back to. Normally this is the plan being replaced. If that plan's own rollout is unfinished
+  // or was stopped, keep the plan before it, which most agents still run.
   const earlier = parseRollout(before) === undefined ? manifestFieldsOf(before) : unwrapCell(before['earlier'])
   return { earlier: wrapInCell(earlier), rollout: wrapInCell({ stage: 'one', first, at: nowMs }) }
 }

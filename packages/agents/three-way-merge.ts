@@ -1,8 +1,8 @@
 /**
- * Computes what applying a manifest changes in the stored record of an agent or a plan. Each field is compared in three
- * versions: the last applied manifest, the stored record, and the new manifest. If the first two differ, another writer
- * has changed the field, and it is left alone. A pipeline that applies a stale manifest therefore does not undo other
- * writers' work.
+ * Computes what applying a manifest changes in the stored record of an agent or a plan. Three versions of each field
+ * are compared: the last applied manifest, the stored record, and the new manifest. If the stored record differs from
+ * the last applied manifest, another writer has changed the field, and the field is left alone. A deployment pipeline
+ * that applies a stale manifest therefore does not undo other writers' changes.
  */
 import { asFields, asList, isObject, type Fields, type Value } from '@skein/core/common'
 import { isEqual } from '@skein/core/tasks'

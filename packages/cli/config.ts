@@ -382,7 +382,8 @@ export function resolveConfig({ flags = {}, environment = {}, file, readKeyFile 
     else if (Object.hasOwn(fileValues, name)) read(`${file?.path ?? ''}: ${name}`, fileValues[name])
     else {
       sources[name] = 'default'
-      // A list setting defaults to an empty list, not to undefined.
+      // Use the setting's default, or undefined if it has none. List settings declare an empty list as their default,
+      // so they are never undefined.
       values[name] = fallback === undefined ? undefined : reader.read(fallback)
     }
   }

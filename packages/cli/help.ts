@@ -3,7 +3,9 @@ import { sentence } from '@skein/core/common'
 import { commonOptions, nodeOptions, optionsOf, usageOf, type Command, type Options } from './command.ts'
 
 /** Width of the name column. A longer name gets a line of its own. */
-const nameColumn = 26
+const usageColumn = 26
+/** The same for a list of bare command names. */
+const shortNameColumn = 12
 const maxColumns = 100
 
 /**
@@ -33,29 +35,32 @@ export function helpFor(
   ].join('\n')
 }
 
-/** The commands listed in the introductory help. */
-const starterCommands = [
-  'init',
-  'issue',
-  'assignments',
-  'apply',
-  'agents',
-  'tasks',
-  'budget',
-  'set',
-  'get',
-  'ui',
-  'health',
-  'demo',
+const title = 'skein: a distributed CRDT replica-sync service for agent fleets'
+
+/** The sections of the introductory help, in the order of the README. A section lists commands, or has a text. */
+const introduction: readonly { readonly heading: string; readonly commands?: string[]; readonly text?: string }[] = [
+  { heading: 'See it work', commands: ['demo'] },
+  { heading: 'Run a node on each agent host', commands: ['up', 'down', 'status', 'peers', 'verify', 'ui'] },
+  { heading: 'Read, write and resolve conflicts', commands: ['set', 'get', 'ls', 'watch', 'conflicts'] },
+  { heading: 'Embed a node in an agent', text: "import { openNode } from 'skein'" },
+  { heading: 'Measure convergence lag', commands: ['bench'] },
+  { heading: 'Test your agents on a cluster', text: "import { cluster } from 'skein/testing'" },
+  { heading: 'Built on it', commands: ['tasks', 'budget', 'drift', 'agents', 'init'] },
 ]
 
 export function introductoryHelp(table: readonly Command[], columns: number, program: string = 'skein'): string {
   const width = Math.min(columns, maxColumns)
-  const starters = starterCommands.flatMap((name) => table.filter((command) => command.name === name))
-  return [
-    'skein: replicated state for agent fleets',
+  const sections = introduction.flatMap(({ heading, commands = [], text }) => [
     '',
-    ...starters.flatMap((command) => commandLines(command, width)),
+    `${heading}:`,
+    ...commands
+      .flatMap((name) => table.filter((command) => command.name === name))
+      .flatMap(({ name, summary }) => entry(name, summary, width, shortNameColumn)),
+    ...(text === undefined ? [] : [`  ${text}`]),
+  ])
+  return [
+    title,
+    ...sections,
     '',
     ...wrapText(
       `\`${program} help all\` lists all ${table.length} commands, and \`${program} COMMAND --help\` explains one, with an example.`,
@@ -67,7 +72,7 @@ export function introductoryHelp(table: readonly Command[], columns: number, pro
 export function helpForAll(table: readonly Command[], columns: number, program: string = 'skein'): string {
   const width = Math.min(columns, maxColumns)
   return [
-    'skein: replicated state for agent fleets',
+    title,
     '',
     ...table.flatMap((command) => commandLines(command, width)),
     '',
@@ -92,7 +97,7 @@ function optionLines(options: Options, width: number): string[] {
   )
 }
 
-function entry(name: string, description: string, width: number): string[] {
+function entry(name: string, description: string, width: number, nameColumn: number = usageColumn): string[] {
   const indent = ' '.repeat(nameColumn + 2)
   const [first = '', ...more] = wrapText(description, Math.max(20, width - nameColumn - 2))
   const rest = more.map((line) => indent + line)

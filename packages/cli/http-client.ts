@@ -63,7 +63,7 @@ export class Client {
 
   constructor(config: ClientConfig) {
     this.node = config.node
-    // A token read from a file ends with a newline.
+    // Trim the token, because a token read from a file ends with a newline.
     this.#config = { ...config, token: config.token?.trim() }
     if (/[^!-~]/.test(this.#config.token ?? '')) throw new UsageError('SKEIN_TOKEN contains invalid characters')
     this.#socketPath = /^unix:(?:\/\/)?(.+)$/.exec(resolveNodeAddress(config.node))?.[1]
@@ -122,7 +122,7 @@ export class Client {
       accept: 'application/json',
       ...(options.body !== undefined && { 'content-type': 'application/json' }),
       ...(token !== undefined && { authorization: `Bearer ${token}` }),
-      // Headers are ASCII, but agent names may not be.
+      // Percent-encode the agent's name, because header values must be ASCII.
       ...(agent !== undefined && { 'skein-agent': encodeURIComponent(agent) }),
       ...options.headers,
     }

@@ -163,7 +163,7 @@ function callOf({ args, options }: ParsedArguments, screen: Screen, node: () => 
       (client ??= new Client({
         node: node(),
         token: env['SKEIN_TOKEN'] || undefined,
-        // With a token, the node derives the agent from it.
+        // Send no default agent name if there is a token, because the node then takes the name from the token.
         agent: text('agent') ?? (env['SKEIN_AGENT'] || (env['SKEIN_TOKEN'] ? undefined : defaultAgent)),
       })),
   }

@@ -19,7 +19,8 @@ export interface Invocation {
 }
 
 export function programOf({ script, checkout, cwd, environment, platform }: Invocation): string {
-  // Installed, or linked into the PATH by `npm link` or `npm install --global`.
+  // The CLI is on the PATH as `skein` if it is an installed package, or a checkout that was linked with `npm link` or
+  // `npm install --global`.
   if (checkout === undefined || basename(script) === 'skein') {
     return environment['npm_command'] === 'exec' ? 'npx skein' : 'skein'
   }

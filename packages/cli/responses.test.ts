@@ -10,6 +10,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { describe, expect, test } from 'vitest'
 import { backup } from '../../src/node/open/backup.ts'
 import { limits } from '../../src/base/limits.ts'
+import { runCommand } from '../../test/support/cli/run-command.ts'
 import { serveNode, temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
 import { TokenStore } from '../../src/service/auth/tokens.ts'
 import { tokensPath } from '../../src/node/storage/data-dir-files.ts'
@@ -21,34 +22,13 @@ import {
   UsageError,
   countOption,
   toErrorReport,
-  type CommandResult,
   type Call,
   type Table,
 } from './command.ts'
-import { commands } from './commands/all-commands.ts'
-import { matchCommand, parse } from './parse-arguments.ts'
 import { Screen } from './terminal.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
 const nowhere = { write: () => true }
-
-async function runCommand(words: readonly string[], more: Partial<Call> = {}): Promise<CommandResult | undefined> {
-  const found = matchCommand(words, commands)
-  if (found === undefined) throw new Error(`there is no command ${words.join(' ')}`)
-  const { args, options } = parse(found.command, found.rest)
-  const call: Partial<Call> = {
-    args,
-    json: false,
-    environment: { SKEIN_NODE: 'a node elsewhere' },
-    screen: new Screen(nowhere, nowhere, {}),
-    stop: new AbortController().signal,
-    has: (option) => options.has(option),
-    text: (option) => options.get(option)?.at(-1),
-    texts: (option) => options.get(option) ?? [],
-    ...more,
-  }
-  return found.command.run(call as Call)
-}
 
 /** Returns a fake client whose calls are handled by `respond`. */
 function fakeClient(

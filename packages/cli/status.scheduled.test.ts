@@ -37,7 +37,7 @@ test('a node that reaches none of its former peers is not synced, until they are
   await using again = await daemon(['--dir', dir])
   const { code, out, err } = await ask(again, 'status')
   expect(code).toBe(1)
-  expect(out).toMatch(/^synced {2}no: 0 of 1 peer reachable$/m)
+  expect(out).toMatch(/^synced {2}no: 1 of 2 nodes unreachable since \d\d:\d\d \(down, or a partition\)/m)
   expect(err).toContain(`peers forget ${other.ready.node}`)
   expect((await ask(again, 'peers', 'forget', other.ready.node)).code).toBe(0)
   expect((await ask(again, 'status')).code).toBe(0)
@@ -80,15 +80,17 @@ test('[FL16] members that are away and lack changes are named, beside those that
   } as Partial<PeerView> as PeerView
   const lines = (peers: readonly PeerView[]): unknown => describeSyncStatus({ ...quiet, peers }).line
   const dead: PeerView = { ...peer, node: 'c', state: 'dead', missing: { locally: 0, onPeer: 5 } }
-  expect(lines([peer, dead])).toBe('this node is up to date; not yet acknowledged by c (unreachable, 5 changes)')
+  expect(lines([peer, dead])).toBe(
+    'unknown: 1 of 3 nodes unreachable (down, or a partition): c (5 changes unacknowledged)',
+  )
   expect(lines([{ ...peer, nameCollisions: ['s'] }])).toBe('no: peers have a different space of the same name: s at b')
   expect(lines([peer, { ...peer, node: 'd', unreplicatedSpaces: 2 }])).toBe(
     "no: 2 spaces of d exceeded this node's limits; see the log",
   )
   const many = Array.from({ length: 9 }, (_, at) => ({ ...dead, node: `d${at}` }))
   expect(lines([peer, ...many])).toBe(
-    'this node is up to date; not yet acknowledged by d0 (unreachable, 5 changes), d1 (unreachable, 5 changes), d2 (unreachable, 5 changes) and 6 more',
+    'unknown: 9 of 11 nodes unreachable (down, or a partition): d0 (5 changes unacknowledged), d1 (5 changes unacknowledged), d2 (5 changes unacknowledged) and 6 more',
   )
   // Nobody waits for him any more.
-  expect(lines([peer, { ...dead, onRoster: false }])).toBe('yes, with 1 peer')
+  expect(lines([peer, { ...dead, onRoster: false, forgotten: true }])).toBe('yes, with 1 peer')
 })

@@ -94,10 +94,12 @@ test('a failed task is escalated, and can be retried or cancelled', async () => 
   expect(await output(['tasks', 'decide', 'fleet', 'review/43', 'retry'])).toBe('decided. A worker retries the task.\n')
   await fail()
   expect(await output(['tasks', 'retry', 'fleet', 'review/43', '--reason', 'the token is renewed'])).toMatch(
-    /^decided\. /,
+    /^retrying review\/43\. /,
   )
   await fail()
-  expect(await output(['tasks', 'cancel', 'fleet', 'review/43', '--reason', 'closed'])).toMatch(/^decided\. /)
+  expect(await output(['tasks', 'cancel', 'fleet', 'review/43', '--reason', 'closed'])).toMatch(
+    /^cancelled review\/43\. /,
+  )
   expect(await output(['tasks', 'fleet', 'review', '--state', 'cancelled'])).toEqual(
     expect.stringMatching(/^review\/43\tcancelled\toperator cancelled it: closed\.\t\S+Z\n$/),
   )
@@ -138,7 +140,9 @@ test('an effect with an unknown outcome shows its guarantee and the commands tha
   expect((await run([...release, '--yes'])).err).toContain('the task is not exclusive')
   await output(['tasks', 'decide', 'shop', 'refund/o-9', 'done', 're_51'])
   expect(await json(['tasks', 'show', 'shop', 'refund/o-9'])).toMatchObject({ state: 'done', receipt: 're_51' })
-  expect(await output(['tasks', 'undo', 'shop', 'refund/o-9', '--reason', 'the wrong customer'])).toBe('decided\n')
+  expect(await output(['tasks', 'undo', 'shop', 'refund/o-9', '--reason', 'the wrong customer'])).toBe(
+    'undoing refund/o-9\n',
+  )
   expect(await output(['tasks', 'shop'])).toMatch(/^refund\/o-9\tcancelled\toperator undid it: the wrong customer\./)
 })
 

@@ -20,9 +20,9 @@ export class Screen {
   readonly #out: Output
   readonly #errors: Output
   /**
-   * Lets this class print its own colour codes while it escapes the control characters of untrusted text. `paint`
-   * writes this marker in place of the ESC character. `shown` first escapes all real control characters, and then turns
-   * the marker into ESC. The marker is random, so untrusted text cannot forge it.
+   * A placeholder for the ESC character, which lets this class print its own colour codes while still escaping the
+   * control characters in untrusted text. `paint` writes this marker in place of ESC. `shown` first escapes all real
+   * control characters, and then turns the marker into ESC. The marker is random, so untrusted text cannot forge it.
    */
   readonly #escapeMarker = String(Math.random())
   #progress = ''
@@ -31,12 +31,16 @@ export class Screen {
     this.#out = out
     this.#errors = errors
     this.isTerminal = out.isTTY === true
-    // As no-color.org defines it: NO_COLOR counts if it is set and not empty.
+    // Disable colour if NO_COLOR is set and not empty, as no-color.org specifies.
     this.hasColour = this.isTerminal && (environment['NO_COLOR'] ?? '') === '' && environment['TERM'] !== 'dumb'
   }
 
   get columns(): number {
     return columnsOf(this.#out)
+  }
+
+  get showsProgress(): boolean {
+    return this.#errors.isTTY === true
   }
 
   line(text: string): void {
@@ -66,7 +70,7 @@ export class Screen {
 
   /** Prints a progress line that overwrites the previous one. Does nothing unless standard error is a terminal. */
   progress(text: string): void {
-    if (this.#errors.isTTY !== true) return
+    if (!this.showsProgress) return
     this.clearProgress()
     this.#progress = oneLine(text).slice(0, Math.max(0, columnsOf(this.#errors) - 1))
     this.#errors.write(this.#progress)
@@ -116,6 +120,16 @@ export class Screen {
       return cells.join('  ')
     }
     return [lineOf(columns.map((name) => ({ text: name.toUpperCase(), tone: 'dim' }))), ...rows.map(lineOf)]
+  }
+
+  /** Formats rows with aligned columns. Unlike `grid`, it adds no heading and truncates nothing. */
+  align(rows: readonly (readonly Cell[])[]): string[] {
+    const widths = (rows[0] ?? []).map((_, index) => Math.max(...rows.map((row) => width(plainCell(row[index] ?? '')))))
+    const format = (cell: Cell, index: number): string => {
+      const text = index === widths.length - 1 ? plainCell(cell) : padded(plainCell(cell), widths[index] ?? 0)
+      return typeof cell === 'string' ? text : this.paint(cell.tone, text)
+    }
+    return rows.map((row) => row.map(format).join('  '))
   }
 
   paint(tone: Tone, text: string): string {
@@ -174,7 +188,10 @@ export function sizeText(sizeBytes: number): string {
   return `${size >= 100 || at === 0 ? Math.round(size) : size.toFixed(1)} ${names[at] ?? ''}`
 }
 
-/** Formats an age. It may be negative if the local clock is behind. */
+/**
+ * Formats an age, such as `5 min ago`. An age below one second is shown as `now`. That includes a negative age, which
+ * occurs if the local clock is behind.
+ */
 export function agoText(ms: number): string {
   return ms < 1000 ? 'now' : `${durationText(ms)} ago`
 }

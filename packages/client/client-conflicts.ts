@@ -61,8 +61,8 @@ export class ClientConflicts {
   }
 
   /**
-   * Returns the changes to a conflict's entries around the time of the conflict, oldest first, and which of them each
-   * side had seen. Limited to what the node's log retains.
+   * Returns the changes to a conflict's entries around the time of the conflict, oldest first. Each change says which
+   * sides of the conflict had seen it. Only changes that are still in the node's log are returned.
    */
   async history(id: string, options: SpaceScopedOptions = {}): Promise<readonly ConflictHistoryItem[]> {
     return (await this.#request('conflictHistory', { conflict: checkId(id) }, options)).items
@@ -178,8 +178,8 @@ function checkId(id: unknown): string {
 export class ConflictWatch extends LinkWatch<ConflictEvent | ConflictGap> {
   readonly #space: string | undefined
   /**
-   * True once the watch has been started. Changes during a disconnection are not reported, so a restart must emit a
-   * gap.
+   * True once the watch has been started. Conflict events during a disconnection are lost, so every later start of the
+   * watch must emit a `gap` event.
    */
   #hasBegun = false
 

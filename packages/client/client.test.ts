@@ -7,6 +7,7 @@ import { SkeinError } from '../../src/base/errors.ts'
 import { limits } from '../../src/base/limits.ts'
 import { jsonOf } from '../../src/base/encoding/json.ts'
 import { serveNode, temporaryDir, type ServedNode } from '../../test/support/service/http/server.test-kit.ts'
+import { handleOf } from '../../test/support/handle-of-type.ts'
 import { defineSpace } from '../../src/node/api/define-space.ts'
 import { SkeinNode } from '../../src/node/node.ts'
 import { TokenStore } from '../../src/service/auth/tokens.ts'
@@ -91,8 +92,8 @@ test('every type reads the same as on an embedded node, both empty and written',
     'doc',
   ] as const
   for (const type of types) {
-    const read = await remote[type](`empty-${type}`).get()
-    expect(read, type).toEqual(embedded[type](`empty-${type}`).get())
+    const read = await handleOf(remote, type, `empty-${type}`).get()
+    expect(read, type).toEqual(handleOf(embedded, type, `empty-${type}`).get())
   }
   remote.register('register').set([1, { a: null }])
   remote.record('record').set({ a: 1, b: { c: 'x' }, gone: 1 })
@@ -119,14 +120,16 @@ test('every type reads the same as on an embedded node, both empty and written',
   remote.doc('doc').set(['a'], { b: 1 })
   for (const type of types) {
     // A read after a write sees it, although nothing was awaited in between.
-    const { version, ...read } = await remote[type](type).get()
-    const { version: dots, ...own } = embedded[type](type).get()
+    const { version, ...read } = await handleOf(remote, type, type).get()
+    const { version: dots, ...own } = handleOf(embedded, type, type).get()
     expect(read, type).toEqual(own)
     expect(version.startsWith(dots), type).toBe(true)
     expect(read.by?.agent).toBe('agent-7')
-    const siblings = await remote[type](type).siblings()
-    expect(siblings.length, type).toBe(embedded[type](type).siblings().length)
-    expect(await remote[type](type).history()).toEqual((await embedded[type](type).history()).map(jsonOf))
+    const siblings = await handleOf(remote, type, type).siblings()
+    expect(siblings.length, type).toBe(handleOf(embedded, type, type).siblings().length)
+    expect(await handleOf(remote, type, type).history()).toEqual(
+      (await handleOf(embedded, type, type).history()).map(jsonOf),
+    )
   }
   expect((await Array.fromAsync(remote.entries())).map(({ key }) => key)).toEqual([...types].sort())
   expect((await Array.fromAsync(remote.entries('re'))).map(({ key }) => key)).toEqual(['record', 'register'])

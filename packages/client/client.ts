@@ -1,19 +1,20 @@
 /** The client for a node in another process. Its API mirrors that of an embedded node. */
 import { toHex } from '@skein/core/bytes'
-import { SkeinError, type Value } from '@skein/core/common'
+import { limits, SkeinError, type Value } from '@skein/core/common'
 import { decodeValue } from '@skein/core/msgpack'
 import { checkOptions, maxTimerMs } from '@skein/core/util'
-import type { RuleSet, SpaceDefinition, SpaceSchemas, SpaceStatus } from '@skein/core'
+import type { ReachOptions, RuleSet, SpaceDefinition, SpaceSchemas, SpaceStatus } from '@skein/core'
 import type { Caller, CallInput, CallName, NodeView, ResponseOf, VerifiedSpace } from '@skein/core/plugin'
 import type { Grant } from '@skein/core/permissions'
 import { call } from './typed-requests.ts'
+import { waitParameter } from './receipt.ts'
 import { checkJson } from './check-json.ts'
 import { targetOf, type Dial } from './stream-connection.ts'
 import { Session, type ClientEvent, type SessionOptions } from './reconnecting-session.ts'
 import { ClientConflicts } from './client-conflicts.ts'
 import type { CallOptions } from './remote-handles.ts'
 import { ClientSpace } from './space.ts'
-import { decodeEscalation } from '@skein/core/handles'
+import { checkDefinition, decodeEscalation } from '@skein/core/handles'
 
 export interface ConnectOptions {
   /**
@@ -31,8 +32,8 @@ export interface ConnectOptions {
   readonly timeoutMs?: number
   readonly signal?: AbortSignal
   /**
-   * Called when a connection opens or closes. Also called when a write fails and the application has not awaited
-   * anything on the write's receipt.
+   * Called when a connection opens or closes. Also called when a write fails and the application is not awaiting the
+   * write's receipt, so that the failure does not go unnoticed.
    */
   readonly onEvent?: (event: ClientEvent) => void
 }
@@ -40,6 +41,7 @@ export interface ConnectOptions {
 /** The default address of a node on this host. */
 const defaultNodeUrl = 'http://127.0.0.1:7401'
 const defaultConnectTimeoutMs = 10_000
+const defaultSyncTimeoutMs = 10_000
 const defaultCloseTimeoutMs = 5_000
 const redeclareIntervalMs = 1_000
 
@@ -75,15 +77,17 @@ export class SkeinClient implements AsyncDisposable {
   }
 
   /**
-   * Returns a handle to a space, without contacting the node. The first write creates the space. `definition` gives the
-   * entries their TypeScript types. If it has conflict rules, they are declared at the node unless the space already
+   * Returns a handle to a space, without contacting the node. The first write creates the space. The schemas of `definition`
+   * type the handles and validate their writes. If it has conflict rules, they are declared at the node unless the space already
    * has them.
    */
   space<Schemas extends SpaceSchemas = SpaceSchemas>(
     name: string,
     definition?: SpaceDefinition<Schemas>,
   ): ClientSpace<Schemas> {
-    const space = new ClientSpace<Schemas>(this.#session, name, this.#agent === undefined ? {} : { agent: this.#agent })
+    if (definition !== undefined) checkDefinition(definition)
+    const settings = this.#agent === undefined ? {} : { agent: this.#agent }
+    const space = new ClientSpace<Schemas>(this.#session, name, settings, definition?.schemas)
     if (definition?.rules !== undefined) this.#declare(name, definition.rules)
     return space
   }
@@ -175,6 +179,32 @@ export class SkeinClient implements AsyncDisposable {
   /** Returns the state of the node and its peers, including replication lag. */
   async status(options: CallOptions = {}): Promise<NodeView> {
     return call(this.#session, 'status', {}, options.signal)
+  }
+
+  /**
+   * Resolves once every member has stored all of the connected node's data, including this client's earlier writes, and
+   * the node has everything that the members had. Rejects with `replication_timeout`, which names the members that did
+   * not confirm, including those that are down or partitioned. Pass `peers: 'alive'` to ignore those.
+   */
+  async synced(options: ReachOptions & { readonly spaces?: readonly string[] } = {}): Promise<void> {
+    const {
+      peers = 'all',
+      timeoutMs = defaultSyncTimeoutMs,
+      signal,
+      spaces,
+    } = checkOptions(options, ['peers', 'timeoutMs', 'signal', 'spaces'])
+    for (const untilMs = performance.now() + timeoutMs; ;) {
+      // The node limits how long a single request may wait, so a longer timeout takes several requests.
+      const leftMs = Math.max(0, Math.round(untilMs - performance.now()))
+      const request = { spaces, wait: waitParameter(peers), timeoutMs: Math.min(leftMs, limits.waitMs) }
+      try {
+        await call(this.#session, 'synced', request, signal)
+        return
+      } catch (error) {
+        const isTimeout = error instanceof SkeinError && error.code === 'replication_timeout'
+        if (!isTimeout || leftMs <= limits.waitMs) throw error
+      }
+    }
   }
 
   /**

@@ -10,6 +10,7 @@ export type { ClientReceipt } from './receipt.ts'
 export type { ClientWatch } from './watch.ts'
 export type { ClientPresence, ClientPresenceWatch } from './presence.ts'
 export type {
+  AnySpace,
   AttemptView,
   ExportOptions,
   HoldOptions,

@@ -70,7 +70,8 @@ export const dialFromNode: Dial = (target, token, timeoutMs, handlers) => {
     close() {
       if (web.readyState !== WebSocket.OPEN) return web.terminate()
       web.close()
-      // A server that ignores the close frame must not delay process exit.
+      // Drop the connection if the server has not completed the close handshake after a second, so that it cannot delay
+      // this process's exit.
       setTimeout(() => web.terminate(), 1000).unref()
     },
   }

@@ -30,9 +30,9 @@ export abstract class PendingWrites<Reply extends { readonly durable: boolean } 
   #receipts: ClientReceipt<unknown>[] = []
   #response: Reply | undefined
   /**
-   * The error with which the request failed. A request that was applied but is not yet durable gets resent, so
-   * `#response` may be set as well. In that case only the resend failed: the writes were applied, but whether they are
-   * durable is unknown.
+   * The error with which the request failed. `#response` may be set too, because a request is resent if its first
+   * response says that the writes are not durable yet. If both are set, only the resend failed: the writes were
+   * applied, but whether they are durable is unknown.
    */
   #error: SkeinError | undefined
   #isSettled = false
@@ -195,9 +195,9 @@ export class WriteGroup extends PendingWrites<GroupResponse> {
   }
 
   /**
-   * Builds the request for all writes of the group. On a resend, the node might accept a write that it rejected before,
-   * although the application has already been told of the failure. Each rejected write is therefore replaced by a dummy
-   * row that the node always rejects.
+   * Builds the request for all writes of the group. On a resend, each write that the node has already rejected is
+   * replaced by a dummy row that the node always rejects. Otherwise the node might accept the write this time, after
+   * the application has been told that it failed.
    */
   request(id: number): NewRequest {
     const rows = this.hasRejections

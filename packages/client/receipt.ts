@@ -71,7 +71,7 @@ export class ClientReceipt<Result = undefined> {
 
   /**
    * Waits until the requested number of members have the write on disk, and resolves with their names. The default is
-   * all live members that replicate the space. Fails with `replication_timeout`, which names the lagging members.
+   * all members that replicate the space, including those that are down. Fails with `replication_timeout`, which names the lagging members.
    */
   async reached(options: ReachOptions = {}): Promise<readonly string[]> {
     const timeoutMs = await awaitLocalDurability(() => this.durable, options)
@@ -80,7 +80,7 @@ export class ClientReceipt<Result = undefined> {
     const { space: writeSpace = space, version: token, changed } = await this.#writes.responseTo(this.#index)
     if (!changed) return []
     const { peers = 'all', signal } = options
-    const wait = peers === 'all' ? peers : `peers:${peers}`
+    const wait = waitParameter(peers)
     for (const untilMs = performance.now() + timeoutMs; ;) {
       // The node limits how long a single request may wait, so a longer timeout takes several requests.
       const leftMs = Math.min(Math.max(0, Math.ceil(untilMs - performance.now())), limits.waitMs)
@@ -125,10 +125,15 @@ function resultOf({ result }: WriteResponse): unknown {
 }
 
 /**
- * Rejects a promise and marks it as handled. Receipts are often awaited in sequence, and one that fails early must not
- * crash the process with an unhandled rejection.
+ * Rejects a promise and marks the rejection as handled. Applications often await receipts one after another, so a later
+ * receipt may fail before anything awaits it. That must not crash the process with an unhandled rejection.
  */
 function fail({ promise, reject }: PromiseWithResolvers<void>, error: SkeinError): void {
   promise.catch(() => undefined)
   reject(error)
+}
+
+/** Converts the `peers` option to the `wait` parameter of a request. */
+export function waitParameter(peers: NonNullable<ReachOptions['peers']>): string {
+  return typeof peers === 'string' ? peers : `peers:${peers}`
 }

@@ -46,8 +46,8 @@ export interface SessionOptions {
 }
 
 /**
- * Redial backoff. It starts short because a restarted node is back within tenths of a second, and grows so that a dead
- * host is not dialled constantly. Untuned.
+ * The backoff between attempts to reconnect. It starts short, because a restarted node is back within tenths of a
+ * second. It then grows, so that a dead host is not dialled constantly. Untuned.
  */
 const initialBackoffMs = 50
 const maxBackoffMs = 1_000
@@ -486,7 +486,10 @@ export class Session implements WatchHost {
   }
 }
 
-/** Fails a request. A write that was sent may have been applied whatever the cause, so it fails as `outcome_unknown`. */
+/**
+ * Fails a request. If it is a write that was already sent, it fails with `outcome_unknown` regardless of `error`,
+ * because the node may have applied it.
+ */
 function fail({ kind, wasSent, settle }: Request, error: SkeinError): void {
   const isOutcomeUnknown = kind === 'write' && wasSent && error.code !== 'outcome_unknown'
   settle({

@@ -111,7 +111,7 @@ export abstract class LinkWatch<Event> extends EventReader<Event> implements Wat
 
   ended(how: string, error: SkeinError | undefined): void {
     this.#id = undefined
-    // The node is closing. The watch resumes over the next connection.
+    // If the watch ended only because the node is closing, do not fail it. It resumes over the next connection.
     if (how === 'closing' || error?.code === 'closed') return
     this.fail(error)
   }

@@ -50,7 +50,7 @@ export interface Remote {
   readonly of: unknown
   readonly read: Promise<this['of']>
   readonly receipt: ClientReceipt<this['of']>
-  readonly watch: ClientWatch
+  readonly watch: ClientWatch<this['of']>
   readonly readOptions: [options?: ReadOptions]
   readonly historyOptions: [options?: CallOptions]
   readonly register: ClientRegister<this['of']>

@@ -80,9 +80,9 @@ export class Requests {
    */
   readonly #unconfirmed = new Map<number, number>()
   /**
-   * Lets `frame` send further writes in place of rejected ones. The node stores only a limited number of responses, but
-   * stores none for a rejected write. `after` is the sequence number of the oldest write that is not yet durable, and
-   * `count` is the number of later writes that the node has rejected.
+   * Counts the rejected writes that follow the oldest unconfirmed write. `after` is that oldest write's sequence
+   * number. `frame` limits how many writes it sends ahead, because the node stores only a limited number of responses.
+   * The node stores no response for a rejected write, so `frame` may send `count` additional writes.
    */
   #rejected = { after: 0, count: 0 }
   #lastConfirmed = -1
@@ -123,8 +123,8 @@ export class Requests {
     // `first` is the write's original position in the send order. It is defined only if the write was sent before, and
     // is being resent to learn whether it is durable.
     const first = write === undefined ? undefined : this.#unconfirmed.get(write)
-    // A resent write is exempt from the queue's limits. Writes are confirmed in sequence order, so if the resend could
-    // not be queued, no later write would ever be confirmed.
+    // Check the queue's limits, but not for a resent write. Writes are confirmed in sequence order, so if a resend
+    // could not be queued, no later write would ever be confirmed.
     if (kind !== 'connection' && first === undefined) this.check()
     return this.#enqueue(request, first ?? id, first !== undefined)
   }
@@ -222,9 +222,10 @@ export class Requests {
   }
 
   /**
-   * Unblocks the queue when the next write may not be sent because its sequence number exceeds `lastWrite`. That limit
-   * rises only when an earlier write is known to be durable, and the resend that checks this may be queued further
-   * back. Moves such a resend to the front, or returns false if there is none.
+   * Moves a queued resend to the front of the queue, or returns false if there is none. Called when the next write
+   * cannot be sent because its sequence number exceeds `lastWrite`. That limit rises only once an earlier write is
+   * known to be durable, and the client learns this by resending that write. If the resend stayed behind the blocked
+   * write, the queue would deadlock.
    */
   #promoteResend(lastWrite: number): boolean {
     const resendIndex = this.#unsent.findIndex(

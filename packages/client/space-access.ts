@@ -11,8 +11,8 @@ import type {
 import { binaryString } from '@skein/core/bytes'
 import { limits, SkeinError } from '@skein/core/common'
 import { ambiguousBasedOn, checkOptions, monotonicClock, versionFor, type BasedOn } from '@skein/core/util'
-import type { Access } from '@skein/core/handles'
-import type { CellSibling, HistoryItem, Read, WatchOptions, WriteSettings } from '@skein/core'
+import { checkOperation, type Access } from '@skein/core/handles'
+import type { CellSibling, HistoryItem, Read, SpaceSchemas, WatchOptions, WriteSettings } from '@skein/core'
 import type { CallOptions, ReadOptions, Remote } from './remote-handles.ts'
 import { checkJson } from './check-json.ts'
 import { PendingWrite } from './pending-writes.ts'
@@ -30,9 +30,9 @@ export interface ClientWriteSettings extends WriteSettings {
 }
 
 /**
- * The clock with which a claim's holder measures its lease. Browsers do not report how long the host was suspended, so
- * any forward step of the wall clock counts as elapsed time. A claim may therefore be given up too early, but never too
- * late.
+ * The clock with which the holder of a claim measures its lease. Browsers do not report how long the host was
+ * suspended, so this clock counts any forward jump of the wall clock as elapsed time. The holder may therefore give up
+ * a claim too early, but never too late.
  */
 const steadyMs: () => number = monotonicClock(() => Date.now())
 
@@ -60,16 +60,18 @@ export class RemoteSpaceAccess implements Access<Remote> {
   readonly session: Session
   readonly space: string
   readonly settings: ClientWriteSettings
+  readonly schemas: SpaceSchemas | undefined
   /**
    * The request fields that all writes through this object share (the space and the write settings), as JSON text
    * without braces.
    */
   readonly #head: string
 
-  constructor(session: Session, space: string, settings: ClientWriteSettings) {
+  constructor(session: Session, space: string, settings: ClientWriteSettings, schemas: SpaceSchemas | undefined) {
     this.session = session
     this.space = space
     this.settings = settings
+    this.schemas = schemas
     const { signal: _signal, basedOn: _basedOn, ...rest } = settings
     this.#head = JSON.stringify({ space, ...rest }).slice(1, -1)
   }
@@ -150,6 +152,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
 
   run(key: string, type: string, op: string, args: Arguments, condition?: object): ClientReceipt<unknown> {
     checkJson(args)
+    if (this.schemas !== undefined) checkOperation(this.schemas, key, type, op, args)
     // A write cannot join a group if it has a condition, a signal or a `basedOn` version, because all writes of a group
     // share the same settings.
     if (condition === undefined && this.settings.signal === undefined && this.#versionOf(key) === undefined) {
@@ -195,7 +198,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
   }
 
   until(signal: AbortSignal): RemoteSpaceAccess {
-    return new RemoteSpaceAccess(this.session, this.space, { ...this.settings, signal })
+    return new RemoteSpaceAccess(this.session, this.space, { ...this.settings, signal }, this.schemas)
   }
 
   readonly monotonicMs: typeof steadyMs = steadyMs

@@ -11,6 +11,8 @@ import {
   Handles,
   invalidOption,
   matchesWhere,
+  type KeyUnder,
+  type TypedChange,
 } from '@skein/core/handles'
 import type { CallOptions, ReadOptions, Remote } from './remote-handles.ts'
 import { ClientPresence } from './presence.ts'
@@ -22,19 +24,29 @@ import { stageOperations, type ClientTransaction } from './transaction.ts'
 import { ClientWatch } from './watch.ts'
 
 export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Handles<Schemas, Remote> {
+  /**
+   * Exists only for the compiler, and must be the first member. Its mapped type makes the compiler compare two spaces
+   * member by member, so that a space with schemas is assignable to one without.
+   */
+  declare readonly '~schemas'?: Required<Schemas>
   readonly name: string
   /** @internal For the clients of plugins. */
   declare readonly access: RemoteSpaceAccess
 
-  constructor(session: Session, name: string, settings: ClientWriteSettings) {
-    super(new RemoteSpaceAccess(session, checkName(name, 'space name', limits.spaceNameBytes), settings))
+  constructor(session: Session, name: string, settings: ClientWriteSettings, schemas: SpaceSchemas | undefined) {
+    super(new RemoteSpaceAccess(session, checkName(name, 'space name', limits.spaceNameBytes), settings, schemas))
     this.name = name
   }
 
   /** The same space with other settings for writes. */
   as({ signal, ...settings }: ClientWriteSettings): ClientSpace<Schemas> {
-    const { session, settings: before } = this.access
-    return new ClientSpace(session, this.name, { ...before, ...checkSettings(settings), ...(signal && { signal }) })
+    const { session, settings: before, schemas } = this.access
+    return new ClientSpace(
+      session,
+      this.name,
+      { ...before, ...checkSettings(settings), ...(signal && { signal }) },
+      schemas,
+    )
   }
 
   /** The task queue of this space, with untyped inputs and results. Use `createWorker` for typed tasks. */
@@ -62,7 +74,7 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
     if (typeof work !== 'function') throw invalidOption('transact requires a function')
     const { access } = settings === undefined ? this : this.as(settings)
     const write = access.pending()
-    const operations = stageOperations(work, write)
+    const operations = stageOperations(work, write, access.schemas)
     if (operations.length === 0) write.endUnchanged()
     else access.send(write, { do: 'transact', operations, ...access.versionsOf(operations) })
     return new ClientReceipt(write, 0, ({ results }) => results ?? [])
@@ -70,20 +82,22 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
 
   /**
    * @internal Waits up to `timeoutMs` for this space to be synced in both directions with every member, including
-   * members that are currently unreachable. Returns true if every member has received all of the connected node's data,
-   * and that node has received every write that the members had made until then.
+   * members that are currently unreachable. Returns true if that succeeded: every member has all of the connected
+   * node's data, and the connected node has every write that the members had made up to that point.
    */
   async barrier(timeoutMs: number): Promise<boolean> {
     return (await this.access.request('barrier', { timeoutMs }))?.missing.length === 0
   }
 
   /** Watches the changes to one entry. */
-  watchKey(key: string, options: WatchOptions = {}): ClientWatch {
-    return this.access.watchKey(checkKey(key), options)
+  watchKey<Key extends string>(key: Key, options: WatchOptions = {}): ClientWatch<TypedChange<Schemas, Key>> {
+    return new ClientWatch(this.access.session, { space: this.name, key: checkKey(key) }, options)
   }
 
   /** Watches the changes to this space, starting now or after a token. */
-  watch(options: WatchOptions & { readonly prefix?: string } = {}): ClientWatch {
+  watch<Prefix extends string = ''>(
+    options: WatchOptions & { readonly prefix?: Prefix } = {},
+  ): ClientWatch<TypedChange<Schemas, KeyUnder<Prefix>>> {
     const { prefix = '', ...rest } = checkOptions(options, ['prefix', 'since', 'signal', 'values', 'remote'])
     return new ClientWatch(this.access.session, { space: this.name, prefix }, rest)
   }
@@ -92,8 +106,10 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
    * Yields the entries under a prefix in key order, fetching them page by page. `where` selects records by their
    * fields. An entry that exists throughout the listing appears exactly once.
    */
-  async *entries(options: string | EntriesQuery = {}): AsyncGenerator<EntryRead & EntryRow<Schemas>, void, void> {
-    const query = typeof options === 'string' ? { prefix: options } : options
+  async *entries<Prefix extends string = ''>(
+    options: Prefix | EntriesQuery<Prefix> = {},
+  ): AsyncGenerator<EntryRead & EntryRow<Schemas, KeyUnder<Prefix>>, void, void> {
+    const query: EntriesQuery = typeof options === 'string' ? { prefix: options } : options
     const { prefix = '', where = {}, limit, signal } = checkOptions(query, ['prefix', 'where', 'limit', 'signal'])
     const maxEntries = checkLimit(limit)
     const fields = Object.entries(checkWhere(where))
@@ -109,13 +125,13 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
     for await (const { entries } of this.access.pages('list', listArgs, signal)) {
       for (const row of entries) {
         const fetched = row.isLarge === true ? await this.access.get(row.key, row.type, signal && { signal }) : row
-        // A large entry is fetched separately, and may have been deleted since the page was read.
+        // Skip a large entry that was deleted after the page was read, but before its value could be fetched.
         if (fetched === undefined) continue
         const { concurrent = [], ...entry } = fetched
         // Apply the filter again here. The node compares field values as text, so it treats the number 2 and the string
         // "2" as equal.
         if (!matchesWhere(where, entry.type, entry.value)) continue
-        yield { ...entry, concurrent } as EntryRead & EntryRow<Schemas>
+        yield { ...entry, concurrent } as EntryRead & EntryRow<Schemas, KeyUnder<Prefix>>
         if (++count === maxEntries) return
       }
     }

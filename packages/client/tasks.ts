@@ -86,7 +86,7 @@ export class ClientTasks implements TaskQueue<ClientTransaction> {
    * request.
    */
   #staged(write: (tx: ClientTransaction) => void): readonly KeyedOperation[] {
-    return stageOperations(write, this.#access.pending())
+    return stageOperations(write, this.#access.pending(), this.#access.schemas)
   }
 
   #request<Name extends CallName>(

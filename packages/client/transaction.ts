@@ -1,6 +1,6 @@
 /** Client transactions: operations are staged here and executed atomically by the node. */
 import type { Arguments, KeyedOperation } from '@skein/core/plugin'
-import { Handles, invalidOption, type Access } from '@skein/core/handles'
+import { checkOperation, Handles, invalidOption, type Access } from '@skein/core/handles'
 import type { SpaceSchemas } from '@skein/core'
 import type { Remote } from './remote-handles.ts'
 import { checkJson } from './check-json.ts'
@@ -34,8 +34,9 @@ export class ClientTransaction<Schemas extends SpaceSchemas = SpaceSchemas> exte
 export function stageOperations<Schemas extends SpaceSchemas>(
   work: (tx: ClientTransaction<Schemas>) => unknown,
   write: PendingWrite,
+  schemas: SpaceSchemas | undefined,
 ): readonly KeyedOperation[] {
-  const access = new StagedAccess(write)
+  const access = new StagedAccess(write, schemas)
   let result: unknown
   try {
     result = work(new ClientTransaction<Schemas>(access))
@@ -65,13 +66,16 @@ class StagedAccess implements Access<Remote> {
   readonly expected: Map<string, string> = new Map()
   hasEnded = false
   readonly #write: PendingWrite
+  readonly #schemas: SpaceSchemas | undefined
 
-  constructor(write: PendingWrite) {
+  constructor(write: PendingWrite, schemas: SpaceSchemas | undefined) {
     this.#write = write
+    this.#schemas = schemas
   }
 
   run(key: string, type: string, op: string, args: Arguments): ClientReceipt<unknown> {
     checkJson(args)
+    if (this.#schemas !== undefined) checkOperation(this.#schemas, key, type, op, args)
     return this.#add({ ...args, key, type, op })
   }
 

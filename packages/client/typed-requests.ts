@@ -1,7 +1,7 @@
 /**
- * Helpers that send requests with the argument and response types of the node's operations. They are functions rather
- * than methods of `Session`, so that those types stay out of the package's declaration files, which include every type
- * that a class mentions.
+ * Helpers that send requests with the argument and response types of the node's operations. They are plain functions
+ * rather than methods of `Session`, in order to keep those types out of the package's declaration files. Those files
+ * include every type that a class mentions.
  */
 import type { CallInput, CallName, PagedCallName, ResponseOf } from '@skein/core/plugin'
 import type { Session } from './reconnecting-session.ts'

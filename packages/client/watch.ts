@@ -24,7 +24,7 @@ const maxQueuedCharacters = 8_388_608
 /** The token for the start of a space, used by a watch that began before the space existed. */
 const initialToken = 'w0'
 
-export class ClientWatch extends LinkWatch<WatchEvent> {
+export class ClientWatch<Change = unknown> extends LinkWatch<WatchEvent<Change>> {
   readonly #host: WatchHost
   readonly #range: WatchedRange
   readonly #options: Pick<WatchOptions, 'values' | 'remote'>
@@ -50,7 +50,7 @@ export class ClientWatch extends LinkWatch<WatchEvent> {
     this.begin()
   }
 
-  protected override take(): WatchEvent | undefined {
+  protected override take(): WatchEvent<Change> | undefined {
     const event = super.take()
     if (event !== undefined) this.#characters -= lengthOf(event)
     if (this.#isPaused && this.queue.length <= maxQueuedEvents / 2 && this.#characters <= maxQueuedCharacters / 2) {
@@ -66,7 +66,7 @@ export class ClientWatch extends LinkWatch<WatchEvent> {
   }
 
   /** Returns the next event. The node omits the values of documents and large entries, so those are fetched here. */
-  override async next(): Promise<IteratorResult<WatchEvent, void>> {
+  override async next(): Promise<IteratorResult<WatchEvent<Change>, void>> {
     const result = await super.next()
     const event = result.value
     if (this.#options.values !== true || event?.kind !== 'change' || event.deleted || 'value' in event) return result
@@ -111,7 +111,7 @@ export class ClientWatch extends LinkWatch<WatchEvent> {
 
   onEvent(value: unknown): void {
     if (this.isOver) return
-    const event = value as WatchEvent
+    const event = value as WatchEvent<Change>
     this.#token = event.token
     if (event.kind === 'gap' && event.cause === 'slow') {
       this.unsubscribe()

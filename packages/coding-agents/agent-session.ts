@@ -30,8 +30,8 @@ import { costBudget } from './cost-metrics.ts'
 import { prompts, type Handover } from './prompts.ts'
 
 /**
- * Heartbeat interval. It is well below the task lease, which is how long an agent may be silent before its issue is
- * released.
+ * Heartbeat interval. It is well below the task lease, which is the time without a heartbeat after which an agent loses
+ * its issue.
  */
 const heartbeatMs = defaultLeaseMs / 3
 /**
@@ -41,9 +41,9 @@ const idleMs = 30 * 60_000
 /** After an agent has been inactive for this long, others may edit the files that it changed. Untuned. */
 const activeMs = 5 * 60_000
 /**
- * How long to wait when taking an issue's task. The task may be offered to another node first, and the last writes of
- * the agent that held it may still be in flight. The wait must be short enough for a hook to respond before the hook's
- * timeout.
+ * How long to wait when taking an issue's task. Taking it can be delayed, because the task may be offered to another
+ * node first, or the last writes of its previous holder may still be in flight. The wait must be shorter than the
+ * timeout of the hook that triggers it.
  */
 const takeTimeoutMs = 1_200
 /**
@@ -52,8 +52,8 @@ const takeTimeoutMs = 1_200
  */
 const confirmTimeoutMs = 500
 /**
- * How long the handling of a prompt that mentions an issue may wait for the initial sync. The sync reveals whether
- * another machine holds the issue, and fetches the issue's title from GitHub. Untuned.
+ * When a prompt mentions an issue, how long the hook waits for the initial sync. That sync shows whether another
+ * machine holds the issue, and fetches the issue's title from GitHub. Untuned.
  */
 const initialSyncTimeoutMs = 5_000
 /** How long to wait for peer discovery, because the git remote may not respond. Untuned. */
@@ -94,8 +94,8 @@ interface HeldIssue {
   /** Whether the agent has been notified that it lost the issue. */
   isNotified?: boolean
   /**
-   * A fingerprint of the worktree, taken when a prompt mentioned the issue. If the worktree is unchanged when the agent
-   * stops, the prompt was only a question, and the issue is released.
+   * A fingerprint of the worktree, taken when a prompt mentioned the issue. If the worktree is still unchanged when the
+   * agent finishes its reply, the prompt was only a question about the issue, and the issue is released.
    */
   worktreeAtMention?: string
   /** Whether this agent added the issue's task, rather than finding it in the space. */
@@ -126,7 +126,7 @@ export class AgentSession {
    */
   #mentionedIssue: string | undefined
   #lastIssue: string | undefined
-  /** The branch as of the last heartbeat, because a hook has no time to run git. */
+  /** The git branch as of the last heartbeat. It is cached because a hook must respond too quickly to run git. */
   #branch = ''
   #slot = 1
   #since = Date.now()
@@ -136,8 +136,8 @@ export class AgentSession {
   #handoverNote: string | undefined
   #isPushing = false
   /**
-   * Set when this process did not answer a hook call. The coding client then proceeds unchecked, so it may have pushed
-   * even if this agent had already lost its issue to another agent.
+   * Set when this process failed to answer a hook call. The coding client then runs its tool call without this
+   * session's check. It may therefore have pushed, even if this agent had already lost its issue to another agent.
    */
   mayHavePushed = false
   #queueTail: Promise<unknown> = Promise.resolve()
@@ -215,8 +215,8 @@ export class AgentSession {
   }
 
   /**
-   * Syncs the space with the git remote now. Machines that are never online at the same time as this machine learn of
-   * its changes only through the remote.
+   * Syncs the space with the git remote now. The remote is the only way for this machine's changes to reach machines
+   * that are never online at the same time.
    */
   async #syncRemote(): Promise<void> {
     const { client, space, isInFleet } = this.#options
@@ -278,7 +278,8 @@ export class AgentSession {
     const { tasks } = this.#space
     const task = await tasks.get(issue.id)
     if (isOpen(task) && task?.attempts.at(-1)?.by === this.#options.agent) {
-      // Skip the backoff that follows lost attempts.
+      // No other agent has taken the issue. Retry its task now, instead of waiting out the backoff that follows a lost
+      // attempt.
       await tasks.decide(issue.id, 'retry', 'its agent has resumed')
       const again = await this.#next(issue.id, takeTimeoutMs)
       // If the issue could not be taken in time, the next heartbeat tries again.
@@ -287,8 +288,8 @@ export class AgentSession {
     }
     issue.isLost = true
     const { note } = task?.attempts.find(({ attempt }) => attempt === issue.attempt) ?? {}
-    // If this agent cannot have pushed, record that its attempt had no effect. Otherwise an operator would have to
-    // decide whether two agents completed the issue.
+    // If this agent certainly has not pushed, tell the node that its lost attempt had no effect. An attempt with an
+    // unknown outcome would make an operator decide whether two agents completed the issue.
     if (!this.mayHavePushed && asFields(note)['isPushing'] !== true)
       await tasks.finish(issue.id, issue.attempt, { laterMs: 0 }).catch(() => undefined)
   }
@@ -331,7 +332,8 @@ export class AgentSession {
     const existing = id === undefined ? undefined : await tasks.get(id)
     const { by, attempt } = existing?.attempts.at(-1) ?? {}
     if (existing?.state === 'running' && by === this.#options.agent && attempt !== undefined) {
-      // This agent already holds the issue: the client has restarted this process.
+      // The task is already running under this agent's name, because the coding client has restarted this process.
+      // Resume that attempt.
       this.#held = { id: existing.id, attempt }
       return prompts.alreadyHeld(existing.id)
     }
@@ -364,9 +366,9 @@ export class AgentSession {
   }
 
   /**
-   * Takes the issue's task. `tasks.next` waits for the other members to confirm the attempt, which stalls during a
-   * partition. This method therefore also polls the task, and returns as soon as the local node shows it as running
-   * under this agent. If another agent took the task first, this agent finds out before it pushes.
+   * Takes the issue's task. `tasks.next` returns only after the other members have confirmed the attempt, so it stalls
+   * during a partition. This method therefore also polls the task, and returns as soon as the local node shows it as
+   * running under this agent. If another agent took the task first, this agent learns of that before it pushes.
    */
   async #next(id: string, waitMs: number = 0): Promise<TakenIssue | undefined> {
     const { tasks } = this.#space
@@ -376,8 +378,8 @@ export class AgentSession {
       const task = await tasks.get(id)
       const { by, attempt = '' } = task?.attempts.at(-1) ?? {}
       if (task?.state !== 'running' || by !== this.#options.agent) continue
-      // Cancel the pending `tasks.next` request. Otherwise, if this agent released the issue soon, the node would
-      // answer that request by starting the issue again.
+      // Cancel the `tasks.next` request, which may still be pending. If it stayed pending and this agent released the
+      // issue, the node would answer the request by assigning the issue to this agent again.
       abort.abort()
       return { ...task, attempt, previousAttempts: task.attempts }
     }
@@ -438,7 +440,8 @@ export class AgentSession {
     try {
       if (await tasks.add(id, newIssue())) return true
     } catch (error) {
-      // The issue already exists with a title.
+      // Ignore an idempotency conflict. It means that the issue's task already exists with a different input, namely a
+      // title.
       if (!(error instanceof SkeinError && error.code === 'idempotency_conflict')) throw error
     }
     if ((await tasks.get(id))?.state !== 'cancelled') return false
@@ -463,13 +466,13 @@ export class AgentSession {
       const { id } = held
       if (note !== undefined) this.#handoverNote = redactSecrets(note).slice(0, maxNoteLength)
       await this.#heartbeat()
-      // Report the completion even of a lost issue if this agent may have pushed, so that an operator learns that two
-      // agents completed it.
+      // Normally a lost issue is not reported. The exception is a completed issue that this agent may have pushed,
+      // because an operator must then learn that two agents completed it.
       if (held.isLost !== true || (isDone && this.mayHavePushed)) {
         const handover = await this.#handover()
         const receipt = `${handover.branch} of ${this.#options.agent}`
-        // If a push may be under way, delay the issue's release by one lease, because the shell of a client that has
-        // exited may still complete the push.
+        // If a push may be under way, delay the issue's release by one lease period. The `git push` command may still
+        // complete after the coding client has exited.
         const laterMs = this.#isPushing ? defaultLeaseMs : 0
         const outcome = isDone ? { result: { note: handover['said'] ?? '', ...handover }, receipt } : { laterMs }
         const finished = this.#space.tasks.finish(id, held.attempt, outcome)
@@ -531,7 +534,7 @@ export class AgentSession {
       delete held.worktreeAtMention
       return {}
     }
-    // An operator can set a budget for the repository's agents.
+    // Reject the call if an operator has set a cost budget for the repository's agents and the budget is used up.
     const { value: cost } = await this.#space.budget(costBudget).get()
     if (cost.granted > 0 && cost.available <= 0) return deny(prompts.budgetExhausted())
     // The lease may have expired, because the host was asleep or this agent paused. Send a heartbeat to find out
@@ -539,14 +542,16 @@ export class AgentSession {
     if (held !== undefined && Date.now() - this.#lastHeartbeatMs > defaultLeaseMs)
       await this.#serialize(() => this.#heartbeat())
     if (held?.isLost === true && held.isNotified !== true) {
-      // Further work would be wasted, so notify the agent before it commits.
+      // Another agent has taken over the issue. Reject this call to tell the agent now, because any further work on the
+      // issue would be wasted.
       held.isNotified = true
       return deny(await this.#lostTo(held.id))
     }
     const shared = publishingStep(call)
     if (shared !== undefined && held !== undefined) {
       delete held.worktreeAtMention
-      // If this agent dies now, the next one must check whether the push happened.
+      // Record that a push is about to start. If this agent dies now, the next agent must check whether the push
+      // happened.
       this.#isPushing ||= shared === 'push'
       await this.#serialize(() => this.#heartbeat())
       return held.isLost === true ? deny(await this.#lostTo(held.id)) : {}
@@ -583,8 +588,8 @@ export class AgentSession {
       const changedMs = other.files[file]
       if (changedMs === undefined) continue
       const isSameWorktree = other.host === this.#options.host && other.dir === tree
-      // The other agent changed the file before this agent did. Its change has since been committed, so any uncommitted
-      // changes in the file are this agent's own.
+      // Ignore an agent in the same worktree that changed the file before this agent did. That agent's change has since
+      // been committed, so any uncommitted changes in the file are this agent's own.
       if (isSameWorktree && changedMs < ownMs) continue
       const isActive = Date.now() - other.acted < activeMs
       if (isSameWorktree && isActive && (await git(tree, 'status', '--porcelain', '--', file)) !== '') {

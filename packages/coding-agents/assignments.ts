@@ -21,8 +21,8 @@ export function slugOf(title: string): string {
 }
 
 /**
- * Cancellation reasons after which an issue is reopened if it is open on GitHub. They are stored and compared: do not
- * reword them.
+ * The reasons that Skein records when it cancels an issue's task by itself. A task that was cancelled for one of these
+ * reasons is reopened if the issue is open on GitHub. The texts are stored and compared, so do not reword them.
  */
 export const onlyAsked = 'it was only asked about'
 export const closedAtGitHub = 'it was closed at GitHub'
@@ -53,15 +53,18 @@ export interface AgentPresence {
   readonly dir: string
   readonly branch: string
   readonly issue?: string
-  /** The most recent issue, to which late cost reports are attributed. */
+  /**
+   * The last issue that the agent held. Cost reports that arrive after the agent has released it are attributed to this
+   * issue.
+   */
   readonly lastIssue?: string
   /** When the agent took the issue, or else when it started. Wall time in milliseconds. */
   readonly since: number
   /** Time of the last hook call. */
   readonly acted: number
   /**
-   * The most recently written files, each with the time at which this agent first changed it. The time is reset if this
-   * agent changes the file again after another agent in the same worktree has.
+   * The files that this agent wrote most recently, each with the time of this agent's first change to it. If another
+   * agent in the same worktree changes a file in between, this agent's next change counts as its first again.
    */
   readonly files: Readonly<Record<string, number>>
 }

@@ -23,7 +23,7 @@ const toolFields = { tool: 'tool_name', command: 'tool_input.command' }
 const claudeFields = { path: 'tool_input.file_path', notebook: 'tool_input.notebook_path' }
 
 const hooks = {
-  // The first prompt may have to wait for a node to start.
+  // This hook has a longer timeout, because the first prompt may have to wait for a node to start.
   UserPromptSubmit: { timeout: 10, fields: { ...commonFields, prompt: 'prompt' } },
   PreToolUse: {
     matcher: 'Write|Edit|MultiEdit|NotebookEdit|Bash|apply_patch',
@@ -85,8 +85,8 @@ function toml(value: unknown): string {
 }
 
 /**
- * Matches TOML that defines `mcp_servers` or hooks as inline tables or arrays. TOML does not allow extending these
- * later in the file, so appending Skein's block would keep Codex from starting.
+ * Matches TOML that defines `mcp_servers` or hooks as inline tables or arrays. TOML does not allow extending such a
+ * definition later in the file. If Skein appended its block, the file would be invalid and Codex would not start.
  */
 const inlineToml = /^\s*(?:mcp_servers\s*=|hooks\s*=|(?:hooks\s*\.\s*)?(?:UserPromptSubmit|PreToolUse|Stop)\s*=)/m
 

@@ -71,7 +71,8 @@ export class FleetMember {
     // If the git remote could not be read, the membership is unknown, so report a placeholder instead of host names.
     const unreachable = (): readonly string[] =>
       members ? this.#unreachableOf(members).map(([, { host }]) => host) : [someMachines]
-    // The machine that founded the fleet has nothing to sync from while it is the only member.
+    // Wait for the initial sync, unless this machine founded the fleet and is still its only member. In that case there
+    // is no peer to sync from.
     if (!this.#hasSynced && (members?.size !== 0 || this.#repository.isInvited))
       await this.#initialSync(unreachable, signal)
     this.#hasSynced = true
@@ -86,8 +87,9 @@ export class FleetMember {
   }
 
   /**
-   * Waits for the initial sync. If some members are unreachable, first waits for the link to the git remote, which
-   * holds the issues of those members. Then waits for one peer only, because any peer has all the data.
+   * Waits for the initial sync. If some members are unreachable, it first waits for the link to the git remote, because
+   * the remote holds a copy of their issues. It then waits for a sync with one peer. One is enough, because every peer
+   * has all the data.
    */
   async #initialSync(unreachable: () => readonly string[], signal: AbortSignal): Promise<void> {
     const isLinked = (): boolean => this.#node.peers.list().some(({ address, linked }) => linked && isBucket(address))
@@ -110,14 +112,14 @@ export class FleetMember {
       const timeout = AbortSignal.any([signal, AbortSignal.timeout(joinTimeoutMs)])
       const fleet = await this.#remote.join(space, () => undefined, timeout)
       if (fleet.space === space) saveFleetAccess(this.#clone, this.#dir, fleet)
-      // The clone's remote now belongs to another repository, whose fleet must not receive this repository's data.
-      // Treat this machine as invited, so that it only reads from the remote.
+      // The clone's remote now points to a different repository, whose fleet must not receive this repository's data.
+      // Mark this machine as invited, because an invited machine never writes to the remote.
       else this.#repository = { space, isInvited: true }
       return new Map()
     }
     if (this.#remote.admissionRounds > this.#admissions) {
-      // A machine has just been admitted and has no issues yet. It may be able to reach only the git remote, and
-      // changes are normally pushed there with a delay. Sync the space now.
+      // This node has just admitted a machine, which has no issues yet. Sync the space to the git remote now, instead
+      // of after the usual delay, because the remote may be the only thing that the new machine can reach.
       void node.verify({ spaces: [space], timeoutMs: joinTimeoutMs, signal }).catch(() => undefined)
       this.#admissions = this.#remote.admissionRounds
     }

@@ -22,7 +22,10 @@ const requestPrefix = 'ask+'
 const responsePrefix = 'let+'
 const locationPrefix = 'at+'
 const pollIntervalMs = 2_000
-/** Host names are truncated so that those of all unreachable hosts fit into one presence value. */
+/**
+ * Maximum length of a published host name. Longer names are truncated, so that the names of all unreachable hosts fit
+ * into one presence value.
+ */
 const maxHostLength = 80
 
 const sharedSeal = (mine: KeyObject, theirs: Buffer): Seal => {
@@ -150,8 +153,8 @@ export class RemoteFleet {
       updates.set(response, Buffer.concat([publicBytes(publicKey), sealed]))
     }
     if (!files.has(spaceNameFile)) updates.set(...spaceFile({ key, space }))
-    // The git remote tolerates only a low rate of pushes. While the founder is the only member, it does not publish its
-    // location, so that machines that are about to join can push without delay.
+    // A founder that is still the only member does not publish its location. The git remote tolerates only a low rate
+    // of pushes, and skipping this push lets a joining machine push its request without delay.
     const isAlone = ![...files.keys()].some((file) => file !== locationFile && /^(?:ask|at)\+/.test(file))
     if (isAlone) return updates
     const location = JSON.stringify({ host, addresses: expandWildcardAddresses(addresses) })
@@ -172,7 +175,8 @@ export class RemoteFleet {
     for (const name of this.#remote.files.keys()) {
       if (!name.startsWith(locationPrefix)) continue
       const opened = this.#decryptFile(key, name)
-      // The file belongs to another fleet, or to a member that has not learned of a new key.
+      // Skip a file that cannot be decrypted. It belongs to another fleet, or to a member that still uses the old fleet
+      // key.
       if (opened === undefined) continue
       const { host, addresses } = asFields(tryParseJson(opened))
       const hostName = (asString(host) ?? '').slice(0, maxHostLength)

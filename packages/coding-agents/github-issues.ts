@@ -86,8 +86,9 @@ export class GitHubIssues {
       '--add-label',
       issues.filter((issue) => issue.isOpen && isTaken(issue) && !issue.isLabelled),
     )
-    // Remove the label from an open issue only if this fleet has worked on the issue. If it has not, the label may come
-    // from another fleet whose agent holds the issue, and that fleet would only add the label again.
+    // Remove the label from an open issue only if an agent of this fleet has worked on the issue. Otherwise another
+    // fleet may have added the label because one of its agents holds the issue, and that fleet would add the label
+    // again.
     const isOurs = ({ number, isOpen }: Issue): boolean =>
       !isOpen || Boolean(tasks.get(`${issueName}/${number}`)?.attempts.length)
     await this.#label(

@@ -1,6 +1,6 @@
 /**
- * Interprets the hook calls of coding clients. Shell commands are not parsed for the files that they write, because a
- * wrong guess is worse than none.
+ * Interprets the hook calls of coding clients. It does not try to guess which files a shell command writes, because a
+ * wrong guess would be worse than no information.
  */
 import { resolve } from 'node:path'
 

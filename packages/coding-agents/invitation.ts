@@ -1,7 +1,7 @@
 /**
- * Invitations for machines that cannot push to the git remote, or have no clone. The inviting process listens on a port
- * with a single-use key and waits. An invitation therefore expires with its process, and no record of valid invitations
- * is needed.
+ * Invitations to a fleet, for machines that cannot push to the git remote or have no clone. The inviting process
+ * listens on a port, accepts a single-use key, and waits for the other machine. An invitation therefore expires when
+ * that process exits, and no record of valid invitations is needed.
  */
 import { randomBytes } from 'node:crypto'
 import { asFields, asList, asString, SkeinError, tryParseJson } from '@skein/core/common'

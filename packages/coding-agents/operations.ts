@@ -83,8 +83,8 @@ export const repositoryOperations = [
 ]
 
 /**
- * How long to wait for other nodes to transfer rights to the budget. It equals the interval at which clients report
- * costs.
+ * How long a spend waits for other nodes to transfer budget rights to this node. It equals the interval at which coding
+ * clients report costs.
  */
 const rightsTimeoutMs = 10_000
 

@@ -27,7 +27,8 @@ export function startOtlpReceiver(): void {
   const server = createServer((incoming, reply) => {
     const { host = '', 'content-type': type, 'content-encoding': encoding = 'identity' } = incoming.headers
     if (host !== `127.0.0.1:${costPort}` || incoming.url !== costRoute) return void reply.writeHead(403).end()
-    // Requiring JSON keeps web pages out, as they cannot send it cross-origin. Nodes decode gzip themselves.
+    // Accept only JSON. This keeps web pages out, because a browser does not let them send JSON to another origin. A
+    // gzip body is forwarded as it is, and each node decompresses it.
     const isSupported = type === headers['content-type'] && ['identity', 'gzip'].includes(encoding)
     if (!isSupported) return void reply.writeHead(415).end('the body must be OTLP JSON, plain or gzipped')
     const chunks: Buffer[] = []

@@ -185,7 +185,8 @@ export function TerminalCommand({
   const text = commandText(argv)
   const code = useRef<HTMLElement>(null)
   const copy = async (): Promise<void> => {
-    // Over plain HTTP, browsers offer the clipboard only on localhost. Elsewhere, select the text instead.
+    // Browsers allow clipboard access only in a secure context (HTTPS or localhost). Elsewhere, select the text so that
+    // the user can copy it.
     if (!isSecureContext) return void (code.current && getSelection()?.selectAllChildren(code.current))
     await navigator.clipboard.writeText(text)
     setCopied(true)

@@ -34,7 +34,7 @@ export function detailOf({ summary, description, subject, task, verdicts }: Conf
   const [, reason] = subject
   const repair = reason === 'approve' ? repairApprovalPrompt(task?.input) : undefined
   if (repair !== undefined) return `${repair.detail}.`
-  // What the user approves is the task's input, so show that input.
+  // For an approval, show the task's input, because that is what the user is asked to approve.
   if (task !== undefined && reason === 'approve') return `${task.summary} Input: ${valueText(task.input).slice(0, 200)}`
   if (task !== undefined) return reason === 'ask' ? `Asked by ${task.id}` : task.summary
   const [, rest = summary] = /^[^\s:]+: (.*)$/s.exec(summary) ?? []

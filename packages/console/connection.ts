@@ -2,7 +2,7 @@
  * The page's connection to its node: one WebSocket for all requests and watches. The client's session maintains it, and
  * resends requests that got no response.
  */
-// The console calls the operations of these plugins.
+// These imports only add the types of the plugins' operations, which the console calls.
 import type {} from '@skein/agents/plugin'
 import type {} from '@skein/coding-agents/plugin'
 import type {} from '@skein/health/plugin'
@@ -66,7 +66,8 @@ const session = new Session({
 async function resolveAddress(): Promise<StreamAddress> {
   const token = sessionStorage.getItem(tokenStorageKey) ?? undefined
   const headers: Record<string, string> = token === undefined ? {} : { authorization: `Bearer ${token}` }
-  // Probe over HTTP first, because a page cannot see why a WebSocket was rejected.
+  // Make an HTTP request before opening the WebSocket, to find out whether the token is accepted. A web page cannot see
+  // why a WebSocket handshake was rejected.
   const response = await fetch('v1/me', { headers }).catch(() => undefined)
   if (response?.status === 401) throw new SkeinError('unauthenticated', 'the node requires a token')
   if (response?.ok === true) me.value = (await response.json()) as ResponseOf<'me'>

@@ -8,7 +8,8 @@ import { setTheme, themeOf } from './theme.ts'
 const [, code] = /^#code=([\w-]+)$/.exec(location.hash) ?? []
 // Remove the single-use login code of a `skein ui` link from the URL before anything else runs.
 if (code !== undefined) history.replaceState(null, '', '#/')
-// Opening a `skein ui` link in this tab changes only the fragment, so reload explicitly.
+// Reload when a `skein ui` link is opened in this tab. Such a link changes only the URL's fragment, so the browser
+// would not load the page again by itself.
 addEventListener('hashchange', () => location.hash.startsWith('#code=') && location.reload())
 setTheme(themeOf())
 void startSession(code)

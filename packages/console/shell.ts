@@ -21,6 +21,7 @@ const parents: Readonly<Record<string, string>> = {
   timeline: 'overview',
   conflict: 'inbox',
   similar: 'inbox',
+  agents: 'fleet',
   agent: 'fleet',
   node: 'fleet',
 }

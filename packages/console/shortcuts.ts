@@ -62,7 +62,8 @@ addEventListener('keydown', (event) => {
   if (!isEnter && (ctrlKey || metaKey || altKey || areKeysOff.value)) return
   const isField = target instanceof HTMLElement && target.matches('input:not([type=radio]), textarea, select')
   if (isField && !isEnter) {
-    // The first Escape leaves the field and only the second leaves the screen, so that typed text is not lost.
+    // While a text field has the focus, Escape only removes the focus from it. A second Escape then leaves the screen.
+    // This keeps a single key press from discarding typed text.
     if (key === 'Escape') target.blur()
     return
   }

@@ -37,8 +37,8 @@ interface Thread {
 }
 
 /**
- * How long pruning waits for the members that appear alive to respond to its barrier. It does not wait for unreachable
- * members. Untuned.
+ * Timeout of the barrier that precedes the deletion of pieces. The barrier syncs the space with the other members, and
+ * waits this long for those that appear alive. It does not wait for unreachable members. Untuned.
  */
 const barrierTimeoutMs = 2_000
 
@@ -53,8 +53,8 @@ const barrierTimeoutMs = 2_000
 export async function prune(space: ClientSpace, thread: string, keep: number, check: TransactionGuard): Promise<void> {
   const path = await keyPath(thread)
   const parts = `parts/${path}`
-  // Read the entries that mark pieces for deletion first. A piece is deleted only if its mark still has the version
-  // read here, so any later change to the mark protects the piece.
+  // Read the existing deletion marks before anything else. A piece is deleted below only if its mark still has the
+  // version read here. If another host changes or removes the mark in the meantime, the piece is kept.
   const marks = await Array.fromAsync(space.entries(`${parts}~unused`))
   const before = await readThread(space, path)
   const retained = selectRetained(before.checkpoints, keep)
@@ -87,8 +87,9 @@ export async function prune(space: ClientSpace, thread: string, keep: number, ch
     return key.startsWith(parts + unusedMark) && !referenced.has(piece) ? [{ key, version, piece }] : []
   })
   if (due.length === 0 || !(await passesBarrier(space))) return
-  // After the barrier, every reference to a piece that another host has written is visible here. No host can add a new
-  // reference without also rewriting the piece.
+  // Read the thread again. The barrier has synced all members, so this read sees every reference to a piece that any
+  // host has written. A host that adds a new reference from now on also rewrites the piece, and that write survives the
+  // deletion below.
   const stillReferenced = piecesOf(await readThread(space, path))
   for (const batch of batchesOf(due.filter(({ piece }) => !stillReferenced.has(piece)))) {
     const deletion = space.transact((tx) => {
@@ -100,7 +101,8 @@ export async function prune(space: ClientSpace, thread: string, keep: number, ch
       }
     })
     await deletion.durable.catch((error: unknown) => {
-      // A piece was rewritten or marked again. The next pruning deletes the rest of the batch.
+      // A version mismatch means that another host has rewritten or marked again one of these pieces, so nothing in
+      // this batch was deleted. The next pruning deletes the pieces that are still unused.
       if (!isVersionMismatch(error)) throw error
     })
   }
@@ -110,7 +112,8 @@ async function passesBarrier(space: ClientSpace): Promise<boolean> {
   try {
     return await space.barrier(barrierTimeoutMs)
   } catch (error) {
-    // A version 0.3 node does not have this operation. The pieces stay until it is upgraded.
+    // A version 0.3 node does not have the barrier operation. Unused pieces are not deleted until that node is
+    // upgraded.
     if (error instanceof SkeinError && error.code === 'invalid_argument') return false
     throw error
   }
@@ -160,8 +163,8 @@ function selectRetained(checkpoints: readonly StoredCheckpoint[], keep: number):
   const oldest = namespaces.get('')?.slice(0, keep).at(-1)?.row.id ?? ''
   for (const [namespace, all] of namespaces) {
     for (const last of all.slice(0, keep)) {
-      // A namespace with a colon is used during only one step of the root namespace. Even its last checkpoints are
-      // dropped once they are older than every retained checkpoint of the root namespace.
+      // A namespace with a colon belongs to a subgraph that ran during a single step of the root namespace. Do not
+      // retain its checkpoints once they are older than every retained checkpoint of the root namespace.
       if (namespace.includes(':') && last.row.id < oldest) continue
       let missing = last.rebuilt
       for (let current: StoredCheckpoint | undefined = last; current !== undefined;) {

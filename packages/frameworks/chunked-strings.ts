@@ -11,14 +11,15 @@ import type { ClientSpace, ClientTransaction } from '@skein/client'
 export type StoredText = string | readonly string[]
 
 /**
- * Maximum length of an inlined string. It leaves a margin below `limits.valueBytes`, which holds 87,000 characters at
- * the worst case of three bytes each.
+ * Maximum length of a string that is stored inline. `limits.valueBytes` holds 87,000 characters in the worst case of
+ * three bytes each, so this leaves a margin.
  */
 export const maxInlineCharacters = 50_000
 /**
- * Returns the length of the piece that starts at offset `from` of a long string. Each append to the string rewrites
- * both its last piece and the list of all its digests, so long pieces are costly to rewrite, and short pieces make the
- * list long. Growing the length with the square root of the offset balances the two costs for strings of any length.
+ * Returns the length of the piece that starts at offset `from` of a long string. Each append to the string rewrites two
+ * things: its last piece, and the list of all its digests. Long pieces make the first costly, and short pieces make the
+ * second costly. Piece length therefore grows with the square root of the offset, which balances the two costs for
+ * strings of any length.
  */
 const pieceLength = (from: number): number =>
   Math.min(maxInlineCharacters, Math.max(1_000, Math.round(20 * Math.sqrt(from))))
@@ -34,7 +35,7 @@ const maxTransactionCharacters = 250_000
 export const maxPiecesPerTransaction = 250
 /** Maximum number of pieces read concurrently. Untuned, but well below `limits.clientRequests`. */
 const maxConcurrentReads = 64
-/** Untuned. */
+/** Maximum number of entries deleted in one transaction. Untuned. */
 const maxDeletesPerTransaction = 500
 /** Maximum length of an encoded name in a key, such that a key of five names stays below `limits.keyBytes`. */
 const maxNameCharacters = 80
@@ -103,9 +104,9 @@ export class LongTexts {
       await this.#space.transact((tx) => {
         check(tx)
         for (const [digest, piece] of batch) {
-          // Cancel any pending deletion of the piece: remove its deletion mark, and write the piece afresh, because
-          // only a fresh write survives a concurrent deletion by a pruning host. The piece is deleted first, since
-          // setting an equal value would be a no-op.
+          // Protect the piece from a concurrent pruning: remove its deletion mark, and write the piece again. A new
+          // write survives a concurrent deletion, whereas the old write would not. The piece must be deleted before it
+          // is set, because setting a register to its current value writes nothing.
           tx.delete(this.#prefix + unusedMark + digest)
           tx.delete(this.#prefix + digest)
           tx.register(this.#prefix + digest).set(piece)
@@ -122,8 +123,9 @@ export function pieceDigestsOf(stored: StoredText): readonly string[] {
 }
 
 /**
- * Reassembles a stored string from its pieces. Fails with `not_found` if a piece is missing. A missing piece must have
- * been deleted, not delayed, because writes arrive in causal order and pieces are written before any reference to them.
+ * Reassembles a stored string from its pieces. Fails with `not_found` if a piece is missing. A missing piece was
+ * deleted; it cannot merely be late, because pieces are written before any reference to them and writes replicate in
+ * causal order.
  */
 export async function readText(space: ClientSpace, prefix: string, stored: StoredText): Promise<string> {
   if (typeof stored === 'string') return stored

@@ -61,6 +61,9 @@ test('what others remember is a file for each subject, which cannot be written',
   await expect(files.view({ path: '/memories/known/customers/eve' })).rejects.toThrow('does not exist')
   for (const path of ['/memories/known', '/memories/known/customers/bob']) {
     await expect(files.create({ path, file_text: 'x' })).rejects.toThrow('cannot be written')
+    await expect(files.str_replace({ path, old_str: 'letters' })).rejects.toThrow('cannot be written')
+    await expect(files.insert({ path, insert_line: 0, insert_text: 'x' })).rejects.toThrow('cannot be written')
+    await expect(files.delete({ path })).rejects.toThrow('cannot be written')
     await expect(files.rename({ old_path: path, new_path: '/memories/a' })).rejects.toThrow('cannot be written')
   }
 })

@@ -98,35 +98,38 @@ export function memoryFiles(space: ClientSpace): MemoryFiles {
     async create({ path, file_text: text }) {
       if (writableKeyOf(path) === prefix) throw new Error(`${path} is a directory`)
       if ((await read(path)) !== undefined) throw new Error(`File ${path} already exists`)
-      // An empty text entry does not exist, so store a newline instead.
+      // Store an empty file as a single newline, because a text entry with no characters counts as nonexistent.
       await space.text(keyOf(path)).replace('', text === '' ? '\n' : text).durable
       return `File created successfully at: ${path}`
     },
     async str_replace({ path, old_str: old, new_str: text = '' }) {
+      const key = writableKeyOf(path)
       if ((await read(path)) === undefined) throw missing(path)
       if (old === '') throw new Error('old_str must not be empty')
-      await space.text(keyOf(path)).replace(old, text).durable
+      await space.text(key).replace(old, text).durable
       return 'The memory file has been edited.'
     },
     async insert({ path, insert_line: line, insert_text: text }) {
+      const key = writableKeyOf(path)
       for (let tries = 1; ; tries++) {
         const file = await read(path)
         if (file === undefined) throw missing(path)
         const { at, inserted } = planInsertion(file.value, line, text)
         try {
           await space.transact((tx) => {
-            tx.expect(keyOf(path), file.version)
-            tx.text(keyOf(path)).insert(at, inserted)
+            tx.expect(key, file.version)
+            tx.text(key).insert(at, inserted)
           }).durable
           return `The file ${path} has been edited.`
         } catch (error) {
-          // Another agent edited the file first, and the line may have moved.
+          // Retry after a version mismatch. It means that another agent edited the file first, so the line's offset
+          // must be computed again.
           if (!(error instanceof SkeinError && error.code === 'version_mismatch') || tries === maxAttempts) throw error
         }
       }
     },
     async delete({ path }) {
-      if (keyOf(path) === prefix) throw new Error(`${root} itself cannot be deleted`)
+      if (writableKeyOf(path) === prefix) throw new Error(`${root} itself cannot be deleted`)
       const files = await filesAt(path)
       if (files.length === 0) throw missing(path)
       await space.transact((tx) => {

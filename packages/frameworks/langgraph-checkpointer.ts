@@ -86,8 +86,8 @@ export interface WritesRow {
   readonly task: string
   readonly path: string
   /**
-   * The index that follows the last ordinary write of the task. It is 0 in the row of a special write, such as an
-   * interrupt or an error.
+   * The number of ordinary writes that the task had made when this row was stored, which is also the index of its next
+   * one. It is 0 in the row of a special write, such as an interrupt or an error.
    */
   readonly end: number
   /** A list of `WriteText` as JSON. */
@@ -109,8 +109,8 @@ const maxCachedThreads = 100
 /** Number of a thread's checkpoints that may be sent before the first of them is durable. Untuned. */
 const maxCheckpointsInFlight = 64
 /**
- * Maximum number of checkpoints tracked in `#hasSuccessor`. Untuned: a graph with trivial steps can run a few thousand
- * steps ahead of the checkpoints that have been written.
+ * Maximum number of checkpoints tracked in `#hasSuccessor`. It is large because a graph with trivial steps can run a
+ * few thousand steps ahead of the checkpoints that have been written. Untuned.
  */
 const maxTrackedCheckpoints = 10_000
 
@@ -130,12 +130,12 @@ export class SkeinSaver extends BaseCheckpointSaver {
   /** By thread and namespace: a promise that resolves when the checkpoints sent so far are durable. */
   readonly #inFlight = new Map<string, Promise<unknown>>()
   /**
-   * Tells `put`, by checkpoint key, whether another checkpoint is certain to follow. If so, `put` need not wait for the
-   * write to be durable. The value is false if one of the checkpoint's task results can end the run, as an interrupt or
-   * an error does.
+   * By checkpoint key, whether another checkpoint is certain to follow that checkpoint. If one is, `put` need not wait
+   * for its write to be durable. The value is false if one of the checkpoint's task results can end the run, as an
+   * interrupt or an error does.
    *
-   * `putWrites` sets the value when the task results arrive. That may be before `put` writes the checkpoint, because
-   * the graph can run many steps ahead.
+   * `putWrites` sets the value when the task results arrive. They may arrive before `put` writes the checkpoint,
+   * because the graph can run many steps ahead.
    */
   readonly #hasSuccessor = new Map<string, boolean>()
 
@@ -226,8 +226,8 @@ export class SkeinSaver extends BaseCheckpointSaver {
     const isFollowed = fitsOneTransaction && this.#hasSuccessor.get(await keyOf(ref)) === true
     const written = send().catch(async (error: unknown) => {
       if (!isVersionMismatch(error)) throw error
-      // The pieces that this checkpoint refers to were deleted concurrently. The next checkpoint must not refer to
-      // them.
+      // A version mismatch means that another host has deleted pieces that this checkpoint reuses. Forget the cached
+      // parent checkpoint, so that the next write stores all its pieces afresh.
       this.#last.delete(path)
       if (!isFollowed) await (await draft()).send()
     })
@@ -288,8 +288,8 @@ export class SkeinSaver extends BaseCheckpointSaver {
       if (isMarked) tx.expect(mark, '*')
       isMarked = true
       if (before === undefined) return
-      // Make the transaction fail if another host has pruned the parent checkpoint. If the parent still exists, setting
-      // it to the same value is a no-op.
+      // Make the transaction fail if another host has pruned the parent checkpoint. `tx.expect` works only on an entry
+      // that the transaction writes, so set the parent to its existing value, which changes nothing.
       tx.register<CheckpointRow>(before.key).set(before.row)
       tx.expect(before.key, '*')
     }
@@ -315,7 +315,8 @@ export class SkeinSaver extends BaseCheckpointSaver {
     const areOrdinary = all.every(([index]) => index >= 0) && this.#hasSuccessor.get(checkpoint) !== false
     setBounded(this.#hasSuccessor, checkpoint, areOrdinary, maxTrackedCheckpoints)
     for (let end = 0; ;) {
-      // All ordinary writes share one entry, so that a reader never sees only some of them.
+      // Select the writes that are not stored yet, and all special writes (those with a negative index). The ordinary
+      // writes go into one entry, so that a reader never sees only some of them.
       const fresh = all.filter(([index]) => index < 0 || index >= end)
       const texts = new LongTexts(this.#space, `parts/${await keyPath(thread)}`)
       const rows: [first: number, row: WritesRow][] = []
@@ -500,9 +501,9 @@ function refOf(config: Config): Omit<CheckpointRef, 'id'> & { readonly id: strin
 }
 
 /**
- * Call this for a checkpoint whose parent has been deleted. Throws if LangGraph needs that parent to rebuild one of
- * `channels`. A channel that is not listed in `counters_since_delta_snapshot` began after the parent, and does not
- * depend on it.
+ * Throws if one of `channels` can be rebuilt only from this checkpoint's ancestors. Call it for a checkpoint whose
+ * parent has been deleted. The channels that depend on ancestors are those listed in `counters_since_delta_snapshot`.
+ * Any other channel began after the parent.
  */
 function checkNotRebuilt({ config, metadata }: CheckpointTuple, channels: ReadonlySet<string>): void {
   const channel = Object.keys(metadata?.counters_since_delta_snapshot ?? {}).find((name) => channels.has(name))

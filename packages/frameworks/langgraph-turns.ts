@@ -36,7 +36,7 @@ export async function takeTurn<Given extends Graph>(
   for (;;) {
     const { values, next, metadata, tasks } = await graph.getState({ configurable: { thread_id: thread } })
     const interrupts = tasks.flatMap(({ interrupts }) => interrupts)
-    // `SkeinSaver` stores the turn's id with each checkpoint.
+    // Read which turn wrote the last checkpoint. `SkeinSaver` stores the turn's id in each checkpoint's metadata.
     const { turn: last } = (metadata ?? {}) as { readonly turn?: unknown }
     if (last !== turn.id) await run(input)
     else if (interrupts.length > 0) {

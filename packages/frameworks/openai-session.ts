@@ -85,7 +85,7 @@ export class SkeinSession implements SessionHistoryTransactionAwareSession {
 /** Converts a value to JSON, encoding byte arrays (files and images) as base64. */
 export function jsonWithBytes(value: unknown): Value {
   const text = JSON.stringify(value, function (this: Readonly<Record<string, unknown>>, name: string, json: unknown) {
-    const original = this[name] // in `json`, `toJSON` has already converted a `Buffer`
+    const original = this[name] // not `json`, in which `toJSON` has already replaced a `Buffer`
     return original instanceof Uint8Array ? { $bytes: btoa(binaryString(original)) } : json
   })
   return JSON.parse(text) as Value

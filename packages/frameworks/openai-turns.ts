@@ -33,7 +33,8 @@ export async function takeTurn<Context = undefined>(
 ): Promise<string> {
   await new Log(space, id).beginTurn(turn, ifBusy)
   const session = new SkeinSession(space, id)
-  // The context may hold functions and connections, which are not stored, so a resumed run gets this process's context.
+  // Use this process's context even when resuming a stored run. The context is not stored, because it may hold
+  // functions and connections.
   const context = options.context instanceof RunContext ? options.context : new RunContext(options.context)
   const steps = new Log<Step>(space, [id, turn.id], framework)
   for (;;) {

@@ -53,7 +53,8 @@ export async function beginTurn(space: ClientSpace, turn: Turn, key: string, ifB
       return new Promise(() => undefined)
     }
   }
-  // If two turns begin concurrently, one fails this check and is retried.
+  // Take the lock with a conditional write. If two turns begin concurrently, the write of one fails, and that turn is
+  // retried.
   await space.transact((tx) => {
     tx.register<string>(key).set(turn.id)
     tx.expect(key, exists ? version : missingVersion)

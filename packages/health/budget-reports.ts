@@ -65,8 +65,8 @@ export async function listBudgets(
       keys.push(key)
       if (refills) refilling.add(key)
     }
-    // A budget that refills periodically has one further entry per period, whose key ends in an `@` suffix. The
-    // budget's own entry already reports the current period, so omit the per-period entries.
+    // Omit the per-period entries of budgets that refill periodically. Such a budget has one extra entry for each
+    // period, with an `@` suffix on its key, but its main entry already reports the current period.
     for (const key of keys.filter(
       (candidate) => !refilling.has(candidate.replace(/@[^@]*$/, '')) || refilling.has(candidate),
     ))

@@ -10,7 +10,10 @@ export const incidentKinds = ['disk', 'budget', 'node', 'agent', 'drift'] as con
 
 export interface Incident extends Readonly<ValueOf<typeof timeline>['incidents'][number]> {}
 
-/** A sentence as a list of fragments. A fragment with an incident names that incident's subject, and can link to it. */
+/**
+ * A sentence as a list of fragments. A fragment is either plain text, or text that names the subject of an incident,
+ * such as a node or a budget, and can be rendered as a link to it.
+ */
 export type EventSentence = readonly (string | { readonly text: string; readonly incident: Incident })[]
 
 /** Pairs of time and amount, in chronological order. */

@@ -34,6 +34,7 @@ import {
   type Service,
 } from '@skein/core/plugin'
 import { desiredStatePrefix, isSystemTaskId, recordedStatePrefix } from '@skein/core/tasks'
+import { findOutage, isExpected, isReachable, outageText } from '@skein/core/views'
 import type { health } from './operations.ts'
 import type { ValueOf } from '@skein/core/schema'
 import { toTimeSeries, tasksByBudget } from './timeline.ts'
@@ -122,19 +123,20 @@ async function buildReport(service: Service, caller: Caller): Promise<Health> {
   const spaces = node.replica.spaces.flatMap(({ name }) => (isSpaceVisible(caller, name) ? [name] : []))
   const plugins: readonly Plugin[] = node.plugins
   const checks = await Promise.all(plugins.flatMap((plugin) => plugin.loadHealthChecks?.() ?? []))
-  const fleet = await fleetProblems(service)
+  const peers = await service.fleet.peers()
+  const fleet = fleetProblems(service, peers)
   const isIsolated = fleet.some(({ kind }) => kind === 'isolated')
   const agents = (await Promise.all(spaces.map((space) => listActiveAgents(service, caller, space, isIsolated)))).flat()
-  // An isolated node cannot know whether other hosts are running their agents.
+  // Collect the agents that are down. If this node is isolated, leave out agents on hosts that it cannot reach, because
+  // it cannot know whether they are running.
   const down = agents.filter((agent) => isDown(agent, now) && !(isIsolated && isLost(agent)))
   const unserved = (await Promise.all(spaces.map((space) => unservedCustomerProblems(service, caller, space)))).flat()
   const customerProblems = [...downAgentProblems(down), ...unserved]
   const waiting = (await Array.fromAsync(service.conflicts.open(caller))).filter(needsHumanDecision)
   const problems = [
     ...customerProblems,
-    // An unreachable host whose agents are down is already reported as a customer problem, which is more severe. Do not
-    // report the same host again as a node problem.
-    ...fleet.filter(({ summary }) => customerProblems.every((problem) => problem.summary !== summary)),
+    ...fleet,
+    ...(isIsolated ? [] : outageProblems(service, peers, customerProblems)),
     ...(await Promise.all(spaces.map((space) => rolloutProblems(service, caller, space)))).flat(),
     ...conflictProblems(waiting, down),
     ...agents.filter(({ conditions }) => conditions.Running?.reason === 'copy').map(duplicateAgentProblem),
@@ -201,13 +203,10 @@ function nodeProblem(id: string, problem: NodeProblem): HealthProblem {
   return { ...problem, count: 1, page: ['node', id] }
 }
 
-async function fleetProblems(service: Service): Promise<readonly HealthProblem[]> {
+function fleetProblems(service: Service, allPeers: readonly PeerView[]): readonly HealthProblem[] {
   const { node } = service
   const name = service.nameOf(node.id)
-  const peers = (await service.fleet.peers()).filter(
-    ({ state, onRoster, aheadMs }) => aheadMs !== undefined || (state !== 'left' && (onRoster || state !== 'unknown')),
-  )
-  const isReachable = ({ linked, state }: PeerView): boolean => linked || state === 'alive' || state === 'suspect'
+  const peers = allPeers.filter((peer) => peer.aheadMs !== undefined || isExpected(peer))
   const unreachable = peers.filter((peer) => !isReachable(peer) && peer.aheadMs === undefined)
   const sinceOf = (group: readonly PeerView[]): Partial<HealthProblem> => {
     const silencesMs = group.flatMap(({ lastSeenAgoMs }) => lastSeenAgoMs ?? [])
@@ -228,7 +227,7 @@ async function fleetProblems(service: Service): Promise<readonly HealthProblem[]
   // Report this node as isolated if it reaches no peer. A peer that is rejected for clock skew does not count as
   // reachable, because it does not prove that the network works.
   if (unreachable.length > 0 && !peers.some(isReachable)) {
-    const detail = `Its view of ${listText(peers.map((peer) => service.nameOf(peer.node)))} may be stale.`
+    const detail = `The peers are down, or beyond a partition. Its view of ${listText(peers.map((peer) => service.nameOf(peer.node)))} may be stale.`
     const remedy = `Check its network, and whether the peers are running. ${forgetHint(unreachable[0]?.node)}`
     own.push(createProblem('isolated', [`${name} cannot reach any peer`, detail, remedy], ['fleet'], sinceOf(peers)))
     unreachable.length = 0
@@ -237,35 +236,43 @@ async function fleetProblems(service: Service): Promise<readonly HealthProblem[]
     const { node: id, problem: state, aheadMs, missing } = peer
     const peerName = service.nameOf(id)
     if (state !== undefined && isReachable(peer)) return [nodeProblem(id, diskProblem(peerName, state))]
-    // Report a peer's clock skew only if this node has not found its own clock to be wrong. This node blames its own
-    // clock when most peers agree with each other.
+    // Report a peer's clock skew only if this node has not concluded that its own clock is wrong. It concludes that
+    // when most peers agree with each other but not with this node.
     if (aheadMs !== undefined)
       return own.some(({ kind }) => kind === 'clock') ? [] : [nodeProblem(id, clockProblem(peerName, aheadMs))]
-    if (!unreachable.includes(peer)) return []
+    if (!unreachable.includes(peer) || missing.locally === 0) return []
     const only = `${countText(missing.locally, 'change')} ${missing.locally === 1 ? 'exists' : 'exist'} only on ${peerName}`
-    const remedy = `Restart ${peerName}, or check for a partition. ${forgetHint(id)}`
-    return missing.locally === 0
-      ? [
-          createProblem(
-            'node',
-            [unreachableText(peerName), 'Its peers retain the changes that it misses.', remedy],
-            ['node', id],
-            sinceOf([peer]),
-          ),
-        ]
-      : [
-          createProblem(
-            'data_loss',
-            [only, `${unreachableText(peerName)}.`, 'Restart it, and do not delete its data.'],
-            ['node', id],
-            sinceOf([peer]),
-          ),
-        ]
+    const detail = `${unreachableText(peerName)} (down, or a partition).`
+    const remedy = 'Check the network, or restart it. Do not delete its data.'
+    return [createProblem('data_loss', [only, detail, remedy], ['node', id], sinceOf([peer]))]
   })
   return [...own, ...others]
 }
 
-const forgetHint = (node = ''): string => `If it is permanently gone: \`skein peers forget ${node}\``
+/**
+ * Reports all unreachable peers as one problem, because a partition would be their common cause. A single peer is omitted
+ * if it is already reported as something more severe: as the host of agents that are down, or as the only replica of some
+ * changes.
+ */
+function outageProblems(
+  service: Service,
+  peers: readonly PeerView[],
+  customerProblems: readonly HealthProblem[],
+): readonly HealthProblem[] {
+  // A peer that is rejected for clock skew is known to be running, and has its own problem.
+  const outage = findOutage(peers.map((peer) => (peer.aheadMs === undefined ? peer : { ...peer, linked: true })))
+  const isReported = ({ node, missing }: PeerView): boolean =>
+    missing.locally > 0 || customerProblems.some(({ summary }) => summary === unreachableText(service.nameOf(node)))
+  if (outage === undefined || (outage.members.length === 1 && outage.members.every(isReported))) return []
+  const { members, fleetSize, forMs } = outage
+  const names = listText(members.map(({ node }) => service.nameOf(node)).sort())
+  const detail = `No contact with ${names}. Writes on either side merge when contact resumes.`
+  const remedy = `Check the network, and whether the nodes are running. ${forgetHint(members[0]?.node)}`
+  const since = forMs === undefined ? {} : { since: service.node.now() - forMs }
+  return [createProblem('node', [outageText(members.length, fleetSize), detail, remedy], ['fleet'], since)]
+}
+
+const forgetHint = (node = ''): string => `If a node is permanently gone: \`skein peers forget ${node}\``
 
 // --- customers --------------------------------------------------------------------------------------------------
 
@@ -342,7 +349,7 @@ function problemForCause(reason: string, group: readonly [Agent, ...Agent[]]): H
   const willRevert = reason !== 'escalated' && revertTimes.length === group.length
   const detail = `Affects ${listText(tenants)}. ${capitalize(evidence)}.${willRevert ? ' The plan will be rolled back automatically.' : ''}`
   const advice = `${remedy === undefined ? '' : `${capitalize(remedy)}. `}${capitalize(next)}.`
-  return createProblem('customer', [summary, detail, advice], isOne ? ['agent', agent] : ['fleet'], {
+  return createProblem('customer', [summary, detail, advice], isOne ? ['agent', agent] : ['agents'], {
     selfHealing: remedy === undefined || willRevert,
     count: tenants.length,
     space,
@@ -374,7 +381,7 @@ async function unservedCustomerProblems(
   const summary = `${countText(unprovisioned, 'paying customer')} ${unprovisioned === 1 ? 'was' : 'were'} not provisioned`
   const detail = `Affects ${listText(customers.slice(0, unprovisioned).map(({ customer }) => customer))}.`
   const texts = [summary, detail, '`skein customers` shows the reasons.'] as const
-  return unprovisioned === 0 ? [] : [createProblem('customer', texts, ['fleet'], { count: unprovisioned, space })]
+  return unprovisioned === 0 ? [] : [createProblem('customer', texts, ['agents'], { count: unprovisioned, space })]
 }
 
 /** Reports plans whose rollout has stopped. Agents stay on the previous plan until a corrected one is applied. */

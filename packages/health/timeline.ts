@@ -30,8 +30,8 @@ const maxPoints = 240
 const maxBudgets = 50
 const maxTasksRead = 1_000
 /**
- * When a node is stopped, its agents may leave up to this long before the node does. Agents that left within this time
- * still count as affected by the node's outage.
+ * When a node is stopped, its agents may disappear up to this long before the node does. An agent that disappeared
+ * within this time before an outage still counts as affected by that outage.
  */
 const leavingMs = 10_000
 
@@ -98,8 +98,8 @@ function remainingFraction({ remaining }: Timeline['budgets'][number]): number {
 }
 
 /**
- * Returns the time since which the logs of all spaces visible to the caller are complete. Returns undefined if no log
- * has ever been pruned.
+ * Returns the earliest time from which the logs of all spaces that the caller may see are complete. Returns undefined
+ * if no log has ever been pruned.
  */
 function logSince({ node }: Service, caller: Caller): number | undefined {
   const spaces = node.replica.spaces.filter(({ name }) => isSpaceVisible(caller, name))

@@ -76,8 +76,8 @@ export class Libp2pConnection extends SocketConnection<Libp2pParts> {
   }
 
   protected finish(): void {
-    // The peer closes the connection when it reads the `bye` marker, so it first receives everything that was queued
-    // earlier.
+    // Send `bye` after the queued messages, and let the peer close the connection when it reads that marker. The peer
+    // thus receives all earlier messages first.
     this.#sendMarker('bye')
     this.#closeTimer = setTimeout(() => this.destroy(), this.parts.limits.closeMs)
   }

@@ -130,8 +130,8 @@ class Libp2pTransport extends SocketTransport implements Transport {
       }
     }
     const self = (await this.#open()).libp2p.peerId.toString()
-    // A relayed dial names both the relay and the target by peer id. So if this node is a relay, or is behind one,
-    // append its peer id to the address.
+    // If this node is a relay or is behind a relay, append its peer id to its addresses. Dialling through a relay
+    // requires the peer ids of both the relay and the target.
     const named = bound.map((text) => (relay || text.endsWith('/p2p-circuit') ? `${text}/p2p/${self}` : text))
     if (advertise !== undefined) this.bound = named
     this.addresses = advertise ?? named
@@ -259,8 +259,7 @@ class Libp2pTransport extends SocketTransport implements Transport {
       link = await transports.dial(multiaddr(address.text), { signal: dialling.signal })
       const stream = await link.newStream(protocol, { signal: dialling.signal, runOnLimitedConnection: true })
       cancellation.throwIfAborted()
-      // If the stream has already closed, its close event has been missed and will not fire again. So check its status
-      // here.
+      // Check whether the stream has already closed. Its close event would have fired before any listener was attached.
       if (!isOpen(link, stream)) throw new Error('the peer closed the connection during setup')
       this.#begin(link, stream, text, opened)
     } catch (error) {

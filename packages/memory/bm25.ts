@@ -52,9 +52,9 @@ const wordPattern = new RegExp(`[${spaceless}]+|[\\p{L}\\p{N}]+`, 'gu')
 const isSpaceless = new RegExp(`^[${spaceless}]`, 'u')
 const asciiWord = /[a-z0-9]+/g
 /**
- * Matches an identifier such as `order-42`, or else a plain word. Only the identifiers are wanted, and `tokenize`
- * discards the plain words. A pattern that matched identifiers alone would take quadratic time: it would fail on a long
- * plain word, and then retry from each of its letters.
+ * Matches an identifier such as `order-42`, and also any plain word. `tokenize` needs only the identifiers, and
+ * discards the plain words. The pattern accepts plain words for speed. A pattern for identifiers alone would fail on a
+ * long plain word and retry from each of its letters, which takes quadratic time.
  */
 const wordOrIdentifier = /[\p{L}\p{N}]+(?:[-_.:/@#][\p{L}\p{N}]+)*/gu
 /**
@@ -259,8 +259,9 @@ export class WordIndex {
       const term = { lists, weight: weightOf(frequency, count) }
       if (!isShort || (word.length < minSubstringLength && all.length > 1)) return [term]
       const longer = this.#substringMatches(word, isLive).filter((list) => !read.has(list))
-      // Treat each longer word as at least as frequent as the query word, so that a rare longer word does not outrank
-      // an exact match.
+      // Add a term for each longer word that contains the query word. BM25 gives rare words more weight, so count each
+      // longer word as at least as frequent as the query word. Otherwise a rare longer word could outrank an exact
+      // match.
       const parts = longer.map((list) => ({
         lists: [list],
         weight: substringWeight * weightOf(Math.max(frequency, documentFrequency([list], isLive)), count),

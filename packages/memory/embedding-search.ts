@@ -12,9 +12,9 @@ import type { RankedText, TextFilter } from './top-k.ts'
 const candidatesPerResult = 8
 const minCandidates = 400
 /**
- * Lower bound for the estimated variance of the Hamming distances, per embedding dimension. A small set of texts may
- * cluster by chance, and the low variance would then inflate the scores. Real models yield two to four times this
- * variance. Untuned.
+ * Lower bound for the estimated variance of the Hamming distances, per embedding dimension. Scores are measured in
+ * standard deviations, so a few texts that happen to be close together would otherwise get inflated scores. Real models
+ * yield two to four times this variance. Untuned.
  */
 const minVariance = 1 / 9
 /** Sentinel distance for texts that are excluded from the search. */
@@ -159,8 +159,8 @@ function spreadOf(histogram: Uint32Array, dimensions: number): Pick<Candidates, 
   }
   const mean = sum / Math.max(1, count)
   const variance = squares / Math.max(1, count) - mean ** 2
-  // The Hamming distance of the sign bits only approximates the angle between two vectors. Subtract the variance that
-  // this approximation adds, because it is noise and does not reflect meaning.
+  // The Hamming distance of the sign bits only approximates the angle between two vectors, and the approximation error
+  // inflates the measured variance. `chance` estimates that part of the variance, so that it can be subtracted.
   const chance = mean * (1 - mean / dimensions)
   return { mean, deviation: Math.sqrt(Math.max(dimensions * minVariance, variance - chance)) }
 }

@@ -31,8 +31,9 @@ export function parseGraphLine(line: unknown): readonly MemoryAddition[] | undef
 }
 
 /**
- * Reports whether a value is a plain fact or relation, whose key is derived from its text. A text that was stored under
- * an explicitly chosen key is not plain. Later writes overwrite it under that key, so an export must preserve the key.
+ * Reports whether a value is a plain fact or relation, meaning that its key is derived from its text. A text that was
+ * stored under an explicitly chosen key is not plain. An export must preserve such a key, because later writes use it
+ * to overwrite the text.
  */
 function isPlain(key: string, value: Fields): value is { readonly text: string; readonly to?: string } {
   const { text, to, ...rest } = value

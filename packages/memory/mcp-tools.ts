@@ -254,8 +254,8 @@ export const memoryTools: readonly Tool[] = [
       for (const { entityName: about, observations } of deletions) {
         const ids = observations.map((observation) => entryOf(about, keyOfText(observation)))
         const removed = await write(context, 'remove', ids)
-        // Some observations did not match a memory by their exact text. The agent has seen structured values and long
-        // texts only in their displayed form, so compare the remaining observations with that form.
+        // Retry the observations that matched no memory by their exact text, this time comparing them with each
+        // memory's displayed form. The agent knows structured values and truncated texts only in that form.
         const unmatched = new Set(observations.filter((_, at) => removed[at]?.[1] === false))
         const matchedIds: string[] = []
         if (unmatched.size === 0) continue

@@ -49,9 +49,8 @@ interface SearchOptions {
  */
 const wordCandidates = 50
 /**
- * When one writer dominates the results, `#diversify` promotes texts by other writers. This is the minimum score of
- * such a text, as a fraction of the best score. A text that scores lower is considered irrelevant to the query.
- * Untuned.
+ * Minimum score of a text that `#diversify` may promote when one writer dominates the results, as a fraction of the
+ * best score. A text that scores lower is considered irrelevant to the query. Untuned.
  */
 const minDiversityScore = 0.01
 /**
@@ -74,8 +73,8 @@ const maxFileLines = 5_000
 
 /**
  * Limits the memory that the word indexes of all spaces use together, and keeps one writer from using all of it. A
- * writer may add texts only while it uses fewer bytes than are still free. A single writer therefore stops at half of
- * the quota, two writers stop at about a third each, and some room always remains for a new writer.
+ * writer may add texts only while its own usage is below the quota's remaining free space. A single writer therefore
+ * stops at half of the quota, two writers stop at about a third each, and some room always remains for a new writer.
  */
 export class IndexQuota {
   #freeBytes: number
@@ -102,9 +101,9 @@ export class MemoryIndex {
   readonly #words = new WordIndex()
   readonly #quota: IndexQuota
   /**
-   * Set when a rebuild would give a writer its quota back. Removed texts count against their writer's quota until the
-   * index is rebuilt. The flag is set if a writer's text is refused while removed texts make up most of that writer's
-   * usage.
+   * Set when the index should be rebuilt to free a writer's quota. Removed texts count against their writer's quota
+   * until the next rebuild. The flag is set when a writer's new text is refused for lack of quota, and removed texts
+   * make up most of that writer's usage.
    */
   #needsRebuild = false
   #vectors: VectorIndex | undefined
@@ -233,8 +232,8 @@ export class MemoryIndex {
   }
 
   /**
-   * Removes the names of known subjects from a query, leaving what is being asked about them. Returns the query
-   * unchanged if nothing else would remain.
+   * Removes the names of known subjects from a query, so that only the question about them remains. Returns the query
+   * unchanged if it consists of nothing but names.
    */
   withoutNames(query: string, mayRead?: (key: string) => boolean): string {
     const named = new Set(this.#namedSubjects(query, mayRead).flatMap((name) => name.split(' ')))

@@ -52,8 +52,9 @@ export interface MemoryRow extends Omit<ValueOf<typeof memoryView>, 'score'> {}
 const tombstoneTtlMs = 365 * 86_400_000
 
 /**
- * The default conflict rules, plus a rule that raises a conflict if two memories correct the same memory. The first
- * correction written to a space declares these rules, unless the space already has rules of its own.
+ * The default conflict rules, plus a rule that raises a conflict if two different memories each correct the same
+ * earlier memory. These rules are declared when the first correction is written to a space, unless the space already
+ * has rules of its own.
  */
 const correctionRules = declareRules([
   ...defaultRules,
@@ -158,8 +159,8 @@ function addMemory(
   const record = entry.get().value as Fields | undefined
   const before = parseMemory(id, record)
   if (before === undefined) entry.replace(memoryRecord(memory))
-  // For an existing fact, keep the stored value: unchanged fields are not rewritten, so the text's embedding is
-  // preserved.
+  // If the fact already exists, write its stored value back unchanged. `replace` does not rewrite unchanged fields, so
+  // the fact keeps its embedding.
   else if (isFact && !isShorter()) entry.replace({ ...record, ...memoryRecord(memory), value: before.value })
   else if (!isFact && !isDefault) entry.replace(memoryRecord(memory))
   return before === undefined
@@ -194,8 +195,8 @@ export async function listMemories(
   if (handle === undefined) return { items: [], cursor: undefined }
   const authors = readAuthors(handle)
   const prefix = scanPrefix(about, isExact, key)
-  // Skip all other ids entirely. They must not count toward the page size or become the cursor, which could reveal an
-  // id that the caller may not read.
+  // Selects the ids that belong in the listing. Any other id must neither count toward the page size nor become the
+  // cursor, because a cursor could reveal an id that the caller may not read.
   const isListed = (id: string): boolean =>
     id.startsWith(prefix) && compareUtf8(id, cursor) > 0 && hasPermission(caller, 'read', space, id)
   const { replica } = service.node
@@ -325,8 +326,9 @@ export async function searchMemories(
     const memory = key.startsWith(filePrefix) ? readLineRow(handle, key, files) : readMemoryRow(handle.entry(key))
     return memory === undefined ? [] : [{ ...markUnconfirmed(authors, memory), score }]
   })
-  // Reorder the confirmed and the unconfirmed memories separately. A memory is unconfirmed if its author is not
-  // authorized for a subject that it mentions, and it must not move ahead of a confirmed memory by being newer.
+  // Reorder the confirmed and the unconfirmed memories separately, so that an unconfirmed memory never moves ahead of a
+  // confirmed one by being newer. A memory is unconfirmed if it mentions a restricted subject and its writer is not an
+  // authorized author for that subject.
   const [confirmed, unconfirmed] = [false, true].map((flag) =>
     memories.filter((memory) => (memory.isUnconfirmed ?? false) === flag),
   )
@@ -342,8 +344,8 @@ function markUnconfirmed(authors: Authors, memory: MemoryRow): MemoryRow {
 }
 
 /**
- * Switches the space to this node's embedding model. The switch affects every search, so the caller needs permission to
- * write the record that names the model, not merely some memory.
+ * Switches the space to this node's embedding model. The switch affects every search, so permission to write some
+ * memories is not enough. The caller must be allowed to write the record that names the model.
  */
 export async function embedMemories(
   { node }: Service,

@@ -43,11 +43,11 @@ export function program<Schemas extends SpaceSchemas = SpaceSchemas>(options: Pr
     write(change, space, writer, requestRights) {
       const short = new Map<string, SkeinError>()
       try {
-        stage<void, Schemas>(space, change, (tx) => write(tx, writer), short)
+        stage<void, Schemas>(space, change, (tx) => write(tx, writer), short, definition.schemas)
       } finally {
         for (const key of short.keys()) requestRights(key)
       }
-      if (definition.schema !== undefined) checkAll(change, definition.schema)
+      if (definition.schemas !== undefined) checkAll(change, definition.schemas)
     },
   }
 }

@@ -38,8 +38,9 @@ export const workerRetryMs = 1_000
 /** Maximum tries to report an outcome. After that, the attempt is lost when its lease expires. */
 const maxReportTries = 10
 /**
- * Maximum tries to report an outcome that has a receipt, the provider's id for a created resource. Such an outcome is
- * the proof that the effect happened, so it is retried for much longer, for example while a disk is full.
+ * Maximum number of tries to report an outcome that has a receipt (the provider's id for a created resource). The
+ * receipt is the only proof that the effect happened, so such an outcome is retried for much longer than others, for
+ * example while the node's disk is full.
  */
 const maxReceiptReportTries = 3_600
 
@@ -67,7 +68,8 @@ export class AttemptProtocol {
         yield* this.#heartbeat()
         leaseFraction = renewAfter
       } catch {
-        // The node is unreachable or its disk is full. Retry while the lease lasts.
+        // The heartbeat failed, for example because the node is unreachable or its disk is full. Keep retrying until
+        // the lease expires.
         leaseFraction = retryAfter
       }
     }
@@ -93,8 +95,8 @@ export class AttemptProtocol {
       const mayCall = isFresh && provider.isKeyed && settings?.exclusive !== true
       try {
         if (step.value === 'call' && !mayCall) {
-          // Repeat the heartbeat if it took half a lease or more, because the process may also have been paused during
-          // the heartbeat.
+          // If the heartbeat took half a lease or more, send another one. The process may have been paused during the
+          // slow heartbeat, and may have lost the task since.
           do yield* this.#heartbeat()
           while (this.#monotonicMs() - this.#lastHeartbeatMs >= leaseMs / 2)
         }
@@ -107,8 +109,9 @@ export class AttemptProtocol {
   }
 
   /**
-   * Reports the outcome, retrying until the node has recorded it. If the attempt has already been lost, only the result
-   * of an effect is still reported, because the external change has happened regardless.
+   * Reports the outcome to the node, and retries until the node has recorded it. If the attempt has already lost its
+   * task, the outcome is dropped, unless it is the result of an effect. An effect's result is always reported, because
+   * the external change has already happened.
    */
   *end(outcome: Outcome): Work<void> {
     const maxTries = 'receipt' in outcome ? maxReceiptReportTries : maxReportTries
@@ -118,8 +121,8 @@ export class AttemptProtocol {
         yield { kind: 'end', outcome }
         return
       } catch (error) {
-        // A retryable error means that the node is busy or its disk is full. Otherwise it will never accept this
-        // outcome.
+        // A retryable error means that the node is busy or its disk is full, so the same outcome is sent again. Any
+        // other error means that the node will never accept this outcome, so a substitute is reported.
         if (!this.isOver && !(error instanceof SkeinError && error.retryable))
           yield* this.#reportUnstorable(outcome, error)
         if (!this.isOver) yield { kind: 'time', ms: workerRetryMs }
@@ -131,13 +134,13 @@ export class AttemptProtocol {
     try {
       yield { kind: 'end', outcome: unstorableOutcome(outcome, this.#taken, (error as Error).message) }
     } catch {
-      // The next try reports the outcome again.
+      // Ignore the error. The retry loop in `end` will report the original outcome again.
     }
   }
 }
 
 /**
- * Returns a substitute to report when the node can never store an attempt's outcome. If the attempt succeeded, the
+ * Returns the outcome to report instead when the node can never store the real one. If the attempt succeeded, this
  * substitute escalates the task to an operator, because a retry would produce the same unstorable result.
  */
 function unstorableOutcome(outcome: Outcome, { isDoubtful }: TakenTask, reason: string): Outcome {

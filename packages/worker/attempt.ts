@@ -81,8 +81,8 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
   }
 
   /**
-   * The idempotency key to pass to the provider with every mutating call. It stays the same across attempts, and
-   * changes only once the earlier calls are known to have had no effect.
+   * The idempotency key to pass to the provider with every mutating call. It stays the same across attempts. It changes
+   * only when Skein knows that all earlier calls had no effect.
    */
   get idempotencyKey(): string {
     return this.taken.idempotencyKey
@@ -197,7 +197,7 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
 
   #timeOut(timeoutMs: number): void {
     const error = `the attempt timed out after ${timeoutMs} ms`
-    // If this fails, the attempt is lost when its lease expires.
+    // Report the timeout to the node. An error can be ignored, because the attempt then ends when its lease expires.
     this.#tasks.finish(this.id, this.taken.attempt, { error }).catch(() => undefined)
     this.#lose(new SkeinError('stale_fence', `${this.id}: ${error}`))
   }

@@ -41,8 +41,8 @@ export class PartialListError extends Error {
 }
 
 /**
- * If more resources than this are unobservable, the whole provider counts as unobservable. The limit exists because all
- * the failure reasons are stored in a single value. Untuned.
+ * If more resources than this could not be observed, the whole provider counts as unobservable. The limit is needed
+ * because the reasons for all failures are stored in a single value, whose size is limited. Untuned.
  */
 const maxUnobservable = 50
 

@@ -315,7 +315,7 @@ export function defineTask<Input, Result, Tx>(name: string, options: AnyOptions<
   }
 }
 
-/** Defines the task that compensates for another task and for the steps that it invoked. */
+/** Defines the `<name>:undo` task, which compensates for a task and for the workflow steps that the task invoked. */
 export function defineUndoTask<Input, Result, Tx>(
   { name, version, effect, timeoutMs }: TaskDefinition,
   { undo: undoOption, once }: AnyOptions<Input, Result, Tx>,
@@ -338,8 +338,8 @@ export function defineUndoTask<Input, Result, Tx>(
     return null
   }
   const visibilityDelayMs = once?.visibilityDelayMs ?? defaultVisibilityDelayMs
-  // Treat an undo that has `find` as not keyed, even if it has an idempotency key. A keyed attempt may skip `find`, but
-  // an undo must always call it first.
+  // If the undo has a `find` function, set `isKeyed` to false even when the provider deduplicates by idempotency key.
+  // With `isKeyed`, an attempt may skip `find`, and an undo must always call `find` first.
   const isKeyed = find === undefined && (repeat || effect?.isKeyed === true)
   const provider = { run, isKeyed, visibilityDelayMs, receiptWithinMs: Infinity, find }
   const idempotencyWindowMs = repeat ? Number.MAX_SAFE_INTEGER : once?.idempotencyWindowMs
@@ -368,8 +368,8 @@ export function defineUndoTask<Input, Result, Tx>(
 }
 
 /**
- * Defines the task that queries the provider about an escalated effect. It never fails, because a query must not itself
- * be escalated.
+ * Defines the task that asks the provider whether an escalated effect has taken place. The task reports errors in its
+ * result instead of failing, so that the lookup is never escalated itself.
  */
 export function defineFindTask({
   name,

@@ -78,7 +78,7 @@ async function observeResource(
   const name = task.id.slice(0, task.id.indexOf('/')).replace(/:[^:]*$/, '')
   const kind = stripSystemPrefix(name)
   const { id: singleId, ids } = asFields(task.input)
-  // An escalation about many similar resources is shown with the first of them.
+  // If the escalation covers many similar resources, observe only the first one.
   const id = singleId ?? (Array.isArray(ids) ? (ids as readonly Value[])[0] : undefined)
   if (typeof id !== 'string' || !hasPermission(caller, 'read', space.name, `${recordedStatePrefix}${kind}/${id}`))
     return undefined

@@ -42,7 +42,7 @@ export interface WorkOptions {
 
 /** Long-poll duration of one request for a task or a result, after which it is repeated. */
 const pollMs = 30_000
-/** Errors that a retry would encounter again. */
+/** Permanent errors, after which a request is not retried. */
 const permanentErrors: readonly ErrorCode[] = ['closed', 'space_deleted', 'unauthenticated', 'forbidden']
 /**
  * Maximum number of postponed tasks whose requirements are remembered. Untuned: far more than one worker postpones at
@@ -65,8 +65,9 @@ export class TaskWorker<Tx extends TaskWriter> {
   /** Rate limits that this worker has not yet written to the space, by task name. */
   readonly #rates = new Map<string, Rate & { readonly version: number }>()
   /**
-   * The requirements, such as approval or exclusivity, that this worker is adding to tasks whose records lacked them,
-   * by task id. The worker adds them by postponing the task, and remembers them here for the task's next attempt.
+   * By task id, the requirements that this worker is adding to a task, such as approval or exclusivity. When a task's
+   * record lacks a requirement of this worker's definition, the worker postpones the task with the requirement
+   * attached. The worker remembers the requirements here, to check the task's next attempt against the same values.
    */
   readonly #pendingRequirements = new Map<string, WorkerRequirements>()
 
@@ -112,8 +113,8 @@ export class TaskWorker<Tx extends TaskWriter> {
     const undo = defineUndoTask(definition, options, (step, workflow, attempt) =>
       this.#compensate(step, workflow, attempt),
     )
-    // Register the undo task only if this process can run or undo the task. A process that only invokes the task does
-    // not know how to compensate for it.
+    // Register the undo task only if this process defines `run` or `undo` for the task. A process that merely adds the
+    // task does not know how to compensate for it.
     const registerUndo = (): void => void this.#definitions.set(undo.name, undo)
     if (definition.run !== undefined || options.undo !== undefined) registerUndo()
     const findTask = defineFindTask(definition)
@@ -251,7 +252,8 @@ export class TaskWorker<Tx extends TaskWriter> {
       if (task !== undefined) await this.#help(task)
     }
     const versions = { [definition.name]: definition.version }
-    // The task may be blocked until an earlier result has been compensated.
+    // A task can be blocked because the result of its earlier run must be undone first. In that case, run the pending
+    // undo task here too.
     const undo = state === 'blocked' ? this.#definitions.get(`${definition.name}:undo`) : undefined
     const undoing = undo && (await this.#tasks.next([undo.name], { versions: { [undo.name]: undo.version } }))
     if (undo !== undefined && undoing !== undefined) await this.#run(undo, undoing)
@@ -276,8 +278,8 @@ export class TaskWorker<Tx extends TaskWriter> {
       await this.#addAndRun(definition, id, input, options, workflow)
       const task = await this.#awaitOrSuspend(workflow, id)
       if (task.state === 'done') return definition.resultOf(task) as Answer
-      // The step is cancelled. If that is because another workflow has compensated it meanwhile, adding it again
-      // reopens it, and the loop runs it again. Otherwise the step stays cancelled.
+      // The step is cancelled. Try adding it again. If the step was cancelled because another workflow undid it, adding
+      // reopens it and the loop runs it again. Otherwise it stays cancelled, and this call throws.
       const isOpenAgain = await this.#tasks.add(id, definition.describe(input, options), stepOptions)
       if (!isOpenAgain) throw new SkeinError('task_cancelled', `${id}: ${task.summary}`, { id })
     }
@@ -344,13 +346,13 @@ export class TaskWorker<Tx extends TaskWriter> {
   }
 
   /**
-   * Runs an attempt and resolves when it is over, whatever the outcome. Work that continues after its attempt was lost
-   * is not awaited.
+   * Runs an attempt, and resolves when the attempt is over, whatever the outcome. If the attempt is lost while the
+   * task's `run` function is still executing, this method does not wait for that function.
    */
   async #run(definition: TaskDefinition, taken: TakenTask): Promise<void> {
     const { run, effect } = definition
-    // A lookup task queries the provider about another task, an effect. Give its attempt the input and idempotency key
-    // of that effect.
+    // A lookup task asks the provider whether some effect has taken place. The effect's `find` function expects the
+    // effect's own input and idempotency key, so give those to the attempt.
     const overrides = definition.isLookup === true ? (taken.input as Pick<TakenTask, 'input' | 'idempotencyKey'>) : {}
     const attempt: AnyAttempt<Tx> = new Attempt(this.#tasks, { ...taken, ...overrides }, definition, this.#steps)
     const work = async (): Promise<Outcome> => {
@@ -388,8 +390,9 @@ export class TaskWorker<Tx extends TaskWriter> {
     const requirements = this.#pendingRequirements.get(id) ?? requirementsOf(definition.describe(input, undefined))
     this.#pendingRequirements.delete(id)
     if (meetsRequirements(requirements, settings)) return undefined
-    // Remember the requirements for the next attempt. `spend` may return a different amount on each call, so
-    // recomputing them could postpone the task forever.
+    // Remember the requirements, and check the next attempt against them instead of recomputing them. The task's
+    // `spend` function may return a different amount on each call, so the record might otherwise never match, and the
+    // task would be postponed forever.
     if (this.#pendingRequirements.size < maxPendingRequirements) this.#pendingRequirements.set(id, requirements)
     return requirements
   }

@@ -1,5 +1,5 @@
 /**
- * Bundles the web console, which a node serves to browsers. A package contains the files in `dist/packages/console`. In
+ * Bundles the web console, which a node serves to browsers. A package contains the files in `dist/console`. In
  * a checkout, the node bundles the sources on the first request.
  */
 import { createHash } from 'node:crypto'
@@ -18,12 +18,14 @@ export function consoleStyle() {
 }
 
 /**
- * Inlines the few limits that the console uses, and strips the meanings of errors, which it does not show.
+ * Inlines the few limits that the console uses, and strips what it does not show: the meanings of errors, and
+ * the suggestions for misspelt options.
  */
 const withoutTables = {
   name: 'without-tables',
   transform(/** @type {string} */ code, /** @type {string} */ id) {
     if (/base.errors\.ts$/.test(id)) return code.replaceAll(/^ +meaning:\s+(['"]).*\1,$/gm, '')
+    if (/base.check-options\.ts$/.test(id)) return code.replace('didYouMean(name, allowed)', "''")
     if (!/^import \{[^}]*\blimits\b/m.test(code)) return undefined
     return code.replaceAll(/\blimits\.(\w+)/g, (all, name) => String(Reflect.get(limits, name) ?? all))
   },

@@ -1,6 +1,6 @@
 /**
  * The published packages. In the checkout, every `exports` points to TypeScript sources, so that nothing needs a build.
- * The manifests here are derived from those, and point to the compiled files.
+ * The manifests here are derived from those, and point to the bundles.
  */
 import { readFileSync } from 'node:fs'
 import { join, posix } from 'node:path'
@@ -16,16 +16,28 @@ const libp2p = readManifest('packages/libp2p')
 const common = pick(skein, ['version', 'license', 'author', 'type', 'engines'])
 const frameworks = ['@langchain/langgraph', '@langchain/langgraph-checkpoint', '@openai/agents-core', 'ai']
 
+export const { version } = skein
+
+const clientExports = {
+  '.': './packages/client/index.ts',
+  './memory': './packages/memory/client.ts',
+  ...pick(skein.exports, ['./worker', './ai', './claude', './langgraph', './openai', './package.json']),
+}
+const webClient = 'packages/client/web.ts'
+const libp2pExports = { ...libp2p.exports, '.': posix.join('packages/libp2p', libp2p.exports['.']) }
+
 /**
- * `readme` is the directory of the package's README. `files` are copied from the checkout, and `unexported` are compiled
- * entry points that `exports` does not list.
- * @type {readonly { readme: string, files?: string[], unexported?: string[], manifest: any }[]}
+ * `readme` is the directory of the package's README, and `files` are copied from the checkout. `sources` are the entry
+ * points that have types, and `unexported` those that have none.
+ * @type {readonly { purpose: string, readme: string, files?: string[], sources: string[], unexported?: string[], manifest: any }[]}
  */
 export const publishedPackages = [
   {
+    purpose: 'the node, its client and the command line',
     readme: '',
     files: ['bin', 'docs/guide', 'docs/reference', 'examples/agent-cloud', 'examples/opentofu'],
-    unexported: ['dist/packages/cli/main.js'],
+    sources: sourcesOf(skein.exports),
+    unexported: ['packages/cli/main.ts'],
     manifest: {
       ...pick(skein, ['name', 'description']),
       ...common,
@@ -34,7 +46,22 @@ export const publishedPackages = [
     },
   },
   {
+    purpose: 'optional: the libp2p transport',
+    readme: 'packages/libp2p',
+    sources: sourcesOf(libp2pExports),
+    manifest: {
+      ...pick(libp2p, ['name', 'description']),
+      ...common,
+      // The parts of the core that it uses are copied into the package.
+      dependencies: Object.fromEntries(Object.entries(libp2p.dependencies).filter(([name]) => name !== '@skein/core')),
+      exports: compiledExports(libp2pExports),
+    },
+  },
+  {
+    purpose: 'optional: the client alone, also for browsers',
     readme: 'packages/client',
+    sources: sourcesOf(clientExports),
+    unexported: [webClient],
     manifest: {
       name: 'skein-client',
       description: 'The client of Skein nodes, for Node.js, browsers, Deno and Bun.',
@@ -43,38 +70,42 @@ export const publishedPackages = [
       peerDependencies: pick(skein.peerDependencies, frameworks),
       peerDependenciesMeta: pick(skein.peerDependenciesMeta, frameworks),
       exports: {
+        ...compiledExports(clientExports),
         '.': {
-          types: './dist/packages/client/index.d.ts',
-          bun: './dist/packages/client/web.js',
-          deno: './dist/packages/client/web.js',
-          node: './dist/packages/client/index.js',
-          default: './dist/packages/client/web.js',
+          types: declarationOf(clientExports['.']),
+          bun: scriptOf(webClient),
+          deno: scriptOf(webClient),
+          node: scriptOf(clientExports['.']),
+          default: scriptOf(webClient),
         },
-        ...compiledExports({
-          './memory': './packages/memory/client.ts',
-          ...pick(skein.exports, ['./worker', './ai', './claude', './langgraph', './openai', './package.json']),
-        }),
       },
-    },
-  },
-  {
-    readme: 'packages/libp2p',
-    manifest: {
-      ...pick(libp2p, ['name', 'description']),
-      ...common,
-      // The parts of the core that it uses are copied into the package.
-      dependencies: Object.fromEntries(Object.entries(libp2p.dependencies).filter(([name]) => name !== '@skein/core')),
-      exports: compiledExports(libp2p.exports, 'packages/libp2p'),
     },
   },
 ]
 
-function compiledExports(/** @type {Record<string, string>} */ exports, directory = '') {
-  const compiled = (/** @type {string} */ source) => {
-    if (!source.endsWith('.ts')) return source
-    const stem = `./${posix.join('dist', directory, source.slice(0, -'.ts'.length))}`
-    return { types: `${stem}.d.ts`, default: `${stem}.js` }
-  }
+/** Names the bundle of an entry point: `src/index.ts` is `core`, and `packages/cli/main.ts` is `cli-main`. */
+export function bundledName(/** @type {string} */ source) {
+  const path = posix.normalize(source).replace(/^src\//, 'core/')
+  return path.replaceAll(/^packages\/|(?:\/index)?\.ts$/g, '').replaceAll('/', '-')
+}
+
+/** The path of an entry point's script in its package. */
+export function scriptOf(/** @type {string} */ source) {
+  return `./dist/${bundledName(source)}.js`
+}
+
+/** The path of an entry point's declarations, in its package and in the checkout after a build. */
+export function declarationOf(/** @type {string} */ source) {
+  return `./${posix.join('dist/types', source.replace(/\.ts$/, '.d.ts'))}`
+}
+
+function sourcesOf(/** @type {Record<string, string>} */ exports) {
+  return Object.values(exports).filter((source) => source.endsWith('.ts'))
+}
+
+function compiledExports(/** @type {Record<string, string>} */ exports) {
+  const compiled = (/** @type {string} */ source) =>
+    source.endsWith('.ts') ? { types: declarationOf(source), default: scriptOf(source) } : source
   return Object.fromEntries(Object.entries(exports).map(([subpath, source]) => [subpath, compiled(source)]))
 }
 

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
 import { dockerEngine } from '../../test/support/adapters/real-services.test-kit.ts'
-import { manifest, root } from './npm.ts'
+import { manifest, nodeVersion, root } from './npm.ts'
 
 const execute = promisify(execFile)
 /** Maps Debian architecture names to those of Node. */
@@ -28,10 +28,15 @@ export async function buildPackages(installed: string, work: string, release: st
     const unneeded = new RegExp(String.raw`/\.package-lock\.json$|/prebuilds/(?!linux-${cpu}(/|$))`)
     await cp(installed, join(library, 'node_modules'), { recursive: true, filter: (path) => !unneeded.test(path) })
     const node = `node-linux-${cpu}`
-    const { node: version } = manifest.devDependencies
-    await execute('npm', ['pack', `${node}@${version}`, '--prefer-offline'], { cwd: work })
+    await execute('npm', ['pack', `${node}@${nodeVersion}`, '--prefer-offline'], { cwd: work })
     const flat = ['--transform=s,.*/,,', `--directory=${library}`]
-    await execute('tar', ['-xzf', join(work, `${node}-${version}.tgz`), ...flat, 'package/bin/node', 'package/LICENSE'])
+    await execute('tar', [
+      '-xzf',
+      join(work, `${node}-${nodeVersion}.tgz`),
+      ...flat,
+      'package/bin/node',
+      'package/LICENSE',
+    ])
     // The default, xz, yields 34 MB instead of 43 MB but takes twenty times as long.
     await execute('dpkg-deb', ['-Zzstd', '-z9', '--root-owner-group', '--build', tree, release])
   }

@@ -11,7 +11,7 @@ import { promisify } from 'node:util'
 import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
 import { openNode } from '../../src/node/open/open.ts'
 import { buildPackages, ownArchitecture, tryImage } from './debian.ts'
-import { emptyProject, install, manifest, pack, root } from './npm.ts'
+import { emptyProject, install, manifest, nodeVersion, pack, root } from './npm.ts'
 import { notesOf, shippedOf, type Sbom } from './texts.ts'
 
 const execute = promisify(execFile)
@@ -114,15 +114,31 @@ async function writeSbom(): Promise<void> {
   )
   const licences = await readFile(join(installed, 'skein/dist/included/LICENSES'), 'utf8')
   const included = [...licences.matchAll(/^(\S+) (\d+\.\d+\.\S+)\n\n/gm)].map(([, name, entry]) => `${name}@${entry}`)
-  const shipped = new Set([...names, ...included, `node@${manifest.devDependencies.node}`])
+  const runtimes = ['x64', 'arm64'].map((cpu) => `node-linux-${cpu}@${nodeVersion}`)
+  const shipped = new Set([...names, ...included, ...runtimes])
   shipped.delete(`skein@${version}`)
-  const args = ['sbom', '--package-lock-only', '--sbom-format=cyclonedx']
-  const { stdout } = await execute('npm', args, { cwd: root, maxBuffer: 2 ** 26 })
-  const sbom = shippedOf(JSON.parse(stdout) as Sbom, shipped)
+  const sbom = shippedOf(await sbomOfLockfile(), shipped)
   const listed = sbom.components.map((entry) => entry['bom-ref'])
   const missing = [...shipped].filter((name) => !listed.includes(name))
   if (missing.length > 0) throw new Error(`the output of npm sbom is missing ${missing.join(', ')}`)
   await writeFile(join(release, `skein-${version}.cdx.json`), JSON.stringify(sbom, undefined, 2))
+}
+
+/** `npm sbom` rejects workspaces without a version, so it runs on a copy of the lockfile in which they have one. */
+async function sbomOfLockfile(): Promise<Sbom> {
+  const lock = JSON.parse(await readFile(join(root, 'package-lock.json'), 'utf8')) as {
+    readonly packages: Readonly<Record<string, { version?: string }>>
+  }
+  for (const [path, entry] of Object.entries(lock.packages)) {
+    if (!path.includes('node_modules/')) entry.version ??= version
+  }
+  const cwd = join(work, 'sbom')
+  await mkdir(cwd)
+  await writeFile(join(cwd, 'package.json'), JSON.stringify(manifest))
+  await writeFile(join(cwd, 'package-lock.json'), JSON.stringify(lock))
+  const args = ['sbom', '--package-lock-only', '--sbom-format=cyclonedx']
+  const { stdout } = await execute('npm', args, { cwd, maxBuffer: 2 ** 26 })
+  return JSON.parse(stdout) as Sbom
 }
 
 function digest(bytes: Uint8Array): string {

@@ -60,8 +60,8 @@ export class AntiEntropy {
   readonly #receivers = new Map<Space, SnapshotReceiver>()
   readonly #appliers = new Map<Space, SnapshotApplier>()
   /**
-   * When each space was last scanned for a repair, because a peer had the same version vector but a different Merkle
-   * root.
+   * When this node last started a repair of each space. A repair starts when a peer has the same version vector but a
+   * different Merkle root.
    */
   readonly #repairedMs = new WeakMap<Space, number>()
   /** Snapshots that are being sent to peers. */
@@ -130,7 +130,8 @@ export class AntiEntropy {
     for (const receiver of this.#receivers.values()) {
       if (receiver.peer !== node) continue
       receiver.paused = true
-      // The peer has not offered a snapshot yet, so another peer can be asked.
+      // If the peer had not offered a snapshot yet, end the session instead of pausing it, so that another peer can be
+      // asked.
       if (receiver.isWaiting && !receiver.hasTarget) receiver.end('lost', nowMs)
     }
     for (const sender of this.#senders) if (sender.peer === node) sender.paused = true
@@ -140,9 +141,9 @@ export class AntiEntropy {
   }
 
   /**
-   * Notes a local or remote change to the replica. When a burst of changes ends, about `burstSenders` randomly chosen
-   * nodes of the fleet each send a digest to a peer. If every node sent a digest, each write would cost as many digests
-   * as there are nodes.
+   * Notes a local or remote change to the replica, and may schedule a digest for when the burst of changes ends. Each
+   * node decides at random whether to send one, so that about `burstSenders` nodes in the fleet do. If every node sent
+   * a digest, each write would cost as many digests as there are nodes.
    */
   changed(nowMs: number): void {
     const { limits, random } = this.#context
@@ -156,7 +157,7 @@ export class AntiEntropy {
    * Starts comparing hash chains with a peer, to check whether `origin` has forked. Called when the peer pushed a delta
    * that shows one of two signs of a fork:
    * - The delta does not extend the local hash chain of its origin.
-   * - The origin was closed after an earlier fork, and the delta comes after the origin's last valid delta.
+   * - The origin accepts no more deltas because of an earlier fork, yet the delta is newer than its last one.
    */
   suspect(node: NodeId, space: Space, origin: OriginId, nowMs: number): void {
     const peer = this.#peers.get(node)
@@ -294,9 +295,9 @@ export class AntiEntropy {
   }
 
   /**
-   * Runs one anti-entropy round: sends the digest of each space to randomly chosen peers, using the same random order
-   * for all spaces. A peer is skipped for a space if both replicas are known to be equal and a digest confirmed that
-   * recently.
+   * Runs one anti-entropy round: for each space, sends a digest to `roundPeers` random peers. All spaces use the same
+   * random order of peers. A peer is skipped for a space if a recent digest confirmed that both replicas are equal, and
+   * the space has not changed since.
    */
   #round(nowMs: number): void {
     const { roundPeers, quiescentMs } = this.#context.limits
@@ -318,8 +319,8 @@ export class AntiEntropy {
   }
 
   /**
-   * Whether a delta exchange still has deltas to send to some peer. While that is so, a newly written delta could
-   * overtake the older deltas that it depends on.
+   * Whether a delta exchange still has deltas to send to some peer. If so, a delta that is pushed now could reach that
+   * peer before the older deltas that it depends on.
    */
   get isSending(): boolean {
     for (const { isSending } of this.#context.activeExchanges) if (isSending) return true
@@ -434,9 +435,9 @@ export class AntiEntropy {
   }
 
   /**
-   * Tells all peers that this node has resolved a fork by closing the forked origin, so that the origin accepts no
-   * further deltas. A peer needs to know this if it is still waiting for more deltas of that origin, or if it has
-   * deltas that come after the point of closure.
+   * Tells all peers that this node has resolved a fork by closing the forked origin, which then accepts no further
+   * deltas. A peer that is waiting for more deltas of that origin can stop waiting. A peer that already has later
+   * deltas learns that it must discard them.
    */
   #announceForks(space: Space): void {
     for (const peer of this.#peers.values()) {
@@ -446,12 +447,13 @@ export class AntiEntropy {
   }
 
   /**
-   * Starts a snapshot transfer from the peer, for differences that the delta log cannot repair. A snapshot from the
-   * winning side of a fork replaces the local state.
+   * Requests a snapshot from the peer, to repair a difference that sending deltas cannot repair. If `cause` is `fork`,
+   * this node lost a fork, and the snapshot replaces the local state instead of being merged.
    */
   #requestSnapshot(peer: SyncPeer, space: Space, nowMs: number, cause: SnapshotCause = 'behind'): void {
     if (this.#receivers.has(space) || space.catchingUp || this.#isAvoided(peer, space, nowMs)) return
-    // If a fork is suspected, resolve it first. State is never merged across a fork, so a snapshot would be rejected.
+    // If a fork is suspected, compare hash chains first. The receiver rejects any snapshot whose history has forked
+    // from the local history, so requesting one now would be wasted.
     if (cause !== 'fork' && this.#forks.hasSuspects(space)) {
       return this.#exchange(peer, space, space.id).startChains(nowMs)
     }
@@ -462,8 +464,8 @@ export class AntiEntropy {
 
   #onSnapshotRequest(peer: SyncPeer, space: Space, request: SnapshotRequest, nowMs: number): void {
     const receiver = this.#receivers.get(space)
-    // Two nodes that wait for each other's snapshot would deadlock. The node with the lower id therefore abandons its
-    // own request and serves the peer's.
+    // Avoid a deadlock between two nodes that each wait for a snapshot from the other. If this node's own request is
+    // still unanswered and this node has the lower id, it abandons the request and serves the peer.
     if (receiver?.hasTarget === false && this.#context.node < peer.node) receiver.end('stopped', nowMs)
     const current = this.#findSender(peer.node, space)
     if (request.after !== '' && current?.session === request.session) return current.resume(nowMs)
@@ -472,8 +474,9 @@ export class AntiEntropy {
     const since = nowMs - (peer.snapshotRequestedMs.get(space.id) ?? -Infinity)
     const { maxSnapshotSenders, snapshotIntervalMs } = this.#context.limits
     const ranges = request.sums.length / 8
-    // Each transfer scans the whole space, so only a few run at a time. A space that is still catching up is never
-    // offered, because its cells do not match its version vector.
+    // Refuse the request if it is invalid, comes too soon, or would exceed the limit on concurrent transfers, since
+    // each transfer scans the whole space. Also refuse it while this node is catching up, because its cells then do not
+    // match its version vector.
     const isValid = request.after === '' && (ranges === 0 || (Number.isInteger(Math.log2(ranges)) && ranges >= 8))
     if (
       !isValid ||
@@ -500,9 +503,9 @@ export class AntiEntropy {
   }
 
   /**
-   * Reports whether this node may send the peer a snapshot. State is never merged across a fork. So if the hash chains
-   * in the peer's request reveal an unresolved fork, this method starts resolving the fork and returns false. Once the
-   * fork is resolved, a peer on the losing side may fetch the winning state.
+   * Reports whether this node may send the peer a snapshot. Returns false if the chain hashes in the peer's request
+   * reveal an unresolved fork, because forked histories must not be merged. In that case it also starts resolving the
+   * fork. The peer can request a snapshot again afterwards.
    */
   #maySendSnapshot(peer: SyncPeer, space: Space, request: SnapshotRequest, nowMs: number): boolean {
     let isAllowed = true
@@ -518,25 +521,25 @@ export class AntiEntropy {
 
   #onDigest(peer: SyncPeer, space: Space, frame: SyncDigest, nowMs: number): void {
     if (frame.wantsReply) this.#sendDigest(peer.node, space, frame.space)
-    // Record that the peer can supply this space, so that `#isAvoided` can prefer it to an unresponsive peer. A peer
-    // that is itself catching up cannot serve a snapshot, so remove its record instead.
+    // Record that the peer is responsive and can supply this space; `#isAvoided` uses this to find alternatives to a
+    // peer that timed out. A peer that is itself catching up cannot supply the space, so remove its record.
     if (frame.catchingUp) peer.digestReceivedMs.delete(space.id)
     else peer.digestReceivedMs.set(space.id, nowMs)
     const found = this.#compareDigest(space, frame)
-    const { durable } = frame
-    this.outputs.push({ kind: 'report', report: { kind: 'compared', space, peer: peer.node, found, durable } })
+    const { durable, root } = frame
+    this.outputs.push({ kind: 'report', report: { kind: 'compared', space, peer: peer.node, found, durable, root } })
     if (found === 'equal') {
       peer.equalMs.set(space.id, nowMs)
-      // The replicas are equal, so the digest's `durable` flag means that the peer has every local delta on disk.
-      // Record the local version vector as the baseline, because the peer's later durability reports carry only
-      // changes.
+      // The replicas are equal, so if the digest says `durable`, the peer has every local delta on disk. Record the
+      // local version vector as the peer's durable vector. Later durability reports from the peer carry only changes to
+      // that vector.
       if (durable) peer.receivedReports.set(space.id, new Map(space.vector))
       if (durable) peer.equalStates.set(space.id, spaceFingerprint(space))
     } else if (found === 'unequal') this.#onRootMismatch(peer, space, nowMs)
     if (found !== 'lagging' || this.#isAvoided(peer, space, nowMs)) return
     const { backoff, limits } = this.#context
-    // For an empty replica, a snapshot is cheaper than replaying deltas. Request the snapshot only from a peer that has
-    // not timed out before.
+    // If this replica is empty and the peer's is large, request a snapshot, which is cheaper than replaying all deltas.
+    // If the peer has timed out before, request deltas instead.
     const isNew = space.vector.size === 0 && frame.count > limits.bootstrapSiblings
     if (isNew && backoff.failures(peer.node, space.id) === 0) return this.#requestSnapshot(peer, space, nowMs)
     const exchange = this.#exchange(peer, space, frame.space)
@@ -546,7 +549,7 @@ export class AntiEntropy {
 
   /**
    * Reports whether this node is waiting for deltas of the space from some peer. Callers use this to ask only one peer
-   * at a time. Requests to a peer that is backed off after a timeout are ignored.
+   * at a time. A request to a peer that recently timed out does not count.
    */
   #hasPendingRequest(id: SpaceId, space: Space, nowMs: number): boolean {
     for (const { node, exchanges } of this.#peers.values()) {

@@ -1,10 +1,10 @@
 /**
- * Lets anti-entropy scan a space on disk and know which version vector and Merkle root the scanned rows have. The store
- * usually lags behind memory, so the current in-memory values would not do.
+ * Gives a scan of a space's rows on disk the version vector and Merkle root that match those rows. The in-memory values
+ * do not match, because the disk usually lags behind memory.
  *
- * This class waits until the store holds the space exactly as it was in memory at some instant. It then passes the
- * vector and root of that instant to a callback, which can take a store snapshot. Every stored batch provides such an
- * instant, even under continuous writes.
+ * Each batch that is written captures the space at one instant. This class waits until such a batch is stored, and then
+ * passes the vector and root of that instant to a callback. The callback can take a store snapshot and scan it. This
+ * works even under continuous writes.
  */
 import type { SpaceState } from '../replica/snapshot-merge.ts'
 import type { Replica } from '../replica/replica.ts'
@@ -19,8 +19,9 @@ export class StoredStates {
   }
 
   /**
-   * Calls `callback` with a state of the space that the store holds exactly, so that the callback can scan that state.
-   * The call is immediate if the space has no unstored changes, and otherwise follows a later stored batch.
+   * Calls `callback` with the version vector and Merkle root of the space at a moment when they exactly match the
+   * store, so that the callback can start a scan. If the space has no unstored changes, the call is immediate.
+   * Otherwise it happens after a later batch is stored.
    */
   next(space: Space, callback: (stored: SpaceState) => void): void {
     if (this.#replica.isStored(space)) return callback(space.state())

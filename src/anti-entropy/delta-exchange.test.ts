@@ -538,6 +538,26 @@ describe('the durable vectors of other nodes', () => {
     expect([stored(origin), stored(b.replica.origin)]).toEqual([1, 1])
   })
 
+  test('a request for a later write does not postpone the report on an earlier one', () => {
+    const fleet = new Fleet({ members: 2 })
+    fleet.linkAll()
+    const [a, b] = fleet.members as readonly [Member, Member]
+    const { origin } = a.replica
+    for (const seq of [1, 2, 1000]) {
+      const frame = { kind: 'stored-request', space: a.space.id, vector: [{ origin, seq }] } as const
+      fleet.inFlight.push({ from: a.node, to: b.node, frame })
+    }
+    fleet.settle()
+    for (const seq of [1, 2]) {
+      a.write('k', register, 'set', { value: seq })
+      fleet.pass(2000)
+      const reports = fleet.sent.flatMap(({ from, frame }) =>
+        from === b.node && frame.kind === 'stored' ? [frame] : [],
+      )
+      expect(reports.at(-1)?.vector).toEqual([{ origin, seq }])
+    }
+  })
+
   test('requests about thousands of unknown origins cost nothing at later steps', () => {
     const fleet = new Fleet({ members: 2 })
     fleet.linkAll()

@@ -50,7 +50,10 @@ export class DeltaExchange {
   readonly #forks: Forks
   #stats = new SessionStats(0)
   #form: Form = 'short'
-  /** The causal context hashes of this node and of the peer when the last exchange began. */
+  /**
+   * The hashes of this node's and the peer's causal context, as they were when the last exchange began. They show
+   * whether that exchange made any progress.
+   */
   #lastContexts: { readonly mine: Uint8Array; readonly theirs: Uint8Array } | undefined
   #isRequestPending = false
   #theirVector: Vector | undefined
@@ -59,16 +62,16 @@ export class DeltaExchange {
   /** The last chunk sent to the peer announced that more would follow. */
   #hasAnnouncedMore = false
   /**
-   * Whether this node has sent the peer every delta that the peer lacked at its last request. From then on, this node
-   * ignores flow-control credit from the peer instead of answering it with newer deltas. Gossip pushes those anyway,
-   * and the peer, whose request is complete, would not ask for further chunks.
+   * Whether this node has sent the peer every delta that the peer lacked at its last request. If so, late flow-control
+   * credit from the peer is ignored. Answering it would send newer deltas that gossip pushes anyway, and that the peer
+   * is no longer waiting for.
    */
   #hasSentAll = false
   #comparedMs = -Infinity
   #servedMs = -Infinity
   /**
    * Whether this node gave up on its last request for deltas, because the request timed out or the peer had nothing to
-   * send. The next request resets the flag.
+   * send. `resume` can reinstate such a request. The next request resets the flag.
    */
   #isAbandoned = false
   /** Whether any delta from the peer has been applied since this node sent its request. */
@@ -99,8 +102,8 @@ export class DeltaExchange {
   }
 
   /**
-   * The version vector that the peer will have once the chunks in flight arrive. Undefined if there is nothing more to
-   * send to the peer.
+   * The version vector that the peer will have once it has received all chunks that are in flight. Undefined if this
+   * node has nothing more to send to the peer.
    */
   get #theirs(): Vector | undefined {
     return this.#theirVector
@@ -122,8 +125,9 @@ export class DeltaExchange {
     const mine = this.space.history.contextDigest()
     const before = this.#lastContexts
     const same = before !== undefined && equalBytes(before.mine, mine) && equalBytes(before.theirs, theirContext)
-    // If neither causal context has changed since the last exchange, that exchange achieved nothing. Escalate the
-    // comparison from `short` vectors to `full` vectors to hash `chains`, and then start over with `short`.
+    // Choose what to compare. Normally that is `short` version vectors. If neither causal context has changed since the
+    // last exchange, that exchange achieved nothing, so escalate from `short` vectors to `full` vectors to hash
+    // `chains`. After `chains`, start over with `short`.
     const isSuspect = this.#forks.hasSuspects(this.space)
     if (this.#form === 'chains') this.#form = 'short'
     else if (isSuspect) this.#form = 'chains'
@@ -155,8 +159,8 @@ export class DeltaExchange {
   }
 
   /**
-   * Ends the exchange early; the next digest starts a new one. There is one exception: if this node's own request has
-   * timed out while it is still sending deltas to the peer, only the request ends.
+   * Ends the exchange early. The next digest can start a new one. If the cause is a timeout of this node's request, and
+   * this node is still sending deltas to the peer, the sending continues.
    */
   end(outcome: 'lost' | 'timeout' | 'rejected', nowMs: number): void {
     const wasBusy = this.busy
@@ -173,8 +177,9 @@ export class DeltaExchange {
   }
 
   /**
-   * Reinstates a request for deltas that this node had given up on. Called when the response arrives late and announces
-   * more chunks, because the peer is then waiting for flow-control credit.
+   * Reinstates a request for deltas that this node had given up on. Called when the peer's response arrives late and
+   * announces more chunks. The peer sends those chunks only if this node grants flow-control credit, which requires a
+   * pending request.
    */
   resume(): void {
     this.isRequesting ||= this.#isAbandoned
@@ -182,8 +187,8 @@ export class DeltaExchange {
   }
 
   /**
-   * Reports whether the exchange has timed out. No other peer is asked while a request is pending, so the first timeout
-   * is short. The timeout doubles after each failure to accommodate slow peers.
+   * Reports whether the exchange has timed out. The timeout of a request starts short, because this node asks no other
+   * peer while the request is pending. It doubles after each failure, to accommodate slow peers.
    */
   hasTimedOut(nowMs: number): boolean {
     const { requestTimeoutMs, sessionTimeoutMs } = this.#context.limits
@@ -205,7 +210,9 @@ export class DeltaExchange {
     return this.#theirs !== undefined
   }
 
-  /** Whether credit for the peer is withheld until the deltas received so far are stored. */
+  /**
+   * Whether this node is withholding flow-control credit from the peer until the deltas received so far are on disk.
+   */
   get awaitsStore(): boolean {
     return this.#creditOwedMs !== undefined
   }
@@ -221,8 +228,9 @@ export class DeltaExchange {
   }
 
   /**
-   * Handles the peer's vector. Sends the deltas that the peer is missing, and also our vector if we are missing deltas
-   * and have no request outstanding with another peer.
+   * Handles the peer's version vector, which is a request, a response or flow-control credit. Sends the deltas that the
+   * peer is missing. If this node is missing deltas too, it sends its own vector to request them, unless
+   * `hasOtherRequest` says that it is already asking another peer.
    */
   vector(frame: VectorFrame, nowMs: number, hasOtherRequest: boolean): void {
     // Serving a request may cost a full flow-control window of deltas, so ignore a request that follows the previous
@@ -240,17 +248,17 @@ export class DeltaExchange {
     }
     this.progressMs = nowMs
     const isLateCredit = !frame.wantsReply && this.#hasSentAll
-    // Restart the timeout of this node's request only if the frame is a response to that request. Flow-control credit
-    // that arrives after all deltas were sent is no such response. If it restarted the timeout, a slow peer could keep
-    // this node from asking other peers.
+    // Restart the timeout of this node's own request, but only if the frame responds to that request. Late flow-control
+    // credit for deltas that this node has finished sending does not count. Otherwise a peer could extend the timeout
+    // with credit frames alone, and keep this node from asking other peers.
     if (!frame.wantsReply && !isLateCredit) this.#respondedMs = nowMs
     if (frame.wantsReply) {
       this.#hasSentAll = false
       this.#servedMs = nowMs
     }
-    // A new request means that no earlier chunk is still in flight: links preserve order, so each chunk has either
-    // arrived or been lost. A vector in the `full` form resets the tracking too, because the peer sends that form only
-    // when it is making no progress.
+    // Forget the chunks in flight if the frame is a new request. Links preserve order, so those chunks have either
+    // arrived or been lost. Do the same for a vector in the `full` form, which the peer sends only when it is making no
+    // progress.
     if (frame.wantsReply || frame.form === 'full') {
       this.#inFlight = []
       this.#bytesInFlight = 0
@@ -266,15 +274,16 @@ export class DeltaExchange {
     // Respond to a request even if the version vectors are equal, so that the requester knows that no deltas will
     // follow.
     if (frame.wantsReply && !this.isRequesting && ahead && hasOtherRequest) {
-      // Another peer has already been asked for deltas. A later digest will reveal any deltas that only this peer has.
+      // The peer has deltas that this node lacks, but this node is already asking another peer, so do not request them.
+      // If this node also has nothing to send, say so with an empty response.
       if (!behind) this.#sendDeltas([], false)
     } else if (frame.wantsReply && !this.isRequesting && (ahead || !behind)) {
       this.isRequesting = ahead
       this.#respondedMs = nowMs
       this.#sendVector(false, frame.form)
     } else if (!ahead) {
-      // The peer's vector shows no deltas that this node lacks, so stop waiting. The peer may still write new deltas
-      // before it responds. Marking the request as abandoned lets `resume` reinstate it in that case.
+      // The peer has no deltas that this node lacks, so stop waiting for a response. Mark the request as abandoned, so
+      // that `resume` can reinstate it if the peer gets new deltas and sends them after all.
       this.#isAbandoned ||= this.isRequesting
       this.isRequesting = false
     }
@@ -376,8 +385,8 @@ export class DeltaExchange {
       }
     }
     this.#stats.bytesIn += sizeBytes
-    // Count the bytes received without progress. A chunk counts as at least full size, because a peer that sets `more`
-    // should have filled it.
+    // Count the bytes received since the last new delta. Each chunk counts as at least `chunkBytes`, so that a peer
+    // cannot evade the limit on useless bytes by sending tiny chunks.
     this.#uselessBytes = applied > 0 ? 0 : this.#uselessBytes + Math.max(sizeBytes, this.#context.limits.chunkBytes)
     this.#hasProgressed ||= applied > 0
     this.progressMs = this.#respondedMs = nowMs
@@ -394,9 +403,9 @@ export class DeltaExchange {
         this.#lastContexts = undefined
         return 'pruned'
       }
-      // Ask for the next chunk if this one contained a new delta. Also ask after a few chunks without one, because
-      // another peer may simply have delivered the same deltas first. Stop if the replica rejected the deltas or too
-      // many chunks were useless, because the peer would only send the same deltas again.
+      // Grant credit for the next chunk if this chunk contained a new delta. Also tolerate a few chunks without new
+      // deltas, because another peer may have delivered the same deltas first. Stop if the replica rejected the deltas,
+      // or after too many useless bytes, because the peer would only send the same deltas again.
       if (applied > 0 || (!isRejected && this.#uselessBytes <= 2 * this.#context.limits.windowBytes)) {
         this.#creditOwedMs ??= nowMs
         this.stored(nowMs)
@@ -410,12 +419,11 @@ export class DeltaExchange {
   }
 
   /**
-   * Lets the peer send more deltas (grants it flow-control credit) once the local disk has caught up, that is, once at
-   * most `unstoredBytes` are waiting to be written. All waiting bytes are written as one batch, and a large batch costs
-   * several times its size in memory.
+   * Grants the peer flow-control credit for more deltas, once at most `unstoredBytes` are waiting for the local disk.
+   * This bounds memory: all waiting bytes are written as one batch, which takes several times its size in memory.
    *
-   * Other writers could keep the disk busy and so starve the peer. After the peer has waited for `unstoredMs`, the
-   * higher limit `uncommittedBytes` therefore applies.
+   * Other writers could keep the backlog above that limit and so starve the peer. After the peer has waited for
+   * `unstoredMs`, the higher limit `uncommittedBytes` therefore applies.
    */
   stored(nowMs: number): void {
     const { replica, limits: bounds } = this.#context
@@ -428,8 +436,8 @@ export class DeltaExchange {
   }
 
   /**
-   * Handles the peer's hash chains. They show where two histories of an origin diverge, in the case that the version
-   * vectors are equal but the causal context hashes are not.
+   * Handles the peer's hash chains, and compares them with the local chains to find forks. A fork is the likely cause
+   * when two replicas have equal version vectors but different causal context hashes.
    */
   chains(frame: Chains, nowMs: number): ChainComparison {
     const wasAsked = this.isRequesting && !frame.wantsReply
@@ -457,9 +465,9 @@ export class DeltaExchange {
     const byShortName = new Map<string, OriginId>()
     for (const [origin, seq] of vector) {
       const name = originHashHex(origin)
-      // This origin has the same short hash as an earlier one, so a `short` vector cannot tell the two apart. Assume
-      // for now that the peer has all deltas of this origin. If it does not, a later exchange of `full` vectors reveals
-      // that.
+      // Two origins have the same short hash, so the peer's `short` vector is ambiguous. Assume for now that the peer
+      // has all deltas of the second origin. If that is wrong, the exchange makes no progress, and the next one uses
+      // `full` vectors.
       if (byShortName.has(name)) theirs.set(origin, seq)
       else byShortName.set(name, origin)
     }

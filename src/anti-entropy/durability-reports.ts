@@ -1,10 +1,10 @@
 /** Reports to peers which deltas are durable on this node. */
 import { limits } from '../base/limits.ts'
-import type { Dot, OriginId, Vector } from '../crdt/version-vector.ts'
+import type { Dot, OriginId } from '../crdt/version-vector.ts'
 import type { Space } from '../replica/space.ts'
 import type { SpaceId, StoredRequest } from '../wire/frame-types.ts'
 import type { SyncContext } from './outputs-and-limits.ts'
-import { spaceFingerprint, type SyncPeer } from './peer-state.ts'
+import { spaceFingerprint, type AwaitedSeqs, type SyncPeer } from './peer-state.ts'
 
 export class DurabilityReports {
   readonly #context: SyncContext
@@ -25,16 +25,16 @@ export class DurabilityReports {
     for (const { awaited } of this.#awaiting) {
       for (const [id, wanted] of awaited) {
         const vector = this.#find(id)?.vector
-        for (const [origin, seq] of wanted) if ((vector?.get(origin) ?? 0) >= seq) return true
+        for (const [origin, { lowest }] of wanted) if ((vector?.get(origin) ?? 0) >= lowest) return true
       }
     }
     return false
   }
 
   /**
-   * Reports to the peer which deltas have become durable on this node since the last report. The peer needs the report
-   * to compute the stable frontier (replica/stable-frontier.ts). A digest's `durable` flag gives the same information,
-   * but only between equal replicas, and replicas are seldom equal under constant writes.
+   * Reports to the peer which deltas have become durable on this node since the last report. The peer uses these
+   * reports to decide which deltas it may prune (replica/stable-frontier.ts). The `durable` flag of a digest is not
+   * enough, because it is meaningful only when both replicas are equal, which is rare under constant writes.
    */
   report(peer: SyncPeer, nowMs: number): void {
     const { storedMs } = this.#context.limits
@@ -65,25 +65,30 @@ export class DurabilityReports {
       return
     }
     let wanted = peer.awaited.get(id)
-    if (wanted === undefined) peer.awaited.set(id, (wanted = new Map()))
+    if (wanted === undefined) peer.awaited.set(id, (wanted = new Map<OriginId, AwaitedSeqs>()))
     this.#awaiting.add(peer)
     for (const { origin, seq } of vector) {
       const before = wanted.get(origin)
-      // Every awaited dot is checked after each stored batch, so limit how many dots of unknown origins a peer may
-      // await. The peer will repeat its request.
+      // Limit how many origins unknown to this node a peer may wait for, because every awaited dot is checked after
+      // each stored batch. Excess dots are ignored, and the peer will request them again.
       const isUnknown = before === undefined && !space.vector.has(origin)
       if (isUnknown && wanted.size >= limits.unknownOrigins) continue
-      wanted.set(origin, Math.max(seq, before ?? 0))
+      wanted.set(origin, { lowest: Math.min(seq, before?.lowest ?? seq), highest: Math.max(seq, before?.highest ?? 0) })
     }
     this.#reportAwaited(peer, id)
   }
 
   #reportAwaited(peer: SyncPeer, id: SpaceId): void {
-    const wanted = peer.awaited.get(id) as Vector
+    const wanted = peer.awaited.get(id) as Map<OriginId, AwaitedSeqs>
     const space = this.#find(id)
     const durable: OriginId[] = []
-    for (const [origin, seq] of wanted) if ((space?.logs.get(origin)?.durableSeq ?? 0) >= seq) durable.push(origin)
-    for (const origin of durable) wanted.delete(origin)
+    for (const [origin, { lowest, highest }] of wanted) {
+      const durableSeq = space?.logs.get(origin)?.durableSeq ?? 0
+      if (durableSeq < lowest) continue
+      durable.push(origin)
+      if (durableSeq >= highest) wanted.delete(origin)
+      else wanted.set(origin, { lowest: durableSeq + 1, highest })
+    }
     if (wanted.size === 0 || space === undefined) peer.awaited.delete(id)
     if (peer.awaited.size === 0) this.#awaiting.delete(peer)
     if (space !== undefined && durable.length > 0) this.#sendStored(peer, space, durable, true)
@@ -100,7 +105,8 @@ export class DurabilityReports {
     const updates: Dot[] = []
     for (const origin of origins) {
       const seq = space.logs.get(origin)?.durableSeq ?? 0
-      // The sequence number can also decrease, when this node abandons the losing side of a fork.
+      // Report any difference, not only an increase. The number decreases if this node has discarded deltas after
+      // losing a fork.
       if (seq === (lastReport.vector.get(origin) ?? 0) && !(resend && seq > 0)) continue
       updates.push({ origin, seq })
       lastReport.vector.set(origin, seq)

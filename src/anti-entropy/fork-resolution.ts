@@ -22,7 +22,10 @@ import type { ChainHead, Chains, Fork, NodeId, SpaceId } from '../wire/frame-typ
 import type { SyncContext, SyncEvent } from './outputs-and-limits.ts'
 
 export interface ChainComparison {
-  /** This node lost a fork: the peer has closed an origin with a history that differs from the local one. */
+  /**
+   * Whether this node lost a fork. That is the case if the peer has resolved the fork in favour of a history that
+   * differs from the local history.
+   */
   readonly isOnLosingSide: boolean
   /** This node resolved a fork by closing the origin, and must notify all peers. */
   readonly isClosed: boolean
@@ -52,8 +55,8 @@ export class Forks {
   }
 
   /**
-   * Marks an origin as possibly forked. Either its deltas did not extend the local hash chain, or they lay beyond the
-   * point at which the origin was closed.
+   * Marks an origin as possibly forked. Called for a received delta that does not extend the origin's local hash chain,
+   * or whose origin was already closed after an earlier fork.
    */
   suspect(space: Space, origin: OriginId): void {
     let suspects = this.#suspects.get(space)
@@ -72,10 +75,10 @@ export class Forks {
   }
 
   /**
-   * Builds a `chains` frame, which lets a peer compare its histories with the local ones. The frame has the latest
-   * chain hash of every origin. It also has earlier chain hashes for the origins that this node suspects of a fork, and
-   * for those that the peer asked about in `peerChains`. If `peerChains` gives the peer's latest sequence number for an
-   * origin, the earlier hashes count back from there.
+   * Builds a `chains` frame, with which a peer can check for forks. The frame has the latest chain hash of every
+   * origin. For origins that either side suspects of a fork, it also has a run of earlier hashes, which shows where the
+   * histories diverge. `peerChains` is the frame being answered, if any. Each run ends at the peer's latest sequence
+   * number, if that is known.
    */
   frame(space: Space, id: SpaceId, wantsReply: boolean, peerChains?: Chains): Chains {
     const theirs = new Map(peerChains?.heads.map(({ origin, seq }) => [origin, seq]))
@@ -89,8 +92,9 @@ export class Forks {
   }
 
   /**
-   * Compares a peer's hash chains with the local ones. `isResponse` means that the frame answers this node's request,
-   * so the peer is not asked again.
+   * Compares a peer's hash chains with the local chains, and closes any forked origin for which the local history wins.
+   * `isResponse` means that the frame answers this node's own request. In that case the result does not ask the peer
+   * for its chains again.
    */
   compare(space: Space, peer: NodeId, frame: Chains, isResponse: boolean, nowMs: number): ChainComparison {
     const runs = new Map(frame.links.map((run) => [run.origin, run]))

@@ -6,8 +6,8 @@
 import type { Sum } from '../replica/merkle-tree.ts'
 
 /**
- * Returns a prefix of a Merkle root: 8 bytes for a digest frame, or 16 for a snapshot offer, whose root the receiver
- * must verify.
+ * Returns the first `length` bytes of a Merkle root. A `digest` frame carries 8 bytes. A `snapshot-begin` frame carries
+ * all 16, because the receiver verifies the snapshot against them.
  */
 export function rootBytes(root: Sum, length: number = 8): Uint8Array {
   const bytes = new Uint8Array(length)

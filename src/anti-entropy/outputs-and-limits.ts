@@ -16,13 +16,18 @@ import type { PeerBackoff } from './peer-backoff.ts'
 export type Comparison = 'equal' | 'lagging' | 'unequal' | 'catching-up'
 
 export type AntiEntropyReport =
-  /** A digest arrived. `durable`: everything that the digest covers is durable on the peer. */
+  /**
+   * A digest arrived and was compared with the local state. `durable` means that the peer has everything that its
+   * digest covers on disk.
+   */
   | {
       readonly kind: 'compared'
       readonly space: Space
       readonly peer: NodeId
       readonly found: Comparison
       readonly durable: boolean
+      /** The first 8 bytes of the peer's Merkle root. */
+      readonly root: Uint8Array
     }
   /**
    * The peer reported which deltas it has on disk; this advances the stable frontier (replica/stable-frontier.ts).
@@ -75,8 +80,8 @@ export type SyncEvent =
       readonly peer: NodeId
       readonly origin: OriginId
       /**
-       * The histories are equal below this sequence number, as far as is known. Until the fork is resolved, this is
-       * only where it was detected.
+       * The first sequence number at which the two histories may differ. Until the fork is resolved, this is only the
+       * point at which it was detected, and the histories may diverge earlier.
        */
       readonly seq: number
       /** The last chain hashes of the two histories. `loser` is undefined if this node never saw the losing history. */
@@ -113,7 +118,10 @@ export interface SyncContext {
   }>
   /** Bytes of deltas sent to each peer since its link last drained, over all spaces. */
   readonly undrained: Map<NodeId, number>
-  /** Returns the wall-clock time, which is used to timestamp and merge writes. The timer clock may run ahead of it. */
+  /**
+   * Converts the time of the timer clock to wall-clock time, which is used to timestamp and merge writes. The two can
+   * differ, because the timer clock may run ahead.
+   */
   wall(nowMs: number): number
 }
 
@@ -128,7 +136,10 @@ export const defaultSyncLimits = {
   quiescentMs: 120_000,
   /** Number of peers that receive digests in each round. */
   roundPeers: 1,
-  /** Quiet period after a burst of changes before a digest is sent: ten times the round trip of a busy LAN. */
+  /**
+   * How long a space must be free of changes before a burst counts as ended and a digest is sent. Ten times the round
+   * trip of a busy LAN.
+   */
   burstMs: 100,
   /**
    * Approximate number of nodes in the fleet that send a digest after a burst of changes. It is more than 1 because a
@@ -167,14 +178,15 @@ export const defaultSyncLimits = {
   /** Maximum unacknowledged bytes of deltas or cells in flight. Typical values are 256 KiB to 1 MiB. */
   windowBytes: 262_144,
   /**
-   * Maximum bytes of deltas sent to one peer, across all spaces, before its link has drained. Without this limit, a
-   * peer that is far behind in hundreds of spaces would be sent a full window for each space at once, and be mistaken
-   * for a peer that has stopped reading. The value is an eighth of what may be queued on a link.
+   * Maximum bytes of deltas sent to one peer, across all spaces, before waiting for the link's send buffer to drain.
+   * Without this limit, a peer that is behind in hundreds of spaces would be sent `windowBytes` for each space at once.
+   * Its link would overflow, as if the peer had stopped reading. The value is an eighth of what may be queued on a
+   * link.
    */
   undrainedBytes: 1_048_576,
   /**
-   * A frame of deltas is full once it holds this many bytes. Its last delta may exceed the limit, but even with the
-   * largest delta the frame fits in a packet.
+   * The target size of a frame of deltas. The frame's last delta may take it over this size, but even with the largest
+   * possible delta the frame fits in a packet.
    */
   chunkBytes: 32_768,
   /**
@@ -183,8 +195,8 @@ export const defaultSyncLimits = {
    */
   unstoredBytes: 2_097_152,
   /**
-   * After a peer has waited this long for flow-control credit, `unstoredBytes` no longer applies. The peer then gets
-   * credit unless `limits.uncommittedBytes` is exceeded.
+   * Keeps a busy disk from starving a peer. After the peer has waited this long for flow-control credit, it gets the
+   * credit even if more than `unstoredBytes` are waiting for the disk, up to `limits.uncommittedBytes`.
    */
   unstoredMs: 1000,
   /**
@@ -205,7 +217,10 @@ export const defaultSyncLimits = {
   maxSnapshotSenders: 4,
   /** Minimum interval between snapshots of a space for one peer, since each scans the whole space. */
   snapshotIntervalMs: 1000,
-  /** Minimum interval between scans of a space triggered by a peer with the same context but different cells. */
+  /**
+   * Minimum interval between repairs of a space. A repair starts when a peer has the same deltas but different cells,
+   * and scans the whole space.
+   */
   repairIntervalMs: 10_000,
   /** Minimum interval between periodic durability reports (`stored` frames) to a peer. */
   storedMs: 5000,

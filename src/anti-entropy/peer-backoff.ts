@@ -1,8 +1,10 @@
 /**
- * Per-space backoff for peers that did not respond in time. Such a peer gets a longer timeout next time, since it may
- * only be slow. If other peers replicate the space, the peer is also avoided for a while, since it may be dead or
- * stalling deliberately. Both periods grow with each consecutive failure. The avoidance grows faster than the timeout,
- * so a stalling peer blocks a space for an ever smaller share of the time.
+ * Tracks, per space, the peers whose requests timed out. A timeout has two effects:
+ * - The peer gets a longer timeout next time, since it may only be slow.
+ * - The peer is avoided for a while if other peers replicate the space, since it may be dead or stalling deliberately.
+ *
+ * Both periods grow with each consecutive failure. The avoidance period grows faster, so a stalling peer blocks a space
+ * for an ever smaller share of the time.
  */
 import { limits } from '../base/limits.ts'
 import type { NodeId, SpaceId } from '../wire/frame-types.ts'

@@ -1,6 +1,6 @@
 /** Anti-entropy state for one connected peer. */
 import { toHex } from '../base/encoding/bytes.ts'
-import type { Vector } from '../crdt/version-vector.ts'
+import type { OriginId, Vector } from '../crdt/version-vector.ts'
 import type { Space } from '../replica/space.ts'
 import type { NodeId, SpaceId } from '../wire/frame-types.ts'
 import type { DeltaExchange } from './delta-exchange.ts'
@@ -8,6 +8,15 @@ import type { DeltaExchange } from './delta-exchange.ts'
 /** Returns a fingerprint of the space's context and Merkle root, which changes whenever the space does. */
 export const spaceFingerprint = ({ history, tree }: Space): string =>
   `${toHex(history.contextDigest())} ${tree.root.join(' ')}`
+
+/**
+ * The range of an origin's sequence numbers for which a peer awaits durability reports. A report is due as soon as the
+ * lowest is durable. Waiting for the highest would withhold every report while requests arrive faster than disk syncs.
+ */
+export interface AwaitedSeqs {
+  readonly lowest: number
+  readonly highest: number
+}
 
 export class SyncPeer {
   readonly node: NodeId
@@ -21,13 +30,13 @@ export class SyncPeer {
   /** When a digest from the peer last matched the local state. */
   readonly equalMs: Map<SpaceId, number> = new Map()
   /**
-   * The last fingerprint of each space (`spaceFingerprint`) for which the peer's replica was known to be equal and
-   * durable.
+   * For each space, its fingerprint (`spaceFingerprint`) at the last time when the peer was known to have an equal
+   * replica on disk.
    */
   readonly equalStates: Map<SpaceId, string> = new Map()
   /**
-   * The fingerprint of each space (`spaceFingerprint`) when this node last sent the peer a digest confirming that the
-   * two replicas are equal, and the time of that digest.
+   * For each space, the last digest by which this node confirmed to the peer that both replicas are equal: the space's
+   * fingerprint at that time (`spaceFingerprint`), and when the digest was sent.
    */
   readonly sentStates: Map<SpaceId, { readonly state: string; readonly atMs: number }> = new Map()
   /** This node's durable vector, as last reported to the peer. */
@@ -35,7 +44,7 @@ export class SyncPeer {
   /** The peer's durable vector, as reported over this link. Each report carries only changes. */
   readonly receivedReports: Map<SpaceId, Vector> = new Map()
   /** Dots for which the peer is awaiting a durability report from this node. */
-  readonly awaited: Map<SpaceId, Vector> = new Map()
+  readonly awaited: Map<SpaceId, Map<OriginId, AwaitedSeqs>> = new Map()
 
   constructor(node: NodeId, sinceMs: number) {
     this.node = node
@@ -58,9 +67,9 @@ export class SyncPeer {
   }
 
   /**
-   * Reports whether the space needs no further digest for this peer. `state` is the space's current fingerprint. The
-   * peer's replica must be known to be equal in that state, and this node must have confirmed that with a digest after
-   * `sinceMs`.
+   * Reports whether this node can skip sending the peer a digest of the space. `state` is the space's current
+   * fingerprint. Two conditions must hold: the peer is known to have the same state, and this node has told the peer so
+   * in a digest sent after `sinceMs`.
    */
   isQuiescent(id: SpaceId, state: string, sinceMs: number = -Infinity): boolean {
     const lastDigest = this.sentStates.get(id)

@@ -198,8 +198,8 @@ export class CellPacker {
   add(key: string, type: TypeId, path: Path, sibling: Sibling): void {
     const last = this.#rows.at(-1)
     const sameKey = last?.[0] === key
-    // Estimate the encoded size of the sibling. The estimate is an upper bound, because the encoding omits any prefix
-    // shared with the previous row.
+    // Estimate the encoded size of the sibling. The actual size can only be smaller, because the encoding omits
+    // whatever the sibling has in common with the previous one.
     let sizeBytes = 28 + (sameKey ? 0 : utf8Length(key) + 6) + path.length + sibling.value.length
     if (!this.#origins.has(sibling.origin)) sizeBytes += 27
     if (!this.#agents.has(sibling.agent)) sizeBytes += utf8Length(sibling.agent) + 5

@@ -61,12 +61,15 @@ export class SnapshotReceiver {
   readonly peer: NodeId
   readonly session: number
   progressMs: number
-  /** The link to the peer is down. The peer may still have the snapshot. */
+  /**
+   * Whether the link to the peer is down. The session waits, because the transfer may be able to resume after a
+   * reconnect.
+   */
   paused: boolean = false
   outcome: SessionReport['outcome'] | 'committed' | undefined
   /**
-   * The peer has closed an origin for which this node has a different history, so the peer's snapshot must replace the
-   * local state.
+   * Set if the peer's offer shows that this node is on the losing side of a fork. The snapshot cannot be merged then.
+   * The local state must be replaced by a snapshot instead.
    */
   isOnLosingSide: boolean = false
   /** The snapshot comes from the winning side of a fork and replaces all local state. */
@@ -90,8 +93,9 @@ export class SnapshotReceiver {
   #isCorrupt = false
   readonly #cause: SnapshotCause
   /**
-   * How many scans of the local rows remain before the session gives up. A scan is repeated if it yields an unexpected
-   * Merkle root and the space changed during the scan. Untuned.
+   * How many more times the local rows may be scanned before the session gives up. If a scan finds that the Merkle tree
+   * is wrong, the tree can be corrected only if the space did not change during the scan. Otherwise the scan is
+   * repeated. Untuned.
    */
   #attemptsLeft = 5
   #corrections: readonly LeafCorrection[] = []
@@ -102,8 +106,8 @@ export class SnapshotReceiver {
   readonly #heads: Head[] = []
   /**
    * The snapshot's heads (the latest position of each origin), grouped by the `snapshot-begin` frame that carried them.
-   * The grouping is needed because, within a frame, each head's causal context is encoded as a difference from the
-   * previous head's.
+   * Decoding needs the grouping, because each head's causal context is a diff against the previous head in the same
+   * frame.
    */
   readonly #headsByFrame: Head[][] = []
   /**
@@ -164,8 +168,8 @@ export class SnapshotReceiver {
     const { sessionTimeoutMs, scanTimeoutMs } = this.#context.limits
     if (nowMs - this.progressMs > scanTimeoutMs) return true
     if (this.paused) return nowMs - Math.max(this.progressMs, this.#lastReceivedMs) > sessionTimeoutMs
-    // Expect a chunk only once this node has acknowledged all earlier chunks. Until then, flow control may be keeping
-    // the peer from sending.
+    // The peer's silence counts only if it owes this node a response or a chunk. If this node has not acknowledged all
+    // chunks yet, flow control may be keeping the peer from sending.
     const isChunkDue = this.#state === 'request' || this.#acknowledged === this.#received
     return isChunkDue && nowMs - this.#lastReceivedMs > this.#timeoutMs
   }
@@ -173,8 +177,8 @@ export class SnapshotReceiver {
   start(storedStates: StoredStates): void {
     const isNew = this.space.tree.root[4] === 0 && this.#cause === 'behind'
     if (this.isFromWinner || isNew) return this.#requestSnapshot(new Uint8Array(0))
-    // The Merkle digests sent to the peer must keep describing the local cells. So defer all remote deltas until the
-    // snapshot's version vector is known.
+    // Defer all remote deltas until the peer's offer arrives. Applying them would change the local cells, and
+    // invalidate the Merkle digests that this node is about to compute and send.
     this.space.target = allDots
     storedStates.next(this.space, (stored) => {
       if (this.outcome !== undefined) return
@@ -197,7 +201,8 @@ export class SnapshotReceiver {
   #onSummed(stored: SpaceState, sums: MerkleSums, entries: number, storedStates: StoredStates): void {
     const { space } = this
     if (!sameSum(sums.root, stored.root)) {
-      // The Merkle tree can be corrected from the scanned rows only if the space has not changed since the scan began.
+      // The rows do not match the Merkle tree, so the tree must be corrected from the rows. That is possible only if
+      // the space has not changed since the scan began. If it has, scan again.
       if (!this.#context.replica.isStored(space) || !sameSum(space.tree.root, stored.root)) {
         if (--this.#attemptsLeft === 0) return this.end('timeout', this.progressMs)
         return this.start(storedStates)
@@ -241,11 +246,11 @@ export class SnapshotReceiver {
   resume(nowMs: number): void {
     this.paused = false
     this.#lastReceivedMs = nowMs
-    // The snapshot request may have been lost with the link. Nothing has been transferred yet, so starting a new
-    // session is cheap.
+    // The snapshot request may have been lost with the link, so end the session. Nothing has been transferred yet, so
+    // starting a new session is cheap.
     if (this.#state === 'request') return this.end('lost', nowMs)
     if (this.#state !== 'receive') return
-    // The last acknowledgement may have been lost with the link, and the peer may send nothing more without it.
+    // Resend the last acknowledgement. It may have been lost with the link, and the peer may be waiting for it.
     if (this.#acknowledged > 0) this.#send({ kind: 'snapshot-ack', seq: this.#acknowledged, stop: false })
     const after = this.#last?.key ?? ' '
     this.#send({ kind: 'snapshot-request', vector: [], sums: new Uint8Array(0), after })
@@ -286,16 +291,16 @@ export class SnapshotReceiver {
     this.#ranges = new LeafRanges(offer.ranges.slice())
     this.#state = 'receive'
     this.#staging = space.staging = new SnapshotStaging(space.number)
-    // `space.target` determines which remote deltas are deferred. A node that is merely behind now defers only the
-    // deltas that the snapshot covers. A repair continues to defer all remote deltas, as set in `start`. A node that
-    // lost a fork defers none.
+    // Choose which remote deltas to defer during the transfer, by setting `space.target`. A node that is merely behind
+    // defers only the deltas that the snapshot includes. A repair keeps deferring all deltas, as set in `start`. A node
+    // that lost a fork defers none.
     if (this.#cause === 'behind' && !this.#isCorrupt) space.target = this.#vector
   }
 
   /**
-   * Checks that the snapshot is causally closed: every dot in the causal context of one of its origins must be covered
-   * by its version vector. Dots of an origin that was closed after a fork are exempt, because other writers may have
-   * seen deltas that the closure discarded.
+   * Checks that the snapshot is causally closed: its version vector must include every delta that any of its writers
+   * had seen. Origins that were closed after a fork are exempt, because a writer may have seen deltas of the losing
+   * branch, which were discarded.
    */
   #checkContexts(): void {
     const closed = new Set<OriginId>()
@@ -310,8 +315,8 @@ export class SnapshotReceiver {
   }
 
   /**
-   * Checks the offer for forks. If there is one, ends the session and returns false, because state is never merged
-   * across a fork.
+   * Checks whether any history in the peer's offer has forked from the local history. If so, ends the session and
+   * returns false, because forked histories must not be merged.
    */
   #checkForks(offer: SnapshotBegin, nowMs: number): boolean {
     const { space, peer } = this
@@ -324,18 +329,19 @@ export class SnapshotReceiver {
       if (isCopied) replica.renewSoon()
       const action = compareHeads(space, head, chainHashesBefore(head))
       const { kind } = action
-      // The peer has resolved a fork by closing this origin, so close it here too before merging. Deltas in the
-      // snapshot may have seen dots beyond the origin's end, and no new delta may reuse those dots.
+      // The peer has closed this origin after a fork, so close it here too before merging. Writers in the snapshot may
+      // have seen discarded deltas of that origin, and no new delta may be accepted under the same dots.
       if (kind === 'accept' && !this.isFromWinner) this.#forks.close(space, peer, head, action.fork, nowMs)
       if (kind === 'losing') this.isOnLosingSide = true
       if (kind !== 'none' && kind !== 'accept' && kind !== 'notify') this.#forks.found(space, peer, head)
       mustNotify ||= kind === 'notify'
       if (isCopied || (kind !== 'none' && kind !== 'accept')) isMergeable = false
     }
-    // A snapshot from the winning side of a fork is accepted unconditionally.
+    // If this node requested the snapshot because it lost a fork, differing histories are expected, so accept the
+    // snapshot.
     if (this.isFromWinner) return true
-    // Tell the peer about an origin that this node has closed after a fork. Otherwise, two nodes that cannot catch up
-    // from each other's logs would reject each other's snapshots forever.
+    // If this node has closed a forked origin and the peer has not, tell the peer. Until the peer knows, the two nodes
+    // reject each other's snapshots, and may have no other way to converge.
     if (mustNotify) {
       this.#context.outputs.push({ kind: 'send', to: peer, frame: this.#forks.frame(space, space.id, false) })
     }
@@ -349,8 +355,8 @@ export class SnapshotReceiver {
     if (seq !== this.#received + 1) malformed('snapshot chunk out of order')
     if (seq === 1) {
       this.#checkContexts()
-      // A repair needs equal vectors, but one side has advanced in the meantime. A later digest will show whether the
-      // replicas still differ.
+      // A repair compares replicas with equal version vectors. If either side has applied more deltas in the meantime,
+      // give up. A later digest will show whether the replicas still differ.
       if (this.#isRepair && !isEqual(this.#local?.vector ?? this.space.vector, this.#vector))
         return this.end('timeout', nowMs)
     }
@@ -395,8 +401,7 @@ export class SnapshotReceiver {
   stored(nowMs: number): void {
     if (this.#staging === undefined) return
     if (this.#state === 'receive') {
-      // The timeout for the peer's next chunk starts with the acknowledgement. While the link is down, no
-      // acknowledgement is sent and no chunk is expected.
+      // When an acknowledgement is sent, restart the timeout, because only then can the peer send its next chunk.
       if (this.#acknowledge()) this.#lastReceivedMs = nowMs
     } else if (this.#state === 'store' && this.#staging.storedCount === this.#lastKeys.length) {
       if (this.isFromWinner) this.#findAtRisk(nowMs)
@@ -410,8 +415,8 @@ export class SnapshotReceiver {
    */
   #findAtRisk(nowMs: number): void {
     const { space } = this
-    // Resolving the fork requires a snapshot in which the peer has closed an origin with a history that differs from
-    // the local one. `#checkForks` sets `isOnLosingSide` if it finds such an origin. Reject any other snapshot.
+    // Before replacing the local state, make sure that the snapshot really proves that this node lost a fork.
+    // `#checkForks` sets `isOnLosingSide` if it does. Reject any other snapshot.
     if (!this.isOnLosingSide) return this.end('rejected', nowMs)
     this.isOnLosingSide = false
     this.#state = 'keys'
@@ -427,7 +432,8 @@ export class SnapshotReceiver {
       },
       page: (done) => {
         if (!done) return
-        // The version vector may regress, so later writes need a new epoch.
+        // Request a new epoch. Replacing the state may roll back this node's own sequence number, and later writes must
+        // not reuse a dot.
         this.#state = 'renew'
         this.#context.replica.renewSoon()
       },
@@ -460,8 +466,8 @@ export class SnapshotReceiver {
 
   #complete(nowMs: number): void {
     const local = this.#local
-    // If the snapshot covers the local version vector, the merged state must equal the snapshot. In that case, verify
-    // the received cells against the peer's Merkle root.
+    // Verify the received cells against the peer's Merkle root. This is possible only if the snapshot includes all
+    // local deltas, because only then must the merged state equal the peer's state.
     if (local === undefined || isCovered(local.vector, this.#vector)) {
       const zero = new Uint32Array(5)
       const root = replaceInSum(local?.root ?? zero, local?.sums.within(this.#ranges) ?? zero, this.#sum)
@@ -486,8 +492,8 @@ export class SnapshotReceiver {
     const mine = new Map(space.vector)
     const coversLocal = isCovered(mine, this.#vector)
     const rule = this.#isCorrupt ? 'replace' : this.#isRepair ? 'reconcile' : 'join'
-    // The rules `replace` and `reconcile` repair cells, and require a snapshot that covers all local deltas. Without
-    // that, this node would have to track every dot that is superseded before the merge completes.
+    // Give up on a repair (`replace` or `reconcile`) if this node has deltas that the snapshot lacks. These rules copy
+    // cells from the snapshot, and could restore values that the newer local deltas have overwritten.
     if (rule !== 'join' && !coversLocal) return this.end('timeout', nowMs)
     const superseded = this.#supersededKeys()
     if (superseded === undefined || !this.#canRead(superseded)) return
@@ -512,17 +518,18 @@ export class SnapshotReceiver {
   }
 
   /**
-   * Returns the keys of entries that hold a cell which the peer has removed, but which the snapshot does not mention.
-   * This happens as follows:
+   * Returns the keys of local entries that may hold a value which the peer has removed, although the snapshot does not
+   * include these entries. This happens in the following race:
    *
-   * 1. This node computes the Merkle digests for its request.
-   * 2. It then applies a delta that the snapshot covers. The delta writes a cell in some leaf range.
-   * 3. The peer finds that range equal to the digest from step 1, and sends no cells for it.
+   * - This node computes the Merkle digests for its request.
+   * - It then applies a delta that the peer also has. The delta writes a cell in some leaf range.
+   * - The peer finds its own range equal to the digest from before that write, and sends no cells for the range.
    *
-   * The peer has seen the delta, yet its range looks as it did before the write. So the peer must have removed the cell
-   * again.
+   * The peer has applied the delta, yet its range looks as it did before the write. So the peer must have removed the
+   * value again.
    *
-   * If the log no longer has a delta from step 2, ends the session and returns undefined.
+   * The keys are taken from the deltas applied since the digests were computed. If the log no longer has one of those
+   * deltas, ends the session and returns undefined.
    */
   #supersededKeys(): Set<string> | undefined {
     const keys = new Set<string>()

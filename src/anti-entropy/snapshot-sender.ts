@@ -81,8 +81,8 @@ export class SnapshotSender {
   }
 
   /**
-   * When to send the next keepalive. While this node is only scanning its store, the peer has no other sign of
-   * progress.
+   * When to send the next keepalive, or Infinity if none is needed. Keepalives are sent while this node is scanning its
+   * store, because the peer receives nothing else during that time.
    */
   get keepaliveAt(): number {
     const isReading =
@@ -181,13 +181,13 @@ export class SnapshotSender {
   }
 
   /**
-   * Returns the hashes that precede the given position in its origin's hash chain. The receiver needs these hashes to
-   * detect a fork later; given only the cells, it would silently merge across the fork.
+   * Returns the hashes that precede the given position in its origin's hash chain. The receiver stores them so that it
+   * can detect a later fork among deltas that it received only through the snapshot.
    */
   #chainHashesBefore({ origin, seq, chain }: Position, maxHashes: number): Uint8Array | undefined {
     const localHash = this.space.logs.get(origin)?.chainHashAt(seq)
-    // The local history of the origin may have been replaced, after a fork, since the snapshot was taken. Its hashes
-    // then do not belong to the snapshot.
+    // Send no hashes if the log no longer matches the snapshot's position. That happens if fork recovery has replaced
+    // the origin's history since the snapshot was taken.
     if (localHash === undefined || !equalBytes(localHash, chain.subarray(0, chainHashBytes))) return undefined
     const { links } = chainHashesOf(this.space, origin, seq - 1, maxHashes)
     return links.length === 0 ? undefined : links

@@ -1,5 +1,6 @@
 /** Checks the options object of a public call. */
 import { SkeinError } from './errors.ts'
+import { didYouMean } from './text/suggest.ts'
 
 /** Rejects unknown options, because they are usually typos. */
 export function checkOptions<T extends object>(options: T, allowed: readonly (keyof T & string)[]): T {
@@ -7,7 +8,11 @@ export function checkOptions<T extends object>(options: T, allowed: readonly (ke
     throw new SkeinError('invalid_argument', 'options must be an object')
   for (const name of Object.keys(options)) {
     if (!(allowed as readonly string[]).includes(name)) {
-      throw new SkeinError('invalid_argument', `${name} is not an option; use ${allowed.join(', ')}`)
+      const hint = didYouMean(name, allowed)
+      throw new SkeinError(
+        'invalid_argument',
+        `${name} is not an option; use ${allowed.join(', ')}${hint && `.${hint}`}`,
+      )
     }
   }
   if ('signal' in options && options.signal !== undefined && !(options.signal instanceof AbortSignal)) {

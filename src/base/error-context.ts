@@ -15,8 +15,8 @@ export function withEntryContext<E>(error: E, kind: string, key: string, space: 
 
 /**
  * Returns the error with its message prefixed by the path of the invalid part of `value`, as in `fields.plan.due: a
- * Date is not JSON data`. `check` is the validation that threw the error. The invalid part is found by calling `check`
- * on each part of `value`, and descending into the part that throws the same message.
+ * Date is not JSON data`. `check` is the validation function that threw the error. To find the path, this function
+ * calls `check` on each child of `value`, and descends into the child that throws the same message.
  */
 export function withValuePath(error: unknown, value: unknown, check: (part: unknown) => void): unknown {
   if (!(error instanceof SkeinError) || !valueErrorCodes.has(error.code)) return error

@@ -7,8 +7,8 @@ interface ErrorInfo {
   /** The cause, in one or two sentences. */
   readonly meaning: string
   /**
-   * The state in which the error leaves the data. The default is "unchanged", and applications test for that exact
-   * string.
+   * The state in which the error leaves the data. The default is "unchanged". Do not reword that string, because
+   * applications compare against it.
    */
   readonly state: string
   /** Whether the same call may succeed later. Defaults to false. */
@@ -239,7 +239,7 @@ const rows = {
   },
   transport_missing: {
     meaning: 'An address or a setting needs a transport whose packages are not installed.',
-    action: 'Install the package `skein-libp2p` and, for an embedded node, pass its plugin; or use `ws://` addresses.',
+    action: 'Install `skein-libp2p` with the command in the message, or use `ws://` addresses.',
   },
   fleet_key_required: {
     meaning: 'Without a fleet key, a node listens on and dials only loopback addresses.',
@@ -444,6 +444,7 @@ export const errorTable: Readonly<Record<ErrorCode, ErrorInfo>> = Object.fromEnt
   Object.entries(rows).map(([code, row]) => [code, { state: 'unchanged', retry: false, ...row }]),
 ) as Record<ErrorCode, ErrorInfo>
 
+// The class must have no private members. Otherwise TypeScript treats the copies in two Skein packages as incompatible.
 /** An error that Skein throws deliberately. `code` is stable; the message is for humans. */
 export class SkeinError extends Error {
   override readonly name: string = 'SkeinError'
@@ -466,14 +467,10 @@ export class SkeinError extends Error {
   }
 
   get retryable(): boolean {
-    return this.#info.retry
+    return errorTable[this.code].retry
   }
 
   get hint(): string {
-    return this.#info.action
-  }
-
-  get #info(): ErrorInfo {
-    return errorTable[this.code]
+    return errorTable[this.code].action
   }
 }

@@ -17,6 +17,7 @@ export type SchemaFields = Readonly<Record<string, Schema>>
 
 export type ValueOf<S> = S extends Schema<infer T> ? T : never
 
+// Not exported, so that the compiler expands it in the declarations of an application, which could not import it.
 type ValuesOf<F extends SchemaFields> = {
   readonly [Name in keyof F as Name extends `${string}?` ? never : Name]: ValueOf<F[Name]>
 } & {

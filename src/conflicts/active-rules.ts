@@ -26,7 +26,7 @@ export class ActiveRules implements Pick<Required<Values>, 'custom'> {
   readonly #suspended = new Set<string>()
   set: RuleSet = defaultRuleSet
   /**
-   * Rule sets that were declared concurrently with the set in force and lost to it. This node has already reported
+   * The rule sets that are not in force because a concurrently declared set won. This node has already reported each of
    * them.
    */
   lost: readonly LostRuleSet[]
@@ -56,7 +56,10 @@ export class ActiveRules implements Pick<Required<Values>, 'custom'> {
     return true
   }
 
-  /** Returns the rule sets that lost to concurrent ones since the last call. */
+  /**
+   * Updates `lost`, and returns the rule sets that were added to it. A rule set loses when a concurrently declared set
+   * takes effect instead.
+   */
   newlyLost(): readonly LostRuleSet[] {
     const previous = this.lost
     this.lost = listLostRuleSets(this.#cells)

@@ -99,7 +99,8 @@ export class CaseWriter {
 
   /**
    * Stores a detected conflict until its case is written. Normally the nodes take turns to write the case, in
-   * rendezvous hash order. If `isSoleWriter` is set, this node writes the case without waiting for its turn.
+   * rendezvous hash order. If `isSoleWriter` is set, this node does not wait for its turn. `hasDeleted` is true if the
+   * finding includes the values of a deleted entry.
    */
   add(finding: Finding, isSoleWriter: boolean, hasDeleted: boolean, nowMs: number): void {
     const { id } = finding
@@ -112,9 +113,9 @@ export class CaseWriter {
   }
 
   /**
-   * Assigns case ids to the conflicts that were detected during a snapshot merge (`snapshot-conflicts.ts`), and returns
-   * those conflicts. An id depends on the latest decisions about the same subject, which cannot be read during the
-   * merge.
+   * Assigns case ids to the conflicts that were detected during a snapshot merge, and returns those conflicts. They
+   * could not get ids during the merge, because an id depends on earlier decisions, and those cannot be read until the
+   * merge ends.
    */
   takeUnnamed(): readonly Finding[] {
     const { space } = this.#config
@@ -127,16 +128,16 @@ export class CaseWriter {
   }
 
   /**
-   * Call this when a case written by another node arrives. Arriving cases show that the nodes whose turn comes earlier
-   * are still working, so this node postpones writing its own.
+   * Postpones this node's writing of cases. Call this when a case written by another node arrives. Nodes take turns to
+   * write cases, and the arrival shows that the nodes ahead of this one are still working.
    */
   caseArrived(nowMs: number): void {
     this.#rotation.resultArrived(nowMs)
   }
 
   /**
-   * Drops the pending finding with this id if the recorded case already contains it, or if a decision has resolved it.
-   * Returns whether the finding was dropped.
+   * Drops a detected conflict that no longer needs to be written, because the recorded case already contains it or a
+   * decision has resolved it. Returns whether it was dropped.
    */
   dropIfRecorded(id: string): boolean {
     const cases = this.#cases
@@ -207,8 +208,8 @@ export class CaseWriter {
   }
 
   /**
-   * Returns the finding's case if it can be dismissed: its writers have converged on the same value, and no other cell
-   * is in dispute.
+   * Returns the case of a detected conflict if there is nothing to decide, so that the case can be dismissed. That
+   * requires that the writers have converged on the same value, and that no other cell is in dispute.
    */
   #agreedCase({ id, head }: Finding): Case | undefined {
     const conflict = this.#writersAgree(head) ? this.#cases.read(id) : undefined
@@ -230,8 +231,8 @@ export class CaseWriter {
   }
 
   /**
-   * Deletes the pending findings that contain purged values. Returns their ids, except for findings that have no id
-   * yet.
+   * Deletes the pending findings (conflicts detected but not yet recorded) that contain purged values. Returns the case
+   * ids of the deleted findings. A finding from a snapshot merge may have no id yet, and is then not listed.
    */
   purge({ keys, upTo }: Purge): readonly string[] {
     return this.#findings.purge(({ branches, ancestors }) =>

@@ -85,6 +85,14 @@ describe('overlapping edits are detected despite many other edits to the text:',
   })
 })
 
+test('two deletions of the same passage are no conflict', () => {
+  const before: Work = (site) => void site.write('d', text, 'insert', { at: 0, text: 'The quick brown fox' })
+  const [history, left, right] = begin({ rule: { rule: 'text' }, before })
+  for (const site of [left, right]) site.write('d', text, 'delete', { at: 4, count: 6 })
+  history.heal()
+  expect(left.ids()).toEqual([])
+})
+
 test.each<readonly [RuleDeclaration, Work, Work]>([
   [{ rule: 'schema', schema: { not: { required: ['a', 'b'] } } }, set('plan', { a: 1 }), set('plan', { b: 1 })],
   [

@@ -103,7 +103,7 @@ test('[M5] older nodes distinguish decisions with operations, and reject such pr
 test.each([
   ['field', (site: Site): void => lease('right')(site)],
   ['delete', remove('lease')],
-])('[M5] a picked value keeps its expiry (%s)', (rule, other) => {
+] as const)('[M5] a picked value keeps its expiry (%s)', (rule, other) => {
   const [history, left, right, third] = begin({ rule: { rule }, before: lease('before') })
   lease('left')(left)
   other(right)
@@ -219,7 +219,7 @@ test('[M5] restoring an entry includes items and elements, but replaces nothing 
 })
 
 test('[M6] picking one of two receipts raises no new conflict', () => {
-  const rule = { rule: 'effect', prefix: 'refund-', receipt: 'receipt', overwritten: true }
+  const rule = { rule: 'effect', prefix: 'refund-', receipt: 'receipt', overwritten: true } as const
   const [history, left, , third] = begin({ rule })
   left.write('refund-1', record, 'set', { fields: { receipt: 're_1' } }, 'ada')
   left.write('refund-1', record, 'set', { fields: { receipt: 're_2' } }, 'ben')

@@ -363,7 +363,7 @@ test('stale fences and overwritten receipts are detected even if only one node w
   const rules = [
     { rule: 'fence', field: 'under' },
     { rule: 'effect', prefix: 'refund-', receipt: 'receipt', overwritten: true },
-  ]
+  ] as const
   const [history, site] = begin({ rule: rules[0] as (typeof rules)[0] })
   site.declare(rules, 2)
   const pay = (agent: string, receipt: string): void =>
@@ -407,7 +407,7 @@ test('stale fences and overwritten receipts are detected even if only one node w
 })
 
 test('[M2] an overwritten receipt is detected after its delta has been pruned from the log', () => {
-  const rule = { rule: 'effect', prefix: 'refund-', receipt: 'receipt', overwritten: true }
+  const rule = { rule: 'effect', prefix: 'refund-', receipt: 'receipt', overwritten: true } as const
   const [history, left, right, late] = begin({ rule })
   left.write('refund-1', record, 'set', { fields: { receipt: 're_1' } }, 'ada')
   right.pullAll(left)
@@ -431,8 +431,8 @@ const release: Work = (site) => void site.write('t-claim', claim, 'release', { f
 const steps = { todo: ['doing'], doing: ['review'], review: ['done'], done: [] }
 
 describe('writers that converge on the same value leave no open conflict', () => {
-  const field = { rule: 'field' }
-  const transition = { rule: 'transition', field: 'status', steps }
+  const field = { rule: 'field' } as const
+  const transition = { rule: 'transition', field: 'status', steps } as const
   test.each([
     [
       'both wrote the same sequence',

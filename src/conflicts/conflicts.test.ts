@@ -384,7 +384,7 @@ describe('decisions', () => {
   })
 
   test('[M5] a decision supersedes the values of its branches and no others', () => {
-    const exclusive = { rule: 'exclusive', field: 'status', values: [['done', 'cancelled']] }
+    const exclusive = { rule: 'exclusive', field: 'status', values: [['done', 'cancelled']] } as const
     const [history, left, right, third] = begin({ rule: exclusive })
     set('k', { status: 'done' })(left)
     set('k', { status: 'cancelled' })(right)
@@ -799,7 +799,7 @@ describe('declaring rules', () => {
       { rule: 'telepathy', name: 'telepathy', judged: 1 },
       { rule: 'unique', name: 'unique', judged: 1 },
       7,
-    ]
+    ] as const
     const bytes = encodeValue({ version: 9, rules })
     third.transact('newer', [[rulesKey, rulesType, 'declare', { set: { bytes } as RuleSet }]])
     history.heal()

@@ -81,7 +81,7 @@ const effect = {
   left: set('pay-1', { order: 9, receipt: 're_1' }),
   right: set('pay-2', { order: 9, receipt: 're_2' }),
   subject: [9],
-}
+} as const
 
 function prune(history: History, site: Site): void {
   site.commit()

@@ -71,8 +71,8 @@ export class Conflicts {
   #spacesVersion = -1
   #wakeAt = Infinity
   /**
-   * The batch number and write time of the most recent delta that held as many cases as a delta can. Such a delta
-   * indicates a conflict storm.
+   * The store batch and time of the last delta that was completely filled with cases. A full delta is the sign of a
+   * conflict storm, during which writing is throttled.
    */
   #lastFullDelta = { batch: 0, atMs: -Infinity }
   readonly jobs: ConflictJobs
@@ -134,7 +134,8 @@ export class Conflicts {
     const name = reader.string()
     const generation = reader.uint()
     const space = this.#config.replica.find(name)
-    // The node stopped after deleting the space but before deleting its rows.
+    // Delete a row whose space no longer exists. Such a row is left behind if the node stops between deleting a space
+    // and deleting its rows.
     if (space?.generation !== generation) return void this.#config.replica.putLocal(key.slice(), undefined)
     const { held, writer, groups } = this.of(space)
     if (equalBytes(key.subarray(0, pendingGroupPrefix.length), pendingGroupPrefix)) return groups.load(reader)
@@ -160,9 +161,9 @@ export class Conflicts {
   }
 
   /**
-   * Checks a local change before it is committed. Throws `entry_held` if the change touches an entry to which an open
-   * conflict blocks writes, unless the change repairs the violation that caused the conflict. Throws
-   * `constraint_violation` if the change breaks an invariant.
+   * Checks a local change before it is committed. Throws `constraint_violation` if the change breaks an invariant.
+   * Throws `entry_held` if an open conflict blocks writes to one of the changed entries. A change that repairs the
+   * violation behind that conflict is allowed.
    */
   admit(space: Space, change: ChangeSet): void {
     const { held, invariants } = this.of(space)
@@ -182,8 +183,8 @@ export class Conflicts {
   }
 
   /**
-   * Writes the repairs that are needed where a decision merged with a concurrent change; see `DecisionRepairs`. Call
-   * this at the end of each state machine step, before anything reads the replica.
+   * Corrects entries in which a conflict decision was merged with a concurrent change and produced the wrong value; see
+   * `DecisionRepairs`. Call this at the end of each state machine step, before anything reads the replica.
    */
   repair(wallMs: number): void {
     for (const space of this.#toRepair) {

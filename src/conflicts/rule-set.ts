@@ -21,18 +21,42 @@ import { snapshotMergeRule } from './detect/snapshot-conflicts.ts'
 import { uncheckedMergeRule } from './detect/unchecked-merges.ts'
 import { deletedSpace } from './record/deleted-space-writes.ts'
 import { deciders, safeOutcomes, severities } from './rules/rule-interface.ts'
-import type { ConflictRule, Decider, SafeOutcome, Severity } from './rules/rule-interface.ts'
+import type { ConflictRule, Decider, RuleKind, SafeOutcome, Severity } from './rules/rule-interface.ts'
 import { agentRaisedRule } from './rules/meaning.ts'
 import { question } from './rules/task-escalation.ts'
 import { ruleKind, ruleKinds } from './rules/all-rules.ts'
-import { invalidSetting, nonEmptyString, type RuleSettings } from './rules/common-setting-schemas.ts'
-import { check, parseLenient, listOf, object, oneOf, string } from '../base/schema.ts'
+import {
+  fieldName,
+  fieldNameList,
+  invalidSetting,
+  nonEmptyString,
+  type FieldSetting,
+  type RuleSettings,
+} from './rules/common-setting-schemas.ts'
+import { check, invalid, parseLenient, listOf, object, oneOf, string, type ValueOf } from '../base/schema.ts'
+import { didYouMean } from '../base/text/suggest.ts'
 import { systemTypes } from './system-keys.ts'
 import { decodeEscalation, encodeEscalation } from './resolve/escalation-policy-codec.ts'
 
-/** A declared rule: its kind, the settings common to all rules, and those specific to the kind. */
-export interface RuleDeclaration {
-  readonly rule: string
+/**
+ * A declared rule: its kind, the settings common to all rules, and those specific to the kind. This is a union with one
+ * member for each kind in `ruleKinds`, discriminated by `rule`. `Field` is the fields that the settings may name.
+ */
+export type RuleDeclaration<Field extends string = string> = DeclarationOf<(typeof ruleKinds)[number], Field>
+
+type DeclarationOf<Kind, Field> =
+  Kind extends RuleKind<infer Name, infer Settings>
+    ? WithFields<{ readonly rule: Name } & CommonSettings & ValueOf<ReturnType<typeof object<Settings>>>, Field>
+    : never
+
+type WithFields<Settings, Field> = { readonly [Name in keyof Settings]: WithField<Settings[Name], Field> } & {}
+type WithField<Setting, Field> = Setting extends FieldSetting
+  ? Field
+  : Setting extends readonly FieldSetting[]
+    ? readonly Field[]
+    : Setting
+
+interface CommonSettings {
   /** Unique among the rules of the space. The default is the name of the kind. */
   readonly name?: string
   /** The rule watches only entries whose keys begin with this prefix. */
@@ -42,7 +66,6 @@ export interface RuleDeclaration {
   readonly severity?: Severity
   readonly safe?: SafeOutcome
   readonly decides?: Decider
-  readonly [setting: string]: unknown
 }
 
 export interface RuleSet {
@@ -61,8 +84,10 @@ export interface LostRuleSet extends RuleSet {
   readonly by: Sibling
 }
 
+const kindNames = ruleKinds.map(({ name }) => name)
+
 const common = {
-  rule: oneOf(ruleKinds.map(({ name }) => name)),
+  rule: oneOf(kindNames),
   name: ruleName,
   'prefix?': string,
   'except?': listOf(nonEmptyString),
@@ -73,17 +98,17 @@ const common = {
 const commonSettings = object(common)
 
 /**
- * Skein's own records under these prefixes are written concurrently by design, and their readers resolve the
- * concurrency.
+ * Key prefixes of records that Skein manages itself. Concurrent writes to them are expected and are resolved when the
+ * records are read, so they are not conflicts.
  */
 const managedPrefixes = ['task/', 'seen/', 'rate/', 'memory/', 'writes/', 'history/ran/']
 
 /**
- * The rules of a space that declares none. They report lost updates at low severity and never block a write. Declared
- * rules replace them, so include these in a declaration to keep them.
+ * The rules of a space that has declared none. They report lost updates at low severity and never block a write.
+ * Declaring rules replaces these defaults, so a declaration must list them to keep them.
  */
-export const defaultRules: readonly RuleDeclaration[] = ['field', 'delete', 'claim', 'text'].map((rule) =>
-  Object.freeze({ rule, severity: 'low', except: managedPrefixes }),
+export const defaultRules: readonly RuleDeclaration<never>[] = (['field', 'delete', 'claim', 'text'] as const).map(
+  (rule) => Object.freeze({ rule, severity: 'low', except: managedPrefixes }),
 )
 
 export const defaultRuleSet: RuleSet = {
@@ -104,24 +129,24 @@ export function declareRules(declared: unknown, version: unknown = 1, escalation
     throw new SkeinError('too_large', `a space must have at most ${limits.rules} rules`, { limit: limits.rules })
   }
   const names = new Set<string>()
-  const rules = (declared as readonly unknown[]).map((item) => {
+  const rules = (declared as readonly unknown[]).map((item, at) => {
     if (typeof item !== 'object' || item === null) throw invalidSetting('each rule', 'an object')
     const declaration = {
       ...(item as RuleDeclaration),
       name: (item as RuleDeclaration).name ?? (item as RuleDeclaration).rule,
     }
-    check(common.rule, declaration.rule, 'rule')
-    const kind = ruleKind(declaration.rule) as ConflictRule['kind']
+    const label = `rules[${at}]`
+    const kind = requireKind(declaration.rule, `${label}.rule`)
     const schema = object({ ...common, ...kind.settings })
-    check(schema, declaration)
+    check(schema, declaration, label)
     if (names.has(declaration.name)) throw invalidSetting(`name ${declaration.name}`, 'unique within the space')
     if (declaration.name === agentRaisedRule.name)
       throw invalidSetting('name', `different from ${agentRaisedRule.name}, which is reserved`)
     names.add(declaration.name)
     const defined = Object.fromEntries(Object.entries(declaration).filter(([, value]) => value !== undefined))
-    // Round-trip the settings, so that what is validated is exactly what is stored.
+    // Encode and decode the settings before validating them, so that validation sees exactly what will be stored.
     const stored = tryDecodeValue(encodeValue(defined as Value)) as RuleSettings
-    check(schema, stored)
+    check(schema, stored, label)
     kind.check?.(stored)
     // `judged` records which version of this rule kind the declaring node implements. Nodes that implement an older
     // version skip the rule.
@@ -148,7 +173,26 @@ export function declareRules(declared: unknown, version: unknown = 1, escalation
   return readRules(bytes)
 }
 
-/** Reports whether two sets are equivalent, even if different versions of Skein declared them. */
+function requireKind(name: unknown, label: string): RuleKind {
+  const kind = typeof name === 'string' ? ruleKind(name) : undefined
+  if (kind !== undefined) return kind
+  const hint = typeof name === 'string' ? didYouMean(name, kindNames) : ''
+  throw invalid(label, `must be one of ${kindNames.join(', ')}.${hint}`)
+}
+
+/** Returns the fields that a rule's settings name. */
+export function fieldsNamedBy({ kind, settings }: ConflictRule): readonly { setting: string; field: string }[] {
+  return Object.entries(kind.settings).flatMap(([declared, schema]) => {
+    if (schema !== fieldName && schema !== fieldNameList) return []
+    const setting = declared.replace(/\?$/, '')
+    return ([settings[setting] ?? []].flat() as string[]).map((field) => ({ setting, field }))
+  })
+}
+
+/**
+ * Reports whether two rule sets are equal, ignoring the implementation version (`judged`) that each rule records.
+ * Different versions of Skein can thus declare the same set.
+ */
 export function isSameRuleSet(a: RuleSet, b: RuleSet): boolean {
   return equalBytes(a.bytes, b.bytes) || equalBytes(withoutJudged(a), withoutJudged(b))
 }

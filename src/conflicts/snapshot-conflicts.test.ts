@@ -177,7 +177,7 @@ describe('changes that are no longer in any log', () => {
       void site.write('refund', record, 'set', { fields: { receipt, amount } }, agent)
 
   test('[M2] a second receipt is detected from the one that it overwrote', () => {
-    const rules = [{ rule: 'effect', receipt: 'receipt', overwritten: true }]
+    const rules = [{ rule: 'effect', receipt: 'receipt', overwritten: true }] as const
     const [history, left, right] = replicatedAndPruned(rules, refund('re_51', 10, 'ada'))
     refund('re_51', 12, 'cyd')(right)
     refund('re_77', 99, 'cyd')(right)
@@ -199,7 +199,7 @@ describe('changes that are no longer in any log', () => {
     const rules = [
       { rule: 'stale', field: 'basedOn' },
       { rule: 'fence', field: 'under' },
-    ]
+    ] as const
     let version = ''
     const [history, left, right] = replicatedAndPruned(
       rules,

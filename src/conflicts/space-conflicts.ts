@@ -106,7 +106,7 @@ export class SpaceConflicts {
     this.groups = new PendingGroups({ space, replica, detectors: config.capabilities?.detectors, notify })
     const hasRules = this.rules.refresh()
     this.#useRules()
-    // Even a space without rules can have task escalations.
+    // Re-examine the cases of any space that has data, even if it has no rules, because task escalations need no rules.
     if (hasRules || space.vector.size > 0) config.requestWork({ kind: 'rescan', space })
   }
 
@@ -131,8 +131,10 @@ export class SpaceConflicts {
 
   /**
    * Declares a rule set. The call has no effect if the set's version is older than the current one, or if the set has
-   * already lost to a concurrently declared one. It throws if the set has the current version but different rules,
-   * because two applications would otherwise replace each other's rules forever.
+   * already lost to a concurrently declared one.
+   *
+   * Throws if the set has the current version but different rules. Accepting it would let two applications replace each
+   * other's rules forever.
    */
   declare(declared: RuleSet, nowMs: number, agent: string): Committed<'declared' | 'known' | 'older'> {
     const { set, lost } = this.rules
@@ -232,8 +234,8 @@ export class SpaceConflicts {
   }
 
   /**
-   * Records a detected conflict, unless it is already known. `withDeleted` is the same finding plus the values that the
-   * delta deleted, if there are any.
+   * Records a detected conflict, unless it is already known. If the delta deleted an entry, `withDeleted` is a copy of
+   * the finding that also contains the deleted values.
    */
   #addFinding(finding: Finding, isSoleWriter: boolean, nowMs: number, withDeleted?: Finding): void {
     if (!this.writer.isNew(finding)) return
@@ -334,7 +336,8 @@ export class SpaceConflicts {
       if (!own) writer.caseArrived(nowMs)
       if (conflict === undefined) continue
       if (conflict.safe === 'hold' || held.has(id)) held.update(id, conflict)
-      // A conflict that closed because its writers agreed did no harm, so it does not count as recurring.
+      // Count the closed conflict in the recurrence statistics. Skip a conflict that `caseAuthor` closed: its writers
+      // turned out to agree, so it did no harm.
       if (cells.has('decision') && conflict.state === 'closed' && delta.agent !== caseAuthor) {
         cases.noteClosed(conflict, timeToMs(delta.time))
       }
@@ -390,8 +393,8 @@ export class SpaceConflicts {
   }
 
   /**
-   * Records a merge that some rules could not check. The nodes on both sides of the merge report it, but their reports
-   * share one case, so a decision on either side covers both reports.
+   * Opens a case to report that some rules could not check a merge, because the deltas were no longer in the log. The
+   * nodes on both sides of the merge add their reports to the same case, so one decision covers both.
    */
   #addUncheckedFinding(finding: Finding, nowMs: number): void {
     const { head, branches } = finding

@@ -11,7 +11,7 @@ export function caseKey(id: string): string {
   return casePrefix + id
 }
 
-/** The id of the case in an entry, or undefined for another entry. */
+/** Returns the id of the case that is stored under this key, or undefined if the key is not that of a case. */
 export function caseIdOf(key: string): string | undefined {
   return key.startsWith(casePrefix) ? key.slice(casePrefix.length) : undefined
 }
@@ -21,7 +21,10 @@ export function queueKey(id: string): string {
   return queuePrefix + id
 }
 
-/** The id of the case that a queue entry is about, or undefined for another entry. */
+/**
+ * Returns the id of the case whose triage record (queue entry) is stored under this key, or undefined for any other
+ * key.
+ */
 export function queueIdOf(key: string): string | undefined {
   return key.startsWith(queuePrefix) ? key.slice(queuePrefix.length) : undefined
 }

@@ -12,11 +12,11 @@ import { ambiguousBasedOn, splitBasedOn, versionFor, type BasedOn } from '../bas
 import type { Path, Sibling, Siblings, TypeId } from './cell-model-and-merge.ts'
 import { dotsOf } from './entry-version.ts'
 
-/** What a read of an entry saw. */
+/** The state of an entry at the time of a read, as decoded from the `version` that the read returned. */
 export interface ReadState {
   /** For each origin that had a live sibling, the highest sequence number among its siblings. */
   readonly heads: ReadonlyVector
-  /** The digest of the live siblings: see `SiblingSummary`. */
+  /** A hash of the entry's live siblings at the time of the read. See `SiblingSummary`. */
   readonly digest: string
 }
 
@@ -47,9 +47,11 @@ export class Basis implements ReadState {
   }
 
   /**
-   * Reports whether the writer had seen a write: either the same agent made the write, or the version that the writer
-   * read covers it. The answer is exact only for writes that are still live. A write that was overwritten before the
-   * read may be missing from the version, and is then reported as unseen.
+   * Reports whether the writer had seen `write`. That is the case if the writer's own agent made `write`, or if the
+   * version that the writer read includes its dot.
+   *
+   * The answer is exact only for writes that are still live. A version lists only the origins that had live values, so
+   * a write that was overwritten before the read may be reported as unseen.
    */
   knows(write: Dot & { readonly agent: string }): boolean {
     return write.agent === this.#agent || covers(this.heads, write)
@@ -74,10 +76,10 @@ export class Basis implements ReadState {
    * Returns the dots that a write with `basedOn` supersedes in a cell. Normally these are the live siblings that the
    * writer had seen. The other siblings stay live, as if a partition had hidden them from the writer.
    *
-   * Other agents may already have overwritten everything that the writer had seen. This method then follows their
-   * overwrites back through the log, and returns the dots of the old values that the writer had seen. Superseding those
-   * dots removes nothing, but it is needed for two reasons. It identifies the common ancestor of the conflicting
-   * writes, and a removal that superseded no dot would be dropped from the delta.
+   * If other agents have already overwritten everything that the writer had seen, this method searches the delta log
+   * for the overwritten values and returns their dots. Superseding those dots removes nothing, but has two purposes:
+   * - The dots identify the common ancestor of the conflicting writes.
+   * - A removal must supersede at least one dot, or it is omitted from the delta.
    */
   superseded(type: TypeId, path: Path, siblings: Siblings): readonly Dot[] {
     const seenDots = new Map<string, Dot>()
@@ -123,11 +125,11 @@ export class Bases {
   }
 
   /**
-   * Returns what the writer had seen of an entry, or undefined if `basedOn` has no version for it. Call this before
-   * writing to the entry.
+   * Returns what the writer had seen of an entry, or undefined if `basedOn` has no version for the entry. Call this
+   * before writing to the entry.
    *
-   * Throws `replica_behind` if the version was read on a node that is ahead of the local node. Values that were already
-   * overwritten on that node are still live here, and would be mistaken for changes that the writer has not seen.
+   * Throws `replica_behind` if the version includes writes that the local node has not received yet. The local node may
+   * then still hold values that those writes replaced, and would mistake these old values for concurrent changes.
    */
   use(key: string): Basis | undefined {
     const version = versionFor(this.#basedOn, key)

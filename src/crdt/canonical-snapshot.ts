@@ -1,4 +1,7 @@
-/** The canonical snapshot of a space: equal states have equal bytes on every machine. */
+/**
+ * Encodes and decodes the canonical snapshot of a space. It is canonical in that replicas with equal state produce
+ * identical bytes.
+ */
 import { assert } from '../base/assert.ts'
 import { binaryString, compareUtf8 } from '../base/encoding/bytes.ts'
 import { Reader, Writer } from '../base/encoding/msgpack.ts'
@@ -12,7 +15,7 @@ const sameOrigin = 8
 const sameAgent = 16
 const hasExpiry = 32
 
-/** Initial size of the buffers. Most snapshots are small, and buffers grow. */
+/** The initial size of the encoding buffers. They grow as needed, and most snapshots are small. */
 const snapshotBytes = 4096
 
 /**
@@ -172,7 +175,10 @@ export function decodeSnapshot(
   reader.finish()
 }
 
-/** The number of common leading code units. Never splits a surrogate pair. */
+/**
+ * Returns the length of the common prefix of two strings, in UTF-16 code units. The prefix never ends inside a
+ * surrogate pair.
+ */
 function sharedPrefix(a: string, b: string): number {
   const length = Math.min(a.length, b.length)
   let shared = 0

@@ -1,9 +1,10 @@
 /**
- * The cell is the unit of merging. It is identified by (entry, type, path) and holds its live *siblings*. Every CRDT
- * type is a view over cells, and this file contains everything that merging needs.
+ * Defines cells and how they merge. A cell is the unit of merging. It is identified by (entry, type, path), and holds
+ * one or more live values, called *siblings*. Every CRDT type is a view over cells.
  *
- * The rule (DottedDB; Gonçalves et al., 2017; see docs/internals/decisions/cells.md): if a replica has seen a dot and
- * no longer holds its sibling, the sibling was removed permanently. Removals therefore need no tombstones.
+ * Removals need no tombstones. If a replica's version vector includes a dot, but the replica no longer holds the
+ * sibling with that dot, then the sibling was removed permanently (DottedDB; Gonçalves et al., 2017; see
+ * docs/internals/decisions/cells.md).
  */
 import { binaryString, fromBinaryString } from '../base/encoding/bytes.ts'
 import { decodeValue, encodeValue } from '../base/encoding/msgpack.ts'
@@ -14,8 +15,8 @@ import { covers, type Dot, type OriginId, type ReadonlyVector } from './version-
 export type TypeId = number
 
 /**
- * The location of a cell in its entry: the canonical bytes of a value, as a binary string. This makes it usable as a
- * map key, and JavaScript's string order equals the byte order.
+ * The location of a cell in its entry, such as a field name. It is an encoded value, held as a string with one
+ * character per byte. A path can therefore be a `Map` key, and comparing two paths as strings compares their bytes.
  */
 export type Path = string
 
@@ -37,7 +38,7 @@ export interface Sibling {
   /** Hybrid time of the write. See hybrid-clock.ts. */
   readonly time: number
   readonly agent: string
-  /** Canonical MessagePack. */
+  /** The value, encoded as canonical MessagePack. */
   readonly value: Uint8Array
   /** The wall-clock time in milliseconds after which any node may delete this sibling. 0 means never. */
   readonly expires: number
@@ -82,8 +83,8 @@ interface SeqIndex {
 }
 
 /**
- * For each long list of dots, an index of its sequence numbers by origin, since such a list may be searched thousands
- * of times. An indexed list may only grow at its end.
+ * Caches an index for each long list of dots, because `hasDot` may search one list thousands of times. The index holds
+ * the list's sequence numbers by origin. Once a list is indexed, callers may only append to it.
  */
 const seqIndexes = new WeakMap<readonly Dot[], SeqIndex>()
 

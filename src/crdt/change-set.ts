@@ -31,14 +31,14 @@ import type { Cells, Change, CrdtType, TypeOperation } from './crdt-type-interfa
 let versions = 0
 
 /**
- * Returns a new in-memory version number for an entry. All changes of all entries, staged or applied, share one
- * counter, so no two states of an entry have the same number.
+ * Returns a new in-memory version number, which CRDT types use to tell whether their cache of an entry is current. One
+ * counter serves all entries and both staged and applied changes, so a number is never reused.
  */
 export function nextVersion(): number {
   return ++versions
 }
 
-/** The current state of an entry: its cells by type. The replica and the plain State both provide it. */
+/** The current state of an entry: its cells, grouped by CRDT type. */
 export interface Entry {
   readonly key: string
   cells(type: TypeId): Cells
@@ -85,7 +85,7 @@ function ensureEncoded(cell: PendingWrite): Uint8Array | undefined {
 class NamedItems<Item extends { readonly name: string }> {
   items: Item[] = none
   #byName: Map<string, Item> | undefined = undefined
-  /** The items that were there at the last call of `between`, in name order. */
+  /** The items sorted by name. `between` updates this list, so it lacks any items added since the last call. */
   #ordered: Item[] = none
 
   get(name: string): Item | undefined {
@@ -142,7 +142,7 @@ class StagedEntry {
   readonly pendingTypes: Set<TypeId> = new Set()
   /** The in-memory version number (see `nextVersion`) at which this transaction last cleared the entry. */
   clearedAt = 0
-  /** The memory used by the entry's document. */
+  /** The estimated memory of the entry's Yjs or Automerge document, or 0 if the entry is not a document. */
   memoryBytes = 0
   /**
    * What the writer had seen of the entry, according to `basedOn`. If undefined, the writer is assumed to have seen
@@ -246,8 +246,8 @@ class StagedCells implements Cells {
   changedSince(version: number): readonly Path[] | undefined {
     const applied = this.#base.version
     if (applied === undefined || version < this.#staged.clearedAt) return undefined
-    // Applied and staged changes take their version numbers from one counter. A `version` above `applied` therefore
-    // comes from this transaction, and only staged writes can be newer than it.
+    // If `version` is newer than the entry's last applied change, it was assigned during this transaction. No applied
+    // change can then be newer than `version`, so only the staged writes need to be examined.
     const below = version > applied ? none : this.#base.changedSince?.(version)
     if (below === undefined) return undefined
     const paths = [...below]
@@ -285,9 +285,9 @@ class StagedCells implements Cells {
 
   get empty(): boolean {
     const { cleared, pending } = this.#staged
-    // If there are more live cells than staged writes, those writes cannot have removed them all.
+    // The entry is not empty if it has more live cells than staged writes, since each write removes at most one cell.
     if (cleared === undefined && (this.#base.count ?? 0) > pending.items.length) return false
-    // Any staged value of this type is a live cell.
+    // The entry is not empty if the transaction has staged a value of this type.
     if (pending.items.some(({ type, value }) => type === this.#type && value !== undefined)) return false
     for (const _ of this.all()) return false
     return true
@@ -328,11 +328,11 @@ export class ChangeSet {
   /** The total memory, in bytes, of the documents that this transaction has opened. */
   #memoryBytes = 0
   /**
-   * The bytes by which this transaction has grown documents in excess of the allowance. Each byte of an operation's
-   * input allows `limits.documentGrowthRatio` bytes of growth.
+   * How many bytes of document growth this transaction has caused beyond what its input justifies. Each byte of an
+   * operation's input justifies `limits.documentGrowthRatio` bytes of growth.
    */
   #grownBytes = 0
-  /** Why this change cannot be committed, if an operation failed half way. */
+  /** The error of an operation that failed after staging some of its writes. If it is set, `finish` throws it. */
   #failure: Error | undefined = undefined
 
   constructor(stamp: Stamp) {
@@ -426,8 +426,7 @@ export class ChangeSet {
         for (const id of live) {
           if (hookedTypes.has(id)) continue
           this.clear(staged, id, unknown)
-          // A clear keeps the values that this transaction has staged, so drop them explicitly: the entry is being
-          // deleted.
+          // Discard the values that this transaction has staged for the deleted entry. `clear` alone would keep them.
           for (const cell of staged.pending.items) if (cell.type === id) cell.value = cell.encode = undefined
         }
       }
@@ -437,7 +436,7 @@ export class ChangeSet {
     }
   }
 
-  /** Removes exactly this dot from a cell, if it is live. */
+  /** Stages the removal of the sibling with the given dot, if it is still live. `name` is the cell's `cellKey`. */
   expire(entry: Entry, name: string, dot: Dot): void {
     const staged = this.#stage(entry)
     const type = name.charCodeAt(0)
@@ -449,8 +448,8 @@ export class ChangeSet {
   }
 
   /**
-   * Stages the repair of a cell. The write supersedes every `disputed` sibling, even one that is not live on this node,
-   * and stores `value` in their place if it is defined.
+   * Stages a write that repairs a cell on which replicas disagree. The write supersedes all `disputed` siblings,
+   * including those that this node does not hold. It stores `value` in their place, unless `value` is undefined.
    */
   repair(entry: Entry, name: string, disputed: Siblings, value: Uint8Array | undefined, expires: number): void {
     this.put(this.#stage(entry), name.charCodeAt(0), name.slice(1), value, disputed, expires)
@@ -518,7 +517,8 @@ export class ChangeSet {
     staged.puts.push({ type, path, version })
     staged.pendingTypes.add(type)
     if (cell === undefined) {
-      // Fail early: the delta could not be written anyway, and every further operation would search the staged cells.
+      // Reject a transaction with too many writes now rather than at commit. It could never be committed, and each
+      // further operation would waste time searching the staged cells.
       if (this.#pendingCells >= limits.deltaWrites) throw tooManyWrites()
       this.#pendingCells++
       const base = staged.base(type, path)
@@ -540,9 +540,8 @@ export class ChangeSet {
       return
     }
     const dots = [...cell.supersedes]
-    // The cell is written a second time in this transaction, so add the dots that this write supersedes to those of the
-    // first write. The first write's value is passed to `writeCell` as undefined: only dots are needed here, and
-    // including the value would force it to be encoded.
+    // The transaction has already written this cell. Merge the two writes into one that supersedes the dots of both.
+    // `writeCell` is called without the first write's value, to avoid encoding that value when only dots are needed.
     for (const sibling of supersedes ?? writeCell(cell.base, cell.supersedes, undefined)) {
       if (this.#isOwnDot(sibling) || hasDot(dots, sibling)) continue
       dots.push({ origin: sibling.origin, seq: sibling.seq })
@@ -562,8 +561,7 @@ export class ChangeSet {
     if (!staged.cleared.has(0)) staged.cleared.set(type, keep)
     for (const cell of staged.pending.items) {
       if (cell.type !== type) continue
-      // The clear already removes the cell's earlier siblings, except those in `keep`. The staged write therefore only
-      // needs to track the siblings in `keep`.
+      // Update the staged write so that it refers only to siblings that survive the clear, which are those in `keep`.
       cell.supersedes = cell.supersedes.filter((dot) => hasDot(keep, dot))
       cell.base = cell.base.filter((sibling) => hasDot(keep, sibling))
       cell.siblings = undefined
@@ -670,8 +668,8 @@ class EntryChange implements Change {
 
   /**
    * Returns the dots that a write supersedes. Normally these are the given `siblings`. If the write uses `basedOn` and
-   * its CRDT type has `overwrites` set, it supersedes only what the writer had seen, and unseen values stay live as
-   * concurrent siblings.
+   * its CRDT type sets `overwrites`, the write supersedes only the values that the writer had seen. The other values
+   * stay live as concurrent siblings.
    */
   #superseded(path: Path, siblings: Siblings | undefined): readonly Dot[] | undefined {
     const { basis } = this.#staged

@@ -1,9 +1,10 @@
 /**
- * A CRDT type is a view over cells. A new type is one file in types/ and one line in types/all-types.ts. The laws, the
- * API's operations and the tables in the docs are derived from there.
+ * The interface that every CRDT type implements. A type is a view over the cells of an entry. To add a type, add one
+ * file in types/ and one line in types/all-types.ts. The property tests, the API's operations and the tables in the
+ * docs are derived from that list.
  *
  * A type is pure. It reads through `Cells`, and implements an operation by telling `Change` which cells to write. It
- * never sees a store, a clock or another entry. The replica turns the result into one delta.
+ * never sees a store, a clock or another entry. The replica turns the requested writes into one delta.
  */
 import type { SkeinError } from '../base/errors.ts'
 import type { Value } from '../base/encoding/value.ts'
@@ -41,9 +42,9 @@ export interface Cells {
   /** A summary of all siblings, if known without visiting them. */
   latest?(): SiblingSummary | undefined
   /**
-   * A cache for data that is costly to rebuild, such as a Y.Doc or a sorted list, held as a `MemoValue`. It may be
-   * dropped between any two operations: on cache eviction, and when a transaction that touched the entry is rolled
-   * back. The type must check that it still matches the cells, which may have changed since.
+   * A slot in which the CRDT type may cache a `MemoValue` that is costly to rebuild, such as a Y.Doc or a sorted list.
+   * The value may be dropped between any two operations, by cache eviction or by a rollback. The cells may also change
+   * while the value is cached, so the type must check that the value is current before using it.
    */
   readonly memo: { value: unknown }
 }
@@ -59,22 +60,22 @@ export interface Change {
   /** When written values expire, in wall milliseconds. 0 means never. */
   readonly expires: number
   /**
-   * Identifies the delta that is being built: all operations of one delta get the same object. `seq` cannot identify
-   * the delta, because the sequence number of a rejected delta is reused by the next delta.
+   * An opaque object that identifies the delta being built. All operations of one delta get the same object. `seq` is
+   * not suitable for this, because a rolled-back delta and the next delta have the same sequence number.
    */
   readonly delta: object
   /** Returns a number that is unique within this delta, so that cell paths made of (time, index) are unique. */
   nextIndex(): number
   /**
    * Reports whether an origin is known never to write again. That is the case if the origin is an earlier epoch of the
-   * local node and all its deltas are certainly on the local disk. Only then can the node take over that origin's share
-   * of a budget.
+   * local node, and all its deltas are known to be on the local disk. A node may inherit an origin's share of a budget
+   * only after that origin is retired.
    */
   retired(origin: OriginId): boolean
   /**
-   * Returns how long this node has had the given write to the entry, measured by a monotonic clock. Arrival times do
-   * not survive a restart, so for a write that arrived before the last restart, the time counts from the first call to
-   * this method.
+   * Returns how many milliseconds ago this node received the given write, measured by a monotonic clock. Arrival times
+   * are not persisted. For a write that arrived before the last restart, the time counts from the first call to this
+   * method.
    */
   unchangedMs(write: Dot): number
   /**
@@ -84,8 +85,8 @@ export interface Change {
   /** Like `put`, for a value that is already encoded in canonical form. */
   putBytes(path: Path, value: Uint8Array, supersedes?: Siblings): void
   /**
-   * Like `put`, for a value that grows with the entry. It is encoded once, after the last operation of this change or
-   * when the cell is read. A thousand operations would otherwise encode it a thousand times.
+   * Like `put`, but defers encoding the value until the cell is read or the transaction ends. Use it for a large value
+   * that each operation rewrites, so that a transaction with many operations encodes the value only once.
    */
   putLater(path: Path, encode: () => Uint8Array): void
   /** Supersedes siblings of a cell without writing a value. */
@@ -107,7 +108,7 @@ export interface Change {
 export interface Written<T> {
   readonly value: T
   readonly agent: string
-  /** Wall time in milliseconds, from the hybrid time. */
+  /** The wall-clock time of the write in milliseconds, derived from its hybrid logical timestamp. */
   readonly at: number
   readonly dot: Dot
 }
@@ -131,11 +132,14 @@ export interface Reading<T> {
   readonly failure?: SkeinError
 }
 
-/** An operation as it is called from outside, with the same names in HTTP, on the command line and in TypeScript. */
+/**
+ * One operation of a CRDT type, such as `incr`. HTTP, the command line and TypeScript use the same operation and
+ * argument names.
+ */
 export interface TypeOperation {
   /** Names of the arguments, in the order of the TypeScript method. */
   readonly parameters: readonly string[]
-  /** The last parameter is an array that TypeScript takes as rest arguments: `add('x', 'y')`. */
+  /** Whether the TypeScript method takes the last parameter, an array, as rest arguments: `add('x', 'y')`. */
   readonly spread?: boolean
   /**
    * Validates the untrusted arguments and requests writes from `change`. If it requests none, there is no delta. If it
@@ -156,35 +160,41 @@ export interface CrdtType<T = unknown> {
    */
   readonly expiring?: true
   /**
-   * Deltas that write this type are sent to peers only once they are durable. Peers act on a budget's account or a
-   * claim's fencing token, so a crash must not roll those back.
+   * If set, a delta that writes this type is sent to peers only after it is durable locally. Peers act on a budget's
+   * balance or a claim's fencing token, so a crash must not undo a value that a peer has already seen.
    */
   readonly sendsAfterDurable?: true
-  /** Operations are idempotent. */
+  /** Set if repeating an operation has no further effect, that is, if the operations are idempotent. */
   readonly repeatable?: true
-  /** A write replaces the values in its cell. With `basedOn`, it replaces only those that its writer has seen. */
+  /**
+   * Set if a write replaces the values in its cell. A write with `basedOn` then replaces only the values that its
+   * writer had seen.
+   */
   readonly overwrites?: true
   /**
    * Set for document types, whose value depends on every write ever made and not only on the live siblings. The value
    * that such an entry had at an earlier time cannot be read.
    */
   readonly isDocument?: true
-  /** The type merges concurrent writes inside its values, so a single sibling may contain several concurrent writes. */
+  /**
+   * Set if the type merges concurrent writes inside a value, as Automerge does. A cell with a single sibling may then
+   * still contain concurrent writes.
+   */
   readonly mergesWithin?: true
   /**
-   * Each cell holds the running totals of the origin that wrote it. The same value would therefore mean something else
-   * if another origin wrote it.
+   * Set if each cell holds the running totals of the origin that wrote it, as in a counter. Another origin cannot
+   * simply rewrite such a value, because its meaning depends on the writer.
    */
   readonly countsByOrigin?: true
   /**
-   * Picks the sibling whose value is kept when a repair replaces all siblings of a cell. The default is the newest
-   * sibling. A type whose cells are not last-writer-wins must provide this method, because keeping the newest sibling
-   * could roll back a fencing token or undo a removal that is meant to win.
+   * Picks the sibling whose value is kept when a repair collapses a cell to one value. The default is the newest
+   * sibling. A type that is not last-writer-wins must provide this method. For example, the newest sibling of a claim
+   * may have a lower fencing token than an older sibling.
    */
   winner?(siblings: Siblings): Sibling | undefined
   /**
-   * Returns the fencing token that was issued with a sibling. Tokens must never decrease, even after no replica holds
-   * the sibling.
+   * Returns the fencing token stored in a sibling. Fork recovery uses it to ensure that the token never decreases, even
+   * if the sibling itself is discarded.
    */
   readonly fenceOf?: (sibling: Sibling) => number
   /** The value that the cells show. It never throws: cells with invalid content are skipped. */
@@ -192,9 +202,8 @@ export interface CrdtType<T = unknown> {
   /** The newest `count` items, for types that keep items in time order. */
   newest?(cells: Cells, count: number): T
   /**
-   * Set for types whose value is a list that can be read in pages. `cells` means that a page can be built from just a
-   * range of the cells. `items` means that all cells must be read for the first page, after which further pages are
-   * cheap.
+   * Set for types whose value is a list that can be read in pages. With `cells`, each page is built from a range of the
+   * cells. With `items`, the first page requires reading all cells, and later pages are cheap.
    */
   readonly readsIn?: 'cells' | 'items'
   /**

@@ -41,8 +41,8 @@ export interface ClearEntry {
 }
 
 /**
- * The first two 32-bit words of the origin's chain hash before a delta, as signed integers. Two fields avoid allocating
- * an array per delta.
+ * Links a delta to the earlier deltas of its origin. It holds the first 8 bytes of the hash over those deltas, as two
+ * signed 32-bit integers. Two number fields avoid allocating an array per delta.
  */
 interface Link {
   readonly prevHashHigh: number
@@ -131,7 +131,7 @@ function writeDots(dots: readonly Dot[], own: OriginId): void {
   }
 }
 
-/** Returns the canonical bytes, in memory that is not reused. */
+/** Encodes a delta in canonical form. The returned bytes are never overwritten, so the caller may keep them. */
 export function encodeDelta(delta: Delta): Uint8Array {
   const { origin, seq, clears, writes } = delta
   if (foreign.length > 0) {
@@ -194,8 +194,9 @@ export function bytesToWrite(key: string, name: string, value: Uint8Array | unde
 const maxSeq = Number.MAX_SAFE_INTEGER
 
 /**
- * The origins that the delta being decoded refers to, starting with the delta's own origin. The other origins must be
- * listed in order of first use; `usedOrigins` counts how many have been used so far.
+ * Decoder state. `decodedOrigins` lists the origins that the current delta refers to, starting with its own origin. The
+ * encoding must list the other origins in order of first use. To check that, `usedOrigins` counts how many of them have
+ * been referenced so far.
  */
 const decodedOrigins: OriginId[] = []
 let usedOrigins = 0
@@ -241,7 +242,7 @@ function readOthers(reader: Reader, count: number): void {
  */
 export function decodeDelta(origin: OriginId, seq: number, bytes: Uint8Array): Delta {
   const reader = new Reader(bytes)
-  // Larger deltas could not be passed on to peers, alone or as part of a snapshot.
+  // Reject an oversized delta, because this node could not forward it to peers, either alone or in a snapshot.
   if (bytes.length > limits.deltaBytes) reader.fail('delta exceeds the size limit')
   if (reader.array() !== 8) reader.fail('a delta must have eight parts')
   const time = reader.uint()
@@ -265,7 +266,8 @@ export function decodeDelta(origin: OriginId, seq: number, bytes: Uint8Array): D
     const clear = { key: readKey(reader), type: reader.uint(255), keep: readDots(reader) }
     clears = appended(clears, clear)
     if (cleared === undefined) continue
-    // Each clear visits all cells of the entry, so a few bytes of repeated clears could keep every node busy.
+    // Reject a duplicate clear. Applying a clear visits all cells of the entry, so a small delta that repeats a clear
+    // could keep every node busy.
     const name = `${clear.type} ${clear.key}`
     if (cleared.has(name)) reader.fail('entry cleared twice')
     cleared.add(name)
@@ -325,8 +327,8 @@ export function decodeDelta(origin: OriginId, seq: number, bytes: Uint8Array): D
  * Returns the reason why a delta is void, or undefined if it is valid. A delta is void if it refers to writes that its
  * writer cannot have seen. A void delta advances the version vector and the origin's hash chain, but changes no cell.
  *
- * `seen` is the combined causal context of the origin's earlier deltas. The result depends only on that origin's
- * deltas, so all replicas agree.
+ * `seen` is the version vector of everything that the writer had seen, according to its earlier deltas. The result
+ * depends only on the writer's own deltas, so all replicas reach the same verdict.
  */
 export function voidReason(delta: Delta, seen: Seen): string | undefined {
   const { origin, context, clears, writes } = delta

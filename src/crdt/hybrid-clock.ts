@@ -32,7 +32,7 @@ export class HybridClock {
     return this.#last
   }
 
-  /** The time that a local event would get now. */
+  /** Returns the timestamp that `next` would return, without advancing the clock. */
   peek(nowMs: number): number {
     const wall = Math.min(Math.floor(nowMs) * ticksPerMs, maxWall)
     const next = wall > this.#last ? wall : this.#last + 1
@@ -40,14 +40,18 @@ export class HybridClock {
     return next
   }
 
-  /** The time of a local event. It is greater than every time that was returned or witnessed before. */
+  /**
+   * Returns a timestamp for a local event. It is greater than every timestamp that this clock has returned or adopted
+   * through `witness`.
+   */
   next(nowMs: number): number {
     return (this.#last = this.peek(nowMs))
   }
 
   /**
-   * Observes a remote timestamp. The local clock follows it only up to `maxAheadMs` past the wall clock, so that one
-   * runaway clock does not drag the fleet along. The delta that carried the timestamp is still applied.
+   * Advances the clock to a timestamp received from a peer, but at most to `maxAheadMs` past the local wall clock. The
+   * cap keeps one node with a wrong clock from moving the whole fleet's clocks forward. It does not affect whether the
+   * peer's delta is applied.
    */
   witness(time: number, nowMs: number): void {
     const bound = (Math.floor(nowMs) + maxAheadMs) * ticksPerMs

@@ -10,7 +10,6 @@ export {
   type AnyClaim,
   type AnyCounter,
   type AnyDoc,
-  type AnyFields,
   type AnyFlag,
   type AnyList,
   type AnyLog,
@@ -28,6 +27,8 @@ export {
   type ExistenceCheck,
   type ImportStep,
 } from '../crdt/handles/jsonl-export-import.ts'
+export { checkDefinition, checkOperation } from '../crdt/handles/schema-validation.ts'
+export type { AnyFields, KeyUnder, TypedChange } from '../crdt/handles/space-schema-types.ts'
 export { keepPresent } from '../crdt/handles/presence-keepalive.ts'
 export { checkKey, checkName, checkSettings, invalidOption } from '../crdt/handles/write-settings.ts'
 export { checkLimit, checkWhere, matchesWhere } from '../crdt/handles/where-filter.ts'

@@ -10,6 +10,7 @@ export {
   safeOutcomeLabels,
   verdictText,
 } from '../conflicts/format.ts'
+export { findOutage, isExpected, isReachable, outageText } from '../node/fleet/reachability.ts'
 export { budgetPage, budgetsPage, createBudgetAction, spendingAnomaly, type Budget } from '../service/views/budgets.ts'
 export {
   commandText,

@@ -16,8 +16,8 @@
 
 /**
  * Maximum number of broadcast neighbours in one space. Each neighbour is assigned an index below this number, called
- * its slot. A full mesh of 32 members needs 31 slots. A broadcast tree needs 10 for the neighbours on the hash rings,
- * and more for nodes that chose this node as their neighbour.
+ * its slot. A full mesh of 32 members needs 31 slots. In a larger space, 10 slots are for the neighbours that this node
+ * selects, and the rest are for nodes that select this node.
  */
 export const slots = 32
 /** Hop counts are capped at this value, because a frame has five bits for them. */
@@ -34,8 +34,8 @@ const pruned = 4
  */
 const simultaneousMs = 5
 /**
- * If this many deltas in a row arrive by anti-entropy instead of a push, the node is considered disconnected from the
- * broadcast tree. One such delta is not enough evidence, because it may be due to a partition.
+ * If this many deltas in a row arrive by anti-entropy instead of a push, this node assumes that it is disconnected from
+ * the broadcast tree. A single such delta is not enough evidence, because a brief partition has the same effect.
  */
 const maxConsecutiveMisses = 2
 const none = -1
@@ -53,8 +53,8 @@ export class BroadcastTree {
   #source = none
   #sourceHops = 0
   /**
-   * The index (slot) of a neighbour that pushed a delta earlier than the usual upstream neighbour (`#source`), and may
-   * therefore replace it.
+   * The index (slot) of a neighbour that may replace the current upstream neighbour (`#source`), because it delivered a
+   * delta before the current one did.
    */
   #candidate = none
   #candidateHops = 0
@@ -93,8 +93,8 @@ export class BroadcastTree {
     this.#lastMs = nowMs
     this.hops = Math.min(hops, maxHops)
     if (this.#kind === 'shared') {
-      // The shared tree carries deltas of many writers, which reach this node over different links. It therefore has no
-      // single upstream neighbour, and keeps every link that delivers new deltas.
+      // The tree that several writers share has no single upstream neighbour, because each writer's deltas arrive over
+      // a different link. So keep every link that delivers new deltas.
       this.hops = 0
       this.resetDuplicates(slot)
     } else if (slot === this.#source || this.#source === none || isSourceLate) this.#follow(slot, this.hops)
@@ -121,8 +121,8 @@ export class BroadcastTree {
 
   /**
    * Records that the neighbour with index `slot` pushed a delta that this node already had. Returns the index of the
-   * neighbour whose pushes are redundant, if any. That is usually `slot`. If `slot` proves to be the better upstream
-   * neighbour, the result is the neighbour that it beat.
+   * neighbour whose pushes are redundant, or undefined if there is none. Usually that is `slot` itself. But if `slot`
+   * proves to be the better upstream neighbour, the other neighbour that delivered the delta is returned.
    */
   duplicate(slot: number, hops: number, nowMs: number): number | undefined {
     if (this.#kind === 'own' || this.#kind === 'shared') return slot

@@ -1,9 +1,9 @@
 /**
  * The send queue of deltas for one peer. It holds only dots, in order; the bytes are read from the log at send time.
  *
- * A delta is sent immediately if the link is idle. While the link is busy, deltas accumulate and are sent as a batch. A
- * queue that exceeds its limit is discarded, and stays closed until the peer catches up from the log. The cost here is
- * O(1) however far the peer lags, and other peers' queues are unaffected.
+ * A delta is sent immediately if the link is idle. While the link is busy, deltas accumulate and are then sent as a
+ * batch. If the queue exceeds its limit, it is emptied and accepts nothing more, and the peer catches up through
+ * anti-entropy instead. A slow peer thus costs a bounded amount of memory, and does not affect other peers.
  */
 import { limits } from '../base/limits.ts'
 import type { Dot, OriginId, SpaceId } from '../wire/frame-types.ts'
@@ -23,8 +23,8 @@ interface Item {
 }
 
 /**
- * Deltas of one space that are sent in one frame, as runs of consecutive sequence numbers, in an order in which they
- * can be applied.
+ * A batch of deltas from one space, to be sent in one frame. The deltas are grouped into runs of consecutive sequence
+ * numbers, and the runs are in causal order.
  */
 interface DeltaBatch {
   readonly space: SpaceId
@@ -67,7 +67,7 @@ export class PeerQueue {
     return !this.#busy && (this.length > 0 || this.#behind)
   }
 
-  /** The link is free and nothing waits, so a new delta may be sent directly. */
+  /** Whether a new delta may be sent directly, because the link is idle and the queue is empty. */
   get free(): boolean {
     return !this.#busy && this.length === 0 && !this.#behind
   }
@@ -75,8 +75,8 @@ export class PeerQueue {
   push(space: SpaceId, dot: Dot, sizeBytes: number): void {
     if (this.#behind) return
     const cost = sizeBytes + itemBytes
-    // Anti-entropy sends on the same link but bypasses this queue, even when the queue is full. Always reserve room for
-    // one flush of anti-entropy traffic.
+    // Count at least a sixteenth of the limit as in flight. This reserves room on the link for anti-entropy, which
+    // sends without checking this queue.
     const inFlightBytes = Math.max(this.#inFlightBytes, this.#limitBytes / 16)
     if (this.#heldBytes + inFlightBytes + cost > this.#limitBytes && this.length > 0) {
       this.#behind = true
@@ -93,7 +93,7 @@ export class PeerQueue {
     this.#inFlightBytes += sizeBytes
   }
 
-  /** Everything that was sent has left the link's buffers. */
+  /** Records that the link's send buffers are empty. */
   drained(): void {
     this.#busy = false
     this.#inFlightBytes = 0

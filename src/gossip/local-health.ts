@@ -1,6 +1,6 @@
 /**
- * Lifeguard's local health multiplier, an estimate of this node's own health. 0 is healthy. Each point adds one to the
- * factor that scales protocol periods and timeouts.
+ * Lifeguard's local health multiplier: a score for how degraded this node is. 0 means healthy. SWIM's periods and
+ * timeouts are multiplied by the score plus one, so that a slow node does not wrongly suspect healthy members.
  */
 import type { MembershipTiming } from './swim-timing.ts'
 

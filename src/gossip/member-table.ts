@@ -18,8 +18,9 @@ export interface Member extends Omit<MemberUpdate, 'by'> {
 }
 
 /**
- * Encodes a member's zone, name and health problem as one NUL-separated string. The problem is a single word, such as
- * `full` for a full disk. Nodes that predate names treat the whole string as the zone and forward it.
+ * Encodes a member's zone, name and health problem as one NUL-separated string, which is sent in the `zone` field of
+ * membership updates. The problem is a single word, such as `full` for a full disk. Older Skein releases treat the
+ * whole string as the zone, and forward it unchanged.
  */
 export function encodeMemberMeta(zone: string, name: string, problem: string = ''): string {
   const text = [zone, name, problem].join('\0').replace(/\0+$/, '')
@@ -33,7 +34,8 @@ export function decodeMemberMeta(text: string): Readonly<Record<'zone' | 'name' 
 }
 
 /**
- * A member advertises two versions in one number: the Skein release times this multiplier, plus the protocol version.
+ * A member advertises its Skein release and its protocol version in one number: release * `releaseMultiplier` +
+ * protocol version.
  */
 const releaseMultiplier = 1_000_000
 
@@ -192,8 +194,9 @@ export class MemberTable {
    * Chooses a member to evict from the full table, to make room for a new member. The first choice is the member that
    * died or left earliest.
    *
-   * If all members are active and the new member has a link (`isNewLinked`), the choice is the newest member without a
-   * link. A link proves that a member is real, whereas a peer may report thousands of members that do not exist.
+   * If all members are active, the choice is the newest member that has no link to this node, provided that the new
+   * member has a link (`isNewLinked`). Linked members are preferred because a link proves that a member exists, whereas
+   * a faulty peer may report thousands of invented members.
    */
   evictable(isNewLinked: boolean): KnownMember | undefined {
     let oldestDead: KnownMember | undefined

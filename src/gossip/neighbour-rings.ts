@@ -1,13 +1,11 @@
 /**
- * The live members, arranged on hash rings from which broadcast chooses its neighbours. Each ring orders all members by
- * a different hash, and a node's neighbours are its predecessor and successor. Nodes with the same member list compute
- * the same rings, so the relation is symmetric without any messages. A failure changes the neighbours of two nodes per
- * ring. A few random rings together form an expander graph (Law and Siu, 2003; Rapid, 2018, monitors members over such
- * rings).
+ * Arranges the live members on hash rings, from which broadcast chooses its neighbours. Each ring orders all members by
+ * a different hash, and a node's neighbours are its predecessor and successor on each ring. Nodes with the same member
+ * list compute the same rings, so they agree on who is whose neighbour without exchanging messages. A failure changes
+ * the neighbours of only two nodes per ring. A few random rings together form an expander graph (Law and Siu, 2003;
+ * Rapid, 2018, monitors members over such rings).
  *
- * The second half of the rings groups members by zone, so that half of a node's neighbours are nearby.
- *
- * The ring order does not depend on the node that computes it.
+ * About half of the rings sort members by zone first, so that about half of a node's neighbours are nearby.
  */
 import { firstIndex } from '../base/collections/binary-search.ts'
 import type { NodeId, SpaceId } from '../wire/frame-types.ts'

@@ -8,8 +8,8 @@ import type { NodeId, OriginId, SpaceId } from '../wire/frame-types.ts'
 import { slots, BroadcastTree } from './broadcast-tree.ts'
 
 /**
- * Each writing node normally has its own broadcast tree. Once the number of trees reaches its limit, further writers
- * share the tree with this key.
+ * The key of the shared broadcast tree. Each writing node normally has its own tree, but once the number of trees
+ * reaches its limit, all further writers use the shared tree.
  */
 const shared = '' as NodeId
 
@@ -50,9 +50,9 @@ export class OverlayView {
   /** One bit for each neighbour to which this node sends IHAVEs while the space uses the full mesh topology. */
   meshListeners = 0
   /**
-   * One bit for each neighbour that does not know that this node selected it. Neighbours normally derive the relation
-   * from the hash rings, but cannot if this node skipped unreachable members on a ring. This node informs such a
-   * neighbour with an empty IHAVE.
+   * One bit for each neighbour that must be told that this node selected it. A neighbour normally works that out from
+   * the hash rings, but cannot if this node skipped unreachable members on a ring to reach it. This node tells such a
+   * neighbour by sending an empty IHAVE.
    */
   uninformed = 0
   readonly trees: Map<NodeId, BroadcastTree> = new Map()

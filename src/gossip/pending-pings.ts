@@ -6,7 +6,10 @@ import type { KnownMember } from './member-table.ts'
 export interface Probe {
   readonly seq: number
   readonly target: KnownMember
-  /** Members that were asked to ping the target indirectly, and those of them that nacked. */
+  /**
+   * `helpers` are the members that were asked to ping the target indirectly. `nacks` are the helpers that reported
+   * getting no ack.
+   */
   readonly helpers: Set<NodeId>
   readonly nacks: Set<NodeId>
   readonly sentMs: number

@@ -32,9 +32,9 @@ export const lanBroadcast = {
   /** How long IHAVEs are batched before sending. Other systems use 50 to 100 ms. */
   ihaveMs: 80,
   /**
-   * How long IHAVEs are batched in a full mesh, instead of `ihaveMs`. The delay is longer because a mesh rarely needs
-   * IHAVEs: only when two nodes have no link, and only until a third node relays deltas between them. A short delay
-   * would produce as many IHAVEs as deltas. Untuned: well below the anti-entropy interval.
+   * How long IHAVEs are batched in a full mesh, instead of `ihaveMs`. The delay is longer because a mesh needs IHAVEs
+   * only to work around a failed link between two nodes. With a short delay, there would be as many IHAVEs as deltas.
+   * Untuned: well below the anti-entropy interval.
    */
   meshIhaveMs: 400,
   /**
@@ -65,8 +65,8 @@ export type BroadcastTiming = Readonly<typeof lanBroadcast>
 interface BroadcastConfig {
   readonly self: RingMember
   /**
-   * The alive and suspect members, arranged on hash rings. After updating the rings, the caller sends the `roster`
-   * input.
+   * The alive and suspect members, arranged on hash rings. The caller updates the rings, and then passes a `roster`
+   * input to `handle`.
    */
   readonly roster: NeighbourRings
   /** Returns the highest sequence number of the origin that this node has applied, or 0. */
@@ -87,8 +87,8 @@ export type BroadcastInput =
   /** The last link to the node is down. `failed`: the node could not be dialled. */
   | { readonly kind: 'unlinked'; readonly node: NodeId; readonly failed: boolean }
   /**
-   * A delta was applied here for the first time. A local or pushed delta is pushed on to neighbours. A delta from
-   * anti-entropy (`catch-up`) is only announced with IHAVEs, unless this node had pulled it.
+   * This node applied a delta for the first time. If the delta was written locally, pushed or pulled, it is pushed on
+   * to neighbours. If it came from anti-entropy (`catch-up`), it is only announced with IHAVEs.
    */
   | {
       readonly kind: 'applied'
@@ -112,8 +112,8 @@ export type BroadcastInput =
   /** A delta has arrived but cannot be applied yet, because earlier ones are missing. */
   | { readonly kind: 'held'; readonly space: SpaceId; readonly dot: Dot; readonly from: NodeId }
   /**
-   * A delta arrived in the compact encoding, but refers to origins that this node does not know and so cannot be
-   * decoded. It is treated as an IHAVE.
+   * A delta arrived but cannot be decoded, because its compact encoding refers to origins that this node does not know.
+   * The delta is treated as if it had only been announced with an IHAVE, so it will be pulled.
    */
   | { readonly kind: 'unread'; readonly space: SpaceId; readonly dot: Dot; readonly from: NodeId }
   /** A frame has arrived from a peer. If it is a pull, the caller also sends the deltas. */
@@ -137,8 +137,8 @@ export type BroadcastOutput =
   | { readonly kind: 'disconnect'; readonly node: NodeId }
 
 /**
- * The search for a neighbour along a hash ring skips unreachable members. This node keeps dialling the first few
- * skipped members, up to this many per ring and direction.
+ * When this node looks for a neighbour on a hash ring, it skips unreachable members. It keeps dialling up to this many
+ * of the skipped members per ring and direction, in case they come back.
  */
 const maxFailedRetried = 2
 /** EWMA weight of a new hop delay sample. From TCP. */
@@ -231,7 +231,8 @@ export class Broadcast {
         this.#receive(input.from, input.frame)
         break
     }
-    // #deltaApplied updates `wakeAt` itself. Any other input may have changed what is due.
+    // Run the timers and recompute `wakeAt`. An `applied` input, the most frequent kind, skips this unless a timer is
+    // due, because `#deltaApplied` updates `wakeAt` itself.
     if (input.kind !== 'applied' || nowMs >= this.wakeAt) this.#tick()
     this.#outputs = []
     return outputs
@@ -423,8 +424,9 @@ export class Broadcast {
     const tree = view.tree(writer)
     tree.resetMissed()
     if (dot.seq >= (view.gaps.get(dot.origin)?.upTo ?? Infinity)) view.gaps.delete(dot.origin)
-    // Decide which neighbour's pushes are redundant. In a mesh, that is never the writer. So if the duplicate came from
-    // the writer, blame the peer that delivered the delta first (`tree.last`).
+    // Decide which neighbour's pushes are redundant. In a mesh, the writer should be the only node that pushes. So if
+    // the duplicate came from the writer, the redundant neighbour is the one that relayed the delta first
+    // (`tree.last`).
     const redundantInMesh = from === writer ? tree.last : slot
     const redundant = view.mesh ? redundantInMesh : tree.duplicate(slot, hops, this.#now)
     if (redundant === undefined || (view.mesh && from === writer && redundant === slot)) return
@@ -482,9 +484,8 @@ export class Broadcast {
     const slot = view.slotOf.get(from)
     if (slot === undefined) return
     if (writers.length === 0) {
-      // A prune without writers means that the peer no longer selects this node as a neighbour. If this node did not
-      // select the peer either, the peer stops being a neighbour. Otherwise the peer stays a neighbour, but gets IHAVEs
-      // instead of pushes.
+      // A prune without writers means that the peer no longer wants this node as a neighbour. If this node had not
+      // selected the peer either, drop the peer. Otherwise keep it, but send it IHAVEs instead of pushes.
       if ((view.chosen & (1 << slot)) === 0) view.freeSlot(slot)
       else if (!view.mesh) view.lazyOnly |= 1 << slot
       return
@@ -521,8 +522,8 @@ export class Broadcast {
   }
 
   /**
-   * Updates the record of announced but missing deltas (the gap) for the origin of a delta that has arrived. Returns
-   * whether this node had pulled the delta from its sender.
+   * Called when a delta arrives. If its origin has a gap (deltas that were announced but had not arrived), closes the
+   * gap once it is filled. Returns whether the delta came from the peer that this node pulled the gap from.
    */
   #closeGap(
     view: OverlayView,
@@ -533,11 +534,12 @@ export class Broadcast {
     const gap = view.gaps.get(origin)
     if (gap === undefined) return false
     const pulled = gap.pulledFrom !== undefined && gap.pulledFrom === from
-    // Close the gap once all announced deltas have arrived, unless anti-entropy delivered them. In that case, keep the
-    // gap until its pull is due, to find out whether a push arrives too.
+    // Close the gap if all announced deltas have now arrived by push or pull. If they arrived by anti-entropy, keep the
+    // gap until its deadline, to detect whether pushes have stopped reaching this node.
     if (seq >= gap.upTo && (cause !== 'catch-up' || pulled)) {
       view.gaps.delete(origin)
-      // After a retry, the response cannot be matched to a pull, so take no sample (Karn's rule).
+      // Sample the hop delay. Skip the sample if the pull was retried, because it is unknown which pull was answered
+      // (Karn's algorithm).
       if (pulled && gap.pulls === 1) this.#measureHop((this.#now - gap.pulledMs) / 2)
       else if (gap.pulledFrom === undefined) this.#measureHop(this.#now - gap.announcedMs)
     }
@@ -586,8 +588,8 @@ export class Broadcast {
         const seq = this.#applied(view.space, origin)
         const isCaughtUp = seq >= gap.upTo
         // If deltas repeatedly arrive by anti-entropy but never by push, this node is cut off from the broadcast tree,
-        // so it grafts a link. The exception is an origin that was closed after a fork: its `seq` is Infinity, and no
-        // more pushes are expected.
+        // and grafts a link to rejoin it. Skip origins that were closed after a fork, which `seq` reports as Infinity,
+        // because they get no more pushes.
         const isCutOff = isCaughtUp && seq < Infinity && view.tree(writerOf(origin)).missed()
         if (source === undefined || (isCaughtUp && !isCutOff)) {
           view.gaps.delete(origin)
@@ -612,8 +614,8 @@ export class Broadcast {
       this.#send(source, { kind: 'pull', space: view.space, after, graft: true })
       const slot = view.slotOf.get(source)
       if (slot === undefined) continue
-      // The pull asks the peer to push from now on. Reset the peer's duplicate count, so that earlier duplicates do not
-      // get it pruned again.
+      // The pull also asks the peer to push future deltas. Reset the peer's duplicate count, so that old duplicates do
+      // not cause this node to prune the link again at once.
       for (const { origin } of after) {
         view.existingTree(writerOf(origin))?.resetDuplicates(slot)
       }

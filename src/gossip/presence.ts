@@ -98,12 +98,12 @@ const sweepEveryMs = 250
 const repeatEveryMs = 5_000
 const repeatBytes = 8_192
 /**
- * If a peer resends a presence update that is this much older than the current one, the peer is assumed to have no link
- * to the node that published it. Untuned: above any network delay.
+ * If a peer resends a presence update that is this much older than the current update, this node assumes that the peer
+ * has no link to the update's publisher. Untuned: above any network delay.
  */
 const staleMs = 1_000
 /**
- * How long this node forwards another node's presence updates to a peer that has no link to that other node. The period
+ * How long this node relays a publisher's presence updates to a peer that has no link to the publisher. The period
  * restarts whenever the peer resends an outdated update.
  */
 const forwardMs = 60_000
@@ -112,9 +112,9 @@ const frameBytes = 131_072
 /** The approximate size of an update without its value. */
 const updateOverheadBytes = 64
 /**
- * An upper bound for plausible update versions, which are timestamps. A node that receives a leftover update about one
- * of its own agents normally overrides it by publishing a higher version. If the leftover's version is at least
- * `maxVersion`, the node ignores it instead, because a higher version might not fit in a frame.
+ * An upper bound for plausible update versions, which are timestamps. When a node receives a stale update about one of
+ * its own agents, it normally overrides the update with a higher version. It ignores an update at or above
+ * `maxVersion`, because a higher version might not be encodable.
  */
 const maxVersion = 2 ** 52
 
@@ -125,8 +125,8 @@ export class Presence {
   readonly #announced = new Map<NodeId, ReadonlySet<SpaceId>>()
   readonly #epochs = new Map<NodeId, string>()
   /**
-   * Pairs of a peer and a publishing node that seem to have no link to each other. The value is the time until which
-   * this node forwards the publisher's updates to the peer.
+   * Pairs of a peer and a publishing node that seem to have no link to each other. This node relays the publisher's
+   * updates to the peer until the time stored as the value.
    */
   readonly #unlinkedPairs = new Map<string, number>()
   #out: PresenceOutput[] = []
@@ -270,8 +270,9 @@ export class Presence {
   }
 
   /**
-   * Makes room by evicting withdrawals (updates that mark an agent as gone) that were already sent. They can fill the
-   * table, because thousands of agents may come and go before the first withdrawal expires.
+   * Makes room in the table by evicting withdrawals that were already sent. A withdrawal is an update that marks an
+   * agent as gone. It is normally kept until it expires, so many short-lived agents can fill the table with
+   * withdrawals.
    */
   #evictWithdrawals(): void {
     if (this.#withdrawn === 0) return

@@ -17,8 +17,8 @@ import type { MembershipTiming } from './swim-timing.ts'
  */
 const maxReporters = 8
 /**
- * Extra periods before the deadline on a node that only heard of the suspicion from others. During these periods, the
- * node pings the suspect itself. Untuned.
+ * If this node only heard of a suspicion from other members, it waits this many extra protocol periods before declaring
+ * the suspect dead. During that time it pings the suspect itself. Untuned.
  */
 const indirectExtraPeriods = 2
 
@@ -57,7 +57,8 @@ export class Suspicion {
    * Recomputes the deadline. The timeout falls from maximum to minimum with the logarithm of the number of reporters.
    */
   updateDeadline(fleetSize: number, timing: MembershipTiming): void {
-    // Once the final ping has been sent, keep the deadline that `next` set for its ack.
+    // Once the final ping has been sent, do not move the deadline, so that the suspect has the full time to acknowledge
+    // that ping.
     if (this.#hasPingedLast) return
     const { periodMs, suspicionPeriods, suspicionStretch, confirmations, deathPeriods } = timing
     const minMs = suspicionPeriods * periodMs * Math.max(1, Math.log10(fleetSize) / 2)
@@ -83,8 +84,8 @@ export class Suspicion {
   }
 
   /**
-   * Returns the step that is due: first a final ping, in case this node missed a refutation, then the declaration of
-   * death.
+   * Advances the suspicion when `dueMs` is reached. The first call returns `ping`: the suspect gets one final ping, in
+   * case it has refuted the suspicion and this node missed that. The second call returns `declare-dead`.
    */
   next(nowMs: number, { ackMs }: MembershipTiming): 'ping' | 'declare-dead' {
     if (this.#hasPingedLast) return 'declare-dead'

@@ -12,8 +12,8 @@ export const lanTiming = {
   /** Number of members asked to ping a target indirectly. memberlist's default. */
   helpers: 3,
   /**
-   * The minimum suspicion timeout in periods, for up to 100 members; beyond that it grows with log10 of the fleet size.
-   * A member that stalls for longer may be declared dead.
+   * The minimum suspicion timeout, in protocol periods. Above 100 members, the timeout grows with log10 of the fleet
+   * size. A member that stalls for longer than the timeout may be declared dead.
    */
   suspicionPeriods: 6,
   /**
@@ -24,8 +24,8 @@ export const lanTiming = {
   /** Independent confirmations that reduce a suspicion to the minimum timeout. From Lifeguard. */
   confirmations: 3,
   /**
-   * A reported death is accepted only for a member that has been suspect for this many periods. Untuned: half a
-   * suspicion timeout.
+   * If another member reports a death, this node accepts the report only after it has itself listed the member as
+   * suspect for this many periods. Untuned: half a suspicion timeout.
    */
   deathPeriods: 3,
   /** How long a new update waits to be batched with others. Untuned. */

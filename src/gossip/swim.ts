@@ -87,8 +87,8 @@ export type MembershipOutput =
   | { readonly kind: 'probed'; readonly node: NodeId; readonly tookMs: number }
 
 /**
- * Incarnations from this value up are invalid, because a member could not refute such an update by choosing a higher
- * incarnation.
+ * Incarnations from this value up are rejected as invalid. A member refutes an update by choosing a higher incarnation,
+ * so a faulty peer must not be able to use up the range.
  */
 const maxIncarnation = 2 ** 48
 /** Maximum suspects pinged per period, besides the regular probe. Untuned. */
@@ -322,9 +322,9 @@ export class Membership {
 
   #probeFailed(probe: Probe): void {
     this.#pings.probe = undefined
-    // A member that was asked to ping indirectly should at least nack. Its silence suggests a fault in this node's own
-    // network, so each silent member adds one point to the local health score (higher is worse). Having no member to
-    // ask also adds one point.
+    // Update the local health score, where higher is worse. Each helper that was asked to ping the target indirectly
+    // should have sent at least a nack. A silent helper suggests a fault in this node's own network, and adds one
+    // point. Having no helper to ask also adds one point.
     this.#health.add(probe.helpers.size > 0 ? probe.helpers.size - probe.nacks.size : 1)
     const { target } = probe
     if (isActive(target)) this.#suspect(target, target.incarnation, this.#self.node)
@@ -351,8 +351,8 @@ export class Membership {
         this.#nacked(from, frame.seq)
         break
       case 'members': {
-        // The other members already know everything in the first lists that a joining node receives, so it does not
-        // gossip them.
+        // A node that has just started does not gossip the full member lists that it receives, because the other
+        // members already know their content.
         const isStartingUp = this.#now - (this.#startedMs ?? 0) < startupMs
         this.#apply(frame.members, from, isStartingUp && frame.members.length > limits.memberUpdates)
         if (frame.wantsReply) this.#sendList(from, false)
@@ -413,12 +413,13 @@ export class Membership {
     if (member === undefined) return
     this.#members.link(member)
     if (!isNew) return
-    // Always exchange member lists with a member that was presumed dead, because it may reconnect a whole side of a
-    // partition. For other new members the exchange is rate-limited, because gossip announces most of them anyway.
+    // Exchange member lists with the new peer. If the peer was presumed dead, always do so, because it may be the first
+    // contact with the other side of a partition. Otherwise the exchange is rate-limited, because gossip spreads most
+    // of that information anyway.
     if ((!isActive(member) || this.#mayRequestList()) && this.#sendList(node, true)) return
     const members = [this.#ownUpdate('alive')]
-    // No member list was sent, for example because the member restarted twice within a second. The member must still
-    // learn that it is considered dead or departed, so that it can refute that state.
+    // No member list was sent, because of a rate limit. If this node lists the peer as dead or departed, still tell the
+    // peer, so that it can refute that state.
     if (!isActive(member)) members.push(this.#memberUpdate(member, member.state, this.#self.node))
     this.#send(node, { kind: 'members', members, wantsReply: false })
   }
@@ -435,7 +436,7 @@ export class Membership {
     const member = this.#members.get(node)
     if (member === undefined) return
     this.#members.unlink(member)
-    // A closed link may mean that the process died.
+    // Probe the member next, because a closed link may mean that its process died.
     this.#members.probeSoon(member)
   }
 
@@ -459,9 +460,9 @@ export class Membership {
     if (this.#isLeaving) return
     const self = this.#self
     const isSame = address === self.address && zone === self.zone && version === self.version
-    // Peers accept this node's updates only if their incarnation is higher than the one that the peers know. So raise
-    // the incarnation to refute a report that this node is not alive. Also raise it to override an alive update from an
-    // earlier run of this node, which shows in a higher incarnation or different metadata.
+    // Decide whether this node must raise its incarnation, since peers accept a correction only with a higher
+    // incarnation than the one they know. There are two reasons to raise it. Either the update says that this node is
+    // not alive, or the update is left over from an earlier run and has a higher incarnation or different metadata.
     const behind = state === 'alive' && isSame ? incarnation > this.#incarnation : incarnation >= this.#incarnation
     if (behind) {
       this.#incarnation = incarnation + 1
@@ -469,7 +470,8 @@ export class Membership {
       if (state !== 'alive') this.#health.add(1)
     }
     if (state === 'alive') return
-    // Reply directly even if the refutation was already gossiped, since it has evidently not reached the sender.
+    // Send the refutation directly to the sender, even if it was gossiped before, because the sender evidently has not
+    // received it.
     for (const recipient of behind ? new Set([by, from]) : [from]) {
       if (recipient !== from && this.#members.get(recipient) === undefined) continue
       this.#send(recipient, { kind: 'members', members: [this.#ownUpdate('alive')], wantsReply: false })
@@ -484,8 +486,8 @@ export class Membership {
     const { node, state, incarnation } = update
     const member = this.#members.get(node)
     if (member === undefined) {
-      // Ignore the death or departure of an unknown member. If nodes that had forgotten the member gossiped the update
-      // again, it would circulate forever.
+      // Ignore the death or departure of an unknown member. Otherwise, nodes that have forgotten the member would
+      // gossip the update again, and it would circulate forever.
       if (state === 'dead' || state === 'left') return
       const added = this.#add(update)
       if (added === undefined) return
@@ -531,14 +533,15 @@ export class Membership {
     member.incarnation = update.incarnation
     if (member.state !== 'alive') this.#setState(member, 'alive')
     this.#piggyback.add(update)
-    // This may be the first member back from the other side of a partition, so exchange complete lists.
+    // If a member that was presumed dead has contacted this node, a partition may have healed. Exchange complete member
+    // lists with it, to find the rest of the other side.
     if (!wasActive && from === member.node) this.#sendList(from, true, true)
   }
 
   #suspect(member: KnownMember, incarnation: number, by: NodeId): void {
     const isRaised = incarnation > member.incarnation
     member.incarnation = Math.max(member.incarnation, incarnation, 0)
-    // A suspicion of a new incarnation starts afresh.
+    // A suspicion with a higher incarnation is a new suspicion. Discard the old one, with its reporters and deadline.
     if (isRaised && member.state === 'suspect') this.#setState(member, 'alive')
     const suspicion = member.suspicion ?? new Suspicion(this.#now)
     if (!suspicion.confirm(by, by === this.#self.node)) return
@@ -629,9 +632,8 @@ export class Membership {
   #exchange(): void {
     const { exchangeMs } = this.#timing
     const scale = Math.max(1, Math.ceil(Math.log2(this.size / 32)) + 1)
-    // The pause before the second exchange of member lists is shorter than later pauses. At startup a node knows only a
-    // few members, and the number of times it gossips an update depends on that count. Gossip alone may therefore not
-    // reach the whole fleet.
+    // Schedule the second exchange of member lists sooner than the later exchanges. At startup a node knows only a few
+    // members, so it gossips each update only a few times, and its updates may not reach the whole fleet.
     const pauseMs = this.#hasExchanged ? exchangeMs * scale : exchangeMs / 10 + this.#random.below(exchangeMs / 3)
     this.#hasExchanged = true
     this.#due.exchangeMs = this.#now + Math.ceil(pauseMs)
@@ -643,8 +645,8 @@ export class Membership {
   #revisit(): void {
     this.#due.reconnectMs = this.#now + this.#timing.reconnectMs
     if (this.#isLeaving) return
-    // Pick the dead member separately from the member that left. In a combined pick, thousands of members that have
-    // left would make it unlikely to reach a dead member that has come back.
+    // Pick one member from each state separately. If there were a single pick, thousands of members that have left
+    // could crowd out the few dead members, which are more likely to come back.
     for (const state of ['dead', 'left']) {
       const departed = [...this.#members.all()].filter((member) => member.state === state)
       if (departed.length > 0) this.#ping(this.#random.pick(departed), this.#pings.nextSeq())

@@ -30,7 +30,7 @@ export interface NodeCore {
   /** Requests a commit and a step of the state machine. Must be called after every write to the replica. */
   requestCommit(batch: number, durability: Durability): void
   /**
-   * Returns the number of the batch to wait for. Once that batch is stored, everything that is readable now has the
+   * Returns the number of a batch to wait for. Once that batch is stored, all data that is readable now has reached the
    * given durability.
    */
   batchToAwait(space: Space, durability: Durability): number

@@ -1,8 +1,14 @@
 import { createRequire } from 'node:module'
 
+/** True if this code runs from the sources of a checkout, and false if it runs from the bundle of an installed package. */
+export const isCheckout: boolean = import.meta.url.endsWith('.ts')
+
+/** The root directory of the checkout or of the installed package, whose bundles are in `dist`. */
+export function packageRoot(): URL {
+  return new URL(isCheckout ? '../../' : '../', import.meta.url)
+}
+
 /** The version of this package. */
 export function ownVersion(): string {
-  // The compiled files are one level deeper, in `dist`.
-  const manifest = import.meta.url.endsWith('.ts') ? '../../package.json' : '../../../package.json'
-  return (createRequire(import.meta.url)(manifest) as { readonly version: string }).version
+  return (createRequire(packageRoot())('./package.json') as { readonly version: string }).version
 }

@@ -20,4 +20,6 @@ export interface NodePlugin {
   readonly loadHooks?: () => Promise<NodeHooksFactory>
   /** Opens the transport for multiaddresses. Called only if the node's options select libp2p. */
   readonly openLibp2p?: (options: Libp2pTransportOptions) => Promise<Transport> | Transport
+  /** Wraps each ws or libp2p transport that the node opens, for example to redirect its dials. */
+  readonly wrapTransport?: (transport: Transport) => Transport
 }

@@ -22,8 +22,8 @@ export interface PutOptions {
   /** A caller is waiting for this write. Rate-limited storage gives such writes priority. */
   readonly isAwaited?: boolean
   /**
-   * The caller will try this write again later, with more content. Rate-limited storage therefore rejects the write
-   * instead of delaying it.
+   * Set if the caller will retry a rejected write later, together with any newer content. Storage that has reached its
+   * rate limit then rejects the write instead of delaying it.
    */
   readonly isRepeated?: boolean
 }

@@ -24,14 +24,13 @@ const gitTimeoutMs = 30_000
 const maxFileBytes = 16_777_216
 const maxOutputBytes = 268_435_456
 /**
- * Limit on the total uncompressed size of the files. It is needed because anyone with push access can push a few
- * kilobytes that expand to gigabytes. If the limit is exceeded, the largest files are not read, and the next push
- * removes them.
+ * The maximum total uncompressed size of the files. Anyone with push access could otherwise push a few kilobytes that
+ * expand to gigabytes. If the limit is exceeded, the largest files are not read, and the next push removes them.
  */
 const maxTotalBytes = 134_217_728
 /**
- * The ref's history is restarted after this many commits. This bounds what a joining node fetches, and lets the server
- * garbage-collect the older commits.
+ * After this many commits, the next commit has no parent, which starts a new history. This bounds what a joining node
+ * fetches, and lets the server garbage-collect the older commits.
  */
 const maxCommits = 64
 /** The local directory of fetched git objects is cleared after this many fetches that found a new commit. */
@@ -48,8 +47,8 @@ const permanentError =
   /Authentication failed|Permission denied|could not read|returned error: 40|remote rejected|not (?:found|appear to be|a git repository)/
 
 /**
- * The home directory and the host name together form the member id, so all processes of one user on one host share a
- * time slot for pushing. The empty fallback is for users in containers, who may have no home directory.
+ * The member id is a hash of the host name and the home directory, so all processes of one user on one host share a
+ * time slot for pushing. A user in a container may have no home directory, hence the empty fallback.
  */
 const home = process.env['HOME'] ?? process.env['USERPROFILE'] ?? ''
 const member = createHash('sha256').update(`${hostname()} ${home}`).digest('hex').slice(0, 8)
@@ -120,9 +119,9 @@ export class RemoteFiles {
   }
 
   /**
-   * Calls `decide` with the current files, and pushes the changes that it returns. The push waits for this member's
-   * next time slot in which the rate limit `pace` allows it. If another member pushes first, `decide` is called again.
-   * All pending writes go in one push.
+   * Calls `decide` with the current files, and pushes the changes that it returns. The push waits until this member's
+   * time slot has come and the rate limit `pace` allows a push. If another member pushes first, `decide` is called
+   * again with the new files. All pending writes go into one push.
    */
   async write(decide: (files: Files) => FileChanges, pace: Pace = claimPace): Promise<void> {
     if (decide(this.files).size === 0) return
@@ -184,8 +183,8 @@ export class RemoteFiles {
     const members = [...new Set([member, ...this.#members])].slice(0, maxMembers)
     // Record the push before attempting it, because a rejected push also counts towards the rate limit.
     const pushes = (this.#pushes = [...this.#pushes, Date.now()].slice(-joinPace.maxPushes))
-    // The random id keeps two members that write the same content from creating the same commit, in which case both
-    // pushes would succeed.
+    // Include a random id in the commit message. Without it, two members that write the same content could create the
+    // same commit, and both pushes would succeed.
     const message = JSON.stringify({ id: randomUUID(), commits, pushes, members })
     const parent = isFirst ? [] : ['-p', this.#tip]
     const commit = await this.#git([...identity, 'commit-tree', tree, ...parent, '-m', message])
@@ -261,8 +260,8 @@ export class RemoteFiles {
   }
 
   /**
-   * Updates the known push times and members from the message of a fetched commit. Other members' clocks may be wrong,
-   * so the time of the last push is clamped: it must lie between this member's previous fetch and now.
+   * Updates the known push times and members from the message of a fetched commit. The pushing member's clock may be
+   * wrong, so the time of the last push is clamped to the period between this member's previous fetch and now.
    */
   #applyPushHistory({ pushes, members, commits }: Readonly<Record<string, unknown>>): void {
     const nowMs = Date.now()
@@ -310,8 +309,8 @@ export class RemoteFiles {
     const objects = await this.#run(['rev-parse', '--git-path', 'objects'], own, undefined, () => undefined)
     return {
       ...own,
-      // If this process has no terminal on stdin, keep ssh from prompting in the terminal of the coding agent that
-      // started it.
+      // If stdin is not a terminal, disable ssh's prompts. They would otherwise appear in the terminal of whichever
+      // program started this process, such as a coding agent.
       ...(isatty(0) ? {} : { SSH_ASKPASS: 'false', SSH_ASKPASS_REQUIRE: 'force' }),
       GIT_OBJECT_DIRECTORY: this.#cache,
       GIT_ALTERNATE_OBJECT_DIRECTORIES: resolve(this.#clone, objects.toString().trim()),

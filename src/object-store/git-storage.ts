@@ -85,7 +85,8 @@ export class GitStorage implements ConditionalStorage {
   }
 
   async #write(pace: Pace, decide: Parameters<RemoteFiles['write']>[0]): Promise<void> {
-    // Force the next read to fetch, so that after an error it shows whether the write took effect.
+    // Invalidate the cached files, so that the next read fetches. If this write fails, that read shows whether the
+    // write took effect anyway.
     this.#fetchedMs = -Infinity
     await this.#remote.write(decide, pace)
     this.respondedMs = Date.now()

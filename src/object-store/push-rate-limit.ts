@@ -4,7 +4,10 @@
  * rarely collide and get rejected.
  */
 
-/** A push waits until the fleet has made fewer than `maxPushes` pushes in the last minute, and none for `quietMs`. */
+/**
+ * A rate limit for pushes. A push is allowed if the fleet has made fewer than `maxPushes` pushes in the last minute,
+ * and no push in the last `quietMs`.
+ */
 export interface Pace {
   readonly maxPushes: number
   readonly quietMs: number
@@ -21,8 +24,8 @@ export const joinPace: Pace = { maxPushes: 6, quietMs: 0 }
  */
 export const claimPace: Pace = { maxPushes: 4, quietMs: 0 }
 /**
- * The rate limit for pushes of ordinary changes. The pause between them leaves some of the allowed pushes free for
- * claims, whose callers are waiting.
+ * The rate limit for pushes of ordinary changes. `quietMs` keeps these pushes from using the whole allowance, so that a
+ * claim, whose caller is waiting, can usually be pushed soon.
  */
 export const changePace: Pace = { maxPushes: 4, quietMs: 30_000 }
 const minuteMs = 60_000

@@ -66,8 +66,8 @@ export class S3Storage implements ConditionalStorage {
     if (written !== undefined) this.#isQuoted ??= true
     if (written !== undefined || this.#isQuoted !== undefined) return written
     if ((await this.get(name))?.version !== version) return undefined
-    // The object has not changed, so the condition should have held. This server may not accept a quoted ETag, so retry
-    // without the quotes.
+    // The write was rejected although the object still has the expected version. This server may not accept a quoted
+    // ETag, so retry without the quotes.
     const retried = await this.#put(name, bytes, { 'if-match': version.replaceAll('"', '') })
     if (retried !== undefined) this.#isQuoted = false
     return retried
@@ -90,7 +90,7 @@ export class S3Storage implements ConditionalStorage {
   ): Promise<string | undefined> {
     const headers = { ...condition, 'content-type': 'application/octet-stream' }
     const response = await this.#send('PUT', name, { headers, body })
-    // A 404 means that the object to overwrite no longer exists.
+    // The condition failed (412), or the object to overwrite no longer exists (404).
     if (response.status === 412 || (response.status === 404 && response.code === 'NoSuchKey')) return undefined
     if (response.status !== 200) throw toError(`PUT of ${name}`, response)
     return response.headers.etag ?? ''

@@ -13,7 +13,10 @@ export interface BucketLocation {
   readonly bucket: string
   /** Empty, or ends with a slash. */
   readonly prefix: string
-  /** Set instead of a bucket: the name of a git remote in the clone where the node was started. */
+  /**
+   * Set if the storage is a git remote rather than an S3 bucket: the name of the remote in the clone where the node was
+   * started.
+   */
   readonly remote?: string
 }
 
@@ -25,7 +28,8 @@ export function parseBucketUrl(text: string): BucketLocation {
   if (remote !== undefined) return { name: text, bucket: '', prefix: '', remote }
   const [, bucket, path = ''] = /^s3:\/\/([a-z0-9][a-z0-9.-]+)(?:\/+(.*))?$/.exec(text) ?? []
   const prefix = path.replace(/\/+$/, '')
-  // Other characters are excluded because servers encode them in different ways.
+  // The prefix may contain only letters, digits, `_`, `-` and `/`, because servers encode other characters in different
+  // ways.
   if (bucket === undefined || !/^([\w-]+(\/[\w-]+)*)?$/.test(prefix)) {
     throw new TypeError('it must be s3://BUCKET/PREFIX, with letters, digits and - in the prefix, or git:REMOTE')
   }

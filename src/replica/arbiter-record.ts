@@ -1,6 +1,7 @@
 /**
- * The replicated record of which arbiter a space uses for exclusive work. A node whose arbiter has a different id must
- * not use it.
+ * Records, in a replicated system entry, which arbiter a space uses. The arbiter is the external storage that grants
+ * locks for exclusive tasks. A node that is configured with a different arbiter must not use that arbiter for this
+ * space.
  */
 import { asList } from '../base/encoding/value.ts'
 import { rootPath } from '../crdt/cell-model-and-merge.ts'
@@ -13,8 +14,8 @@ export interface ArbiterId {
   /** A random id, which is also stored in the arbiter's own storage. */
   readonly id: string
   /**
-   * The arbiter numbers the locks that it grants. All of this arbiter's lock numbers are above this value, so that a
-   * lock granted by a former arbiter is never mistaken for a current one.
+   * A lower bound on the lock numbers that this arbiter grants. If the space used another arbiter before, the bound
+   * keeps that arbiter's old locks from being mistaken for current locks.
    */
   readonly from: number
 }
@@ -44,8 +45,8 @@ const arbiterType: CrdtType<readonly ArbiterId[]> = {
 }
 
 /**
- * Returns the arbiters recorded for a space: none if it has seen no exclusive work, and several if parts of the fleet
- * used different arbiters.
+ * Returns the arbiters recorded for a space. The list is empty if no exclusive task has run in the space. It has
+ * several items if different nodes concurrently recorded different arbiters.
  */
 export function arbitersOf(replica: Replica, space: Space): readonly ArbiterId[] {
   return arbiterType.read(replica.read(space).entry(arbiterKey).cells(arbiterType.id)).value

@@ -1,6 +1,6 @@
 /**
- * Throws `store_corrupt` if `condition`, a consistency check across rows, is false. Each row passed its checksum, so
- * some row must be missing or from a different point in time.
+ * Asserts that rows on disk are consistent with each other, and throws `store_corrupt` otherwise. Checksums already
+ * cover the content of each row, so a failure means that a row is missing or out of date.
  */
 import { SkeinError } from '../base/errors.ts'
 

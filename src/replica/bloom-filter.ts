@@ -1,10 +1,10 @@
 /**
- * A filter over the keys that may have rows in a space, with no false negatives and about 1% false positives. It avoids
- * looking up absent rows in the store, which costs more than creating a row. The filter can rule out a key only if
+ * A Bloom filter of the keys that have rows in a space, with no false negatives and about 1% false positives. It avoids
+ * disk lookups for keys that do not exist, which cost more than creating a row. A negative answer is valid only if
  * every stored key has been added, as in a space that was empty when it was opened.
  *
- * It consists of Bloom filters in stages of growing size ("Scalable Bloom Filters", Almeida et al., 2007), because a
- * single filter cannot be resized without its keys. Each key sets four bits in two words, so a lookup costs two reads.
+ * A plain Bloom filter cannot grow, so this filter is a series of filters of increasing size, called stages ("Scalable
+ * Bloom Filters", Almeida et al., 2007). Each key sets four bits in two words, so a lookup costs two reads per stage.
  * Beyond half a million keys, the last stage saturates and the false positive rate rises.
  */
 const firstBits = 2 ** 13
@@ -23,7 +23,10 @@ interface Stage {
   keys: number
 }
 
-/** Derives a key's second probe position, before masking. The first is the key's hash itself. */
+/**
+ * Derives the second of a key's two positions in the filter from the key's hash. The first position is the hash itself.
+ * The caller masks both to the filter's size.
+ */
 function secondProbe(hash: number): number {
   const mixed = Math.imul(hash, 0x297a2d39)
   return mixed ^ (mixed >>> 15)

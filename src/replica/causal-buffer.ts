@@ -1,8 +1,10 @@
 /**
- * The causal buffer of a space. It holds deltas that arrived too early, because an earlier delta of their origin, or a
- * delta that their writer had seen, is still missing. They wait here in decoded form, within limits, until the missing
- * delta arrives. A buffered delta counts as seen. A delta that does not fit into the buffer does not count as seen, so
- * anti-entropy delivers it again.
+ * The causal buffer of a space. It holds received deltas that cannot be applied yet, because they depend on a delta
+ * that has not arrived. The dependency is either an earlier delta of the same origin, or a delta that the writer had
+ * seen.
+ *
+ * The buffer is bounded. A buffered delta counts as received. A delta that does not fit is dropped, and anti-entropy
+ * delivers it again later.
  */
 import { limits } from '../base/limits.ts'
 import { none } from '../base/collections/short-lists.ts'
@@ -26,7 +28,10 @@ export interface BufferUsage {
 export class CausalBuffer {
   readonly #usage: BufferUsage
   readonly #byOrigin = new Map<OriginId, Map<number, BufferedDelta>>()
-  /** Maps an origin with a missing delta to the other origins whose next buffered delta depends on that delta. */
+  /**
+   * For each origin from which a delta is missing, the other origins whose next buffered delta is waiting for that
+   * delta.
+   */
   readonly #blocked = new Map<OriginId, Set<OriginId>>()
 
   constructor(usage: BufferUsage) {
@@ -81,8 +86,9 @@ export class CausalBuffer {
   }
 
   /**
-   * Like `release`, but for when any origin may have advanced. Also drops the buffered deltas that the version vector
-   * now covers.
+   * Removes and returns the buffered deltas that can now be applied, checking all origins. Also drops the buffered
+   * deltas that the version vector already includes. Use this instead of `release` when several origins may have
+   * advanced.
    */
   releaseAll(vector: Seen): BufferedDelta[] {
     const ready: BufferedDelta[] = []
@@ -118,8 +124,8 @@ export class CausalBuffer {
   }
 
   /**
-   * If a delta is the next one of its origin but depends on a missing delta, records the origin of the missing delta
-   * and returns true. Otherwise returns false.
+   * Registers a delta as waiting for another origin, and returns true, if the delta is next in its own origin's
+   * sequence but depends on a missing delta of that other origin. Returns false in all other cases.
    */
   #block(delta: Delta, vector: Seen): boolean {
     if (delta.seq !== (vector.get(delta.origin) ?? 0) + 1) return false

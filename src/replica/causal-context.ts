@@ -1,9 +1,11 @@
 /**
- * A compact in-memory form of a causal context, which says which deltas of other origins one origin had seen.
+ * A compact in-memory form of a causal context. A causal context is the version vector of the deltas that one origin
+ * had seen from other origins.
  *
- * Storing every context in full would take quadratic space: a space gains an origin each time a node opens and writes,
- * and each new origin has usually seen all earlier ones. Contexts therefore share structure. Each is a persistent radix
- * tree from an origin's local numeric id to a sequence number, and an update copies only the path to the change.
+ * Storing every context in full would take quadratic space, because restarts keep adding origins, and each new origin
+ * has usually seen all earlier origins. Contexts therefore share structure. Each is a persistent radix tree that maps
+ * an origin's local numeric id to a sequence number. An update copies only the tree nodes on the path to the changed
+ * value.
  */
 
 const width = 32
@@ -86,8 +88,8 @@ export class Context implements Iterable<NumberedDot> {
   }
 
   /**
-   * Returns the changes that turn this causal context into `other`. Subtrees that the two contexts share are skipped,
-   * so the cost depends only on the remaining subtrees.
+   * Returns the changes that turn this causal context into `other`. It skips the subtrees that both contexts share, so
+   * comparing similar contexts is cheap.
    */
   changesTo(other: Context): NumberedDot[] {
     const changes: NumberedDot[] = []

@@ -1,13 +1,13 @@
 /**
- * Live cells in memory, in row format: the cells of an entry or of one of its chunks. Cells are sorted by name, and the
- * siblings of a cell from oldest to newest. The bytes are copy-on-write, and sibling objects are created on demand.
+ * A page: the live cells of an entry, or of one chunk of a large entry, held in memory in the same encoding as on disk.
+ * Cells are sorted by name, and the siblings of a cell from oldest to newest. The bytes are copy-on-write, and sibling
+ * objects are created on demand. A cached entry therefore takes little more memory than its row, and writing the row
+ * needs no encoding.
  *
- * An entry in memory therefore takes little more space than its row, writing the row requires no encoding, and the
- * objects created for a reader are short-lived.
- *
- *   cell     type, path (one value), count, siblings
- *   count    number of siblings; negative if they carry expiries, which is rare
- *   sibling  origin number, sequence, time, agent number, expiry if the count is negative, value
+ * The encoding:
+ * - cell: type, path (one value), count, siblings
+ * - count: the number of siblings; negative if they carry expiry times, which is rare
+ * - sibling: origin number, sequence, time, agent number, expiry if the count is negative, value
  */
 import { assert } from '../base/assert.ts'
 import { interned } from '../base/encoding/bytes.ts'
@@ -55,13 +55,13 @@ export class StoredSibling implements Sibling {
 }
 
 /**
- * The encoded cells of one entry or chunk are called a page. A separate buffer for a short page would cost more than
- * the page itself, so short pages are packed into shared buffers (slabs). A single live page keeps its whole slab in
- * memory, so there are two kinds of slab:
+ * Short pages (the encoded cells of one entry or chunk) are packed into shared buffers, called slabs, because a
+ * separate buffer would cost more than the page itself. One live page keeps its whole slab in memory, so there are two
+ * kinds of slab:
  *
  * - Long-lived pages go into small slabs, which limits the memory that one page can retain.
- * - Pages that are still being written go into large slabs, which are cheaper. Writing an entry cell by cell leaves
- *   many obsolete copies of its page there, but they are all garbage after the next batch.
+ * - Pages that are still being written go into large slabs, which are cheaper to allocate. Each cell write leaves an
+ *   obsolete copy of the page there. The final copy is moved out when the batch is written, which frees the slab.
  *
  * A page longer than `shortBytes` gets its own buffer. The sizes are untuned.
  */
@@ -89,8 +89,9 @@ const onlyType: (readonly TypeId[])[] = []
  */
 const numbersBytes = 40
 
-// Outputs of `#seek`. `cellFrom` and `cellTo` are the bounds of a cell, or its insertion point. `siblingsAt` and
-// `siblingCount` describe the siblings of the cell examined last.
+// Results of the last `#seek`, kept in module variables to avoid allocation. `cellFrom` and `cellTo` are the byte
+// bounds of the cell, or of its insertion point if it is absent. `siblingsAt` and `siblingCount` are the offset and
+// number of the siblings of the cell examined last.
 let cellFrom = 0
 let cellTo = 0
 let siblingsAt = 0
@@ -221,8 +222,8 @@ export class CellPage {
     const to = isCached ? cachedCellTo : cellTo
     const remainingBytes = this.sizeBytes - (to - from)
     if (siblings.length === 0 && 2 * remainingBytes > this.#bytes.length && (from === this.#from || to === this.#to)) {
-      // Remove the first or last cell by narrowing the page's bounds instead of copying. This is done only while the
-      // page fills more than half of its buffer, so that little dead memory is retained.
+      // The first or last cell is being removed, so narrow the page's bounds instead of copying the page. Do this only
+      // while the page fills more than half of its buffer, to limit the wasted memory.
       if (from === this.#from) this.#from = to
       else this.#to = from
       this.#written = this.#from
@@ -248,8 +249,8 @@ export class CellPage {
   }
 
   /**
-   * Reports whether a cell can be appended without copying the page. That requires the page to be the last one in the
-   * shared buffer, with room after it, which is usual while a new entry is written cell by cell.
+   * Reports whether a cell can be appended without copying the page. The page must be the last one in the shared
+   * buffer, with free space after it. That is the usual case while a new entry is written cell by cell.
    */
   #canGrowInPlace(needBytes: number): boolean {
     if (this.#bytes !== scratchSlab.bytes || this.#to !== scratchSlab.start) return false
@@ -293,9 +294,9 @@ export class CellPage {
   }
 
   /**
-   * Returns the name of the cell before which to split a large page, or undefined if the page has only one cell. If the
-   * cell just written, `written`, is the last one, the page is split there, because lists grow at the end. Otherwise
-   * the page is split in the middle.
+   * Chooses where to split a large page. Returns the name of the first cell of the second part, or undefined if the
+   * page has only one cell. Normally the split is in the middle. If the cell just written (`written`) is the last cell,
+   * the split is before that cell, because more appends are likely to follow.
    */
   middle(written: string): string | undefined {
     const bytes = this.#bytes

@@ -1,4 +1,7 @@
-/** Tracks how long each claim has been unchanged, on a monotonic clock. The measurement starts over after a restart. */
+/**
+ * Tracks, on a monotonic clock, how long ago each claim was last written. A claim that stays unchanged for its time to
+ * live has expired, whatever the wall clocks say. The ages are not persisted, so they start over after a restart.
+ */
 import { sameDot } from '../crdt/cell-model-and-merge.ts'
 import type { Dot } from '../crdt/version-vector.ts'
 

@@ -1,10 +1,10 @@
 /**
- * Stores the causal contexts of origins on disk without repeating them in every write.
+ * Stores the causal context of each origin on disk, without rewriting the whole context for every delta.
  *
- * An origin's causal context can be large, because it lists every other origin that the writer had seen. The context as
- * of the origin's first delta is therefore written once, to an immutable row called an *anchor*. The origin's own row,
- * which changes with every delta, lists only what the origin has seen since. An anchor is itself encoded as a diff
- * against an earlier anchor.
+ * An origin's causal context lists every other origin that the writer had seen, so it can be large. It is therefore
+ * stored in two parts. The context as of the origin's first delta is written once, to an immutable row called an
+ * *anchor*. The origin's own row, which is rewritten for every delta, lists only what the origin has seen since. To
+ * save more space, each anchor is encoded as a diff against an earlier anchor.
  */
 import { Reader, Writer } from '../base/encoding/msgpack.ts'
 import type { RowSink } from '../base/row-interfaces.ts'
@@ -21,8 +21,8 @@ import type { SpaceBase } from './space-base.ts'
  */
 const minAnchorOrigins = 16
 /**
- * An origin's causal context is saved as a new anchor once it contains this many origins that the current anchor lacks.
- * Until then, those origins are rewritten to disk with every write. Untuned.
+ * When an origin has seen this many origins that its anchor does not list, its whole causal context is saved as a new
+ * anchor. Until then, those extra origins are rewritten to disk with every delta. Untuned.
  */
 const reanchorThreshold = 256
 
@@ -144,8 +144,8 @@ export class Anchors {
       this.#parents.delete(id)
       sink.del(this.#key(id))
     }
-    // Also remove the deleted anchors from the write queue and from the record of newest anchors. Even a recent anchor
-    // is deleted if its origin has since moved to another one.
+    // Also remove the deleted anchors from the write queue and from `#newestByNode`. They can appear there because even
+    // a new anchor becomes unused when its origin switches to a newer anchor.
     this.#unwritten = this.#unwritten.filter(({ id }) => this.#byId.has(id))
     for (const [node, { id }] of this.#newestByNode) if (!this.#byId.has(id)) this.#newestByNode.delete(node)
     for (const anchor of this.#byId.values()) if (needed.has(anchor.id)) this.#newest = anchor
@@ -177,9 +177,8 @@ export class OriginContext implements Seen {
   }
 
   /**
-   * Looks up `origin` in this context's anchor only, ignoring the dots seen since the anchor was stored. Returns the
-   * sequence number, or 0 if the anchor lacks the origin. The initial anchor holds the causal context of the first
-   * delta.
+   * Returns the sequence number that this context's anchor (its stored base) has for `origin`, or 0 if the anchor lacks
+   * the origin. Dots seen after the anchor was stored are ignored.
    */
   anchored(origin: OriginId): number {
     const number = this.anchor === noAnchor ? undefined : this.#origins.find(origin)
@@ -187,8 +186,8 @@ export class OriginContext implements Seen {
   }
 
   /**
-   * Returns the origins in `heads` that have deltas missing from this context, each with its first missing sequence
-   * number.
+   * Compares this context with the version vector `heads`. For each origin of which this context has not seen all
+   * deltas, returns the origin and the first unseen sequence number.
    */
   lacks(heads: Iterable<readonly [OriginId, number]>): [origin: OriginId, from: number][] {
     const missing: [OriginId, number][] = []
@@ -200,8 +199,8 @@ export class OriginContext implements Seen {
   }
 
   /**
-   * Quickly finds the dots of `all` that this context may be missing. It compares `all` only with the anchor (the
-   * stored base of this context), so the result can include dots that were seen after the anchor was stored.
+   * Quickly finds the dots of `all` that this context may be missing. The result can include dots that the context has,
+   * because only the context's anchor (its stored base) is compared with `all`.
    */
   differing(all: Context): [origin: OriginId, seq: number][] {
     return this.anchor.context.changesTo(all).map(([number, seq]) => [this.#origins.nameOf(number), seq])
@@ -215,8 +214,8 @@ export class OriginContext implements Seen {
       if (before === 0) this.#newOrigins++
       this.grown.set(origin, seq)
     }
-    // Store a new anchor once many origins are absent from the current one. Origins that have merely advanced are not
-    // counted: they advance all the time, so every delta would create a new anchor.
+    // Store a new anchor once many origins are absent from the current anchor. Do not count origins whose sequence
+    // number has merely increased, because that happens with nearly every delta.
     if (this.#newOrigins >= reanchorThreshold) this.become(this.whole())
   }
 
@@ -232,8 +231,8 @@ export class OriginContext implements Seen {
     const target = context.get(own) === 0 ? context : context.changedBy([[own, 0]])
     this.grown.clear()
     this.#newOrigins = 0
-    // A large causal context needs an anchor. Otherwise it would be stored in full, and the total size of many such
-    // contexts would grow quadratically.
+    // Give a large causal context an anchor if it has none yet. An anchor is stored as a diff, whereas storing each
+    // large context in full would take quadratic space.
     const needsAnchor = this.anchor === noAnchor && target.size >= minAnchorOrigins
     const changes = needsAnchor ? [] : this.anchor.context.changesTo(target)
     if (needsAnchor || changes.length >= minAnchorOrigins || changes.some(([, seq]) => seq === 0)) {

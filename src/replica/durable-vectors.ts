@@ -21,8 +21,8 @@ export class DurableVectors {
    * report.
    */
   note(node: NodeId, stored: ReadonlyVector): boolean {
-    // No space has this many origins, so a peer must have invented them. Drop all reports; honest members will report
-    // again.
+    // Bound the memory: no real space has this many origins, so a faulty peer must have invented them. Drop all
+    // reports. Honest members will report again.
     if (this.#origins.length > 2 * limits.frameOrigins) this.#clear()
     const before = this.#members.get(node)
     const current = this.#toContext(before ?? this.#latest, stored)
@@ -63,8 +63,8 @@ export class DurableVectors {
     const local = this.#toContext(this.#latest, vector)
     return nodes.filter((node) => {
       const theirs = this.#members.get(node) ?? Context.none
-      // A member that has long been unreachable is missing whole origins, which the sizes reveal without comparing each
-      // origin.
+      // Compare the sizes first, as a shortcut. A member whose version vector has fewer origins than ours is certainly
+      // behind.
       return theirs.size < local.size || theirs.changesTo(local).some(([number, seq]) => seq > theirs.get(number))
     })
   }

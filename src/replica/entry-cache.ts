@@ -47,8 +47,9 @@ class Ring {
       if (this.hand === entry) this.hand = entry.next
     }
     this.weight -= entry.weighed
-    // Clear the removed entry's links. A dead entry in V8's old generation that still pointed to its neighbour would
-    // make the garbage collector promote that neighbour too, then the next one, and so on.
+    // Clear the removed entry's links, to help the garbage collector. If a dead entry in V8's old generation still
+    // pointed to its neighbour, the collector would keep that neighbour alive, and through it a whole chain of dead
+    // entries.
     entry.next = entry
     entry.previous = entry
   }
@@ -100,8 +101,8 @@ export class EntryCache {
     while (small.weight > smallBytes && small.hand !== undefined) {
       const entry = small.hand
       small.remove(entry)
-      // Promote large entries to the main ring without waiting for a second use. In the small ring they would evict
-      // each other before their next use, and they are expensive to rebuild.
+      // Move a large entry to the main ring even if it has been used only once. Large entries are expensive to reload,
+      // and in the small ring they would evict each other before their second use.
       const isLarge = entry.weighed > smallBytes * smallRingFraction
       if (!entry.used && !isLarge && entry.dirtyIn <= this.storedBatch) entry.forget()
       else {
@@ -112,16 +113,16 @@ export class EntryCache {
     }
     const main = this.#main
     if (main.weight <= this.#limitBytes) return
-    // If the last eviction pass failed because entries were waiting for the disk, do not repeat it on every write. Wait
-    // until another batch is stored or the cache has grown by half.
+    // Skip eviction if the last attempt failed because entries were still waiting to be written to disk. Try again once
+    // another batch is stored, or once the cache has grown by half.
     if (this.#futileBatch === this.storedBatch && main.weight < this.#futileWeight) return
     const target = this.#limitBytes * trimTargetFraction
     // Go around the ring up to twice, because the first round may only clear the entries' `used` flags.
     for (let left = 2 * main.size; left > 0 && main.weight > target; left--) {
       const entry = main.hand as StoredEntry
       if (entry.used || entry.dirtyIn > this.storedBatch) {
-        // The cells must stay in memory until they are on disk. The values that CRDT types have memoized can be freed,
-        // and may take a thousand times as much memory as the cells.
+        // This entry cannot be evicted, because it was used recently or is not on disk yet. If it is unused, still free
+        // the values that CRDT types have cached for it, which can be a thousand times larger than its cells.
         if (!entry.used) entry.release()
         entry.used = false
         main.hand = entry.next

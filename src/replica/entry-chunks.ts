@@ -17,7 +17,7 @@ import { CellPage, type StoredSibling } from './cell-page.ts'
 import { KeyWriter, table } from './row-keys.ts'
 
 class Chunk extends CellPage {
-  /** 0 for a chunk that has no row yet. */
+  /** Identifies the chunk's row on disk. 0 if the chunk has not been written yet. */
   id: number
   /** Inclusive lower bound of the chunk's cell names. The range ends at the next chunk's `first`. */
   first: string
@@ -26,8 +26,8 @@ class Chunk extends CellPage {
   isDirty: boolean
   hasShrunk = false
   /**
-   * A summary of the latest siblings for each CRDT type in the chunk, of which there is nearly always one. Computed on
-   * request, and valid until a cell changes.
+   * A cached `SiblingSummary` for each CRDT type in the chunk, from which the entry's version is computed. There is
+   * nearly always just one type. It is computed on demand, and reset when a cell changes.
    */
   latest: readonly (readonly [type: TypeId, latest: SiblingSummary])[] | undefined = undefined
 

@@ -1,7 +1,7 @@
 /**
- * An open-addressing hash table that finds the in-memory entries by key. It is faster than a `Map`, with which writes
- * would spend most of their time on CPU cache misses for keys scattered in memory. This table keeps the hashes in one
- * contiguous array, and reads an entry only if its hash matches.
+ * An open-addressing hash table that finds the cached entries by key. It replaces a `Map`, whose lookups would dominate
+ * the cost of a write through CPU cache misses. This table keeps the hashes in one contiguous array, and reads an entry
+ * only if its hash matches.
  */
 import type { StoredEntry } from './entry.ts'
 

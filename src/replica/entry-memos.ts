@@ -78,7 +78,8 @@ export class Memos {
     this.#changes = appended(this.#changes, { version, name })
     const retained = minRetainedChanges + Math.floor(weighed / bytesPerChange)
     if (this.#changes.length <= 2 * retained) return
-    // Drop only the older half, so that a reader that follows every write never misses a change.
+    // Drop only the older half of the recorded changes, so that a recently updated memo can still catch up without
+    // re-reading all cells.
     const last = this.#changes.length - retained - 1
     this.#from = (this.#changes[last] as Change).version
     this.#changes = this.#changes.slice(last + 1)

@@ -54,7 +54,10 @@ export class StoredEntry extends CellPage implements Entry {
    * is stored.
    */
   dirtyIn = 0
-  /** The snapshot merge that has been applied to this entry; see snapshot-merge.ts. */
+  /**
+   * The snapshot merge that was last applied to this entry, recorded so that it is not applied twice. See
+   * snapshot-merge.ts.
+   */
   snapshotMerge: object | undefined = undefined
   readonly #owner: EntryOwner
   /** The memory, in bytes, that the cache has counted for this entry. */
@@ -127,8 +130,8 @@ export class StoredEntry extends CellPage implements Entry {
   }
 
   changedSince(version: number): readonly string[] | undefined {
-    // The caller's version is higher than the entry's if it was read from a transaction's uncommitted changes. Those
-    // changes are not recorded here, so the answer is unknown.
+    // Return undefined (unknown) if `version` is newer than this entry. Such a version refers to a transaction's
+    // uncommitted changes, which are not recorded here.
     return version > this.version ? undefined : this.#memos?.since(version)
   }
 
@@ -181,7 +184,10 @@ export class StoredEntry extends CellPage implements Entry {
     return this.#chunks?.isLarge ?? false
   }
 
-  /** Whether nearly everything that a read or write of this entry needs is in memory. */
+  /**
+   * Whether the entry can be read or written without a long wait for the disk: it is either small or has been
+   * preloaded.
+   */
   get isLoaded(): boolean {
     return this.#chunks?.isLoaded ?? true
   }

@@ -13,8 +13,8 @@ import type { Replica } from './replica.ts'
 import type { Space } from './space.ts'
 
 /**
- * A node requests rights when it holds less than a quarter of an even share of the budget, so that the response arrives
- * before its rights run out. The value comes from the design.
+ * A node requests more rights when its own rights fall below an even share of the budget divided by this number. It
+ * asks early so that the new rights arrive before it runs out. The value comes from the design.
  */
 const lowWaterDivisor = 4
 
@@ -23,8 +23,8 @@ interface RebalancePlan {
   /** The amount that this node wants to hold. */
   readonly level: number
   /**
-   * The amount that a failed spend needs. It is 0 if this node and the reachable peers together have fewer rights than
-   * that.
+   * The amount that a rejected spend was trying to spend. It is 0 if this node and its reachable peers together have
+   * too few rights for that spend.
    */
   readonly needed: number
   /** Nodes that have rights and can be asked, the richest first. */
@@ -70,8 +70,8 @@ export function rightsToRequest(
 }
 
 /**
- * Transfers the requested amount of rights, but keeps at least `amountToKeep`. Returns the amount transferred. Rights
- * that this node held before a restart count as available too.
+ * Transfers the requested amount of rights to another node, or less if this node would otherwise be left with under
+ * `amountToKeep`. Returns the amount transferred. Rights that this node held before a restart count as available too.
  */
 export function transferRights(
   replica: Replica,
@@ -102,7 +102,8 @@ export function refundExpired(replica: Replica, space: Space, key: string, nowMs
     if (account.held.endsMs === Infinity || nodeOf(origin) !== nodeOf(replica.origin)) continue
     for (const id of ownReservations(ledger, origin, account).keys()) {
       const endMs = reservationEnd(id)
-      // A reservation from before a restart may not be refundable until the current epoch has taken it over.
+      // The refund can fail for a reservation made before a restart, until this node has taken over its old account.
+      // Such a reservation is retried at the next check.
       const isRefunded = endMs <= replica.wall.now(nowMs) && tryOperation(replica, space, key, 'refund', { id }, nowMs)
       if (!isRefunded) nextMs = Math.min(nextMs, endMs)
     }

@@ -16,7 +16,10 @@ export interface Expiring {
 const keys = new KeyWriter()
 
 export class Expiries {
-  /** Wall time of the next expiry; Infinity for none. Unknown after opening until the rows are read. */
+  /**
+   * The wall-clock time of the next expiry, or Infinity if there is none. After the replica opens, the value is not
+   * accurate until the expiry rows have been read.
+   */
   nextMs: number = Infinity
   /** Wall time of the earliest expiry written since the rows were last read. */
   newestMs: number = Infinity

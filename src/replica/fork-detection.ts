@@ -13,16 +13,16 @@ import { bytesOfChain } from './space-causal-state.ts'
 import type { Space } from './space.ts'
 
 /**
- * The action to take after a peer has reported its head of an origin: its last sequence number and chain hash. Closing
- * an origin means that it accepts no further deltas.
+ * What to do after comparing a peer's last sequence number and chain hash for an origin with the local ones. A fork is
+ * resolved by *closing* the origin, after which the origin accepts no further deltas.
  *
  * - `none`: no difference is known.
- * - `accept`: the peer closed the origin at exactly the local head. Close it here too.
- * - `close`: the histories differ, and the local one wins. Close the origin here.
- * - `request`: the local history wins, but the point of divergence is not known yet.
+ * - `accept`: the peer has closed the origin, and both histories are identical. Close the origin here too.
+ * - `close`: the histories differ, and the local history wins. Close the origin here.
+ * - `request`: the local history wins, but the peer's chain hashes are needed to find where the histories diverge.
  * - `wait`: the peer's history wins, and the peer will close the origin.
- * - `notify`: the peer does not know that the origin is closed here.
- * - `losing`: the peer closed the origin, and this replica is on the losing branch.
+ * - `notify`: tell the peer that the origin is closed here.
+ * - `losing`: the peer has closed the origin, and this replica is on the losing branch.
  */
 type ForkAction =
   | { readonly kind: 'none' | 'request' | 'wait' | 'notify' | 'losing' }
@@ -41,7 +41,7 @@ function peerChainHash(
   seq: number,
 ): Uint8Array | undefined {
   if (seq === head.seq) return headChainHash(head)
-  // All chains of an origin start with the same hash.
+  // The hash at sequence number 0 is the same on every replica, so use the local value.
   if (seq === 0) return log.chainHashAt(0)
   if (run === undefined || seq < run.from) return undefined
   const at = chainHashBytes * (seq - run.from)
@@ -74,8 +74,8 @@ export function compareHeads(space: Space, head: ChainHead, run: ChainHashRun | 
 }
 
 /**
- * Reports whether the local history is on the losing branch of the fork that the peer reports in `head`. The local
- * history counts as lost unless it is known to be part of the winning chain.
+ * Reports whether the local history is on the losing branch of the fork that the peer reports in `head`. If the
+ * available chain hashes cannot prove that the local history is a prefix of the winning history, it counts as losing.
  */
 function isOnLosingBranch(log: OriginLog, head: ChainHead, run: ChainHashRun | undefined): boolean {
   const { seq, at, link } = head.fork as Fork

@@ -1,21 +1,22 @@
 /**
  * Recovers a replica that is on the losing branch of a fork, keeping as much of its data as possible:
  *
- * 1. The replica fetches a snapshot of the space from the winning side. The snapshot replaces its cells and its
- *    position in every origin.
- * 2. It re-applies the deltas in its own log that the snapshot lacks, unless they are on the losing branch or their
- *    dependencies are gone.
- * 3. The remaining deltas are lost. Their effects are written again under new dots, with the reason `rescued`.
+ * - Step 1: the replica fetches a snapshot of the space from the winning side. The snapshot replaces the replica's
+ *   cells and its position in every origin.
+ * - Step 2: the replica re-applies the deltas in its own log that the snapshot lacks, unless they are on the losing
+ *   branch or their dependencies are gone.
+ * - Step 3: the remaining deltas are lost. Their effects are written again as new deltas, with the reason `rescued`.
  *
  * Step 3 rewrites:
  *
  * - the values that the lost deltas wrote, unless the cell already has an equal value
- * - their removals, of exactly the dots that they removed
- * - the highest fencing token that they issued, unless the cell has one that is at least as high
+ * - the removals that they made, of exactly the same dots
+ * - the highest fencing token that they issued, unless the cell has a token that is at least as high
  *
- * It skips cells of counters and budgets, because each of those counts for the origin that wrote it.
+ * Step 3 skips counters and budgets, because their cells hold per-origin totals that another origin cannot rewrite.
  *
- * The version vector may move backwards, so the caller must have just started a new epoch that has written nothing yet.
+ * Recovery may move the version vector backwards. The caller must therefore have just started a new epoch that has
+ * written nothing yet.
  */
 import { equalBytes } from '../base/encoding/bytes.ts'
 import { limits } from '../base/limits.ts'
@@ -65,21 +66,21 @@ interface FencedSibling extends LostSibling {
 }
 
 /**
- * The sequence number that stands for an origin closed by a fork. It is the maximum, so that all dots of the origin
- * count as seen.
+ * The sequence number used in a version vector for an origin that a fork has closed. It is the maximum, so the vector
+ * includes every dot of that origin.
  */
 const closedOriginSeq = Number.MAX_SAFE_INTEGER
 const rescueBytes = limits.deltaBytes / 2
 /**
- * The largest number of origins at which the first delta of rescued data still has room for a full batch of writes.
- * That delta must also list every origin of the space as its causal context, at about 26 bytes each.
+ * If a space has more origins than this, the first delta that rewrites rescued data has no room for a full batch of
+ * writes. That delta must also list every origin of the space as its causal context, at about 26 bytes each.
  */
 const maxOriginsBesideWrites = 8000
 
 /**
- * Returns a predicate that tells whether the values written under a dot could be lost when a snapshot replaces the
- * space. `heads` has the snapshot's last delta of each origin. The predicate is conservative: it is also true for
- * deltas that may later be re-applied from the log.
+ * Returns a predicate that tells whether a local write, given by its dot, could be lost when a snapshot replaces the
+ * space. `heads` identifies the last delta of each origin in the snapshot. The predicate is conservative: it is also
+ * true for deltas that may later be re-applied from the log.
  */
 export function mayBeLost(space: Space, heads: readonly ChainHead[]): IsLost {
   const theirs = new Map(heads.map(({ origin, seq }) => [origin, seq]))
@@ -185,8 +186,8 @@ interface LosingDelta {
   readonly body: Uint8Array
   readonly localSeq: number
   /**
-   * The deltas that the origin is known to have seen when it wrote this one. May be incomplete, because the log does
-   * not always show what had been seen.
+   * A version vector of what the writer had seen when it wrote this delta. It may omit some origins, because it is
+   * reconstructed from the log.
    */
   readonly seen: ReadonlyVector
 }
@@ -305,8 +306,8 @@ function rescue(
   const sizeOf = ({ key, name, value, removed }: (typeof all)[number]): number =>
     bytesToWrite(key, name, value?.value, removed.length)
   if (space.vector.size > maxOriginsBesideWrites) {
-    // The first delta of an epoch lists every origin. With this many origins, that list fills most of the delta, so
-    // only the smallest cell fits.
+    // With this many origins, the causal context fills most of the new epoch's first delta. Write only the smallest
+    // cell in that delta. Later deltas need not repeat the context.
     const smallest = all.reduce((first, cell, at) => (sizeOf(cell) < sizeOf(all[first] as typeof cell) ? at : first), 0)
     batch = all.splice(smallest, 1)
     write()

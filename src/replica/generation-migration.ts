@@ -20,15 +20,18 @@ import { isSystemKey } from './system-keys.ts'
 const maxDeltas = 10_000
 const maxBytes = 8 * 2 ** 20
 /**
- * A space is not migrated if it has a write older than this. Migrated entries get the migration's timestamp, so old
- * values would appear new. Untuned.
+ * A space is not migrated if it contains a write older than this. Migration gives every value a new timestamp, which
+ * would make old values appear recent. Untuned.
  */
 export const maxMigrationAgeMs: number = 10 * 60_000
 
 export interface SystemKeys {
   /** System keys to migrate. Other system entries are discarded with their generation. */
   readonly moved: readonly string[]
-  /** Entries under this prefix can be neither migrated nor dropped, so a space that has one is not migrated. */
+  /**
+   * A key prefix that prevents migration. Entries under it can be neither migrated nor dropped, so a space that has
+   * such an entry stays in its generation.
+   */
   readonly pinningPrefix: string
 }
 
@@ -38,8 +41,11 @@ interface MigratedSibling {
 }
 
 /**
- * Migrates a space to `generation`. Returns false and changes nothing if other nodes wrote to the space, if it is too
- * old, too large or incomplete, or if too many writes are waiting for the disk.
+ * Moves this node's writes in a space to the newer `generation`, and deletes the old generation. Returns false and
+ * changes nothing if:
+ * - other nodes wrote to the space
+ * - the space is too old or too large, or its log is incomplete
+ * - too many writes are waiting for the disk
  */
 export function migrateToGeneration(
   replica: Replica,
@@ -84,8 +90,8 @@ export function migrateToGeneration(
     }
     if (batch.length > 0) write()
   }
-  // Start a new epoch. List items are identified by dots, and migrated items keep their old ids. Sequence numbers
-  // restart in the new generation, so under the same epoch a new item could get the id of a migrated one.
+  // Start a new epoch, so that new list items cannot get the ids of migrated items. An item's id contains the origin
+  // and sequence number that created it, and sequence numbers restart in the new generation.
   replica.renewSoon()
   return true
 }

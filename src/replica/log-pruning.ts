@@ -12,8 +12,8 @@ export interface Retention {
   /** Above this many bytes the oldest deltas are pruned at any age. */
   readonly retentionBytes: number
   /**
-   * Above this size, the oldest deltas are pruned even if a roster member is missing them and will need a Merkle tree
-   * sync. Defaults to four times `retentionBytes`.
+   * If the logs exceed this size, the oldest deltas are pruned even if a roster member has not received them. That
+   * member must then catch up by a Merkle tree sync. Defaults to four times `retentionBytes`.
    */
   readonly maxBytes?: number
 }
@@ -22,9 +22,8 @@ export interface PruneFrontier {
   /** Reports whether every roster member has stored the log up to this sequence number. */
   isStable(space: Space, log: OriginLog, seq: number): boolean
   /**
-   * Returns the highest sequence number of a log that is safe to prune when the logs are too large. For this node's own
-   * origins, that is the highest one that another node has also stored. For other origins, it is the highest one stored
-   * here.
+   * Returns the highest sequence number that may be pruned when the logs exceed `maxBytes`. A delta that this node
+   * wrote may be pruned only once another node has stored it too. Any other delta may be pruned once it is stored here.
    */
   elsewhere(space: Space, log: OriginLog): number
 }
@@ -36,8 +35,8 @@ interface PruneResult {
 }
 
 /**
- * Each pruning step handles a limited number of deltas. Stripping causal contexts counts towards that limit, at one
- * delta per this many bytes. Untuned.
+ * Each pruning step is limited to a number of deltas. Stripping this many bytes of causal context counts as pruning one
+ * delta. Untuned.
  */
 const contextWeight = 1024
 

@@ -36,8 +36,8 @@ export function leafOf(key: string): number {
 
 const digested = new Writer()
 /**
- * The key and name of the cell that was digested last, and their encoded length. The encoding is reused, because a
- * write digests the old and new siblings of one cell in turn.
+ * Remembers which cell's key and name are already encoded at the start of the `digested` buffer, and how many bytes
+ * they take. A write digests the old and new siblings of the same cell in turn, so that prefix can be reused.
  */
 let digestedKey = ''
 let digestedName = ''
@@ -90,7 +90,10 @@ export class MerkleTree {
   whole = true
   /** Whether every leaf row has been passed to `loadLeaf`. If so, a leaf that is not in memory has no row. */
   #hasAllRows = false
-  /** Whether the leaf rows are known to add up to the root, so that a leaf without a row is certainly empty. */
+  /**
+   * Whether the leaf rows on disk are known to add up to the root. Only then does a missing row prove that a leaf is
+   * empty.
+   */
   #isProven = true
   readonly #space: number
   readonly #rows: RowReader
@@ -136,8 +139,8 @@ export class MerkleTree {
   }
 
   /**
-   * Loads a leaf from a scanned row, at a tenth of the cost of a point read. A leaf already in memory is newer, and is
-   * left unchanged.
+   * Loads a leaf from a row that a range scan returned, which costs a tenth of reading the row by key. Does nothing if
+   * the leaf is already in memory, because that copy is newer.
    */
   loadLeaf(key: Uint8Array, row: Uint8Array): void {
     const leaf = (key.at(-2) as number) * 256 + (key.at(-1) as number)
@@ -154,8 +157,8 @@ export class MerkleTree {
   }
 
   /**
-   * Reports whether the leaf was certainly empty when the tree was loaded. If so, every entry of the leaf has been
-   * written since then.
+   * Reports whether the leaf was certainly empty when the tree was loaded. If so, all entries of the leaf were written
+   * by this process, and the Bloom filter of keys covers them.
    */
   wasInitiallyEmpty(leaf: number): boolean {
     if (!this.#isProven) return false

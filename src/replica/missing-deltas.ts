@@ -1,6 +1,6 @@
 /**
- * The deltas that a peer is missing, in the order in which this node applied them. Any prefix of the list can therefore
- * be sent on its own.
+ * Lists the deltas that a peer is missing, in the order in which this node applied them. That order respects causality,
+ * so the peer can apply any prefix of the list.
  */
 import type { OriginId, ReadonlyVector } from '../crdt/version-vector.ts'
 import type { Run } from '../wire/frame-types.ts'
@@ -12,7 +12,10 @@ interface MissingDeltas {
   readonly runs: readonly Run[]
   readonly sizeBytes: number
   readonly more: boolean
-  /** Some of the deltas have been pruned from the log, so only a Merkle tree sync can help. `runs` is then empty. */
+  /**
+   * True if some of the missing deltas have been pruned from the log. `runs` is then empty, and the peer needs a Merkle
+   * tree sync.
+   */
   readonly below: boolean
 }
 

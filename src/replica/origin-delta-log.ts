@@ -7,8 +7,8 @@
  * - Pruning removes old deltas in segments of 256. Each segment records its size and the time of its last delta, so
  *   pruning need not read the deltas.
  * - A purge replaces a delta with a redacted copy, which is never sent to peers.
- * - A snapshot brings an origin's state without its deltas. The sender includes the earlier chain hashes that it has,
- *   called the *trail*. They reveal a fork if a delta of the losing branch arrives later.
+ * - A snapshot transfers an origin's state without its deltas. The sender includes the chain hashes of the most recent
+ *   deltas, called the *trail*. The receiver can then still detect a fork in that range of sequence numbers.
  */
 import { assert } from '../base/assert.ts'
 import { hash128, lanes } from '../base/encoding/murmur-hash.ts'
@@ -35,8 +35,8 @@ export interface LogEntry {
 }
 
 /**
- * In a log row, this byte marks a purged delta. It follows the `localSeq`, and precedes the redacted copy of the delta.
- * No encoded delta begins with this byte.
+ * Marks a log row that holds a redacted copy of a purged delta. The row consists of the `localSeq`, this byte and the
+ * copy. No encoded delta begins with this byte.
  */
 const purgedTag = 0xc0
 
@@ -104,26 +104,26 @@ export class OriginLog implements Dot {
   /** The number of pending deltas that are in batches being written. */
   #inFlight = 0
   /**
-   * This node's own deltas from the batch just stored. They are about to be sent to peers, and are cached to avoid
-   * reading them back.
+   * A cache of this node's own deltas from the batch that was just stored. They are about to be sent to peers, and the
+   * cache avoids reading them back from disk.
    */
   #outgoing = noBatch
   #segments: GrowingSegment[] = []
   #closed: Segment[] = []
   #toDelete: Segment[] = []
   /**
-   * The value that `storedSeq` returns while a position taken from another replica (see `adopt`) is not yet on disk.
-   * Undefined at all other times.
+   * Overrides `storedSeq` temporarily. `adopt` advances `seq` to another replica's position before that position is on
+   * disk. Until it is, this field holds the sequence number that is really stored. Otherwise it is undefined.
    */
   #storedBefore: number | undefined = undefined
   #isNewHeadFlushed = false
   /**
-   * The chain hashes from before the start of the log, as received with a snapshot. They stay in memory only until they
-   * are on disk. Lookups are rare, so they read the row after that.
+   * Chain hashes that came with a snapshot, for deltas that this log does not contain. They are held here only until
+   * they are written to disk. Later lookups are rare, and read them from disk.
    */
   #trail: Trail | undefined = undefined
   #isTrailFlushed = false
-  /** Set once `dropFirstContext` has run, after which the first delta has no causal context left to strip. */
+  /** Whether `dropFirstContext` has already stripped the causal context from the first delta. */
   #isTrimmed = false
   /**
    * `#purged` holds the redacted copies of purged deltas until they are stored. `#purging` lists the sequence numbers
@@ -223,9 +223,9 @@ export class OriginLog implements Dot {
   }
 
   /**
-   * Shrinks the origin's first delta by removing from its causal context the dots that are also stored in the origin's
-   * anchor (see context-anchors.ts). Only a peer that is missing this delta needs those dots in the delta itself.
-   * Returns the number of bytes freed.
+   * Frees log space by stripping the causal context from the origin's first delta, and returns the number of bytes
+   * freed. Only the dots that are also stored in the origin's anchor row are removed (see context-anchors.ts). The
+   * stripped delta can no longer be sent to peers.
    */
   dropFirstContext(): number {
     this.#isTrimmed = true
@@ -234,8 +234,8 @@ export class OriginLog implements Dot {
     if (row === undefined || row.isPurged || segment === undefined) return 0
     const delta = decodeDelta(this.origin, 1, row.body)
     const context = delta.context.filter(({ origin, seq }) => this.context.anchored(origin) !== seq)
-    // Do not shrink a delta that clears an entry. A shrunken delta is stored in the same format as a purged one, so its
-    // clears would be misread as marking purged entries.
+    // Do not strip a delta that clears an entry. A stripped delta is stored in the same format as a purged delta, and
+    // in that format a clear means that the entry was purged.
     if (delta.clears.length > 0 || context.length === delta.context.length) return 0
     const remainder = encodeDelta({ ...delta, context })
     this.purge(1, remainder)
@@ -283,10 +283,10 @@ export class OriginLog implements Dot {
   }
 
   /**
-   * Replaces the local position in this origin with another replica's, and empties the log.
+   * Jumps to another replica's position in this origin, as when a snapshot is merged, and empties the log.
    *
-   * Pass `isPrefix` if the deltas applied here are a prefix of that replica's history. Without `isPrefix`, the two
-   * histories may differ, so none of the origin's deltas counts as durable any more.
+   * Pass `isPrefix` if the deltas applied here are a prefix of the other replica's history. Otherwise the two histories
+   * may differ, so the origin's durable sequence number is reset to 0.
    */
   adopt(
     { seq, time, context, fork, links }: Omit<Position, 'origin' | 'chain'>,
@@ -357,7 +357,8 @@ export class OriginLog implements Dot {
 
   flush(sink: RowSink): void {
     const { number: space } = this.#history
-    // Delete first: an origin that was rolled back may write the same keys again.
+    // Do the deletions before the writes. After fork recovery has rolled the origin back, this batch may write new rows
+    // under the same keys.
     for (const segment of this.#toDelete) {
       for (let seq = segment.first; seq <= segment.last; seq++) sink.del(this.#logKey(seq))
       sink.del(this.#segmentKey(segment.first))

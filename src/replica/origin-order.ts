@@ -50,8 +50,8 @@ export class Ranks {
   }
 
   /**
-   * Reports whether the set of origins is unchanged since the last call. If it has changed, peers may not know the new
-   * origin yet, and would compute different ranks.
+   * Reports whether the set of origins is unchanged since the last call. Right after a change, ranks are not safe to
+   * send, because a peer that does not know the new origin yet would compute different ranks.
    */
   isUnchanged(): boolean {
     const before = this.#before

@@ -38,9 +38,9 @@ export class Retirement {
   }
 
   /**
-   * Prepares for the current epoch to be retired later, by storing a row with the store's continuity id (see
-   * `Store.continuity`). A later epoch compares the ids to tell whether the store was restored from a copy in between.
-   * Must be called before the current epoch's first budget write is stored.
+   * Stores the current continuity id (see `Store.continuity`) under the current epoch. The id changes if the store is
+   * restored from a copy. If a later epoch finds the same id, it knows that the store has all of this epoch's deltas,
+   * and can retire this epoch. Must be called before the current epoch's first budget write is stored.
    */
   note(): void {
     const { continuity } = this.#config
@@ -50,8 +50,8 @@ export class Retirement {
   }
 
   /**
-   * Records that an epoch has never written and never will, so that it counts as retired. This matters because peers
-   * have heard of the epoch, and may transfer budget rights to it.
+   * Marks an epoch that never wrote and never will as retired. Peers may have transferred budget rights to that epoch,
+   * and this node can take those rights over only from a retired epoch.
    */
   unused(origin: OriginId): void {
     const { continuity } = this.#config
@@ -59,8 +59,9 @@ export class Retirement {
   }
 
   /**
-   * Removes the row that `note` wrote for the current epoch, when that epoch ends. A clone of this process may keep
-   * writing under the epoch, so the local store can no longer be assumed to have all of its deltas.
+   * Removes the continuity id that `note` stored for the current epoch. Called when this process abandons the epoch. A
+   * clone of the process may keep writing under that epoch, so the local store cannot be assumed to have all of its
+   * deltas.
    */
   forget(current: OriginId): void {
     if (this.#isRecorded) this.#replica.putLocal(continuityKey(current), undefined)

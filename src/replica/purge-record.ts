@@ -48,8 +48,8 @@ export const purgeType: CrdtType<PurgeReading> = {
       parameters: ['keys', 'upTo'],
       run(cells, change, args) {
         const seen = args['upTo'] as ReadonlyVector
-        // Write origins as text if they fit in one cell. Earlier versions of Skein cannot read binary origins, and
-        // would treat such a purge as done.
+        // If the version vector fits in one cell, write its origins as text for compatibility. Earlier versions of
+        // Skein cannot read the shorter binary form, and would wrongly consider the purge done.
         const fitsOneCell = 2 * seen.size <= maxItemsPerCell
         const upTo = [...seen].flatMap(([origin, seq]): Value[] => [fitsOneCell ? origin : originToBytes(origin), seq])
         change.put(rootPath, [args['keys'] as Value, upTo.slice(0, maxItemsPerCell)])
@@ -66,7 +66,8 @@ export const purgeType: CrdtType<PurgeReading> = {
       parameters: ['node', 'dots', 'at'],
       run(_, change, args) {
         const dots = (args['dots'] as readonly Dot[]).flatMap(({ origin, seq }) => [origin, seq])
-        // A node may report the same purge twice: after an older data directory is restored, it must purge again.
+        // Include the time, so that a node can report the same purge a second time. A node must purge again after it is
+        // restored from an older data directory.
         change.put(pathOf([args['node']]), [args['at'] as number, ...dots])
         return undefined
       },

@@ -85,9 +85,9 @@ export function* purgeLog(space: Space, { keys, upTo }: Purge): Generator<number
 }
 
 /**
- * Returns a copy of a delta without its reason and without its writes to the purged entries. The copy keeps the time,
- * chain hash, causal context, agent, and the writes to other entries. It marks each purged entry with a clear
- * operation, which is never applied.
+ * Returns a redacted copy of a delta, without its reason and without its writes to the purged entries. The copy keeps
+ * the time, chain hash, causal context, agent, and the writes to other entries. To record which entries were purged,
+ * the copy contains a clear for each of them. These clears are only markers and are never applied.
  */
 function remainder(delta: Delta, purged: ReadonlySet<string>): Uint8Array {
   const touched = new Set(delta.writes.filter(({ key }) => purged.has(key)).map(({ key }) => key))

@@ -13,7 +13,10 @@ import type { Space } from './space.ts'
 export class ReadSnapshot {
   readonly #space: Space
   readonly #rows: RowReader
-  /** A cached entry with a later version was changed or loaded after this view was created. */
+  /**
+   * The in-memory version number at the creation of this view. A cached entry with a higher number was changed or
+   * loaded later, so the view must not use it.
+   */
   readonly #version: number = nextVersion()
   /** Copies of the entries that had changes not yet on disk when this view was created, sorted by key. */
   readonly #unstored: readonly StoredEntry[]

@@ -81,7 +81,10 @@ const encoder = new TextEncoder()
  */
 const minLongNumber = 0x7fff
 
-/** Cached views of the start of a reused buffer: creating a typed array costs more than copying a short row. */
+/**
+ * Caches subarray views of the first n bytes of a reused buffer. Creating a new view for each row would cost more than
+ * copying a short row.
+ */
 export class Views {
   #of: Uint8Array | undefined
   #views: (Uint8Array | undefined)[] = []

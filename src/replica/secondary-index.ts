@@ -29,19 +29,19 @@ export type IndexTerm = {
   readonly value: Value
   /** The term's contribution to the sum that the index keeps for this value. */
   readonly amount?: number
-  /** Stored with the term, and not indexed. */
+  /** Extra data that is stored with the term but not indexed. */
   readonly data?: Value
 }
 
 export interface IndexDefinition {
   /** Identifies the definition across restarts. It must change whenever `terms` would give other results. */
   readonly signature: string
-  /** Only entries whose keys begin with this are indexed, and no system entries. */
+  /** Only entries whose keys begin with this prefix are indexed. System entries are never indexed. */
   readonly prefix: string
   /**
-   * Returns the part of an entry that a cell (see `cellKey`) belongs to, or undefined if the index ignores the cell. An
-   * index divides an entry into parts and indexes each separately, so that appending to a long log does not read the
-   * whole log. The empty string means the entry as a whole.
+   * Maps a cell (given by its `cellKey`) to the name of the entry's part that contains it, or to undefined if the index
+   * ignores the cell. Each part of an entry is indexed separately, so that appending to a long log, for example, does
+   * not re-read the whole log. The empty string means the entry as a whole.
    */
   partOf(cell: string): string | undefined
   /**
@@ -65,7 +65,10 @@ const emptyHead: Head = [0, '0', null]
 const keys = new KeyWriter()
 const billion = 1_000_000_000
 
-/** An amount in billionths. Sums of these are exact, so they do not depend on the order of the changes. */
+/**
+ * Converts an amount to an integer number of billionths. Integer sums are exact, so they do not depend on the order of
+ * the changes.
+ */
 export function fixedPoint(amount: number): bigint {
   const whole = Math.trunc(amount)
   return BigInt(whole) * BigInt(billion) + BigInt(Math.round((amount - whole) * billion))
@@ -90,7 +93,7 @@ export function indexKey(space: number, index: number): Uint8Array {
 export class SecondaryIndex {
   readonly number: number
   readonly definition: IndexDefinition
-  /** Whether every entry has been indexed. Until then, lookups return a subset of the postings, all of them valid. */
+  /** Whether every entry has been indexed. Until then, lookups return correct but possibly incomplete results. */
   isBuilt = false
   readonly #prefix: string
   readonly #rows: RowReader
@@ -144,8 +147,8 @@ export class SecondaryIndex {
   }
 
   /**
-   * Re-indexes one part of an entry from its current content. If `forget` is set, `definition.terms` is not told which
-   * terms the part was indexed under before.
+   * Re-indexes one part of an entry from its current content. Normally `definition.terms` receives the part's previous
+   * terms, and may keep some of them. If `forget` is set, it receives an empty list instead.
    */
   update(entry: Entry, part: string, forget: boolean): TermsChange {
     const posting = [entry.key, part] as const

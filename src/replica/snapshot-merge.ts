@@ -8,14 +8,14 @@
  * in two ways:
  *
  * - `advance` walks over all entries in key order, in bounded steps. All entries up to its cursor are merged.
- * - An entry beyond the cursor is merged when it is first used. A marker row, written in the same batch as the entry,
- *   prevents a second merge.
+ * - An entry beyond the cursor is merged early, when it is first used. A marker row, written in the same batch as the
+ *   entry, prevents a second merge.
  *
- * If the snapshot has no cells for an entry, a second merge is harmless: it removes only values that the snapshot's
- * version vector covers, never later writes. Such an entry therefore gets no marker, except under the `reconcile` rule.
+ * An entry that is absent from the snapshot needs no marker, except under the `reconcile` rule. Merging it twice is
+ * harmless, because the merge removes only values that the snapshot's version vector covers, never later writes.
  *
- * The Merkle tree is updated as entries are merged. Until the walk completes, its root corresponds to no version
- * vector, and the space is catching up.
+ * The Merkle tree is updated as entries are merged. Until the walk completes, the Merkle root does not match the
+ * version vector, and the space reports `catchingUp`.
  */
 import { compareBytes, compareUtf8, equalBytes } from '../base/encoding/bytes.ts'
 import { Reader, Writer } from '../base/encoding/msgpack.ts'
@@ -76,8 +76,8 @@ export interface SpaceState {
 }
 
 /**
- * A request to capture the state of a space when the next batch is written. It is made by a reader that needs a state
- * that matches the rows on disk.
+ * A request to capture the state of a space when the next batch is written. A reader that scans the space's rows uses
+ * it to get the version vector and Merkle root that match those rows.
  */
 export interface PendingCheckpoint {
   state: SpaceState | undefined
@@ -119,11 +119,11 @@ function replaceRule(theirVector: ReadonlyVector): MergeRule {
 }
 
 /**
- * Returns the merge rule for cells that differ although both replicas are intact and have seen the same deltas. A bug
- * may have lost a sibling on either side, so a missing sibling is not treated as removed.
+ * Returns the merge rule for cells that differ although both replicas are intact and have seen the same deltas. Only a
+ * bug can cause that. Either side may have lost a sibling, so a missing sibling is not treated as removed.
  *
- * Siblings that both sides have are kept. Among the siblings that only one side has, the rule picks the winner, and
- * keeps it unless an already kept sibling is newer. Both replicas thus arrive at the same cells.
+ * The rule keeps all siblings that both sides have. Of the siblings that only one side has, it keeps the winner,
+ * provided that this winner also beats the common siblings. Both replicas thus arrive at the same cells.
  */
 function reconcileRule(seen: ReadonlyVector): MergeRule {
   return (mine, theirs, _, name) => {
@@ -133,7 +133,8 @@ function reconcileRule(seen: ReadonlyVector): MergeRule {
       ...theirs.filter((other) => !mine.some((own) => isSame(own, other))),
     ]
     const type = name.charCodeAt(0)
-    // The two sides may hold different values under the same dot. Break that tie by sorting the greater value first.
+    // Pick the winner among the siblings that only one side has. If both sides hold different values under the same
+    // dot, the sort makes the greater value win on both sides.
     const best = winningSibling(
       type,
       disputed.sort((a, b) => compareSiblings(b, a) || compareBytes(b.value, a.value)),
@@ -156,7 +157,10 @@ export interface SnapshotCommit {
   readonly theirs: ReadonlyVector
   readonly ranges: LeafRanges
   readonly lastKeys: readonly string[]
-  /** The amount by which the merge must change each 32-bit word of the Merkle root, if known. */
+  /**
+   * The change that the merge is expected to make to each 32-bit word of the Merkle root, if known. It is used to
+   * verify the merge.
+   */
   readonly expectedSum: Sum | undefined
   readonly rule: (typeof rules)[number]
 }
@@ -164,8 +168,8 @@ export interface SnapshotCommit {
 /** The ways to combine local cells with a snapshot's cells. Rows on disk identify a rule by its index in this list. */
 const rules = ['join', 'replace', 'reconcile'] as const
 /**
- * The maximum number of entries that a merge reports as having differed although both replicas had seen the same
- * deltas. Untuned; more than an operator would inspect.
+ * The maximum number of keys kept in `reconciled`, the list of entries that differed for no known reason. Untuned; more
+ * than an operator would inspect.
  */
 const maxReportedEntries = 1_000
 
@@ -185,8 +189,8 @@ export class SnapshotMerge {
   /** Keys of entries that differed although both sides had seen the same deltas. */
   readonly reconciled: string[] = []
   /**
-   * Keys beyond `#cursor` whose entries were merged early, since the last flush. The next flush writes a marker row for
-   * each, so that it is not merged again.
+   * The keys of entries that were merged on first use, ahead of `#cursor`, since the last flush. The next flush writes
+   * a marker row for each, so that the entry is not merged again.
    */
   readonly #markersToWrite = new Set<string>()
   readonly #markersToDelete = new Set<string>()
@@ -223,9 +227,10 @@ export class SnapshotMerge {
     entry.snapshotMerge = this
     const { rule } = this.#commit
     if (changed && rule === 'reconcile' && this.reconciled.length < maxReportedEntries) this.reconciled.push(entry.key)
-    // Decide whether the entry needs a marker row that prevents a second merge. Repeating a join that changed nothing
-    // is harmless. Repeating the `replace` or `reconcile` rule could restore values that have been superseded since, or
-    // drop a newer conflict.
+    // Decide whether the entry needs a marker row, which prevents merging it twice. No marker is needed if an ordinary
+    // join changed nothing. A marker is needed if the snapshot has cells for the entry under the `replace` rule,
+    // because a second merge could restore overwritten values. Under `reconcile`, a second merge could drop a newer
+    // concurrent value.
     const mayRepeat = theirs.size === 0 && rule !== 'reconcile'
     if (!changed && (rule === 'join' || mayRepeat)) return
     if (this.#remainingSum !== undefined) {
@@ -333,7 +338,7 @@ export class SnapshotMerge {
     return undefined
   }
 
-  /** Whether the merged Merkle root differs from the one that the snapshot announced. False if it announced none. */
+  /** Whether the Merkle root after the merge differs from the expected root. False if the expected root is unknown. */
   get hasRootMismatch(): boolean {
     return this.#remainingSum?.some((lane) => lane !== 0) === true
   }

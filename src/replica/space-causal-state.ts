@@ -32,20 +32,20 @@ export class History implements Omit<SpaceBase, 'agents'> {
   readonly vector: Vector = new Map()
   readonly ranks: Ranks = new Ranks(this.vector)
   /**
-   * Like the version vector, except that an origin closed by a fork maps to Infinity. All dots of a closed origin thus
-   * count as seen.
+   * A view of the version vector for checking a delta's dependencies. An origin that was closed after a fork maps to
+   * Infinity, so that no delta waits for a dot of that origin.
    */
   readonly reach: Seen = {
     get: (origin) => (this.logs.get(origin)?.fork === undefined ? this.vector.get(origin) : Infinity),
   }
   /**
-   * For each of this node's origins, including earlier epochs, the first sequence number that must not be sent because
-   * it is not yet on disk.
+   * For each origin of this node, including earlier epochs, the first sequence number that is not on disk yet. Deltas
+   * from that number on must not be sent to peers.
    */
   readonly unpersistedFrom: Map<OriginId, number> = new Map()
   /**
-   * Version vectors of snapshots that are being sent. Deltas beyond them are not pruned, because the peers will request
-   * them next.
+   * The version vectors of snapshots that are being sent to peers. Deltas newer than such a snapshot must not be
+   * pruned, because the peer will request them next.
    */
   readonly pins: Set<ReadonlyVector> = new Set()
   /**
@@ -68,8 +68,8 @@ export class History implements Omit<SpaceBase, 'agents'> {
    */
   readonly #advancedSinceWrite = new Set<OriginId>()
   /**
-   * A copy of the version vector as a `Context`, for fast comparisons. The copy is out of date for the origins in
-   * `#advanced`.
+   * The version vector in the form of a `Context`, which can be compared quickly. It is updated lazily: `#advanced`
+   * lists the origins whose values in it are out of date.
    */
   #context: Context = Context.none
   readonly #advanced = new Set<OriginId>()
@@ -119,8 +119,8 @@ export class History implements Omit<SpaceBase, 'agents'> {
   }
 
   /**
-   * Recomputes which origins have advanced since the last delta of the origin `own`, because that set is not persisted.
-   * Must be called before a node resumes an origin.
+   * Rebuilds `#advancedSinceWrite`, the set of origins with deltas that `own` had not seen at its last write. The set
+   * is not persisted, so a node must call this before it resumes writing under an earlier origin.
    */
   recomputeAdvanced(own: OriginId): void {
     const context = this.logs.get(own)?.context
@@ -131,8 +131,8 @@ export class History implements Omit<SpaceBase, 'agents'> {
   }
 
   /**
-   * Returns what `origin` had not seen when it wrote its last delta. For each other origin with such deltas, the result
-   * has the first unseen sequence number.
+   * Returns the deltas on this replica that `origin` had not seen when it wrote its last delta. Each item is another
+   * origin and its first unseen sequence number.
    */
   unseenBy(origin: OriginId): readonly (readonly [origin: OriginId, from: number])[] {
     const { vector, origins } = this
@@ -178,7 +178,8 @@ export class History implements Omit<SpaceBase, 'agents'> {
 
   ready(delta: Delta): boolean {
     if (delta.seq !== (this.reach.get(delta.origin) ?? 0) + 1) return false
-    // Check the plain version vector first. It usually covers the dot, and needs one lookup where `reach` needs two.
+    // Check `vector` before `reach`, as an optimization. `vector` usually covers the dot, and takes one lookup instead
+    // of two.
     for (const dot of delta.context) if (!covers(this.vector, dot) && !covers(this.reach, dot)) return false
     return true
   }
@@ -245,7 +246,8 @@ export class History implements Omit<SpaceBase, 'agents'> {
   /** Writes the changed rows. Returns each changed log with its current sequence number. */
   flush(sink: RowSink): (readonly [log: OriginLog, seq: number])[] {
     if (!this.#isSwept) {
-      // Delete unused anchors (see context-anchors.ts) only in the first flush after opening. Few become unused later.
+      // Delete the unused anchor rows, which store causal contexts (see context-anchors.ts). This is done only in the
+      // first flush after opening, because few anchors become unused later.
       this.#isSwept = true
       this.anchors.sweep(
         Array.from(this.logs.values(), ({ context }) => context.anchor),
@@ -271,7 +273,8 @@ export class History implements Omit<SpaceBase, 'agents'> {
   }
 
   /**
-   * Registers a log whose rows were read when the replica opened. Rows that the store returns may not be durable yet.
+   * Registers a log that was read from disk when the replica opened. The log does not count as durable yet, because the
+   * store may have returned rows that were never synced.
    */
   loaded(log: OriginLog): void {
     this.logBytes += log.bytes

@@ -1,7 +1,7 @@
 /**
- * Tracks the deleted spaces of a replica. The row of a deleted space remains as its tombstone. Its other rows are
- * removed, but not while they may hold writes that the deleting node had not seen: those are rescued first
- * (node/machine/deleted-space-rescue.ts).
+ * Tracks the deleted spaces of a replica. A deleted space keeps one row as its tombstone, and its other rows are
+ * removed. If this replica has writes that the deleting node had not seen, the removal waits until those writes have
+ * been saved elsewhere (node/machine/deleted-space-rescue.ts).
  */
 import { Reader, encodeValue, tryDecodeValue, type Writer } from '../base/encoding/msgpack.ts'
 import { asList } from '../base/encoding/value.ts'
@@ -54,8 +54,8 @@ export class Deletions<Space extends DeletedSpace> {
   }
 
   /**
-   * Remembers what the deleting node had seen of a space, so that this version vector can be forwarded to peers. It is
-   * kept in memory only. Used when this node has no writes to save from the deleted space.
+   * Remembers the version vector of the node that deleted a space, so that it can be forwarded to peers. The vector is
+   * kept in memory only. Use this instead of `add` if this node has no writes of its own to save from the space.
    */
   learn(space: SpaceId, seen: ReadonlyVector): void {
     this.#seen.set(space, seen)
@@ -66,8 +66,8 @@ export class Deletions<Space extends DeletedSpace> {
   }
 
   /**
-   * Reports that the writes which the deleting node had not seen have been saved, so that the space's rows may be
-   * removed. Batches are stored in order, so the removal cannot reach the disk before the saved values do.
+   * Allows the rows of a deleted space to be removed. Call this after saving the writes that the deleting node had not
+   * seen. Batches are stored in order, so the saved values reach the disk before the removal does.
    */
   rescued(space: Space): void {
     this.unrescued.delete(space)

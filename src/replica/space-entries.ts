@@ -1,4 +1,6 @@
-/** The in-memory entries of a space, and what is known about the rows of evicted entries. */
+/**
+ * The entries of a space. Loads entries on demand, holds the cached ones, and tracks which keys may have rows on disk.
+ */
 import { compareUtf8 } from '../base/encoding/bytes.ts'
 import type { RowReader, RowSink } from '../base/row-interfaces.ts'
 import type { OriginId } from '../crdt/version-vector.ts'
@@ -24,8 +26,8 @@ export class Entries implements EntryOwner {
   /** The most recently requested entry, which is usually requested again. */
   #latest: StoredEntry | undefined = undefined
   /**
-   * A Bloom filter of the keys that may have rows on disk. Keys stored before the space was loaded may be missing from
-   * it, so a negative answer is trusted only in two cases:
+   * A Bloom filter of the keys that have rows on disk. It starts empty when the space is loaded, so it may lack older
+   * keys. A negative answer is therefore trusted only in two cases:
    *
    * - The key's Merkle leaf was empty when the space was loaded.
    * - The key is a system key, and `markSystemKeysComplete` has been called.

@@ -25,8 +25,8 @@ import { isSystemKey } from './system-keys.ts'
  */
 export interface IndexObserver {
   /**
-   * Called when a part of an entry has been indexed, after a change or during a scan. Not called if the part has no
-   * index terms either before or after.
+   * Called when a part of an entry has been indexed, after a change or during a scan. It is called only if the part had
+   * or now has at least one index term.
    */
   indexed(index: SecondaryIndex, key: string, change: TermsChange, isScanned: boolean): void
   /** An entry was created, or lost its last cell. */
@@ -206,8 +206,8 @@ export class SpaceIndexes {
   }
 
   /**
-   * Re-indexes a purged entry from its current content only. An index definition may carry terms over from an entry's
-   * earlier states, and those terms could retain purged values.
+   * Re-indexes a purged entry from its current content alone. A normal update may keep index terms from the entry's
+   * earlier states, and such terms could still contain purged values.
    */
   forget(key: string): void {
     const covering = this.#indexes.filter(({ definition }) => key.startsWith(definition.prefix))

@@ -75,8 +75,8 @@ export class Space implements SpaceBase {
   /** The causal buffer: deltas that arrived before their dependencies. */
   readonly causalBuffer: CausalBuffer
   /**
-   * Nodes that reported replicating the space. A deletion of the space is accepted only from these nodes, and from
-   * nodes that wrote to the space.
+   * The nodes that have reported replicating the space. Only these nodes, and nodes that wrote to the space, are
+   * allowed to delete it.
    */
   readonly replicaSet: Set<string> = new Set()
   deleted = false
@@ -92,8 +92,8 @@ export class Space implements SpaceBase {
   /** A committed snapshot that has not been merged into all entries yet. */
   snapshotMerge: SnapshotMerge | undefined = undefined
   /**
-   * A request for a version vector and Merkle root that match the rows on disk. A reader sets it before it scans the
-   * space's rows, and the next flush fills it in.
+   * Set by a reader that is about to scan the space's rows. The next flush fills in the version vector and Merkle root
+   * that match the rows on disk.
    */
   checkpoint: PendingCheckpoint | undefined = undefined
   /** Snapshot transfers that were abandoned. The next flush deletes their temporary rows. */
@@ -241,8 +241,8 @@ export class Space implements SpaceBase {
   }
 
   /**
-   * Whether a snapshot is being fetched or merged. The contents then do not match the version vector, so this replica
-   * must not claim to equal another.
+   * Whether a snapshot is being fetched or merged. During that time the cells do not match the version vector, so the
+   * Merkle root must not be compared with a peer's.
    */
   get catchingUp(): boolean {
     return this.target !== undefined || this.snapshotMerge !== undefined
@@ -253,8 +253,8 @@ export class Space implements SpaceBase {
   }
 
   /**
-   * Records that `node` replicates the space. `isFirst` means that this is the first message on the link to `node`. If
-   * the set is full, such a message makes `node` replace the oldest member, and any other message is ignored.
+   * Adds `node` to `replicaSet`. If the set is full, `node` replaces the oldest member, but only if `isFirst` is true.
+   * `isFirst` means that the report was the first message on the link to `node`.
    */
   addReplica(node: string, isFirst: boolean): void {
     const { replicaSet } = this
@@ -307,8 +307,9 @@ export class Space implements SpaceBase {
   }
 
   /**
-   * Compares each Merkle leaf with its digest as recomputed from the entry rows (`leafOfRows`), and returns the
-   * differences. Also discards the in-memory entries. All changes to the space must already be on disk.
+   * Finds the Merkle leaves that do not match the entry rows, and returns the correction for each. `leafOfRows` returns
+   * a leaf's digest as recomputed from the rows. Also discards the cached entries. All changes to the space must
+   * already be on disk.
    */
   corrections(leafOfRows: (leaf: number) => Sum): LeafCorrection[] {
     const corrections: LeafCorrection[] = []

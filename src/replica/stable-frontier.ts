@@ -1,7 +1,7 @@
 /**
- * Tracks the stable frontier: the deltas that every member of the operator's roster has durably applied. No member
- * needs those deltas to catch up, so they may be pruned from the log. An earlier epoch of a node counts as finished
- * (see origin-retirement.ts) once all its deltas are within the frontier.
+ * Tracks the stable frontier: the set of deltas that every member of the roster has on disk. No member needs those
+ * deltas to catch up, so they may be pruned from the log. The frontier also shows when all members agree on the last
+ * delta of one of this node's earlier epochs (see origin-retirement.ts).
  *
  * The frontier is derived from the members' durability reports. It is not persisted, so after a restart it does not
  * advance until every member has reported.
@@ -96,8 +96,8 @@ export class StableFrontier {
   }
 
   covers(space: SpaceId, { origin, seq }: Dot): boolean {
-    // Stop at the first member that lacks the dot, which is usually the first one checked. The roster is in the order
-    // in which members were met, and the earliest ones tend to have been unreachable longest.
+    // `every` stops at the first member that lacks the dot, which is usually early in the list. The roster lists the
+    // oldest members first, and those are the most likely to be long gone.
     return this.#roster.every((node) => this.storedBy(space, node, origin) >= seq || !this.#waitsFor(node, space))
   }
 

@@ -14,7 +14,7 @@
 import { maxAheadMs } from '../crdt/hybrid-clock.ts'
 import type { NodeId } from '../wire/frame-types.ts'
 
-/** After a peer disconnects, its clock is still used for this many calls of `expirePeers`, about a minute. Untuned. */
+/** How many calls of `expirePeers` a disconnected peer's clock offset is kept for. That is about a minute. Untuned. */
 const maxMissedChecks = 12
 
 interface PeerClock {
@@ -26,9 +26,9 @@ interface PeerClock {
 
 export class WallClock {
   readonly #peers = new Map<NodeId, PeerClock>()
-  /** How far the local clock has been stepped forward since it last agreed with the peers. */
+  /** The total of the local clock's jumps since the clock last agreed with the peers. Positive means forward. */
   #steppedMs = 0
-  /** How far the local clock has been stepped forward since startup. */
+  /** The total of the local clock's jumps since startup. Positive means forward. */
   #totalSteppedMs = 0
   #correctionMs = 0
 
@@ -37,8 +37,8 @@ export class WallClock {
   }
 
   /**
-   * Returns the current time on whichever clock, local or a peer's, is furthest behind. Used for timed deletions, so
-   * that a clock running ahead cannot trigger one prematurely.
+   * Returns the current time according to the slowest known clock, whether local or a peer's. Timed deletions use this
+   * time, so that a clock that runs ahead cannot trigger a deletion too early.
    */
   earliest(hostMs: number): number {
     return hostMs + Math.min(0, this.#correctionMs, ...[...this.#peers.values()].map(({ aheadMs }) => aheadMs))

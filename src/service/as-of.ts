@@ -13,8 +13,8 @@ const maxDateMs = 8.64e15
  */
 const maxViews = 2
 /**
- * How long an unused point-in-time view stays open. A user interface makes several requests for the same point in time,
- * and more after the user has read the results. Untuned.
+ * How long an unused point-in-time view stays open. It is kept because a user interface typically requests the same
+ * point in time again, for example after the user has read the first results. Untuned.
  */
 const idleTimeoutMs = 30_000
 

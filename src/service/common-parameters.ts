@@ -56,7 +56,8 @@ export const writeConcernParameters: FieldsOf<Pick<WriteRequest, 'durability' | 
     ...string,
     pattern: waitPattern,
     examples: ['durable', 'peers:2'],
-    description: 'The write concern: `durable` (default), `none`, `peers:k` (on the disks of k peers) or `all`.',
+    description:
+      'The write concern: `durable` (default), `none`, `peers:k` (on the disks of k peers), `alive` (of all reachable peers) or `all` (of all members, even those that are down).',
   },
   'timeoutMs?': timeoutMs,
 }

@@ -4,8 +4,9 @@ import type { SpaceTasks } from '../node/tasks/dispatcher-driver.ts'
 import type { Service } from './service.ts'
 
 /**
- * Returns the task state of a space, or undefined if the space has no tasks. A node starts tracking a space's tasks on
- * first use, so this checks for a task entry first: a report must not start that tracking for every space.
+ * Returns the task state of a space, or undefined if the space has no tasks. A node starts tracking a space's tasks
+ * when they are first accessed. This function first checks that a task entry exists, so that a report over all spaces
+ * does not start that tracking for every space.
  */
 export async function existingTasksOf({ node }: Service, name: string): Promise<SpaceTasks | undefined> {
   const space = node.replica.find(name)

@@ -98,8 +98,8 @@ export class Slots {
 
   /**
    * Takes slots for a caller, and returns a function that releases them. If too few slots are free, they are reclaimed
-   * from the caller that holds the most, whose `evict` callback is then called. Throws if no other caller holds more
-   * slots than this caller would after taking them.
+   * from the caller that holds the most, whose `evict` callback is then called. Throws instead if this caller would
+   * then hold at least as many slots as any other caller.
    */
   take(caller: string, evict: () => void, slots: number = 1): () => void {
     const quota = this.#quota

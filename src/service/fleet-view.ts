@@ -9,7 +9,12 @@ import { durationText } from '../base/text/format.ts'
 import type { Value } from '../base/encoding/value.ts'
 import { covers, type Dot } from '../crdt/version-vector.ts'
 import type { Space } from '../replica/space.ts'
-import type { MemberComparison, SpaceLag, SyncReport as FleetReport } from '../node/fleet/replication-progress.ts'
+import type {
+  MemberComparison,
+  ReachOptions,
+  SpaceLag,
+  SyncReport as FleetReport,
+} from '../node/fleet/replication-progress.ts'
 import type { JournalName } from '../node/history/journal.ts'
 import type { SkeinNode } from '../node/node.ts'
 import type { PeerStatus } from '../node/fleet/peer-status.ts'
@@ -55,7 +60,7 @@ export class FleetView {
     this.#node = node
     this.#closing = closing
     this.isJoining = !node.isPointInTime && (node.hasSeeds || node.replica.frontier.roster.length > 0)
-    // A failed join, as when the node closes in the meantime, also ends the joining state.
+    // Clear `isJoining` whether the join succeeds or fails. It can fail if the node closes in the meantime.
     const ended = (): void => void (this.isJoining = false)
     if (this.isJoining) void this.#join().then(ended, ended)
   }
@@ -72,7 +77,7 @@ export class FleetView {
       )
     let isWaiting = (await succeeds(fleet.awaitFirstPeer({ timeoutMs: joinTimeoutMs, signal }))) || fleet.awaitsReports
     while (isWaiting && !signal.aborted && this.#node.status().state !== 'closed')
-      isWaiting = !(await succeeds(this.#node.synced({ signal }))) && isMissingData()
+      isWaiting = !(await succeeds(this.#node.synced({ peers: 'alive', signal }))) && isMissingData()
   }
 
   /**
@@ -128,27 +133,38 @@ export class FleetView {
   }
 
   /**
-   * Resolves once the given number of peers have the version on disk, or on timeout. `all` means the live, reachable
-   * members that replicate the space. Rejects with `closed` if the server closes.
+   * Resolves once the given number of peers have the version on disk, or on timeout. Rejects with `closed` if the server closes.
    */
   async reached(
     name: string,
     dots: readonly Dot[],
-    target: { readonly peers: number } | 'all',
+    target: { readonly peers: number } | 'all' | 'alive',
     timeoutMs: number,
   ): Promise<Reached> {
     const space = this.#find(name)
     const { fleet } = this.#node
-    const peers = target === 'all' ? target : target.peers
-    let met = true
+    const peers = typeof target === 'string' ? target : target.peers
     try {
       await fleet.reached(space, dots, { peers, timeoutMs, signal: this.#closing })
+      return { met: true, ...fleet.visibility(space, dots) }
     } catch (error) {
       this.#closing.throwIfAborted()
       if (!(error instanceof SkeinError) || error.code !== 'replication_timeout') throw error
-      met = false
+      const { reached, missing } = error.details as Pick<Reached, 'reached' | 'missing'>
+      return { met: false, reached, missing }
     }
-    return { met, ...fleet.visibility(space, dots) }
+  }
+
+  /** Waits like `node.synced()`, for the spaces that pass the filter. */
+  async synced(includes: (space: string) => boolean, options: ReachOptions): Promise<void> {
+    const { fleet, replica } = this.#node
+    const wait = { ...options, signal: AbortSignal.any([this.#closing, options.signal ?? this.#closing]) }
+    try {
+      await fleet.synced(() => replica.spaces.filter(({ name }) => includes(name)), wait)
+    } catch (error) {
+      this.#closing.throwIfAborted()
+      throw error
+    }
   }
 
   barrier(name: string, timeoutMs: number): Promise<readonly string[]> {
@@ -180,7 +196,8 @@ function peerAsOf(
   atMs: number,
   name: Value | undefined,
 ): PeerView {
-  // The journal holds the number of changes that the peer is missing, or the negated start time of its outage.
+  // The journal encodes a peer's state as one number. A value of 0 or more is the number of changes that the peer is
+  // missing. A negative value means that the peer was unreachable, and is the negated start time of that outage.
   const missing = Number(value)
   return {
     node,
@@ -188,6 +205,7 @@ function peerAsOf(
     address: undefined,
     state: missing < 0 ? 'dead' : 'alive',
     lastSeenAgoMs: missing < 0 ? atMs + missing : 0,
+    unreachableForMs: missing < 0 ? atMs + missing : undefined,
     missing: { locally: 0, onPeer: Math.max(0, missing) },
     nameCollisions: [],
     unreplicatedSpaces: 0,

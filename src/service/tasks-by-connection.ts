@@ -28,7 +28,7 @@ export class ConnectionTasks {
     const { task } = response as { readonly task?: { readonly id: string; readonly attempt: string } }
     if (task === undefined) return
     this.#running.set(task.attempt, { space: args['space'] as string, id: task.id })
-    // The connection has already closed, so no worker received the task.
+    // If the connection has already closed, the worker never received this task, so release it.
     if (this.#isDisconnected) this.leave()
   }
 

@@ -1,8 +1,8 @@
 /**
- * Detects batches that have vanished from the database. Every batch writes one extra row that describes the batch,
- * including a hash that chains from the previous batch. Only the most recent of these rows are retained. When a store
- * opens, they must have no gaps, no older row may remain, and each must chain from its predecessor. The header of
- * level.ts explains what this check proves.
+ * Detects write batches that have vanished from the database. Every batch writes one extra row that describes the
+ * batch, including a hash that chains from the previous batch's row. Only the most recent of these rows are retained.
+ * When a store opens, it checks that their numbers have no gaps, that no older row remains, and that each hash follows
+ * from the previous row. The header of level.ts explains what this check proves.
  */
 import { equalBytes } from '../base/encoding/bytes.ts'
 import { checksum32, hash128, lanes } from '../base/encoding/murmur-hash.ts'
@@ -17,8 +17,7 @@ import { reservedByte } from './store-interface.ts'
 export const WINDOW_BATCHES = 1024
 
 /**
- * The second key byte of a row that describes a batch. In the store's own rows, which begin with `reservedByte`, this
- * byte gives the kind of row.
+ * Identifies the rows that describe batches. The key of such a row is `reservedByte`, this byte, and the batch number.
  */
 const BATCH_ROW = 0x01
 const BATCH_KEY_BYTES = 10

@@ -23,7 +23,9 @@ import { asFields, tryParseJson } from '../base/encoding/value.ts'
 import { readMark } from './high-water-mark.ts'
 
 const PRODUCT = 'skein'
-/** Increased when older versions cannot read what this one writes. */
+/**
+ * The version of the on-disk format. Increase it when older Skein releases can no longer read what this release writes.
+ */
 const FORMAT_VERSION = 1
 const CHECK_SEED = 0x736b6569 // "skei"
 
@@ -39,7 +41,7 @@ export const names = {
   identityNew: 'identity.key.new',
   tokens: 'tokens.json',
   operatorToken: 'operator.token',
-  /** The directory of the agent processes on this host. Processes that were started without a node use it too. */
+  /** The subdirectory for the agent processes on this host. Processes that were started without a node also use it. */
   agents: 'agents',
   log: 'node.log',
   starting: 'starting',
@@ -49,12 +51,15 @@ export const names = {
 
 const ownNames: ReadonlySet<string> = new Set(Object.values(names))
 /**
- * The files that hold access tokens. They may exist before the first start. When a corrupt data directory is
- * quarantined, they are copied to its replacement, because a directory without tokens gives access to every user of the
- * host.
+ * The files that hold access tokens. They may exist before the node's first start. When a corrupt data directory is
+ * quarantined, they are copied to the new directory, because a directory without tokens would give every user of the
+ * host access.
  */
 const accessFiles: readonly string[] = [names.tokens, names.operatorToken]
-/** The names that a directory may contain before its `format` file exists. Some are left by a crash during creation. */
+/**
+ * The file names that may exist in a directory that is not yet a Skein store, that is, has no `format` file. Some of
+ * these files are left by a crash while the store is being created.
+ */
 const namesBeforeFormat: ReadonlySet<string> = new Set([
   names.formatNew,
   names.lock,
@@ -105,9 +110,9 @@ export async function inspectDirectory(dir: string): Promise<'new' | 'ours'> {
 }
 
 /**
- * Builds the content of the `format` file: one line of JSON that ends with the checksum of everything before it. Every
- * later version must keep the checksum, so that a flipped digit is not mistaken for a newer version. The content
- * includes a random id, which lets restore-detection-mark.ts tell stores apart.
+ * Builds the content of the `format` file: one line of JSON that ends with a checksum of the preceding text. Later
+ * versions must keep the checksum, so that a corrupt version number is not mistaken for a newer format. The content
+ * includes a random id, by which restore-detection-mark.ts tells stores apart.
  */
 export function formatText(version: number, created: string): string {
   const body = JSON.stringify({ product: PRODUCT, version, created, id: crypto.randomUUID() }).slice(0, -1)
@@ -155,8 +160,9 @@ export async function makeDirectory(dir: string): Promise<void> {
 }
 
 /**
- * Reports whether every user of the host can open the files in `dir`. LevelDB makes its files world-readable, so only a
- * directory along the path can keep others out. Windows has a different permission model, which Node cannot read.
+ * Reports whether every user of the host can open the files in `dir`. LevelDB makes its files world-readable, so the
+ * answer depends on the permissions of `dir` and its ancestors. Always false on Windows, whose permissions Node cannot
+ * read.
  */
 export function isOpenToOthers(dir: string): boolean {
   if (process.platform === 'win32') return false

@@ -6,11 +6,11 @@
  * microseconds, and keeps the file exact if only the process dies.
  *
  * The file is synced about once a second and at close, since a sync per commit would double the cost of commits. After
- * a power failure it may therefore be about a second behind. The batches of that second are still protected by
- * LevelDB's own sync, but if they were lost anyway, this file would not reveal it.
+ * a power failure it may therefore be about a second behind, and cannot reveal the loss of that second's batches. Those
+ * batches rely on LevelDB's own sync.
  *
  * The file holds two checksummed copies of the record, called slots, on separate pages. They are written alternately,
- * so if a torn write spoils one, the other is only one commit older.
+ * so if a torn write spoils one slot, the other slot is only one commit older.
  */
 import { closeSync, fstatSync, fsync, fsyncSync, openSync, readFileSync, statSync, writeSync } from 'node:fs'
 import { checksum32 } from '../base/encoding/murmur-hash.ts'
@@ -57,7 +57,7 @@ export interface MarkReading {
   readonly sequence: number
   /**
    * How many of the file's two copies of the record are readable: both (`whole`), one (`half`) or none (`unreadable`).
-   * With one, the state may be one commit old. `absent` means that there is no file.
+   * If only one is readable, `state` may be one commit out of date. `absent` means that there is no file.
    */
   readonly condition: 'whole' | 'half' | 'unreadable' | 'absent'
 }
@@ -152,9 +152,9 @@ export class HighWaterMark {
   }
 
   /**
-   * Reports whether the store's files were deleted or moved while it was open. Open handles keep working in that case,
-   * and LevelDB would mistake any new files under the old names for its own. Unless `force` is set, the check runs only
-   * for the first batch of each second.
+   * Reports whether the store's files were deleted or moved while the store was open. Writes through the open handles
+   * would still succeed, and LevelDB would mistake any new files at the old paths for its own. Unless `force` is set,
+   * the check runs only for the first batch of each second, and returns false otherwise.
    */
   wasMoved(force: boolean): boolean {
     if (this.#closed || (this.#timer !== undefined && !force)) return false

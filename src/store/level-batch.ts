@@ -52,9 +52,9 @@ export function checkedValue(key: Uint8Array, stored: Uint8Array): Uint8Array {
  * The internal methods of a chained batch in the `level` package, which abstract-level reserves for implementors. They
  * are used because they let one batch be cleared and reused.
  *
- * The public methods need a new batch for every write. Its native memory is freed only when V8 collects it, and V8 does
- * not know its size, so under load such batches added up to 300 MB. The public methods also allocate an object per row,
- * and repeat checks that `LevelBatch` has already made.
+ * The public methods need a new batch for every write. A batch's native memory is freed only by garbage collection, and
+ * V8 does not know its size, so under load dead batches added up to 300 MB. The public methods also allocate an object
+ * per row, and repeat checks that `LevelBatch` has already made.
  */
 interface NativeBatch {
   readonly db: Database
@@ -73,9 +73,9 @@ function emptyBatch(arena: Arena, database: Database): NativeBatch {
 }
 
 /**
- * A buffer that successive batches reuse for their rows. LevelDB takes typed arrays, and creating one costs more than
- * copying a short value. A short value is therefore copied to the start of the arena, and passed through a view that is
- * created once per length.
+ * A buffer that successive batches reuse for their rows. LevelDB takes each value as a typed array, and creating a
+ * typed array costs more than copying a short value. So `viewOf` copies a short value to a scratch area at the start of
+ * the buffer, and returns a cached view of that length.
  */
 export class Arena {
   native: NativeBatch | undefined
@@ -120,8 +120,8 @@ export class LevelBatch implements Batch {
   readonly #database: () => Database
   #content: Uint8Array | undefined
   /**
-   * LevelDB's own batch, holding exactly the rows of this one. Undefined if there was none to reuse for the current
-   * database handle, or if a write has already used it. `native()` then fills one from the buffer.
+   * The LevelDB batch to which rows are copied as they are added. Undefined if no LevelDB batch was available for
+   * reuse, or if a write has already consumed it. In that case `native()` builds a LevelDB batch from the buffer.
    */
   #native: NativeBatch | undefined
   #at = WINDOW_BYTES
@@ -132,8 +132,8 @@ export class LevelBatch implements Batch {
   constructor(arena: Arena, database: () => Database) {
     this.#arena = arena
     this.#database = database
-    // Reuse the buffer's LevelDB batch if it has one, but do not create one before the write. The database keeps a
-    // reference to every batch that it creates, even if that batch is never written.
+    // Reuse the arena's LevelDB batch if it has one. Otherwise leave creating one until the write, because the database
+    // would leak a batch that is created but never written.
     if (arena.native !== undefined && arena.native.db === database()) this.#native = emptyBatch(arena, database())
   }
 

@@ -38,8 +38,8 @@ const MAGIC_LOW = 0x8b80fb57
 const MAGIC_HIGH = 0xdb477524
 
 /**
- * Corruption in one of LevelDB's files. If it is in a table block, the affected keys are greater than `firstKey` and at
- * most `lastKey`. Without `firstKey`, they begin at the start of the table.
+ * Corruption in one of LevelDB's files. For a corrupt table block, the affected keys are those after `firstKey`, up to
+ * and including `lastKey`. If `firstKey` is absent, the range begins at the start of the table.
  */
 export interface FileCorruption extends Corruption {
   readonly file: string
@@ -172,9 +172,9 @@ function readFragment(bytes: Uint8Array, at: number): Fragment | string {
 }
 
 /**
- * Returns the offset of the next valid record after the bad one at `at`, or -1. Every offset is tried, because the
- * length of the bad record cannot be trusted. Only a fragment that starts a record counts, because a middle or last
- * fragment may belong to the bad record itself.
+ * Returns the offset of the next valid record after the corrupt record at `at`, or -1 if there is none. Every offset is
+ * tried, because the corrupt record's length cannot be trusted. Only a fragment that starts a record counts, because a
+ * middle or last fragment may belong to the corrupt record.
  */
 function nextRecordAfter(bytes: Uint8Array, at: number): number {
   for (let next = at + 1; next + LOG_HEADER_BYTES <= bytes.length; next++) {
@@ -406,8 +406,8 @@ interface VerifyOptions {
   readonly signal?: AbortSignal
   readonly onFile?: (sizeBytes: number) => void
   /**
-   * Awaited periodically, so that other work can run. If `pause` is set, LevelDB's logs are not verified, because the
-   * check of a log cannot be paused. The logs are verified whenever the store opens anyway.
+   * A function that is awaited periodically, so that other work can run. If it is set, LevelDB's logs are skipped,
+   * because verifying a log cannot be paused. The logs are still verified whenever the store opens.
    */
   readonly pause?: () => Promise<void>
 }
@@ -485,8 +485,8 @@ export async function verifyLevelFiles(dir: string, options: VerifyOptions): Pro
   let tableBytes = 0
   for (const sizeBytes of version.tables.values()) tableBytes += sizeBytes
   const skip = checkedBytes + tableBytes > options.boundBytes
-  // If the database is open, list the files again. The manifest may name a table that was still being written during
-  // the first listing, and is complete now.
+  // If the database is open, list the files again to get current sizes. The manifest may name a table that was still
+  // being written during the first listing.
   const tables = (options.live === true ? await listLevelFiles(dir) : files).filter((file) => file.kind === 'table')
   const byNumber = new Map(tables.map((file) => [file.number, file]))
   for (const [number, sizeBytes] of version.tables) {

@@ -50,10 +50,9 @@ export async function openDatabase(location: string, tuning: Partial<Tuning>): P
  * Locks the data directory by opening a second, empty LevelDB in it. Node has no file locks, and a PID file can go
  * stale, but LevelDB's lock ends with the process.
  *
- * The main database's own lock cannot serve, because LevelDB takes it only when it opens and starts to rewrite files.
- * Before that, the store verifies the files and may move the directory, and no other process may write meanwhile. The
- * empty database therefore opens first. It stays open until the store closes, even while the main database is being
- * reopened.
+ * The main database's own lock would come too late. LevelDB takes it only when it opens, and the store must already
+ * exclude other processes while it verifies the files or moves the directory. The empty database stays open until the
+ * store closes, even while the main database is being reopened.
  */
 async function lockDirectory(dir: string): Promise<Database> {
   const location = join(dir, names.lock)
@@ -85,8 +84,8 @@ class CorruptionError extends Error {
 }
 
 /**
- * Returns the range of all acknowledged batches, according to the high-water mark file. Any of them may be lost if the
- * database is corrupt.
+ * Returns the range of all acknowledged batches, according to the high-water mark file. If the database is corrupt,
+ * this range is reported as possibly lost.
  */
 function wholeRange({ state }: MarkReading): BatchRange | undefined {
   if (state === undefined || state.acknowledged.number === 0) return undefined
@@ -190,8 +189,8 @@ async function verifyAndOpen(dir: string, open: OpenDatabase, verifyBytes: numbe
 }
 
 /**
- * Truncates a LevelDB log whose damage is confined to writes that were never synced, and returns where the original was
- * saved. Throws `corruption` if the damage goes beyond those writes.
+ * Repairs a LevelDB log by truncating it, if only unsynced writes are damaged. Returns the directory in which the
+ * original log was saved. Throws the given `corruption` error if synced writes are damaged too.
  */
 async function truncateUnsynced(
   dir: string,
@@ -201,8 +200,8 @@ async function truncateUnsynced(
 ): Promise<string> {
   const at = firstBreak(corruption.corruptions)
   const { state } = mark
-  // Only a machine crash can tear unsynced writes. After a clean close, or if the machine has not rebooted, the damage
-  // is real corruption.
+  // Truncate only if the machine may have crashed, because nothing else tears unsynced writes. If the store was closed
+  // cleanly, or the machine has not rebooted, the damage is real corruption.
   if (at === undefined || state === undefined || state.clean || restartedSince(state.boot) === false) throw corruption
   try {
     const trial = await makeTrial(dir, at)
@@ -264,7 +263,7 @@ export interface StoreComponents {
   readonly dir: string
   readonly database: Database
   readonly lock: { close(): Promise<void> }
-  /** Absent if the disk was full, in which case the database is read-only. */
+  /** The high-water mark file. Absent if the store was opened read-only because the disk was full. */
   readonly mark?: HighWaterMark
   readonly hostMark?: HostMark | undefined
   readonly last: MarkedBatch
@@ -285,11 +284,12 @@ export async function openDirectory(
     }
   }
   // Inspect the directory before locking it, because locking creates files, and a directory that is not a Skein store
-  // must stay untouched. The inspection is repeated under the lock, and that result is authoritative.
+  // must stay untouched. The inspection is repeated once the lock is held, in case another process changed the
+  // directory meanwhile.
   await inspect(attempt.dir)
   await makeDirectory(attempt.dir)
-  // Resolve symlinks, because LevelDB tracks this process's locks by path. If the lock file were opened and closed
-  // under a second path, the lock would be released.
+  // Resolve symlinks, so that the directory has only one path in this process. LevelDB detects a second open by
+  // comparing paths. If it missed one, closing the second handle on the lock file would release the lock.
   const dir = await realpath(attempt.dir)
   const lock = await lockDirectory(dir)
   let keepLock = false
@@ -305,8 +305,8 @@ export async function openDirectory(
     } catch (error) {
       if (!(error instanceof CorruptionError)) throw error
       if (attempt.onCorruption === 'fail' || quarantined !== undefined) throw toSkeinError(error, dir)
-      // Windows cannot rename a directory with open files. On other systems, the lock is held until the directory has
-      // been renamed.
+      // On Windows, release the lock first, because Windows cannot rename a directory with open files. On other
+      // systems, hold the lock until the directory has been renamed.
       if (process.platform === 'win32') await lock.close()
       const path = await quarantineDirectory(dir, new Date())
       await lock.close()
@@ -346,7 +346,8 @@ export async function openForReading(attempt: OpenAttempt, full: SkeinError): Pr
   if (shmDir === undefined) throw full
   const lock = await lockDirectory(shmDir)
   const close = async (): Promise<void> => {
-    // Remove the directory in shared memory only while holding the lock. Afterwards, another process may be using it.
+    // Remove the directory in shared memory before releasing the lock, because afterwards another process may start to
+    // use that directory.
     if (lock.status === 'open') await rm(shmDir, { recursive: true, force: true })
     await lock.close()
   }

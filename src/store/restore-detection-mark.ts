@@ -1,9 +1,9 @@
 /**
  * Detects that a data directory was restored from a backup or disk snapshot. The last acknowledged batch is recorded in
- * the host's shared memory, which no backup contains and which does not survive a reboot.
+ * the host's shared memory, which no backup contains. The record does not survive a reboot.
  *
- * If the directory lacks the recorded batch, it was rolled back. If it has the batch, it also has every write that this
- * node may have sent to a peer.
+ * If the directory lacks the recorded batch, it was rolled back. If the directory has the batch, it also has every
+ * write that this node may have sent to a peer.
  */
 import { randomBytes } from 'node:crypto'
 import { closeSync, constants, fstatSync, openSync, readFileSync, readSync, statSync, writeSync } from 'node:fs'

@@ -57,15 +57,15 @@ export interface BatchRange {
  */
 export interface OpeningReport {
   /**
-   * `fresh`: just created. `clean`: closed properly. `unclean`: the process or the machine stopped without closing
-   * it.
+   * The state in which the store was found. `fresh`: it was just created. `clean`: it was closed properly. `unclean`:
+   * the process or the machine stopped without closing it.
    */
   readonly found: 'fresh' | 'clean' | 'unclean'
   /** Number of the last batch in the store, or 0. */
   readonly lastBatch: number
   /**
-   * Batches that were acknowledged at durability `os` and are missing, as after a power failure. None of them was
-   * acknowledged at durability `disk`.
+   * Batches that were acknowledged but never synced to disk (durability `os`), and are now missing, as after a power
+   * failure. No batch that was acknowledged at durability `disk` is among them.
    */
   readonly lostUnsynced?: BatchRange & {
     /**
@@ -85,7 +85,7 @@ export interface OpeningReport {
    * Set if the database was too large to verify completely at opening. `scrub` verifies the tables that were skipped.
    */
   readonly hasUnread?: true
-  /** Messages for the log. Nothing is known to be missing, but one of the checks could not be made. */
+  /** Warnings for the log, for example about an integrity check that could not be made. */
   readonly warnings: readonly string[]
 }
 
@@ -98,7 +98,9 @@ export interface Batch extends RowSink {
   readonly count: number
   /** The total size of the keys and values. */
   readonly sizeBytes: number
-  /** Declares the batch complete. Sealing it ahead of time lets the write start at once. */
+  /**
+   * Declares that no more rows will be added. The store can then do its preparation, such as hashing, before the write.
+   */
   seal(): void
 }
 
@@ -149,9 +151,8 @@ export interface Store extends RowReader, RowScanner, AsyncDisposable {
   /** Number of the last batch that was written. The first is 1. */
   readonly lastBatch: number
   /**
-   * An id that stays the same, across any number of opens, for as long as the store has every batch that it
-   * acknowledged. It changes when the directory may have been rolled back: after a reboot, a restore or a copy.
-   * Undefined if that cannot be determined.
+   * A random id that changes whenever the store may have lost acknowledged batches: after a reboot, a restore or a copy
+   * of the directory. If two opens see the same id, no batch was lost between them. Undefined if the store cannot tell.
    */
   readonly continuity?: Uint8Array | undefined
 
@@ -176,15 +177,18 @@ export interface Store extends RowReader, RowScanner, AsyncDisposable {
   batch(): Batch
 
   /**
-   * Commits a batch atomically. Only one call may be in flight (asserted). When it resolves, reads show the batch, and
-   * it is as durable as requested, together with every batch before it. An empty batch at `disk` syncs earlier batches.
+   * Commits a batch atomically. Only one call may be in flight (asserted). When the call resolves, reads show the
+   * batch, and this batch and all earlier ones are as durable as requested. Writing an empty batch at `disk` syncs the
+   * earlier batches.
    *
-   * A rejection with `store_full` or `store_failed` means that the batch is not acknowledged. Its bytes may still have
-   * reached the disk, so a later open or retry may find the whole batch, but never part of it. Reads show all of it or,
-   * usually, none. The rows must be written again before any others, in the same batch or in one that contains them.
-   * The next `write` first tries to recover. If the batch did reach the disk, it is recognised and not applied twice.
+   * If the call rejects with `store_full` or `store_failed`, the batch is not acknowledged:
+   * - It may still have reached the disk. Reads, or a later open, show all of it or none of it, and usually none.
+   * - The caller must write the same rows again before any other rows, either in the same batch or in a batch that
+   *   contains them.
+   * - The next `write` first tries to recover the store. If the failed batch did reach the disk, it is not applied
+   *   twice.
    *
-   * `store_corrupt` is final, because acknowledged batches are missing. So is `closed`.
+   * After `store_corrupt`, which means that acknowledged batches are missing, or after `closed`, no retry can succeed.
    */
   write(batch: Batch, durability: Durability): Promise<void>
 

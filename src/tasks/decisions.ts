@@ -31,7 +31,8 @@ export function decideTask(entry: TaskEntry, choice: string, writer: RecordWrite
   const { decision } = task
   const isDecisionCurrent = phase.kind !== 'escalated' && decision?.fence === (task.attempts.at(-1)?.fence ?? 0)
   if (isDecisionCurrent && choice === [decision.choice, decision.receipt ?? []].flat().join(' ')) {
-    // The same agent is retrying a call whose response it did not receive.
+    // The same agent has already made this decision, and is retrying because it did not receive the response. Report
+    // success.
     if (decision.by === writer.agent) return
     throw new SkeinError('conflict_closed', `${decision.by} has already decided: ${choice}`, { key: entry.key })
   }
@@ -61,15 +62,16 @@ export function decideTask(entry: TaskEntry, choice: string, writer: RecordWrite
   }
   if (phase.kind === 'escalated' && phase.escalation.reason === 'input' && option !== 'drop') {
     entry.set({ input: [task.inputs[Number(option) - 1] as Value] })
-    // Reset any approval by writing a new decision. An earlier approval may have been meant for the other input, and so
-    // may an approval that is granted concurrently on another node.
+    // The operator has chosen one of several conflicting inputs, so write a new decision that revokes any approval. An
+    // approval may have been meant for a different input, whether it was granted earlier or concurrently on another
+    // node.
     if (task.settings.approve === true || decision?.isApproved === true) {
       writeDecision(entry, { choice: 'retry', fence, settles: decision?.settles, by, at, reason })
     }
     return
   }
   if (phase.kind === 'escalated' && option === 'undo') {
-    // Undo only the duplicate resource that `receipt` names, and keep the other resource.
+    // Undo only the duplicate resource that `receipt` names, and keep the task's other resources.
     return undoResource(entry, task, receipt)
   }
   if (phase.kind === 'done' && option === 'undo') {
@@ -80,34 +82,36 @@ export function decideTask(entry: TaskEntry, choice: string, writer: RecordWrite
   if (['drop', 'no'].includes(option) && task.steps.length > 0) undoSteps(entry, task)
   const settled = attemptsResolvedBy(option, task, phase)
   const settles = settled.length === 0 ? undefined : settled
-  // A cancelled task that is retried needs a new approval.
+  // Carry an existing approval over to a retry. Cancelling a task clears its approval, so a cancelled task that is
+  // retried needs a new one.
   const isApproved = ['retry', 'repeat'].includes(option) && decision?.isApproved === true ? true : undefined
   writeDecision(entry, { choice: option, isApproved, receipt, fence, settles, by, at, reason })
   if (['done', 'drop'].includes(option)) endUndo(entry, option === 'done')
 }
 
 /**
- * Returns the ids of the attempts whose unknown outcome the decision `choice` resolves. The list is empty unless the
- * task is an effect.
+ * Returns the ids of the attempts that the decision `choice` settles, so that their outcome no longer counts as
+ * unknown. Only an effect has such attempts; for other tasks the list is empty.
  */
 function attemptsResolvedBy(choice: string, task: Task, phase: Phase): readonly string[] {
   const { attempts, decision, settings } = task
   if (settings.effect === undefined) return []
   const alreadyResolved = decision?.settles ?? []
-  // These choices say nothing about what happened at the provider, so they resolve no further attempts. Retrying a
-  // cancelled task puts the attempts that the cancellation resolved back in doubt.
+  // These choices say nothing about what happened at the provider, so they keep the list of resolved attempts as it is.
+  // If the task was cancelled, the list is cleared instead: the attempts that the cancellation resolved are in doubt
+  // again.
   if (['retry', 'yes', 'no'].includes(choice)) return phase.kind === 'cancelled' ? [] : alreadyResolved
-  // The decision resolves only the attempts that are still running or in doubt. An attempt that a later attempt has
-  // already resolved is deliberately left out, because that resolution may prove wrong: the resource that the later
-  // attempt found may belong to a third attempt that has not replicated here yet.
+  // Resolve the attempts that are still running or in doubt. An `undo` resolves no running attempts, because removing
+  // one attempt's resource says nothing about another attempt.
   //
-  // An `undo` resolves no running attempts, since undoing one attempt's resource says nothing about another attempt
-  // that is still running.
+  // Suppose that attempt A had an unknown outcome, and a later attempt found a resource at the provider and took it
+  // for A's. A is then no longer in doubt, but it is not added to the resolved ids either, because that would be final.
+  // The resource may turn out to belong to an attempt that has not replicated here yet, and A must then be in doubt again.
   const running = choice === 'undo' ? [] : attempts.filter(({ end, isLost }) => end === undefined && !isLost)
   const open = [...running, ...inDoubtAttempts(task)]
   const resolved = new Set([...alreadyResolved, ...open.map(({ id }) => id)])
-  // Suppose that attempt B began while attempt A was in doubt, and the decision resolves B. B never found out what A
-  // did, so the decision must resolve A as well.
+  // Resolving an attempt also resolves the earlier attempts that were in doubt when it began. The attempt was
+  // responsible for finding out what they did, and the decision now takes over that responsibility.
   for (const attempt of attempts.toReversed())
     if (resolved.has(attempt.id)) for (const id of attempt.inDoubtIds) resolved.add(id)
   return [...resolved]
@@ -136,8 +140,8 @@ function undoResource(
 ): void {
   const successes = all.filter(({ end, isUndone }) => end?.kind === 'done' && !isUndone && end.receipt === receipt)
   const last = successes.at(-1)
-  // If no attempt succeeded, an operator has declared the task done. The last attempt with an unknown outcome is then
-  // taken to have created the resource.
+  // If no attempt succeeded, the task can only be done because an operator declared it so. Assume that the last attempt
+  // with an unknown outcome created the resource.
   const creators =
     last === undefined ? all.filter((attempt) => hasUnknownOutcome(attempt) && !attempt.isUndone).slice(-1) : successes
   const mark = { undone: true, undo: last?.id ?? '0' }
@@ -171,8 +175,8 @@ function undoSteps(entry: TaskEntry, { attempts, steps, settings: { exclusive } 
 /** Maximum number of workflows recorded per step. A step that reaches this limit is never compensated. */
 const maxWorkflowsPerStep = 100
 /**
- * A marker in a step's list of workflows, added if the task already existed before any workflow requested it. Such a
- * step is always needed, so it is never compensated.
+ * A marker in a step's list of workflows. It means that the task was added directly, before any workflow requested it.
+ * The direct caller always needs the task, so it is never compensated.
  */
 const directCaller = '*'
 
@@ -206,8 +210,8 @@ export function addStep(workflow: TaskEntry, attempt: string, step: TaskEntry, t
 }
 
 /**
- * Compensates a step of a cancelled workflow, unless another workflow needs it. A task that the workflow did not
- * request is left unchanged. Returns the id of the task to wait for: the step itself while its outcome is undetermined,
+ * Compensates a step of a cancelled workflow. Does nothing if another workflow needs the step, or if this workflow
+ * never requested it. Returns the id of the task to wait for: the step itself while its outcome is undetermined,
  * otherwise its compensation task.
  */
 export function compensateStep(step: TaskEntry, workflowId: string, writer: RecordWriter): string | undefined {
@@ -231,9 +235,11 @@ export function compensateStep(step: TaskEntry, workflowId: string, writer: Reco
 }
 
 /**
- * Reports whether any caller still needs the step. A workflow needs it unless that workflow is currently cancelled. A
- * workflow whose record was deleted also counts as needing it, because its resources may still be in use, unless it is
- * `workflowId`, the workflow that is being compensated.
+ * Reports whether any caller still needs the step, so that it must not be compensated. Every workflow that requested
+ * the step needs it, unless that workflow is cancelled.
+ *
+ * A workflow whose record was deleted is assumed to need the step, because its resources may still be in use. The
+ * exception is `workflowId`, the workflow that is being compensated.
  */
 function isNeeded(step: TaskEntry, task: Task, workflowId?: string): boolean {
   return task.for.some((id) => {
@@ -244,8 +250,8 @@ function isNeeded(step: TaskEntry, task: Task, workflowId?: string): boolean {
 }
 
 /**
- * Reports whether one of the step's workflows has a compensation task that is not done: it is either still in progress,
- * or was cancelled by an operator.
+ * Reports whether any workflow that requested this step has an unfinished compensation task. That includes a
+ * compensation task that an operator cancelled.
  */
 function isUndoPending(step: TaskEntry, task: Task): boolean {
   return task.for.some((id) => {
@@ -269,7 +275,8 @@ export function compensateLate(entry: TaskEntry, { agent: by, nowMs: at }: Recor
   const { attempts, decision, settings } = task
   const isCompensated = decision?.choice === 'undo'
   const isOrphan = task.for.length > 0 && !isNeeded(entry, task)
-  // A `retry` or `done` decision means that an operator wants the resource although its workflow was cancelled.
+  // Compensate a step that no workflow needs any more, unless its workflow's own compensation is still pending. Also
+  // keep the step if an operator decided `retry` or `done`, which shows that the resource is wanted anyway.
   const isLate = isOrphan && !['retry', 'done'].includes(decision?.choice ?? '') && !isUndoPending(entry, task)
   const isEscalated = task.for.some((id) => {
     const workflow = readTask(entry.other(keyOfTask(id)))
@@ -288,12 +295,11 @@ export function compensateLate(entry: TaskEntry, { agent: by, nowMs: at }: Recor
     if (twins.length > 0) entry.set({ attempts: Object.fromEntries(twins.map(({ id }) => [id, { end, asks: true }])) })
     return twins.length > 0
   }
-  // A twin is a successful attempt that reports the same resource id as an attempt that was undone. There are two
-  // cases:
-  // - If the provider chooses the ids, the twin's resource is the one that was already undone, so the twin is only
-  //   marked as undone.
-  // - If the application chooses the name, the twin may have created the resource again, so it is compensated again
-  //   below.
+  // Handle the twins: successful attempts that report the same resource id as an attempt that was undone.
+  // - If the provider chooses the ids, equal ids mean the same resource. That resource is already being undone, so the
+  //   twin is only marked as undone.
+  // - If the application chooses the id (`isNamed`), the twin may have created the resource a second time, so it is
+  //   compensated separately below.
   const isNamed = settings.effect === undefined || settings.effect.idempotencyWindowMs === Number.MAX_SAFE_INTEGER
   for (const attempt of isNamed ? [] : twins) {
     const twin = twinOf(attempt) as Attempt

@@ -22,8 +22,8 @@ export const taskDecisionOption = object({
 export type TaskDecisionOption = ValueOf<typeof taskDecisionOption>
 
 /**
- * The current state at the provider. `isMissing` means that the provider does not have the resource, although the
- * visibility delay has passed.
+ * The resource's current state at the provider. `isMissing` means that the provider does not have the resource,
+ * although enough time has passed for a new resource to become visible.
  */
 export const currentObservation = object(
   { at: integer, summary: string, 'state?': jsonValue, 'receipt?': string, 'isMissing?': boolean },
@@ -92,8 +92,8 @@ export function decisionOptionsOf(escalation: Escalation, task: Task): readonly 
 }
 
 function repeatOption({ settings: { effect } }: Task): Omit<TaskDecisionOption, 'choice'> {
-  // Repeating the call under a new idempotency key would create a new resource. A provider that does not support
-  // idempotency keys, but can be queried, is checked for the resource first.
+  // Describe what repeating the call would do. A call under a new idempotency key creates a new resource. However, if
+  // the provider has no idempotency keys but can be queried, the worker first looks for an existing resource.
   return effect?.visibilityDelayMs !== undefined && effect.idempotencyWindowMs === undefined
     ? {
         when: 'You are not sure, or the provider does not have it',

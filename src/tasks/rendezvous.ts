@@ -31,7 +31,7 @@ export class RendezvousQueue {
   readonly #done: number[] = []
   #resultMs = -Infinity
 
-  /** Enqueues a job. `position` is the number of nodes ranked before this one. */
+  /** Enqueues a job. `position` is this node's rendezvous rank for the job: the number of nodes ahead of it. */
   add(id: string, position: number, nowMs: number): void {
     const at = Math.min(position, maxGraces)
     const queue = (this.#queues[at] ??= [])
@@ -95,7 +95,7 @@ export function rendezvousRank(node: string, others: readonly string[], name: st
 }
 
 const encoder = new TextEncoder()
-/** Reused, because `weight` may be called 100,000 times within seconds. */
+/** A buffer that all calls of `weight` share, because it may be called 100,000 times within seconds. */
 const buffer = new Uint8Array(1024)
 
 function weight(node: string, name: string): number {

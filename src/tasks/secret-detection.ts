@@ -7,8 +7,8 @@ import { limits } from '../base/limits.ts'
 import type { Value } from '../base/encoding/value.ts'
 
 /**
- * Patterns for secrets, in the formats that their issuers document. A longer text that merely contains a secret is not
- * rejected, because it may be a report about that secret.
+ * Patterns for secrets, in the formats that their issuers document. Only a string that is a secret by itself is
+ * rejected. A longer text that contains one is accepted, because it may be a report about that secret.
  */
 const secretPatterns: Readonly<Record<string, RegExp>> = {
   'a private key': /^\s*-----BEGIN (?:[A-Z]+ )*PRIVATE KEY-----/,
@@ -56,7 +56,7 @@ function findSecret(value: Value, depth: number): Secret | undefined {
     return kind === undefined ? undefined : { path: [], kind }
   }
   if (typeof value !== 'object' || value === null || value instanceof Uint8Array) return undefined
-  // A value that is nested deeper cannot be stored.
+  // Stop at the nesting limit. A more deeply nested value cannot be stored, so it need not be scanned.
   if (depth > limits.valueDepth) return undefined
   for (const [name, child] of Object.entries(value)) {
     const secret = findSecret(child as Value, depth + 1)

@@ -1,10 +1,11 @@
 /**
- * Translates between the field names in the code and the names stored in task records, such as `choice` and `answer`.
- * The stored names never change, because data directories and peers of versions 0.2 and 0.3 use them. Every write of
- * these structures passes through an `encode` function, and every read through the matching `decode` function.
+ * Translates between the field names in the code and the names stored in task records. For example, `choice` is stored
+ * as `answer`. The stored names never change, because data directories and peers of versions 0.2 and 0.3 use them.
+ * Every write of these structures passes through an `encode` function, and every read through the matching `decode`
+ * function.
  *
- * Encoding and decoding are the same operation: both swap the two names. If a record wrongly contains `choice`, it
- * decodes to `answer`, which the code ignores. A 0.3 node ignores that field too.
+ * Encoding and decoding are the same operation: both swap the two names. A stored record that wrongly contains `choice`
+ * therefore decodes to `answer`, which the code ignores, just as a 0.3 node ignores a stored `choice`.
  */
 import { asFields, isObject, type Fields, type Value } from '../base/encoding/value.ts'
 

@@ -40,14 +40,15 @@ export interface TaskIndexHost {
 }
 
 /**
- * A node offers a task to its workers only after this delay times the node's rendezvous rank. Untuned: long enough for
- * an attempt begun by the previous node in rank order to arrive.
+ * Staggers the offering of a ready task, so that nodes do not all start it at once. Each node waits this long times its
+ * rendezvous rank before it offers the task to its workers. Untuned: long enough for an attempt begun by the preceding
+ * node to replicate.
  */
 const offerStaggerMs = 50
 /**
- * If another node made the last attempt at an exclusive task, this node uses this high rank instead of its rendezvous
- * rank, and so offers the task to its workers late. Untuned: by then, the other node has released the arbiter lock or
- * begun its next attempt.
+ * The rendezvous rank that this node uses for an exclusive task whose last attempt ran on another node. The high rank
+ * makes this node offer the task late, so that the other node can continue first. Untuned: by then, the other node has
+ * released the arbiter lock or begun its next attempt.
  */
 const nonHolderRank = 20
 /**
@@ -67,8 +68,8 @@ const postponedMs = 10_000
 /** The number of tasks re-evaluated per step. Untuned: a few milliseconds of work. */
 const batchSize = 500
 /**
- * If no task of some name has ever begun, the name is reported as having no worker once its tasks have been ready for
- * this long. Untuned: workers that start together with the node are up by then.
+ * Applies to a task name for which no attempt has ever begun. Once tasks of that name have been ready for this long,
+ * the name is reported as having no worker. Untuned: workers that start together with the node are up by then.
  */
 const noWorkerTimeoutMs = 120_000
 
@@ -87,12 +88,12 @@ interface Row {
   /** The state according to the record. A `waiting` task that is ready to be taken also has a `queue`. */
   state: 'waiting' | 'running' | 'escalated'
   /**
-   * A string that identifies the latest attempt and its last heartbeat, or its end. Timeouts run from the last change
-   * of this string.
+   * A string that changes whenever a new attempt begins, sends a heartbeat or ends. Leases and backoffs are measured
+   * from its last change.
    */
   progress: string
   changedMs: number
-  /** When the last heartbeat arrived. Undefined if none has since this node loaded the task. */
+  /** When the last heartbeat arrived. Undefined if no heartbeat has arrived since this node loaded the task. */
   heartbeatMs?: number
   /** The queue that holds the task while it is ready. */
   queue?: Map<string, number> | undefined
@@ -138,8 +139,8 @@ export class TaskIndex {
   /** The queues of ready tasks, by task name. */
   readonly #ready = new Map<string, Queues>()
   /**
-   * Keys of the tasks that are due, but are first offered to nodes earlier in the rendezvous order. They will soon
-   * become ready on this node.
+   * Keys of the tasks that could run now, but that this node is still leaving to the nodes ahead of it in rendezvous
+   * order. They become ready on this node when its turn comes.
    */
   readonly #offered = new Set<string>()
   /** Names for which a task has become ready since the last call of `fresh`. */
@@ -195,8 +196,8 @@ export class TaskIndex {
     row.version = taskVersion(task)
     row.begunAt = task.attempts.at(-1)?.at ?? 0
     row.awaited = unfinished && { id: unfinished.id, beat: unfinished.beat, leaseMs: unfinished.leaseMs }
-    // Keep an earlier timer if one is already set. When it fires, it schedules the next lease check, so frequent
-    // heartbeats add no timers.
+    // Schedule a check for when the lease expires, but keep an earlier check if one is already scheduled. The earlier
+    // check will schedule the next one, so frequent heartbeats add no timers.
     if (unfinished !== undefined)
       return this.#schedule(row, Math.min(row.checkMs, this.#lostMs(row, unfinished.leaseMs)))
     row.checkMs = Infinity
@@ -301,7 +302,7 @@ export class TaskIndex {
     const dependents = this.#dependents.get(key)
     if (dependents === undefined) return
     this.#dependents.delete(key)
-    // Dependents beyond the first batch are handled by the next call of `due`.
+    // Re-evaluate one batch of the dependent tasks now, and leave the rest to the next call of `due`.
     const [...keys] = dependents
     for (const dependent of keys.splice(0, batchSize)) this.changed(dependent, clocks)
     this.#recheck.push(...keys)
@@ -431,8 +432,8 @@ export class TaskIndex {
   }
 
   /**
-   * Returns a task that is due but is still being offered to nodes earlier in the rendezvous order. Used for a worker
-   * that will not wait for this node's turn.
+   * Returns a task that could run now, but that this node is still leaving to the nodes ahead of it in rendezvous
+   * order. It is used for a worker that asks for a task without waiting.
    */
   nextOffered(names: readonly string[], versions: Versions = {}): string | undefined {
     const isEligible = (key: string): boolean => names.includes(taskName(key)) && this.isFor(key, versions)
@@ -441,8 +442,7 @@ export class TaskIndex {
 
   /**
    * Yields the task names for which a task has become ready since the last call, including names that are added during
-   * the iteration. The dispatcher serves only the workers that wait for these names, so a change to one task costs
-   * nothing for other workers.
+   * the iteration. The dispatcher uses this to wake only the workers that wait for these names.
    */
   *fresh(): Generator<string, void, void> {
     for (const name of this.#fresh) {

@@ -53,7 +53,8 @@ export const takenTaskSchema = object({
     description:
       'The settings in the task record. If the worker requires others, finish with `laterMs` and `settings`.',
   },
-  // Never rename this field. A worker from another release would read its absence as false, and could repeat an effect.
+  // Never rename this field. A worker from another release would not find it, would assume that no earlier attempt is
+  // in doubt, and could repeat an effect.
   'isDoubtful?': {
     ...boolean,
     description:
@@ -75,10 +76,11 @@ export type Outcome =
   /** `isFound` means that a lookup at the provider found the resource that an earlier attempt created. */
   | { readonly result: Value; readonly receipt?: string; readonly isFound?: boolean }
   /**
-   * For an effect, an error alone proves nothing: the effect may have happened.
-   * - `isRejected`: it certainly did not happen.
+   * The attempt failed. For an effect, an error alone does not prove that the effect did not happen. These flags say
+   * more:
+   * - `isRejected`: the effect certainly did not happen.
    * - `isAccepted`: the provider accepted the call, and the receipt is pending.
-   * - `isNonRetryable`: it did not happen, and a retry would be rejected too.
+   * - `isNonRetryable`: the effect did not happen, and a retry would be rejected too.
    */
   | {
       readonly error: string

@@ -111,18 +111,20 @@ export interface Attempt {
   readonly isKept: boolean
   readonly isUndone: boolean
   /**
-   * If the attempt was undone, identifies the task that compensates it. The value is an attempt id to pass to `undoId`.
-   * Attempts that created the same resource share one compensation task, so it may be the id of another attempt.
+   * If the attempt was undone, the attempt id from which `undoId` derives the id of its compensation task. Attempts
+   * that created the same resource share one compensation task, so this may be the id of another attempt.
    */
   readonly undo: string | undefined
   /** The compensation task is done, so the resource no longer exists. */
   readonly isRemoved: boolean
-  /** Part of the idempotency key. Attempts with the same round call the provider under the same key. */
+  /**
+   * A counter that is part of the idempotency key. Attempts with the same round call the provider under the same key.
+   */
   readonly round: number
   /**
-   * Whether an effect whose first failure was this attempt is retried for a day (`effectRetryWindowMs` in
-   * task-state.ts). False only for attempts started by version 0.2, which escalated the task after a fixed number of
-   * attempts.
+   * True if the effect may be retried for a day, counted from its first failed attempt (`effectRetryWindowMs` in
+   * task-state.ts). The flag is read from that first failed attempt. It is false only for attempts started by version
+   * 0.2, which escalated a task after a fixed number of attempts.
    */
   readonly hasRetryWindow: boolean
   /** The id of the budget reservation that this attempt made to pay for the task. */
@@ -332,9 +334,9 @@ export function parseAttempts(value: Value | undefined): readonly Attempt[] {
       version: integerOr(version, 0),
     })
   }
-  // Drop placeholder attempts that are no longer needed. A placeholder stands in for attempts that a former holder of
-  // the arbiter lock may have made, but that have not replicated here. If a successful attempt under that same lock has
-  // now arrived, nothing is missing any more, because no attempt follows a success.
+  // Drop placeholder attempts that are no longer needed. A placeholder stands in for attempts by a former holder of the
+  // arbiter lock that have not replicated here. Once a successful attempt under that lock has arrived, the holder's
+  // outcome is known, because it made no further attempt after the success.
   const done = new Set(attempts.filter(({ end }) => end?.kind === 'done').map(lockNumberOf))
   const arrived = attempts.filter(
     (attempt) => !attempt.id.endsWith(missingAttemptSuffix) || !done.has(lockNumberOf(attempt)),

@@ -58,8 +58,8 @@ const initialBackoffMs = 1_000
 const maxBackoffMs = 300_000
 /**
  * How long an effect may keep failing before it is escalated, unless its task sets an attempt limit. It is a day
- * because a provider may be down for hours. `maxEffectBackoffMs` is long enough for all attempts of that day to fit in
- * the record. Untuned.
+ * because a provider may be down for hours. The backoff grows to `maxEffectBackoffMs`, which keeps a day's attempts few
+ * enough to fit in the task's record. Untuned.
  */
 const effectRetryWindowMs = 86_400_000
 const maxEffectBackoffMs = 1_800_000
@@ -76,8 +76,8 @@ function isCancellation({ choice }: Decision, { settings: { ask } }: Task): bool
 }
 
 /**
- * Reports whether the task is a cancelled workflow. Its steps are compensated, so the cancellation also ends attempts
- * that began on the other side of a partition.
+ * Reports whether the task is a cancelled workflow. Cancelling a workflow compensates its steps, so the cancellation
+ * applies to all of its attempts, even those that began concurrently on the other side of a partition.
  */
 function isCancelledWorkflow(task: Task): boolean {
   const { decision, steps } = task
@@ -101,7 +101,8 @@ export function phaseOf(task: Task): Phase {
   // One side of a partition finished the workflow, while the other cancelled it and compensated its steps.
   if (isCancelledWorkflow(task) && successes.some(({ isKept }) => !isKept))
     return escalated('duplicate_effect', ['keep', 'undo'])
-  // The task completed with one of several inputs, and no operator has confirmed that the others are not needed.
+  // Escalate if different inputs were written concurrently and the task completed with only one of them. An operator
+  // must confirm that the other inputs can be ignored.
   if (inputs.length > 1 && successes.some(({ isKept }) => !isKept)) return escalated('input', ['keep'])
   const done = successes.at(-1)
   if (done?.end?.kind === 'done') {
@@ -114,11 +115,12 @@ export function phaseOf(task: Task): Phase {
     isCancellation(decision, task) &&
     (decidedFence >= fence || isCancelledWorkflow(task))
   ) {
-    // Escalate instead if an attempt may have had an effect that the cancellation did not know of, as on the other side
-    // of a partition.
+    // The task is cancelled, unless an attempt that the cancellation did not know of may have had an effect. Such an
+    // attempt can arrive from the other side of a partition, and the task is then escalated.
     return inDoubtAttempts(task).length === 0 ? { kind: 'cancelled', decision } : escalated('unknown', unknownOptions)
   }
-  // An operator declared the task done with a receipt whose resource another node has concurrently removed.
+  // Escalate if an operator declared the task done, but another node has concurrently removed the resource that the
+  // operator named.
   const isGone = (attempt: Attempt): boolean => attempt.isRemoved && receiptOfEnd(attempt.end) === decision?.receipt
   if (decision?.choice === 'done' && decision.receipt !== undefined && attempts.some(isGone))
     return escalated('attempts_exhausted', ['retry', 'drop'])
@@ -150,7 +152,8 @@ export function phaseOf(task: Task): Phase {
     attempts.some((attempt) => attempt.fence > decidedFence && attempt.requestsEscalation)
   if (isExhausted || isNonRetryable) return escalated('attempts_exhausted', ['retry', 'drop'])
   const later = last?.end?.kind === 'later' ? last.end : undefined
-  // A decision to retry skips the backoff, but not the provider's visibility delay.
+  // An operator's decision to retry skips the backoff. It does not skip the wait for a new resource to become visible
+  // at the provider.
   const mustWait = fence > decidedFence || later?.wasNotFound === true
   const waitMs =
     last !== undefined && mustWait
@@ -166,9 +169,9 @@ export function successfulAttempts({ attempts }: Task): readonly Attempt[] {
 }
 
 /**
- * Identifies the resource that an attempt at an effect created. This is normally its receipt, the provider's id for the
- * resource. Without a receipt, attempts that share an idempotency key are taken to have created the same resource, and
- * any other attempt a resource of its own.
+ * Identifies the resource that an attempt at an effect created. This is normally the attempt's receipt, the provider's
+ * id for the resource. Without a receipt, attempts that share an idempotency key are assumed to have created the same
+ * resource. An attempt with neither is assumed to have created its own.
  */
 export function resourceIdOf({ settings }: Task, { id, end, round }: Attempt): string {
   return receiptOfEnd(end) ?? (settings.effect?.idempotencyWindowMs !== undefined ? `round ${round}` : id)
@@ -186,8 +189,9 @@ export function createdResources(task: Task): readonly string[] {
 function hasDuplicateEffect(task: Task, successes: readonly Attempt[]): boolean {
   if (successes.some(({ isKept }) => !isKept) && createdResources(task).length > 1) return true
   if (successes.length > 0) return mayHaveDuplicateEffect(task, successes)
-  // An operator may have declared the task done without knowing of an attempt that may have created a second resource.
-  // That is no duplicate if the provider supports idempotency keys, because both calls then yield the same resource.
+  // No attempt succeeded, but an operator may have declared the task done. An attempt that is still in doubt may then
+  // have created a second resource. This cannot happen if the provider supports idempotency keys, because all calls
+  // then yield the same resource.
   const isDeclaredDone = task.decision?.choice === 'done' && task.settings.effect?.idempotencyWindowMs === undefined
   return isDeclaredDone && inDoubtAttempts(task).length > 0
 }
@@ -202,12 +206,12 @@ export function safeIdempotencyWindowMs({ settings }: Task): number {
 }
 
 /**
- * Reports whether the effect may have happened twice. That is the case if an attempt has an unknown outcome, and
- * another attempt that succeeded or may have acted ran independently, meaning that neither knew of the other. A later
- * lookup at the provider cannot rule out such a duplicate, because it finds only one resource.
+ * Reports whether the effect may have happened twice. That requires two attempts: one with an unknown outcome, and
+ * another that succeeded or also has an unknown outcome. A lookup at the provider cannot rule out such a duplicate,
+ * because it finds only one resource.
  *
- * An attempt that knew of an earlier attempt is not independent of it, because it looked for the earlier resource
- * before making its own call.
+ * The two attempts must be independent, meaning that neither knew of the other. An attempt that knew of an earlier one
+ * looked for the earlier resource before making its own call, so it cannot have duplicated it.
  */
 function mayHaveDuplicateEffect(task: Task, successes: readonly Attempt[]): boolean {
   const { attempts, decision } = task
@@ -225,7 +229,7 @@ function mayHaveDuplicateEffect(task: Task, successes: readonly Attempt[]): bool
   }
   const areIndependent = (a: Attempt, b: Attempt): boolean =>
     a !== b &&
-    // With the same key the provider creates one resource, unless the key expired between the two calls.
+    // Two calls with the same idempotency key create only one resource, unless the key expired between them.
     (a.round !== b.round || Math.abs(a.at - b.at) >= safeIdempotencyWindowMs(task)) &&
     predecessors.get(a.id)?.has(b.id) !== true &&
     predecessors.get(b.id)?.has(a.id) !== true
@@ -236,9 +240,9 @@ function mayHaveDuplicateEffect(task: Task, successes: readonly Attempt[]): bool
 }
 
 /**
- * Reports whether a failed attempt proves that earlier attempts had no effect. That is the case if the attempt looked
- * for the resource at the provider before making its own call. Attempts do so unless they can rely on the idempotency
- * key, so the answer is derived from whether this attempt could rely on the key.
+ * Reports whether a failed attempt proves that earlier attempts had no effect. It does if it looked for their resource
+ * at the provider before making its own call. The lookup is not recorded, but it can be inferred: an attempt always
+ * looks first unless it can rely on the idempotency key.
  */
 export function hasVerifiedAbsence(task: Task, { end, round, fence }: Attempt): boolean {
   const isKeyed = task.settings.effect?.idempotencyWindowMs !== undefined && !isPermanentlyRejected(task, round, fence)
@@ -246,9 +250,9 @@ export function hasVerifiedAbsence(task: Task, { end, round, fence }: Attempt): 
 }
 
 /**
- * Reports whether the provider has permanently rejected a call under the idempotency key of `round`, in an attempt
- * whose fencing token is below `before`. After such a rejection, only a lookup at the provider can tell what earlier
- * calls did.
+ * Reports whether the provider has permanently rejected a call made under the idempotency key of `round`. Only attempts
+ * with a fencing token below `before` are considered. After such a rejection, repeating the call reveals nothing about
+ * earlier calls, so only a lookup at the provider can tell what they did.
  */
 export function isPermanentlyRejected({ attempts }: Task, round: number, before: number = Infinity): boolean {
   return attempts.some(
@@ -280,9 +284,9 @@ function hasFailed({ end, isLost }: Attempt): boolean {
 }
 
 /**
- * Returns the in-doubt attempts: those whose effect may have happened, and whose outcome nothing has resolved since. A
- * decision can resolve an attempt. So can a later attempt that knew of it, because the later attempt queried the
- * provider first. An attempt on the other side of a partition did not know of it, and so does not resolve it.
+ * Returns the in-doubt attempts: those that may have had an effect, and whose outcome is still unresolved. An
+ * operator's decision can resolve an attempt. A later attempt can resolve it too, by querying the provider, but only if
+ * it knew of the earlier attempt. Attempts on different sides of a partition therefore do not resolve each other.
  */
 export function inDoubtAttempts(task: Task): readonly Attempt[] {
   const { attempts, decision, settings } = task
@@ -311,8 +315,9 @@ export function holderOf(task: Task): Attempt | undefined {
 }
 
 /**
- * Returns the task's last attempt if it has neither ended nor been lost. For an effect, returns the latest such attempt
- * even if it is not the last, because an earlier attempt may be acting concurrently with the one that holds the task.
+ * Returns the task's last attempt if it is still running, that is, it has neither ended nor been lost. For an effect,
+ * returns the latest running attempt even if a later attempt has ended, because the earlier one may still be changing
+ * external state.
  */
 export function unfinishedAttempt(task: Task): Attempt | undefined {
   const { attempts, decision, settings } = task

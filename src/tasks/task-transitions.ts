@@ -65,7 +65,8 @@ export function addTask(entry: TaskEntry, task: NewTask): boolean {
     const isSameInput = existing.inputs.some((existingInput) =>
       equalBytes(encodeValue(existingInput), encodeValue(input)),
     )
-    // A question without an input is identified by its text, because its answer refers to that text.
+    // For a question that has no input, compare the text of the question instead. An answer is valid only for the text
+    // that was asked.
     if (!isSameInput || (input === null && existing.settings.ask?.question !== options.ask?.question)) {
       const problem = `already exists with a different ${isSameInput ? 'question' : 'input'}: use another key`
       throw new SkeinError('idempotency_conflict', `${entry.key} ${problem}`, { key: entry.key })
@@ -232,7 +233,8 @@ export function beginAttempt(entry: TaskEntry, params: AttemptStart): StartedAtt
     const isOld =
       at <= attempts.length - Math.max(maxRetainedAttempts, task.maxAttempts + 1) ||
       (end?.kind === 'later' && at !== lastNote)
-    // Keep attempts with a reservation, which is closed only when the task is over.
+    // Never delete an attempt that has a budget reservation or payment. Its record is needed to settle the budget when
+    // the task ends.
     return reserved === undefined && !isSettled && isOld
   })
   if (obsolete.length > 0) entry.unset(obsolete.slice(0, maxRetainedAttempts).map((old) => ['attempts', old.id]))
@@ -307,15 +309,15 @@ function keyEndMs(task: Task): number {
 }
 
 /**
- * Returns the round of the task's next attempt. A new round begins each time the effect is known not to have happened,
- * or is compensated. The round is part of the idempotency key, because a provider would replay its earlier response if
- * the key stayed the same.
+ * Returns the round of the task's next attempt. The round is a counter in the idempotency key. It increases whenever
+ * the effect is known not to have happened, or is compensated. The next call then needs a new key, because under the
+ * old key the provider would only replay its earlier response.
  */
 function roundOf(task: Task): number {
   const { attempts, decision, settings } = task
-  // A rejected attempt normally ends its round. The exception is if an earlier attempt with the same idempotency key is
-  // in doubt: that attempt may have acted, so the key must stay the same. The doubt is lifted if the rejected attempt
-  // first looked for the resource at the provider and did not find it.
+  // After the provider rejects a call, the next attempt normally gets a new idempotency key. The key must stay the same
+  // if an earlier attempt with that key may have acted. That possibility is ruled out if the rejected attempt first
+  // looked for the resource at the provider and did not find it.
   const isRejected = (attempt: Attempt): boolean =>
     settings.effect !== undefined &&
     attempt.end?.kind === 'failed' &&
@@ -375,8 +377,9 @@ export function endAttempt(entry: TaskEntry, id: string, end: AttemptEnd): boole
  * - If `isRemoved` is true, the compensation succeeded, and the resource is recorded as removed.
  * - If it is false, the resource still exists, and the original task counts as done again.
  *
- * `beganAt` is when the compensation attempt started. The other side of a partition may have recreated the resource
- * under the same name before then. The compensation has removed that resource too, so it is also recorded as removed.
+ * `beganAt` is when the compensation attempt started. If another attempt recreated the resource under the same name
+ * before that time, the compensation has removed that copy too. Such an attempt, which can come from the other side of
+ * a partition, is also marked as removed.
  */
 export function endUndo(undo: TaskEntry, isRemoved: boolean, beganAt = 0): void {
   const { of, receipt } = Object(readTask(undo)?.inputs[0]) as Fields

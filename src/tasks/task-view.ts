@@ -305,8 +305,8 @@ function describeState(phase: Phase, task: Task, scheduling: SchedulingState | u
 }
 
 /**
- * Returns the most informative attempt: the first that failed, because later errors may be consequences of it. For an
- * effect, returns the last attempt.
+ * Returns the attempt whose error best explains the task's state. This is the first failed attempt, because later
+ * errors may be mere consequences. For an effect, it is the last attempt.
  */
 function mostRelevantAttempt({ attempts, decision, settings }: Task): Attempt | undefined {
   const isUndecidedFailure = ({ fence, end }: Attempt): boolean =>

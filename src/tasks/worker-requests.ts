@@ -75,9 +75,10 @@ export function finishAttempt(
   const isFirst = endAttempt(entry, id, end)
   if (isFirst && 'settings' in outcome && outcome.settings !== undefined) applyRequirements(entry, outcome.settings)
   if ('isUnknown' in outcome) entry.set({ attempts: { [id]: { asks: true } } })
-  // Cancel the task in two cases. A rejected workflow is always cancelled, which compensates its steps. Any other task
-  // is cancelled if its rejection is permanent and no earlier attempt is in doubt, because a rejection proves nothing
-  // about an earlier call that got no response.
+  // Cancel the task in two cases:
+  // - It is a workflow and was rejected. Cancelling compensates its steps.
+  // - It was rejected permanently, and no earlier attempt is in doubt. A rejection proves nothing about an earlier call
+  //   that got no response.
   const isWorkflow = 'isRejected' in outcome && outcome.isRejected === true && (before?.steps.length ?? 0) > 0
   if (
     isFirst &&

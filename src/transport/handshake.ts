@@ -121,8 +121,8 @@ export class Handshake {
 
   handle(bytes: Uint8Array): HandshakeOutput[] {
     const state = this.#state
-    // Enter the final state first, so that any error ends the handshake permanently. A step that expects another
-    // message sets the next state itself.
+    // Mark the handshake as over before processing the message, so that any error ends it permanently. If the message
+    // is valid and another is expected, the handler sets the next state.
     this.#state = { kind: 'over' }
     try {
       switch (state.kind) {

@@ -1,7 +1,6 @@
 /**
- * Limits on incoming connections. Connections that have not completed the handshake (`unauthenticated`) are counted
- * separately from authenticated ones, both in total and per remote address. No number of unauthenticated connections
- * can therefore take the slots of members.
+ * Limits the number of incoming connections, both in total and per remote address. Connections that have not completed
+ * the handshake (`unauthenticated`) have separate limits, so they cannot use up the slots of authenticated members.
  */
 import type { ConnectionRejectionReason } from './transport-interface.ts'
 

@@ -55,8 +55,9 @@ export class Keepalive {
     const { silentMs, stalledMs } = this.#settings
     this.#movedMs += lateMs
     this.#receivedMs += lateMs
-    // Received bytes always count as activity. Sent bytes count only if data was queued at the last check, because only
-    // then do they prove that the peer is reading. Otherwise they may just have entered the kernel's buffers.
+    // Decide whether the peer has shown a sign of life. Received bytes always count. Sent bytes count only if they were
+    // queued at the last check: queued bytes leave only when the peer reads, whereas other bytes may just have entered
+    // the kernel's buffers.
     if (readBytes !== this.#readBytes || (this.#wasWaiting && leftBytes > this.#leftBytes)) this.#movedMs = nowMs
     this.#readBytes = readBytes
     this.#leftBytes = leftBytes

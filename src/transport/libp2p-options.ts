@@ -13,8 +13,8 @@ export interface Libp2pTransportOptions extends SocketOptions {
   /** The node's identity key, from which its libp2p peer id is derived. */
   readonly identity: Identity
   /**
-   * The fleet keys; a peer may prove any one of them. Without a key, only loopback addresses are allowed, as with the
-   * WebSocket transport.
+   * The fleet keys. A peer is accepted if it proves that it knows any of them. Without a key, only loopback addresses
+   * are allowed, as with the WebSocket transport.
    */
   readonly fleetKeys?: readonly Uint8Array[]
   /** Relays connections to other members through this node. */

@@ -24,7 +24,8 @@ const defaultLimits: SocketLimits = {
   unauthenticated: limits.unauthenticated,
   unauthenticatedPerAddress: limits.unauthenticatedPerAddress,
   handshakeMs: limits.handshakeMs,
-  // Untuned. Three checks fit into `silentMs`, so that one lost segment does not end a link.
+  // The keepalive intervals. Untuned. Three checks fit into `silentMs`, so that one lost TCP segment does not end a
+  // link.
   checkEveryMs: 5_000,
   silentMs: 15_000,
   stalledMs: 120_000,

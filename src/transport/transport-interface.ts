@@ -28,13 +28,19 @@ export interface Connection {
   readonly waitingBytes: number
   /** Ends the connection. Earlier messages are still sent if possible, for a limited time. No handler is called afterwards. */
   close(): void
-  /** The peer's node id, proven by the handshake; undefined without a fleet key, where only loopback is allowed. */
+  /**
+   * The peer's node id, as proven by the handshake. Undefined if there is no fleet key, because there is no handshake
+   * then.
+   */
   readonly node: string | undefined
 }
 
 /** Handlers are never called during `send` or `close`, nor after `closed`. */
 export interface ConnectionHandlers {
-  /** The bytes belong to the receiver and never change, but may be a view of a larger buffer. */
+  /**
+   * Called with each received message. The handler may keep the bytes, which never change, but they may be a view of a
+   * larger buffer.
+   */
   message(bytes: Uint8Array): void
   drained(): void
   /** Without an error, the peer closed the connection normally. */

@@ -84,7 +84,8 @@ export class WsConnection extends SocketConnection<WsParts> {
     if (this.#isCorked) return
     this.#isCorked = true
     socket.cork()
-    // nextTick instead of a timer: the data leaves as soon as this turn ends.
+    // Flush on `nextTick` rather than on a timer, so that the data is sent as soon as the current turn of the event
+    // loop ends.
     process.nextTick(() => {
       this.#isCorked = false
       socket.uncork()
@@ -111,7 +112,8 @@ export class WsConnection extends SocketConnection<WsParts> {
   }
 
   protected abort(_reason: string, cause?: unknown): void {
-    // After a protocol error, the library has queued a close frame that reports it. Let that frame be sent.
+    // Terminate the socket, unless the `ws` library reported the error (`cause`). In that case the library has queued a
+    // close frame that describes the error, and that frame should be sent.
     if (cause === undefined) this.parts.web.terminate()
   }
 

@@ -44,8 +44,8 @@ export interface WsTransportOptions extends SocketOptions {
 
 interface WsSecurity {
   /**
-   * The fleet keys, 32 bytes each. A peer may prove any one of them. If both ends share several keys, the one that
-   * comes first in the listener's list is used.
+   * The fleet keys, 32 bytes each. A peer is accepted if it proves that it knows any of them. If both ends share
+   * several keys, they use the first of those in the listener's list.
    */
   readonly fleetKeys: readonly Uint8Array[]
   readonly identity: Identity
@@ -269,9 +269,9 @@ class WsTransport extends SocketTransport implements Transport {
       ...this.#webOptions,
       followRedirects: false,
       createConnection: () => socket,
-      // Use an all-zero WebSocket mask, which the library skips, to save a pass over every message. This is safe
-      // because masks exist only to stop web pages from sending bytes that proxies mistake for requests. No web page
-      // chooses these bytes, and with a fleet key they are encrypted.
+      // Use an all-zero WebSocket mask, which saves a pass over every message. Masks exist only to stop a web page from
+      // crafting bytes that a proxy mistakes for an HTTP request. That cannot happen here, because no web page chooses
+      // these bytes, and with a fleet key they are encrypted.
       generateMask: (mask) => mask.fill(0),
     })
     const failed = (code: ErrorCode, reason: ConnectionRejectionReason, message: string, cause?: unknown): void => {

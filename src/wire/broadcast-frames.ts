@@ -116,7 +116,7 @@ export const deltaFrames: FrameCodecs<'deltas' | 'ihave' | 'pull' | 'prune'> = {
       writeDots(writer, space, after)
       writeFlags(writer, graft)
     },
-    // Sequence number 0 requests all deltas of the origin.
+    // The minimum sequence number is 0 here, because a pull from 0 requests all deltas of the origin.
     read(reader) {
       const { space, dots } = readDots(reader, 0)
       return { kind: 'pull', space, after: dots, graft: (readFlags(reader) & 1) !== 0 }

@@ -19,7 +19,7 @@ import { arbiterFrames } from './arbiter-frames.ts'
 import { presenceFrames } from './presence-frames.ts'
 import { syncFrames } from './sync-frames.ts'
 
-/** The reason why the rest of a packet could not be decoded. The sender is held responsible for it. */
+/** Describes why the rest of a packet could not be decoded. The error counts as the sending peer's fault. */
 interface WireFault {
   readonly code: 'malformed' | 'too_large'
   readonly message: string
@@ -67,7 +67,10 @@ export function encodeFrame(into: Writer, frame: Frame): void {
 }
 
 interface PacketOptions {
-  /** Compress large packets. For links where bandwidth is more expensive than processor time (docs/internals/decisions/compression.md). */
+  /**
+   * Whether to compress large packets. Use it on links where bandwidth is more expensive than processor time
+   * (docs/internals/decisions/compression.md).
+   */
   readonly compressed?: boolean
 }
 

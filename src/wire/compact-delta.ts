@@ -58,7 +58,8 @@ export function encodeCompactDelta(
   body: Uint8Array,
   ranks: Ranking,
 ): Uint8Array | undefined {
-  // Number the origins as if the delta's own origin were absent, because the receiver may not know that origin yet.
+  // Compute ranks as if the delta's own origin were not in the sorted list, because the receiver may not know that
+  // origin yet.
   const own = ranks.of(by) ?? Infinity
   const reader = new Reader(body)
   reader.array()
@@ -77,7 +78,8 @@ export function encodeCompactDelta(
   const seenAt = reader.at + encodedOriginBytes * count
   reader.at += encodedOriginBytes * context.length
   for (let at = 0; at < count; at++) {
-    // The delta's list of origins begins with those of its causal context, in the same order, so they need no decoding.
+    // The first origins in the encoded delta are those of `context`, in the same order. Take them from `context`, and
+    // decode only the remaining origins.
     const rank = ranks.of(context[at]?.origin ?? readOrigin(reader))
     if (rank === undefined) return undefined
     writeVarint(writer, rank > own ? rank - 1 : rank)

@@ -39,8 +39,8 @@ export function compressPacket(plain: Uint8Array): Uint8Array {
 }
 
 /**
- * Converts a Buffer to a plain Uint8Array without copying. Decoded frames hold views of the packet, and their users
- * expect `slice` to copy, which a Buffer's `slice` does not.
+ * Converts a Buffer to a plain Uint8Array without copying. This matters because callers copy a frame's fields with
+ * `slice`, and `slice` on a Buffer returns a view instead of a copy.
  */
 function plainBytes(bytes: Uint8Array): Uint8Array {
   if (bytes.constructor === Uint8Array) return bytes
@@ -49,8 +49,8 @@ function plainBytes(bytes: Uint8Array): Uint8Array {
 
 /** Decompresses a packet. An uncompressed packet is returned without being copied. */
 export function decompressPacket(packet: Uint8Array): Uint8Array {
-  // Recognize a compressed packet: a MessagePack array whose first item is `compressedCode`. It has three items, but
-  // later minor versions may use up to 15.
+  // Return the packet as it is unless it is compressed. A compressed packet is a MessagePack array whose first item is
+  // `compressedCode`. The array has three items today, but up to 15 are accepted for later minor versions.
   if (packet[1] !== compressedCode || ((packet[0] as number) & 0xf0) !== 0x90) return plainBytes(packet)
   const end = skipValue(packet, 0)
   const reader = new Reader(packet, 1, end)

@@ -117,7 +117,10 @@ export function readTable(reader: Reader): Table {
   return { space: idText(bytes, 0, idBytes) as SpaceId, origins }
 }
 
-/** Reads a space id. On the wire, it is a frame's table (a space id followed by origins) that must have no origins. */
+/**
+ * Reads a field that holds only a space id. It uses the same encoding as an origin table (a space id followed by
+ * origins), so this checks that no origins follow.
+ */
 function readSpace(reader: Reader): SpaceId {
   const { space, origins } = readTable(reader)
   if (origins.length > 0) reader.fail('unused origins in the table')

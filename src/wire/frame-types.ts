@@ -28,8 +28,8 @@ export interface Hello {
   /** The epoch of the sender's origin: 16 hexadecimal digits, new each time the node opens. */
   readonly epoch: string
   /**
-   * The sender's wall clock. A peer with too much clock skew is rejected when it connects, so that its individual
-   * deltas never have to be rejected.
+   * The sender's wall-clock time. A peer whose clock is too far off is rejected at this point, so that timestamps need
+   * not be checked on each delta.
    */
   readonly nowMs: number
   /** The address at which the sender can be dialled, or empty. */
@@ -43,7 +43,9 @@ interface RejectFrame {
   readonly reason: string
 }
 
-/** A space name can be used again after the space was deleted. Each use is a new generation. */
+/**
+ * One generation of a space. A space's name can be reused after the space is deleted, and each use is a new generation.
+ */
 export interface Generation {
   readonly name: string
   readonly generation: number
@@ -76,7 +78,9 @@ export interface DeletionFrame {
   readonly space: SpaceId
   /** The deleter's version vector. Empty unless `isKnown`. */
   readonly seen: readonly Dot[]
-  /** False if the sender learned of the deletion without the version vector. */
+  /**
+   * Whether `seen` is valid. False if the sender learned of the deletion without learning the deleter's version vector.
+   */
   readonly isKnown: boolean
   /** The generation of the space that succeeds the deleted one under the same name. */
   readonly next: number
@@ -163,8 +167,8 @@ export interface Deltas {
   /** The number of hops from the writer to the sender, at most 31. 0 for the sender's own deltas, and in a catch-up. */
   readonly hops: number
   /**
-   * Used only when `cause` is `catch-up`. In a frame with runs, it means that more deltas follow. In a frame without
-   * runs, it means that the sender's log no longer has the deltas that the receiver is missing.
+   * Used only when `cause` is `catch-up`. If the frame has deltas, true means that more deltas follow. If the frame has
+   * none, true means that the sender's log cannot supply the missing deltas, and the receiver must request a snapshot.
    */
   readonly more: boolean
 }
@@ -216,7 +220,8 @@ export interface SyncDigest {
   /** Everything that the digest covers is on the sender's disk. */
   readonly durable: boolean
   /**
-   * The sender is fetching or merging a snapshot. Even if the digests match, the replicas then do not count as equal.
+   * True while the sender is fetching or merging a snapshot. During that time, matching digests do not prove that the
+   * replicas are equal.
    */
   readonly catchingUp: boolean
   /** Requests a digest in return, even if the digests are equal. */
@@ -273,11 +278,11 @@ export interface ChainHead {
 }
 
 /**
- * The point at which two histories of an origin diverge, as precisely as the nodes that compared them could determine
- * it.
+ * The point at which two histories of an origin diverge. It may be known only approximately, as a range from `seq` to
+ * `at`.
  */
 export interface Fork {
-  /** The histories are equal below this sequence number. */
+  /** The first sequence number at which the histories may differ. They are equal below it. */
   readonly seq: number
   /** The first sequence number at which the histories are known to differ. */
   readonly at: number
@@ -293,16 +298,16 @@ export interface ChainHashRun {
 }
 
 /**
- * Chain hashes, used to locate a fork. Sent when two replicas have equal version vectors but different `context`
- * checksums in their digests, or when a delta does not continue its origin's hash chain.
+ * Carries chain hashes, which the receiver uses to locate a fork. It is sent in two cases: a delta does not continue
+ * its origin's hash chain, or two replicas have equal version vectors but different `context` checksums.
  */
 export interface Chains {
   readonly kind: 'chains'
   readonly space: SpaceId
   readonly heads: readonly ChainHead[]
   /**
-   * Earlier chain hashes of those origins in `heads` whose histories seem to differ. An origin's list is empty if the
-   * sender has only its last hash.
+   * Earlier chain hashes for the origins that are suspected of a fork. An origin's run is empty if the sender knows
+   * only its latest hash.
    */
   readonly links: readonly ChainHashRun[]
   readonly wantsReply: boolean
@@ -327,8 +332,9 @@ export interface SnapshotRequest {
 export interface Head extends ChainHead {
   readonly time: number
   /**
-   * The causal context of the origin's last delta. The first `Head` in a frame lists its whole causal context. Each
-   * later one lists only the dots that differ from the previous one, and sequence number 0 removes an origin.
+   * The causal context of the origin's last delta. To save space, only the first `Head` in a frame lists its whole
+   * context. Each later `Head` lists the dots that differ from the previous `Head`'s context, where sequence number 0
+   * removes an origin.
    */
   readonly context: readonly Dot[]
   /** The chain hashes before `seq` that the sender still has, 8 bytes each. The last one is for `seq - 1`. */
@@ -338,7 +344,7 @@ export interface Head extends ChainHead {
 /**
  * The response to `snapshot-request`, which begins a snapshot transfer. It carries the sender's position in each origin
  * at the time of the snapshot, and the ranges of Merkle leaves that differ. If the origins do not fit in one frame,
- * several of these frames precede the first cells.
+ * several `snapshot-begin` frames are sent before the first chunk.
  */
 export interface SnapshotBegin {
   readonly kind: 'snapshot-begin'
@@ -418,7 +424,9 @@ export interface ArbiterRequestFrame {
   readonly key: string
   /** Empty for a read. */
   readonly value: string
-  /** The version to replace. Empty if the object must not exist. */
+  /**
+   * For a conditional write, the version that the object must currently have. Empty if the object must not exist yet.
+   */
   readonly version: string
 }
 

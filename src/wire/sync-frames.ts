@@ -217,14 +217,15 @@ function readTrails(reader: Reader, heads: Head[]): Head[] {
 }
 
 /**
- * Writes the heads of a snapshot, each of which describes the last delta of one origin. There are five fields:
+ * Writes the heads of a snapshot. A head describes the last delta of one origin. There are five fields:
  * - a sorted table of all origins that have a head or occur in a causal context
  * - their sequence numbers, or 0 for an origin without a head
  * - the chain hashes of the heads
  * - the times of the heads
- * - for each head, in the given order, [index of the head, gap, sequence number, …]: the dots in which its causal
- *   context differs from the previous head's. Each gap is the number of origins in the table to skip since the previous
- *   dot.
+ * - the causal contexts, each as [index of the head, gap, sequence number, gap, sequence number, …]
+ *
+ * Each context lists only the dots that differ from the previous head's context. A gap identifies a dot's origin: it is
+ * the number of table entries to skip after the previous dot's origin.
  */
 function writeHeads(writer: Writer, space: SpaceId, heads: readonly Head[]): void {
   const sorted = byOrigin(heads)
@@ -261,8 +262,8 @@ function writeHeads(writer: Writer, space: SpaceId, heads: readonly Head[]): voi
 }
 
 /**
- * Reads what `writeHeads` wrote. `sorted` has the heads by origin, and `order` has their indexes in the order in which
- * they were sent.
+ * Reads what `writeHeads` wrote. `sorted` lists the heads sorted by origin. `order` lists indexes into `sorted`, in the
+ * order in which the heads were sent.
  */
 function readHeads(reader: Reader): { space: SpaceId; sorted: Head[]; order: number[] } {
   const { space, origins } = readSortedTable(reader)
@@ -316,7 +317,8 @@ export const syncFrames: FrameCodecs<
   | 'snapshot-ack'
   | 'rights-request'
 > = {
-  // A digest is packed into a single byte string to save bytes, because an idle fleet sends little else.
+  // All fields of a digest are packed into one byte string to save bytes, because digests are most of an idle fleet's
+  // traffic.
   digest: {
     code: 0x18,
     fields: 1,

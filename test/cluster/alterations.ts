@@ -8,13 +8,13 @@ export interface Edit {
 }
 
 export interface Alteration {
-  readonly says: string
+  readonly description: string
   readonly edits: readonly Edit[]
 }
 
 export const alterations: Readonly<Record<string, Alteration>> = {
   'later-version': {
-    says: 'speaks a later minor version: every packet has an additional frame that other nodes do not know',
+    description: 'speaks a later minor version: every packet has an additional frame that other nodes do not know',
     edits: [
       { file: 'src/wire/hello-and-membership-frames.ts', from: 'major: 1, minor: 2 }', to: 'major: 1, minor: 3 }' },
       {
@@ -30,7 +30,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     ],
   },
   'early-ack': {
-    says: 'acknowledges writes before they are stored, with a slow store',
+    description: 'acknowledges writes before they are stored, with a slow store',
     edits: [
       {
         file: 'src/node/driver/group-commit.ts',
@@ -45,7 +45,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     ],
   },
   'lost-delta': {
-    says: 'sometimes ignores the content of a delta from another node',
+    description: 'sometimes ignores the content of a delta from another node',
     edits: [
       {
         file: 'src/replica/space.ts',
@@ -55,7 +55,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     ],
   },
   'stale-read': {
-    says: 'answers a read with a token without waiting for that write',
+    description: 'answers a read with a token without waiting for that write',
     edits: [
       {
         file: 'src/service/service.ts',
@@ -65,7 +65,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     ],
   },
   'same-fence': {
-    says: 'gives a new holder the fence of the previous one',
+    description: 'gives a new holder the fence of the previous one',
     edits: [
       {
         file: 'src/crdt/types/claim.ts',
@@ -75,7 +75,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     ],
   },
   'done-twice': {
-    says: 'forgets its answers, and applies a write twice if its answer was lost',
+    description: 'forgets its answers, and applies a write twice if its answer was lost',
     edits: [
       {
         file: 'src/service/dedup/sessions.ts',
@@ -85,7 +85,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     ],
   },
   'free-spending': {
-    says: 'spends rights that it does not have',
+    description: 'spends rights that it does not have',
     edits: [
       {
         file: 'src/crdt/types/budget.ts',

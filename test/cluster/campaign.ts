@@ -5,13 +5,14 @@
 import { join } from 'node:path'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { Proxies } from '../../packages/testing/cluster/proxies.ts'
 import { prng } from '../../src/base/prng.ts'
 import { check, type Anomaly } from './checker.ts'
-import { Cluster, type TransportKind, type NetworkKind } from './cluster.ts'
-import { Nemesis, maxSkewMs, plan, type Planned } from './faults.ts'
+import { TestCluster, type TransportKind, type NetworkKind } from './cluster.ts'
+import { Nemesis, maxSkewMs, plan, type PlannedFault } from './faults.ts'
 import { History } from './history.ts'
 import { LongLivedClient } from './long-lived-clients.ts'
-import { Client, budgets, readAll, type Shared } from './workload.ts'
+import { Client, budgets, readAll, type SharedKeys } from './workload.ts'
 
 export interface CampaignSettings {
   readonly seed: number
@@ -19,7 +20,7 @@ export interface CampaignSettings {
   readonly lengthMs: number
   readonly home: string
   readonly alteration?: string | undefined
-  readonly way?: NetworkKind
+  readonly network?: NetworkKind
   readonly transport?: TransportKind
 }
 
@@ -27,13 +28,13 @@ export interface Campaign {
   readonly anomalies: readonly Anomaly[]
   /** Problems that the history does not show: nodes that exited, or that did not converge. */
   readonly problems: readonly string[]
-  readonly figures: Readonly<Record<string, number>>
-  readonly planned: readonly Planned[]
+  readonly stats: Readonly<Record<string, number>>
+  readonly planned: readonly PlannedFault[]
 }
 
-/** Twice the maximum redial delay after a partition. Must be less than `calmMs` in faults.ts. */
-const spreadsWithinMs = 30_000
-const convergesWithinMs = 60_000
+/** Twice the maximum redial delay after a partition. Must be less than `faultFreeMs` in faults.ts. */
+const propagationMs = 30_000
+const convergenceTimeoutMs = 60_000
 
 export async function campaign({
   seed,
@@ -41,82 +42,79 @@ export async function campaign({
   lengthMs,
   home,
   alteration,
-  way = 'proxies',
+  network = 'proxies',
   transport = 'ws',
 }: CampaignSettings): Promise<Campaign> {
   mkdirSync(home, { recursive: true })
-  const chance = prng(seed)
-  const withClocks = chance.fork(3).chance(0.5)
-  const planned = plan(chance.fork(1), nodes, lengthMs, withClocks)
+  const random = prng(seed)
+  const withClocks = random.fork(3).chance(0.5)
+  const planned = plan(random.fork(1), nodes, lengthMs, withClocks)
   writeFileSync(join(home, 'faults.json'), `${JSON.stringify(planned, undefined, 1)}\n`)
   const history = new History(join(home, 'history.jsonl'))
-  const cluster = await Cluster.open({
+  const cluster = await TestCluster.open({
     count: nodes,
     home,
-    chance: chance.fork(2),
+    random: random.fork(2),
     alteration,
-    way,
+    network,
     transport,
-    isAstray: withClocks,
+    hasAdjustableClocks: withClocks,
   })
   const problems: string[] = []
-  const shared: Shared = { registers: [] }
+  const shared: SharedKeys = { registers: [] }
   const clients = Array.from(
     { length: nodes + 2 },
-    (_, number) => new Client(number, cluster, history, chance.fork(100 + number), shared),
+    (_, number) => new Client(number, cluster, history, random.fork(100 + number), shared),
   )
-  const reader = new Client(clients.length, cluster, history, chance.fork(99), shared)
+  const reader = new Client(clients.length, cluster, history, random.fork(99), shared)
   const nemesis = new Nemesis(cluster, history)
-  const figures: Record<string, number> = {}
-  let isOver = false
-  let residents: readonly LongLivedClient[] = []
+  const stats: Record<string, number> = {}
+  let isStopped = false
+  let longLived: readonly LongLivedClient[] = []
   let work: readonly Promise<unknown>[] = []
   try {
-    await Promise.all(cluster.members.map(({ index }) => cluster.start(index)))
+    await cluster.startAll()
     for (let node = 0; node < nodes; node++) {
       for (const key of budgets) await reader.do({ f: 'grant', key, amount: 20 }, { node })
     }
-    residents = await Promise.all(
-      cluster.members.map((member) => LongLivedClient.open(member, history, chance.fork(200 + member.index), shared)),
+    longLived = await Promise.all(
+      cluster.members.map((member) => LongLivedClient.open(member, history, random.fork(200 + member.index), shared)),
     )
-    const stays = residents.map((resident) => resident.run(() => isOver))
-    work = [...clients.map((client) => client.run(() => isOver)), ...stays]
+    const sessions = longLived.map((client) => client.run(() => isStopped))
+    work = [...clients.map((client) => client.run(() => isStopped)), ...sessions]
     const faults = nemesis.run(planned)
     await Promise.all([faults, sleep(lengthMs)])
     history.fault('everything is healed')
-    isOver = true
+    isStopped = true
     await Promise.all(work)
-    for (const wrong of await Promise.all(stays)) if (wrong !== undefined) problems.push(wrong)
+    for (const problem of await Promise.all(sessions)) if (problem !== undefined) problems.push(problem)
     const healedMs = performance.now()
-    const unequal = await cluster.equalWithin(convergesWithinMs)
-    figures['ms to equal'] = Math.round(performance.now() - healedMs)
-    if (unequal !== undefined)
-      problems.push(`not equal ${convergesWithinMs / 1000} s after everything was healed:\n${unequal}`)
-    for (const wrong of await Promise.all(residents.map((resident) => resident.missed()))) {
-      if (wrong !== undefined) problems.push(wrong)
+    problems.push(...(await cluster.convergenceProblems(convergenceTimeoutMs)))
+    stats['ms to converge'] = Math.round(performance.now() - healedMs)
+    for (const problem of await Promise.all(longLived.map((client) => client.missed()))) {
+      if (problem !== undefined) problems.push(problem)
     }
     await readAll(reader, nodes, shared.registers)
-    for (const { index, crashes } of cluster.members) {
-      for (const crash of crashes) problems.push(`node ${index}: ${crash}, and nobody had asked for it`)
-    }
+    problems.push(...cluster.crashes)
   } catch (error) {
     // Most likely a node that does not start. The history until then is still checked.
     problems.push(`the run ended early: ${stackOf(error)}`)
   } finally {
-    isOver = true
+    isStopped = true
     await cluster.close()
-    await Promise.all(residents.map((resident) => resident.close()))
+    await Promise.all(longLived.map((client) => client.close()))
     await Promise.allSettled(work)
     history.close()
   }
-  const { wallMovedMs } = history
-  const clocksApartMs = wallMovedMs + (withClocks ? 2 * maxSkewMs : 0)
-  const verdict = check(history.events, { nodes, spreadsWithinMs, clocksApartMs })
-  figures['ms the wall clock moved'] = wallMovedMs
-  for (const [name, number] of nemesis.figures) figures[`fault: ${name}`] = number
-  const { connections, resets, bytes } = cluster.network.figures
-  Object.assign(figures, { 'network: connections': connections, 'network: resets': resets, 'network: bytes': bytes })
-  return { anomalies: verdict.anomalies, problems, figures: { ...verdict.figures, ...figures }, planned }
+  const { wallClockShiftMs } = history
+  const maxClockSkewMs = wallClockShiftMs + (withClocks ? 2 * maxSkewMs : 0)
+  const verdict = check(history.events, { nodes, propagationMs, maxClockSkewMs })
+  stats['ms the wall clock moved'] = wallClockShiftMs
+  for (const [name, number] of nemesis.stats) stats[`fault: ${name}`] = number
+  if (cluster.network instanceof Proxies) {
+    for (const [name, count] of Object.entries<number>({ ...cluster.network.stats })) stats[`network: ${name}`] = count
+  }
+  return { anomalies: verdict.anomalies, problems, stats: { ...verdict.stats, ...stats }, planned }
 }
 
 export function stackOf(error: unknown): string {

@@ -1,6 +1,6 @@
 /**
  * Tests of the checker that verifies the cluster runs: a correct history has no finding, and each kind of error is found
- * under its name. `npm run test:suite -- cluster --plant …` does the same with real nodes.
+ * under its name. `npm run test:suite -- cluster --inject …` does the same with real nodes.
  */
 import { expect, test } from 'vitest'
 import { alterations } from './alterations.ts'
@@ -8,7 +8,7 @@ import { check, type Verdict } from './checker.ts'
 import type { Event, Outcome, Result, Work } from './history.ts'
 import { readFileSync } from 'node:fs'
 
-const spreadsWithinMs = 1_000
+const propagationMs = 1_000
 
 /** `[at, for, node, outcome, work, result]`; times in milliseconds. */
 type Line = readonly [
@@ -18,25 +18,25 @@ type Line = readonly [
   outcome: Outcome,
   work: Work,
   result?: Result,
-  more?: { readonly final?: true; readonly life?: number },
+  more?: { readonly final?: true; readonly run?: number },
 ]
 
 function judged(lines: readonly Line[], faults: readonly Event[] = []): Verdict {
   const events: Event[] = [...faults]
   for (const [id, [ms, forMs, node, outcome, work, result, more]] of lines.entries()) {
-    events.push({ type: 'invoke', id, ms, client: 'c0', node, life: 1, work, ...more })
+    events.push({ type: 'invoke', id, ms, client: 'c0', node, run: 1, work, ...more })
     events.push({ type: outcome, id, ms: ms + forMs, ...(result && { result }) })
   }
   const order = { invoke: 0, ok: 1, fail: 1, info: 1, fault: 2 }
   events.sort((a, b) => a.ms - b.ms || order[a.type] - order[b.type])
-  return check(events, { nodes: 2, spreadsWithinMs, clocksApartMs: 0 })
+  return check(events, { nodes: 2, propagationMs, maxClockSkewMs: 0 })
 }
 
 const found = (lines: readonly Line[], faults: readonly Event[] = []): string[] => [
-  ...new Set(judged(lines, faults).anomalies.map((one) => one.check)),
+  ...new Set(judged(lines, faults).anomalies.map((op) => op.check)),
 ]
 
-const calm: readonly Event[] = [{ type: 'fault', ms: 0, what: 'the run begins', calm: true }]
+const calm: readonly Event[] = [{ type: 'fault', ms: 0, message: 'the run begins', calm: true }]
 const final = { final: true } as const
 const add = (element: string): Work => ({ f: 'add', key: 's', element })
 const readSet: Work = { f: 'read-set', key: 's' }
@@ -78,9 +78,9 @@ test('a correct history has no findings', () => {
       [9_040, 5, node, 'ok', readBudget, { granted: 10, spent: 8, overspent: 0 }, final],
     ]),
   ]
-  const { anomalies, figures } = judged(lines, calm)
+  const { anomalies, stats } = judged(lines, calm)
   expect(anomalies).toEqual([])
-  expect(figures).toMatchObject({ 'operations ok': 22, 'operations info': 3, 'operations fail': 1 })
+  expect(stats).toMatchObject({ 'operations ok': 22, 'operations info': 3, 'operations fail': 1 })
 })
 
 test('finds an acknowledged element that is missing at the end, and elements that were never added or were rejected', () => {
@@ -96,25 +96,25 @@ test('finds an acknowledged element that is missing at the end, and elements tha
 
 test('an operation without a response may take effect at any time', () => {
   const events: Event[] = [
-    { type: 'invoke', id: 0, ms: 1, client: 'c0', node: 0, life: 1, work: add('a') },
+    { type: 'invoke', id: 0, ms: 1, client: 'c0', node: 0, run: 1, work: add('a') },
     ...[0, 1].flatMap((node): Event[] => [
-      { type: 'invoke', id: 1 + node, ms: 5, client: 'c0', node, life: 1, final: true, work: readSet },
+      { type: 'invoke', id: 1 + node, ms: 5, client: 'c0', node, run: 1, final: true, work: readSet },
       { type: 'ok', id: 1 + node, ms: 6, result: { elements: ['a'] } },
     ]),
   ]
-  expect(check(events, { nodes: 2, spreadsWithinMs, clocksApartMs: 0 }).anomalies).toEqual([])
+  expect(check(events, { nodes: 2, propagationMs, maxClockSkewMs: 0 }).anomalies).toEqual([])
 })
 
 test('finds an element that a running node no longer shows, and an acknowledged one that is gone after a restart', () => {
   const showed: Line = [10, 5, 0, 'ok', readSet, { elements: ['a'] }]
   const added: Line = [1, 3, 1, 'info', add('a')]
   expect(found([added, showed, [20, 5, 0, 'ok', readSet, { elements: [] }]])).toEqual(['set reads'])
-  expect(found([added, showed, [20, 5, 0, 'ok', readSet, { elements: [] }, { life: 2 }]])).toEqual([])
+  expect(found([added, showed, [20, 5, 0, 'ok', readSet, { elements: [] }, { run: 2 }]])).toEqual([])
   expect(found([added, showed, [12, 5, 0, 'ok', readSet, { elements: [] }]])).toEqual([])
   expect(
     found([
       [1, 3, 0, 'ok', add('a')],
-      [20, 5, 0, 'ok', readSet, { elements: [] }, { life: 2 }],
+      [20, 5, 0, 'ok', readSet, { elements: [] }, { run: 2 }],
     ]),
   ).toEqual(['set reads'])
 })
@@ -160,8 +160,8 @@ test('two holders at a time are accepted only during a fault', () => {
   const second: Line = [2_000, 5, 1, 'ok', acquire('y'), held(2)]
   expect(found([first, second], calm)).toEqual(['two holders'])
   expect(found([first, [500, 5, 1, 'ok', acquire('y'), held(1)]], calm)).toEqual([])
-  const cut: Event = { type: 'fault', ms: 1_500, what: 'a cut', calm: false }
-  expect(found([first, second], [...calm, cut])).toEqual([])
+  const partition: Event = { type: 'fault', ms: 1_500, message: 'a partition', calm: false }
+  expect(found([first, second], [...calm, partition])).toEqual([])
   expect(found([first, [1_000, 5, 0, 'ok', release('x', 1)], second], calm)).toEqual([])
   expect(found([first, [100, 5, 0, 'ok', acquire('y'), held(2)]])).toEqual(['two holders'])
   // Renewed on a node that had not heard yet of the release elsewhere.

@@ -28,21 +28,21 @@ export interface Operation extends Invoked {
 
 export interface Anomaly {
   readonly check: Check
-  readonly what: string
-  readonly shows: readonly Operation[]
+  readonly message: string
+  readonly evidence: readonly Operation[]
 }
 
 export interface CheckerSettings {
   readonly nodes: number
   /** Without faults, all nodes show a write within this time. Partitioned links have been redialled by then. */
-  readonly spreadsWithinMs: number
+  readonly propagationMs: number
   /** Maximum skew between the wall clocks of nodes. A claim may expire this much earlier on another node. */
-  readonly clocksApartMs: number
+  readonly maxClockSkewMs: number
 }
 
 export interface Verdict {
   readonly anomalies: readonly Anomaly[]
-  readonly figures: Readonly<Record<string, number>>
+  readonly stats: Readonly<Record<string, number>>
 }
 
 export function operationsOf(events: readonly Event[]): Operation[] {
@@ -65,37 +65,37 @@ export function operationsOf(events: readonly Event[]): Operation[] {
 
 export function check(events: readonly Event[], settings: CheckerSettings): Verdict {
   const operations = operationsOf(events)
-  const figures: Record<string, number> = {}
-  for (const { outcome } of operations) figures[`operations ${outcome}`] = (figures[`operations ${outcome}`] ?? 0) + 1
+  const stats: Record<string, number> = {}
+  for (const { outcome } of operations) stats[`operations ${outcome}`] = (stats[`operations ${outcome}`] ?? 0) + 1
   const anomalies = [
-    ...answered(operations, settings),
+    ...finalReads(operations, settings),
     ...sets(operations),
-    ...shownSets(operations),
+    ...setReads(operations),
     ...counters(operations),
     ...registers(operations),
     ...fences(operations),
-    ...holders(operations, calmOf(events), settings, figures),
+    ...holders(operations, faultFreeSpans(events), settings, stats),
     ...budgets(operations),
   ]
-  return { anomalies, figures }
+  return { anomalies, stats }
 }
 
 type Of<F extends Invoked['work']['f']> = Operation & { readonly work: Extract<Invoked['work'], { readonly f: F }> }
 
 function of<F extends Invoked['work']['f']>(operations: readonly Operation[], ...fs: readonly F[]): Of<F>[] {
-  return operations.filter((one): one is Of<F> => (fs as readonly string[]).includes(one.work.f))
+  return operations.filter((op): op is Of<F> => (fs as readonly string[]).includes(op.work.f))
 }
 
-function byKey<One extends Operation>(operations: readonly One[]): Map<string, One[]> {
+function byKey<Item extends Operation>(operations: readonly Item[]): Map<string, Item[]> {
   return grouped(operations, ({ work }) => work.key)
 }
 
-function grouped<One>(all: readonly One[], name: (one: One) => string): Map<string, One[]> {
-  const groups = new Map<string, One[]>()
-  for (const one of all) {
-    const group = groups.get(name(one))
-    if (group === undefined) groups.set(name(one), [one])
-    else group.push(one)
+function grouped<Item>(all: readonly Item[], name: (item: Item) => string): Map<string, Item[]> {
+  const groups = new Map<string, Item[]>()
+  for (const item of all) {
+    const group = groups.get(name(item))
+    if (group === undefined) groups.set(name(item), [item])
+    else group.push(item)
   }
   return groups
 }
@@ -104,15 +104,15 @@ const isOk = ({ outcome }: Operation): boolean => outcome === 'ok'
 const mayBeDone = ({ outcome }: Operation): boolean => outcome !== 'fail'
 
 /** A check without any input must not pass. */
-function answered(operations: readonly Operation[], { nodes }: CheckerSettings): Anomaly[] {
+function finalReads(operations: readonly Operation[], { nodes }: CheckerSettings): Anomaly[] {
   const found: Anomaly[] = []
   const finals = operations.filter(({ final }) => final === true)
   for (const reads of grouped(finals, ({ work }) => `${work.f} ${work.key}`).values()) {
     const answers = new Set(reads.filter(isOk).map(({ node }) => node))
     const [first] = reads
     if (answers.size === nodes || first === undefined) continue
-    const what = `only ${answers.size} of ${nodes} nodes answered the final ${first.work.f} of ${first.work.key}`
-    found.push({ check: 'answers', what, shows: reads.filter((one) => !isOk(one)).slice(0, 3) })
+    const message = `only ${answers.size} of ${nodes} nodes responded to the final ${first.work.f} of ${first.work.key}`
+    found.push({ check: 'answers', message, evidence: reads.filter((op) => !isOk(op)).slice(0, 3) })
   }
   return found
 }
@@ -121,42 +121,43 @@ function sets(operations: readonly Operation[]): Anomaly[] {
   const found: Anomaly[] = []
   const adds = byKey(of(operations, 'add'))
   for (const [key, reads] of byKey(of(operations, 'read-set').filter(isOk))) {
-    const added = new Map((adds.get(key) ?? []).map((one) => [one.work.element, one]))
+    const added = new Map((adds.get(key) ?? []).map((op) => [op.work.element, op]))
     for (const read of reads) {
       const elements = new Set(read.result.elements)
       for (const element of elements) {
         const add = added.get(element)
-        const what = `node ${read.node} shows ${element} in ${key}`
-        if (add === undefined) found.push({ check: 'set', what: `${what}, which nobody added`, shows: [read] })
+        const message = `node ${read.node} shows ${element} in ${key}`
+        if (add === undefined)
+          found.push({ check: 'set', message: `${message}, which no client added`, evidence: [read] })
         else if (add.outcome === 'fail')
-          found.push({ check: 'set', what: `${what}, whose add was refused`, shows: [add, read] })
+          found.push({ check: 'set', message: `${message}, whose add was refused`, evidence: [add, read] })
         else if (add.ms > read.endMs)
-          found.push({ check: 'set', what: `${what} before it was added`, shows: [read, add] })
+          found.push({ check: 'set', message: `${message} before it was added`, evidence: [read, add] })
       }
       if (read.final !== true) continue
       const lost = [...added.values()].filter((add) => isOk(add) && !elements.has(add.work.element))
       if (lost.length === 0) continue
       const names = lost.map(({ work }) => work.element).slice(0, 10)
-      const what = `the final read of ${key} on node ${read.node} lacks ${lost.length} acknowledged: ${names.join(', ')}`
-      found.push({ check: 'set', what, shows: [...lost.slice(0, 3), read] })
+      const message = `the final read of ${key} on node ${read.node} lacks ${lost.length} acknowledged: ${names.join(', ')}`
+      found.push({ check: 'set', message, evidence: [...lost.slice(0, 3), read] })
     }
   }
   return found
 }
 
 /** A node shows an element as long as it runs, once it has shown it. Acknowledged elements are shown forever. */
-function shownSets(operations: readonly Operation[]): Anomaly[] {
+function setReads(operations: readonly Operation[]): Anomaly[] {
   const found: Anomaly[] = []
   const adds = grouped(of(operations, 'add').filter(isOk), ({ work, node }) => `${work.key} ${node}`)
   const reads = of(operations, 'read-set').filter(isOk)
   for (const [name, all] of grouped(reads, ({ work, node }) => `${work.key} ${node}`)) {
     const own = adds.get(name) ?? []
-    for (const sameLife of grouped(all, ({ life }) => String(life)).values()) {
+    for (const sameRun of grouped(all, ({ run }) => String(run)).values()) {
       /** By element: the read that showed it, with the earliest end. */
       const shown = new Map<string, Operation>()
-      const ended = [...sameLife].sort((a, b) => a.endMs - b.endMs)
+      const ended = [...sameRun].sort((a, b) => a.endMs - b.endMs)
       let at = 0
-      for (const read of sameLife) {
+      for (const read of sameRun) {
         for (; (ended[at]?.endMs ?? Infinity) < read.ms; at++) {
           const before = ended[at] as Operation
           for (const element of before.result.elements ?? []) if (!shown.has(element)) shown.set(element, before)
@@ -164,14 +165,14 @@ function shownSets(operations: readonly Operation[]): Anomaly[] {
         const elements = new Set(read.result.elements)
         for (const [element, before] of shown) {
           if (elements.has(element)) continue
-          const what = `node ${read.node} showed ${element} in ${read.work.key} and later did not`
-          found.push({ check: 'set reads', what, shows: [before, read] })
+          const message = `node ${read.node} showed ${element} in ${read.work.key} and later did not`
+          found.push({ check: 'set reads', message, evidence: [before, read] })
           break
         }
         const lost = own.find((add) => add.endMs < read.ms && !elements.has(add.work.element))
         if (lost === undefined) continue
-        const what = `node ${read.node} acknowledged ${lost.work.element} in ${read.work.key} and later does not show it`
-        found.push({ check: 'set reads', what, shows: [lost, read] })
+        const message = `node ${read.node} acknowledged ${lost.work.element} in ${read.work.key} and later does not show it`
+        found.push({ check: 'set reads', message, evidence: [lost, read] })
       }
     }
   }
@@ -187,23 +188,23 @@ function counters(operations: readonly Operation[]): Anomaly[] {
     for (const read of reads) {
       const sum = read.result.sum ?? Number.NaN
       if (read.final === true) finals.add(sum)
-      let least = 0
-      let most = 0
+      let min = 0
+      let max = 0
       for (const add of own) {
         const { by } = add.work
         if (add.ms > read.endMs) continue
         // On other nodes it may not have arrived yet.
-        const isThere = isOk(add) && (read.final === true || (add.node === read.node && add.endMs < read.ms))
-        least += isThere ? by : Math.min(0, by)
-        most += isThere ? by : Math.max(0, by)
+        const isPresent = isOk(add) && (read.final === true || (add.node === read.node && add.endMs < read.ms))
+        min += isPresent ? by : Math.min(0, by)
+        max += isPresent ? by : Math.max(0, by)
       }
-      if (sum >= least && sum <= most) continue
-      const what = `node ${read.node} counts ${sum} in ${key}; it is from ${least} to ${most}`
-      found.push({ check: 'counter', what, shows: [read] })
+      if (sum >= min && sum <= max) continue
+      const message = `node ${read.node} counts ${sum} in ${key}; expected ${min} to ${max}`
+      found.push({ check: 'counter', message, evidence: [read] })
     }
     if (finals.size > 1) {
-      const shows = reads.filter(({ final }) => final === true)
-      found.push({ check: 'counter', what: `at the end nodes count ${[...finals].join(', ')} in ${key}`, shows })
+      const evidence = reads.filter(({ final }) => final === true)
+      found.push({ check: 'counter', message: `at the end nodes count ${[...finals].join(', ')} in ${key}`, evidence })
     }
   }
   return found
@@ -217,8 +218,8 @@ function registers(operations: readonly Operation[]): Anomaly[] {
     for (const [at, read] of inOrder.entries()) {
       const before = inOrder.slice(0, at).findLast(({ endMs }) => endMs < read.ms)
       if (before === undefined || (read.result.number ?? 0) >= (before.result.number ?? 0)) continue
-      const what = `${read.work.session} read ${before.result.number ?? 0} in ${read.work.key}, and with the token of that read ${read.result.number ?? 0}`
-      found.push({ check: 'register', what, shows: [before, read] })
+      const message = `${read.work.session} read ${before.result.number ?? 0} in ${read.work.key}, and with the token of that read ${read.result.number ?? 0}`
+      found.push({ check: 'register', message, evidence: [before, read] })
     }
   }
   for (const [key, writes] of byKey(of(operations, 'write'))) {
@@ -227,20 +228,20 @@ function registers(operations: readonly Operation[]): Anomaly[] {
     for (const read of own) {
       const number = read.result.number ?? 0
       const isKnown =
-        number === 0 || writes.some((one) => one.work.number === number && mayBeDone(one) && one.ms <= read.endMs)
+        number === 0 || writes.some((op) => op.work.number === number && mayBeDone(op) && op.ms <= read.endMs)
       if (!isKnown) {
         found.push({
           check: 'register',
-          what: `node ${read.node} shows ${number} in ${key}, which nobody wrote`,
-          shows: [read],
+          message: `node ${read.node} shows ${number} in ${key}, which no client wrote`,
+          evidence: [read],
         })
       }
       // The writer reads its own register with the token of its last write. At the end all clients read it.
       const isBound = read.final === true || read.work.session === writes[0]?.work.session
       const last = isBound ? acknowledged.findLast(({ endMs }) => endMs < read.ms) : undefined
       if (last === undefined || number >= last.work.number) continue
-      const what = `${last.work.number} was acknowledged in ${key}, and a read after it on node ${read.node} shows ${number}`
-      found.push({ check: 'register', what, shows: [last, read] })
+      const message = `${last.work.number} was acknowledged in ${key}, and a read after it on node ${read.node} shows ${number}`
+      found.push({ check: 'register', message, evidence: [last, read] })
     }
   }
   return found
@@ -257,39 +258,39 @@ function fences(operations: readonly Operation[]): Anomaly[] {
     const own = of(operations, 'acquire', 'renew').filter(
       (other) => isOk(other) && other.work.key === here[0]?.work.key,
     )
-    for (const one of here) {
-      const fence = one.result.fence ?? 0
-      const before = granted.filter(({ endMs }) => endMs < one.ms)
+    for (const op of here) {
+      const fence = op.result.fence ?? 0
+      const before = granted.filter(({ endMs }) => endMs < op.ms)
       const highest = before.reduce<Operation | undefined>(
-        (most, other) => ((other.result.fence ?? 0) > (most?.result.fence ?? 0) ? other : most),
+        (max, other) => ((other.result.fence ?? 0) > (max?.result.fence ?? 0) ? other : max),
         undefined,
       )
       if (highest === undefined) continue
-      const most = highest.result.fence ?? 0
-      const { work } = one
+      const max = highest.result.fence ?? 0
+      const { work } = op
       // An owner that got the claim from another node renews it here.
       const isNew =
         work.f === 'acquire' &&
         !own.some(
           (other) =>
-            other !== one && other.ms < one.endMs && other.result.fence === fence && other.work.owner === work.owner,
+            other !== op && other.ms < op.endMs && other.result.fence === fence && other.work.owner === work.owner,
         )
-      if (fence > most || (fence === most && !isNew)) continue
-      const what = `${name.split(' ')[0] ?? ''} on node ${one.node}: fence ${fence} ${isNew ? 'is given out' : 'is shown'} after ${most}`
-      found.push({ check: 'fence', what, shows: [highest, one] })
+      if (fence > max || (fence === max && !isNew)) continue
+      const message = `${name.split(' ')[0] ?? ''} on node ${op.node}: fence ${fence} ${isNew ? 'is issued' : 'is shown'} after ${max}`
+      found.push({ check: 'fence', message, evidence: [highest, op] })
     }
   }
-  const finals = of(operations, 'read-claim').filter((one) => isOk(one) && one.final === true)
+  const finals = of(operations, 'read-claim').filter((op) => isOk(op) && op.final === true)
   for (const [key, reads] of byKey(finals)) {
-    const given = all.filter(({ work }) => work.key === key && work.f !== 'read-claim')
-    const highest = given.reduce((most, { result }) => Math.max(most, result.fence ?? 0), 0)
+    const issued = all.filter(({ work }) => work.key === key && work.f !== 'read-claim')
+    const highest = issued.reduce((max, { result }) => Math.max(max, result.fence ?? 0), 0)
     for (const read of reads) {
       if ((read.result.fence ?? 0) >= highest) continue
-      const shows = [...given.filter(({ result }) => result.fence === highest).slice(0, 1), read]
+      const evidence = [...issued.filter(({ result }) => result.fence === highest).slice(0, 1), read]
       found.push({
         check: 'fence',
-        what: `${key} ends at fence ${read.result.fence ?? 0} on node ${read.node}, and ${highest} was given out`,
-        shows,
+        message: `${key} ends at fence ${read.result.fence ?? 0} on node ${read.node}, and ${highest} was issued`,
+        evidence,
       })
     }
   }
@@ -301,7 +302,7 @@ interface Span {
   readonly toMs: number
 }
 
-function calmOf(events: readonly Event[]): Span[] {
+function faultFreeSpans(events: readonly Event[]): Span[] {
   const spans: Span[] = []
   let fromMs: number | undefined
   for (const event of events) {
@@ -318,7 +319,7 @@ function calmOf(events: readonly Event[]): Span[] {
 
 /** The interval in which an owner certainly held a claim: from the response until the claim expires or is released. */
 interface Tenure {
-  readonly one: Operation
+  readonly op: Operation
   readonly owner: string
   readonly fence: number
   readonly toMs: number
@@ -326,23 +327,23 @@ interface Tenure {
   readonly isNew: boolean
 }
 
-function tenuresOf(operations: readonly Operation[], key: string, clocksApartMs: number): Tenure[] {
+function tenuresOf(operations: readonly Operation[], key: string, maxClockSkewMs: number): Tenure[] {
   const own = operations.filter(({ work }) => work.key === key)
   const releases = of(own, 'release')
   const firsts = new Map<string, Operation>()
   return of(own, 'acquire', 'renew')
     .filter(isOk)
-    .map((one) => {
-      const { owner } = one.work
-      const fence = one.result.fence ?? 0
+    .map((op) => {
+      const { owner } = op.work
+      const fence = op.result.fence ?? 0
       // A release counts even if it came first, on a node from which this one had not heard.
-      const given = releases.find(({ work }) => work.owner === owner && work.fence === fence)
-      const expiresMs = one.ms + (one.result.ttlMs ?? 0) - clocksApartMs
+      const release = releases.find(({ work }) => work.owner === owner && work.fence === fence)
+      const expiresMs = op.ms + (op.result.ttlMs ?? 0) - maxClockSkewMs
       const name = `${owner} ${fence}`
-      const first = firsts.get(name) ?? one
+      const first = firsts.get(name) ?? op
       firsts.set(name, first)
-      const toMs = Math.min(expiresMs, given?.ms ?? Infinity)
-      return { one, owner, fence, toMs, isNew: first === one }
+      const toMs = Math.min(expiresMs, release?.ms ?? Infinity)
+      return { op, owner, fence, toMs, isNew: first === op }
     })
 }
 
@@ -353,51 +354,51 @@ function tenuresOf(operations: readonly Operation[], key: string, clocksApartMs:
 function holders(
   operations: readonly Operation[],
   calm: readonly Span[],
-  { spreadsWithinMs, clocksApartMs }: CheckerSettings,
-  figures: Record<string, number>,
+  { propagationMs, maxClockSkewMs }: CheckerSettings,
+  stats: Record<string, number>,
 ): Anomaly[] {
   const found: Anomaly[] = []
-  const count = (name: string): void => void (figures[name] = (figures[name] ?? 0) + 1)
+  const count = (name: string): void => void (stats[name] = (stats[name] ?? 0) + 1)
   const isKnown = (first: Operation, second: Operation): boolean =>
     isOk(first) &&
     (first.node === second.node
       ? first.endMs < second.ms
       : calm.some(
-          ({ fromMs, toMs }) => second.ms <= toMs && Math.max(first.endMs, fromMs) + spreadsWithinMs <= second.ms,
+          ({ fromMs, toMs }) => second.ms <= toMs && Math.max(first.endMs, fromMs) + propagationMs <= second.ms,
         ))
   for (const key of new Set(of(operations, 'acquire').map(({ work }) => work.key))) {
-    const tenures = tenuresOf(operations, key, clocksApartMs)
-    const takers = of(operations, 'acquire', 'renew').filter((one) => one.work.key === key && mayBeDone(one))
+    const tenures = tenuresOf(operations, key, maxClockSkewMs)
+    const takers = of(operations, 'acquire', 'renew').filter((op) => op.work.key === key && mayBeDone(op))
     /**
      * Reports whether another holder took over the claim when a partition healed, with neither having seen the other
      * before.
      */
-    const isBeaten = (first: Tenure, byMs: number): boolean =>
+    const isSuperseded = (first: Tenure, byMs: number): boolean =>
       takers.some(
         (other) =>
           other.work.owner !== first.owner &&
           other.ms < byMs &&
           (!isOk(other) || (other.result.fence ?? 0) >= first.fence) &&
-          !isKnown(first.one, other) &&
-          !isKnown(other, first.one),
+          !isKnown(first.op, other) &&
+          !isKnown(other, first.op),
       )
     for (const first of tenures) {
       for (const second of tenures) {
         // A holder that acquires its own claim again renews it, and takes it from no other holder.
-        if (second.owner === first.owner || !second.isNew || second.one.ms < first.one.ms) continue
-        const isExcused = !isKnown(first.one, second.one) || isBeaten(first, second.one.endMs)
-        if (second.one.endMs < first.toMs) {
+        if (second.owner === first.owner || !second.isNew || second.op.ms < first.op.ms) continue
+        const isExcused = !isKnown(first.op, second.op) || isSuperseded(first, second.op.endMs)
+        if (second.op.endMs < first.toMs) {
           count(isExcused ? 'two holders, excused' : 'two holders')
           if (!isExcused) {
-            const what = `${first.owner} holds ${key} with fence ${first.fence} until ${Math.round(first.toMs)} ms, and ${second.owner} is given it with ${second.fence}`
-            found.push({ check: 'two holders', what, shows: [first.one, second.one] })
+            const message = `${first.owner} holds ${key} with fence ${first.fence} until ${Math.round(first.toMs)} ms, and ${second.owner} acquires it with ${second.fence}`
+            found.push({ check: 'two holders', message, evidence: [first.op, second.op] })
           }
         }
         if (first.fence === second.fence && first.isNew) {
           count(isExcused ? 'one fence twice, excused' : 'one fence twice')
           if (!isExcused) {
-            const what = `${first.owner} and ${second.owner} both got fence ${first.fence} of ${key}`
-            found.push({ check: 'one fence', what, shows: [first.one, second.one] })
+            const message = `${first.owner} and ${second.owner} both got fence ${first.fence} of ${key}`
+            found.push({ check: 'one fence', message, evidence: [first.op, second.op] })
           }
         }
       }
@@ -415,29 +416,29 @@ function budgets(operations: readonly Operation[]): Anomaly[] {
     const spends = of(own, 'spend')
     // At every moment, acknowledged spending has happened, and grants that were not yet requested have not.
     for (const spend of spends.filter(isOk)) {
-      const spent = sum(spends.filter((one) => isOk(one) && one.endMs <= spend.endMs))
+      const spent = sum(spends.filter((op) => isOk(op) && op.endMs <= spend.endMs))
       const granted = sum(grants.filter(({ ms }) => ms <= spend.endMs))
       if (spent <= granted) continue
-      const what = `the spending of ${spent} in ${key} is acknowledged, and ${granted} were granted`
-      found.push({ check: 'budget', what, shows: [...grants.slice(-3), spend] })
+      const message = `the spending of ${spent} in ${key} is acknowledged, and ${granted} were granted`
+      found.push({ check: 'budget', message, evidence: [...grants.slice(-3), spend] })
       break
     }
     for (const read of of(own, 'read-budget').filter(isOk)) {
       const { granted = 0, spent = 0, overspent = 0 } = read.result
       if (spent > granted || overspent > 0) {
-        const what = `node ${read.node} shows ${spent} spent of ${granted} in ${key}, ${overspent} overspent`
-        found.push({ check: 'budget', what, shows: [read] })
+        const message = `node ${read.node} shows ${spent} spent of ${granted} in ${key}, ${overspent} overspent`
+        found.push({ check: 'budget', message, evidence: [read] })
       }
       if (read.final !== true) continue
       for (const [name, value, all] of [
         ['granted', granted, grants],
         ['spent', spent, spends.filter(mayBeDone)],
       ] as const) {
-        const least = sum(all.filter(isOk))
-        const most = sum(all)
-        if (value >= least && value <= most) continue
-        const what = `node ${read.node} ends with ${value} ${name} in ${key}; it is from ${least} to ${most}`
-        found.push({ check: 'final budget', what, shows: [read] })
+        const min = sum(all.filter(isOk))
+        const max = sum(all)
+        if (value >= min && value <= max) continue
+        const message = `node ${read.node} ends with ${value} ${name} in ${key}; expected ${min} to ${max}`
+        found.push({ check: 'final budget', message, evidence: [read] })
       }
     }
   }

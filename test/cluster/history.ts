@@ -48,7 +48,7 @@ export interface Invoked {
   readonly client: string
   readonly node: number
   /** How many times that node had been started. */
-  readonly life: number
+  readonly run: number
   /** A read after all faults have ended. */
   readonly final?: true
   readonly work: Work
@@ -60,13 +60,13 @@ export interface Ended {
   readonly ms: number
   readonly result?: Result
   /** The reason for the failure. */
-  readonly why?: string
+  readonly reason?: string
 }
 
 export interface Fault {
   readonly type: 'fault'
   readonly ms: number
-  readonly what: string
+  readonly message: string
   /** True if no fault is active from here on, false if one is. */
   readonly calm?: boolean
 }
@@ -80,7 +80,7 @@ export class History {
   #next = 0
   #isClosed = false
   /** The minimum and maximum offset of the machine's wall clock from the monotonic clock. */
-  readonly #aheadMs = { least: Infinity, most: -Infinity }
+  readonly #aheadMs = { min: Infinity, max: -Infinity }
 
   constructor(path: string) {
     this.#file = openSync(path, 'w')
@@ -91,22 +91,22 @@ export class History {
   }
 
   /** How far the wall clock of the machine, which its nodes use, was set during the run. */
-  get wallMovedMs(): number {
-    return Math.max(0, Math.ceil(this.#aheadMs.most - this.#aheadMs.least))
+  get wallClockShiftMs(): number {
+    return Math.max(0, Math.ceil(this.#aheadMs.max - this.#aheadMs.min))
   }
 
-  invoke(client: string, node: number, life: number, work: Work, isFinal = false): number {
+  invoke(client: string, node: number, run: number, work: Work, isFinal = false): number {
     const id = this.#next++
-    this.#add({ type: 'invoke', id, ms: this.nowMs, client, node, life, ...(isFinal && { final: true }), work })
+    this.#add({ type: 'invoke', id, ms: this.nowMs, client, node, run, ...(isFinal && { final: true }), work })
     return id
   }
 
-  end(id: number, type: Outcome, { result, why }: { readonly result?: Result; readonly why?: string }): void {
-    this.#add({ type, id, ms: this.nowMs, ...(result && { result }), ...(why !== undefined && { why }) })
+  end(id: number, type: Outcome, { result, reason }: { readonly result?: Result; readonly reason?: string }): void {
+    this.#add({ type, id, ms: this.nowMs, ...(result && { result }), ...(reason !== undefined && { reason }) })
   }
 
-  fault(what: string, calm?: boolean): void {
-    this.#add({ type: 'fault', ms: this.nowMs, what, ...(calm !== undefined && { calm }) })
+  fault(message: string, calm?: boolean): void {
+    this.#add({ type: 'fault', ms: this.nowMs, message, ...(calm !== undefined && { calm }) })
   }
 
   close(): void {
@@ -125,7 +125,7 @@ export class History {
     const wallMs = Date.now()
     // Whether this process was suspended in between. Then it proves nothing.
     if (performance.now() - beforeMs > 0.5) return
-    this.#aheadMs.least = Math.min(this.#aheadMs.least, wallMs - beforeMs)
-    this.#aheadMs.most = Math.max(this.#aheadMs.most, wallMs - beforeMs)
+    this.#aheadMs.min = Math.min(this.#aheadMs.min, wallMs - beforeMs)
+    this.#aheadMs.max = Math.max(this.#aheadMs.max, wallMs - beforeMs)
   }
 }

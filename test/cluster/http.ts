@@ -2,14 +2,14 @@
 import { request, type Agent } from 'node:http'
 
 export type RequestOutcome =
-  | { readonly kind: 'answer'; readonly status: number; readonly body: Readonly<Record<string, unknown>> }
+  | { readonly kind: 'response'; readonly status: number; readonly body: Readonly<Record<string, unknown>> }
   /** Nothing listened at the address, so it was not done and never will be. */
   | { readonly kind: 'refused' }
   /** It may have been done, or be done later. */
-  | { readonly kind: 'lost'; readonly why: string }
+  | { readonly kind: 'lost'; readonly reason: string }
 
 /** An undisturbed node responds within this time, even on a busy host. During faults, requests time out sooner. */
-export const patienceMs = 30_000
+export const healthyTimeoutMs = 30_000
 
 export interface HttpEndpoint {
   readonly socketPath?: string
@@ -17,7 +17,7 @@ export interface HttpEndpoint {
   readonly agent: Agent
 }
 
-export function ask(
+export function httpRequest(
   endpoint: HttpEndpoint,
   method: string,
   path: string,
@@ -33,7 +33,7 @@ export function ask(
 ): Promise<RequestOutcome> {
   return new Promise((resolve) => {
     const text = body === undefined ? undefined : JSON.stringify(body)
-    const asked = request(
+    const outgoing = request(
       {
         ...(endpoint.socketPath === undefined
           ? { host: '127.0.0.1', port: endpoint.port }
@@ -52,18 +52,18 @@ export function ask(
         },
       },
       (response) => {
-        const pieces: Buffer[] = []
-        const lost = (error: Error): void => resolve({ kind: 'lost', why: error.message })
-        response.on('data', (piece: Buffer) => pieces.push(piece))
+        const chunks: Buffer[] = []
+        const lost = (error: Error): void => resolve({ kind: 'lost', reason: error.message })
+        response.on('data', (chunk: Buffer) => chunks.push(chunk))
         response.on('error', lost)
         response.on('end', () => {
           try {
-            const parsed: unknown = JSON.parse(Buffer.concat(pieces).toString() || '{}')
-            const answer = typeof parsed === 'object' && parsed !== null ? parsed : {}
+            const parsed: unknown = JSON.parse(Buffer.concat(chunks).toString() || '{}')
+            const fields = typeof parsed === 'object' && parsed !== null ? parsed : {}
             resolve({
-              kind: 'answer',
+              kind: 'response',
               status: response.statusCode ?? 0,
-              body: answer as Readonly<Record<string, unknown>>,
+              body: fields as Readonly<Record<string, unknown>>,
             })
           } catch (error) {
             lost(error as Error)
@@ -71,10 +71,10 @@ export function ask(
         })
       },
     )
-    asked.on('error', (error: NodeJS.ErrnoException) => {
+    outgoing.on('error', (error: NodeJS.ErrnoException) => {
       const isRefused = error.code === 'ECONNREFUSED' || error.code === 'ENOENT'
-      resolve(isRefused ? { kind: 'refused' } : { kind: 'lost', why: error.message })
+      resolve(isRefused ? { kind: 'refused' } : { kind: 'lost', reason: error.message })
     })
-    asked.end(text)
+    outgoing.end(text)
   })
 }

@@ -1,215 +1,122 @@
-/** One real node: `skein up` as a process, with its directory, its key file and its log. */
-import { spawn, type ChildProcess } from 'node:child_process'
-import { closeSync, mkdirSync, openSync, rmSync, writeFileSync } from 'node:fs'
+/**
+ * A node process of `skein/testing`, extended for Skein's own suites. It can run another version or patched sources, in
+ * a network namespace or with a wrong clock. It can be paused, and it takes raw HTTP requests.
+ */
+import { rmSync, writeFileSync } from 'node:fs'
 import { Agent } from 'node:http'
 import { join } from 'node:path'
-import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
-import { ask, type RequestOutcome, type HttpEndpoint } from './http.ts'
+import {
+  ProcessMember,
+  type Launcher,
+  type ProcessMemberConfig,
+} from '../../packages/testing/cluster/process-member.ts'
+import { httpRequest, type HttpEndpoint, type RequestOutcome } from './http.ts'
 
-const main = fileURLToPath(new URL('../../packages/cli/main.ts', import.meta.url))
-const clock = fileURLToPath(new URL('clock.ts', import.meta.url))
-const altered = fileURLToPath(new URL('altered.ts', import.meta.url))
+export const currentProgram: string = fileURLToPath(new URL('../../packages/cli/main.ts', import.meta.url))
 
-/** A start reads the whole directory, on a machine that may be busy. */
-const startWithinMs = 60_000
-const stopWithinMs = 60_000
-
-export interface MemberOptions {
-  readonly index: number
-  readonly home: string
-  /** Where the others dial it. */
-  readonly advertise: string
-  readonly listen: string
-  readonly join: readonly string[]
-  readonly retentionMs?: string
-  /** A prefix of the command, such as `ip netns exec …`. */
-  readonly prefix?: readonly string[]
-  /** It is reached over the socket in its directory, because it has a loopback interface of its own. */
-  readonly isApart?: boolean
-  /** Its wall clock can be set. */
-  readonly isAstray?: boolean
-  readonly transport: 'ws' | 'libp2p'
-  /** Extra arguments for `skein up`. */
-  readonly words?: readonly string[]
+export interface TestMemberSettings {
+  readonly alteration: string | undefined
+  /** The network namespace in which the node runs. */
+  readonly namespace: string | undefined
+  readonly hasAdjustableClock: boolean
 }
 
-/** Every process that was started and has not ended. None may outlive the tester. */
-const living = new Set<ChildProcess>()
-process.on('exit', () => {
-  for (const child of living) child.kill('SIGKILL')
-})
-
-export class Member {
-  readonly index: number
-  readonly home: string
-  /** The data directory. */
-  dir: string
-  readonly log: string
-  readonly #options: MemberOptions
-  #child: ChildProcess | undefined
-  #door: HttpEndpoint | undefined
-  #agent = new Agent({ keepAlive: true })
-  node = ''
-  /** How often it was started. */
-  life = 0
-  /** The injected bug for every start from now on. */
+export class TestMember extends ProcessMember {
+  /** The number of times that the node has been started. */
+  run = 0
+  /** The source patch for the following starts; see alterations.ts. */
   alteration: string | undefined
-  /** The command line that it is started with. Another checkout has another version. */
-  program: string = main
-  isPaused = false
-  /** Processes that ended although the test did not stop them. */
-  readonly crashes: string[] = []
-  #isEndWanted = false
+  /** The main module of the command line for the following starts. */
+  program: string = currentProgram
+  readonly #settings: TestMemberSettings
+  readonly #earlierCrashes: string[] = []
+  #http: HttpEndpoint | undefined
 
-  constructor(options: MemberOptions) {
-    this.#options = options
-    this.index = options.index
-    this.home = options.home
-    this.dir = join(options.home, 'data')
-    this.log = join(options.home, 'log')
-    mkdirSync(options.home, { recursive: true })
+  constructor(config: ProcessMemberConfig, settings: TestMemberSettings) {
+    super(config)
+    this.#settings = settings
+    this.alteration = settings.alteration
   }
 
-  get pid(): number | undefined {
-    return this.#child?.pid
-  }
-
-  get isUp(): boolean {
-    return this.#child !== undefined
-  }
-
-  get keyFile(): string {
-    return join(this.home, 'fleet.key')
-  }
-
-  /** The same across restarts of the node. */
+  /** The path of the node's Unix socket, which stays the same across restarts. */
   get socket(): string {
-    return join(this.dir, 'node.sock')
+    return join(this.dataDir, 'node.sock')
   }
 
-  get #clockFile(): string {
-    return join(this.home, 'clock')
+  /** A namespace has its own loopback interface, so a node in one can only be reached through its Unix socket. */
+  override get url(): string | undefined {
+    return this.isRunning && this.#settings.namespace !== undefined ? `unix:${this.socket}` : super.url
   }
 
-  /** Sets its wall clock, relative to that of the machine. */
+  /** Describes every exit that the test did not cause. */
+  get crashes(): string[] {
+    return [...this.#earlierCrashes, ...(this.failure === undefined ? [] : [this.failure.message])]
+  }
+
+  override async start(): Promise<void> {
+    if (this.failure !== undefined) this.#earlierCrashes.push(this.failure.message)
+    this.#http?.agent.destroy()
+    this.#http = undefined
+    this.run++
+    await super.start()
+    const agent = new Agent({ keepAlive: true })
+    const isInNamespace = this.#settings.namespace !== undefined
+    this.#http = isInNamespace
+      ? { socketPath: this.socket, agent }
+      : { port: Number(new URL(this.url ?? '').port), agent }
+  }
+
+  override async stop(): Promise<void> {
+    this.resume()
+    await super.stop()
+  }
+
+  pause(): void {
+    if (this.pid !== undefined) process.kill(this.pid, 'SIGSTOP')
+  }
+
+  resume(): void {
+    if (this.pid !== undefined) process.kill(this.pid, 'SIGCONT')
+  }
+
+  /** Sets the node's wall clock, relative to that of the machine. */
   skew(offsetMs: number): void {
     writeFileSync(this.#clockFile, String(offsetMs))
   }
 
-  keys(...texts: readonly string[]): void {
-    writeFileSync(this.keyFile, `${texts.join('\n')}\n`, { mode: 0o600 })
-  }
-
-  async start(): Promise<void> {
-    const { advertise, listen, join: others, retentionMs, prefix = [], isApart = false, transport } = this.#options
-    const words = [
-      ...prefix,
-      process.execPath,
-      ...(this.alteration === undefined ? [] : ['--import', altered]),
-      ...(this.#options.isAstray === true ? ['--import', clock] : []),
-      this.program,
-      'up',
-      '--json',
-      '--dir',
-      this.dir,
-      '--listen',
-      listen,
-      '--advertise',
-      advertise,
-      '--transport',
-      transport,
-      '--http',
-      '127.0.0.1:0',
-      '--fleet-key-file',
-      this.keyFile,
-      '--log',
-      process.env['CLUSTER_LOG'] ?? 'info',
-      ...(retentionMs === undefined ? [] : ['--retention-ms', retentionMs]),
-      ...others.flatMap((one) => ['--join', one]),
-      ...(this.#options.words ?? []),
-    ]
-    const log = openSync(this.log, 'a')
-    const env = {
-      ...Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('SKEIN_'))),
-      ...(this.alteration !== undefined && { TEST_ALTERATION: this.alteration }),
-      ...(this.#options.isAstray === true && { TEST_CLOCK: this.#clockFile }),
-    }
-    const [command = '', ...args] = words
-    const child = spawn(command, args, { stdio: ['ignore', 'pipe', log], env })
-    closeSync(log)
-    living.add(child)
-    this.#child = child
-    this.#isEndWanted = false
-    this.isPaused = false
-    this.life++
-    const life = this.life
-    child.once('exit', (code, signal) => {
-      living.delete(child)
-      if (this.#child === child) {
-        this.#child = undefined
-        this.#door = undefined
-      }
-      if (!this.#isEndWanted) this.crashes.push(`life ${life} ended with ${code ?? signal}`)
-    })
-    const ready = await new Promise<Readonly<Record<string, unknown>>>((resolve, reject) => {
-      const late = setTimeout(() => reject(new Error(`node ${this.index} was not ready in time`)), startWithinMs)
-      const ended = (): void => {
-        clearTimeout(late)
-        reject(new Error(`node ${this.index} ended while it started: see ${this.log}`))
-      }
-      child.once('error', reject)
-      child.once('exit', ended)
-      createInterface({ input: child.stdout as NodeJS.ReadableStream }).once('line', (line) => {
-        clearTimeout(late)
-        child.off('exit', ended)
-        resolve(JSON.parse(line) as Readonly<Record<string, unknown>>)
-      })
-    })
-    this.node = String(ready['node'])
-    this.#agent.destroy()
-    this.#agent = new Agent({ keepAlive: true })
-    this.#door = isApart
-      ? { socketPath: String(ready['socket']), agent: this.#agent }
-      : { port: Number(new URL(String(ready['http'])).port), agent: this.#agent }
-  }
-
-  /** Stops the node, by a crash or cleanly. */
-  async end(signal: 'SIGKILL' | 'SIGTERM'): Promise<void> {
-    const child = this.#child
-    if (child === undefined) return
-    this.#isEndWanted = true
-    const ended = new Promise<void>((resolve) => child.once('exit', () => resolve()))
-    if (this.isPaused && signal !== 'SIGKILL') this.resume()
-    child.kill(signal)
-    const late = setTimeout(() => child.kill('SIGKILL'), stopWithinMs)
-    await ended
-    clearTimeout(late)
-    this.#agent.destroy()
-  }
-
-  pause(): void {
-    this.isPaused = this.#child?.kill('SIGSTOP') ?? false
-  }
-
-  resume(): void {
-    this.#child?.kill('SIGCONT')
-    this.isPaused = false
-  }
-
   loseDisk(): void {
-    rmSync(this.dir, { recursive: true, force: true })
+    rmSync(this.dataDir, { recursive: true, force: true })
   }
 
-  /** The address for `--node` of the command line; undefined while it is down. */
-  get url(): string | undefined {
-    const endpoint = this.#door
-    if (endpoint === undefined) return undefined
-    return endpoint.socketPath === undefined ? `http://127.0.0.1:${endpoint.port}` : `unix:${endpoint.socketPath}`
+  /** Sends an HTTP request, even while the node is shutting down. */
+  request(method: string, path: string, options: Parameters<typeof httpRequest>[3] = {}): Promise<RequestOutcome> {
+    if (this.#http === undefined || this.pid === undefined) return Promise.resolve({ kind: 'refused' })
+    return httpRequest(this.#http, method, path, options)
   }
 
-  ask(method: string, path: string, options: Parameters<typeof ask>[3] = {}): Promise<RequestOutcome> {
-    const endpoint = this.#door
-    return endpoint === undefined ? Promise.resolve({ kind: 'refused' }) : ask(endpoint, method, path, options)
+  protected override launcher(): Launcher {
+    const { namespace, hasAdjustableClock } = this.#settings
+    const { command, environment } = super.launcher(this.program)
+    const [node = '', ...args] = command
+    const preload = (file: string): string[] => ['--import', new URL(file, import.meta.url).href]
+    return {
+      command: [
+        ...(namespace === undefined ? [] : ['ip', 'netns', 'exec', namespace]),
+        node,
+        ...(this.alteration === undefined ? [] : preload('altered.ts')),
+        ...(hasAdjustableClock ? preload('clock.ts') : []),
+        ...args,
+      ],
+      environment: {
+        ...environment,
+        ...(this.alteration !== undefined && { TEST_ALTERATION: this.alteration }),
+        ...(hasAdjustableClock && { TEST_CLOCK: this.#clockFile }),
+      },
+    }
+  }
+
+  get #clockFile(): string {
+    return join(this.home, 'clock')
   }
 }

@@ -1,21 +1,19 @@
 /**
- * The alternative network: each node has a network namespace of its own, and virtual cables connect them to one bridge.
- * Here packets are really lost, TCP retransmits them, and a dial into a partition gets no response. It needs root and support
- * in the kernel. To cut one direction, the sender is given a hardware address that does not exist. A partition always loses
- * packets and never resets a connection. Delay, jitter and rate need a queueing discipline (netem), which not every
- * kernel has.
+ * A network in which each node has its own network namespace, connected to a bridge by a veth pair. Unlike with the
+ * proxies, packets are really lost, TCP retransmits them, and a dial into a partition gets no response. It requires
+ * root. To block one direction, the sender gets a neighbour entry with a hardware address that does not exist, so every
+ * partition is a blackhole. Delay, jitter, rate and loss require netem, which not every kernel has.
  */
 import { execFileSync } from 'node:child_process'
-import type { Network } from './network.ts'
-import { clear, type Figures, type Rule } from './proxy.ts'
+import { Network, peerAddress, type NodeEndpoint } from '../../packages/testing/cluster/network.ts'
 
-function ip(...words: readonly string[]): void {
-  execFileSync('ip', [...words], { stdio: 'pipe' })
+function ip(...args: readonly string[]): void {
+  execFileSync('ip', [...args], { stdio: 'pipe' })
 }
 
-/** The reason why this network cannot be used here, or undefined if it can. */
+/** The reason reason this network cannot be used here, or undefined if it can. */
 export function namespacesUnavailableReason(): string | undefined {
-  if (process.platform !== 'linux' || process.getuid?.() !== 0) return 'they take root on Linux'
+  if (process.platform !== 'linux' || process.getuid?.() !== 0) return 'they require root on Linux'
   const name = `skein-${process.pid}-try`
   try {
     ip('netns', 'add', name)
@@ -27,140 +25,128 @@ export function namespacesUnavailableReason(): string | undefined {
     }
     return undefined
   } catch (error) {
-    return `ip cannot make them: ${(error as Error).message.trim().split('\n').at(-1) ?? ''}`
+    return `ip cannot create them: ${(error as Error).message.trim().split('\n').at(-1) ?? ''}`
   }
 }
 
 /** A hardware address that does not exist, from the range for local use. */
-const nobody = '02:00:00:00:00:01'
+const unusedHardwareAddress = '02:00:00:00:00:01'
 const subnet = '10.231.7'
 const peerPort = 7400
 
-export class Namespaces implements Network {
-  readonly figures: Figures = { connections: 0, resets: 0, bytes: 0 }
-  readonly #count: number
-  readonly #rules = new Map<string, Rule>()
-  readonly #netem: boolean
+export class Namespaces extends Network {
+  readonly #nodes: readonly number[]
+  readonly #hasNetem: boolean
+  /** The directions that are blocked in the kernel, as `from>to`. */
+  readonly #blocked = new Set<string>()
+  /** The netem parameters that are set in the kernel, by sender. */
+  readonly #shaping = new Map<number, string>()
 
-  private constructor(count: number) {
-    this.#count = count
-    this.#netem = hasNetem(nameOf(0))
-  }
-
-  static open(count: number): Namespaces {
-    const hub = nameOf('hub')
+  constructor(count: number) {
+    super()
+    this.#nodes = Array.from({ length: count }, (_, node) => node)
+    process.once('exit', this.#remove)
+    const hub = this.nameOf('hub')
     ip('netns', 'add', hub)
     ip('-n', hub, 'link', 'add', 'bridge0', 'type', 'bridge')
     ip('-n', hub, 'link', 'set', 'bridge0', 'up')
-    for (let node = 0; node < count; node++) {
-      const name = nameOf(node)
+    for (const node of this.#nodes) {
+      const name = this.nameOf(node)
       ip('netns', 'add', name)
       ip('-n', name, 'link', 'set', 'lo', 'up')
       ip('-n', name, 'link', 'add', 'eth0', 'type', 'veth', 'peer', 'name', `port${node}`, 'netns', hub)
       ip('-n', hub, 'link', 'set', `port${node}`, 'master', 'bridge0', 'up')
-      ip('-n', name, 'addr', 'add', `${addressOf(node)}/24`, 'dev', 'eth0')
+      ip('-n', name, 'addr', 'add', `${hostOf(node)}/24`, 'dev', 'eth0')
       ip('-n', name, 'link', 'set', 'eth0', 'up')
     }
-    const network = new Namespaces(count)
-    process.once('exit', network.#remove)
-    return network
+    this.#hasNetem = hasNetem(this.nameOf(0))
   }
 
-  get lacks(): string | undefined {
-    return this.#netem ? undefined : 'slow and thin links in namespaces: this kernel has no netem'
+  /** Returns the name of a node's namespace. */
+  nameOf(node: number | 'hub'): string {
+    return `skein-${process.pid}-${node}`
   }
 
-  place(node: number): { readonly listen: string; readonly advertise: string; readonly prefix: readonly string[] } {
-    const at = `${addressOf(node)}:${peerPort}`
-    return { listen: at, advertise: `ws://${at}`, prefix: ['ip', 'netns', 'exec', nameOf(node)] }
+  async openEndpoints(count: number, transport: NodeEndpoint['transport']): Promise<NodeEndpoint[]> {
+    const addresses = Array.from({ length: count }, (_, node) => peerAddress(transport, hostOf(node), peerPort))
+    return addresses.map((advertise, node) => ({
+      transport,
+      listen: `${hostOf(node)}:${peerPort}`,
+      advertise,
+      join: addresses.filter((address) => address !== advertise),
+      redirects: {},
+      bound: () => undefined,
+    }))
   }
 
-  up(): void {
-    // A node listens by itself, without a proxy.
-  }
+  /** Does nothing, because the kernel resets the connections of a killed process. */
+  override disconnect(): void {}
 
-  rule(from: number, to: number): Rule {
-    return this.#rules.get(`${from}>${to}`) ?? clear
-  }
-
-  set(from: number, to: number, rule: Rule): void {
-    const before = this.rule(from, to)
-    this.#rules.set(`${from}>${to}`, rule)
-    if ((before.cut === 'none') !== (rule.cut === 'none')) this.#cut(from, to, rule.cut !== 'none')
-    if (this.#netem) this.#slow(from)
-  }
-
-  heal(): void {
-    for (const name of this.#rules.keys()) {
-      const [from = 0, to = 0] = name.split('>').map(Number)
-      this.set(from, to, clear)
-    }
-  }
-
-  close(): Promise<void> {
+  async close(): Promise<void> {
     process.off('exit', this.#remove)
     this.#remove()
-    return Promise.resolve()
+  }
+
+  protected applyRules(): void {
+    for (const from of this.#nodes) {
+      for (const to of this.#nodes) this.#setBlocked(from, to, this.rule(from, to).partition !== 'none')
+      if (this.#hasNetem) this.#shape(from)
+    }
   }
 
   readonly #remove = (): void => {
-    for (const which of ['hub', ...Array.from({ length: this.#count }, (_, node) => node)]) {
+    for (const node of ['hub' as const, ...this.#nodes]) {
       try {
-        ip('netns', 'del', nameOf(which))
+        ip('netns', 'del', this.nameOf(node))
       } catch {
-        // Gone already.
+        // The namespace does not exist.
       }
     }
   }
 
-  #cut(from: number, to: number, isCut: boolean): void {
-    const at = ['dev', 'eth0'] as const
-    const neighbour = ['-n', nameOf(from), 'neigh'] as const
-    if (isCut) return ip(...neighbour, 'replace', addressOf(to), 'lladdr', nobody, ...at, 'nud', 'permanent')
-    ip(...neighbour, 'del', addressOf(to), ...at)
+  #setBlocked(from: number, to: number, isBlocked: boolean): void {
+    const direction = `${from}>${to}`
+    if (this.#blocked.has(direction) === isBlocked) return
+    const neighbour = ['-n', this.nameOf(from), 'neigh']
+    if (isBlocked) {
+      ip(...neighbour, 'replace', hostOf(to), 'lladdr', unusedHardwareAddress, 'dev', 'eth0', 'nud', 'permanent')
+      this.#blocked.add(direction)
+    } else {
+      ip(...neighbour, 'del', hostOf(to), 'dev', 'eth0')
+      this.#blocked.delete(direction)
+    }
   }
 
   /** One queueing discipline applies to everything that a node sends, so its slowest link decides. */
-  #slow(from: number): void {
-    let [delayMs, jitterMs, bytesPerSecond, loss] = [0, 0, Infinity, 0]
-    for (let to = 0; to < this.#count; to++) {
-      const rule = this.rule(from, to)
-      delayMs = Math.max(delayMs, rule.delayMs)
-      jitterMs = Math.max(jitterMs, rule.jitterMs)
-      bytesPerSecond = Math.min(bytesPerSecond, rule.bytesPerSecond)
-      loss = Math.max(loss, rule.loss)
-    }
-    const rate = Number.isFinite(bytesPerSecond) ? ['rate', `${Math.ceil(bytesPerSecond * 8)}bit`] : []
-    const words = [
-      'qdisc',
-      'replace',
-      'dev',
-      'eth0',
-      'root',
-      'netem',
+  #shape(from: number): void {
+    const rules = this.#nodes.map((to) => this.rule(from, to))
+    const max = (field: 'delayMs' | 'jitterMs' | 'loss'): number => Math.max(...rules.map((rule) => rule[field]))
+    const bytesPerSecond = Math.min(...rules.map((rule) => rule.bytesPerSecond))
+    const parameters = [
       'delay',
-      `${delayMs}ms`,
-      `${jitterMs}ms`,
-      ...rate,
-      ...(loss > 0 ? ['loss', `${100 * loss}%`] : []),
+      `${max('delayMs')}ms`,
+      `${max('jitterMs')}ms`,
+      ...(Number.isFinite(bytesPerSecond) ? ['rate', `${Math.ceil(bytesPerSecond * 8)}bit`] : []),
+      ...(max('loss') > 0 ? ['loss', `${100 * max('loss')}%`] : []),
     ]
-    execFileSync('tc', ['-n', nameOf(from), ...words], { stdio: 'pipe' })
+    if (this.#shaping.get(from) === parameters.join(' ')) return
+    this.#shaping.set(from, parameters.join(' '))
+    setNetem(this.nameOf(from), parameters)
   }
 }
 
-function nameOf(which: number | string): string {
-  return `skein-${process.pid}-${which}`
-}
-
-function addressOf(node: number): string {
+function hostOf(node: number): string {
   return `${subnet}.${node + 1}`
 }
 
-function hasNetem(name: string): boolean {
+function setNetem(namespace: string, parameters: readonly string[]): void {
+  const args = ['-n', namespace, 'qdisc', 'replace', 'dev', 'eth0', 'root', 'netem', ...parameters]
+  execFileSync('tc', args, { stdio: 'pipe' })
+}
+
+function hasNetem(namespace: string): boolean {
   try {
-    execFileSync('tc', ['-n', name, 'qdisc', 'replace', 'dev', 'eth0', 'root', 'netem', 'delay', '0ms'], {
-      stdio: 'pipe',
-    })
+    setNetem(namespace, ['delay', '0ms'])
     return true
   } catch {
     return false

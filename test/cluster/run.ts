@@ -12,36 +12,34 @@ import { alterations } from './alterations.ts'
 import { campaign } from './campaign.ts'
 import { checks, type Anomaly, type Operation } from './checker.ts'
 import type { TransportKind, NetworkKind } from './cluster.ts'
-import { canIdentifyDiallers } from './dialler.ts'
 import { namespacesUnavailableReason } from './namespaces.ts'
 import { runOperationsScenario } from './scenario.ts'
-import { skippedExitCode } from '../support/exit-codes.ts'
 
-const plants = Object.keys(alterations).filter((name) => name !== 'later-version')
+const injectableBugs = Object.keys(alterations).filter((name) => name !== 'later-version')
 
 const help = `npm run test:suite -- cluster [options]
 
-  --minutes M   how long, about (2)
-  --only KIND   story (the operations scenario) or campaign
-  --nodes N     nodes of a fleet (the scenario: 3, and 8 from 5 minutes on; campaigns: 3 and 5 in turn)
-  --seed S      of the first run (1); later runs count up. The timing still differs from run to run
-  --way WAY     the network: proxies or namespaces (campaigns: every third in namespaces, where they can be made)
-  --transport T what nodes speak: ws or libp2p (every fourth campaign, and a short first one, over libp2p; all else over ws)
-  --plant NAME  injects a bug that must be found: ${plants.join(', ')}
-  --keep        keeps the directories of green runs as well
+  --minutes M    the approximate duration (default 2)
+  --only KIND    scenario (the operations scenario) or campaign
+  --nodes N      the number of nodes (default: 3 in the scenario, and also 8 from 5 minutes on; 3 and 5 in campaigns)
+  --seed S       the seed of the first run (default 1); later runs count up. Timing still differs from run to run
+  --network N    proxies or namespaces, for campaigns (default: every third in namespaces, if they are available)
+  --transport T  ws or libp2p (default: libp2p in a short first campaign and in every fourth, otherwise ws)
+  --inject BUG   injects a bug that must be detected: ${injectableBugs.join(', ')}
+  --keep         keeps the directories of successful runs too
   --help
 
-Exit code 0: nothing found. 1: something. 2: usage.
+Exits with 0 if all checks pass, 1 if one fails, and 2 for invalid options.
 `
 
 interface Settings {
   readonly minutes: number
-  readonly only: 'story' | 'campaign' | undefined
+  readonly only: 'scenario' | 'campaign' | undefined
   readonly nodes: number | undefined
   readonly seed: number
-  readonly way: NetworkKind | undefined
+  readonly network: NetworkKind | undefined
   readonly transport: TransportKind | undefined
-  readonly plant: string | undefined
+  readonly inject: string | undefined
   readonly keep: boolean
 }
 
@@ -60,9 +58,9 @@ function settingsOf(args: readonly string[]): Settings {
       only: text,
       nodes: text,
       seed: text,
-      way: text,
+      network: text,
       transport: text,
-      plant: text,
+      inject: text,
       keep: flag,
       help: flag,
     }
@@ -74,71 +72,73 @@ function settingsOf(args: readonly string[]): Settings {
     process.stdout.write(help)
     process.exit(0)
   }
-  const number = (name: string, least: number, most: number): number | undefined => {
-    const given = values[name]
-    if (given === undefined) return undefined
-    const parsed = Number(given)
-    if (!(parsed >= least && parsed <= most)) usage(`--${name} is a number from ${least} to ${most}`)
+  const number = (name: string, min: number, max: number): number | undefined => {
+    const text = values[name]
+    if (text === undefined) return undefined
+    const parsed = Number(text)
+    if (!(parsed >= min && parsed <= max)) usage(`--${name} must be a number from ${min} to ${max}`)
     return parsed
   }
-  const { only, plant, transport, way } = values
-  if (transport !== undefined && transport !== 'ws' && transport !== 'libp2p') usage('--transport is ws or libp2p')
-  if (way !== undefined && way !== 'proxies' && way !== 'namespaces') usage('--way is proxies or namespaces')
-  if (only !== undefined && only !== 'story' && only !== 'campaign') usage('--only is story or campaign')
-  if (typeof plant === 'string' && !plants.includes(plant)) usage(`--plant is one of ${plants.join(', ')}`)
+  const { only, inject, transport, network } = values
+  if (transport !== undefined && transport !== 'ws' && transport !== 'libp2p') usage('--transport must be ws or libp2p')
+  if (network !== undefined && network !== 'proxies' && network !== 'namespaces')
+    usage('--network must be proxies or namespaces')
+  if (only !== undefined && only !== 'scenario' && only !== 'campaign') usage('--only must be scenario or campaign')
+  if (typeof inject === 'string' && !injectableBugs.includes(inject))
+    usage(`--inject must be one of ${injectableBugs.join(', ')}`)
   return {
     minutes: number('minutes', 0.1, 10_000) ?? 2,
     only,
     nodes: number('nodes', 3, 16),
     seed: Math.floor(number('seed', 0, 1e9) ?? 1),
-    way,
+    network,
     transport,
-    plant: typeof plant === 'string' ? plant : undefined,
+    inject: typeof inject === 'string' ? inject : undefined,
     keep: values['keep'] === true,
   }
 }
 
 /** A fleet of eight nodes needs a while on a small machine with two cores. */
 const largeFromMinutes = 5
-const storyMsPerNode = 30_000
+const scenarioMsPerNode = 30_000
 const campaignMs = 90_000
 const shortestCampaignMs = 15_000
 /** The first campaign, over the other transport. A transport that does not work at all fails by then. */
 const firstCampaignMs = 20_000
 /** The time to start, converge and read everything, in addition to the faults. Untuned. */
-const beforeAndAfterMs = 10_000
-const mostShown = 12
+const overheadMs = 10_000
+const maxShownAnomalies = 12
 
-function say(line: string): void {
+function print(line: string): void {
   process.stdout.write(`${line}\n`)
 }
 
-function addUp(sums: Record<string, number>, figures: Readonly<Record<string, number>>): void {
-  for (const [name, value] of Object.entries(figures)) {
-    const isMost = name.startsWith('slowest') || name.startsWith('ms ')
-    sums[name] = isMost ? Math.max(sums[name] ?? 0, value) : (sums[name] ?? 0) + value
+function accumulate(sums: Record<string, number>, stats: Readonly<Record<string, number>>): void {
+  for (const [name, value] of Object.entries(stats)) {
+    const isMaximum = name.startsWith('slowest') || name.startsWith('ms ')
+    sums[name] = isMaximum ? Math.max(sums[name] ?? 0, value) : (sums[name] ?? 0) + value
   }
 }
 
-function lineOf({ id, ms, endMs, client, node, life, work, outcome, result }: Operation): string {
+function formatOperation({ id, ms, endMs, client, node, run, work, outcome, result }: Operation): string {
   const { elements, ...rest } = result
   const shown = { ...rest, ...(elements && { elements: elements.length }) }
   const times = `${ms.toFixed(1)} to ${Number.isFinite(endMs) ? endMs.toFixed(1) : 'never'} ms`
-  return `    #${id} ${client} on node ${node}, life ${life}, ${times}: ${JSON.stringify(work)} ${outcome} ${JSON.stringify(shown)}`
+  return `    #${id} ${client} on node ${node}, run ${run}, ${times}: ${JSON.stringify(work)} ${outcome} ${JSON.stringify(shown)}`
 }
 
-function tellAnomalies(anomalies: readonly Anomaly[]): void {
-  for (const { check, what, shows } of anomalies.slice(0, mostShown)) {
-    say(`\n  ANOMALY of "${check}": ${checks[check]}\n    ${what}`)
-    for (const one of shows) say(lineOf(one))
+function printAnomalies(anomalies: readonly Anomaly[]): void {
+  for (const { check, message, evidence } of anomalies.slice(0, maxShownAnomalies)) {
+    print(`\n  ANOMALY of "${check}": ${checks[check]}\n    ${message}`)
+    for (const op of evidence) print(formatOperation(op))
   }
-  if (anomalies.length > mostShown) say(`\n  and ${anomalies.length - mostShown} more`)
+  if (anomalies.length > maxShownAnomalies) print(`\n  and ${anomalies.length - maxShownAnomalies} more`)
 }
 
 class Runs {
   readonly #settings: Settings
   readonly #dir: string
-  readonly figures: Record<string, number> = {}
+  readonly stats: Record<string, number> = {}
   readonly skipped: Set<string> = new Set<string>()
   runs = 0
   found = 0
@@ -149,110 +149,110 @@ class Runs {
     this.#dir = dir
   }
 
-  async story(nodes: number, seed: number): Promise<void> {
-    const home = join(this.#dir, `story-${seed}`)
-    const { plant, transport = 'ws' } = this.#settings
-    say(`\nstory, ${nodes} nodes over ${transport}, seed ${seed}`)
-    const { problems, skipped, figures } = await runOperationsScenario({
+  async scenario(nodes: number, seed: number): Promise<void> {
+    const home = join(this.#dir, `scenario-${seed}`)
+    const { inject, transport = 'ws' } = this.#settings
+    print(`\nscenario, ${nodes} nodes over ${transport}, seed ${seed}`)
+    const { problems, skipped, stats } = await runOperationsScenario({
       seed,
       nodes,
       home,
-      alteration: plant,
+      alteration: inject,
       transport,
-      tell: say,
+      log: print,
     })
     for (const reason of skipped) this.skipped.add(reason)
-    addUp(this.figures, figures)
-    this.#end(home, problems, `--only story --transport ${transport} --nodes ${nodes} --seed ${seed}`)
+    accumulate(this.stats, stats)
+    this.#end(home, problems, `--only scenario --transport ${transport} --nodes ${nodes} --seed ${seed}`)
   }
 
   async campaign(
     nodes: number,
     seed: number,
     lengthMs: number,
-    way: NetworkKind,
+    network: NetworkKind,
     transport: TransportKind,
   ): Promise<void> {
     const home = join(this.#dir, `campaign-${seed}`)
-    say(`\ncampaign, ${nodes} nodes, seed ${seed}, ${Math.round(lengthMs / 1000)} s of faults, ${way}, ${transport}`)
-    const { plant } = this.#settings
-    const { anomalies, problems, figures, planned } = await campaign({
+    print(
+      `\ncampaign, ${nodes} nodes, seed ${seed}, ${Math.round(lengthMs / 1000)} s of faults, ${network}, ${transport}`,
+    )
+    const { inject } = this.#settings
+    const { anomalies, problems, stats, planned } = await campaign({
       seed,
       nodes,
       lengthMs,
       home,
-      alteration: plant,
-      way,
+      alteration: inject,
+      network,
       transport,
     })
-    addUp(this.figures, figures)
-    const { 'operations ok': ok = 0, 'operations fail': failed = 0, 'operations info': unknown = 0 } = figures
-    say(`  ${ok} operations ok, ${failed} refused, ${unknown} unknown; equal after ${figures['ms to equal'] ?? 0} ms`)
-    tellAnomalies(anomalies)
+    accumulate(this.stats, stats)
+    const { 'operations ok': ok = 0, 'operations fail': failed = 0, 'operations info': unknown = 0 } = stats
+    print(
+      `  ${ok} operations ok, ${failed} refused, ${unknown} unknown; converged after ${stats['ms to converge'] ?? 0} ms`,
+    )
+    printAnomalies(anomalies)
     if (anomalies.length + problems.length > 0) {
-      say('\n  faults, in milliseconds since clients began:')
-      for (const { atMs, forMs, fault } of planned) say(`    ${atMs} for ${forMs}: ${JSON.stringify(fault)}`)
+      print('\n  faults, in milliseconds since clients began:')
+      for (const { atMs, forMs, fault } of planned) print(`    ${atMs} for ${forMs}: ${JSON.stringify(fault)}`)
     }
     this.found += anomalies.length
-    const minutes = (lengthMs + beforeAndAfterMs) / 60_000
-    const again = `--only campaign --way ${way} --transport ${transport} --nodes ${nodes} --seed ${seed} --minutes ${minutes.toFixed(2)}`
-    this.#end(home, problems, again, anomalies.length > 0)
+    const minutes = (lengthMs + overheadMs) / 60_000
+    const rerunArgs = `--only campaign --network ${network} --transport ${transport} --nodes ${nodes} --seed ${seed} --minutes ${minutes.toFixed(2)}`
+    this.#end(home, problems, rerunArgs, anomalies.length > 0)
   }
 
-  #end(home: string, problems: readonly string[], again: string, isWrong = false): void {
+  #end(home: string, problems: readonly string[], rerunArgs: string, hasAnomalies = false): void {
     this.runs++
     this.found += problems.length
-    for (const problem of problems) say(`\n  PROBLEM ${problem}`)
-    if (problems.length > 0 || isWrong || this.#settings.keep) {
+    for (const problem of problems) print(`\n  PROBLEM ${problem}`)
+    if (problems.length > 0 || hasAnomalies || this.#settings.keep) {
       this.kept++
-      say(`\n  kept    ${home}\n  again   npm run test:suite -- cluster ${again}`)
+      print(`\n  kept    ${home}\n  rerun   npm run test:suite -- cluster ${rerunArgs}`)
     } else rmSync(home, { recursive: true, force: true })
   }
 }
 
 async function main(): Promise<number> {
   const settings = settingsOf(process.argv.slice(2))
-  if (!canIdentifyDiallers) {
-    say('skipped: only the tables of Linux tell which process opened a connection, and this is another system')
-    return skippedExitCode
-  }
   const { minutes, only, seed, nodes } = settings
   const dir = mkdtempSync(join(tmpdir(), 'skein-cluster-'))
-  say(`seed ${seed}, in ${dir}`)
+  print(`seed ${seed}, in ${dir}`)
   const startMs = performance.now()
   // Planned time, not measured time, so that the same options give the same runs on every machine.
   let leftMs = minutes * 60_000
   const runs = new Runs(settings, dir)
-  const whyNot = namespacesUnavailableReason()
-  if (whyNot !== undefined) {
-    if (settings.way === 'namespaces') usage(`there are no namespaces here: ${whyNot}`)
-    runs.skipped.add(`campaigns in namespaces: ${whyNot}`)
+  const noNamespacesReason = namespacesUnavailableReason()
+  if (noNamespacesReason !== undefined) {
+    if (settings.network === 'namespaces') usage(`namespaces are not available: ${noNamespacesReason}`)
+    runs.skipped.add(`campaigns in namespaces: ${noNamespacesReason}`)
   }
   let next = seed
   if (only !== 'campaign') {
     for (const size of minutes >= largeFromMinutes && nodes === undefined ? [3, 8] : [nodes ?? 3]) {
-      await runs.story(size, next++)
-      leftMs -= size * storyMsPerNode
+      await runs.scenario(size, next++)
+      leftMs -= size * scenarioMsPerNode
     }
   }
-  for (let turn = 0, goesOn = only !== 'story'; goesOn; turn++) {
+  for (let turn = 0, hasTime = only !== 'scenario'; hasTime; turn++) {
     const transport = settings.transport ?? (turn % 4 === 0 ? 'libp2p' : 'ws')
     const isFirst = turn === 0 && settings.transport === undefined
-    const lengthMs = Math.min(isFirst ? firstCampaignMs : campaignMs, leftMs - beforeAndAfterMs)
-    goesOn = turn === 0 || lengthMs >= shortestCampaignMs
-    if (!goesOn) break
-    const way = settings.way ?? (turn % 3 === 1 && whyNot === undefined ? 'namespaces' : 'proxies')
+    const lengthMs = Math.min(isFirst ? firstCampaignMs : campaignMs, leftMs - overheadMs)
+    hasTime = turn === 0 || lengthMs >= shortestCampaignMs
+    if (!hasTime) break
+    const network = settings.network ?? (turn % 3 === 1 && noNamespacesReason === undefined ? 'namespaces' : 'proxies')
     const size = nodes ?? (turn % 2 === 0 ? 3 : 5)
-    await runs.campaign(size, next++, Math.max(lengthMs, shortestCampaignMs), way, transport)
-    leftMs -= lengthMs + beforeAndAfterMs
+    await runs.campaign(size, next++, Math.max(lengthMs, shortestCampaignMs), network, transport)
+    leftMs -= lengthMs + overheadMs
   }
-  say('')
-  for (const name of Object.keys(runs.figures).sort())
-    say(`${name.padEnd(34)} ${String(runs.figures[name]).padStart(10)}`)
-  for (const reason of runs.skipped) say(`${'skipped'.padEnd(34)} ${reason}`)
-  say(`${'runs'.padEnd(34)} ${String(runs.runs).padStart(10)}`)
-  say(`${'seconds'.padEnd(34)} ${((performance.now() - startMs) / 1000).toFixed(1).padStart(10)}`)
-  say(`${'found'.padEnd(34)} ${String(runs.found).padStart(10)}`)
+  print('')
+  for (const name of Object.keys(runs.stats).sort())
+    print(`${name.padEnd(34)} ${String(runs.stats[name]).padStart(10)}`)
+  for (const reason of runs.skipped) print(`${'skipped'.padEnd(34)} ${reason}`)
+  print(`${'runs'.padEnd(34)} ${String(runs.runs).padStart(10)}`)
+  print(`${'seconds'.padEnd(34)} ${((performance.now() - startMs) / 1000).toFixed(1).padStart(10)}`)
+  print(`${'found'.padEnd(34)} ${String(runs.found).padStart(10)}`)
   if (runs.kept === 0) rmSync(dir, { recursive: true, force: true })
   return runs.found === 0 ? 0 : 1
 }

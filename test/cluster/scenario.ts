@@ -9,8 +9,8 @@ import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { prng, type Prng } from '../../src/base/prng.ts'
 import { stackOf } from './campaign.ts'
-import { Cluster, type TransportKind } from './cluster.ts'
-import { patienceMs, type RequestOutcome } from './http.ts'
+import { TestCluster, type TransportKind } from './cluster.ts'
+import { healthyTimeoutMs, type RequestOutcome } from './http.ts'
 import { Writers } from './writers.ts'
 
 export interface ScenarioSettings {
@@ -19,151 +19,155 @@ export interface ScenarioSettings {
   readonly home: string
   readonly alteration?: string | undefined
   readonly transport?: TransportKind
-  readonly tell: (line: string) => void
+  readonly log: (line: string) => void
 }
 
 export interface ScenarioResult {
   readonly problems: readonly string[]
   readonly skipped: readonly string[]
-  readonly figures: Readonly<Record<string, number>>
+  readonly stats: Readonly<Record<string, number>>
 }
 
-const equalWithinMs = 60_000
+const convergenceTimeoutMs = 60_000
 /** A write reaches the disks of all nodes within this time, once they are connected again. Nodes dial each other every 7 s, and the machine may be busy. */
-const spreadWithinMs = 40_000
+const propagationTimeoutMs = 40_000
 const smallDiskMiB = 64
 const mebibyte = 1_048_576
 
-interface Scene {
-  readonly cluster: Cluster
-  readonly chance: Prng
+interface StepContext {
+  readonly cluster: TestCluster
+  readonly random: Prng
   readonly writers: Writers
   readonly home: string
   readonly problems: string[]
   readonly skipped: string[]
-  readonly figures: Record<string, number>
+  readonly stats: Record<string, number>
   /** A node whose directory is on a small disk of its own. */
-  readonly small: number | undefined
+  readonly smallDiskNode: number | undefined
 }
 
-interface Chapter {
+interface Step {
   readonly title: string
-  readonly tell: (scene: Scene) => Promise<void>
+  readonly run: (context: StepContext) => Promise<void>
 }
 
-const chapters: readonly Chapter[] = [
-  { title: 'all nodes connect, and every write reaches every disk', tell: (scene) => spread(scene) },
+const steps: readonly Step[] = [
+  { title: 'all nodes connect, and every write reaches every disk', run: (context) => checkPropagation(context) },
   {
     title: 'nodes are killed at random moments, and restart',
-    async tell({ cluster, chance, figures }) {
+    async run({ cluster, random, stats }) {
       for (let kill = 0; kill < 3; kill++) {
-        const node = chance.below(cluster.members.length)
-        await cluster.end(node, 'SIGKILL')
-        add(figures, 'kills')
-        await sleep(chance.below(600))
-        await cluster.start(node)
-        await sleep(chance.below(600))
+        const node = random.below(cluster.members.length)
+        await cluster.kill(node)
+        increment(stats, 'kills')
+        await sleep(random.below(600))
+        await cluster.restart(node)
+        await sleep(random.below(600))
       }
     },
   },
   {
-    title: 'the fleet is cut in halves, by lost packets and by resets, and both go on writing',
-    async tell({ cluster, figures }) {
+    title: 'the fleet is partitioned into halves, by a blackhole and by resets, while both halves write',
+    async run({ cluster, stats }) {
       const all = cluster.members.map(({ index }) => index)
       const half = Math.floor(all.length / 2)
-      for (const cut of ['hold', 'reset'] as const) {
-        cluster.between(all.slice(0, half), all.slice(half), { cut })
-        add(figures, 'partitions')
+      for (const mode of ['blackhole', 'reset'] as const) {
+        await cluster.partition(all.slice(0, half), all.slice(half), { mode })
+        increment(stats, 'partitions')
         await sleep(3_000)
-        cluster.network.heal()
+        await cluster.heal()
         await sleep(1_000)
       }
     },
   },
   {
     title: 'an upgrade to a later minor version, node by node, while all write',
-    async tell(scene) {
-      for (const { index } of scene.cluster.members) {
-        scene.cluster.member(index).alteration = 'later-version'
-        await again(scene, index)
-        await untilWell(scene, index)
+    async run(context) {
+      for (const { index } of context.cluster.members) {
+        context.cluster.member(index).alteration = 'later-version'
+        await restartGracefully(context, index)
+        await awaitHealthy(context, index)
         // Old and new versions run side by side here.
-        if (index === 0) await spread(scene)
+        if (index === 0) await checkPropagation(context)
       }
-      await spread(scene)
+      await checkPropagation(context)
     },
   },
   {
     title: 'the fleet key is replaced in three steps while the fleet runs',
-    async tell(scene) {
-      const { cluster, home, problems } = scene
+    async run(context) {
+      const { cluster, home, problems } = context
       const file = join(home, 'fleet.key')
       writeFileSync(file, `${cluster.fleetKey}\n`, { mode: 0o600 })
       for (const step of ['stage', 'use', 'finish']) {
         const { code, error } = await cluster.skein('key', 'rotate', file, '--step', step)
-        if (code !== 0) return void problems.push(`key rotate --step ${step} ended with ${code}: ${error}`)
+        if (code !== 0) return void problems.push(`key rotate --step ${step} exited with ${code}: ${error}`)
         for (const member of cluster.members) {
           copyFileSync(file, member.keyFile)
-          await again(scene, member.index)
+          await restartGracefully(context, member.index)
           // Some nodes have the keys of the next step already, and others do not.
-          if (member.index === 0) await spread(scene)
+          if (member.index === 0) await checkPropagation(context)
         }
       }
-      await spread(scene)
+      await checkPropagation(context)
     },
   },
   {
     title: 'a backup is taken, and a node is restored from it',
-    async tell(scene) {
-      const { cluster, home, problems, figures } = scene
+    async run(context) {
+      const { cluster, home, problems, stats } = context
       const member = cluster.member(1)
       const file = join(home, 'early.skein')
       const saved = await cluster.skein('backup', file, '--node', member.url ?? '')
-      if (saved.code !== 0) return void problems.push(`backup ended with ${saved.code}: ${saved.error}`)
+      if (saved.code !== 0) return void problems.push(`backup exited with ${saved.code}: ${saved.error}`)
       // The backup does not have the writes from here on.
-      await spread(scene)
-      await cluster.end(1, 'SIGKILL')
+      await checkPropagation(context)
+      await cluster.kill(1)
       const identity = join(home, 'identity.key')
-      execFileSync('cp', [join(member.dir, 'identity.key'), identity])
+      execFileSync('cp', [join(member.dataDir, 'identity.key'), identity])
       member.loseDisk()
-      const restored = await cluster.skein('restore', file, '--dir', member.dir, '--identity', identity)
-      if (restored.code !== 0) return void problems.push(`restore ended with ${restored.code}: ${restored.error}`)
-      const before = member.node
-      await cluster.start(1)
-      if (member.node !== before) problems.push(`node 1 was ${before} and is ${member.node} after its restore`)
-      add(figures, 'backups restored')
-      await spread(scene)
+      const restored = await cluster.skein('restore', file, '--dir', member.dataDir, '--identity', identity)
+      if (restored.code !== 0) return void problems.push(`restore exited with ${restored.code}: ${restored.error}`)
+      const before = member.id
+      await cluster.restart(1)
+      if (member.id !== before) problems.push(`node 1 was ${before} and is ${member.id} after its restore`)
+      increment(stats, 'backups restored')
+      await checkPropagation(context)
     },
   },
   {
     title: 'a disk is lost: a new empty node takes its place, and the old one is forgotten',
-    async tell(scene) {
-      const { cluster, problems, figures, writers } = scene
-      const lost = cluster.members.length - 1 === scene.small ? cluster.members.length - 2 : cluster.members.length - 1
+    async run(context) {
+      const { cluster, problems, stats, writers } = context
+      const lost =
+        cluster.members.length - 1 === context.smallDiskNode ? cluster.members.length - 2 : cluster.members.length - 1
       const member = cluster.member(lost)
       // Writes that only that disk had would be lost with it, which is correct.
       await writers.without(lost, async () => {
-        await spread(scene, [lost])
-        await cluster.end(lost, 'SIGKILL')
+        await checkPropagation(context, [lost])
+        await cluster.kill(lost)
       })
-      const before = member.node
+      const before = member.id
       member.loseDisk()
-      await cluster.start(lost)
-      add(figures, 'disks lost')
-      if (member.node === before) problems.push(`node ${lost} is ${before} again, with another disk`)
-      await spread(scene)
+      await cluster.restart(lost)
+      increment(stats, 'disks lost')
+      if (member.id === before) problems.push(`node ${lost} is ${before} again, with another disk`)
+      await checkPropagation(context)
       for (const other of cluster.members) {
         if (other === member) continue
         const forgotten = await cluster.skein('peers', 'forget', before, '--node', other.url ?? '')
-        if (forgotten.code !== 0) problems.push(`peers forget ended with ${forgotten.code}: ${forgotten.error}`)
+        if (forgotten.code !== 0) problems.push(`peers forget exited with ${forgotten.code}: ${forgotten.error}`)
         const { out } = await cluster.skein('peers', 'roster', '--json', '--node', other.url ?? '')
-        if (!out.includes(member.node) || out.includes(before)) {
+        if (!out.includes(member.id) || out.includes(before)) {
           problems.push(`after node ${before} was forgotten, node ${other.index} waits for ${out}`)
         }
       }
     },
   },
-  { title: 'a disk fills up while its node runs, the node is killed, and then there is space again', tell: fullDisk },
+  {
+    title: 'a disk fills up while its node runs, the node is killed, and then there is space again',
+    run: runOnFullDisk,
+  },
 ]
 
 export async function runOperationsScenario({
@@ -172,103 +176,110 @@ export async function runOperationsScenario({
   home,
   alteration,
   transport = 'ws',
-  tell,
+  log,
 }: ScenarioSettings): Promise<ScenarioResult> {
   mkdirSync(home, { recursive: true })
-  const chance = prng(seed)
+  const random = prng(seed)
   const problems: string[] = []
   const skipped: string[] = []
-  const figures: Record<string, number> = {}
-  const cluster = await Cluster.open({ count: nodes, home, chance: chance.fork(1), alteration, transport })
-  const small = smallDisk(cluster, nodes - 1, skipped)
-  const writers = new Writers(cluster, chance.fork(2))
-  const scene: Scene = { cluster, chance: chance.fork(3), writers, home, problems, skipped, figures, small }
+  const stats: Record<string, number> = {}
+  const cluster = await TestCluster.open({ count: nodes, home, random: random.fork(1), alteration, transport })
+  const smallDiskNode = mountSmallDisk(cluster, nodes - 1, skipped)
+  const writers = new Writers(cluster, random.fork(2))
+  const context: StepContext = {
+    cluster,
+    random: random.fork(3),
+    writers,
+    home,
+    problems,
+    skipped,
+    stats,
+    smallDiskNode,
+  }
   try {
-    await Promise.all(cluster.members.map(({ index }) => cluster.start(index)))
+    await cluster.startAll()
     writers.start(Math.min(6, nodes + 1))
-    for (const { title, tell: happens } of chapters) {
+    for (const { title, run } of steps) {
       const startMs = performance.now()
       const before = problems.length
-      await happens(scene)
+      await run(context)
       const seconds = ((performance.now() - startMs) / 1000).toFixed(1)
-      tell(`  ${problems.length === before ? 'ok    ' : 'FAILED'} ${seconds.padStart(6)} s  ${title}`)
+      log(`  ${problems.length === before ? 'ok    ' : 'FAILED'} ${seconds.padStart(6)} s  ${title}`)
     }
     await writers.stop()
     const healedMs = performance.now()
-    const unequal = await cluster.equalWithin(equalWithinMs)
-    figures['ms to equal'] = Math.round(performance.now() - healedMs)
-    if (unequal !== undefined) problems.push(`not equal after ${equalWithinMs / 1000} s:\n${unequal}`)
+    problems.push(...(await cluster.convergenceProblems(convergenceTimeoutMs)))
+    stats['ms to converge'] = Math.round(performance.now() - healedMs)
     for (const { url, index } of cluster.members) {
       const { code, out } = await cluster.skein('verify', '--json', '--node', url ?? '')
-      const said = JSON.parse(out === '' ? '{}' : out) as { readonly equal?: boolean }
-      if (code !== 0 || said.equal !== true) problems.push(`skein verify on node ${index} ended with ${code}: ${out}`)
+      const report = JSON.parse(out === '' ? '{}' : out) as { readonly equal?: boolean }
+      if (code !== 0 || report.equal !== true)
+        problems.push(`skein verify on node ${index} exited with ${code}: ${out}`)
     }
     problems.push(...(await writers.missing()))
-    for (const { index, crashes } of cluster.members) {
-      for (const crash of crashes) problems.push(`node ${index}: ${crash}, and nobody had asked for it`)
-    }
+    problems.push(...cluster.crashes)
   } catch (error) {
     problems.push(`the scenario ended early: ${stackOf(error)}`)
   } finally {
     await writers.stop()
     await cluster.close()
-    if (small !== undefined) {
-      const { dir, home: own } = cluster.member(small)
+    if (smallDiskNode !== undefined) {
+      const { dataDir: dir, home: own } = cluster.member(smallDiskNode)
       // Files for the analysis of a failure must not disappear with the small disk.
       if (problems.length > 0) cpSync(dir, join(own, 'data'), { recursive: true })
       execFileSync('umount', ['--lazy', dirname(dir)])
     }
   }
-  return { problems, skipped, figures: { ...writers.figures, ...figures } }
+  return { problems, skipped, stats: { ...writers.stats, ...stats } }
 }
 
-function add(figures: Record<string, number>, name: string): void {
-  figures[name] = (figures[name] ?? 0) + 1
+function increment(stats: Record<string, number>, name: string): void {
+  stats[name] = (stats[name] ?? 0) + 1
 }
 
 /** Shuts the node down cleanly and restarts it, as an upgrade does. */
-async function again({ cluster, figures }: Scene, node: number): Promise<void> {
-  await cluster.end(node, 'SIGTERM')
-  await cluster.start(node)
-  add(figures, 'restarts in order')
+async function restartGracefully({ cluster, stats }: StepContext, node: number): Promise<void> {
+  await cluster.restart(node)
+  increment(stats, 'graceful restarts')
 }
 
 /** Waits as docs/guide/fleet.md says, before the next node: until the command line reports that it works. */
-async function untilWell({ cluster, problems }: Scene, node: number): Promise<void> {
-  const untilMs = performance.now() + spreadWithinMs
+async function awaitHealthy({ cluster, problems }: StepContext, node: number): Promise<void> {
+  const untilMs = performance.now() + propagationTimeoutMs
   for (;;) {
     const { code, out, error } = await cluster.skein('status', '--node', cluster.member(node).url ?? '')
     if (code === 0) return
     if (performance.now() > untilMs) {
-      return void problems.push(`skein status on node ${node} goes on ending with ${code}:\n${out}${error}`)
+      return void problems.push(`skein status on node ${node} keeps exiting with ${code}:\n${out}${error}`)
     }
     await sleep(300)
   }
 }
 
 /** A write on each node reaches the disks of all others, as the node itself reports. */
-async function spread({ cluster, problems, figures }: Scene, only?: readonly number[]): Promise<void> {
+async function checkPropagation({ cluster, problems, stats }: StepContext, only?: readonly number[]): Promise<void> {
   for (const member of cluster.members) {
     if (only !== undefined && !only.includes(member.index)) continue
     const startMs = performance.now()
     // After a restart it takes a while to reach all members. `all` are those that are known to be alive.
-    const path = `/v1/spaces/shop/entries/spread-${member.index}/ops?wait=peers:${cluster.members.length - 1}&timeout=${spreadWithinMs}`
+    const path = `/v1/spaces/shop/entries/spread-${member.index}/ops?wait=peers:${cluster.members.length - 1}&timeout=${propagationTimeoutMs}`
     const body = { type: 'counter', op: 'incr', by: 1 }
-    const asked = await member.ask('POST', path, { body, timeoutMs: spreadWithinMs + 10_000 })
-    const reached = asked.kind === 'answer' ? asked.body['reached'] : undefined
-    const isThere = (reached as { readonly met?: boolean } | undefined)?.met === true
-    figures['slowest ms to all disks'] = Math.max(
-      figures['slowest ms to all disks'] ?? 0,
+    const response = await member.request('POST', path, { body, timeoutMs: propagationTimeoutMs + 10_000 })
+    const reached = response.kind === 'response' ? response.body['reached'] : undefined
+    const isPresent = (reached as { readonly met?: boolean } | undefined)?.met === true
+    stats['slowest ms to all disks'] = Math.max(
+      stats['slowest ms to all disks'] ?? 0,
       Math.round(performance.now() - startMs),
     )
-    if (!isThere) problems.push(`a write on node ${member.index} did not come to all disks: ${JSON.stringify(asked)}`)
+    if (!isPresent)
+      problems.push(`a write on node ${member.index} did not reach all disks: ${JSON.stringify(response)}`)
   }
 }
 
 /** A directory of its own for one node, where root may mount one. */
-function smallDisk(cluster: Cluster, node: number, skipped: string[]): number | undefined {
+function mountSmallDisk(cluster: TestCluster, node: number, skipped: string[]): number | undefined {
   if (process.platform !== 'linux' || process.getuid?.() !== 0) {
-    skipped.push('a full disk: mounting a small file system takes root on Linux')
+    skipped.push('a full disk: mounting a small file system requires root on Linux')
     return undefined
   }
   const member = cluster.member(node)
@@ -280,7 +291,7 @@ function smallDisk(cluster: Cluster, node: number, skipped: string[]): number | 
     skipped.push(`a full disk: a tmpfs cannot be mounted here: ${(error as Error).message.split('\n')[1] ?? ''}`)
     return undefined
   }
-  member.dir = join(disk, 'data')
+  member.dataDir = join(disk, 'data')
   // If the run is interrupted, this must be cleaned up.
   process.once('exit', () => spawnSync('umount', ['--lazy', disk], { stdio: 'ignore' }))
   return node
@@ -296,42 +307,53 @@ function fill(ballast: string): void {
   }
 }
 
-async function fullDisk({ cluster, small, problems, figures, writers }: Scene): Promise<void> {
-  if (small === undefined) return
-  const member = cluster.member(small)
-  const ballast = join(dirname(member.dir), 'ballast')
+async function runOnFullDisk({ cluster, smallDiskNode, problems, stats, writers }: StepContext): Promise<void> {
+  if (smallDiskNode === undefined) return
+  const member = cluster.member(smallDiskNode)
+  const ballast = join(dirname(member.dataDir), 'ballast')
   const large = 'x'.repeat(60_000)
-  let refusals = 0
+  let rejections = 0
   fill(ballast)
   const untilMs = performance.now() + 60_000
-  for (let at = 0; refusals < 3 && performance.now() < untilMs; at++) {
+  for (let at = 0; rejections < 3 && performance.now() < untilMs; at++) {
     const path = `/v1/spaces/shop/entries/full-${at % 50}/ops?timeout=300`
-    const asked = await member.ask('POST', path, { body: { type: 'register', op: 'set', value: large + String(at) } })
-    if (asked.kind === 'answer' && asked.body['code'] === 'store_full') refusals++
+    const response = await member.request('POST', path, {
+      body: { type: 'register', op: 'set', value: large + String(at) },
+    })
+    if (response.kind === 'response' && response.body['code'] === 'store_full') rejections++
   }
-  if (refusals < 3) problems.push(`node ${small} went on taking writes with a full disk`)
-  const some = (): Promise<RequestOutcome> =>
-    member.ask('GET', '/v1/spaces/shop/entries?limit=5', { timeoutMs: patienceMs })
-  const read = await some()
-  if (read.kind !== 'answer' || read.status !== 200)
-    problems.push(`node ${small} does not answer reads: ${JSON.stringify(read)}`)
-  await member.end('SIGKILL')
-  await member.start()
-  const ready = await member.ask('GET', '/readyz', { timeoutMs: patienceMs })
-  const again = await some()
-  if (ready.kind !== 'answer' || ready.body['state'] !== 'full' || again.kind !== 'answer' || again.status !== 200)
-    problems.push(`node ${small}, killed on a full disk, does not read on: ${JSON.stringify({ ready, again })}`)
-  figures['writes refused by a full disk'] = writers.figures['refused: store_full'] ?? 0
+  if (rejections < 3) problems.push(`node ${smallDiskNode} kept accepting writes with a full disk`)
+  const listEntries = (): Promise<RequestOutcome> =>
+    member.request('GET', '/v1/spaces/shop/entries?limit=5', { timeoutMs: healthyTimeoutMs })
+  const read = await listEntries()
+  if (read.kind !== 'response' || read.status !== 200)
+    problems.push(`node ${smallDiskNode} does not serve reads: ${JSON.stringify(read)}`)
+  await cluster.kill(smallDiskNode)
+  await cluster.restart(smallDiskNode)
+  const ready = await member.request('GET', '/readyz', { timeoutMs: healthyTimeoutMs })
+  const reread = await listEntries()
+  if (
+    ready.kind !== 'response' ||
+    ready.body['state'] !== 'full' ||
+    reread.kind !== 'response' ||
+    reread.status !== 200
+  )
+    problems.push(
+      `node ${smallDiskNode}, killed on a full disk, no longer serves reads: ${JSON.stringify({ ready, reread })}`,
+    )
+  stats['writes refused by a full disk'] = writers.stats['refused: store_full'] ?? 0
   rmSync(ballast)
-  const roomMs = performance.now()
+  const freedAtMs = performance.now()
   for (;;) {
-    const asked = await member.ask('POST', '/v1/spaces/shop/entries/full-0/ops', {
+    const response = await member.request('POST', '/v1/spaces/shop/entries/full-0/ops', {
       body: { type: 'register', op: 'set', value: 'room again' },
     })
-    if (asked.kind === 'answer' && asked.status === 200) break
-    if (performance.now() - roomMs > 60_000)
-      return void problems.push(`node ${small} takes no writes although there is room: ${JSON.stringify(asked)}`)
+    if (response.kind === 'response' && response.status === 200) break
+    if (performance.now() - freedAtMs > 60_000)
+      return void problems.push(
+        `node ${smallDiskNode} rejects writes although its disk has space again: ${JSON.stringify(response)}`,
+      )
     await sleep(200)
   }
-  figures['ms from room to writes'] = Math.round(performance.now() - roomMs)
+  stats['ms from free space to writes'] = Math.round(performance.now() - freedAtMs)
 }

@@ -5,88 +5,88 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Prng } from '../../src/base/prng.ts'
-import type { Cluster } from './cluster.ts'
+import type { TestCluster } from './cluster.ts'
 import type { History, Outcome, Result, Work } from './history.ts'
-import { patienceMs, type RequestOutcome } from './http.ts'
+import { healthyTimeoutMs, type RequestOutcome } from './http.ts'
 
 export const sets: readonly string[] = ['seen-0', 'seen-1', 'seen-2']
 export const counters: readonly string[] = ['hits-0', 'hits-1']
 export const claims: readonly string[] = ['lease-0', 'lease-1', 'lease-2']
-export const budgets: readonly string[] = ['purse-0']
+export const budgets: readonly string[] = ['budget-0']
 export const space = 'work'
 
 const claimMs = 4_000
 /** The pause between two operations of one client. */
 const pauseMs = 25
-const behindMs = 1_500
+const tokenTimeoutMs = 1_500
 
 /** The last number that the writer of a register reported, with its token. */
-interface Known {
+interface LastWrite {
   number: number
   version: string
 }
 
 /** Registers that were ever written, for all clients to read. */
-export interface Shared {
+export interface SharedKeys {
   readonly registers: string[]
 }
 
-interface Done {
+interface Completion {
   readonly outcome: Outcome
   readonly result: Result
   readonly version: string
 }
 
 export class Client {
-  readonly #cluster: Cluster
+  readonly #cluster: TestCluster
   readonly #history: History
-  readonly #chance: Prng
-  readonly #shared: Shared
+  readonly #random: Prng
+  readonly #shared: SharedKeys
   readonly #number: number
   #name: string
   #names = 0
   #elements = 0
   #register: string | undefined
-  #wrote: Known = { number: 0, version: '' }
+  #lastWrite: LastWrite = { number: 0, version: '' }
   /** Reading sessions: for each key, the token of the last read. */
   #session = ''
   #sessions = 0
   readonly #tokens = new Map<string, string>()
   #held: { readonly key: string; readonly fence: number } | undefined
 
-  constructor(number: number, cluster: Cluster, history: History, chance: Prng, shared: Shared) {
+  constructor(number: number, cluster: TestCluster, history: History, random: Prng, shared: SharedKeys) {
     this.#number = number
     this.#cluster = cluster
     this.#history = history
-    this.#chance = chance
+    this.#random = random
     this.#shared = shared
     this.#name = `c${number}`
     this.#newSession()
   }
 
-  async run(isOver: () => boolean): Promise<void> {
-    while (!isOver()) {
+  async run(isStopped: () => boolean): Promise<void> {
+    while (!isStopped()) {
       await this.#step()
-      await sleep(this.#chance.below(2 * pauseMs))
+      await sleep(this.#random.below(2 * pauseMs))
     }
   }
 
   async #step(): Promise<void> {
-    const chance = this.#chance
-    const choice = chance.below(100)
-    if (choice < 22) return this.#add(chance.pick(sets))
-    if (choice < 26) return void (await this.do({ f: 'read-set', key: chance.pick(sets) }))
-    if (choice < 38) return this.#incr(chance.pick(counters))
-    if (choice < 42) return void (await this.do({ f: 'read-counter', key: chance.pick(counters) }))
+    const random = this.#random
+    const choice = random.below(100)
+    if (choice < 22) return this.#add(random.pick(sets))
+    if (choice < 26) return void (await this.do({ f: 'read-set', key: random.pick(sets) }))
+    if (choice < 38) return this.#incr(random.pick(counters))
+    if (choice < 42) return void (await this.do({ f: 'read-counter', key: random.pick(counters) }))
     if (choice < 54) return this.#write()
     if (choice < 62) return this.#readOwn()
     if (choice < 74) return this.#read()
-    if (choice < 86) return this.#claim(chance.pick(claims))
-    if (choice < 89) return void (await this.do({ f: 'read-claim', key: chance.pick(claims) }))
+    if (choice < 86) return this.#claim(random.pick(claims))
+    if (choice < 89) return void (await this.do({ f: 'read-claim', key: random.pick(claims) }))
     if (choice < 90)
-      return void (await this.do({ f: 'grant', key: chance.pick(budgets), amount: 5 + chance.below(10) }))
-    if (choice < 98) return void (await this.do({ f: 'spend', key: chance.pick(budgets), amount: 1 + chance.below(8) }))
-    return void (await this.do({ f: 'read-budget', key: chance.pick(budgets) }))
+      return void (await this.do({ f: 'grant', key: random.pick(budgets), amount: 5 + random.below(10) }))
+    if (choice < 98) return void (await this.do({ f: 'spend', key: random.pick(budgets), amount: 1 + random.below(8) }))
+    return void (await this.do({ f: 'read-budget', key: random.pick(budgets) }))
   }
 
   async #add(key: string): Promise<void> {
@@ -94,26 +94,26 @@ export class Client {
   }
 
   async #incr(key: string): Promise<void> {
-    const by = this.#chance.chance(0.15) ? -1 - this.#chance.below(3) : 1 + this.#chance.below(5)
+    const by = this.#random.chance(0.15) ? -1 - this.#random.below(3) : 1 + this.#random.below(5)
     await this.do({ f: 'incr', key, by })
   }
 
   async #write(): Promise<void> {
     if (this.#register === undefined) {
       this.#register = `note-${this.#name}`
-      this.#wrote = { number: 0, version: '' }
+      this.#lastWrite = { number: 0, version: '' }
       this.#shared.registers.push(this.#register)
     }
     const key = this.#register
-    const number = this.#wrote.number + 1
+    const number = this.#lastWrite.number + 1
     // Its node may not have the last write yet, and would create a concurrent value.
     const node = this.#node()
-    if (this.#wrote.version !== '') {
-      const there = await this.#readAt(node, key, this.#writerSession, this.#wrote.version)
-      if (there.outcome !== 'ok') return
+    if (this.#lastWrite.version !== '') {
+      const read = await this.#readAt(node, key, this.#writerSession, this.#lastWrite.version)
+      if (read.outcome !== 'ok') return
     }
     const { outcome, version } = await this.do({ f: 'write', key, number, session: this.#writerSession }, { node })
-    if (outcome === 'ok') this.#wrote = { number, version }
+    if (outcome === 'ok') this.#lastWrite = { number, version }
     else if (outcome === 'info') this.#register = undefined
   }
 
@@ -123,19 +123,19 @@ export class Client {
 
   async #readOwn(): Promise<void> {
     const key = this.#register
-    if (key === undefined || this.#wrote.version === '') return
-    await this.#readAt(this.#node(), key, this.#writerSession, this.#wrote.version)
+    if (key === undefined || this.#lastWrite.version === '') return
+    await this.#readAt(this.#node(), key, this.#writerSession, this.#lastWrite.version)
   }
 
   async #read(): Promise<void> {
     const others = this.#shared.registers.slice(-12)
     if (others.length === 0) return
-    const key = this.#chance.pick(others)
+    const key = this.#random.pick(others)
     const token = this.#tokens.get(key)
     const { outcome, version } = await this.#readAt(this.#node(), key, this.#session, token)
     // The value may have been on no disk, and be lost with its nodes. Then no node ever reaches the token.
     if (outcome === 'ok' && version !== '') this.#tokens.set(key, version)
-    else if (outcome !== 'ok' && this.#chance.chance(0.2)) this.#newSession()
+    else if (outcome !== 'ok' && this.#random.chance(0.2)) this.#newSession()
   }
 
   #newSession(): void {
@@ -143,7 +143,7 @@ export class Client {
     this.#tokens.clear()
   }
 
-  #readAt(node: number, key: string, session: string, after: string | undefined): Promise<Done> {
+  #readAt(node: number, key: string, session: string, after: string | undefined): Promise<Completion> {
     // A read without a token has no lower bound, so it is a session of its own.
     const name = after === undefined ? `${session}-first-${this.#history.events.length}` : session
     return this.do({ f: 'read', key, session: name }, { node, after })
@@ -156,7 +156,7 @@ export class Client {
       if (outcome === 'ok' && result.fence !== undefined) this.#held = { key, fence: result.fence }
       return
     }
-    const f = this.#chance.chance(0.5) ? 'renew' : 'release'
+    const f = this.#random.chance(0.5) ? 'renew' : 'release'
     const { outcome } = await this.do({ f, key: held.key, owner: this.#name, fence: held.fence })
     if (f === 'release' || outcome !== 'ok') this.#held = undefined
   }
@@ -166,21 +166,21 @@ export class Client {
    */
   #node(): number {
     const { members } = this.#cluster
-    return this.#chance.chance(0.6) ? this.#number % members.length : this.#chance.below(members.length)
+    return this.#random.chance(0.6) ? this.#number % members.length : this.#random.below(members.length)
   }
 
   async do(
     work: Work,
     { node = this.#node(), after, final = false }: { node?: number; after?: string | undefined; final?: boolean } = {},
-  ): Promise<Done> {
+  ): Promise<Completion> {
     const member = this.#cluster.member(node)
-    const id = this.#history.invoke(this.#name, node, member.life, work, final)
-    const ask: Ask = (method, path, options) =>
-      member.ask(method, path, { ...options, ...(final && { timeoutMs: patienceMs }) })
-    const asked = await send(ask, work, after)
-    const done = outcomeOf(asked, work)
-    const why = done.outcome === 'ok' ? {} : { why: whyOf(asked) }
-    this.#history.end(id, done.outcome, { result: done.result, ...why })
+    const id = this.#history.invoke(this.#name, node, member.run, work, final)
+    const request: Requester = (method, path, options) =>
+      member.request(method, path, { ...options, ...(final && { timeoutMs: healthyTimeoutMs }) })
+    const response = await send(request, work, after)
+    const done = outcomeOf(response, work)
+    const reason = done.outcome === 'ok' ? {} : { reason: reasonOf(response) }
+    this.#history.end(id, done.outcome, { result: done.result, ...reason })
     if (done.outcome === 'info' && !work.f.startsWith('read')) {
       this.#name = `c${this.#number}-${++this.#names}`
       this.#held = undefined
@@ -191,19 +191,19 @@ export class Client {
   }
 }
 
-type Ask = (
+type Requester = (
   method: string,
   path: string,
   options: { body?: unknown; headers?: Readonly<Record<string, string>>; timeoutMs?: number },
 ) => Promise<RequestOutcome>
 
-function send(ask: Ask, work: Work, after: string | undefined): Promise<RequestOutcome> {
+function send(request: Requester, work: Work, after: string | undefined): Promise<RequestOutcome> {
   const entry = `/v1/spaces/${space}/entries/${work.key}`
   const write = (body: Readonly<Record<string, unknown>>, agent?: string): Promise<RequestOutcome> =>
-    ask('POST', `${entry}/ops`, { body, ...(agent !== undefined && { headers: { 'skein-agent': agent } }) })
+    request('POST', `${entry}/ops`, { body, ...(agent !== undefined && { headers: { 'skein-agent': agent } }) })
   const read = (type: string): Promise<RequestOutcome> => {
-    const query = new URLSearchParams({ type, ...(after !== undefined && { after, timeout: String(behindMs) }) })
-    return ask('GET', `${entry}?${query.toString()}`, {})
+    const query = new URLSearchParams({ type, ...(after !== undefined && { after, timeout: String(tokenTimeoutMs) }) })
+    return request('GET', `${entry}?${query.toString()}`, {})
   }
   switch (work.f) {
     case 'add':
@@ -236,31 +236,31 @@ function send(ask: Ask, work: Work, after: string | undefined): Promise<RequestO
 }
 
 /** A write is acknowledged by 200 with `durable`. 202 means that it may not be on disk yet. */
-function outcomeOf(asked: RequestOutcome, work: Work): Done {
-  if (asked.kind === 'refused') return { outcome: 'fail', result: {}, version: '' }
-  if (asked.kind === 'lost') return { outcome: 'info', result: {}, version: '' }
-  const { status, body } = asked
+function outcomeOf(response: RequestOutcome, work: Work): Completion {
+  if (response.kind === 'refused') return { outcome: 'fail', result: {}, version: '' }
+  if (response.kind === 'lost') return { outcome: 'info', result: {}, version: '' }
+  const { status, body } = response
   const version = typeof body['version'] === 'string' ? body['version'] : ''
   if (work.f.startsWith('read')) {
-    if (status === 404 && body['code'] === 'not_found') return { outcome: 'ok', result: nothing(work), version: '' }
+    if (status === 404 && body['code'] === 'not_found') return { outcome: 'ok', result: emptyResult(work), version: '' }
     if (status !== 200) return { outcome: 'fail', result: {}, version: '' }
-    return { outcome: 'ok', result: shown(work, body['value']), version }
+    return { outcome: 'ok', result: readResult(work, body['value']), version }
   }
   if (status === 200 && body['durable'] === true) {
-    return { outcome: 'ok', result: given(work, body['result']), version }
+    return { outcome: 'ok', result: writeResult(work, body['result']), version }
   }
   // The problem document says whether anything was changed.
   const outcome = status >= 400 && body['state'] === 'unchanged' ? 'fail' : 'info'
   return { outcome, result: {}, version: '' }
 }
 
-function whyOf(asked: RequestOutcome): string {
-  if (asked.kind === 'answer')
-    return `${asked.status} ${typeof asked.body['code'] === 'string' ? asked.body['code'] : ''}`
-  return asked.kind === 'lost' ? asked.why : 'nobody listens'
+function reasonOf(response: RequestOutcome): string {
+  if (response.kind === 'response')
+    return `${response.status} ${typeof response.body['code'] === 'string' ? response.body['code'] : ''}`
+  return response.kind === 'lost' ? response.reason : 'connection refused'
 }
 
-function nothing(work: Work): Result {
+function emptyResult(work: Work): Result {
   if (work.f === 'read-set') return { elements: [] }
   if (work.f === 'read-counter') return { sum: 0 }
   if (work.f === 'read') return { number: 0 }
@@ -268,7 +268,7 @@ function nothing(work: Work): Result {
   return { granted: 0, spent: 0, overspent: 0 }
 }
 
-function shown(work: Work, value: unknown): Result {
+function readResult(work: Work, value: unknown): Result {
   if (work.f === 'read-set') return { elements: (value as readonly unknown[]).map(String) }
   if (work.f === 'read-counter') return { sum: Number(value) }
   if (work.f === 'read') return { number: Number(value) }
@@ -281,7 +281,7 @@ function shown(work: Work, value: unknown): Result {
   return { granted: granted ?? Number.NaN, spent: spent ?? Number.NaN, overspent: overspent ?? Number.NaN }
 }
 
-function given(work: Work, result: unknown): Result {
+function writeResult(work: Work, result: unknown): Result {
   if (work.f !== 'acquire' && work.f !== 'renew') return {}
   const { fence, until } = result as { readonly fence: number; readonly until: number }
   return { fence, ttlMs: claimMs, until, owner: work.owner }

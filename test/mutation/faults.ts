@@ -368,7 +368,7 @@ export const faults: readonly Fault[] = [
     file: 'src/crdt/change-set.ts',
     find: '.filter((sibling) => sibling.seq === dot.seq && sibling.origin === dot.origin)\n    if (siblings.length > 0) this.put',
     replace: '.filter((sibling) => sibling.seq >= dot.seq)\n    if (siblings.length > 0) this.put',
-    tests: fleet,
+    sim: { seeds: 300 },
   },
   {
     name: 'sim: a reacquired claim reuses the old fencing token',

@@ -46,7 +46,7 @@ export async function playSession(
 
   const print = async (words: string[]): Promise<string> => {
     // A page may omit the command that starts its node.
-    if (nodes.size === 0 && words[0] === 'skein' && words[1] !== 'demo') await start([])
+    if (nodes.size === 0 && words[0] === 'skein') await start([])
     const environment = { SKEIN_NODE: withRealAddresses('http://127.0.0.1:7401') }
     if (words[0] === 'node') {
       const file = join(folder, words[1] ?? '')
@@ -89,8 +89,8 @@ export async function playSession(
             printed = linesOf(await print(words))
           }
         }
-        // A page may show only some lines of a long output.
-        if (words[1] === 'demo') printed = printed.filter((line) => shown.includes(line))
+        // A page may show only the table of a benchmark, whose histogram differs in every run.
+        if (words[1] === 'bench') printed = printed.slice(0, shown.length)
         steps.push({ command, shown, printed })
       }
     }

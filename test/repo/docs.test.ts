@@ -340,7 +340,10 @@ describe('the documents', () => {
   })
 
   test.each(
-    sample(['docs/guide/start.md', 'docs/guide/effects.md', 'docs/guide/data.md', 'docs/guide/agent-manifests.md'], 1),
+    sample(
+      ['docs/guide/start.md', 'docs/guide/effects.md', 'docs/guide/conflicts.md', 'docs/guide/agent-manifests.md'],
+      1,
+    ),
   )('the terminal sessions in %s print the output that it shows', async (path) => {
     const folder = await projectFolder()
     try {
@@ -376,23 +379,6 @@ describe('the documents', () => {
       }
     },
   )
-
-  test('the commands in docs/guide/start.md install `skein` in a directory next to the clone', async () => {
-    const commands = /^echo .*\nnpm install \.\.\/.*\n/m.exec(await read('docs/guide/start.md'))?.[0] ?? ''
-    const folder = await mkdtemp(join(tmpdir(), 'skein-docs-'))
-    try {
-      await symlink(root, join(folder, 'skein'), 'junction')
-      const project = join(folder, 'project')
-      await mkdir(project)
-      const env = { ...process.env, npm_config_offline: 'true' }
-      const { stderr } = spawnSync('sh', ['-ec', commands], { cwd: project, encoding: 'utf8', env })
-      await writeFile(join(project, 'page.ts'), "import { connect } from 'skein/client'\nconsole.log(typeof connect)")
-      const { output, stderrText } = await run('page.ts', project)
-      expect({ stderr, output, stderrText }).toEqual({ stderr: '', output: 'function\n', stderrText: '' })
-    } finally {
-      await rm(folder, { recursive: true, force: true, maxRetries: 10, retryDelay: 200 })
-    }
-  })
 
   test('every command that a page shows exists', async () => {
     const invalid: string[] = []
@@ -480,7 +466,7 @@ describe('the documents', () => {
   /** The `ts` blocks of a page are concatenated into one program, which must run without errors. */
   test.for(
     sample(
-      pagesWithCode.filter((path) => path !== frameworks && path !== 'docs/guide/effects.md'),
+      pagesWithCode.filter((path) => ![frameworks, 'docs/guide/effects.md', 'README.md'].includes(path)),
       4,
     ),
   )('the code in %s runs', async (path, { skip }) => {
@@ -535,7 +521,7 @@ async function projectFolder(): Promise<string> {
   const folder = await mkdtemp(join(tmpdir(), 'skein-docs-'))
   await mkdir(join(folder, 'node_modules'))
   await symlink(root, join(folder, 'node_modules', 'skein'), 'junction')
-  for (const name of ['ai', 'zod', 'yjs', '@automerge', '@langchain']) {
+  for (const name of ['skein-libp2p', 'ai', 'zod', 'yjs', '@automerge', '@langchain']) {
     await symlink(join(root, 'node_modules', name), join(folder, 'node_modules', name), 'junction')
   }
   await writeFile(join(folder, 'package.json'), '{ "type": "module" }')

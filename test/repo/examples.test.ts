@@ -60,6 +60,12 @@ test.concurrent.each(names)('%s prints the output in its last comment, and leave
   }
 })
 
+test('testing/partition.test.ts passes, and the guide shows it', async () => {
+  const file = join(folder, 'testing', 'partition.test.ts')
+  expect(await run(process.execPath, file, {})).toMatchObject({ code: 0, stderrText: '' })
+  expect(await readFile(join(folder, '../docs/guide/cluster-tests.md'), 'utf8')).toContain(await readFile(file, 'utf8'))
+})
+
 test('multi-framework/start.ts: three agents share their work, one is killed, and nothing is lost or done twice', async ({
   skip,
 }) => {

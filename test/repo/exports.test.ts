@@ -25,6 +25,7 @@ test('[A1] the exported names are the reviewed ones', async () => {
   )
   expect(types.sort()).toEqual([
     'ActionBody',
+    'AnySpace',
     'AssignOptions',
     'AttemptView',
     'Attribution',
@@ -180,7 +181,7 @@ test('the command line and the docs require the same Node version as package.jso
   const { engines } = JSON.parse(await readFile(join(root, 'package.json'), 'utf8')) as { engines: { node: string } }
   const oldest = engines.node.replace('>=', '')
   expect(await readFile(join(root, 'bin', 'skein.js'), 'utf8')).toContain(`[${oldest.replace('.', ', ')}]`)
-  for (const page of ['docs/guide/start.md', 'docs/reference/library.md']) {
+  for (const page of ['docs/guide/embedding.md', 'docs/reference/library.md']) {
     expect(await readFile(join(root, page), 'utf8')).toContain(`Node ${oldest} or newer`)
   }
 })

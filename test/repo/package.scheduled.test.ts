@@ -1,14 +1,17 @@
 /** Tests the packages as users receive them: built, packed, and installed in empty directories. */
 import { spawn } from 'node:child_process'
-import { cp, mkdtemp, readFile, readdir, rm, stat, writeFile } from 'node:fs/promises'
+import { cp, mkdir, mkdtemp, readFile, readdir, realpath, rm, stat, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { rolldown } from 'rolldown'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { emptyProject, install, manifest, pack, printed, root } from '../../scripts/release/npm.ts'
+import { openNode } from '../../src/index.ts'
+import { npmPackages } from '../conformance/upstream/installed.ts'
 import { Terminals } from '../support/terminals.test-kit.ts'
 
 const { version, engines } = manifest
-const home = await mkdtemp(join(tmpdir(), 'skein-package-'))
+const home = await realpath(await mkdtemp(join(tmpdir(), 'skein-package-')))
 /** Set by `npm run release`, which has already packed them. */
 const packed = process.env['SKEIN_PACKED'] ?? home
 /** A project with the package `skein`. */
@@ -64,17 +67,6 @@ test('the licence of every bundled package is included', async () => {
   expect(new Set(names)).toEqual(new Set([...documents, ...mcp, ...metrics, ...console]))
 })
 
-test('the commands of the guide install the tarball and start a node', async () => {
-  const page = await readFile(join(root, 'docs/guide/start.md'), 'utf8')
-  const [toInstall = '', up = ''] = [...page.matchAll(/^(?:npm install \.\/|npx ).*$/gm)].map(([command]) => command)
-  // The default ports and directory may be in use by another node on this host.
-  const env = { ...process.env, SKEIN_DIR: join(home, 'first'), SKEIN_LISTEN: '127.0.0.1:0', SKEIN_HTTP: '127.0.0.1:0' }
-  await using terminals = new Terminals(project, env)
-  await terminals.run(`${toInstall.replace('./', `${packed}/`)} --prefer-offline`)
-  const [write = ''] = /npx skein set .*/.exec(await terminals.up(up)) ?? []
-  expect(await terminals.run(write)).toBe('written\n')
-})
-
 test('the command line runs', async () => {
   const bin = join(project, 'node_modules', 'skein', 'bin', 'skein.js')
   expect(await printed(project, process.execPath, bin, '--help')).toContain('help all')
@@ -87,10 +79,20 @@ test('the demo runs, with its worker', async () => {
     process.execPath,
     join('node_modules', 'skein', 'bin', 'skein.js'),
     'demo',
+    'tasks',
     '--fast',
   )
   expect(shown).toContain('Order 9 was refunded once')
   expect(shown).not.toContain('UNEXPECTED')
+})
+
+test('`skein bench --local` measures a fleet of its own, and writes its report', async () => {
+  const bin = join(project, 'node_modules', 'skein', 'bin', 'skein.js')
+  const flags = '--local 2 --rate 20 --duration 1s --partition 1s --timeout 1m --html lag.html'.split(' ')
+  expect(await printed(project, process.execPath, bin, 'bench', ...flags)).toMatch(
+    /Converged .*s after a 1\|1 partition/,
+  )
+  expect(await readFile(join(project, 'lag.html'), 'utf8')).toContain('<svg')
 })
 
 test('a node writes and reads, also after a restart', async () => {
@@ -235,35 +237,278 @@ test.each([
   }
 })
 
-describe('libp2p', () => {
-  const script = `
-    import { openNode } from 'skein'
-    const { libp2pPlugin } = await import('skein-libp2p').catch(() => ({}))
-    const plugins = libp2pPlugin === undefined ? [] : [libp2pPlugin]
-    const open = (join) => openNode({ memory: true, plugins, listen: '/ip4/127.0.0.1/tcp/0', ...(join && { join }) })
-    try {
-      await using first = await open()
-      await using second = await open(first.status().addresses)
-      second.space('tasks').counter('runs').incr(1)
-      await second.synced({ peers: 1 })
-      console.log(first.space('tasks').counter('runs').get().value)
-    } catch (error) {
-      console.log(error.message)
-    }`
+describe('the bundle', () => {
+  /** Returns the JavaScript files that the script loads, relative to node_modules. */
+  async function filesLoadedBy(script: string): Promise<string[]> {
+    const traced = `
+      import { registerHooks } from 'node:module'
+      const urls = []
+      registerHooks({ load: (url, context, next) => (urls.push(url), next(url, context)) })
+      process.on('exit', () => console.log(urls.join('\\n')))
+      ${script}`
+    const urls = (await node(project, traced)).match(/^file:.*\.js$/gm) ?? []
+    // Chunks have a hash in their name.
+    return urls.flatMap((url) => url.split('/node_modules/')[1]?.replace(/-[\w-]{8}\.js$/, '') ?? []).sort()
+  }
 
-  test('without its package, an embedded node and `skein up` say how to install it', async () => {
-    expect(await node(project, script)).toBe(
-      'libp2p needs its plugin: install skein-libp2p, and pass its `libp2pPlugin` in `plugins`\n',
-    )
-    const bin = join(project, 'node_modules', 'skein', 'bin', 'skein.js')
-    const flags = ['--dir', join(home, 'libp2p'), '--listen', 'none', '--libp2p-listen', '/ip4/127.0.0.1/tcp/0']
-    expect(await printed(project, process.execPath, bin, 'up', ...flags)).toContain(
-      `libp2p is not installed. Install the package skein-libp2p ${version} beside skein`,
-    )
+  test('importing skein loads five files and croner: no store, transport, server or document library', async () => {
+    expect(await filesLoadedBy("await import('skein')")).toEqual([
+      'croner/dist/croner.js',
+      'skein/dist/core-client',
+      'skein/dist/core-common',
+      'skein/dist/core-node',
+      'skein/dist/core-tools',
+      'skein/dist/core.js',
+    ])
   })
 
-  test('with it two nodes connect', async () => {
-    await install(project, 'skein-libp2p', packed)
-    expect(await node(project, script)).toBe('1\n')
+  test('a node in memory loads nothing more for its first write', async () => {
+    const script = `
+      const node = await (await import('skein')).openNode({ memory: true })
+      await node.space('tasks').counter('runs').incr().durable
+      await node.close()`
+    expect(await filesLoadedBy(script)).toEqual(await filesLoadedBy("await import('skein')"))
+  })
+
+  test.each([
+    ['skein/client', "await import('skein/client')", ['core-client', 'core-common']],
+    ['skein get', commandScript('get', 'tasks', 't-1', '--node', 'http://127.0.0.1:1'), ['core-common']],
+    ['skein help', commandScript('help', 'all'), ['core-client', 'core-common', 'core-tools']],
+  ])('%s does not load the node', async (_name, script, tiers) => {
+    const loaded = (await filesLoadedBy(script)).filter((file) => file.startsWith('skein/dist/core'))
+    expect(loaded).toEqual(tiers.map((tier) => `skein/dist/${tier}`))
+  })
+
+  function commandScript(...words: string[]): string {
+    return `process.argv.push('skein', '${words.join("', '")}'); await import('./node_modules/skein/bin/skein.js')`
+  }
+
+  test.each(['skein', 'skein/client', 'skein/worker', 'skein/memory', 'skein/testing', 'skein/ai', 'skein/claude'])(
+    '%s exports the same names as its source, also to `require`',
+    async (entry) => {
+      const script = `console.log(Object.keys(await import('${entry}')).join())`
+      const names = await node(root, script)
+      expect(names).toMatch(/^[\w,]+\n$/)
+      expect(await node(project, script)).toBe(names)
+      const required = `Object.keys(require('${entry}')).join()`
+      expect(await printed(project, process.execPath, '--print', required)).toBe(names)
+    },
+  )
+
+  test('entry points share their classes, and the node shares Yjs with the application', async () => {
+    const script = `
+      import { SkeinError, openNode } from 'skein'
+      import * as client from 'skein/client'
+      import * as Y from 'yjs'
+      await using node = await openNode({ memory: true })
+      const text = node.space('docs').text('notes')
+      text.insert(0, 'hello')
+      console.log(SkeinError === client.SkeinError, text.asDoc() instanceof Y.Doc)`
+    expect(await node(project, script)).toBe('true true\n')
+  })
+
+  test('a stack trace has the function names of the source', async () => {
+    const script = `
+      import { openNode } from 'skein'
+      await openNode({ memory: true, plugins: [{}] }).catch(({ stack }) => console.log(stack))`
+    expect(await node(project, script)).toMatch(/^SkeinError: .*at checkPlugins \(\S+core-node.*at (async )?openNode /s)
+  })
+
+  test('a custom rule runs in its sandbox, which has worker threads', async () => {
+    const script = `
+      import { setTimeout } from 'node:timers/promises'
+      import { defineSpace, openNode } from 'skein'
+      const customRules = [{ name: 'always', version: 1, run: () => true }]
+      await using node = await openNode({ memory: true, customRules })
+      const rules = [{ rule: 'custom', function: 'always', functionVersion: 1, keys: ['job'] }]
+      const jobs = node.space('jobs', defineSpace({ rules }))
+      jobs.record('job').set({ status: 'todo' })
+      const basedOn = jobs.record('job').get().version
+      jobs.as({ agent: 'a', basedOn }).record('job').set({ status: 'done' })
+      jobs.as({ agent: 'b', basedOn }).record('job').set({ status: 'cancelled' })
+      const conflicts = () => jobs.record('job').get().conflicts ?? []
+      for (let tries = 0; tries < 3_000 && conflicts().length === 0; tries++) await setTimeout(20)
+      console.log(node.conflicts.get(conflicts()[0]).rule)`
+    expect(await node(project, script)).toBe('custom\n')
+  })
+
+  test('a client starts a background node, which serves the console and metrics', async () => {
+    const script = `
+      import { readFileSync } from 'node:fs'
+      import { openOrConnect } from 'skein/client'
+      await using client = await openOrConnect({ dir: './background', port: 0 })
+      const { http } = JSON.parse(readFileSync('./background/owner.json', 'utf8'))
+      for (const path of ['/', '/metrics']) console.log(await (await fetch(new URL(path, http))).text())`
+    const shown = await node(project, script)
+    await printed(project, process.execPath, 'node_modules/skein/bin/skein.js', 'down', '--dir', './background')
+    expect(shown).toMatch(/src="console\/main-.*# TYPE skein_/s)
+  })
+})
+
+describe('docs/guide/embedding.md', async () => {
+  const page = await readFile(join(root, 'docs/guide/embedding.md'), 'utf8')
+  const blocks = (kind: string): string[] =>
+    Array.from(page.matchAll(new RegExp(`^\`\`\`${kind}\n(.*?)^\`\`\`$`, 'gms')), ([, block = '']) => block)
+  const [, installSkein = '', installLibp2p = '', up = '', otherRuntimes = ''] = blocks('sh')
+  const expectedOutput = /^todo\n1\nt-2 worker \{[^}]*review the summary[^}]*\}\n1\n$/
+
+  const folder = join(home, 'agent')
+  const env = {
+    ...process.env,
+    NO_COLOR: '1',
+    npm_config_prefer_offline: 'true',
+    npm_config_audit: 'false',
+    // The default ports and directory may be in use by another node on this host.
+    SKEIN_DIR: join(folder, 'daemon'),
+    SKEIN_LISTEN: '127.0.0.1:0',
+    SKEIN_HTTP: '127.0.0.1:0',
+  }
+  const shell = new Terminals(folder, env)
+  /** What an embedded node and `skein up` print while `skein-libp2p` is not installed. */
+  const withoutLibp2p = { embedded: '', daemon: '' }
+
+  async function runProgram(command: string): Promise<string> {
+    await rm(join(folder, 'data'), { recursive: true, force: true })
+    return shell.run(`${command} 2>&1`)
+  }
+
+  beforeAll(async () => {
+    await mkdir(join(home, 'skein'))
+    await symlink(packed, join(home, 'skein', 'dist'), 'junction')
+    await mkdir(folder)
+    await shell.run(installSkein)
+    const script = "(await import('skein')).openNode({ memory: true, listen: '/ip4/127.0.0.1/tcp/0' })"
+    withoutLibp2p.embedded = await node(folder, `await ${script}.catch(({ message }) => console.log(message))`)
+    withoutLibp2p.daemon = await shell.run(`${up.trim()} 2>&1`)
+    await shell.run(installLibp2p)
+    await writeFile(join(folder, 'agent.ts'), blocks('ts').join('\n'))
+  }, 600_000)
+
+  afterAll(() => shell[Symbol.asyncDispose]())
+
+  test('without libp2p, an embedded node and `skein up` name the command that installs it', () => {
+    const command = `Run: ${installLibp2p.replace('..', home)}`
+    expect(withoutLibp2p.embedded).toContain(command)
+    expect(withoutLibp2p.embedded).toContain('plugins: [libp2pPlugin]')
+    expect(withoutLibp2p.daemon).toContain(command)
+  })
+
+  test('with libp2p, `skein up` listens on a multiaddress and accepts a write', async () => {
+    await using terminals = new Terminals(folder, env)
+    const ready = await terminals.up(up)
+    expect(ready).toContain('/ip4/127.0.0.1/tcp/')
+    const [write = ''] = /npx skein set .*/.exec(ready) ?? []
+    expect(await terminals.run(write)).toBe('written\n')
+  })
+
+  test.each([
+    { transport: 'memory', processes: false },
+    { transport: 'libp2p', processes: false },
+    { transport: 'ws', processes: true },
+    { transport: 'libp2p', processes: true },
+  ])('a cluster of skein/testing converges after a partition: %o', async (options) => {
+    const script = `
+      import { cluster } from 'skein/testing'
+      await using fleet = await cluster(2, ${JSON.stringify(options)})
+      const counters = fleet.nodes.map((node) => node.space('tasks').counter('runs'))
+      await fleet.partition([0], [1])
+      for (const counter of counters) await counter.incr().durable
+      for (const counter of counters) console.log((await counter.get()).value)
+      await fleet.heal()
+      await fleet.converged()
+      for (const counter of counters) console.log((await counter.get()).value)`
+    expect(await node(folder, script)).toBe('1\n1\n2\n2\n')
+  })
+
+  test('the program runs', async () => {
+    expect(await runProgram('node agent.ts')).toMatch(expectedOutput)
+  })
+
+  test('the program runs as a bundle in which Skein is external', async () => {
+    await using bundler = await rolldown({ input: join(folder, 'agent.ts'), platform: 'node', external: [/^skein/] })
+    await bundler.write({ file: join(folder, 'bundle.js') })
+    expect(await runProgram('node bundle.js')).toMatch(expectedOutput)
+  })
+
+  /** Checks the program and the other entry points. The project has no `@types/node` of its own. */
+  async function typeErrors(modules: string, options: string): Promise<string> {
+    const entries = ['client', 'worker', 'memory', 'testing']
+    await writeFile(
+      join(folder, 'others.ts'),
+      entries.map((name) => `export * as ${name} from 'skein/${name}'\n`),
+    )
+    const args = `--strict --noEmit --target es2022 ${options} agent.ts others.ts`.split(' ')
+    return printed(folder, process.execPath, join(modules, 'typescript', 'bin', 'tsc'), ...args)
+  }
+
+  test.each([
+    '--module nodenext --skipLibCheck true',
+    '--module nodenext --skipLibCheck false',
+    '--module esnext --moduleResolution bundler --skipLibCheck true',
+    '--module esnext --moduleResolution bundler --skipLibCheck false',
+  ])('tsc --strict %s finds no error', async (options) => {
+    expect(await typeErrors(join(root, 'node_modules'), options)).toBe('')
+  })
+
+  test('TypeScript 5 finds no error', async () => {
+    expect(await typeErrors(await npmPackages(['typescript@5.9.3']), '--module nodenext --skipLibCheck false')).toBe('')
+  })
+
+  describe.each([
+    ['bun', '1.5.0'],
+    ['deno', '2.9.6'],
+  ])('under %s %s', (runtime, runtimeVersion) => {
+    /** The page's command for `agent.ts`. */
+    let command = ''
+
+    beforeAll(async () => {
+      const bin = join(await npmPackages([`${runtime}@${runtimeVersion}`]), '.bin')
+      command = `'${bin}'/${otherRuntimes.split('\n').find((line) => line.startsWith(runtime))}`
+    }, 600_000)
+
+    test('the program runs', async () => {
+      // As the page says, libp2p keeps a Deno process alive.
+      await writeFile(join(folder, 'exiting.ts'), "import './agent.ts'\nglobalThis.Deno?.exit()")
+      expect(await runProgram(command.replace('agent.ts', 'exiting.ts'))).toMatch(expectedOutput)
+    })
+
+    test('a node on LevelDB exchanges records, texts and documents with a Node.js peer, and keeps them', async () => {
+      await using peer = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
+      const space = peer.space('shared')
+      space.record('task').set({ title: 'report' })
+      space.text('notes').insert(0, 'from node')
+      space.doc('plan').set(['owner'], 'node')
+      const program = `
+        import { openNode } from 'skein'
+        import * as Y from 'yjs'
+        const node = await openNode({ dir: './data', join: ${JSON.stringify(peer.status().addresses)}, synced: 60_000 })
+        const space = node.space('shared')
+        space.record('task').set({ status: 'done' })
+        space.text('notes').insert(9, ' and ${runtime}')
+        await space.doc('plan').set(['reviewer'], '${runtime}').reached({ peers: 1, timeoutMs: 60_000 })
+        await node.close()
+
+        const reopened = await openNode({ dir: './data' })
+        const stored = reopened.space('shared')
+        const values = [stored.record('task'), stored.text('notes'), stored.doc('plan')].map((entry) => entry.get().value)
+        const isSharedYjs = stored.text('notes').asDoc() instanceof Y.Doc
+        console.log(JSON.stringify({ values, isSharedYjs, runtime: typeof Bun === 'object' ? 'bun' : Deno && 'deno' }))
+        await reopened.close()`
+      await writeFile(join(folder, 'peer.js'), program)
+      const shown = await runProgram(command.replace('agent.ts', 'peer.js'))
+
+      const values = [
+        { title: 'report', status: 'done' },
+        `from node and ${runtime}`,
+        { owner: 'node', reviewer: runtime },
+      ]
+      expect(shown).toMatch(/^\{.*\}\n$/)
+      expect(JSON.parse(shown)).toEqual({ values, isSharedYjs: true, runtime })
+      expect([
+        space.record('task').get().value,
+        space.text('notes').get().value,
+        space.doc('plan').get().value,
+      ]).toEqual(values)
+    })
   })
 })

@@ -1,17 +1,22 @@
-/** Runs all commands of the README in order, as a new user would: in a fresh clone, with an empty home directory. */
+/**
+ * Runs every block of the README, and of the examples that it links to, as a new user would: in a fresh clone, with an
+ * empty home directory.
+ */
 import { execFileSync, spawnSync } from 'node:child_process'
-import { mkdir, readFile } from 'node:fs/promises'
+import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { delimiter, join } from 'node:path'
 import { beforeAll, afterAll, expect, test } from 'vitest'
-import { linesOf } from './docs-session.ts'
+import { linesOf, playSession } from './docs-session.ts'
 import { temporaryDir } from '../support/service/http/server.test-kit.ts'
 import { isFullSize } from '../support/random-runs.ts'
 import { dockerEngine } from '../support/adapters/real-services.test-kit.ts'
 import { Terminals } from '../support/terminals.test-kit.ts'
 
 const checkout = join(import.meta.dirname, '../..')
-const page = await readFile(join(checkout, 'README.md'), 'utf8')
-const agents = '## Agents for customers'
+const read = (path: string): Promise<string> => readFile(join(checkout, path), 'utf8')
+const page = await read('README.md')
+const agentCloud = await read('examples/agent-cloud/README.md')
+const refund = await read('examples/tasks/README.md')
 
 const folder = await temporaryDir()
 const clone = join(folder.dir, 'skein')
@@ -81,8 +86,7 @@ async function play(blocks: readonly Block[], env: NodeJS.ProcessEnv): Promise<s
     for (const [, command = '', output = ''] of text.matchAll(/^\$ (.*)\n((?:(?!\$ ).*\n)*)/gm)) {
       const printed = linesOf(await typed(`${command} 2>&1`))
       shown.push(...printed)
-      if (command === 'skein demo') expect(printed).toEqual(expect.arrayContaining(linesOf(output)))
-      else expect([command, ...printed]).toEqual([command, ...linesOf(output)])
+      expect([command, ...printed]).toEqual([command, ...linesOf(output)])
     }
   }
   return shown.join('\n')
@@ -106,15 +110,44 @@ async function stopAgent(): Promise<void> {
   if (pid !== '') process.kill(Number(pid), 'SIGKILL')
 }
 
-test('the commands of the README work in sequence in a fresh clone', async () => {
-  const sections = page.split(/^(?=## )/m).filter((section) => /^```(?:sh|console)$/m.test(section))
-  expect(sections.length).toBeGreaterThan(3)
+test('the set-up commands, the programs and the demo of the README work in a fresh clone', async () => {
+  const blocks = blocksOf(page)
+  const setUp = blocks.filter(([kind, text]) => kind === 'sh' && /^npm (?:start|install --global)/.test(text))
+  expect(setUp).toHaveLength(2)
+  await play(setUp, environment())
+
+  const programs = blocks.filter(([kind]) => kind === 'ts').map(([, text]) => text)
+  expect(programs).toContain(await read('examples/data/two-replicas.ts'))
+  expect(programs).toContain(await read('examples/testing/partition.test.ts'))
+  await using terminals = new Terminals(clone, environment())
+  for (const program of programs) {
+    await writeFile(join(clone, 'program.ts'), program)
+    const printed = await terminals.run('npx node program.ts && echo succeeded')
+    const [, expected = ''] = program.split('// prints:\n')
+    expect(printed).toContain(`${expected.replaceAll(/^\/\/ /gm, '')}succeeded`)
+  }
+  expect(await terminals.run('skein demo --fast && echo succeeded')).toMatch(/^4\. Conflict[^]*^succeeded$/m)
+}, 900_000)
+
+test('the terminal sessions of the README print what it shows', async () => {
+  await using place = await temporaryDir()
+  const steps = await playSession(page, place.dir, () => Promise.reject(new Error('no session runs a program')))
+  expect(steps.length).toBeGreaterThan(3)
+  expect(steps.map(({ command, printed }) => [command, ...printed])).toEqual(
+    steps.map(({ command, shown }) => [command, ...shown]),
+  )
+})
+
+test('the README installs the package as the guide does, whose commands the package test runs', async () => {
+  const [command = 'no command'] = /^npm install \.\.\/.*$/m.exec(page) ?? []
+  expect(await read('docs/guide/embedding.md')).toContain(`\n${command}\n`)
+})
+
+test('the examples of managed agents and of a refund work in the same clone', async () => {
   try {
-    for (const section of sections) {
-      // Without a node of its own user, a program connects to the default port, which may belong to another test.
-      const own = section.includes('examples/tasks/refund.ts\n') ? { SKEIN_DIR: join(home, '.skein') } : {}
-      await play(blocksOf(section), environment(own))
-    }
+    await play(blocksOf(agentCloud), environment())
+    // Without a node of its own user, a program connects to the default port, which may belong to another test.
+    await play(blocksOf(refund), environment({ SKEIN_DIR: join(home, '.skein') }))
   } finally {
     await stopAgent()
     // Stop the user's node, which the last program started.
@@ -122,7 +155,7 @@ test('the commands of the README work in sequence in a fresh clone', async () =>
   }
 }, 900_000)
 
-/** Imports this Node binary and its libraries under the name of the image that the README pulls from a registry. */
+/** Imports this Node binary and its libraries under the name of the image that the example pulls from a registry. */
 function importNodeImage(env: NodeJS.ProcessEnv): void {
   const libraries = `$(ldd '${process.execPath}' | grep -o '/[^ ]*')`
   const packed = `tar -ch --transform 's#.*/bin/node$#usr/local/bin/node#' '${process.execPath}' ${libraries} 2>/dev/null`
@@ -139,8 +172,7 @@ test('the agent runs in Docker, too', async ({ skip }) => {
     importNodeImage(env)
     const guide = await readFile(join(checkout, 'docs/guide/agent-manifests.md'), 'utf8')
     const inDocker = blocksOf(guide).filter(([kind, text]) => kind === 'bash' && text.startsWith('docker build'))
-    const section = page.split(/^(?=## )/m).find((item) => item.startsWith(agents)) ?? ''
-    const commands = Array.from(section.matchAll(/^\$ (.*\n)/gm), ([, command = '']) => command)
+    const commands = Array.from(agentCloud.matchAll(/^\$ (.*\n)/gm), ([, command = '']) => command)
     const shown = await play([['sh', 'cd examples/agent-cloud'], ...inDocker, ['sh', commands.join('')]], env)
     expect(shown).toContain('ada has read "Are you there?"')
   } finally {

@@ -4,7 +4,7 @@
  */
 import type { Keys } from '../control.ts'
 import { Fleet } from '../fleet.ts'
-import { Histogram } from '../histogram.ts'
+import { Histogram } from '../../../packages/cli/bench/histogram.ts'
 import { takenFigures } from '../sample.ts'
 import type { Course, Result, BurstRun } from '../scenario.ts'
 import { keysOf, writeBurst, soonUs, warmUp, whenAll, whenEqual } from '../stage.ts'

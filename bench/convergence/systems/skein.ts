@@ -1,8 +1,7 @@
 /** Skein embedded in the writing process: registers in one space, read by a watcher. */
 import { versionOf } from '../../harness/host-info.ts'
-import type { SpaceHandle } from '../../../src/index.ts'
+import { openNode, type SpaceHandle } from '../../../src/index.ts'
 import type { Address, Durability, JsonDocument, OpenNode, Place, System, TextDocument } from '../system.ts'
-import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 
 async function follow(space: SpaceHandle, changed: (key: string, value: string) => void): Promise<void> {
   const read = (key: string): void => {
@@ -77,7 +76,8 @@ async function open({ index, nodes, variant, dir, listen, advertise, members }: 
   const durability = isLibp2p ? 'os' : (variant as Durability)
   const roundTrips: number[] = []
   let encodedBytes = 0
-  const node = await openNodeWithPlugins({
+  const node = await openNode({
+    plugins: isLibp2p ? [(await import('../../../packages/libp2p/libp2p.ts')).libp2pPlugin] : [],
     ...(durability === 'memory' ? { memory: true as const } : { dir, durability }),
     listen: addressOf(listen, isLibp2p),
     advertise: addressOf(advertise, isLibp2p),

@@ -112,8 +112,8 @@ export function childResourceWrites(
   const removed = before.filter((child) => child.kind !== 'key' && !desiredKeys.has(keyOf(child)))
   const changed = children.flatMap((child): ControllerWrite[] => {
     const existing = before.find((candidate) => keyOf(candidate) === keyOf(child))
-    // The desired-state record of a key pool is imported from its provider, so do not overwrite it. Only add the fields
-    // that earlier versions of Skein did not write.
+    // The reconciler copies a key pool's state from the provider into this desired-state record, so do not overwrite
+    // the record. Only add any fields that are missing because an earlier version of Skein wrote it.
     if (child.kind === 'key' && existing !== undefined) {
       const added = Object.entries(child.fields).filter(([name]) => !(name in existing.fields))
       return added.length === 0 ? [] : [[keyOf(child), 'set', Object.fromEntries(added)]]

@@ -78,7 +78,10 @@ const maxErrorsPerAgent = 2
  * Maximum duration of a repair by an OpenTofu module. Some clouds take half an hour to create a machine or a database.
  */
 const modulesTimeoutMs = 3_600_000
-/** Where a container's socket directory is mounted. Mounting the socket itself would break when the node restarts. */
+/**
+ * The path at which the directory with the node's socket is mounted in a container. The directory is mounted rather
+ * than the socket file, because a mount of the file would stop working when the node restarts.
+ */
 const containerSocketDir = '/run/skein'
 export const containerNodeAddress: string = `unix:${containerSocketDir}/node.sock`
 const repairable: readonly DriftClass[] = ['missing', 'different', 'extra', 'stuck', 'unlinked']
@@ -101,8 +104,8 @@ export async function buildReconcilers(options: KindOptions): Promise<Reconciled
     const { agent, plan } = readAgentSnapshot(entries, id) ?? {}
     return agent?.runtime?.restart?.stuckAfter ?? plan?.runtime?.restart?.stuckAfter
   }
-  // Heartbeats are checked only if `stuckAfter` is set, because an agent that publishes no presence would always look
-  // unresponsive.
+  // Check an agent's heartbeats only if its manifest or plan sets `stuckAfter`. Other agents may publish no presence at
+  // all, and would always look unresponsive.
   const watched = withHeartbeats(adapter, { space, agent: (id) => (stuckAfter(id) === undefined ? undefined : id) })
   const stuckMs = (id: string): number | undefined => {
     const span = stuckAfter(id)
@@ -176,8 +179,8 @@ const channels = { telegram }
 
 /**
  * Builds the adapter for a messaging channel, such as Telegram, on which each agent has a bot. The adapter lists the
- * bots of agents with recorded state as well as those with desired state, so that it still finds a bot that was just
- * removed from a manifest. A bot's secret is read on each use.
+ * bots of all agents that have either desired or recorded state. It therefore still finds a bot that was just removed
+ * from a manifest. A bot's secret is read on each use.
  */
 function channelOf(
   kind: keyof typeof channels,
@@ -222,8 +225,8 @@ function paymentsOf(account: StripeOptions, entries: WatchedEntries): ResourceAd
       const ownerOf = subscriptionOwnerLookup(entries)
       const payer = only && readAgentSnapshot(entries, only.desiredId)?.agent.billing?.customer
       const query = { status: 'all', ...(payer !== undefined && { customer: payer }) }
-      // A customer may have several subscriptions. For each agent, only the best counts: a paid subscription ranks
-      // first, and an ended one last. `skein customers` lists them all.
+      // A customer may have several subscriptions, but only one is reported per agent. A paid subscription is
+      // preferred, and an ended one is the last choice. `skein customers` lists them all.
       const payments = new Map<string, Subscription>()
       for await (const subscription of stripe.list<Subscription>(subscriptionPath, query, signal)) {
         const of = ownerOf(subscription)

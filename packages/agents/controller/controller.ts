@@ -105,8 +105,8 @@ export interface ControllerOptions {
   /** The name of this host. Agents stay on the host that their record names. */
   readonly host: string
   /**
-   * When this controller started. The failure that stopped the previous controller may have stopped all agents too.
-   * Repairs made before this time therefore do not count when detecting an agent that keeps failing.
+   * When this controller started. Repairs made before this time are ignored when deciding whether an agent keeps
+   * failing. Whatever stopped the previous controller, such as a reboot, may have stopped all agents too.
    */
   readonly startedMs: number
   /** The directory for the scripts and logs of plain processes. */
@@ -143,11 +143,12 @@ const writesPerTransaction = 200
  * limited to 1,000 ordinary operations.
  */
 const refillsPerTransaction = 10
-/**
- * After this many failed starts, the agent is rolled back to its previous revision. The number comes from the design.
- */
+/** After this many failed starts, the agent is rolled back to its previous revision. The number is a design choice. */
 const maxFailedStarts = 3
-/** A revision that has run this long is considered able to start. Untuned. */
+/**
+ * Once a revision has run for this long, its runtime settings are recorded as working, and can be the target of a
+ * rollback. Untuned.
+ */
 const provenMs = 60_000
 
 /**
@@ -157,8 +158,8 @@ const provenMs = 60_000
 const ranPrefix = 'history/ran/'
 
 /**
- * The error recorded for a task attempt whose controller died. Controllers of every version compare this text, so do
- * not reword it.
+ * The error recorded for a task attempt whose controller died ("keeper" is the controller's former name). Controllers
+ * of every version compare this text, so do not reword it.
  */
 const killedError = 'the keeper was killed'
 /**
@@ -202,9 +203,9 @@ export class AgentController {
   #infrastructure: OpenTofuStateStore | undefined
   #reportedMs = -Infinity
   /**
-   * Agents that are being deleted and appear to have no child resources left. A fresh observation must confirm that
-   * none remain before the agent's record is deleted. `number` counts the observations made so far, and `fromMs` is
-   * when the next observation is due.
+   * The agents that are being deleted and appear to have no child resources left. An agent's record is deleted only
+   * after a fresh observation confirms this. `number` counts the observations made so far, and `fromMs` is when the
+   * next observation is due.
    */
   readonly #finalizing = new Map<string, { readonly number: number; readonly fromMs: number }>()
 
@@ -278,8 +279,8 @@ export class AgentController {
     this.#runtime = { entries: this.#entries, kind: runtimeKind(host), adapter }
     serveLogs(this.#worker, this.#runtime)
     const provisioning = await startProvisioning({ ...shared, worker: this.#worker })
-    // Load the failing and escalated repairs before the first reconciliation. Otherwise the conditions of an agent that
-    // is awaiting a decision would be reset, and it would appear to have only just begun waiting.
+    // Load the failing and escalated repairs before the first reconciliation. Without them, the reconciliation would
+    // reset the conditions of any agent that is awaiting a decision, and the start time of that wait would be lost.
     await this.#readProblems()
     const { concurrency = 8 } = settings.limits ?? {}
     const working = [...workers].map((worker) => worker.work({ concurrency, signal }))
@@ -299,8 +300,9 @@ export class AgentController {
   async #takeOver(): Promise<void> {
     const { client, host } = this.#options
     const agent = controllerAgentName(host)
-    // If the access token imposes another agent name, several controllers may share that name. Their attempts cannot be
-    // told apart, so leave them alone.
+    // Attempts are identified by the controller's agent name. If the access token forces a different name, several
+    // controllers may be sharing that name. This controller then cannot tell which attempts were its predecessor's, so
+    // it ends none.
     if (((await client.me()).agent ?? agent) !== agent) return
     const { tasks } = this.#space
     for (const { id, kind, attempts } of (await tasks.list({ state: 'running', by: agent })).tasks) {
@@ -308,7 +310,8 @@ export class AgentController {
       if (last?.by !== agent || last.end !== 'running') continue
       const isEffect = kind === 'effect'
       await tasks.finish(id, last.attempt, isEffect ? { error: killedError } : { laterMs: 0 }).catch(() => undefined)
-      // Retry at once. This is safe because the next attempt first checks what the interrupted attempt did externally.
+      // Retry an interrupted effect immediately. This is safe because the next attempt first checks what the
+      // interrupted attempt did externally.
       if (isEffect) await tasks.decide(id, 'retry', killedError).catch(() => undefined)
     }
   }
@@ -322,8 +325,8 @@ export class AgentController {
     // Only the controller responsible for the agent requests an observation, so that each provider is queried once.
     const isResponsibleFor =
       id === undefined || this.#hosts.isResponsibleFor(readAgentSnapshot(this.#entries, id)?.agent.host)
-    // A change to a `hold/` entry or to the agent's record can allow repairs that were skipped. For example, `apply
-    // --now` exempts an agent from the observe-only period.
+    // Observe the agent again after a change to a `hold/` entry or to the agent's record, because the change may allow
+    // repairs that were skipped. For example, `apply --now` exempts an agent from the observe-only period.
     if (isResponsibleFor && (isHold || (id !== undefined && key === agentPrefix + id)))
       this.#requestObservation(id).catch(() => undefined)
     this.#wake.resolve()
@@ -435,7 +438,8 @@ export class AgentController {
     const { agent, plan, before, children: existing } = current
     if (agent.host === undefined && plan !== undefined) {
       const full = withPlan(agent, plan)
-      // `present` is a host on which the agent is already running, as can happen if the agent's record was lost.
+      // `present` is the host on which the agent is already running, if any. An agent without a recorded host can be
+      // running if its record was lost and then recreated.
       const [present] = current.remainingKinds.flatMap((kind) => parseRuntimeHost(kind) ?? [])
       const chosen = full.runtime?.host ?? present ?? this.#hosts.choose(full)
       if (chosen !== undefined)
@@ -447,8 +451,8 @@ export class AgentController {
     if (unreachableHost !== undefined && agent.host !== undefined && unreachableHost !== agent.host) {
       const { reason, since = nowMs } = before.Running ?? {}
       // The agent was moved to another host, but its old host is unreachable and cannot confirm that the agent has
-      // stopped there. Stop waiting for that confirmation: the operator who moved the agent has accepted the risk of
-      // two instances.
+      // stopped there. Give up waiting for that confirmation. The operator who moved the agent has accepted the risk
+      // that two instances run.
       if (reason === 'host_gone' || (reason === 'moving' && nowMs - since >= hostLostAfterMs))
         return abandonInstance(id, unreachableHost)
     }
@@ -480,7 +484,8 @@ export class AgentController {
     const isChanged = !isEqual(conditions as unknown as Value, before as unknown as Value)
     const conditionsWrite: ControllerWrite = [conditionsPrefix + id, 'set', conditions as unknown as Fields]
     const tokens = full === undefined ? [] : tokenWrites(this.#entries, full)
-    // A process that is being stopped keeps its permissions, so that it can hand back its tasks.
+    // Grant the agent its permissions as long as its process is desired or still exists on this host. A process that is
+    // being stopped needs them to hand back its tasks.
     if ([...current.remainingKinds, ...children.map(({ kind }) => kind)].includes(runtimeKind(host)))
       this.#grants.set(id, grantsOf(full ?? agent, this.#space.name))
     return [...childResourceWrites(children, existing), ...writes, ...tokens, ...(isChanged ? [conditionsWrite] : [])]
@@ -489,9 +494,9 @@ export class AgentController {
   /**
    * Adds host-specific environment variables to the runtime's desired state.
    *
-   * The address of the node's socket is included so that a container that was created with another address counts as
-   * drift and is replaced. Replacing it is the only remedy, because the socket is mounted into the container and mounts
-   * cannot change after creation.
+   * One of them is the address of the node's socket. A container that was created with another address therefore counts
+   * as drift, and is replaced. Replacement is necessary because the socket is mounted into the container, and Docker
+   * cannot change the mounts of an existing container.
    */
   #withHostEnv(child: ChildResource): ChildResource {
     const { sockets, settings, host } = this.#options
@@ -659,13 +664,12 @@ export class AgentController {
     }
     const isProven = Running?.is === 'yes' && nowMs - Running.since >= provenMs && agent.deleting === undefined
     const recorded = decodeRecordedState(this.#entries.read(`${recordedStatePrefix}${next.kind}/${id}`))
-    // Until the next observation, the recorded state describes the previous revision. It is no evidence that the new
-    // revision runs.
+    // Check that the runtime has been observed since its desired state last changed, and has no drift. An older
+    // observation describes the previous revision, so it does not prove that the new revision runs.
     const isInForce = recorded.drift.length === 0 && !hasUnobservedChange(current.fields, recorded)
     const works = withoutNull(current.fields)
-    // If no working settings are recorded yet, as after an upgrade from version 0.2, record the running settings even
-    // if they are not those of the newest revision, which may have failed to start. Otherwise update the record only
-    // once the newest revision is running.
+    // Record the running settings as working once they match the newest revision. If nothing is recorded yet, as after
+    // an upgrade from version 0.2, record whatever is running, because the newest revision may have failed to start.
     const shouldRecord = worked === undefined || (isEqual(works, fields) && !isEqual(worked, works))
     return isProven && isInForce && shouldRecord
       ? { ...unchanged, writes: [[ranPrefix + id, 'set', { worked: [works] }]] }
@@ -681,16 +685,17 @@ export class AgentController {
     id: string,
     { class: driftClass, plannedAction, triage }: Difference,
   ): RepairDecision | undefined {
-    // These actions change nothing external.
+    // Leave `link` and `import` to the normal policy. They change only Skein's own records.
     if (plannedAction === 'link' || plannedAction === 'import') return undefined
     const snapshot = readAgentSnapshot(this.#entries, id)
     if (snapshot?.holds.pause !== undefined) return { skip: `paused by ${snapshot.holds.pause.by}` }
     if (observeOnlyUntil(this.#entries.read(repairsKey)) > Date.now() && snapshot?.agent.now !== true)
       return { skip: repairsAreOff }
     if (snapshot === undefined) return undefined
-    // Ask whether the agent would keep a resource of this kind, rather than whether it would add one, by listing the
-    // kind as already desired. The distinction matters for a resource that predates the agent's record: it may be
-    // running although its preconditions are not met, and only a lapsed payment or an operator should remove it.
+    // Compute whether the agent should keep an existing resource of this kind. To do so, pretend that the kind is
+    // already desired, which skips the preconditions for adding it. This matters for a resource that is older than the
+    // agent's record. It may be running although its preconditions do not hold, and only a lapsed payment or an
+    // operator should cause its removal.
     const children = childResourcesOf({
       ...snapshot,
       desiredKinds: [...snapshot.desiredKinds, kind],
@@ -700,11 +705,12 @@ export class AgentController {
     const isDesired = children === undefined || children.some((child) => child.kind === kind)
     if (driftClass === 'extra' && (isDesired || snapshot.agent.host === undefined))
       return { skip: 'its agent still exists' }
-    // An operator who deletes an agent has approved the loss of everything that it owns.
+    // Approve the removal of a resource that the agent no longer needs. If the removal would lose data (`danger`),
+    // approve it only if the agent is being deleted, because the operator who deleted the agent has accepted that loss.
     if (driftClass === 'extra')
       return triage === 'danger' && snapshot.agent.deleting === undefined ? undefined : 'approved'
-    // Creating a resource for the first time needs no approval. Approval guards against many resources disappearing at
-    // once, and this resource has never existed.
+    // Approve the creation of a resource that has never existed. The limit on repairs per sweep is meant for the case
+    // that many existing resources seem to disappear at once, which does not apply here.
     const { externalIds } = decodeRecordedState(this.#entries.read(`${recordedStatePrefix}${kind}/${id}`))
     return driftClass === 'missing' && isDesired && Object.keys(externalIds).length === 0 ? 'approved' : undefined
   }

@@ -19,7 +19,7 @@ interface HostOptions extends AgentHost {
 
 /**
  * How long a host must be unresponsive before its loss is escalated. A host often returns within this time, for example
- * after an update. The value comes from the design.
+ * after an update. The value is a design choice.
  */
 export const hostLostAfterMs = 600_000
 /** Maximum number of agents that the escalation names. Untuned: one line. */
@@ -68,9 +68,10 @@ export class Hosts {
       }
       const starts = [...present.values()].flatMap((controller) => (controller.host === host ? [controller.since] : []))
       const isPublished = starts.includes(own.since)
-      // If two controllers use the same host name, one must fail. If they use different nodes, both presence entries
-      // are visible, and the newer controller fails. If they use the same node, the newer entry replaces the older
-      // entry, and the older controller fails.
+      // If two controllers use the same host name, exactly one of them must fail. If they are connected to different
+      // nodes, each sees both presence entries, and the newer controller fails. If they share a node, the newer
+      // controller's entry overwrites the older one's. The older controller then fails when it sees that its entry is
+      // gone.
       if (isPublished ? Math.min(...starts) < own.since : Math.max(...starts) > own.since) {
         throw new SkeinError(
           'invalid_argument',
@@ -125,7 +126,8 @@ export class Hosts {
    */
   choose(agent: ResolvedAgent): string | undefined {
     const { read } = this.#options.entries
-    // Wait until every live host has recorded a sweep, because the agent may already be running on one of them.
+    // Place no agent until every live host has recorded a sweep of its processes, because the agent may already be
+    // running on one of those hosts.
     if ([...this.#live.keys()].some((host) => decodeSweep(read(recordedStatePrefix + runtimeKind(host))) === undefined))
       return undefined
     const placements = (this.#placements ??= [...this.#options.entries.keysUnder(agentPrefix)].flatMap((id) => {
@@ -158,7 +160,8 @@ export class Hosts {
       if (state === 'escalated') this.#escalations.set(host, taskId)
       else this.#escalations.delete(host)
       if (before !== this.#escalations.get(host)) changed()
-      // The next reconciliation of each agent chooses a new host.
+      // The operator decided to move the lost host's agents. Clear each agent's host, so that its next reconciliation
+      // chooses a new one.
       if (result === 'move')
         for (const id of agents) writes.push([agentPrefix + id, 'set', { host: null }], ...abandonInstance(id, host))
     }

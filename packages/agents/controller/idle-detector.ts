@@ -38,7 +38,8 @@ export class IdleDetector {
       if (atMs <= nowMs) {
         const { takesTaskWithin = '' } = readAgentSnapshot(entries, id)?.plan?.checks ?? {}
         const page = takesTaskWithin && (await tasks.list({ name: id, state: 'running', limit: 1 }))
-        // An agent that is busy with one task is not neglecting the others.
+        // Compute how much time the agent has left to take its waiting task. While the agent is running another task,
+        // the wait does not count against it.
         const leftMs = page
           ? spanMs(takesTaskWithin) - (page.tasks.length > 0 ? 0 : (page.waitingMs ?? 0))
           : defaultIntervalMs

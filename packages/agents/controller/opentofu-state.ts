@@ -12,7 +12,10 @@ import { memoizeByIdentity, type WatchedEntries } from './watched-entry-cache.ts
 
 /** Key prefix of the stored OpenTofu states: `outside/<module>/<agent>`. */
 export const infrastructurePrefix = 'outside/'
-/** The passphrase must be long, because key derivation does nothing to slow down guessing. */
+/**
+ * Minimum length of the passphrase that encrypts the state files. It must be long, because the encryption key is
+ * derived from it with a fast function that does not slow down guessing.
+ */
 const minPassphraseLength = 32
 
 export class OpenTofuStateStore {

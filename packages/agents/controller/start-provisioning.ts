@@ -43,7 +43,7 @@ export async function startProvisioning(options: ProvisioningOptions): Promise<P
     onSubscription: provisioner.onSubscription.bind(provisioner),
     onEvent: provisioner.onEvent.bind(provisioner),
   }
-  // Without a signing secret no event could be verified, so there is nothing to serve.
+  // Serve the Stripe webhook only if its signing secret is configured, because no event could be verified without it.
   if (webhook?.secret !== undefined) {
     const { port, host = '127.0.0.1', secret } = webhook
     serveWebhook({ port, host }, (await secrets.credential(secret)).split(/\s+/), shared)

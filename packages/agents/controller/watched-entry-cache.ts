@@ -49,7 +49,7 @@ export class WatchedEntries {
         changed(event.kind === 'gap' ? undefined : event.key)
       }
     }
-    // The watch fails when the client closes.
+    // Ignore the error with which the watch ends when the client closes.
     follow().catch(() => undefined)
   }
 

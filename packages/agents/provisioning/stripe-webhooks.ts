@@ -54,7 +54,8 @@ export async function pollPayments({
   const scanQuery = { status: 'all', 'expand[]': 'data.latest_invoice.charge' }
   for (let scannedAtMs = -Infinity; !signal.aborted; await sleep(eventsEveryMs, signal).catch(() => undefined)) {
     const pass = AbortSignal.any([signal, AbortSignal.timeout(passMs)])
-    // A failure for one customer, such as a plan that rejects the agent, must not hold up the others.
+    // Awaits the work for one customer, and returns whether it succeeded. Errors are caught so that one customer's
+    // failure, such as a plan that rejects the agent, does not hold up the others.
     const succeeds = async (id: string, work: Promise<void>): Promise<boolean> => {
       try {
         await work
@@ -166,7 +167,7 @@ export function serveWebhook(
     markUnauthenticated(socket)
     socket.on('close', () => unauthenticated.delete(socket))
   })
-  // Not fatal, because polling finds the same events.
+  // Only log a server error. Polling finds the same events as the webhook, so the controller can keep running.
   server.on('error', (error) => log(`cannot serve the Stripe webhook: ${error.message}`)).listen(port, host)
   signal.addEventListener('abort', () => server.close())
 }

@@ -90,7 +90,7 @@ const workflowAttempts = 1_000
 const dayS = 86_400
 /** How long Resend, the email provider, recognises an idempotency key: one day. */
 const idempotencyWindowMs = 86_400_000
-/** If provisioning takes longer than this, the customer is told that it is delayed. The value comes from the design. */
+/** If provisioning takes longer than this, the customer is told that it is delayed. The value is a design choice. */
 const slowMs = 600_000
 const deleteBatchSize = 200
 /** Version 0.3 stored the link to a customer chat under `chat/<agent>`. It is deleted with the customer's other data. */
@@ -158,7 +158,8 @@ export class Provisioner {
         // No idempotency key is sent, because with a key Stripe would replay a 500 response for a day. Retrying is
         // still safe: Stripe never refunds a charge twice.
         run: async ({ id }: DuplicatePurchase, { signal }: Attempt<DuplicatePurchase, unknown, ClientTransaction>) => {
-          // Verify the approval, because any caller that may add tasks could have added this one.
+          // Check that an operator has approved this refund. Any caller that may add tasks could have added this task
+          // directly.
           const { decision, input } = (await options.space.tasks.get(`${duplicatePurchaseTaskName}/${id}`)) ?? {}
           if (decision?.choice !== refundSecondPayment)
             throw new RejectedError('the refund has not been approved', { nonRetryable: true })
@@ -217,9 +218,9 @@ export class Provisioner {
     if (agent !== undefined) {
       const agentInput = { id, agent: agent.agent }
       if (isProvisioned && hasEnded(subscription)) await this.#offboardTask.add(agentInput)
-      // Add the cancellation email and the dispute tasks only for changes that the payment record does not show yet.
-      // Deduplication by task id is not enough: finished tasks are eventually deleted, but Stripe reports cancellations
-      // and disputes for up to a year.
+      // Add the tasks for the cancellation email and for disputes only if the payment record does not show that
+      // cancellation or dispute yet. Deduplication by task id would not be enough, because finished tasks are
+      // eventually deleted, whereas Stripe keeps reporting cancellations and disputes for up to a year.
       const until = new Date(1_000 * endS).toISOString().slice(0, 10)
       if (isProvisioned && isEnding && payment.ends !== recorded?.ends)
         await this.#emailTask.add({ ...agentInput, about: 'until', until })
@@ -227,8 +228,8 @@ export class Provisioner {
         if (disputed && recorded?.charges?.[charge]?.disputed !== true)
           await this.#disputeTask.add({ ...agentInput, charge })
     }
-    // If no plan provisions agents, a subscription without an agent is for another product of the Stripe account, and
-    // is not recorded.
+    // Do not record a subscription that has no agent, unless some plan provisions agents automatically (has a `hire`
+    // section). Such a subscription is for another product of the Stripe account.
     const isSelling = this.#plans().some(({ hire }) => hire !== undefined)
     const isForgotten = owner === undefined && (hasEnded(subscription) || !isSelling)
     if (isForgotten ? recorded !== undefined : !isEqual(payment, recorded)) {
@@ -237,8 +238,8 @@ export class Provisioner {
         else tx.run(paymentsPrefix + id, 'record', 'replace', { fields: payment })
       }).durable
     }
-    // Provisioning and plan changes come last, so that the payment is recorded even if they are rejected. A rejected
-    // step is retried soon.
+    // Start provisioning or change the plan only after the payment has been recorded, so that the payment is recorded
+    // even if one of these steps is rejected. A rejected step is retried soon.
     if (
       agent === undefined &&
       isSubscriptionPaying(subscription) &&
@@ -279,8 +280,8 @@ export class Provisioner {
     const { id } = attempt.input
     const { client, entries, space } = this.#options
     const { peers } = await client.call('peers', {})
-    // If more peers reject this node for clock skew than are linked to it, wait. Those peers may already have created
-    // the agent without this node knowing.
+    // Postpone provisioning if the peers that reject this node for clock skew outnumber the peers that are linked to
+    // it. This node receives nothing from the rejecting peers, and one of them may already have created the agent.
     if (peers.filter(({ aheadMs }) => aheadMs !== undefined).length > peers.filter(({ linked }) => linked).length) {
       await attempt.note('waiting: peers reject this node for clock skew')
       await attempt.later(clockSkewRetryMs)
@@ -320,7 +321,8 @@ export class Provisioner {
     const welcomeTask = await space.tasks.get(welcomeTaskId)
     if (welcomeTask === undefined)
       await space.tasks.add(welcomeTaskId, { input: firstTask(plan.hire.greet, agent !== derivedName) })
-    // An operator may have cancelled the task, for instance because the agent cannot reply.
+    // If an operator has cancelled the agent's welcome task, for instance because the agent cannot reply, finish
+    // without sending the welcome email.
     if (welcomeTask?.state === 'cancelled') return agent
     if (welcomeTask?.state === 'done') await attempt.do(this.#emailTask, { id, about: 'hello', agent })
     else await attempt.later(0, welcomeTaskId)
@@ -363,7 +365,8 @@ export class Provisioner {
   async #handleDispute(attempt: Workflow<DisputeInput>): Promise<unknown> {
     const { id, agent } = attempt.input
     const { client, space } = this.#options
-    // These texts are the stored input of the question. Rewording them would fail every dispute that is still open.
+    // Do not reword this question or its options. They are stored as the input of the question's task, and a change
+    // would make every open dispute workflow fail.
     const text = `The customer of ${agent} disputes a payment. Stripe shows until when you can answer, and can end the subscription: ${linkOf(id)}. What is ${agent} to do meanwhile?`
     const choice = await attempt.ask('dispute', text, {
       'go on': `${agent} works on. You may lose the disputed money.`,
@@ -382,11 +385,12 @@ export class Provisioner {
   ): Promise<{ readonly id: string }> {
     const { mail, space, stripe } = this.#options
     const { signal } = attempt
-    // Version 0.3 may have left a task for an email with a chat link.
+    // Reject unknown kinds of email. Version 0.3 had an email with a chat link, and may have left a task for one.
     if (!isEmailKind(about))
       throw new RejectedError(`unsupported kind of email: ${String(about)}`, { nonRetryable: true })
     const payment = parsePayment(this.#options.entries.read(paymentsPrefix + id))
-    // Without this check, any caller that may add tasks could have one customer's data sent to another.
+    // Check that the subscription pays for this agent. Any caller that may add tasks could have added this one, in
+    // order to have one customer's data sent to another customer.
     const isTheirs = asFields(this.#manifestOf(agent)?.['billing'])['subscription'] === id
     if (!isTheirs) throw new RejectedError(`subscription ${id} does not pay for ${agent}`, { nonRetryable: true })
     const hello = (await space.tasks.get(`${agent}/hello-${id}`)) ?? { state: undefined, result: undefined }
@@ -396,12 +400,14 @@ export class Provisioner {
     if ((about === 'goodbye' || about === 'data') && !hasEnded(subscription))
       throw new RejectedError(`subscription ${id} has not ended`, { nonRetryable: true })
     const { customer } = subscription
-    // Task inputs are replicated to every node, so the address is fetched only when it is needed.
+    // Fetch the customer's email address from Stripe now. It is kept out of the task's input, because task inputs are
+    // replicated to every node.
     const { email } = await stripe.call<Customer>(`/v1/customers/${customer}`, { signal })
     const entries = about === 'data' ? await Array.fromAsync(space.entries(`agent/${agent}/`)) : []
     const data = Object.fromEntries(entries.map(({ key, value }) => [key, value]))
     const buy = this.#planFor(agent)?.hire?.buy
-    // The return link uses a secret, not the subscription id, which the agent knows and could disclose.
+    // The resubscribe link identifies the customer by a secret. The subscription id would not be safe, because the
+    // agent knows that id and could disclose it.
     const secret = payment?.back ?? stripe.secretFor(id)
     if (buy && payment?.back === undefined) await space.record(paymentsPrefix + id).set({ back: secret }).durable
     const resubscribeUrl = buy && `${buy}${buy.includes('?') ? '&' : '?'}client_reference_id=${secret}`
@@ -413,7 +419,8 @@ export class Provisioner {
       retentionMs: this.#retentionMs(agent),
     }
     const markUnreachable = async (unreached: string): Promise<{ readonly id: string }> => {
-      // The agent still works, and an operator can contact the customer another way.
+      // Record that the email could not be delivered, and do not fail the task. The agent still works, and an operator
+      // can contact the customer another way.
       await space.record(paymentsPrefix + id).set({ unreached }).durable
       return { id: 'refused' }
     }
@@ -427,7 +434,7 @@ export class Provisioner {
     try {
       return await mail(message, attempt)
     } catch (error) {
-      // Task errors are replicated too, so redact the address.
+      // Remove the email address from the error text, because task errors are replicated to every node.
       const redacted = errorText(error).replaceAll(email, 'the address')
       if (!(error instanceof RejectedError)) throw new Error(redacted)
       if (error.isNonRetryable) return markUnreachable(redacted)
@@ -457,9 +464,9 @@ export class Provisioner {
       const subscription = await this.#find(id, signal)
       const { id: last, amount_refunded: refundedCents = 0 } = subscription.latest_invoice?.charge ?? {}
       const other = canPayBack ? refundSecondPayment : refundManually
-      // If the customer has already been refunded at Stripe, close the escalation as refunded. The refunded charge must
-      // be the one that the escalation is about, not a later month's charge. Otherwise this decision would approve a
-      // new refund, which only an operator may do.
+      // If the customer has already been refunded at Stripe, close the escalation with the refund decision. First check
+      // that the refunded charge is the one that the escalation is about. If a different charge was refunded, the
+      // decision would trigger a new refund, which only an operator may approve.
       if (hasEnded(subscription) && refundedCents > 0 && last === charge)
         await tasks.decide(taskId, other, 'it was refunded at the provider')
       else if (!hasEnded(subscription) && !(await this.#isDouble(subscription, signal)))
@@ -504,13 +511,13 @@ export class Provisioner {
     const isReference = typeof reference === 'string'
     for (const name of entries.keysUnder(paymentsPrefix)) {
       const payment = parsePayment(entries.read(paymentsPrefix + name))
-      // A new subscription that carries the secret of a resubscribe link belongs to the former agent's customer.
-      // Compare with the recorded secret, and also derive the secret again: during a partition, the other side may have
-      // emailed the link without this node's record showing it.
+      // Check whether the new subscription carries the secret from this payment's resubscribe link, which proves that
+      // the customer is the same. Accept the recorded secret, and also a freshly derived one. The recorded secret may
+      // be missing if another node emailed the link during a partition.
       const hasSecret = isReference && [payment?.back, stripe.secretFor(name)].includes(reference)
       if (payment === undefined || (!hasSecret && payment.customer !== customer)) continue
-      // Ask Stripe if the record does not show that the subscription has ended, because the record may be stale, for
-      // instance during a partition.
+      // Check that the old subscription has ended or is set to end. If the record shows neither, ask Stripe, because
+      // the record may be stale, for instance during a partition.
       const isOver = hasEnded(payment) || payment.ends !== undefined || hasEnded(await this.#find(name, signal))
       if (isOver && subscriptionOwnerLookup(entries)({ id: name, customer: '' }) !== undefined) return payment.agent
     }

@@ -4,6 +4,7 @@
 import type { Command } from '../command.ts'
 import { agentsCommand, managedAgentCommands } from './agents/commands.ts'
 import { arbiterCommands } from './arbiter.ts'
+import { benchCommand } from '../bench/command.ts'
 import { budgetCommands } from './budgets.ts'
 import { configCheckCommand } from '../daemon/config-command.ts'
 import { conflictCommands } from './conflicts.ts'
@@ -52,6 +53,7 @@ export const commands: readonly Command[] = [
   ...conflictCommands,
   purgeCommand,
   ...fleetCommands,
+  benchCommand,
   ...arbiterCommands,
   rulesCommand,
   ...backupCommands,

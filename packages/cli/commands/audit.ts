@@ -61,8 +61,9 @@ export async function exportToFile(call: Call): Promise<CommandResult> {
   let gap: string | undefined
   for await (const lines of auditPagesAfter(call, Math.max(0, (before?.number ?? 0) - 1))) {
     const [first] = lines
-    // Check that the file is a copy of this node's audit log before appending to it. The first page overlaps the file
-    // by one line, so the hash of that line must match the hash of the file's last line.
+    // Before appending, check that the file is a copy of this node's audit log. The first page is requested so that it
+    // starts with the file's last line. The first fetched line must therefore have the same hash as that line, or name
+    // that hash as its predecessor.
     const isSame = before === undefined || last !== before || [first?.hash, first?.previous].includes(before.hash)
     if (!isSame && (first === undefined || first.number <= before.number + 1)) {
       const text = `${path} ends with line ${before.number}, which does not match this node's audit log: the file is from another node, or the log was truncated or replaced. Nothing was appended`

@@ -57,8 +57,8 @@ export const backupCommands: readonly Command[] = [
 
 async function* downloadBackup(call: Call): AsyncGenerator<Uint8Array, void, void> {
   const client = call.client()
-  // The backup has its own HTTP route instead of using `client.call`, because those calls respond in JSON, and a backup
-  // can be of any size.
+  // Use the backup's own HTTP route instead of `client.call`. That method expects a JSON response, whereas a backup is
+  // a stream of any size.
   const response = await client.open('GET', '/v1/backup', { signal: call.stop, timeoutMs: longRequestTimeoutMs })
   let sizeBytes = 0
   let reportedBytes = 0

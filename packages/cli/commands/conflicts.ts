@@ -124,7 +124,8 @@ export const conflictCommands: readonly Command[] = [
       if (reason === undefined) throw new UsageError('--reason must say why the entries contradict each other')
       const dots = call.has('dot') ? call.texts('dot').map(parseDot) : undefined
       const result = await call.client().call('raise', { space, keys, dots, reason, severity, wait })
-      // Print the conflict's id and stage even if the report changed nothing.
+      // Pass `changed: true` so that the conflict's id and stage are printed even if the same conflict had already been
+      // raised.
       return { ...actionResult({ ...result, changed: true }, stageSummary), data: result }
     },
   },

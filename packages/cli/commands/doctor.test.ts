@@ -1,14 +1,18 @@
+import { existsSync } from 'node:fs'
 import { once } from 'node:events'
 import { readdir, rm, writeFile } from 'node:fs/promises'
 import { createServer, type AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { expect, test, vi } from 'vitest'
+import { openLevelStore } from '../../../src/entry-points/store.ts'
 import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
-import { tokensPath } from '../../../src/node/storage/data-dir-files.ts'
+import { tokensPath, writeOwner } from '../../../src/node/storage/data-dir-files.ts'
 import { defineSpace } from '../../../src/node/api/define-space.ts'
 import { TokenStore } from '../../../src/service/auth/tokens.ts'
 import { openNode } from '../../../src/node/open/open.ts'
 import { daemon, skein } from '../../../test/support/cli/cli.test-kit.ts'
+import type { Call } from '../command.ts'
+import { doctorCommand } from './doctor.ts'
 
 const dayMs = 24 * 60 * 60 * 1000
 
@@ -27,6 +31,24 @@ test('doctor prunes no history, even if the retention of the node exceeds the de
   expect(await skein(['doctor', '--dir', dir])).toMatchObject({ code: 0, err: '' })
   await using after = await openNode({ dir, log })
   expect(await after.space('tasks').counter('n').history()).toHaveLength(1)
+})
+
+test('doctor removes a stale owner file while it holds the lock, so it cannot remove that of a new node', async () => {
+  await using folder = await temporaryDir()
+  const dir = join(folder.dir, 'data')
+  await (await openNode({ dir })).close()
+  writeOwner(dir, { pid: 99_999_999, since: 'earlier' })
+  const store = await openLevelStore({ dir })
+  await store.close()
+  let hadOwnerAtUnlock: boolean | undefined
+  const prototype = Object.getPrototypeOf(store) as typeof store
+  using _ = vi.spyOn(prototype, 'close').mockImplementationOnce(function (this: typeof store) {
+    hadOwnerAtUnlock = existsSync(join(dir, 'owner.json'))
+    return this.close()
+  })
+  const call = { environment: {}, text: (name: string) => (name === 'dir' ? dir : undefined), has: () => false }
+  await doctorCommand.run({ ...call, stop: new AbortController().signal, screen: { progress() {} } } as unknown as Call)
+  expect(hadOwnerAtUnlock).toBe(false)
 })
 
 test('doctor rejects a directory without data, and creates nothing in it', async () => {

@@ -133,14 +133,15 @@ async function examine(call: Call): Promise<CommandResult> {
           `${countText(report.rows, 'row')} and ${countText(report.files, 'file')} verified`,
         )
       }
-    }
-    // A killed node leaves behind its socket and its owner file, which names the process that has the directory open.
-    // Opening the store above acquired the directory lock, so that process is gone and both files are stale.
-    const owner = readOwner(dir)
-    if (owner !== undefined) {
-      removeOwner(dir)
-      rmSync(`${dir}/node.sock`, { force: true })
-      addFinding('owner file', 'repaired', `process ${owner.pid} has exited; removed its stale owner file`)
+      // A killed node leaves behind its socket and its owner file, which names the process that has the directory open.
+      // Both are stale, because this process holds the directory lock. Remove them before releasing it: after that, they
+      // could belong to a node that has just started.
+      const owner = readOwner(dir)
+      if (owner !== undefined) {
+        removeOwner(dir)
+        rmSync(`${dir}/node.sock`, { force: true })
+        addFinding('owner file', 'repaired', `process ${owner.pid} has exited; removed its stale owner file`)
+      }
     }
     // The node's retention settings are unknown here, so disable log pruning to avoid deleting any history.
     await using node = await openNode({

@@ -126,7 +126,7 @@ export const driftCommands: readonly Command[] = [
           input: { id, class: name, system: adapter, since },
           ask,
         })
-        await decideEscalation(call, 'repair', task)
+        await decideEscalation(call, 'repair', { task })
         const input = { request, id, approved: task }
         await client.call('addTask', { space: spaceName, task: `${target?.tasks}:look/${request}`, input })
       }

@@ -148,8 +148,8 @@ export const entryCommands: readonly Command[] = [
         const { value } = await call.client().call('get', { ...entryOf(call), type: 'counter' })
         return { ...result, data: { ...response, value }, text: valueText(value) }
       } catch (error) {
-        // The increment succeeded even if the caller may not read the total. Reporting an error would invite a retry,
-        // which would count twice.
+        // Ignore an error in reading the new total, for example if the caller lacks read permission. The increment has
+        // succeeded, and reporting an error would invite a retry that increments twice.
         if (toErrorReport(error) === undefined) throw error
         return result
       }
@@ -228,7 +228,8 @@ export const entryCommands: readonly Command[] = [
         after: call.text('after'),
         maxEntries,
       })) {
-        // Print tables page by page, so that the first entries appear at once. JSON output is a single value.
+        // Print a table page by page, so that the first entries appear at once. This is not done for `--json`, whose
+        // output must be a single value.
         if (!call.json && entries.length === pageSize) {
           call.screen.table(tableOf(entries.splice(0)))
           await call.screen.drained()

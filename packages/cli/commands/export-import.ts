@@ -41,9 +41,9 @@ export const exportImportCommands: readonly Command[] = [
       const client = call.client()
       const requested = call.texts('space')
       const spaces = requested.length > 0 ? requested : (await spacesOf(client)).map(({ name }) => name)
-      // Choose how Ctrl-C and SIGTERM are handled. An export to a file stops cleanly and reports that the file is
-      // incomplete. An export to standard output lets the signal terminate the process, because only the exit code can
-      // tell the reader that the output is incomplete.
+      // Handle Ctrl-C and SIGTERM only when exporting to a file. That export then stops cleanly and reports that it is
+      // incomplete. When exporting to standard output, let the signal terminate the process, because only the exit code
+      // can tell the reader that the output is incomplete.
       const stop = file === undefined ? undefined : call.stop
       let count = 0
       const lines = async function* (): AsyncGenerator<string, void, void> {
@@ -128,8 +128,8 @@ async function importLines(call: Call): Promise<CommandResult> {
     const areThere: ExistenceCheck = (space, keys) => checkExisting(client, space, keys)
     for await (const steps of planImport(texts(), options, areThere, count)) {
       await writeAll(client, steps)
-      // Do not count the last line as written: a large entry is split into several operations, and the rest may be in
-      // the next batch.
+      // Do not count the most recently read line as written yet. A large entry is split into several operations, and
+      // some of them may be in the next batch.
       written = count.lines - 1
       const share = sizeBytes === undefined || sizeBytes === 0 ? '' : `, ${Math.round((100 * bytesRead) / sizeBytes)} %`
       call.screen.progress(`${count.entries} entries${share}`)

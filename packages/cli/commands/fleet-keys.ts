@@ -9,8 +9,8 @@ import { programName } from '../program-name.ts'
 const keyFile = { name: 'FILE' } as const
 const steps = ['stage', 'use', 'finish'] as const
 /**
- * Records in the key file that `--step use` has already run. That step swaps the old and the new key, so running it
- * twice would make the old key active again. The step writes this comment line above the old key.
+ * A comment line that `--step use` writes into the key file, above the old key, to record that the step has run. The
+ * step swaps the old and the new key, so running it a second time would make the old key active again.
  */
 const retiringMarker = '# until --step finish'
 

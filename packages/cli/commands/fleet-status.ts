@@ -1,15 +1,31 @@
 /** Commands that report the state of the node and its fleet: health, sync status and lagging peers. */
-import { countText, durationText, errorTable, limits, oneLine } from '@skein/core/common'
+import { countText, durationText, errorTable, limits, listText, oneLine } from '@skein/core/common'
 import type { SpaceStatus } from '@skein/core'
 import type { ArbiterStatus, NodeView, PeerView } from '@skein/core/plugin'
 import { liveOwner, type Owner } from '@skein/core/data-dir'
+import { findOutage, outageText } from '@skein/core/views'
 import { pagesOf, longRequestTimeoutMs, type Client } from '../http-client.ts'
-import { UsageError, type CommandResult, type Cell, type Command, type Tone } from '../command.ts'
+import {
+  UsageError,
+  type Call,
+  type CommandResult,
+  type Cell,
+  type Command,
+  type Options,
+  type Tone,
+} from '../command.ts'
 import { dirOf, explicitNodeOf, toDialableUrl } from '@skein/client/discovery'
 import { agoText, sizeText } from '../terminal.ts'
 import { verifyNodeAudit, verifyAuditFile } from './audit.ts'
+import { clock } from './health.ts'
+import { showClocks } from './version-vectors.ts'
 
 const optionalSpace = { name: 'SPACE', optional: true } as const
+
+const peersOptions: Options = {
+  clocks: { help: 'Show the version vector and Merkle root of every replica, and the age of each report.' },
+  space: { placeholder: 'SPACE', help: 'With --clocks: only this space.' },
+}
 
 /** Describes the node's process: when it started, what started it, and when it will exit. */
 function processLine({ pid, since, startedBy, starter = 'skein', stays }: Owner): string {
@@ -108,17 +124,19 @@ export const fleetCommands: readonly Command[] = [
   },
   {
     name: 'peers',
-    summary: 'list peers (`peers ls`)',
-    examples: ['skein peers'],
-    run: (call) => peers(call.client()),
+    summary: 'list peers and their replication lag (`peers ls`)',
+    options: peersOptions,
+    examples: ['skein peers', 'skein peers --clocks'],
+    run: peers,
   },
   {
     name: 'peers ls',
     summary: 'list peers and their replication lag',
     description:
-      'BEHIND: changes that this node has and the peer has not persisted yet. AHEAD: changes that the peer has and this node is missing. ROSTER: history is retained for the peer. PRUNING: how long the peer has blocked log pruning.',
-    examples: ['skein peers ls', 'skein peers ls --json'],
-    run: (call) => peers(call.client()),
+      'BEHIND: changes that this node has and the peer has not persisted yet. AHEAD: changes that the peer has and this node is missing. ROSTER: history is retained for the peer. PRUNING: how long the peer has blocked log pruning. With --clocks, each row is a replica and each further column an origin: `40 (-2)` means that the replica has confirmed 40 changes of that origin, and lacks 2.',
+    options: peersOptions,
+    examples: ['skein peers ls', 'skein peers ls --json', 'skein peers ls --clocks --space tasks'],
+    run: peers,
   },
   {
     name: 'peers forget',
@@ -177,7 +195,7 @@ export const fleetCommands: readonly Command[] = [
     name: 'verify',
     summary: 'check that all replicas have converged; with --audit, that the audit log is intact',
     description:
-      'Compares Merkle roots. `undecided`: the version vectors differed, which is normal under write load; retry. `unreachable`: the peer did not respond; if it is permanently gone, use `peers forget`. `name_collision`: the peer has a different space of that name (`space_mismatch`). Exits with 1 unless all replicas are equal.',
+      'Compares Merkle roots, and shows a root only beside the peers that confirmed it. `undecided`: the version vectors differed, which is normal under write load; retry. `unreachable`: the peer is down, or beyond a partition; if it is permanently gone, use `peers forget`. `name_collision`: the peer has a different space of that name (`space_mismatch`). Exits with 1 unless all replicas are equal.',
     args: [optionalSpace],
     options: {
       audit: { help: 'Check that no line of the audit log was changed, removed or inserted.' },
@@ -206,7 +224,7 @@ export const fleetCommands: readonly Command[] = [
               space,
               node,
               { text: verdict, tone: tones[verdict] },
-              theirs === undefined || theirs === root ? root : `${root} here, ${theirs} there`,
+              theirs ?? '',
               keys.join(', '),
             ]),
       )
@@ -247,14 +265,35 @@ function statusOf(client: Client): Promise<NodeView> {
   return client.call('status')
 }
 
-async function peers(client: Client): Promise<CommandResult> {
-  const response = await client.call('peers')
-  const lines = unreachableSeedLines(response)
+async function peers(call: Call): Promise<CommandResult> {
+  if (call.has('clocks')) return showClocks(call)
+  if (call.text('space') !== undefined) throw new UsageError('--space requires --clocks')
+  const response = await call.client().call('peers')
+  const outage = describeOutage(response.peers)
+  const lines = [...(outage === undefined ? [] : [outage]), ...unreachableSeedLines(response)]
   return {
     data: response.peers,
     text: { columns: peerColumns, rows: response.peers.map(peerRow), none: 'no known peers' },
     ...(lines.length > 0 && { note: lines.join('\n') }),
   }
+}
+
+/** Says how many nodes are unreachable, since when, and which. Returns undefined if all are reachable. */
+function describeOutage(all: readonly PeerView[]): string | undefined {
+  const outage = findOutage(all)
+  if (outage === undefined) return undefined
+  const { members, fleetSize, forMs } = outage
+  const since = forMs === undefined ? undefined : clock(Date.now() - forMs)
+  return `${outageText(members.length, fleetSize, since)}: ${lagList(members)}`
+}
+
+/** Names the first few peers, each with the number of changes that it has not acknowledged. */
+function lagList(all: readonly PeerView[]): string {
+  const texts = all.map((peer) => {
+    const lag = lagText(peer, 'onPeer')
+    return `${oneLine(peer.name ?? peer.node)}${lag === '' ? '' : ` (${lag} unacknowledged)`}`
+  })
+  return listText(texts.sort(), maxNamedPeers)
 }
 
 function unreachableSeedLines({ unreachableSeeds }: Pick<NodeView, 'unreachableSeeds'>): string[] {
@@ -293,8 +332,8 @@ function peerRow(peer: PeerView): Cell[] {
     name,
     oneLine(version),
     { text: state, tone: stateTones[state] },
-    // This node has no last-seen time for a peer that was removed with `peers forget`. It knows such a peer only from
-    // other nodes' reports.
+    // The last-seen time can be missing for a peer that was removed with `peers forget`, because this node then knows
+    // the peer only from other nodes' reports.
     lastSeenAgoMs === undefined ? (state === 'unknown' ? 'never' : '') : agoText(lastSeenAgoMs),
     lagText(peer, 'onPeer'),
     lagText(peer, 'locally'),
@@ -376,14 +415,13 @@ export function describeSyncStatus(
       tone: 'bad',
     }
   }
-  const behind = all.filter((peer) => (isReachable(peer) || peer.onRoster) && lagText(peer, 'onPeer') !== '')
-  if (behind.length > 0) {
-    const names = behind
-      .slice(0, maxNamedPeers)
-      .map((peer) => `${peer.node} (${isReachable(peer) ? '' : 'unreachable, '}${lagText(peer, 'onPeer')})`)
-    const more = behind.length > maxNamedPeers ? ` and ${behind.length - maxNamedPeers} more` : ''
-    return { line: `this node is up to date; not yet acknowledged by ${names.join(', ')}${more}`, tone: 'warning' }
-  }
+  // This node cannot know what unreachable members have written, so it must not claim to be up to date.
+  const outage = describeOutage(all)
+  if (outage !== undefined) return { line: `unknown: ${outage}`, tone: 'warning' }
+  const suspects = reachable.filter((peer) => peer.state === 'suspect')
+  if (suspects.length > 0) return { line: `unknown: no response from ${lagList(suspects)}`, tone: 'warning' }
+  const behind = reachable.filter(({ missing }) => missing.onPeer > 0)
+  if (behind.length > 0) return { line: `this node is up to date; waiting for ${lagList(behind)}`, tone: 'warning' }
   return { line: `yes, with ${countText(reachable.length, 'peer')}`, tone: 'good' }
 }
 
@@ -393,7 +431,9 @@ export function describeSyncStatus(
  */
 function describeIsolated({ peers: all, join, addresses }: NodeView): ReturnType<typeof describeSyncStatus> {
   const expected = all.filter(({ onRoster }) => onRoster)
-  if (expected.length > 0) return { line: `no: 0 of ${countText(expected.length, 'peer')} reachable`, tone: 'bad' }
+  if (expected.length > 0) {
+    return { line: `no: ${describeOutage(all) ?? `0 of ${countText(expected.length, 'peer')} reachable`}`, tone: 'bad' }
+  }
   const seeds = join.filter((address) => !addresses.includes(address))
   if (seeds.length > 0) return { line: `no: no peer reached yet via ${seeds.join(', ')}`, tone: 'bad' }
   return { line: `no peers ${all.length === 0 ? 'known' : 'expected'}`, tone: 'dim' }

@@ -73,9 +73,9 @@ export function kindLines(
 }
 
 /**
- * Explains the state of the resource with this id. First lists how the resource differs from its desired state,
- * separately for each kind of resource that uses the id. Then does the same for the drifted resources that it
- * references.
+ * Explains the state of the resource with this id. The output first lists how the resource differs from its desired
+ * state, once for each kind of resource that uses this id. It then lists the same for any drifted resources that this
+ * resource refers to, since they may be the cause.
  */
 export function causeLines(space: string, id: string, report: DriftSummary, nowMs: number): string[] {
   const { resources, kinds, tasks = [] } = report

@@ -59,9 +59,8 @@ async function createConsoleToken(
       await new Client({ node, token: undefined, agent: undefined }).call('me')
       return undefined
     } catch (error) {
-      // The node requires a token. If `dir` has no tokens, it must therefore be the directory of a different node, so
-      // give up. Creating the first token in `dir` would turn on authentication for that other node and lock out its
-      // clients.
+      // If the node requires a token but `dir` has no tokens, then `dir` belongs to a different node, so give up.
+      // Creating the first token in `dir` would turn on authentication for that other node and lock out its clients.
       if (!(error instanceof CommandRejectedError) || error.code !== 'unauthenticated' || !store.isEnforced) throw error
     }
   }

@@ -228,7 +228,7 @@ export const taskCommands: readonly Command[] = [
     args: [space, id],
     options: reasonOption,
     examples: ['skein tasks retry fleet review/43 --reason "the token is renewed"'],
-    run: (call) => decideEscalation(call, 'retry'),
+    run: (call) => decideEscalation(call, 'retry', { summary: `retrying ${call.args[1]}` }),
   },
   {
     name: 'tasks cancel',
@@ -236,7 +236,7 @@ export const taskCommands: readonly Command[] = [
     args: [space, id],
     options: reasonOption,
     examples: ['skein tasks cancel fleet review/43 --reason "the pull request was closed"'],
-    run: (call) => decideEscalation(call, 'drop'),
+    run: (call) => decideEscalation(call, 'drop', { summary: `cancelled ${call.args[1]}` }),
   },
   {
     name: 'tasks undo',
@@ -246,7 +246,7 @@ export const taskCommands: readonly Command[] = [
     args: [space, id],
     options: reasonOption,
     examples: ['skein tasks undo shop refund/o-9 --reason "the wrong customer"'],
-    run: (call) => decideEscalation(call, 'undo'),
+    run: (call) => decideEscalation(call, 'undo', { summary: `undoing ${call.args[1]}` }),
   },
   {
     name: 'tasks release',
@@ -373,13 +373,13 @@ function attemptArgs({ args: [inSpace = '', task = '', attemptId = ''] }: Call) 
   return { space: inSpace, task, attempt: attemptId }
 }
 
-/** Decides an escalated task, by default the one named on the command line. */
+/** Decides an escalated task, by default the one named on the command line. The output begins with `summary`. */
 export async function decideEscalation(
   call: Call,
   choice: string,
-  task: string = call.args[1] ?? '',
+  { task = call.args[1] ?? '', summary = 'decided' }: { readonly task?: string; readonly summary?: string } = {},
 ): Promise<CommandResult> {
   const request = { space: call.args[0] ?? '', task, choice, reason: call.text('reason') }
   const data = await call.client().call('decideTask', request)
-  return { data, text: data.effect === undefined ? 'decided' : `decided. ${data.effect}` }
+  return { data, text: data.effect === undefined ? summary : `${summary}. ${data.effect}` }
 }

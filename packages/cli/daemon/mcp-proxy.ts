@@ -56,7 +56,7 @@ export async function serve(call: Call): Promise<undefined> {
           if (method !== undefined || id === undefined || pending.delete(id)) process.stdout.write(`${line}\n`)
         }
       } catch {
-        // The connection was lost.
+        // The connection to the server was lost. This is handled like a normal end of the connection.
       }
       if (isEnded) return
       for (const [id, { method }] of pending) {
@@ -74,7 +74,8 @@ export async function serve(call: Call): Promise<undefined> {
   try {
     for await (const text of readLines(process.stdin)) {
       const line = `${text}\n`
-      // Forward malformed input too: the server responds to it.
+      // Do not reject malformed input here. It is forwarded like any other message, and the server responds with the
+      // error.
       const { id, method, params } = Object(tryParseJson(text)) as Message
       if (method === 'tools/call' && id !== undefined && Buffer.byteLength(line) > limits.streamMessageBytes) {
         fail(id, 'too_large', `a call must be at most ${limits.streamMessageBytes} bytes`)

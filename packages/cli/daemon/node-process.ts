@@ -29,9 +29,9 @@ import { start, stop, runFleetMember, pollUntilStop, type RunningNode } from './
 import { limitYoungGeneration } from './v8-heap.ts'
 
 /**
- * How long the background node keeps running after its last client leaves. The default gives a user time to read a
- * reply before sending the next prompt. If coding issues are pending, the timeout covers a meal break. If other tasks
- * are pending, it covers a night. Untuned.
+ * How long the background node keeps running after its last client leaves. The default is long enough for a user to
+ * read a reply and send the next prompt. The timeout is longer if work is pending: about a meal break for the issues of
+ * coding agents, and a night for other tasks. Untuned.
  */
 const defaultIdleTimeout: IdleTimeout = { ms: 10 * 60_000 }
 const issuesIdleTimeout: IdleTimeout = { ms: 60 * 60_000, why: 'issues are waiting for agents' }
@@ -49,7 +49,8 @@ const keyChangedReason = 'the fleet key has changed'
 
 const shutdown = new AbortController()
 for (const signal of ['SIGTERM', 'SIGINT', 'SIGHUP'] as const) process.on(signal, () => shutdown.abort())
-// A failure to write the log, as on a full disk, must not terminate the node.
+// Ignore errors on standard output and standard error. The node must keep running even if it cannot write its log, as
+// on a full disk.
 for (const out of [process.stdout, process.stderr]) out.on('error', () => undefined)
 
 /**
@@ -95,7 +96,8 @@ async function openWhenUnlocked(dir: string, open: () => Promise<RunningNode>): 
 /** Runs the node until it should stop. Returns true if it must be reopened with a new fleet key. */
 async function run(request: NodeToStart, starter: string | undefined): Promise<boolean> {
   const { dir, port, idleMs, repository, ...options } = request
-  // The process that started this one created the directory, but it may have been removed since.
+  // Exit if the data directory is gone. The client that started this process created the directory, but it may have
+  // been removed since.
   if (!existsSync(dir)) process.exit()
   rmSync(stopRequestPath(dir), { force: true })
   const { config } = resolveConfig({})
@@ -118,7 +120,7 @@ async function run(request: NodeToStart, starter: string | undefined): Promise<b
   let idleTimeout: IdleTimeout | undefined
   let nextCountMs = 0
   const stopReason = await pollUntilStop(shutdown.signal, pollIntervalMs, async () => {
-    // The data directory is gone, so nothing can be persisted.
+    // Exit at once if the data directory has been removed, because nothing can be persisted any more.
     if (!existsSync(dir)) process.exit()
     if (existsSync(stopRequestPath(dir))) return 'a stop was requested'
     if (!existsSync(clone)) return 'its git clone was removed'

@@ -4,13 +4,14 @@
  */
 import { readFile, readdir } from 'node:fs/promises'
 import { SkeinError } from '@skein/core/common'
-import { ownVersion } from '@skein/core/data-dir'
+import { libp2pInstallCommand } from '@skein/core/libp2p-install-command'
 import type { Plugin } from '@skein/core/plugin'
 import { agentsPlugin } from '@skein/agents/plugin'
 import { codingAgentsPlugin } from '@skein/coding-agents/plugin'
 import { healthPlugin } from '@skein/health/plugin'
 import { memoryPlugin, type MemoryOptions } from '@skein/memory/plugin'
 import { driftPlugin } from '@skein/worker/plugin'
+import { benchPlugin } from '../bench/plugin.ts'
 
 export interface DefaultPluginOptions extends MemoryOptions {
   /** Set to false to disable the web console. */
@@ -24,6 +25,7 @@ export function defaultPlugins({ hasConsole = true, embeddings }: DefaultPluginO
     agentsPlugin,
     codingAgentsPlugin,
     healthPlugin,
+    benchPlugin,
     lazyLibp2pPlugin,
     ...(hasConsole ? [consolePlugin] : []),
   ]
@@ -38,7 +40,7 @@ const lazyLibp2pPlugin: Plugin = {
   async openLibp2p(options) {
     const { openLibp2pTransport } = await import('skein-libp2p').catch((error: unknown) => {
       if ((error as NodeJS.ErrnoException).code !== 'ERR_MODULE_NOT_FOUND') throw error
-      const message = `libp2p is not installed. Install the package skein-libp2p ${ownVersion()} beside skein`
+      const message = `the libp2p transport is not installed. Run: ${libp2pInstallCommand()}`
       throw new SkeinError('transport_missing', message, { transport: 'libp2p' }, error)
     })
     return openLibp2pTransport(options)
@@ -50,8 +52,9 @@ const consolePlugin: Plugin = {
   loadConsole: () => (import.meta.url.endsWith('.ts') ? bundleConsole() : readBuiltConsole()),
 }
 
+/** Reads the console of the published package. It lies in `dist`, beside the bundle that contains this code. */
 async function readBuiltConsole(): Promise<ReadonlyMap<string, string>> {
-  const folder = new URL('../../console/', import.meta.url)
+  const folder = new URL('console/', import.meta.url)
   const read = async (name: string) => [name, await readFile(new URL(name, folder), 'utf8')] as const
   return new Map(await Promise.all((await readdir(folder)).map(read)))
 }

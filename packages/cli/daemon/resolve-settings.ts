@@ -43,7 +43,8 @@ export async function resolveSettings(call: Call): Promise<ResolvedSettings> {
   const extraWarnings: ConfigProblem[] = []
   for (const file of config.customRules) {
     try {
-      // The `RegisteredRules` constructor throws if two files define the same rule name and version.
+      // Import the file's rules, and construct a `RegisteredRules` only to validate them. The constructor throws if two
+      // files define the same rule name and version.
       const all = [...customRules, ...(await importRules(file))]
       void new RegisteredRules(all)
       customRules = all

@@ -40,7 +40,7 @@ export async function run(call: Call): Promise<undefined> {
     })
     try {
       code = await runChild(call, running.http?.url ?? '')
-      if (hasPeers) await running.node.synced({ timeoutMs: syncTimeoutMs })
+      if (hasPeers) await running.node.synced({ peers: 'alive', timeoutMs: syncTimeoutMs })
     } finally {
       await stop(running)
     }
@@ -54,9 +54,9 @@ export async function run(call: Call): Promise<undefined> {
 }
 
 /**
- * Quotes a command line for Windows, where it is parsed twice. The program's own parser treats a backslash literally,
- * except before a quote. The shell (cmd.exe) parses quotes differently, so every shell metacharacter in an argument is
- * also escaped with a caret.
+ * Quotes a command line for Windows, where it is parsed twice: first by the shell (cmd.exe), and then by the program.
+ * For the program, each argument is quoted, and backslashes need escaping only before a quote. The shell interprets
+ * quotes differently, so every shell metacharacter is also escaped with a caret.
  */
 export function commandOnWindows([program = '', ...rest]: readonly string[]): string {
   const quoted = (word: string): string =>
@@ -71,7 +71,8 @@ async function runChild({ args, stop: signal }: Call, node: string): Promise<num
   const isWindows = process.platform === 'win32'
   // Windows finds scripts such as npm.cmd only through its shell.
   const child = isWindows ? spawn(commandOnWindows(args), { ...options, shell: true }) : spawn(program, rest, options)
-  // On Windows the child receives Ctrl-C too, and `kill` would prevent it from shutting down gracefully.
+  // Stop the child when this command is stopped, except on Windows. There the child receives Ctrl-C itself, and `kill`
+  // would prevent it from shutting down gracefully.
   signal.addEventListener('abort', () => isWindows || child.kill())
   const [code, exitSignal] = (await once(child, 'close').catch((error: NodeJS.ErrnoException) => {
     throw new UsageError(`cannot start ${program}: ${error.code === 'ENOENT' ? 'command not found' : error.message}`)

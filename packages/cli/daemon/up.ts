@@ -72,8 +72,8 @@ const shutdownTimeoutMs = 15_000
 const maxBackupAgeMs = 8 * 86_400_000
 
 /**
- * Interval for checking whether the node has failed. After a failure is detected, the restart waits for one more
- * interval, so that a readiness probe can observe the failure. Untuned.
+ * Interval for checking whether the node has failed. When a failure is detected, the process waits one more interval
+ * before it restarts, so that a readiness probe has time to observe the failure. Untuned.
  */
 const failureCheckMs = 2000
 
@@ -99,7 +99,8 @@ export async function up(call: Call): Promise<CommandResult | undefined> {
   // Reading `call.stop` installs the signal handlers. A signal received during startup takes effect once the node has
   // started.
   const { screen, stop: signal } = call
-  // The node must survive a failure to write its log, such as a full disk or a closed pipe.
+  // Ignore errors on standard output and standard error, such as a full disk or a closed pipe. The node must keep
+  // running even if it cannot write its log.
   for (const out of [process.stdout, process.stderr]) out.removeAllListeners('error').on('error', () => undefined)
   const log = openLog({
     levels: config.log,
@@ -463,7 +464,9 @@ function readyText({ node, http, listen, advertise }: RunningNode, { dir, ui }: 
           'Next, in another terminal:',
           `  ${programName} set tasks t-1 status=todo${nodeFlag(http)}  # a first write`,
           ...(ui === 'none' ? [] : [`  ${programName} ui${nodeFlag(http)}  # a link to the console`]),
-          ...(first === undefined ? [] : [`  ${programName} up ${secondNodeFlags} --join ${first}  # a second node`]),
+          ...(first === undefined || node.hasSeeds
+            ? []
+            : [`  ${programName} up ${secondNodeFlags} --join ${first}  # a second node`]),
         ]),
     '',
     'Ctrl-C stops it.',

@@ -9,6 +9,7 @@ import type { CommandResult, Call } from '../command.ts'
 import { conflictLines } from '../commands/conflicts.ts'
 import { short } from '../terminal.ts'
 import {
+  isolateCairo,
   waitUntilConnected,
   waitUntilSynced,
   names,
@@ -37,7 +38,8 @@ interface ConflictDemoResult extends DemoResult {
   readonly audit: readonly AuditLine[]
 }
 
-async function play(stage: Stage, { nodes, network }: DemoFleet): Promise<ConflictDemoResult> {
+async function play(stage: Stage, fleet: DemoFleet): Promise<ConflictDemoResult> {
+  const { nodes, network } = fleet
   const { oslo, lima, cairo } = nodes
   const all = Object.values(nodes)
   const refund = (node: SkeinNode, reason: string) => node.space('orders').as({ reason }).record('refund-9')
@@ -48,7 +50,6 @@ async function play(stage: Stage, { nodes, network }: DemoFleet): Promise<Confli
     'Three nodes on this host. The space `orders` has a rule: one receipt per refund, and an operator resolves violations.',
   )
   oslo.space('orders', orders)
-  await waitUntilConnected(stage, nodes)
   await stage.write('oslo', 'refund-9: order = 9, amount = 30, status = requested', () =>
     refund(oslo, 'the box was broken').set({ order: 9, amount: 30, status: 'requested' }),
   )
@@ -56,8 +57,7 @@ async function play(stage: Stage, { nodes, network }: DemoFleet): Promise<Confli
   await stage.line('durable on all three nodes')
 
   await stage.scene('The network is partitioned: oslo and lima stay connected, and cairo is isolated.')
-  await network.isolate('cairo')
-  await stage.until(() => cairo.peers.list().every(({ linked }) => !linked))
+  await isolateCairo(stage, fleet)
   await stage.line('On each side, an agent sees the requested refund, has the bank pay it, and stores the receipt:')
   await stage.write('oslo', 'refund-9: status = paid, receipt = re_51', () =>
     refund(oslo, 'customer called').set({ status: 'paid', receipt: 're_51' }),
@@ -69,7 +69,7 @@ async function play(stage: Stage, { nodes, network }: DemoFleet): Promise<Confli
   await stage.line('Each agent acted correctly, but the customer has received 60 instead of 30.')
 
   await stage.scene('The partition heals.')
-  network.heal()
+  await network.heal()
   const raisedMs = await stage.measure(async () => {
     await waitUntilConnected(stage, nodes)
     await stage.until(() => [...raised.values()].every((times) => times > 0))

@@ -4,16 +4,12 @@
  * the exit code.
  */
 import { once } from 'node:events'
-import { mkdtemp, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { oneLine, SkeinError } from '@skein/core/common'
-import { openNode, type SkeinNode } from '@skein/core'
+import type { SkeinNode } from '@skein/core'
 import { createHttp, type HttpServer } from '@skein/core/server'
 import { defaultPlugins } from '../daemon/plugins.ts'
-import { openWsTransport } from '@skein/core/ws'
-import { PartitionableNetwork } from './partitionable-network.ts'
+import { cluster, type Cluster, type NodeOptions } from '@skein/testing/cluster'
 import { CommandRejectedError, type CommandResult, type Call } from '../command.ts'
 import { programName } from '../program-name.ts'
 
@@ -43,9 +39,14 @@ export interface DemoFleet {
   readonly nodes: DemoNodes
   /** The HTTP address of each node. */
   readonly urls: Readonly<Record<DemoNodeName, string>>
-  readonly network: PartitionableNetwork
-  /** The parent of the nodes' directories. */
-  readonly dir: string
+  readonly network: Pick<Cluster, 'partition' | 'heal'>
+  /** The deltas of agents that nodes have received from their peers, in order. A demo may empty it. */
+  readonly received: ReceivedDelta[]
+}
+
+interface ReceivedDelta {
+  readonly node: DemoNodeName
+  readonly by: 'gossip' | 'anti-entropy'
 }
 
 /**
@@ -58,22 +59,21 @@ export async function runDemo(
 ): Promise<CommandResult | undefined> {
   const { stop } = call
   const stage = new Stage(call)
-  const dir = await mkdtemp(join(tmpdir(), 'skein-demo-'))
-  const network = new PartitionableNetwork()
-  const open = new Map<DemoNodeName, SkeinNode>()
+  const received: ReceivedDelta[] = []
+  if (!call.json) call.screen.progress('Starting three nodes …')
+  await using network = await cluster(names.length, {
+    transport: 'ws',
+    node: (index) => optionsOf(names[index] as DemoNodeName, received),
+  })
+  const nodes = Object.fromEntries(names.map((name, index) => [name, network.nodes[index]])) as DemoNodes
   const servers = new Map<DemoNodeName, HttpServer>()
   try {
-    if (!call.json) call.screen.progress('Starting three nodes …')
-    for (const name of names) {
-      const node = await openOn(dir, name, network, open.get('oslo')?.status().addresses ?? [])
-      open.set(name, node)
-      servers.set(name, await createHttp({ node, port: 0 }))
-    }
+    for (const name of names) servers.set(name, await createHttp({ node: nodes[name], port: 0 }))
     const urls = Object.fromEntries([...servers].map(([name, { url }]) => [name, url])) as DemoFleet['urls']
-    const result = await play(stage, { nodes: Object.fromEntries(open) as DemoNodes, urls, network, dir })
+    const result = await play(stage, { nodes, urls, network, received })
     if (result.ok) await stage.waitForInterrupt(urls)
     const text = result.ok
-      ? `The nodes and their data have been removed. To run your own node: ${programName} up`
+      ? `\nThe nodes and their data have been removed. To run your own node: ${programName} up`
       : 'The demo did not end as expected. Please report it, with the output above.'
     return { data: result, text, ok: result.ok }
   } catch (error) {
@@ -81,27 +81,27 @@ export async function runDemo(
     return { data: { stopped: true }, text: 'Stopped. The nodes and their data have been removed.', ok: false }
   } finally {
     await Promise.all([...servers.values()].map((server) => server.close()))
-    await Promise.all([...open.values()].map((node) => node.close()))
-    await network[Symbol.asyncDispose]()
-    // On Windows, the files of a process stay locked for a moment after it exits.
-    await rm(dir, { recursive: true, force: true, maxRetries: 5 })
   }
 }
 
-function openOn(
-  dir: string,
-  name: DemoNodeName,
-  network: PartitionableNetwork,
-  joined: readonly string[],
-): Promise<SkeinNode> {
-  const transport = network.wrap(name, openWsTransport({ listen: ['ws://127.0.0.1:0'] }))
-  return openNode({
-    dir: join(dir, name),
+function optionsOf(name: DemoNodeName, received: ReceivedDelta[]): NodeOptions {
+  return {
+    name,
     agent: cast[name],
     plugins: defaultPlugins(),
-    transports: [transport],
-    join: joined,
-  })
+    observer: {
+      applied({ source, delta }) {
+        if (source === undefined || !Object.values<string>(cast).includes(delta.agent)) return
+        received.push({ node: name, by: source.cause === 'push' ? 'gossip' : 'anti-entropy' })
+      },
+    },
+  }
+}
+
+/** Partitions cairo from the other two nodes, and waits until it has lost its links. */
+export async function isolateCairo(stage: Stage, { nodes, network }: DemoFleet): Promise<void> {
+  await network.partition([names.indexOf('cairo')], { mode: 'reset' })
+  await stage.until(() => nodes.cairo.peers.list().every(({ linked }) => !linked))
 }
 
 export async function waitUntilConnected(stage: Stage, nodes: Partial<DemoNodes>): Promise<void> {
@@ -191,9 +191,9 @@ export class Stage {
     return performance.now() - startedMs
   }
 
-  async until(condition: () => boolean): Promise<void> {
+  async until(condition: () => boolean | Promise<boolean>): Promise<void> {
     const endMs = performance.now() + sceneTimeoutMs
-    while (!condition()) {
+    while (!(await condition())) {
       this.stop.throwIfAborted()
       if (performance.now() > endMs) {
         throw new CommandRejectedError(

@@ -1,64 +1,120 @@
-/** The main demo: what happens to writes, budgets and tasks when the network is partitioned and a worker is killed. */
-import { durationText, valueText } from '@skein/core/common'
+/** The main demo: gossip, a partition, repair by anti-entropy, and a conflict that is flagged and resolved. */
+import { countText, durationText, valueText } from '@skein/core/common'
 import type { CommandResult, Call } from '../command.ts'
-import { waitUntilConnected, waitUntilSynced, names, sceneTimeoutMs, runDemo } from './demo-harness.ts'
+import { short } from '../terminal.ts'
+import { isolateCairo, names, runDemo, sceneTimeoutMs, waitUntilSynced } from './demo-harness.ts'
 import type { DemoNodeName, DemoResult, DemoFleet, Stage } from './demo-harness.ts'
-import { Bank, refundOnce } from './effects-demo.ts'
+
+const spaceName = 'demo'
 
 export function demo(call: Call): Promise<CommandResult | undefined> {
   return runDemo(call, play)
 }
 
 interface MainDemoResult extends DemoResult {
+  /** The Merkle root at the end, which is the same on all nodes. */
   readonly root: string
   readonly healedMs: number
   readonly task: unknown
-  readonly tokens: unknown
 }
 
 async function play(stage: Stage, fleet: DemoFleet): Promise<MainDemoResult> {
-  const { nodes, network } = fleet
-  const space = (name: DemoNodeName) => nodes[name].space('demo')
-  const [oslo, lima, cairo] = [space('oslo'), space('lima'), space('cairo')] as const
+  await gossip(stage, fleet)
+  await diverge(stage, fleet)
+  const healedMs = await repair(stage, fleet)
+  await resolve(stage, fleet)
+  const task = fleet.nodes.cairo.space(spaceName).record('t-1').get().value
+  return { ok: stage.allPassed, root: rootAt(fleet, 'oslo'), healedMs: Math.round(healedMs), task }
+}
 
-  await stage.scene('Three nodes run on this host, each with its own data directory, connected over TCP.')
-  await waitUntilConnected(stage, nodes)
-  await stage.write('oslo', 'task t-1: title = refund order 9', () =>
-    oslo.record('t-1').set({ title: 'refund order 9' }),
-  )
-  await stage.write('oslo', 'budget tokens: grant 100', () => oslo.budget('tokens').grant(100))
-  await stage.line(
-    `durable on all three nodes after ${durationText(await stage.measure(() => waitUntilSynced(stage, nodes)))}`,
-  )
+async function gossip(stage: Stage, { nodes, received }: DemoFleet): Promise<void> {
+  await stage.scene('Gossip. Three nodes each hold a replica. A write is local, and its delta is pushed to the peers.')
+  // Deltas are pushed only to peers that are known to replicate the space.
+  const space = nodes.oslo.space(spaceName)
+  await space.counter('runs').incr(1).durable
+  await waitUntilSynced(stage, nodes)
+  received.length = 0
+  const receipt = space.record('t-1').set({ title: 'summarise report 7', owner: 'nobody' })
+  const tookMs = await stage.measure(async () => void (await receipt.reached({ timeoutMs: sceneTimeoutMs })))
+  await stage.write('oslo', 'record t-1: title = summarise report 7, owner = nobody', () => receipt)
+  for (const { node, by } of received) await stage.line(`${node.padEnd(13)} received it by ${by}`)
+  await stage.check(received.length === 2, `The write was on all three disks after ${durationText(tookMs)}.`)
+}
 
-  await stage.scene('The network is partitioned: cairo is isolated. All agents keep working.')
-  await network.isolate('cairo')
-  await stage.until(() => nodes.cairo.peers.list().every(({ linked }) => !linked))
-  await stage.write('oslo', 'task t-1: status = doing', () => oslo.record('t-1').set({ status: 'doing' }))
-  await stage.write('cairo', 'task t-1: priority = high', () => cairo.record('t-1').set({ priority: 'high' }))
-  await stage.write('oslo', 'budget tokens: spend 70', () => oslo.budget('tokens').spend(70))
-  await stage.write('cairo', 'budget tokens: spend 70', () => cairo.budget('tokens').spend(70))
+async function diverge(stage: Stage, fleet: DemoFleet): Promise<void> {
+  await stage.scene('Partition. cairo is cut off from oslo and lima. Agents on both sides keep writing.')
+  await isolateCairo(stage, fleet)
+  const [oslo, cairo] = [fleet.nodes.oslo.space(spaceName), fleet.nodes.cairo.space(spaceName)]
+  await stage.write('oslo', 'counter runs: add 2', () => oslo.counter('runs').incr(2))
+  await stage.write('cairo', 'counter runs: add 4', () => cairo.counter('runs').incr(4))
+  await stage.write('cairo', 'record t-1: priority = high', () => cairo.record('t-1').set({ priority: 'high' }))
+  await stage.write('oslo', 'record t-1: owner = ada', () => oslo.record('t-1').set({ owner: 'ada' }))
+  await stage.write('cairo', 'record t-1: owner = cyd', () => cairo.record('t-1').set({ owner: 'cyd' }))
+  await waitUntilSynced(stage, { oslo: fleet.nodes.oslo, lima: fleet.nodes.lima })
+  await stage.check(countRoots(fleet) === 2, `The replicas have diverged. Merkle roots: ${describeRoots(fleet)}`)
+}
 
-  await stage.scene('The partition heals.')
-  network.heal()
-  const healedMs = await stage.measure(async () => {
-    await waitUntilConnected(stage, nodes)
-    await waitUntilSynced(stage, nodes)
-  })
-  const { value: task } = lima.record('t-1').get()
-  const { value: tokens } = lima.budget('tokens').get()
-  const hasBoth = task?.['status'] === 'doing' && task['priority'] === 'high'
-  await stage.check(hasBoth, `t-1     has the writes of both sides: ${valueText(task)}`)
+/** Returns the time from the end of the partition until the replicas had converged. */
+async function repair(stage: Stage, fleet: DemoFleet): Promise<number> {
+  const { nodes, network, received } = fleet
+  await stage.scene('Anti-entropy. The partition heals. Nodes compare version vectors, and fetch what they missed.')
+  received.length = 0
+  await network.heal()
+  const healedMs = await stage.measure(() => stage.until(() => countRoots(fleet) === 1))
+  for (const name of names) {
+    const routes = Map.groupBy(
+      received.filter(({ node }) => node === name),
+      ({ by }) => by,
+    )
+    const parts = Array.from(routes, ([by, { length }]) => `${countText(length, 'delta')} by ${by}`)
+    await stage.line(`${name.padEnd(13)} received ${parts.join(' and ')}`)
+  }
+  await stage.line(`The replicas converged after ${durationText(healedMs)}. Merkle roots: ${describeRoots(fleet)}`)
+  const space = nodes.lima.space(spaceName)
+  const [runs, task] = [space.counter('runs').get().value, space.record('t-1').get().value]
+  await stage.check(runs === 7, `The CRDTs have merged: runs = 1 + 2 + 4 = ${runs}`)
+  await stage.check(task?.['priority'] === 'high', `t-1 = ${valueText(task)}`)
+  return healedMs
+}
+
+async function resolve(stage: Stage, fleet: DemoFleet): Promise<void> {
+  const { nodes } = fleet
+  const listAt = (name: DemoNodeName) => Array.fromAsync(nodes[name].conflicts.list({ space: spaceName }))
+  await stage.scene('Conflict. Two agents took t-1 concurrently. A merge can only pick one, so Skein flags it.')
+  await stage.until(async () => (await listAt('lima')).length > 0)
+  await waitUntilSynced(stage, nodes)
+  const all = (await Promise.all(names.map(listAt))).flat()
+  const [conflict] = await listAt('lima')
+  const ada = conflict?.branches.find(({ agent }) => agent === 'ada')
+  if (conflict === undefined || ada === undefined) return stage.check(false, 'the conflict has no branch by ada')
+  const { id, revision, summary } = conflict
+  await stage.line(`${short(id)}      ${summary}`)
   await stage.check(
-    tokens.available === 30,
-    `tokens  ${tokens.available} of ${tokens.granted} left: nothing was overspent`,
+    all.length === names.length && all.every((other) => other.id === id),
+    'It was raised once, and has the same id on all three nodes.',
   )
-  const [verdict] = (await nodes.oslo.verify({ timeoutMs: sceneTimeoutMs })).spaces
-  const isEqual = verdict?.equal === true && verdict.members.length === names.length - 1
-  const root = verdict?.root ?? ''
-  await stage.check(isEqual, `All three nodes converged after ${durationText(healedMs)}: their Merkle root is ${root}`)
+  await stage.write('lima', "resolves it: ada's write stands", () =>
+    nodes.lima.conflicts.resolve(id, {
+      revision,
+      choice: { kind: 'pick', branch: ada.dot },
+      reason: 'ada began first',
+    }),
+  )
+  await waitUntilSynced(stage, nodes)
+  const isResolvedAt = (name: DemoNodeName): boolean =>
+    nodes[name].space(spaceName).record('t-1').get().value?.['owner'] === 'ada' &&
+    nodes[name].conflicts.get(id)?.state === 'closed'
+  await stage.check(names.every(isResolvedAt), 'The conflict is closed, and every replica has owner = ada.')
+}
 
-  await using bank = await Bank.open()
-  await refundOnce(stage, fleet, bank)
-  return { ok: stage.allPassed, root, healedMs: Math.round(healedMs), task, tokens }
+function rootAt({ nodes }: DemoFleet, name: DemoNodeName): string {
+  return nodes[name].space(spaceName).status().root
+}
+
+function countRoots(fleet: DemoFleet): number {
+  return new Set(names.map((name) => rootAt(fleet, name))).size
+}
+
+function describeRoots(fleet: DemoFleet): string {
+  return names.map((name) => `${name} ${short(rootAt(fleet, name))}`).join(', ')
 }

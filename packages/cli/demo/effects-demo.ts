@@ -86,12 +86,14 @@ export async function runWorkerProcess({ node, bank }: WorkerProcessOptions): Pr
 }
 
 function spawnWorker(options: WorkerProcessOptions): ChildProcess {
-  const program = `import(${JSON.stringify(import.meta.url)}).then((it) => it.${runWorkerProcess.name}(${JSON.stringify(options)}))`
+  // Unlike `import.meta.url`, this makes the file an entry point of the bundle, which keeps its exports.
+  const script = import.meta.resolve('./effects-demo.ts')
+  const program = `import(${JSON.stringify(script)}).then((it) => it.${runWorkerProcess.name}(${JSON.stringify(options)}))`
   return spawn(process.execPath, ['--eval', program], { stdio: ['ignore', 'ignore', 'inherit', 'ipc'] })
 }
 
 /** A fake bank. Its ledger of payments shows what really happened. */
-export class Bank implements AsyncDisposable {
+class Bank implements AsyncDisposable {
   readonly ledger: Payment[] = []
   url: string = ''
   /** Called after a payment is recorded and before the response is sent. */
@@ -173,7 +175,7 @@ async function killWhilePaying(stage: Stage, node: string, bank: Bank, { scene, 
 }
 
 /** Plays the part of the demo in which a refund is paid exactly once, although its worker is killed. */
-export async function refundOnce(stage: Stage, { nodes: { oslo, lima }, urls }: DemoFleet, bank: Bank): Promise<void> {
+async function refundOnce(stage: Stage, { nodes: { oslo, lima }, urls }: DemoFleet, bank: Bank): Promise<void> {
   const scene =
     'A customer wants a refund for order 9. The bank pays, and the worker dies before it receives the response.'
   const { refund } = defineWorker(oslo.space(shop), bank.url)

@@ -25,8 +25,8 @@ interface ObserverDeps {
 }
 
 /**
- * Maximum number of distinct recurring problems that are logged prominently, once each. A few examples suffice when
- * most of a fleet is down. Untuned.
+ * Maximum number of distinct recurring problems, such as failed dials, whose first occurrence is logged as a warning. A
+ * few examples suffice when most of a fleet is down. Untuned.
  */
 const maxLoggedProblems = 256
 /**
@@ -62,8 +62,8 @@ export function createObserver({ log, metrics, tracing }: ObserverDeps): Observe
   const withNodeNames = (text: string): string => text.replaceAll(/\b[0-9a-f]{16}\b/g, (id) => names.get(id) || id)
   const failedAddresses = new Set<string>()
   /**
-   * The failed handshakes that have been logged since a link last came up, whether this node rejected the peer or the
-   * peer rejected this node.
+   * The failed handshakes that have already been logged since the last time a link came up. Includes both directions:
+   * this node rejecting a peer, and a peer rejecting this node.
    */
   const rejections = new Set<string>()
   /**
@@ -73,8 +73,8 @@ export function createObserver({ log, metrics, tracing }: ObserverDeps): Observe
   const levelOf = (logged: Set<string>, key: string): 'warn' | 'debug' =>
     isFirstOccurrence(logged, key) ? 'warn' : 'debug'
   metrics.counter('dial_failures_total', { code: 'peer_unreachable' })
-  // Export these counters from startup, although they should stay at 0, because an alert on an increase needs an
-  // initial sample.
+  // Export these counters from startup, with the value 0. An alert on a counter's increase needs an earlier sample to
+  // compare with.
   for (const kind of ['void', 'integrity', 'fork', 'space_mismatch', 'store'])
     metrics.counter('integrity_events_total', { kind })
   const droppedPeer = metrics.counter('dropped_total', { kind: 'peer' })
@@ -300,6 +300,7 @@ function reportEvent(event: MachineEvent, log: Loggers, metrics: Metrics): void 
     case 'rescued':
     case 'presence':
     case 'peer-report':
+    case 'pong':
     case 'conflict-work':
       return undefined
   }
@@ -448,6 +449,6 @@ export function registerNodeGauges(metrics: Metrics, node: SkeinNode): void {
     return memberStates.map((state) => [{ state }, states.get(state)?.length ?? 0] as const)
   })
   metrics.gauge('missing_age_seconds', () => [[{}, node.fleet.health().lagMs / 1000]])
-  metrics.gauge('vector_divergence', () => [[{}, node.fleet.health().gaps]])
+  metrics.gauge('vector_divergence', () => [[{}, node.replication.divergence()]])
   total('causal_buffer_deltas', ({ causalBuffer }) => causalBuffer.size)
 }

@@ -31,7 +31,7 @@ export function openLog({ levels, pretty, colour, sink }: LogConfig): Loggers {
       base: {},
       timestamp: () => `,"time":"${new Date().toISOString()}"`,
       formatters: { level: (label) => ({ level: label }) },
-      // Secrets should never be logged; this masks any that are.
+      // Mask fields that hold secrets. No code should log them, so this is only a safeguard.
       redact: {
         paths: ['token', 'key', 'fleetKey', 'authorization', '*.token', '*.fleetKey', '*.authorization'],
         censor: '***',

@@ -58,7 +58,10 @@ export const metricTable = {
   sync_sessions_total: counter(['step', 'outcome'], 'Completed anti-entropy sessions.'),
   sync_bytes_total: counter(['direction'], 'Bytes of deltas and cells transferred by anti-entropy.'),
   sync_cells_total: counter(['direction'], 'Cells transferred by anti-entropy.'),
-  vector_divergence: gauge([], 'Deltas that are known to exist but not yet applied on this node.'),
+  vector_divergence: gauge(
+    [],
+    'Deltas that this node is known to lack, plus those that an unreachable member has not confirmed. It grows with the writes during a partition.',
+  ),
   conflicts_total: counter(
     ['rule', 'outcome'],
     'Conflict state changes observed by this node: opened, extended by a branch, reopened, closed, or updated by an operator or agent.',

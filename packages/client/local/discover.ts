@@ -53,8 +53,8 @@ function addressOf(selector: NodeSelector): string {
   const dir = dirOf(selector)
   const owner = liveOwner(dir)
   if (owner?.http !== undefined && owner.startedBy === undefined) return toDialableUrl(owner.http)
-  // If a directory was named, never fall back to the default address: a different node may listen there, and must not
-  // receive the tasks meant for this directory's node.
+  // Fall back to the default address only if no node owns the directory and the user did not name a directory. The
+  // default address may belong to a different node, which must not receive requests meant for the named directory.
   return owner === undefined && explicitDirOf(selector) === undefined ? defaultNodeUrl : `unix:${socketPath(dir)}`
 }
 
@@ -137,8 +137,8 @@ export async function nodeOfFleet(dir: string, environment: Environment): Promis
   const common = { dir, fleetKey, listen: listenOf(environment), port: 0 }
   const space = environment['SKEIN_SPACE'] || (await spaceAt(process.cwd()))
   if (cwd === undefined || space === undefined) return common
-  // A machine that joined by invitation may have a different git remote from the other members, or none. It therefore
-  // does not replicate through the remote.
+  // A machine that joined by invitation does not replicate through its git remote, because that remote may differ from
+  // the one that the other members use.
   const isInvited = dir === dataDirForFleet(fleetKey)
   const hasRemote = (await git(cwd, 'remote', 'get-url', 'origin')) !== ''
   const bucket = hasRemote && !isInvited ? { bucket: 'git:origin' } : {}

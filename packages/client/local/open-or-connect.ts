@@ -29,8 +29,9 @@ export async function openOrConnect(options: OpenOrConnectOptions): Promise<Skei
   if (typeof nodeOptions.dir !== 'string' || nodeOptions.dir === '') {
     throw new SkeinError('invalid_argument', 'openOrConnect: dir is required', { argument: 'dir' })
   }
-  // Resolve paths now, because the working directory may have changed by the time the node is restarted. A `git:`
-  // address names a remote of the current clone, so in that case the node must also run in this directory.
+  // Make paths absolute now, because the working directory may have changed by the time the node is restarted. If the
+  // bucket or the arbiter has a `git:` address, the node must also run in the current directory, because that address
+  // names a remote of the current clone.
   const isInClone = [nodeOptions.bucket, nodeOptions.arbiter].some(
     (address) => typeof address === 'string' && address.startsWith('git:'),
   )

@@ -37,9 +37,10 @@ export function commonDirOf(path: string): string | undefined {
 }
 
 /**
- * Returns the data directory for a fleet, named after a hash of `fleet`. Normally `fleet` is the space name derived
- * from the git remote. For a fleet joined by invitation, it is the fleet key instead: an inviter could claim the name
- * of another fleet, and so gain access to that fleet's data.
+ * Returns the data directory for a fleet, named after a hash of `fleet`. Normally `fleet` is the space name, which is
+ * derived from the git remote. For a fleet joined by invitation, `fleet` is the fleet key instead. The space name would
+ * be unsafe there, because a malicious inviter could send the name of another fleet and so gain access to that fleet's
+ * directory.
  */
 export function dataDirForFleet(fleet: string): string {
   return join(`${defaultDataDir()}-repositories`, hash('sha256', fleet).slice(0, 8), 'node')
@@ -53,8 +54,8 @@ export function fleetDirOf(path: string): string | undefined {
 
 /**
  * Reads the file that holds the fleet key or the space name. Both files are stored next to the data directory `dir`,
- * because the directory itself holds only the node's own files. If `dir` is undefined, returns undefined rather than
- * risk reading a file of the same name from the clone.
+ * because the directory itself holds only the node's own files. Returns undefined if `dir` is undefined, because the
+ * path would then be relative and could name a file in the clone.
  */
 function readSiblingFile(dir: string | undefined, name: string): string | undefined {
   const file = dir && join(dirname(dir), name)

@@ -70,9 +70,9 @@ const deletionGraceMs = 1_000
 const reasonBytes = 4096
 
 /**
- * Resolves once the directory's node responds, whichever client started it. With `waitUntilReady: false`, resolves as soon
- * as its process is spawned. Rejects with the reason why the node cannot start, even if the attempt was another
- * client's.
+ * Starts the directory's node if necessary, and resolves once the node responds, even if another client started it.
+ * With `waitUntilReady: false`, resolves as soon as the node's process is spawned. If the node cannot start, rejects
+ * with the reason, even if the failed attempt was another client's.
  */
 export async function startNode(node: NodeToStart, { waitUntilReady = true } = {}): Promise<void> {
   const { dir } = node
@@ -168,8 +168,8 @@ async function spawnNode({ cwd, ...node }: NodeToStart, onFailure: (error: Skein
   }
   child.once('error', ({ message }) => failStart(`Cannot spawn a process: ${message}.`))
   child.once('exit', (code, signal) => {
-    // If the process wrote its error to the `starting` marker file, all waiting clients read the error there.
-    // Otherwise, report the exit here.
+    // Report a failed start, unless the process has written its own error to the `starting` marker file. All waiting
+    // clients, including this one, read the error from that file.
     if (code !== 0 && !readStartStatus(dir))
       failStart(`The node of ${dir} exited during startup with ${signal ?? code}.`)
   })
@@ -202,7 +202,7 @@ function linkSshAgent(dir: string): void {
     rmSync(link, { force: true })
     symlinkSync(agent, link)
   } catch {
-    // Another client created the symlink at the same time.
+    // Ignore the error, which occurs if another client creates the symlink at the same time.
   }
 }
 

@@ -35,8 +35,8 @@ export function ActionPanel({
   const options = data.map((change, index) => ({ ...change, key: String(index + 1) }))
   const selected = options.find(({ label }) => label === chosen)
   const chooseKey = (key: string): void => choose(options.find((option) => option.key === key)?.label)
-  // Clear the selection only if it is still the action that was submitted. Before the node responds, the page may
-  // already show the change, and the user may have selected another action.
+  // After a submit, clear the selection only if it is still the submitted action. The page may show the change before
+  // the node's response arrives, and the user may already have selected another action by then.
   const clearSelection = (): void => choose((current) => (current === selected?.label ? undefined : current))
   useKeys(Object.fromEntries(options.slice(0, 9).map(({ key, label }) => [key, { label, press: () => choose(label) }])))
   return html`<div class="panel">

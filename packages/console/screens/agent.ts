@@ -27,9 +27,9 @@ export function AgentScreen(): VNode {
   const name = route.value.path.join('/')
   const rows = useQuery('agents', { name }, { everyMs })
   useRowKeys()
-  useKeys({ Escape: { label: 'back to all agents', press: () => go(to(['fleet'])) } })
+  useKeys({ Escape: { label: 'back to all agents', press: () => go(to(['agents'])) } })
   return html`<nav class="crumb" aria-label="Path">
-      <a href=${to(['fleet'])}>Fleet</a> <span class="faint">/</span> ${name}
+      <a href=${to(['agents'])}>Agents</a> <span class="faint">/</span> ${name}
     </nav>
     <${QueryResult} from=${rows}>
       ${({ agents }: AgentPage) => {

@@ -18,6 +18,7 @@ export const screens: Readonly<Record<string, () => Promise<ComponentType>>> = {
   memory: async () => (await import('./memory.ts')).MemoryScreen,
   budgets: async () => (await import('./budgets.ts')).BudgetsScreen,
   fleet: async () => (await import('./fleet.ts')).FleetScreen,
+  agents: async () => (await import('./agents.ts')).AgentsScreen,
   agent: async () => (await import('./agent.ts')).AgentScreen,
   tasks: async () => (await import('./tasks.ts')).TasksScreen,
 }

@@ -45,9 +45,9 @@ function Grant({ data: budget, done }: { readonly data: Budget; readonly done: (
   const customIndex = offers.length
   const amount = chosen === '' ? 0 : chosen === String(customIndex) ? Number(text) : Number(chosen.split(' ')[1])
   const isReady = Number.isSafeInteger(amount) && amount > 0
-  // Returns the id under which an option's selection is remembered. The id includes the option's amount, because the
-  // suggested amounts change with the burn rate. If the selected option's amount changes, its id no longer matches, and
-  // the option is shown as unselected.
+  // Returns the id under which the user's selection of an option is remembered. The suggested amounts change with the
+  // burn rate, so the id includes the amount. If the selected option's amount changes, the option becomes unselected,
+  // and the user cannot grant an amount that they did not choose.
   const nameOf = (index: number): string =>
     index === customIndex ? String(customIndex) : `${index} ${offers[index]?.[0]}`
   const choose = (index: number): void => {

@@ -1,13 +1,13 @@
-/** The node panel of the fleet screen: connections, missing changes, latencies, and fleet-wide verification. */
+/** The list of nodes beside the agents, and the dialog that compares all nodes. */
 import { useSignal } from '@preact/signals'
 import type { VNode } from 'preact'
-import type { Latencies, NodeView, PeerView, ResponseOf } from '@skein/core/plugin'
+import type { NodeView, PeerView, ResponseOf } from '@skein/core/plugin'
 import { Dialog } from '../dialog.ts'
 import { html } from '../html.ts'
 import { connection } from '../connection.ts'
 import { useQuery } from '../use-query.ts'
 import { QueryResult, StateLabel, Time, count, spanText, type Shape } from '../components.ts'
-import { pointInTime, to } from '../route.ts'
+import { to } from '../route.ts'
 
 type VerifyResponse = ResponseOf<'verify'>
 
@@ -58,46 +58,6 @@ export function PeerLine({ data: peer }: { readonly data: PeerView }): VNode {
   </li>`
 }
 
-export function WriteStatus({
-  data: { latency, verified, spaces },
-  verify,
-}: {
-  readonly data: NodeView
-  readonly verify: () => void
-}): VNode {
-  const latencyText = (percentiles: Latencies['disk'] | undefined): string =>
-    percentiles === undefined ? 'unknown' : `${msText(percentiles.medianMs)} (p99 ${msText(percentiles.p99Ms)})`
-  const entries = spaces.reduce((total, space) => total + space.entries, 0)
-  return html`<section>
-    <h2>State</h2>
-    <dl class="details num">
-      <dt>Local write latency</dt>
-      <dd>${latencyText(latency?.disk)}</dd>
-      <dt>Replication latency</dt>
-      <dd>${latencyText(latency?.fleet)}</dd>
-      <dt>Last verified</dt>
-      <dd>
-        ${
-          verified === undefined
-            ? 'not yet'
-            : html`<${Time} relative at=${verified.atMs} />:
-                ${verified.equal ? 'converged' : html`<b>not converged</b>`}`
-        }
-      </dd>
-      <dt>Entries</dt>
-      <dd>${entries.toLocaleString()} in ${count(spaces.length, 'space')}</dd>
-    </dl>
-    ${
-      pointInTime() === undefined &&
-      html`<div class="actions">
-        <button type="button" class="btn" onClick=${verify}>Compare all nodes <kbd>v</kbd></button>
-      </div>`
-    }
-  </section>`
-}
-
-const msText = (ms: number): string => `${ms < 10 ? ms.toFixed(1) : Math.round(ms).toLocaleString()} ms`
-
 /** A dialog that compares all nodes after confirmation, and shows which differ. */
 export function Verify({ close }: { readonly close: () => void }): VNode {
   const runCount = useSignal(0)
@@ -111,6 +71,14 @@ export function Verify({ close }: { readonly close: () => void }): VNode {
   const keys = { 'Ctrl+Enter': { label: 'compare now', press: compare } }
   return html`<${Dialog} title="Compare all nodes" close=${close} keys=${keys}>
     <p class="soft">Compares the Merkle roots of all nodes, and exchanges missing changes. This can take 20 seconds.</p>
+    ${
+      runCount.value === 0 &&
+      status?.verified &&
+      html`<p class="soft">
+        Last compared <${Time} relative at=${status.verified.atMs} />:
+        ${status.verified.equal ? ' converged.' : ' not converged.'}
+      </p>`
+    }
     ${
       runCount.value > 0 &&
       html`<div class="note" role="status">

@@ -1,150 +1,203 @@
-/** The fleet screen: all agents with their states, and all nodes with their replication lag. */
+/** The fleet screen: how replication is going, as far as the node that serves the page knows. */
 import { useSignal } from '@preact/signals'
 import type { VNode } from 'preact'
-import type { AgentPage, AgentState, AgentView } from '@skein/agents'
-import type { NodeView } from '@skein/core/plugin'
-import { agentStateMarks } from '../agent-state-icons.ts'
+import { useRef } from 'preact/hooks'
+import { listText } from '@skein/core/common'
+import type { ReplicationStatus } from '@skein/core/plugin'
+import { outageText } from '@skein/core/views'
+import { Heading, QueryResult, StateLabel, TerminalCommand, Time, count, thead, timeText } from '../components.ts'
+import type { Shape } from '../components.ts'
 import { html } from '../html.ts'
+import { pointInTime, route, to } from '../route.ts'
 import { useKeys } from '../shortcuts.ts'
 import { useQuery } from '../use-query.ts'
-import {
-  QueryResult,
-  Empty,
-  Heading,
-  StateLabel,
-  TerminalCommand,
-  ValueBlock,
-  count,
-  thead,
-  spanText,
-} from '../components.ts'
-import { pointInTime, replaceQuery, route, to } from '../route.ts'
-import { Pager, usePages, useRowKeys } from '../pagination.ts'
-import { nodeNow } from '../connection.ts'
-import { Nodes, Verify, WriteStatus, nodeDisplayName } from './fleet-nodes-panel.ts'
+import { AgentsScreen } from './agents.ts'
+import { HistoryCharts } from './fleet-charts.ts'
+import { FleetGraph } from './fleet-graph.ts'
+import { VersionVectors } from './fleet-matrix.ts'
+import { quantityText, describeNodes, latencyText, numberText, type FleetNode } from './fleet-model.ts'
+import { Verify } from './fleet-nodes-panel.ts'
+import { FleetTabs } from './fleet-tabs.ts'
 
 const everyMs = 2_000
-const pageSize = 50
 
 export function FleetScreen(): VNode {
-  const state = route.value.query['state'] as AgentState | undefined
-  const agents = usePages('agents', { state, limit: pageSize }, { everyMs })
-  const status = useQuery('status', {}, { everyMs })
+  // The node keeps no replication status of the past. The agents screen shows which nodes were up at that time.
+  return pointInTime() === undefined ? html`<${ReplicationScreen} />` : html`<${AgentsScreen} />`
+}
+
+function ReplicationScreen(): VNode {
+  const { space } = route.value.query
+  const loaded = useQuery('replication', { space }, { everyMs })
+  // Keep the previous space on the screen while another one loads.
+  const last = useRef<ReplicationStatus | undefined>(undefined)
+  last.current = loaded.value ?? last.current
   const isVerifying = useSignal(false)
-  const verify = (): void => void (isVerifying.value = pointInTime() === undefined)
-  const filter = (): void => {
-    const counts = agents.value?.counts
-    const populated = agentStateMarks.filter(({ state }) => (counts?.[state] ?? 0) > 0)
-    replaceQuery({ state: populated[populated.findIndex((mark) => mark.state === state) + 1]?.state })
+  const verify = (): void => void (isVerifying.value = true)
+  useKeys({ v: { label: 'compare all nodes', press: verify } })
+  if (last.current === undefined && loaded.problem !== undefined) {
+    return html`<${Heading} title="Fleet" /><${FleetTabs} /><${QueryResult} from=${loaded} />`
   }
-  useRowKeys()
-  useKeys({ v: { label: 'compare all nodes', press: verify }, f: { label: 'next filter', press: filter } })
-  return html`<${QueryResult} from=${agents}>
-      ${({ agents: rows, counts }: AgentPage) =>
-        html`<${Heading}
-            title=${`${count(sum(counts), 'agent')} on ${count(1 + (status.value?.peers.length ?? 0), 'node')}`}
-          />
-          <div class="split">
-            <div>
-              ${
-                sum(counts) === 0
-                  ? html`<${NoAgents} />`
-                  : html`<${Filter} counts=${counts} chosen=${state} />
-                      <${AgentTable} agents=${rows} status=${status.value} /><${Pager} data=${agents} />`
-              }
-            </div>
-            <aside class="rail">
-              <${QueryResult} from=${status}>
-                ${(view: NodeView) => html`<${Nodes} data=${view} /><${WriteStatus} data=${view} verify=${verify} />`}
-              <//>
-              <section>
-                <${TerminalCommand} argv=${['skein', 'agents', ...(state === undefined ? [] : ['--state', state])]} />
-              </section>
-            </aside>
-          </div>`}
+  return html`<${QueryResult} from=${{ ...loaded, value: last.current }}>
+      ${(status: ReplicationStatus) => {
+        const nodes = describeNodes(status)
+        const [mark, title, subtitle] = summarize(status, nodes)
+        return html`<${Heading} mark=${mark} title=${title} subtitle=${subtitle}>
+            <button type="button" class="btn" onClick=${verify}>Compare all nodes <kbd>v</kbd></button>
+          <//>
+          <${FleetTabs} />
+          <div class="fleet">
+            <${FleetGraph} status=${status} nodes=${nodes} />
+            <${HistoryCharts} status=${status} />
+            ${status.clocks && html`<${VersionVectors} status=${status} clocks=${status.clocks} nodes=${nodes} />`}
+            <${Roots} status=${status} />
+            <${Sessions} status=${status} />
+          </div>
+          <footer>
+            <${TerminalCommand}
+              argv=${['skein', 'peers', '--clocks', ...(status.clocks ? ['--space', status.clocks.space] : [])]}
+            />
+          </footer>`
+      }}
     <//>
     ${isVerifying.value && html`<${Verify} close=${() => void (isVerifying.value = false)} />`}`
 }
 
-const sum = (counts: AgentPage['counts']): number =>
-  Object.values(counts).reduce((total, stateCount) => total + stateCount, 0)
+/** Returns the heading: the most severe finding, and what it means. */
+function summarize(status: ReplicationStatus, nodes: readonly FleetNode[]): [Shape, string, string] {
+  const { nodeCount, unreachable, spaces, spaceCount } = status
+  const own = nodes[0]?.name ?? ''
+  const namesOf = (group: readonly { readonly name: string }[]): string => listText(group.map(({ name }) => name))
+  if (unreachable !== undefined) {
+    const since = unreachable.sinceMs === undefined ? undefined : timeText(unreachable.sinceMs)
+    const lost = namesOf(nodes.filter(({ reachable }) => !reachable))
+    const detail = `${own} has no contact with ${lost}, and cannot know what was written there since. Writes on either side merge when contact resumes.`
+    return ['danger', outageText(unreachable.count, nodeCount, since), detail]
+  }
+  const different = spaces.filter((space) => space.different > 0)
+  if (different.length > 0) {
+    const detail = 'They have applied the same changes, but their Merkle roots differ. Anti-entropy is repairing them.'
+    return ['danger', `Replicas of ${namesOf(different)} differ`, detail]
+  }
+  const suspects = nodes.filter(({ state }) => state === 'suspect')
+  if (suspects.length > 0) {
+    const detail = `The failure detector suspects ${namesOf(suspects)}: overloaded, down, or beyond a partition.`
+    return ['warn', `${suspects.length} of ${nodeCount} nodes not responding`, detail]
+  }
+  if (nodeCount === 1) return ['ok', '1 node, no peers', 'To add a replica, start another node with --join.']
+  if (spaceCount === 0) return ['ok', `${nodeCount} nodes, all reachable`, 'There is no space to replicate yet.']
+  const unconfirmed = spaces.filter(({ peers, equal }) => equal < peers)
+  if (unconfirmed.length === 0) {
+    const detail = `The last digest of every replica has the same Merkle root as ${own}, in ${count(spaceCount, 'space')}.`
+    return ['ok', `${nodeCount} nodes, converged`, detail]
+  }
+  const detail = `Not every replica has confirmed the current root of ${namesOf(unconfirmed)}, which is normal while writes continue.`
+  return ['run', `${nodeCount} nodes, all reachable`, detail]
+}
 
-function Filter({
-  counts,
-  chosen,
-}: {
-  readonly counts: AgentPage['counts']
-  readonly chosen: AgentState | undefined
-}): VNode {
-  const chip = (state: AgentState | undefined, number: number, content: unknown): VNode =>
+function Roots({ status: { spaces, spaceCount, clocks } }: { readonly status: ReplicationStatus }): VNode {
+  const row = ({ name, root, entries, peers, equal, different, unreachable }: (typeof spaces)[number]): VNode => {
+    const unconfirmed = peers - equal - different - unreachable
+    const shape: Shape = different > 0 ? 'danger' : unreachable > 0 ? 'warn' : unconfirmed > 0 ? 'run' : 'ok'
+    const others = Object.entries({ different, unreachable, unconfirmed }).filter(([, number]) => number > 0)
+    return html`<tr key=${name}>
+      <td>
+        <a class="link row-link" href=${to(['fleet'], { space: name })} aria-current=${name === clocks?.space}
+          >${name}</a
+        >
+        <span class="sub num">${numberText(entries)} ${entries === 1 ? 'entry' : 'entries'}</span>
+      </td>
+      <td class="mono num" title=${root}>${root.slice(0, 8)}</td>
+      <td>
+        <${StateLabel} is=${shape}>${peers === 0 ? 'no peers' : `${equal} of ${peers} equal`}<//>
+        <span class="sub">${others.map(([word, number]) => `${number} ${word}`).join(', ')}</span>
+      </td>
+    </tr>`
+  }
+  return html`<section class="roots">
+    <h2>Merkle roots</h2>
+    <p>This node's root, compared with the last digest of each peer.</p>
+    ${
+      spaces.length === 0
+        ? html`<p class="more">No spaces yet.</p>`
+        : html`<div class="pane" tabindex="0" role="region" aria-label="Merkle roots">
+            <table>
+              ${thead('Space', 'Root', 'Peers')}
+              <tbody>
+                ${spaces.map(row)}
+              </tbody>
+            </table>
+          </div>`
+    }
+    ${spaces.length < spaceCount && html`<p>The ${spaces.length} least confirmed of ${spaceCount} spaces.</p>`}
+  </section>`
+}
+
+type Session = ReplicationStatus['sessions'][number]
+
+const earlyEnds = { lost: 'link lost', timeout: 'timed out', stopped: 'stopped', rejected: 'rejected' } as const
+
+const maxSessions = 5
+const sizeOf = ({ newDeltas, deltasOut, cellsIn, cellsOut }: Session): number =>
+  newDeltas + deltasOut + cellsIn + cellsOut
+
+function Sessions({ status: { sessions, nodes } }: { readonly status: ReplicationStatus }): VNode {
+  const order = useSignal<'Largest' | 'Latest'>('Largest')
+  const sorted = order.value === 'Latest' ? sessions : sessions.toSorted((a, b) => sizeOf(b) - sizeOf(a))
+  const chip = (label: typeof order.value): VNode =>
     html`<button
       type="button"
       class="chip"
-      aria-pressed=${String(chosen === state)}
-      onClick=${() => replaceQuery({ state })}
+      aria-pressed=${String(order.value === label)}
+      onClick=${() => (order.value = label)}
     >
-      ${content} ${number}
+      ${label}
     </button>`
-  return html`<div class="filters" role="group" aria-label="State">
-    ${chip(undefined, sum(counts), 'All')}
-    ${agentStateMarks
-      .filter(({ state }) => counts[state] > 0 || state === chosen)
-      .map(({ state, shape, label }) => chip(state, counts[state], html`<${StateLabel} is=${shape}>${label}<//>`))}
-  </div>`
+  const row = (session: Session): VNode => {
+    const { atMs, peer, space, outcome, keys, newDeltas, tookMs, bytesIn, bytesOut } = session
+    return html`<tr>
+      <td class="soft"><${Time} at=${atMs} /></td>
+      <td>
+        <a class="link" href=${to(['node', peer])}
+          >${nodes.find(({ node }) => node === peer)?.name ?? peer.slice(0, 8)}</a
+        >
+        <span class="sub">${space}</span>
+      </td>
+      <td>
+        ${repairText(session)} ${outcome !== 'done' && html`<${StateLabel} is="warn">${earlyEnds[outcome]}<//>`}
+        <span class="sub">
+          ${keys.map((key, index) => html`${index > 0 && ', '}<a href=${to(['data', space, key])}>${key}</a>`)}
+          ${keys.length > 2 && newDeltas > keys.length && ', …'}
+        </span>
+      </td>
+      <td class="r num soft optional">
+        ${latencyText(tookMs)}<span class="sub">${((bytesIn + bytesOut) / 1_000).toFixed(1)} kB</span>
+      </td>
+    </tr>`
+  }
+  return html`<section class="sessions">
+    <div class="filters" role="group" aria-label="Order">${chip('Largest')}${chip('Latest')}</div>
+    <h2>Anti-entropy sessions</h2>
+    <p>Recent transfers of what gossip missed.</p>
+    ${
+      sessions.length === 0
+        ? html`<p class="more">No session has had anything to transfer since this node started.</p>`
+        : html`<div class="pane" tabindex="0" role="region" aria-label="Anti-entropy sessions">
+            <table>
+              ${thead('Ended', 'Peer', 'Repaired', ['Cost', 'r optional'])}
+              <tbody>
+                ${sorted.slice(0, maxSessions).map(row)}
+              </tbody>
+            </table>
+          </div>`
+    }
+  </section>`
 }
 
-/** A table of the agents of the fleet, or of one node. */
-export function AgentTable({
-  agents,
-  status,
-}: {
-  readonly agents: readonly AgentView[]
-  readonly status: NodeView | undefined
-}): VNode {
-  if (agents.length === 0) return html`<p class="more">No agents are in this state.</p>`
-  return html`<table class="list stack">
-    ${thead('Agent', 'State', 'Activity', ['Duration', 'r'], 'Node')}
-    <tbody>
-      ${agents.map((agent) => html`<${Row} key=${`${agent.space}/${agent.agent}`} data=${agent} status=${status} />`)}
-    </tbody>
-  </table>`
-}
-
-function Row({
-  data: { agent, space, state, phase, cause, since, task, tasks = 1, node },
-  status,
-}: {
-  readonly data: AgentView
-  readonly status: NodeView | undefined
-}): VNode {
-  const { shape, label } = agentStateMarks.find((mark) => mark.state === state) ?? { shape: 'away', label: state }
-  const sinceMs = since ?? task?.since
-  return html`<tr>
-    <td>
-      <a class="strong row-link" href=${to(['agent', agent], { space })}>${agent}</a><span class="sub">${space}</span>
-    </td>
-    <td>
-      <${StateLabel} is=${shape}>${label}<//>${phase && html`<span class="sub">${phase.replace('_', ' ')}</span>`}
-    </td>
-    <td class="full">
-      ${task === undefined ? html`<span class="faint">no task</span>` : html`<a class="link" href=${to(['tasks', space, task.id])}>${task.id}</a>`}
-      ${tasks > 1 && html` <span class="soft">and ${tasks - 1} more</span>`}
-      ${cause && html`<span class="sub">${cause}</span>`}
-    </td>
-    <td class="r num optional">${sinceMs === undefined ? '' : spanText(nodeNow() - sinceMs)}</td>
-    <td class="soft num optional">
-      ${node === undefined ? 'unknown' : html`<a class="link" href=${to(['node', node])}>${nodeDisplayName(status, node)}</a>`}
-    </td>
-  </tr>`
-}
-
-const presenceExample = `const node = await openNode({ dir: 'data', agent: 'billing-7' })
-const { presence } = node.space('fleet')
-await presence.keep({ doing: 'invoices' }, { signal })`
-
-function NoAgents(): VNode {
-  return html`<${Empty} title="How agents report">
-    <p>An agent is listed while it reports presence in a space, or works on a task:</p>
-    <${ValueBlock} data=${presenceExample} />
-  <//>`
+function repairText({ step, deltasIn, newDeltas, deltasOut, cellsIn, cellsOut }: Session): string {
+  if (step === 'snapshot-receive') return `Fetched ${quantityText(cellsIn, 'cell')} by Merkle tree`
+  if (step === 'snapshot-send') return `Sent ${quantityText(cellsOut, 'cell')} by Merkle tree`
+  const sent = quantityText(deltasOut, 'change')
+  if (newDeltas > 0) return `Fetched ${quantityText(newDeltas, 'change')}${deltasOut > 0 ? `, sent ${sent}` : ''}`
+  return deltasOut > 0 ? `Sent ${sent}` : `Nothing: ${quantityText(deltasIn, 'change')} had already arrived`
 }

@@ -6,8 +6,9 @@ import { html } from '../html.ts'
 import { useKeys } from '../shortcuts.ts'
 import { useQuery } from '../use-query.ts'
 import { QueryResult, TerminalCommand, Empty, Heading, count } from '../components.ts'
-import { go, route, to } from '../route.ts'
-import { AgentTable } from './fleet.ts'
+import { go, pointInTime, route, to } from '../route.ts'
+import { AgentTable } from './agents.ts'
+import { quantityText, describeNodes, latencyText, reportText } from './fleet-model.ts'
 import { InlineCode, useWorstProblem } from './overview.ts'
 import { PeerLine, nodeDisplayName } from './fleet-nodes-panel.ts'
 
@@ -42,6 +43,7 @@ export function NodeScreen(): VNode {
                   </ul>
                 </section>`
               }
+              ${pointInTime() === undefined && html`<${Details} node=${node} status=${view} />`}
               <${Rights} node=${node} />
               <section><${TerminalCommand} argv=${['skein', peer === undefined ? 'status' : 'peers']} /></section>
             </aside>
@@ -55,6 +57,34 @@ function Unknown({ node }: { readonly node: string }): VNode {
     <${Empty} title=${`No known node has the id ${node}`}>
       <a class="link" href=${to(['fleet'])}>All nodes</a>
     <//>`
+}
+
+/** The node's address and version, its link to the node that serves the page, and its replica of the largest space. */
+function Details({ node, status }: { readonly node: string; readonly status: NodeView }): VNode {
+  const { value: replication } = useQuery('replication', {}, { everyMs })
+  const peer = status.peers.find((candidate) => candidate.node === node)
+  const described = replication === undefined ? [] : describeNodes(replication)
+  const { replica, roundTripMs, lacksText } = described.find((candidate) => candidate.node === node) ?? {}
+  const { disk } = status.latency
+  const link = roundTripMs === undefined ? 'open' : `open, round trip ${latencyText(roundTripMs)}`
+  const details = {
+    Address: peer === undefined ? status.addresses.join(', ') : peer.address,
+    Version: (peer ?? status).version,
+    Zone: peer?.zone,
+    Link: peer && (peer.linked ? link : 'none'),
+    'Write to disk':
+      !peer && disk && `median ${latencyText(disk.medianMs)}, from ${quantityText(disk.count, 'sample')}`,
+    Space: replica && replication?.clocks?.space,
+    'Merkle root': replica?.root?.hash,
+    'Lacks changes': replica && lacksText,
+    Reported: peer && replica && reportText(replica),
+  }
+  return html`<section>
+    <h2>Details</h2>
+    <dl class="details">
+      ${Object.entries(details).flatMap(([name, value]) => (value ? [html`<dt>${name}</dt>`, html`<dd>${value}</dd>`] : []))}
+    </dl>
+  </section>`
 }
 
 function AgentsOf({ node, status }: { readonly node: string; readonly status: NodeView }): VNode {

@@ -75,7 +75,7 @@ export function OverviewScreen(): VNode {
       const serving = {
         is: 'run',
         label: `${count(served, 'customer')} with a working agent`,
-        href: to(['fleet']),
+        href: to(['agents']),
       } as const
       const inProgress = [...agents.slice(0, maxRows).map(agentRow), ...(served > 0 ? [serving] : [])]
       return html`${heading}
@@ -159,8 +159,7 @@ export function HealthHeading({
 
 /**
  * Returns the most severe health problem that links to `page`, the page of an agent or a node. Rollout problems are
- * skipped. Although such a problem links to the first agent of the rollout, it is a problem of the plan and not of that
- * agent.
+ * skipped. They link to the first agent of the rollout, but they concern the plan rather than that agent.
  */
 export const useWorstProblem = (page: readonly string[], space?: string): HealthProblem | undefined =>
   useHealth().value?.problems.find(

@@ -33,8 +33,9 @@ interface SpaceMemoryHost {
   /** Scans the entries under a prefix sequentially. */
   entries<T>(prefix: string, read: (entry: StoredEntry) => T): AsyncIterable<T>
   /**
-   * Returns this node's place in the order in which nodes step in if the writer's node fails to compute the embedding
-   * of the memory `key`. 0 means first. The order is determined by rendezvous hashing.
+   * Returns this node's rank as a fallback for computing the embedding of the memory `key`. If the node on which the
+   * memory was written does not compute it, the other nodes take over in rank order, starting with 0. Rendezvous
+   * hashing determines the ranks.
    */
   rank(key: string): number
 }
@@ -57,7 +58,7 @@ export interface MemorySearchResult {
   readonly pendingEmbeddings?: number
 }
 
-/** A record as the index sees it. */
+/** The parts of a memory's record that the index uses. */
 interface Row {
   readonly key: string
   /** Undefined if the record is not a memory, or was removed. */
@@ -158,7 +159,7 @@ export class SpaceMemory {
 
   /** Updates the index for the entries that a delta changed. `isOwn` is true for a delta written on this node. */
   changed(keys: ReadonlySet<string>, isOwn: boolean): void {
-    // A new model invalidates all loaded embeddings.
+    // If the space's embedding model has changed, all loaded embeddings are invalid, so rebuild the index.
     if (keys.has(modelEntry)) this.#loaded = this.#load(isOwn)
     for (const key of keys) {
       this.#changedDuringLoad?.add(key)
@@ -240,14 +241,16 @@ export class SpaceMemory {
     const { embeddings, space } = this.#host
     const spaceModel = this.#model
     if (embeddings === undefined) return {}
-    // The model's error message may quote a memory, so show it only to callers who may read all memories.
+    // If no memory has an embedding yet, report why. The model's last error may quote a memory, so only callers who may
+    // read all memories see that error.
     if (spaceModel === undefined)
       return { fallbackReason: (mayRead === undefined && this.#failure) || 'no memory has an embedding yet' }
     if (spaceModel.model !== embeddings.model)
       return { fallbackReason: modelMismatchText(space.name, spaceModel.model, embeddings.model) }
     try {
-      // Embed the query both with and without the subjects' names, and average the two. All texts about a subject are
-      // close to its name, so only the rest of the query distinguishes them.
+      // Embed the query twice, with and without the names of its subjects, and average the two vectors. This gives more
+      // weight to the rest of the query. The names do little to rank the texts about a subject, because all of those
+      // texts are similar to its name.
       const rest = this.#index.withoutNames(query, mayRead)
       const vector = meanDirection(await embeddings.vectors([...new Set([query, rest])], 'query', this.#abort.signal))
       return vector.length === spaceModel.dimensions
@@ -283,9 +286,9 @@ export class SpaceMemory {
     const hasVector = value !== undefined && vectorField in value
     const model = this.#model?.model
     const isUsed = hasVector && text !== undefined && model !== undefined && model === this.#host.embeddings?.model
-    // Up to version 0.2, each text was embedded with the subject's full name in front. Such legacy embeddings are still
-    // accepted until `switchModel` renews them. Otherwise, old and new nodes would keep overwriting each other's
-    // embeddings.
+    // Up to version 0.2, each text was embedded with the subject's full name in front. Accept such legacy embeddings
+    // until `switchModel` renews them. If this node rejected them, nodes of the old and new versions would keep
+    // overwriting each other's embeddings.
     const legacy = isUsed && this.#model?.isRenewed !== true ? decodeEmbedding(value, model, text) : undefined
     const vector = isUsed ? (decodeEmbedding(value, model, meaning!) ?? legacy) : undefined
     // An embedding from another release of the same model may have different dimensions. Treat it as missing, so that
@@ -323,7 +326,8 @@ export class SpaceMemory {
         this.#batchSize = Math.min(2 * this.#batchSize, limits.embeddingBatch)
       } catch (error) {
         this.#failure = reasonOf(error)
-        // The model may be failing on one of the texts. Smaller batches isolate that text and let the others through.
+        // The request may have failed because of one particular text. Halve the batch size until that text is alone in
+        // its batch, and then postpone it, so that the other texts get their embeddings.
         if (keys.length === 1) this.#postpone(keys)
         this.#batchSize = Math.ceil(keys.length / 2)
         this.#isEmbedding = false
@@ -331,7 +335,7 @@ export class SpaceMemory {
       }
     }
     this.#isEmbedding = false
-    // More keys may have been scheduled meanwhile.
+    // Set the timer for the next embedding that is due. More may have been scheduled while this batch was running.
     const nowMs = monotonicMs()
     let afterMs = checkIntervalMs
     for (const dueMs of this.#due.values()) afterMs = Math.min(afterMs, Math.max(batchDelayMs, dueMs - nowMs))

@@ -72,7 +72,7 @@ export interface FakeStripeState {
   readonly responses: Record<string, { readonly request: string; readonly response: FakeResponse }>
 }
 
-/** Pages are short, so that every client's pagination is exercised. */
+/** The number of objects per page. It is small, so that every client's pagination is exercised. */
 const pageSize = 3
 const monthS = 30 * 86_400
 
@@ -303,8 +303,8 @@ const states =
   /^(all|active|past_due|unpaid|canceled|incomplete|incomplete_expired|trialing|paused|ended|open|complete|expired)$/
 
 /**
- * Creates a subscription through the API, as a shop's backend would. Checkout stores no card on the customer, so this
- * fails for customers who paid there.
+ * Creates a subscription through the API, as a shop's backend would. This fails for a customer who has paid only
+ * through a payment link, because such a payment stores no card on the customer.
  */
 function subscribe(state: FakeStripeState, params: FakeRequest['params']): FakeResponse {
   const { customer: id, 'items[0][price]': price = '' } = params

@@ -29,8 +29,8 @@ export interface CheckerContext {
   plan(at: number, run: () => void): void
   readonly counts: ReadonlyMap<string, number>
   /**
-   * True if a data directory was lost, restored or copied during the run. Guarantees that depend on a single disk then
-   * no longer hold.
+   * True if a data directory was lost, restored or copied during the run. Guarantees that rely on a node's own disk,
+   * such as never overspending a budget, then no longer hold.
    */
   readonly rolledBack: boolean
   readonly healed: boolean

@@ -81,7 +81,7 @@ export const workload: Readonly<Record<string, Generator>> = {
   list: (chance, value) => {
     const { length } = value as readonly unknown[]
     const at = chance.below(length + 1)
-    // Unique values, so that checkers can tell the items apart.
+    // Insert random 32-bit values. They are practically unique, so checkers can tell the list items apart.
     if (at === length || chance.chance(0.5))
       return ['insert', { at, values: repeatAtLeastOnce(chance, 3, () => chance.uint32()) }]
     if (chance.chance(0.5)) return ['remove', { at, count: chance.below(Math.min(3, length - at) + 1) }]
@@ -92,8 +92,8 @@ export const workload: Readonly<Record<string, Generator>> = {
     const origins = Object.keys(rights)
     const amount = chance.pick([1, 2, 5, 30])
     if (origins.length === 0 || chance.chance(0.2)) return ['grant', { amount: 10 * amount }]
-    // Guess an id in the format of real reservation ids. Most guesses name a reservation of another origin, or one that
-    // is already settled.
+    // Make up a reservation id in the real format, for operations that settle or refund a reservation. Most such ids
+    // name a reservation of another origin, or one that is already settled.
     const id = `${chance.pick(origins).slice(16)}-${1 + chance.below(3)}`
     return chance.pick<Step>([
       ['spend', { amount }],

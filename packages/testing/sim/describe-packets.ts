@@ -2,7 +2,7 @@
 import { concatBytes, toHex } from '@skein/core/bytes'
 import { compressedCode, decodePacket } from '@skein/core/internal'
 
-/** An encoded frame whose kind no reader knows, with two fields. */
+/** An encoded frame with two fields, of a kind that no node knows. */
 const unknownFrame = Uint8Array.of(0x93, 0x3e, 0x01, 0xa1, 0x78)
 
 /**

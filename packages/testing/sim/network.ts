@@ -1,8 +1,8 @@
 /**
- * Simulated links between nodes, as dialled by the machine. Each link is an ordered stream in both directions. It can
- * be severed (which loses everything in flight), become a black hole, or be slow. In addition, messages on a live link
- * may be lost, duplicated, delayed, reordered or corrupted. No real stream does that, but a protocol that survives it
- * depends less on its transport.
+ * Simulated network links, which the nodes' state machines dial. Each link is an ordered stream in both directions. It
+ * can be severed (which loses everything in flight), become a black hole, or be slow. In addition, messages on a live
+ * link may be lost, duplicated, delayed, reordered or corrupted. No real stream does that, but a protocol that survives
+ * it depends less on its transport.
  */
 import { prng, type Input, type Prng } from '@skein/core/internal'
 import { describePacket } from './describe-packets.ts'
@@ -13,7 +13,9 @@ type LinkId = Extract<Input, { readonly kind: 'opened' }>['link']
 export interface NetworkHost {
   readonly index: number
   readonly address: string
-  /** Counts the node's process starts: the number of the current run of the process, or 0 while the node is down. */
+  /**
+   * The number of the node's current run, which increases each time its process starts. It is 0 while the node is down.
+   */
   readonly nodeRun: number
   /** True while the host has no power. The other ends of its links are then not notified that it is gone. */
   readonly silent: boolean
@@ -137,7 +139,8 @@ export class SimNetwork {
   }
 
   /**
-   * When all messages sent so far will have arrived. Messages already queued on a slow link stay slow after healing.
+   * The time by which all messages sent so far will have arrived. This can be well after the faults have healed,
+   * because messages that were queued on a slow link keep their delay.
    */
   get quietAt(): number {
     const ends = this.#links.flatMap((links) => [...links.values()])
@@ -328,7 +331,7 @@ export class SimNetwork {
     if (end.closed) return
     const silent = this.#blocked(other.party.index, party.index) || other.mute
     const atMs = this.#context.now + (silent ? ackTimeoutMs : this.#latency(other.party, party))
-    // Messages that were sent before the close arrive first.
+    // Deliver the close no earlier than the last message that was sent before it.
     this.#context.plan(Math.max(atMs, other.arrivesAt), () => this.#notifyClosed(end))
   }
 

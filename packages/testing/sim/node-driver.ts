@@ -111,9 +111,9 @@ export class Host implements NetworkHost {
   #queue: Input[] = []
   #runs = 0
   /**
-   * The number of power failures so far. A restarted node compares its `continuity` value with that of its previous
-   * run, to tell whether its directory may have been restored. A real host loses this evidence in a power failure, so
-   * the simulator includes this count in the value.
+   * The number of power failures so far. It is part of the `continuity` value that a restarted node compares with its
+   * previous run's, to tell whether its directory may have been restored. A real host loses that evidence in a power
+   * failure. Including this count makes the simulated value change after a power failure too.
    */
   #powerCuts = 0
   #writing = false
@@ -263,8 +263,8 @@ export class Host implements NetworkHost {
   /** Terminates the process immediately. With `power`, the whole host goes down and unsynced data is lost. */
   crash(how: 'kill' | 'power'): void {
     const run = this.current
-    // Mark the host as powerless. Among other things, this discards a batch that was still in flight when the process
-    // died.
+    // Mark the host as powerless. Its peers are then not told that its links have closed, and a batch that was still
+    // being written is discarded.
     if (how === 'power') {
       this.silent = true
       this.#powerCuts++
@@ -273,7 +273,8 @@ export class Host implements NetworkHost {
       const before = this.disk.reach
       const lost = this.disk.powerCut(this.#chance)
       if (lost > 0) this.#context.count('disk: unsynced batches lost')
-      // With durability `disk`, the lost batches were never acknowledged, so only a loss under `os` is reported.
+      // Report the loss only under durability `os`. Under `disk`, the unsynced batches had not been acknowledged yet,
+      // so losing them breaks no promise.
       if (lost > 0 && this.durability === 'os') this.#context.diskLost(this, before, 'power cut')
     }
     if (run === undefined) return
@@ -389,8 +390,9 @@ export class Host implements NetworkHost {
     const run = this.current
     if (run === undefined || this.#context.now < this.frozenUntil) return
     this.#guarded(() => run.machine.replica.deleteSpace(name))
-    // Cover both ways in which peers learn of a deletion. Nodes with an even index recreate the space, so peers see its
-    // next generation. The other nodes do not reuse the name, so peers are told of the deletion by name.
+    // Recreate the deleted space on nodes with an even index only, to cover both ways in which peers learn of a
+    // deletion. If the space is recreated, peers see its next generation. If it is not, peers are told of the deletion
+    // by name.
     if (this.index % 2 === 0) this.open(name)
     else this.wrote()
   }
@@ -454,14 +456,16 @@ export class Host implements NetworkHost {
 
   /**
    * Performs the conflict work that the state machine requests, as the real driver does. For `rescan`, it scans the
-   * space's stored rows. For a notification job, it sends the notification once the node's claim on the job is on disk.
+   * space's stored rows. For a notification job, it sends the notification once the node's record of having claimed the
+   * job is on disk.
    */
   #conflictWork(run: NodeRun, event: ConflictWorkEvent): void {
     const jobs = run.machine.conflicts?.jobs
     if (jobs === undefined) return
     if (event.kind === 'rescan') {
       const { space } = event
-      // A snapshot's cells appear in the entries only after the whole snapshot has been applied.
+      // If a snapshot is being merged into the space, postpone the scan. The snapshot's cells appear in the entries
+      // only after the whole snapshot has been applied.
       if (space.snapshotMerge !== undefined) {
         const again = (): void => (this.current === run && !space.deleted ? this.#conflictWork(run, event) : undefined)
         return this.#context.plan(this.#context.now + 1, again)
@@ -500,12 +504,12 @@ export class Host implements NetworkHost {
     const scan = this.#scans.get(number)
     if (scan === undefined)
       return this.#context.violate('contract', `node ${this.index} requested a page of an unknown scan`)
-    // Requesting a page during a read violates the driver's contract, because the real driver would read the same page
-    // twice and miss the next one.
+    // The state machine must not request a page while the previous page is still being read. The real driver would then
+    // read the same page twice and miss the next one.
     if (scan.isReading)
       return this.#context.violate('contract', `node ${this.index} requested a page while another is being read`)
     scan.isReading = true
-    // Unlike a write, a read does not take the time of a disk sync.
+    // A read takes only 1 ms, plus any slow-disk delay. Unlike a write, it does not wait for a disk sync.
     this.#context.plan(this.#context.now + 1 + this.#slowMs, () => {
       if (this.current !== run || this.#scans.get(number) !== scan) return
       scan.isReading = false
@@ -569,7 +573,8 @@ export class Host implements NetworkHost {
     const context = this.#context
     context.plan(context.now + this.#diskMs(), () => {
       if (this.current !== run) {
-        // The batch was in flight when the process died, so it may or may not have been written.
+        // The process died while this batch was being written. Apply the batch with a probability of one half, but only
+        // if the host still has power, has not restarted, and has the same data directory.
         const isNext = this.current === undefined && run.number === this.#runs && directory === this.disk.directory
         if (isNext && !this.silent && this.#chance.chance(0.5)) {
           context.count('disk: a batch outlived its process')

@@ -74,7 +74,8 @@ export interface SimOptions {
 }
 
 const documents = types.filter((type) => type.isDocument === true).map(({ name }) => name)
-const cheapTypes = types.map(({ name }) => name).filter((name) => !documents.includes(name))
+/** All types except the documents, whose libraries are slow. */
+export const cheapTypes: readonly string[] = types.map(({ name }) => name).filter((name) => !documents.includes(name))
 
 /** Returns a value between `-max` and `max` with a log-uniform magnitude, so usually a small one. */
 function signedMagnitude(chance: Prng, max: number): number {
@@ -140,7 +141,8 @@ export function randomOptions(seed: number, corruptionRate: number = 0): SimOpti
     cacheBytes: chance.pick([2_000, 20_000, 1_000_000]),
     syncLimits: chance.chance(0.5) ? {} : drawBounds(chance),
     durability: all.map(() => (chance.chance(0.75) ? 'disk' : 'os')),
-    // Nodes reject each other if their clocks differ by more than a minute.
+    // Most runs keep the clocks within 20 s of the true time, because nodes reject each other if their clocks differ by
+    // more than a minute. A tenth of the clocks may be off by up to an hour.
     skewMs: all.map(() => signedMagnitude(chance, chance.chance(0.9) ? chance.pick([200, 20_000]) : 3_600_000)),
     driftPpm: all.map(() => (chance.chance(0.8) ? 0 : signedMagnitude(chance, 1000))),
     latencyMs: isRough ? [20, 400] : [1, chance.pick([1, 5, 60])],
@@ -179,9 +181,9 @@ function drawLost(chance: Prng, nodes: number, holders: readonly (readonly numbe
 }
 
 /**
- * Returns the log retention for a run. A run that clones a running node always gets long retention, because the clone
- * causes a fork, and nodes need the log to detect a fork reliably. Once every log has pruned the start of the fork,
- * they detect it only where their cells differ. See the section "Open" in docs/internals/decisions/sync.md.
+ * Returns the log retention for a run. A run that clones a running node always gets long retention. The clone causes a
+ * fork, and nodes need the log to detect a fork reliably. Once every log has pruned the start of the fork, nodes detect
+ * the fork only where their cells differ. See the section "Open" in docs/internals/decisions/sync.md.
  */
 function retentionFor(isCloned: boolean, retention: SimOptions['retention']): SimOptions['retention'] {
   return isCloned ? { retentionMs: 86_400_000, retentionBytes: 64 << 20 } : retention
@@ -221,10 +223,12 @@ function drawBounds(chance: Prng): Partial<SyncLimits> {
  */
 export function generateScenario(seed: number, corruptionRate: number = 0): Scenario {
   const options = randomOptions(seed, corruptionRate)
-  return { options, actions: actionsOf(options, prng(seed).fork(1)) }
+  return { options, actions: generateActions(options) }
 }
 
-function actionsOf(options: SimOptions, chance: Prng): Action[] {
+/** Draws the writes and faults that the options call for. */
+export function generateActions(options: SimOptions): Action[] {
+  const chance = prng(options.seed).fork(1)
   const { holders, faultsMs, faults } = options
   const actions: Action[] = []
   const writes = chance.fork(1)
@@ -256,8 +260,8 @@ function presenceActions({ holders, faultsMs, faults }: SimOptions, chance: Prng
   return Array.from({ length: 5 + chance.below(40) }, () => {
     const space = chance.below(holders.length)
     const node = chance.pick(holders[space] as readonly number[])
-    // Twins (a running node and its clone) may publish different presence values for one agent under the same version.
-    // The values differ until their TTL expires, so keep it short.
+    // Use a short TTL if the run has twins (a running node and its clone). Twins may publish different presence values
+    // for one agent under the same version, and nodes then disagree until those values expire.
     const maxTtlMs = faults.twin > 0 ? 30_000 : 900_000
     const ttlMs = chance.chance(0.2) ? 0 : 1 + chance.below(chance.chance(0.5) ? 5_000 : maxTtlMs)
     const agent = chance.pick(['ann', 'bob', 'cyd'])

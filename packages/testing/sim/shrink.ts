@@ -6,6 +6,7 @@
 import type { SimOptions } from './random-options.ts'
 import type { Violation } from './checker-interface.ts'
 import type { Action, Scenario } from './scenario.ts'
+import { completeScenario, type ScenarioSpec } from './scenario-defaults.ts'
 import { runScenario, type Outcome, type RunSettings } from './simulation.ts'
 
 export interface ShrinkResult {
@@ -17,7 +18,8 @@ export interface ShrinkResult {
 const maxRuns = 600
 const maxEvents = 20_000_000
 
-export function shrink(scenario: Scenario, rule: string, settings: RunSettings = {}): ShrinkResult {
+export function shrink(failing: Scenario | ScenarioSpec, rule: string, settings: RunSettings = {}): ShrinkResult {
+  const scenario = completeScenario(failing)
   let runs = 0
   let events = 0
   let best = scenario

@@ -36,6 +36,7 @@ import { SimNetwork } from './network.ts'
 import type { SimOptions } from './random-options.ts'
 import type { Program } from './program-interface.ts'
 import { describe, type Action, type ActionOf, type Scenario } from './scenario.ts'
+import { completeScenario, type ScenarioSpec } from './scenario-defaults.ts'
 import { makeWrite, workloadFunctions } from './workload.ts'
 
 /** How long a healed fleet may take to converge: redialling, rejoining, and about log2(nodes) rounds of gossip. */
@@ -44,8 +45,9 @@ export function convergenceMs(nodes: number): number {
 }
 
 /**
- * The storage tables from which the `vanish` fault may delete a row: those in which a replica can detect the loss. The
- * table of writers (origins) is excluded, because losing one of its rows would shorten the version vector undetectably.
+ * The storage tables from which the `vanish` fault may delete a row. Only tables in which a replica can detect the loss
+ * are included. The table of origins (`table.writer`) is excluded, because losing one of its rows would remove an
+ * origin from the version vector without any trace.
  */
 const detectableLossTables = tablesOfSpace.filter((tableId) => tableId !== table.writer)
 const bytesPerCell = 100
@@ -191,8 +193,8 @@ export class Simulation implements CheckerContext {
     this.plan(this.now, () => {
       for (const host of this.hosts) {
         host.heal()
-        // A node's state machine waits until the clock reaches the latest time that it has seen. If healing has set the
-        // clock far back, restart the node, as an operator would.
+        // Restart a node whose clock healing has set far back, as an operator would. Without a restart, its state
+        // machine would wait until the clock caught up with the latest time that it had seen.
         if (host.up && (this.options.restartAll || host.wentBack)) this.#restart(host, false)
         else host.start()
       }
@@ -246,7 +248,8 @@ export class Simulation implements CheckerContext {
       const sides = this.hosts.map(({ index }) => (index === node ? 0 : 1))
       const always = { at: this.now, chance: 0, forMs: Infinity, how: 'blackhole', oneWay: true, flapMs: 0 } as const
       this.network.partition({ kind: 'partition', sides, ...always })
-      // Writes that no other disk holds are lost with the node.
+      // Tell the ledger that this node's disk is lost. Acknowledged writes that no other disk holds are then no longer
+      // required to survive.
       const others = this.#survivors.map(({ disk }) => disk.durableReach)
       this.ledger.diskLost(host.disk.reach, new Map(), others)
       this.ledger.nodeLost(node)
@@ -328,7 +331,8 @@ export class Simulation implements CheckerContext {
     }
     for (const name of this.spaceNames) {
       const [first, ...others] = this.holders(name)
-      // A space without writes only exists on nodes that have opened it.
+      // Skip a space that has no writes. It exists only on the nodes that have opened it, so there is nothing to
+      // compare.
       if (this.holders(name).every(({ replica }) => (replica?.find(name)?.vector.size ?? 0) === 0)) continue
       const reference = first?.replica?.find(name)
       if (first === undefined || reference === undefined) return `node ${first?.index} has no ${name}`
@@ -459,8 +463,9 @@ export class Simulation implements CheckerContext {
     const name = this.spaceName(index)
     const space = host.replica?.find(name)
     if (space === undefined || this.now < host.frozenUntil) return
-    // Delete the space only if all its replicas know each other as members of this space. Otherwise some nodes may have
-    // created a space of the same name independently, which the deletion would not reach. That case is not tested here.
+    // Delete the space only if this node and every other replica know of each other as replicas of it. Otherwise some
+    // nodes may have independently created a space of the same name, which the deletion would not reach. That case is
+    // not tested here.
     const others = this.hosts.filter(
       (other, at) => other !== host && this.#scenario.options.holders[index]?.includes(at) === true,
     )
@@ -498,14 +503,14 @@ export class Simulation implements CheckerContext {
     if (source !== undefined && (source.disk.size === 0 || source.disk.corrupt)) return
     host.crash('kill')
     if (source !== undefined) {
-      // A node that starts from the copied directory may mistake the original node's escrow rights for those of its own
-      // earlier run, and spend them again.
+      // Tell the checkers that budgets may be overspent from now on. A node that starts from the copied directory may
+      // take the original node's escrow rights for its own, and spend them a second time.
       this.rolledBack = true
       host.disk.copyOf(source.disk)
     } else if (action.kind === 'wipe') host.disk.wipe()
     else if (host.disk.restore()) {
-      // If the restored node is isolated, it takes over the escrow rights of its earlier run without knowing what that
-      // run spent after the backup.
+      // Tell the checkers that budgets may be overspent from now on. If the restored node is isolated, it takes over
+      // the escrow rights of its earlier run without knowing what that run spent after the backup.
       this.rolledBack = true
     } else this.count('fault: there was no backup')
     this.diskLost(host, before, action.kind)
@@ -576,7 +581,8 @@ export class Simulation implements CheckerContext {
   }
 
   opened(host: Host, run: NodeRun): void {
-    // The operator adds a node to the roster once it exists, and removes one that was wiped.
+    // Update every node's roster, as an operator would: a node is added once it exists, and removed once it has been
+    // wiped.
     for (const other of this.hosts)
       if (other.replica !== undefined) other.replica.frontier.roster = this.rosterOf(other)
     this.#mix(host.index, run.number)
@@ -662,6 +668,7 @@ export class Simulation implements CheckerContext {
   }
 }
 
-export function runScenario(scenario: Scenario, settings: RunSettings = {}): Outcome {
-  return new Simulation(scenario, settings).run()
+/** Runs a generated scenario, or one that is written by hand, such as `{ nodes: 3 }`. */
+export function runScenario(scenario: Scenario | ScenarioSpec, settings: RunSettings = {}): Outcome {
+  return new Simulation(completeScenario(scenario), settings).run()
 }

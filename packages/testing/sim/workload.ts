@@ -37,7 +37,8 @@ interface IssuedFence {
   readonly fence: number
   /**
    * The value that `fence` must exceed. If another agent held the claim before, this is that agent's fencing token. If
-   * the same agent held it, this is one less than its token, because an agent may keep its token.
+   * the same agent held it, this is the agent's previous token minus one, because an agent may keep its token when it
+   * acquires the claim again.
    */
   readonly above: number
 }

@@ -12,7 +12,10 @@ const defaultRegistry = 'https://index.docker.io/v1/'
 /** Minimum interval between progress reports. Untuned. */
 const progressIntervalMs = 1_000
 
-/** Returns the query of `POST /images/create`. Without a tag, Docker would pull all tags. */
+/**
+ * Returns the query string for `POST /images/create`. It always names a tag, because Docker would otherwise pull every
+ * tag of the image.
+ */
 export function pullQuery(image: string): string {
   const [, name = image, tag = 'latest'] = /^(.+):([^/:@]+)$/.exec(image) ?? []
   return new URLSearchParams(image.includes('@') ? { fromImage: image } : { fromImage: name, tag }).toString()

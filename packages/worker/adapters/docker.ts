@@ -41,7 +41,7 @@ interface ContainerBody {
  * version, the adapter switches to the version that the engine offers.
  */
 const defaultApiVersion = '1.44'
-/** Docker backs off for up to a minute before restarting a container that keeps exiting. */
+/** The longest time that Docker waits before it restarts a container that keeps exiting. */
 const maxRestartBackoffMs = 60_000
 
 /** A container, as the Engine API describes it on inspection. */
@@ -167,7 +167,8 @@ export function docker(options: DockerOptions = {}): Required<Omit<ResourceAdapt
     const { [`${label}.fields`]: fields, [`${label}.image`]: image = actualImage } = labels ?? {}
     return {
       ...relevantFields(fields === undefined ? {} : (JSON.parse(fields) as Fields)),
-      // The container may have been recreated out of band with the old labels and another image.
+      // Report the image that the container really uses if it differs from the image in the labels. Another tool may
+      // have recreated the container with the old labels and a new image.
       ...((fields === undefined || image !== actualImage) && { image: actualImage }),
     }
   }
@@ -177,8 +178,8 @@ export function docker(options: DockerOptions = {}): Required<Omit<ResourceAdapt
     const name = Names.find((candidate) => candidate.lastIndexOf('/') === 0)?.slice(1) ?? Id
     const hasQuarantineName = isInQuarantine(name)
     if (stoppedStates.includes(State) && !hasQuarantineName) return undefined
-    // The listing is not always enough. Only inspecting the container reveals whether a recently started container is
-    // crash-looping, or the original name of an image that has lost its tag.
+    // Decide whether the container must be inspected, because the listing lacks two facts: whether a recently started
+    // container is crash-looping, and the original name of an image that has lost its tag.
     const upMs = parseUptimeMs(Status)
     const isConclusive = State === 'running' && upMs > maxRestartBackoffMs && Labels[`${label}.image`] === Image
     const details = isConclusive ? undefined : await inspect(Id, signal)
@@ -202,12 +203,18 @@ export function docker(options: DockerOptions = {}): Required<Omit<ResourceAdapt
     }
   }
 
-  /** Returns the fields that apply to a container. */
+  /**
+   * Selects the desired fields that are compared with a container: the runtime fields, or with the `container` option
+   * all fields except `problem`.
+   */
   function relevantFields({ problem: _problem, ...fields }: Fields): Fields {
     return { ...(container !== undefined && fields), ...pickRuntimeFields(fields) }
   }
 
-  /** Creates the container unless an earlier call has. The name serves as the idempotency key. */
+  /**
+   * Creates the container, unless an earlier call has already created it. The container's name is unique, so it serves
+   * as the idempotency key.
+   */
   async function createContainer(name: string, desiredId: string, fields: Fields, signal: AbortSignal): Promise<void> {
     const runtime = parseRuntime(fields)
     const { image, command, memory, cpus, volume } = runtime
@@ -233,7 +240,7 @@ export function docker(options: DockerOptions = {}): Required<Omit<ResourceAdapt
         ...(memory !== undefined && { Memory: memory }),
         ...(cpus !== undefined && { NanoCpus: Math.round(cpus * 1e9) }),
         ...(volume !== undefined && { Mounts }),
-        // Docker rejects a restart policy together with `AutoRemove`.
+        // Set a restart policy unless `AutoRemove` is set, because Docker rejects that combination.
         ...(HostConfig?.['AutoRemove'] !== true && { RestartPolicy: { Name: 'unless-stopped' } }),
         ...HostConfig,
       },
@@ -274,7 +281,8 @@ export function docker(options: DockerOptions = {}): Required<Omit<ResourceAdapt
         !created.State.Running &&
         !isDeepStrictEqual(fieldsOf(created.Config.Labels, created.Config.Image), relevantFields(fields))
       ) {
-        // The container is stopped, and the desired state has changed since it was created.
+        // The existing container is stopped and was created from an older desired state, so replace it instead of
+        // starting it.
         await remove(name, signal)
         await createContainer(name, desiredId, fields, signal)
       }
@@ -294,8 +302,9 @@ export function docker(options: DockerOptions = {}): Required<Omit<ResourceAdapt
     remove: ({ id }, { signal }) => remove(id, signal),
     restart: ({ id }, { signal }) => engine.call('POST', `containers/${id}/restart`, { signal }),
     /**
-     * Stops the container and records the quarantine in its name, because labels are immutable. The rename comes first:
-     * `list` omits a stopped container that has its ordinary name, so the container would appear to be gone.
+     * Stops the container, and marks it as quarantined by renaming it, because Docker cannot change labels. The
+     * container is renamed before it is stopped. `list` omits a stopped container that still has its ordinary name, so
+     * in the opposite order the container would briefly appear to be gone.
      */
     async quarantine({ id }, { signal }) {
       const details = await inspect(id, signal)

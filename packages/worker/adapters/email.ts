@@ -38,7 +38,8 @@ export function resend({ key, from, url = 'https://api.resend.com' }: ResendOpti
     const json = { from, ...letter, ...(files.length > 0 && { attachments: files }) }
     const call = { method: 'POST', url: new URL('/emails', url), headers, json, signal, isIdempotent: true } as const
     return callJson('Resend', call).catch((error: Error) => {
-      // Other errors, such as a rejected key, are not specific to this email.
+      // Status 400 or 422 means that this email is invalid, so it is not retried. Other errors, such as a rejected API
+      // key, may be fixed later.
       throw /: 4(?:00|22) /.test(error.message) ? new RejectedError(error.message, { nonRetryable: true }) : error
     }) as Promise<{ readonly id: string }>
   }

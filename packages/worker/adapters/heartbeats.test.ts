@@ -97,3 +97,9 @@ test('a suspended process is restarted, and one that sends heartbeats is not', a
     }
   }
 })
+
+test('the wrapper keeps the settings of the adapter', async () => {
+  await using node = await openNodeWithPlugins({ memory: true })
+  const settings = { match: 'email', visibilityDelayMs: 5 }
+  expect(withHeartbeats(Object.assign(new Host(), settings), { space: node.space('fleet') })).toMatchObject(settings)
+})

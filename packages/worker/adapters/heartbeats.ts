@@ -1,6 +1,6 @@
 /**
- * Decorates an adapter with the liveness of the agents behind its resources, as known from a space. See
- * docs/reference/adapters.md#agents-that-hang.
+ * Wraps an adapter so that each resource also reports whether the agent that runs in it is alive, according to the
+ * agent's presence and tasks. See docs/reference/adapters.md#agents-that-hang.
  */
 import { checkOptions } from '@skein/core/util'
 import type { ObservedResource } from '@skein/core/tasks'
@@ -38,6 +38,7 @@ export function withHeartbeats(adapter: ResourceAdapter, options: HeartbeatOptio
   return {
     ...Object.fromEntries(supported.map((method) => [method, adapter[method]?.bind(adapter)])),
     ...(adapter.visibilityDelayMs !== undefined && { visibilityDelayMs: adapter.visibilityDelayMs }),
+    ...(adapter.match !== undefined && { match: adapter.match }),
     async *list(listOptions) {
       const resources: ObservedResource[] = []
       for await (const resource of adapter.list(listOptions)) resources.push(resource)

@@ -38,7 +38,7 @@ async function runPs(): Promise<HostProcesses> {
   const processes = new Map<number, HostProcess>()
   for (const line of text.split('\n')) {
     const [, pid, parent, state = '', started, commandLine = ''] = row.exec(line) ?? []
-    // A zombie has exited, and only waits to be reaped.
+    // Skip zombie processes (state `Z`). They have already exited, and only wait to be reaped.
     if (pid === undefined || state.startsWith('Z')) continue
     const startedMs = Date.parse(`${started} UTC`)
     processes.set(Number(pid), { pid: Number(pid), parent: Number(parent), startedMs, commandLine })

@@ -6,7 +6,10 @@ import { parseErrorBody } from './provider-http.ts'
 import { observeEach } from './observe-each.ts'
 
 export interface KeyState {
-  /** `limited`: rate-limited or out of credit. `refused`: the key is unknown to the provider, or revoked. */
+  /**
+   * The key's state. `limited` means that it is rate-limited or out of credit. `refused` means that the provider does
+   * not know the key, or has revoked it.
+   */
   readonly state: 'usable' | 'limited' | 'refused'
   /** For `limited`: when the key becomes usable again, if the provider reports it. */
   readonly until?: Date
@@ -63,7 +66,8 @@ export function keys(options: KeysOptions): ResourceAdapter {
         const signal = AbortSignal.any([listOptions.signal, AbortSignal.timeout(probeTimeoutMs)])
         const isFailing = ((await errorsOf?.(name)) ?? 0) >= errorThreshold
         const { state, until }: KeyState = isFailing ? { state: 'limited' } : await probe(key, signal)
-        // Round up to whole minutes. Otherwise each observation would see a different time and record it.
+        // Round the end of the rate limit up to a whole minute. The exact time varies between observations, and each
+        // variation would be recorded as a change.
         const end = until && new Date(Math.ceil(until.getTime() / minuteMs) * minuteMs).toISOString()
         return { id: name, desiredId: name, fields: { state, until: end ?? null } }
       }),
@@ -73,16 +77,16 @@ export function keys(options: KeysOptions): ResourceAdapter {
 export interface KeyPoolOptions extends KeysOptions {
   readonly pool: string
   /**
-   * Several models, instead of `model`. The resource then has the field `models`, which maps each model to a usable
-   * key, if it has one.
+   * Several models to probe, instead of the single `model`. The pool's resource then has the field `models`, which maps
+   * each model to a usable API key. Models without a usable key are omitted.
    */
   readonly models?: readonly string[]
 }
 
 /**
- * Creates an adapter that picks the first usable API key of a pool. It lists a single resource, whose id is `pool` and
- * whose field `key` names that key. If a reconciler copies this field to a record or a table, the copy fails over to
- * the next key, and fails back when the earlier key recovers.
+ * Creates an adapter that picks the first usable API key of a pool. The adapter lists a single resource. The resource's
+ * id is the value of `pool`, and its field `key` names the chosen key. A reconciler can copy that field to a record or
+ * a table. The copy then switches to the next key when a key fails, and switches back when the key recovers.
  */
 export function keyPool({ pool, models, ...options }: KeyPoolOptions): ResourceAdapter {
   const adapters = (models ?? ['']).map(
@@ -121,7 +125,7 @@ async function probeWithOneToken({ url, model, key, signal }: ProbeRequest): Pro
   const body = await response.text()
   if (response.ok) return { state: 'usable' }
   if (status === 401 || status === 403) return { state: 'refused' }
-  // Some providers respond with 402 when the credit is used up.
+  // Treat 402 like 429, because some providers respond with 402 when the credit is used up.
   if (status !== 402 && status !== 429)
     throw new Error(`the provider responded with ${status}: ${parseErrorBody(body).message}`)
   const waitMs = 1_000 * Number(headers.get('retry-after') ?? 0)

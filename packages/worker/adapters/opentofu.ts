@@ -21,7 +21,10 @@ export interface InfrastructureState {
   /** The OpenTofu state file, which contains secrets. */
   readonly state: string
   readonly variables: Fields
-  /** Set while an `apply` has started but not finished, so there may be resources that the state does not list. */
+  /**
+   * Set while an `apply` has started but not finished. During that time, the cloud may hold resources that the OpenTofu
+   * state does not list yet.
+   */
   readonly begun?: 'create' | 'update' | null
   readonly planned?: PlanResult
 }
@@ -57,7 +60,7 @@ interface PlanResult {
   readonly of: string
   /** The pending changes, such as `update of aws_instance.machine`. */
   readonly due: string | null
-  /** A description of what would be destroyed. */
+  /** Describes the data that applying the plan would destroy, if any. */
   readonly loss?: string
 }
 
@@ -122,8 +125,8 @@ class OpenTofu implements ResourceAdapter {
     const ids = listOptions.only === undefined ? [...states.ids()] : [listOptions.only.desiredId]
     for (const id of ids.sort((a, b) => (this.#planStartedMs.get(a) ?? 0) - (this.#planStartedMs.get(b) ?? 0))) {
       const state = await states.read(id)
-      // Omit a desired resource whose first `apply` never finished. The reconciler then sees it as missing, and repeats
-      // `create` until the `apply` completes.
+      // Omit a desired resource whose first `apply` never finished. The reconciler then sees the resource as missing,
+      // and calls `create` again until an `apply` completes.
       if (state !== undefined && (state.begun !== 'create' || wanted?.(id) === undefined)) stored[id] = state
     }
     const untilMs = Date.now() + planBudgetMs
@@ -156,8 +159,9 @@ class OpenTofu implements ResourceAdapter {
     const { states } = this.#options
     const stored = await this.#recoverState(id, signal)
     if (stored === undefined) return
-    // An interrupted `apply` may have created resources that the state does not list, and `destroy` would miss them.
-    // Apply again first, so that the module imports them by their tags.
+    // If an `apply` was interrupted, run it again before destroying. It may have created resources that the OpenTofu
+    // state does not list, which `destroy` would miss. The new `apply` finds those resources by their tags and imports
+    // them.
     if (stored.begun) {
       await this.#plan(this.#folderOf(id), id, stored, signal)
       await this.#apply(id, stored, signal)
@@ -172,16 +176,16 @@ class OpenTofu implements ResourceAdapter {
   async #change(id: string, fields: Fields, signal: AbortSignal, approvedLoss?: string): Promise<void> {
     const { states } = this.#options
     const stored = await this.#recoverState(id, signal)
-    // Include all desired variables, not only the changed `fields`. A newly added variable has no previous value, so it
-    // is never reported as a difference.
+    // Pass all desired variables to OpenTofu, not only the changed `fields`. A newly added variable is never in
+    // `fields`, because it has no observed value to differ from.
     const { due: _, ...variables } = { ...stored?.variables, ...this.#options.desired?.(id), ...fields }
     const begun = stored === undefined ? 'create' : (stored.begun ?? 'update')
     const next = { state: '', ...stored, variables, begun }
     const { loss } = await this.#plan(this.#folderOf(id), id, next, signal)
     if (loss !== undefined && loss !== approvedLoss) {
-      // The plan would destroy data without approval, so do not apply it. Instead, make the reconciler escalate the
-      // potential loss, which requires `list` to report the resource. `list` omits a resource whose creation is
-      // unfinished, so clear `begun` in that case.
+      // The plan would destroy data and no operator has approved that, so do not apply it. The reconciler will escalate
+      // the loss, but only if `list` reports this resource. `list` skips resources with `begun: 'create'`, so clear
+      // that marker.
       if (begun === 'create') await states.write(id, { ...next, begun: null })
       return
     }
@@ -202,8 +206,8 @@ class OpenTofu implements ResourceAdapter {
   }
 
   /**
-   * Returns the stored state, updated with any newer state that a local OpenTofu process left behind. Waits for that
-   * process first, since it keeps running if Skein is killed.
+   * Returns the stored OpenTofu state, updated with any newer state file that a local `tofu` process has left behind.
+   * If that process is still running, waits for it first. A `tofu` process keeps running when Skein is killed.
    */
   async #recoverState(id: string, signal: AbortSignal): Promise<InfrastructureState | undefined> {
     const { states } = this.#options
@@ -230,7 +234,7 @@ class OpenTofu implements ResourceAdapter {
       try {
         return { of: digest, ...(await this.#plan(folder, id, target, signal, ['-lock=false'])) }
       } finally {
-        // The directory contains secrets.
+        // Always delete the working directory, because it contains secrets.
         await rm(folder, { recursive: true, force: true })
       }
     })
@@ -260,7 +264,8 @@ class OpenTofu implements ResourceAdapter {
       ['plan', `-var-file=${file}`, `-out=${join(folder, 'plan')}`, ...extraArgs],
       signal,
     )
-    // Ignore `resource_drift`, which also includes resources that the provider merely describes differently.
+    // Count only `planned_change` messages. `resource_drift` messages are ignored, because they also appear when a
+    // provider merely describes an unchanged resource differently.
     const changes = lines.flatMap(({ type, change }) =>
       type === 'planned_change' && change !== undefined ? [change] : [],
     )
@@ -295,7 +300,8 @@ class OpenTofu implements ResourceAdapter {
     signal.throwIfAborted()
     const state = subcommand === 'init' ? [] : [`-state=${join(folder, 'state')}`]
     const argv = [`-chdir=${this.#module}`, subcommand, '-json', '-input=false', ...state, ...args]
-    // Log to a file. With a pipe, `tofu` would die with this process, before it writes its state at the end.
+    // Send the output of `tofu` to a file instead of a pipe. If Skein died, a broken pipe would kill `tofu` before it
+    // had written its state file.
     const log = await open(join(folder, 'log'), 'w')
     try {
       const child = spawn('tofu', argv, { env: this.#env, detached: true, stdio: ['ignore', log.fd, log.fd] })
@@ -304,7 +310,8 @@ class OpenTofu implements ResourceAdapter {
         const { pid } = child
         if (pid === undefined) return
         child.kill('SIGINT')
-        // `tofu` waits for its providers, which may hang.
+        // If `tofu` does not exit after SIGINT, kill its process group. `tofu` waits for its providers before it exits,
+        // and a provider may hang.
         killing = setTimeout(() => process.kill(-pid, 'SIGKILL'), subcommand === 'apply' ? applyGraceMs : pollMs)
       }
       signal.addEventListener('abort', stop, { once: true })
@@ -345,7 +352,8 @@ function serialOf(state: string): number {
   try {
     return (JSON.parse(state) as { readonly serial: number }).serial
   } catch {
-    // A killed process leaves an empty file.
+    // The state file is not valid JSON, for example because a killed `tofu` left it empty. Rank it below every valid
+    // state.
     return -1
   }
 }

@@ -26,7 +26,8 @@ export function byCommand(): ProcessManager {
       const matches = [...all.values()].flatMap((process) => {
         const name = nameOf(process)
         const parent = all.get(process.parent)
-        // A shell and the program that it runs both match the name. List only the parent.
+        // If a program was started through a shell, both command lines match the name. List only the parent process, so
+        // that the program is not counted twice.
         const isChild = parent !== undefined && nameOf(parent) === name
         return name === undefined || isChild ? [] : [{ name, pid: process.pid }]
       })
@@ -95,7 +96,7 @@ async function spawnDetached(name: string, [file = '', ...args]: readonly string
 async function terminate(pid: number, signal: AbortSignal): Promise<void> {
   for (const kill of ['SIGTERM', 'SIGKILL'] as const) {
     sendSignal(pid, kill)
-    // A suspended process receives the signal only once it is resumed.
+    // Also send SIGCONT, because a suspended process does not handle SIGTERM until it is resumed.
     sendSignal(pid, 'SIGCONT')
     for (let waitedMs = 0; waitedMs < stopTimeoutMs; waitedMs += pollMs) {
       if (!(await hostProcesses(signal)).has(pid)) return
@@ -106,8 +107,8 @@ async function terminate(pid: number, signal: AbortSignal): Promise<void> {
 }
 
 /**
- * Signals the process group if the process leads one, to include its children, and otherwise the process alone. PID 1
- * is never used as a group, because -1 addresses all processes.
+ * Sends a signal to the process group that `pid` leads, so that child processes receive it too. If `pid` leads no
+ * group, signals only that process. PID 1 is never signalled as a group, because `kill(-1)` addresses all processes.
  */
 function sendSignal(pid: number, kill: NodeJS.Signals): void {
   for (const to of pid > 1 ? [-pid, pid] : [pid]) {

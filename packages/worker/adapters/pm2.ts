@@ -11,7 +11,10 @@ interface Pm2Process {
 
 export function byPm2(call: readonly string[] = ['pm2']): ProcessManager {
   let daemon: Promise<unknown> | undefined
-  /** Runs a PM2 command. Starts the daemon first, because if two calls race while it is down, one of them hangs. */
+  /**
+   * Runs a PM2 command. The PM2 daemon is started first, because if two commands run concurrently while the daemon is
+   * down, one of them hangs.
+   */
   const run = async (args: readonly string[], signal: AbortSignal, before: readonly string[] = []): Promise<string> => {
     daemon ??= commandOutput([...call, 'ping'], new AbortController().signal)
     try {
@@ -40,7 +43,10 @@ export function byPm2(call: readonly string[] = ['pm2']): ProcessManager {
     lastListing = new Map(managed.map((entry) => [entry.name, entry]))
     return managed
   }
-  /** Deletes a process from PM2 if Skein started it. A process that an operator created is only stopped. */
+  /**
+   * Stops a process. If Skein started the process, it is also deleted from PM2's list. A process that an operator
+   * created stays in the list.
+   */
   const stop = async (name: string, signal: AbortSignal): Promise<void> => {
     await run([lastListing.get(name)?.isOurs === true ? 'delete' : 'stop', name], signal)
     lastListing.delete(name)

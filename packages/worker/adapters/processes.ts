@@ -112,7 +112,10 @@ export function processes(options: ProcessOptions = {}): Required<Omit<ResourceA
     return undefined
   }
 
-  /** Stops a process, unless an operator has started something else under its name since it was observed. */
+  /**
+   * Stops an observed process. Does nothing if the name now belongs to another owner, for example to a process that an
+   * operator started after the observation.
+   */
   async function stop({ id, desiredId }: ObservedResource, signal: AbortSignal): Promise<void> {
     const running = await find(id, signal)
     if (running !== undefined && running.desiredId === desiredId) await manager.stop(id, running.fields.pid, signal)
@@ -121,9 +124,9 @@ export function processes(options: ProcessOptions = {}): Required<Omit<ResourceA
   const nameOf = (desiredId: string): string => before + (escaping?.write(desiredId) ?? desiredId) + after
 
   /**
-   * Starts a process. `ready` is called just before the start, once the command and its secrets have been resolved. To
-   * replace a process, the caller stops the old process in `ready`. If a secret is missing, `ready` is never called,
-   * and the old process keeps running.
+   * Starts a process. The callback `ready` is called just before the start, once the command and its secrets have been
+   * resolved. A caller that replaces a process stops the old process in `ready`. That way, if a secret is missing,
+   * `ready` is never called and the old process keeps running.
    */
   async function startProcess(
     name: string,

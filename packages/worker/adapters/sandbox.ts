@@ -28,7 +28,8 @@ export async function findSandbox(
     (folder) => `mkdir -p ${singleQuoted(folder)} && mount -t tmpfs none ${singleQuoted(folder)} && `,
   )
   const user = [`--map-user=${process.getuid?.()}`, `--map-group=${process.getgid?.()}`]
-  // Linux prevents a process from inspecting processes outside its user namespace, and from undoing mounts made there.
+  // Run the command in a new user namespace, with empty file systems mounted over the secret directories. Linux does
+  // not let the command inspect processes outside its namespace, or undo mounts that were made in an outer namespace.
   const full = ['unshare', '--user', '--map-root-user', '--mount', 'sh', '-c', `${hide.join('')}exec "$@"`, 'sh']
   // Weaker sandboxes that hide no directories, for systems that allow only root to mount or to map users in a
   // namespace. They are tried only if there is no directory of secrets.

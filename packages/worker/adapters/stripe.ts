@@ -73,8 +73,8 @@ const pageSize = '100'
  */
 const visibilityDelayMs = 2_000
 /**
- * The API version that this adapter was written for. Without it, the account's version applies, which may have
- * different fields.
+ * The Stripe API version that this adapter was written for. If a request named no version, Stripe would use the
+ * account's default version, whose fields may differ.
  */
 const apiVersion = '2025-02-24.acacia'
 
@@ -170,7 +170,8 @@ export function stripeSubscriptions({ prices, ...options }: SubscriptionOptions)
       customer: subscription.customer,
       cancelAtPeriodEnd: subscription.cancel_at_period_end,
       trialEnd: subscription.trial_end && new Date(1_000 * subscription.trial_end).toISOString(),
-      // With several items, the price and quantity would be ambiguous.
+      // Report the price, quantity and plan only if the subscription has a single item. With several items, they would
+      // be ambiguous.
       ...(others.length === 0 && { price: item?.price.id, quantity: item?.quantity, plan: planOf(item?.price.id) }),
     })
   }
@@ -180,8 +181,8 @@ export function stripeSubscriptions({ prices, ...options }: SubscriptionOptions)
     async *list({ signal, only }) {
       const id = only?.id
       const recorded = id && (await stripe.find<Subscription>(`${subscriptionPath}/${id}`, signal))
-      // If the resource's subscription is known, list only that customer's subscriptions. This still reveals whether
-      // the customer has a second one.
+      // If a subscription id is already recorded for this resource, list only the subscriptions of that subscription's
+      // customer. That is enough to detect a duplicate subscription by the same customer.
       const query = { status: 'all', ...(recorded && { customer: recorded.customer }) }
       const endedByOwner = new Map<string, ObservedResource>()
       const owners = new Set<string>()
@@ -190,7 +191,8 @@ export function stripeSubscriptions({ prices, ...options }: SubscriptionOptions)
         const resource = toResource(subscription)
         if (subscription.id === id) isMissing = false
         if (endedStatuses.includes(subscription.status)) {
-          // Stripe lists the newest first, so this keeps the newest ended subscription of each desired-state id.
+          // Remember the newest ended subscription of each desired-state id. Stripe lists the newest first, so that is
+          // the first one seen.
           if (resource.desiredId !== undefined && !endedByOwner.has(resource.desiredId))
             endedByOwner.set(resource.desiredId, resource)
           continue
@@ -230,7 +232,8 @@ export function stripeCheckouts(options: StripeOptions): ResourceAdapter {
       try {
         await stripe.change(`${path}/${id}/expire`, {}, signal)
       } catch (error) {
-        // Stripe also rejects the call if the session is no longer open.
+        // Stripe rejects the call if the session has already been paid or has expired. Ignore the error unless the
+        // session is still open.
         const current = await stripe.find<CheckoutSession>(`${path}/${id}`, signal)
         if (current?.status === 'open') throw error
       }

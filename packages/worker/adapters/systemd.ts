@@ -45,7 +45,8 @@ export function bySystemd(call: readonly string[] = ['systemctl']): ProcessManag
         await commandOutput([...call, 'start', name], signal)
         return describe(name, marker, signal)
       }
-      // Stop any existing unit of this name that Skein started, because systemd may be about to restart it.
+      // If a unit of this name that Skein started still exists, stop it first. Its process may have exited, with
+      // systemd about to restart it.
       if ((await list(name, signal)).some(({ isOurs }) => isOurs)) await stop(name, signal)
       const properties = [
         'Restart=always',

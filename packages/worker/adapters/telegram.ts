@@ -44,8 +44,8 @@ export function telegram(options: TelegramOptions): ResourceAdapter {
       async observe({ token }, signal) {
         const info = await infoOf(token, signal)
         const { url: webhook, pending_update_count: pending, last_error_message: error } = info
-        // A token begins with the id of its bot. Telegram retains the last error, which is obsolete if no updates are
-        // pending.
+        // The bot's id is the part of its token before the colon. Telegram keeps reporting its last delivery error
+        // indefinitely, so the error is used below only while updates are pending.
         const [id = ''] = token.split(':')
         return {
           id,

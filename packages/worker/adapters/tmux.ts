@@ -36,7 +36,8 @@ export function byTmux(call: readonly string[] = ['tmux']): ProcessManager {
       }
       await commandOutput([...call, 'set-option', '-t', `=${name}:`, markerOption, 'yes'], signal)
     },
-    // Without `=`, tmux matches any session that begins with the name.
+    // The `=` prefix makes tmux match the session name exactly. Without it, tmux matches any session that begins with
+    // the name.
     stop: (name, _pid, signal) => commandOutput([...call, 'kill-session', '-t', `=${name}`], signal),
     logs: (name, lines, signal) =>
       commandOutput([...call, 'capture-pane', '-pJ', '-S', `-${lines}`, '-t', `=${name}:`], signal),

@@ -46,8 +46,9 @@ export function evidenceSources(
 }
 
 /**
- * Returns how long a difference is treated as lag, which may resolve by itself. A missing resource that has a recorded
- * external id gets the provider's visibility delay, because the provider may not list a new resource at once.
+ * Returns how long a new difference is treated as lag, that is, as likely to resolve by itself. This is normally
+ * `graceMs`. If a resource is missing although the provider's id for it is recorded, the provider's visibility delay
+ * applies instead, because the provider may not list a new resource at once.
  */
 export function lagMs(
   { class: kind, adapter, externalId }: Pick<Difference, 'class' | 'adapter' | 'externalId'>,
@@ -63,7 +64,10 @@ const maxNamedResources = 10
 
 class Comparison {
   readonly drift: Difference[] = []
-  /** The id of the desired resource, if ownership is to be checked. */
+  /**
+   * The resource's desired-state id. If undefined, the comparison does not check whether the provider's resources are
+   * tagged with this id.
+   */
   readonly #id: string | undefined
   readonly #desired: Fields | undefined
   readonly #observations: Readonly<Record<string, Observation>>
@@ -91,8 +95,9 @@ class Comparison {
     this.#nowMs = nowMs
     this.#reference = referenceOf(desired, this.#observations, recorded.baseline, rules.authority)
     this.#existenceAuthority = rules.authority('exists') ?? desiredSource
-    // If the provider that decides whether the resource should exist lists a resource that is neither tagged nor
-    // recorded, that resource may belong to another owner. It is then no evidence that this resource should exist.
+    // One side is configured to decide whether the resource should exist. If that side is a provider, look at what it
+    // lists. A listed resource that has no tag and no recorded id may belong to another owner, so it does not prove
+    // that this resource should exist.
     const isUnowned = this.#observations[this.#existenceAuthority]?.resources.some(
       (resource) => resource.desiredId === undefined && recorded.externalIds[this.#existenceAuthority] !== resource.id,
     )
@@ -146,8 +151,8 @@ class Comparison {
   }
 
   /**
-   * Retains an earlier difference while a provider that it depends on cannot be observed. Its confidence is lowered, so
-   * that it is not repaired meanwhile.
+   * Carries an earlier difference forward if a provider that it depends on could not be observed this time. The
+   * difference gets a lower confidence, so that it is not repaired until it has been observed again.
    */
   #keepUnproven({ skipReason: _before, triage, ...before }: Difference): void {
     const isUnproven = evidenceSources(before, this.#rules).some(
@@ -162,7 +167,8 @@ class Comparison {
     const before = this.#recorded.drift.find((other) => isSameDifference(difference, other))
     // Keep the time at which the difference was first seen, unless a wrong clock put that time in the future.
     const since = Math.min(before?.since ?? this.#nowMs, this.#nowMs)
-    // A single observation never causes a removal or a restart.
+    // Treat a difference as lag during the grace period. A difference that calls for a removal or a restart is also lag
+    // when first observed, so that a single observation never causes either.
     const isYoung = this.#nowMs - since < graceMs || (before === undefined && isDestructive(difference.plannedAction))
     const triage = difference.triage ?? (isYoung ? 'lag' : 'drift')
     // An operator's decision applies only to the `reason` text that the operator read, so it is dropped when that text
@@ -229,8 +235,8 @@ class Comparison {
       // operator's decision about this difference.
       const reason = `${adapter} has it ${resources.length} times: ${namesOf(resources.map(({ id }) => id).sort())}`
       // Offer the decisions `keep-newest` and `keep-oldest` only if all creation times are known and distinct. Two
-      // resources with the same creation time may be one resource under two names, and removing either name would
-      // remove the resource.
+      // listed resources with the same creation time may really be one resource under two names. Removing either name
+      // would then remove the resource that was meant to stay.
       const creationTimes = new Set(resources.flatMap(({ createdMs }) => createdMs ?? []))
       const options = creationTimes.size === resources.length ? keepDecisions : []
       return this.#add({ class: 'duplicate', adapter, triage: 'danger', confidence: 1, reason, options })
@@ -320,14 +326,16 @@ class Comparison {
     const { lastHeartbeatMs, lastProgressMs = 0, isBusy = false, ifStuck = 'restart' } = activity
     const { graceMs, stuckMs, minAgeMs } = this.#rules
     if (this.#nowMs - Math.max(lastHeartbeatMs ?? 0, lastProgressMs) <= stuckMs) return
-    // Quote the threshold rather than the elapsed time, which would change the text with every observation.
+    // Mention the threshold in the reason, not the elapsed time. The elapsed time would change the text at every
+    // observation, and a changed reason discards an operator's decision.
     const reason = `${adapter} has seen no sign of life and no progress for more than ${stuckMs / 1_000} s`
     // Plan no repair for a busy agent. A long tool call looks the same as a hang, and a restart would lose its work.
     const verdict = isBusy
       ? { reason: `${reason}, but it is in the middle of something`, confidence: 0.6 }
       : { reason, plannedAction: ifStuck, confidence: 1 }
     const notBefore = ifStuck === 'remove' ? (createdMs ?? lastProgressMs) + minAgeMs : undefined
-    // If the time of the last activity is unknown, count from the first observation that found it stuck.
+    // Report the resource as stuck after the usual grace period. If the time of its last heartbeat is unknown, wait
+    // `stuckMs` instead, counted from the first observation that found it stuck.
     this.#add(
       { class: 'stuck', adapter, externalId: id, ...verdict, ...this.#notBefore(notBefore) },
       lastHeartbeatMs === 0 ? stuckMs : graceMs,

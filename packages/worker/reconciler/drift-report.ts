@@ -109,7 +109,10 @@ export class DriftReport {
     }
   }
 
-  /** Reports on a resource in all kinds and, transitively, on the drifted resources that it references. */
+  /**
+   * Reports on the resource `id` in each of `kinds`. If its fields name other resources that have drift, those are
+   * reported too, as possible causes, and so on recursively.
+   */
   async about(id: string, kinds: readonly string[]): Promise<DriftResponse> {
     const resources: ResourceReport[] = []
     const ids = new Set([id])
@@ -136,8 +139,8 @@ export class DriftReport {
   }
 
   /**
-   * Lists the kinds of resource. The scan skips over each kind's keys after the first, so the cost does not depend on
-   * the number of resources.
+   * Lists the kinds of resource. The scan reads one key per kind and then jumps to the next kind, so its cost does not
+   * depend on the number of resources.
    */
   async kinds(): Promise<readonly string[]> {
     const kinds = new Set<string>()
@@ -199,8 +202,8 @@ export class DriftReport {
   }
 
   /**
-   * Returns when the resource entered its current state. For a resource without drift, this is when the `drift` field
-   * of its record was last written, which is when its last difference was resolved.
+   * Returns when the resource entered its current state. A resource without drift entered that state when its last
+   * difference was resolved, which is the time of the last write to the `drift` field of its record.
    */
   #changedAt(kind: string, id: string, drift: readonly Difference[]): number {
     if (drift.length > 0) return Math.min(...drift.map(({ since }) => since))

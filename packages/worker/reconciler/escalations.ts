@@ -53,7 +53,10 @@ interface Options {
   readonly graceMs: number
   /** Records the differences of these resources. */
   readonly record: (records: readonly (readonly [id: string, drift: readonly Difference[]])[]) => Promise<void>
-  /** Schedules an observation of one resource, or of all, for when the escalation has been decided. */
+  /**
+   * Schedules an observation that runs once an operator has decided the escalation. It covers the resource `id`, or all
+   * resources if `id` is undefined.
+   */
   readonly observeAfter: (escalation: string, id: string | undefined) => Promise<unknown>
 }
 
@@ -65,7 +68,10 @@ const maxIndividualEscalations = 5
 /** Maximum number of resources named in one escalation. Untuned: about one screen. */
 const maxNamedResources = 10
 
-/** Stored in withdrawn escalations, and matched by `decisions`, so the wording must not change. */
+/**
+ * The reason that is stored when an escalation is withdrawn. The `decisions` method recognizes withdrawn escalations by
+ * this text, so do not reword it.
+ */
 export const differenceGoneReason = 'the difference has gone'
 
 interface OpenEscalation {
@@ -98,7 +104,8 @@ export class DriftEscalations<Tx extends TaskWriter> {
    */
   async escalate({ at: observedMs, resourceCount, differences }: Plan, held?: ReadonlySet<Drift>): Promise<void> {
     const { graceMs, policy } = this.#options
-    // The first observation of a difference never escalates it.
+    // Escalate a difference only after the grace period. The minimum of 1 ms ensures that at least two observations
+    // have seen the difference.
     const isOld = ({ since }: Drift): boolean => observedMs - since >= Math.max(graceMs, 1)
     const isHeld = (drift: Drift): boolean => held?.has(drift) === true
     const due = differences.filter(
@@ -117,8 +124,8 @@ export class DriftEscalations<Tx extends TaskWriter> {
       }
       const existing = open.filter(({ about }) => about.class === first.class && about.system === first.adapter)
       const isMany = existing.length + similar.length > maxIndividualEscalations
-      // If an escalation that covers several such differences is already open, do not open a second one. A later sweep
-      // escalates these differences.
+      // There are too many similar differences to escalate one by one, and a shared escalation for that class and
+      // provider is already open. Do not open a second shared one. A later sweep will escalate these differences.
       if (isMany && existing.some(({ about }) => (about.count ?? 1) > 1)) continue
       for (const group of isMany ? [similar] : similar.map((drift) => [drift])) await this.#add(group, byId, observedMs)
     }
@@ -163,7 +170,8 @@ export class DriftEscalations<Tx extends TaskWriter> {
       }),
     )
     await this.#escalation.add(choice).catch((error: unknown) => {
-      // A concurrent observation has just escalated this, with different wording.
+      // Ignore an idempotency conflict. It means that a concurrent observation has just added the same escalation with
+      // different wording.
       if (!(error instanceof SkeinError && error.code === 'idempotency_conflict')) throw error
     })
     // If the same escalation was withdrawn earlier, reopen it.
@@ -173,9 +181,9 @@ export class DriftEscalations<Tx extends TaskWriter> {
   }
 
   /**
-   * Approves the repair of one difference at an operator's request. `escalation` is the id of the task on which the
-   * operator decided `repair`. It may be any task whose input identifies the difference. Approval consists of recording
-   * that task as the difference's escalation, so that the next comparison picks up the decision.
+   * Approves the repair of one difference at an operator's request. `escalation` is the id of a task on which the
+   * operator decided `repair`. This can be any task whose input identifies the difference. The method stores that id in
+   * the difference's `escalation` field, and the next comparison reads the decision from the task.
    *
    * Does nothing if the difference may resolve by itself, is too recent, or is dangerous to repair.
    */
@@ -194,8 +202,8 @@ export class DriftEscalations<Tx extends TaskWriter> {
   }
 
   async open(): Promise<readonly OpenEscalation[]> {
-    // Version 0.2 had `:limit` escalations about how many resources may change at once. Nothing acts on those decisions
-    // any more.
+    // Also list the `:limit` escalations of version 0.2, which asked how many resources may change at once. They are
+    // obsolete: no code acts on their decisions any more.
     const names = [this.#name, `${this.#options.name}:limit`]
     const all = await Promise.all(names.map((name) => this.#tasks.list({ name, state: 'escalated' })))
     return all
@@ -239,8 +247,8 @@ const mayBeApproved = ({ triage, plannedAction, notBefore, escalation }: Differe
  */
 export function withDecision(difference: Difference, decisions: RepairDecisions): Difference {
   const { escalation, decision: before, ...rest } = difference
-  // If the difference has no escalation, any earlier decision came from the reconciler's `decide` option. Drop it,
-  // because `decide` is called again at every observation.
+  // A difference without an escalation can only have a decision from the reconciler's `decide` option. Drop that
+  // decision, because `decide` is called again at every observation.
   if (escalation === undefined) return rest
   if (before !== undefined && !decisions.has(escalation)) return difference
   const decision = decisions.get(escalation)

@@ -73,8 +73,8 @@ export function resolveDisputes(
     const loser = others.find(({ adapter }) => adapter !== desiredSource) ?? others[0]
     if (winningValue === undefined || loser === undefined) continue
     values[field] = winningValue
-    // With the losing value as the baseline, the next comparison sees the losing side as unchanged, so the winning
-    // value prevails.
+    // Store the losing value as the baseline. The next comparison then sees the winner as the only side that changed
+    // the field, and so adopts the winner's value.
     nextBaseline[field] = loser.value
   }
   return { values, baseline: nextBaseline }

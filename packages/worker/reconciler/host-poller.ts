@@ -20,9 +20,8 @@ export class HostWatch {
   }
 
   /**
-   * Discards the last known state of the host, so that the next poll triggers an observation. This matters when a
-   * process is started and exits again between two polls: both polls see the same state, so the exit would otherwise go
-   * unnoticed.
+   * Discards the last known state of the host, so that the next poll triggers an observation. This is needed when a
+   * process starts and exits between two polls. Both polls then see the same state, and the exit would go unnoticed.
    */
   forget(): void {
     this.#lastState = ''

@@ -123,9 +123,10 @@ export interface ReconcilerOptions {
    */
   readonly minAgeMs?: number
   /**
-   * Set this if the adapters are local to one host, so that only this process can query them. The value is the wall
-   * time at which the host started. The process then observes the host soon after each change, and recreates whatever
-   * the host has lost. Repairs made before the host started do not count toward the limit on repeated repairs.
+   * The wall time at which the host started. Set this if the adapters manage resources of one host, such as its
+   * processes, which only this process can query. The reconciler then observes the host soon after each change, and
+   * recreates any resources that the host has lost. Repairs made before this time do not count toward the limit on
+   * repeated repairs.
    */
   readonly hostStartedMs?: number
   /**
@@ -186,15 +187,19 @@ const defaultMinAgeMs = 86_400_000
 const listTimeoutMs = 120_000
 const defaultVisibilityDelayMs = 60_000
 /**
- * A sweep with the same result as the last recorded sweep is recorded only if this much time has passed. The interval
- * is short compared with `defaultEveryMs`.
+ * Minimum interval between recording two sweeps that have the same result. It is much shorter than `defaultEveryMs`, so
+ * every periodic sweep is still recorded.
  */
 const repeatReportMs = 15_000
-/** Enough retries to outlast a one-hour provider outage. After that, the repair is escalated. */
+/**
+ * Maximum number of attempts at a repair. With backoff, this is enough to outlast a one-hour provider outage. After
+ * that, the repair is escalated.
+ */
 const repairAttempts = 20
 /**
- * The attempt limit of the sweep task. The task recurs for years, and its worker may be killed now and then. The limit
- * exceeds the number of attempts that a task's record retains, so that lost attempts never add up to an escalation.
+ * Maximum number of attempts of the sweep task. The task recurs for years, and loses an attempt whenever its worker is
+ * killed. A task's record retains fewer attempts than this, so the limit is never reached and the task is never
+ * escalated.
  */
 const sweepAttempts = 1_000
 /** Desired-state changes are debounced for this long and observed together. */
@@ -202,8 +207,8 @@ const debounceMs = 500
 /** A shorter debounce for host-local adapters, which are cheap to observe. */
 const hostDebounceMs = 50
 /**
- * Upper bound of the debounce. A fleet that is starting up changes constantly, and users should not wait longer to see
- * its state.
+ * Maximum total delay of the debounce. A fleet that is starting up changes constantly, so without this limit users
+ * would wait a long time to see its state.
  */
 const maxDebounceMs = 3_000
 /** Maximum fraction of time spent on full observations while changes keep arriving. */
@@ -272,8 +277,8 @@ export class Reconciler<Tx extends TaskWriter> {
   /** The last sweep that this process recorded. */
   #reported: { readonly at: number; readonly sweep: ObservationSummary | undefined } = { at: 0, sweep: undefined }
   /**
-   * The times of the single-resource observations that have led to a repair since the last full sweep. These repairs
-   * count toward `maxRepairsPerSweep`.
+   * The times at which an observation of a single resource has led to a repair, since the last full sweep. These
+   * repairs count toward `maxRepairsPerSweep`.
    */
   #singleRepairTimes: readonly number[] = []
   /**
@@ -281,7 +286,10 @@ export class Reconciler<Tx extends TaskWriter> {
    * it. Keyed by the attempt.
    */
   readonly #confirmed = new WeakMap<object, ConfirmedDifference>()
-  /** The resources to observe soon. Each maps to an id of the change that made the observation necessary. */
+  /**
+   * The ids of the resources to observe soon. Each id maps to a string that identifies the change that triggered the
+   * observation.
+   */
   readonly #changed = new Map<string, string>()
   #lastSweepDurationMs = 0
   #sweeping: Promise<unknown> = Promise.resolve()
@@ -369,7 +377,8 @@ export class Reconciler<Tx extends TaskWriter> {
         return repaired
       },
       once: {
-        // If the difference is gone, an earlier attempt or another actor has repaired it.
+        // For a repair, `find` checks whether the difference still exists. If the difference is gone, an earlier
+        // attempt or another actor has repaired it, and the task is done.
         find: async (input, attempt) => {
           const { id } = input
           const present = await this.#confirmDifference(id, requestedDifference(input), attempt.signal)
@@ -480,7 +489,8 @@ export class Reconciler<Tx extends TaskWriter> {
         this.#noteChange(event.key.slice(prefix.length), `${event.dot.origin}-${event.dot.seq.toString(36)}`)
       }
     } catch {
-      // The node is closing, or this worker may not read the space.
+      // The watch failed because the node is closing, or because this worker may not read the space. Periodic sweeps
+      // still pick up changes.
     }
   }
 
@@ -542,8 +552,9 @@ export class Reconciler<Tx extends TaskWriter> {
   }
 
   /**
-   * Returns the write to the kind's own record, from which reports and metrics read the last sweep and the newly
-   * detected differences. Returns no write if there is nothing new to record. See src/tasks/drift/resource-state-codec.ts.
+   * Returns the write that stores the sweep summary and the newly detected differences in `seen/<kind>`. Drift reports
+   * and metrics read that record. Returns an empty list if there is nothing new to store. See
+   * src/tasks/drift/resource-state-codec.ts.
    */
   #report(at: number, sweep: ObservationSummary | undefined, detected: readonly Drift[]): readonly RecordWrite[] {
     const detectedField = detectedCell(at, detected)
@@ -584,8 +595,8 @@ export class Reconciler<Tx extends TaskWriter> {
   }
 
   /**
-   * Enqueues a repair. Returns false if an equivalent one is in progress, was cancelled, or is so recent that it may
-   * not be visible yet.
+   * Enqueues a repair. Enqueues nothing and returns false if an equivalent repair is in progress, was cancelled, or
+   * finished so recently that the provider may not show its effect yet.
    */
   async #addRepair(id: string, difference: Difference, observedMs: number): Promise<boolean> {
     const { last, earlier: history } = await this.#repairsOf(id, difference)
@@ -605,8 +616,8 @@ export class Reconciler<Tx extends TaskWriter> {
       !mayRepairAgain(difference, earlier[0], observedMs - this.#rules.visibleAfterMs(difference.adapter), Date.now())
     )
       return false
-    // Too many repeats of a repair normally require approval. Skip the count if an operator has already decided on this
-    // repair.
+    // A repair that has been repeated too often needs an operator's approval, so count the recent repeats. The count is
+    // skipped if an operator has already decided on this difference.
     const repeats =
       difference.decision === undefined ? await this.#countRepeats(id, difference, earlier, observedMs) : 0
     try {
@@ -615,7 +626,8 @@ export class Reconciler<Tx extends TaskWriter> {
       })
       return true
     } catch (error) {
-      // A concurrent observation has just enqueued this repair, with different wording.
+      // An idempotency conflict means that a concurrent observation has just enqueued the same repair with different
+      // wording.
       if (error instanceof SkeinError && error.code === 'idempotency_conflict') return false
       throw error
     }
@@ -643,8 +655,9 @@ export class Reconciler<Tx extends TaskWriter> {
   }
 
   /**
-   * Returns the recent repairs for this resource and for the difference's class and provider, latest first, excluding
-   * the task whose id is `without`. `last` is the highest repair number in use.
+   * Returns the recent repair tasks that have the same resource, drift class and provider as the difference, latest
+   * first. The task whose id is `without` is excluded. These tasks are numbered, and `last` is the highest number in
+   * use.
    */
   async #repairsOf(
     id: string,
@@ -677,15 +690,16 @@ export class Reconciler<Tx extends TaskWriter> {
   }
 
   async #sweepNow(id: string | undefined): Promise<Plan> {
-    // List the open escalations before observing. An escalation that another process creates during the observation
-    // must not be withdrawn by this sweep.
+    // List the open escalations before observing, because only these may be withdrawn below. An escalation that another
+    // process creates during the observation may concern a difference that this sweep has missed.
     const open = id === undefined ? await this.#escalations.open() : []
     const repairs =
       id === undefined ? await this.#tasks.list({ name: `${this.#name}:repair`, state: 'escalated' }) : undefined
     const plan = await this.plan(id)
     await this.#escalations.withdraw(open, plan.differences)
     await this.#withdrawRepairs(repairs?.tasks ?? [], plan.differences)
-    // A second observation must confirm a difference before anything is removed, restarted or escalated.
+    // Schedule a second observation of the new differences. Nothing is removed, restarted or escalated until a second
+    // observation has confirmed the difference.
     const isNew = (drift: Drift): boolean =>
       drift.since === plan.at && (drift.triage === 'lag' || shouldEscalate(drift, this.#policy))
     for (const waitMs of new Set(plan.differences.filter(isNew).map((drift) => lagMs(drift, this.#rules))))
@@ -694,8 +708,9 @@ export class Reconciler<Tx extends TaskWriter> {
       plan.differences.filter((drift) => countsTowardRepairLimit(drift, this.#hostStartedMs !== undefined)),
     )
     const count = new Set(Array.from(counted, (drift) => drift.id)).size
-    // Apply the repair limit to all single-resource observations since the last full sweep together. Each alone stays
-    // below the limit, so a provider that wrongly returns empty lists could otherwise cause any number of repairs.
+    // Count the repairs of all single-resource observations since the last full sweep against one shared limit. One
+    // such observation never exceeds the limit by itself. Without a shared count, a provider that wrongly returns empty
+    // lists could cause any number of repairs.
     this.#singleRepairTimes =
       id === undefined ? [] : this.#singleRepairTimes.filter((at) => plan.at - at < this.#everyMs)
     const total = id === undefined ? plan.resourceCount : await this.#lastSweepSize()
@@ -703,8 +718,8 @@ export class Reconciler<Tx extends TaskWriter> {
     if (!isHeld && id !== undefined && count > 0) this.#singleRepairTimes = [...this.#singleRepairTimes, plan.at]
     const held = isHeld ? counted : undefined
     await this.#repairAll(plan, Infinity, held)
-    // If the repair limit held back the repairs of a single-resource observation, leave it to the next full sweep to
-    // escalate them.
+    // Only a full sweep escalates repairs that the repair limit has held back. A single-resource observation leaves
+    // them for the next full sweep.
     await this.#escalations.escalate(plan, id === undefined ? held : undefined)
     return plan
   }
@@ -744,7 +759,7 @@ export class Reconciler<Tx extends TaskWriter> {
       const stored = all?.map(({ id, desiredId, fields, link }) => {
         return { id, ...(desiredId !== undefined && { desiredId }), fields, ...(link !== undefined && { link }) }
       })
-      // While a provider is unobservable, its last observation stays recorded.
+      // If the provider could not be observed, keep its last recorded observation.
       const last = stored ?? (observationFailure(failed, name, id) === undefined ? undefined : recorded.observed[name])
       return last === undefined ? [] : [[name, last] as const]
     })
@@ -767,9 +782,9 @@ export class Reconciler<Tx extends TaskWriter> {
   }
 
   /**
-   * Observes the resource again and returns the difference. Returns undefined if the difference is gone, has changed,
-   * or must not be repaired. Because of this check, a repair task that another client has added can do only what a
-   * sweep would have done.
+   * Observes the resource again just before a repair, and returns the difference. Returns undefined if the difference
+   * is gone, has changed, or must not be repaired. This check also limits repair tasks that other clients have added:
+   * such a task can do only what a sweep would have done.
    */
   async #confirmDifference(
     id: string,
@@ -798,7 +813,8 @@ export class Reconciler<Tx extends TaskWriter> {
     const isApproved = attempt.taken.isApproved === true || present.decision !== undefined
     const earlier = isApproved ? [] : (await this.#repairsOf(id, present, attempt.id)).earlier
     if ((await this.#countRepeats(id, present, earlier, Date.now())) === limits.repeatedRepairs) {
-      // Another client added this repair without counting the earlier ones, so require approval now.
+      // This repair has been repeated too often, but its task does not require approval, because another client added
+      // the task without counting the repeats. Postpone the task and make it require approval.
       return endWith(attempt, { laterMs: 0, settings: { approve: true } })
     }
     if (this.#verify !== undefined && !(await this.#verify(id, present, attempt.signal))) {
@@ -890,8 +906,8 @@ function requestedDifference({ difference }: StoredRepair): Difference {
 }
 
 /**
- * Ends the attempt with `outcome`, and then throws so that the task's `run` does not return. The worker would treat a
- * return value as the late result of a provider call, and record it after `outcome`.
+ * Ends the attempt with `outcome`, and then throws to abort the task's `run` function. If `run` returned normally, the
+ * worker would treat its return value as the late result of a provider call, and record that after `outcome`.
  */
 async function endWith(attempt: Attempt<StoredRepair, unknown, unknown>, outcome: Outcome): Promise<never> {
   await attempt.end(outcome)
@@ -899,8 +915,8 @@ async function endWith(attempt: Attempt<StoredRepair, unknown, unknown>, outcome
 }
 
 /**
- * Returns the resources to remove. For the decision `keep-newest` or `keep-oldest`, these are all other duplicates.
- * Otherwise only the first resource is removed.
+ * Returns the resources to remove. If an operator decided `keep-newest` or `keep-oldest`, returns every duplicate
+ * except the one to keep. Otherwise returns only the first resource.
  */
 function toRemove(resources: readonly ObservedResource[], decision: string | undefined): readonly ObservedResource[] {
   if (decision !== 'keep-newest' && decision !== 'keep-oldest') return resources.slice(0, 1)

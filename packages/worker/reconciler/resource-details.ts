@@ -93,7 +93,7 @@ export async function describeResource(
   }
 }
 
-/** Returns the tasks that the resource is running, if it is an agent. */
+/** If the resource is a managed agent, returns the tasks that this agent is running. */
 async function runningTasksOf(
   service: Service,
   space: string,

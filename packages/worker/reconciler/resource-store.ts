@@ -88,8 +88,8 @@ export class ResourceStore<Tx extends TaskWriter> {
       // id, since it cannot refer to any desired resource.
       const resource: ObservedResource = desiredId === undefined || isId(desiredId) ? listed : untagged
       const linked = idsByExternalId.get(`${adapter} ${resource.id}`)
-      // A resource that is recorded under a desired-state id stays with that id even if its tag has changed. The
-      // comparison then escalates the mismatch.
+      // If the provider's id for this resource is already recorded under a desired-state id, keep assigning the
+      // resource to that id, even if its tag now names another. The comparison then escalates the mismatch.
       const isBound = linked !== undefined && states.get(linked)?.desired !== undefined
       const field = resource.desiredId === undefined ? this.#adapters[adapter]?.match : undefined
       const matchedId =
@@ -193,7 +193,8 @@ export class ResourceStore<Tx extends TaskWriter> {
       await transact({ agent, ...attribution })
     } catch (error) {
       if (!(error instanceof SkeinError && error.code === 'forbidden')) throw error
-      // This worker's access token allows only one agent name, so write under that name from now on.
+      // The write was forbidden because this worker's access token allows only its own agent name. From now on, write
+      // under that name instead of the reconciler's.
       this.#mayNameAgent = false
       await transact(attribution)
     }

@@ -1,6 +1,6 @@
 /**
- * A receipt's `reached` method first waits until the write is durable on its own node, and then waits for peers. This
- * file implements the first wait, for both embedded and remote nodes. The timeout applies to this wait too, so that a
+ * Implements the first half of a receipt's `reached` method, for both embedded and remote nodes. `reached` waits until
+ * a write is durable on its own node, and then until peers have it. The caller's timeout covers both waits, so that a
  * full disk cannot block the caller indefinitely.
  */
 import { SkeinError } from '../errors.ts'

@@ -1,6 +1,6 @@
 /**
- * If the wall clock and the process clock diverge by less than this, the cause is taken to be drift or a gradual
- * wall-clock correction rather than a suspension.
+ * The wall clock must jump by more than this, relative to `performance.now()`, to suggest that the host was suspended.
+ * Smaller differences come from drift or gradual clock corrections.
  */
 const jumpThresholdMs = 100
 

@@ -4,7 +4,7 @@ const { process, setImmediate } = globalThis as Partial<typeof globalThis>
 
 /** Calls `run` after the current event-loop tick. */
 export const afterTick: (run: () => void) => void = setImmediate ?? ((run) => setTimeout(run))
-/** Calls `run` when all promises that are settled now have been handled. */
+/** Calls `run` after the handlers of all already settled promises have run. */
 export const afterPromises: (run: () => void) => void =
   process === undefined ? afterTick : (run) => process.nextTick(run)
 
@@ -38,7 +38,8 @@ export async function unlessAborted<T>(work: Promise<T> | T, signal: AbortSignal
   if (signal.aborted) abort()
   signal.addEventListener('abort', abort, { once: true })
   try {
-    // The race also handles a later rejection of the work, which would otherwise terminate the process.
+    // `Promise.race` also attaches a handler to `work`, so a rejection after the abort does not crash the process as an
+    // unhandled rejection.
     return await Promise.race([promise, work])
   } finally {
     signal.removeEventListener('abort', abort)

@@ -14,8 +14,8 @@ export function appended<Item>(list: Item[], item: Item): Item[] {
 }
 
 /**
- * Sorts a list in place. Two items are swapped directly, because `Array.prototype.sort` would copy the list, which
- * costs more than all other work on so few items.
+ * Sorts a list in place, with a fast path for two items. `Array.prototype.sort` makes a temporary copy, which dominates
+ * the cost for such a short list.
  */
 export function sortShortList<Item>(list: Item[], compare: (a: Item, b: Item) => number): Item[] {
   if (list.length > 2) return list.sort(compare)

@@ -20,8 +20,8 @@ interface Chunk {
   readonly keys: Uint8Array[]
   readonly values: Uint8Array[]
   /**
-   * The epoch in which this chunk was created. Each snapshot starts a new epoch, so a chunk from an earlier epoch may
-   * be shared with a snapshot.
+   * The table's snapshot count (`#epoch`) when this chunk was created. If the count has increased since, the chunk may
+   * be shared with a snapshot and must be copied before it is written.
    */
   readonly epoch: number
 }
@@ -30,7 +30,10 @@ interface Chunk {
 export class SortedRows {
   #chunks: Chunk[] = []
   #epoch = 0
-  /** The value of `#epoch`, which counts snapshots, when the `#chunks` array was last copied. */
+  /**
+   * The snapshot count (`#epoch`) when the `#chunks` array was last copied. If the count has increased since, a
+   * snapshot shares the array.
+   */
   #listEpoch = 0
   /**
    * Writes that are not in the chunks yet, indexed by row key as a binary string. An undefined value marks a deletion.
@@ -47,8 +50,8 @@ export class SortedRows {
   }
 
   del(key: Uint8Array): void {
-    // If the row is in no chunk, drop its pending write instead of recording a deletion. Logs write and delete rows all
-    // the time, and recorded deletions would pile up if the rows are never sorted.
+    // If the row exists only as a pending write, drop that write instead of recording a deletion. Otherwise short-lived
+    // rows would fill `#latest` with deletions, because the map is emptied only by a scan or a snapshot.
     if (find(this.#chunks, key) === undefined) this.#latest.delete(binaryString(key))
     else this.#latest.set(binaryString(key), undefined)
   }

@@ -126,12 +126,15 @@ export function isAscii(bytes: Uint8Array, start: number, end: number): boolean 
 }
 
 /**
- * A direct-mapped cache of short names. It usually returns the same string object for the same bytes, which makes
- * comparing equal names fast. A name evicts the previous occupant of its slot.
+ * A cache of short strings, with one string per slot. For the same bytes it usually returns the same string object,
+ * which makes comparing equal names fast. A new string evicts the previous occupant of its slot.
  */
 class StringInterner {
   readonly #texts: string[] = Array.from({ length: 256 }, () => '')
-  /** For each cache slot, the `text` argument of the last `prefixed` call that used the slot. */
+  /**
+   * For each cache slot, the `text` argument with which `prefixed` last used the slot. It lets `prefixed` recognize a
+   * repeated call without comparing characters.
+   */
   readonly #tails: (string | undefined)[] = Array.from({ length: 256 }, () => undefined)
 
   /** Returns the bytes as a binary string. */

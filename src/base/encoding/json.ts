@@ -37,10 +37,10 @@ const maxNesting = 128
 const minUnsafeDigits = 16
 
 /**
- * Parses untrusted JSON. `JSON.parse` handles two kinds of input badly, so each is first replaced with a value that
- * validation will later reject:
- * - Extreme nesting is slow to parse. A subtree at depth `maxNesting` is replaced with null, and the result is still
- *   too deep to be valid.
+ * Parses untrusted JSON. `JSON.parse` handles two kinds of input badly, so this function first replaces them with
+ * values that validation will later reject:
+ * - Extreme nesting is slow to parse. A subtree at depth `maxNesting` is replaced with null. The remaining value is
+ *   still too deep to be valid.
  * - A very large integer would be rounded silently. It is replaced with the text that `rounded` returns, which by
  *   default parses as Infinity.
  */
@@ -75,7 +75,8 @@ export function parseUntrustedJson(bytes: Buffer, rounded: (number: string) => s
     const message = `a request must have at most ${limits.requestParts} fields and items`
     throw new SkeinError('too_large', `${message}: split it, or send a long list as text`)
   }
-  // An unclosed bracket is a syntax error anyway, so raise one without parsing the input.
+  // A deeply nested bracket was never closed. The input is invalid and would be slow to parse, so throw a `SyntaxError`
+  // by parsing a lone bracket instead.
   if (depth >= maxNesting) return JSON.parse('[')
   return JSON.parse(copied === 0 ? bytes.toString() : parts.join('') + bytes.toString('utf8', copied))
 }
@@ -93,7 +94,8 @@ function isFraction(before: number = 0, after: number = 0): boolean {
 
 function isRounded(number: string): boolean {
   const value = Number(number)
-  // JavaScript prints the shortest digits that identify a number. If they equal the input, nothing was lost.
+  // The number was not rounded if it is a safe integer, if it prints as the same digits, or if it equals the input
+  // exactly.
   return (
     !Number.isSafeInteger(value) &&
     String(value) !== number &&

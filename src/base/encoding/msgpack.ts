@@ -31,9 +31,9 @@ const upper = littleEndian ? 1 : 0
 const chunkBytes = 64 * 1024
 
 /**
- * Encodes into a buffer that grows in chunks. A *piece* is the bytes written between `begin` and `finish`. Finished
- * pieces are never overwritten, so the caller may keep them. However, a piece keeps its whole chunk in memory, so copy
- * a piece that will live much longer than its neighbours.
+ * Encodes into a buffer that is allocated in chunks. A *piece* is the bytes written between `begin` and `finish`.
+ * Finished pieces are never overwritten, so the caller may keep them. However, a piece keeps its whole chunk in memory,
+ * so the caller should copy any piece that it keeps for long.
  */
 export class Writer {
   bytes: Uint8Array
@@ -303,7 +303,8 @@ export class Writer {
     }
     const fields = value as Readonly<Record<string, unknown>>
     const names = Object.keys(fields)
-    // Each field takes at least three bytes. Fail early, because sorting this many names would be slow.
+    // Reject an object with too many fields before sorting their names, which would be slow. Each field takes at least
+    // three bytes, so the value could not fit anyway.
     if (3 * names.length > limits.valueBytes) {
       throw new SkeinError(
         'too_large',

@@ -22,8 +22,7 @@ function escapeUnit(unit: string): string {
 export function durationText(ms: number): string {
   if (ms < 1000) return `${Math.round(ms)} ms`
   if (ms < 60_000) return `${(ms / 1000).toFixed(1)} s`
-  // Round rather than truncate: a duration of four hours is a few milliseconds shorter by the time it is shown, and
-  // should still read "4 h".
+  // Round rather than truncate, so that a duration a few milliseconds short of four hours still reads "4 h".
   if (ms < 3_600_000) return `${Math.round(ms / 60_000)} min`
   if (ms < 172_800_000) return `${Math.round(ms / 3_600_000)} h`
   return `${Math.round(ms / 86_400_000)} d`

@@ -26,8 +26,8 @@ const generationKeys = 4096
 const maxIdleDeltas = 4096
 
 /**
- * A change to a key that no later change has causally followed. The heads of a key form a linked list, which nearly
- * always has one element.
+ * One of the latest changes to a key. A key has several heads only if it was changed concurrently, so its linked list
+ * of heads nearly always has one element.
  */
 interface Head {
   origin: OriginId
@@ -55,8 +55,8 @@ export class Contention {
   #old: Generation | undefined
   #idleDeltas = 0
   /**
-   * The origins that are known to have seen every change that is too old to be tracked here. An origin's causal context
-   * only grows, so this need not be checked again for each delta.
+   * Caches the origins that have seen every change from before the tracked period. An origin never forgets what it has
+   * seen, so the check need not be repeated for its later deltas.
    */
   readonly #covered = new Set<OriginId>()
 
@@ -73,14 +73,16 @@ export class Contention {
   }
 
   /**
-   * Records an applied delta and returns its contention level, which may be overestimated but is never underestimated.
+   * Records an applied delta, and returns how it overlaps with concurrent changes. The result may overstate the
+   * overlap, but never understates it.
    */
   observe(delta: Delta, isOwn: boolean): ContentionLevel {
     const { history, vector, logs } = this.#space
     const { origin } = delta
     if (this.#idleDeltas++ > maxIdleDeltas && this.#young !== undefined) this.reset()
     let isUntracked = false
-    // Computing what a writer has not seen is the most expensive step here, so it is skipped for most deltas.
+    // Computing which deltas the writer had not seen is the most expensive step here. Skip it if the writer is known to
+    // have seen all untracked changes (`#covered`), unless tracking will soon stop for lack of concurrency.
     if (!isOwn && (!this.#covered.has(origin) || this.#idleDeltas > maxIdleDeltas / 2)) {
       const unseen = history.unseenBy(origin)
       if (unseen.length > 0) this.#idleDeltas = 0

@@ -1,4 +1,7 @@
-/** A delta and its touches (its changes to the items that a rule watches), computed lazily and cached per rule. */
+/**
+ * Wraps a delta, and lists its changes to the items that each conflict rule watches. These changes are called touches.
+ * They are computed on first use and cached per rule.
+ */
 import { SkeinError } from '../../base/errors.ts'
 import { none } from '../../base/collections/short-lists.ts'
 import type { Edits } from '../rules/delta-edits.ts'

@@ -88,8 +88,8 @@ export class DeltaWindow {
       this.clear()
       this.#maxLag = lag
     }
-    // Fill only half of the window's byte limit, so that the window is not cleared again soon. Divide those bytes among
-    // the origins.
+    // Load at most half of the window's byte limit, so that later deltas have room before the window must be cleared.
+    // The origins share that allowance equally.
     let left = unseen.length
     for (const range of unseen) this.#read(range, (limits.windowBytes / 2 - this.#sizeBytes) / left--)
   }
@@ -102,8 +102,8 @@ export class DeltaWindow {
   #read([origin, from]: Unseen, budgetBytes: number): void {
     const head = this.#space.head(origin)
     const range = this.#ranges.get(origin)
-    // If there is a gap between the range already loaded and the requested range, start a new range. The deltas in the
-    // gap had no concurrent changes, and need not be loaded.
+    // If the loaded range ends before the requested range begins, start a new range instead of extending the old one.
+    // The new delta's writer had seen the deltas in between, so they need not be loaded.
     const loaded = range !== undefined && range.to >= from - 1 ? range : { from: head + 1, to: head }
     const first = Math.min(loaded.from, Math.max(from, this.#space.floor(origin)))
     this.missed += Math.max(0, first - from)
@@ -131,9 +131,8 @@ export class DeltaWindow {
   }
 
   /**
-   * Reports whether a newly applied delta should be added to the window, for comparison with later deltas whose writers
-   * have not seen it. This requires that the window has spare capacity, and already holds the preceding delta from the
-   * same origin.
+   * Reports whether a newly applied delta can be appended to the window, where later concurrent deltas will be compared
+   * with it. It can if the window has room and already holds the previous delta from the same origin.
    */
   isNext({ origin, seq }: Dot): boolean {
     return this.#ranges.get(origin)?.to === seq - 1 && !this.#isTooLarge
@@ -181,8 +180,9 @@ export class DeltaWindow {
   }
 
   /**
-   * Returns the changes in the window that may conflict with `touch`: those that affect the same item and that the
-   * writer of `touch` had not seen. Returns at most `limits.casePairs` changes per `TouchClass`, newest first.
+   * Returns the changes in the window that may conflict with the change `touch`, newest first. They affect the same
+   * item as `touch`, and the writer of `touch` had not seen them. At most `limits.casePairs` changes are returned for
+   * each `TouchClass`.
    */
   unseen(rule: number, touch: Touch, seen: (dot: Dot) => boolean): readonly Candidate[] {
     const candidates: Candidate[] = []

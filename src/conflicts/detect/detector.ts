@@ -40,11 +40,11 @@ export class ConflictDetector {
   readonly #rules: readonly ConflictRule[]
   readonly #recorded: RecordedCases
   readonly #window: DeltaWindow
-  /** Rules that compare a write with what its writer had read. */
+  /** The rules that check whether a write was based on a stale read. */
   readonly #readingRules: readonly ConflictRule[]
   /** True if every rule compares only changes to the same entry. */
   readonly #isPerEntry: boolean
-  /** Cache of the ids of full cases (those that record no further branches), by entry key and rule. */
+  /** Caches the ids of the cases that have reached their limit on branches, by entry key and rule. */
   readonly #fullCases = new Map<string, Map<ConflictRule, string>>()
   readonly removals: Removals
 
@@ -99,9 +99,9 @@ export class ConflictDetector {
   }
 
   /**
-   * Reports whether comparing this delta would add nothing, because every case that the delta could join has reached
-   * its limit on branches. This happens on a hot key. The check ignores deletion rules, so call it only if the delta is
-   * not concurrent with a removal.
+   * Reports whether the detector can skip this delta, because each entry that it changes already has a case with the
+   * maximum number of branches. This happens on a hot key. Deletion rules are not considered, so call this only if the
+   * delta is not concurrent with a removal.
    */
   #isSaturated(delta: Delta): boolean {
     if (this.#fullCases.size === 0) return false
@@ -141,10 +141,9 @@ export class ConflictDetector {
         const isFound = this.#evaluate(builder, rule, others, candidateOf(touch, builder.own))
         const fullId = rule.kind.isPerEntry === true ? builder.takeFull() : undefined
         if (fullId !== undefined) this.#noteFullCase(rule, touch.key, fullId)
-        // If some candidates were not compared, a conflict may have gone undetected, so count a missed comparison.
-        // Candidates are left out in two ways. Exhausting `limits.deltaPairs` always counts as a miss. Truncation of
-        // the list at `limits.casePairs` counts only if no conflict was found, because further conflicts would add
-        // nothing.
+        // Count a missed comparison if a conflict may have gone undetected. There are two such situations:
+        // - The delta used up `limits.deltaPairs`, so some candidates were not compared.
+        // - The candidate list was cut off at `limits.casePairs`, and none of the listed candidates conflicted.
         if (others.length < all.length || (!isFound && all.length >= limits.casePairs)) this.#window.missed++
       }
     }
@@ -164,7 +163,10 @@ export class ConflictDetector {
     return isFound
   }
 
-  /** Reports whether the log has pruned any delta that the given origin had not seen when it last wrote. */
+  /**
+   * Reports whether this delta may be concurrent with deltas that have been pruned from the log. The check uses what
+   * the delta's origin had seen at its latest write.
+   */
   hasPrunedConcurrentDeltas({ origin }: Dot): boolean {
     return this.#isPruned(this.#space.unseen(origin))
   }
@@ -174,8 +176,8 @@ export class ConflictDetector {
   }
 
   /**
-   * Returns the changes that may conflict with `touch` but whose deltas have been pruned from the log. Those deltas are
-   * rebuilt from the values that the entry still holds.
+   * Returns the changes that may conflict with the change `touch` but are no longer in the log. Their deltas have been
+   * pruned, so they are rebuilt from the values that the entry still holds.
    */
   #liveCandidates(
     byKey: Map<string, readonly DeltaTouches[]>,
@@ -214,8 +216,8 @@ export class ConflictDetector {
   }
 
   /**
-   * Compares a local delta with writes that this node had received but the writing agent may not have read. The delta
-   * declares which versions the agent read. Only the node that accepted the write performs this check.
+   * Detects stale reads in a local delta. The delta declares which versions its agent had read, and is compared with
+   * any newer writes that this node had already received. Only the node that accepted the delta performs this check.
    */
   #compareWithKnown(edits: Edits): readonly Finding[] {
     const { delta } = edits
@@ -253,8 +255,9 @@ export class ConflictDetector {
   }
 
   /**
-   * Returns the writes to an entry since the read whose version vector is `saw`, newest first. If there are no such
-   * writes but a value that was read is gone, returns the delta that removed the value.
+   * Returns the writes that an entry received after a read, newest first. `saw` is the version vector of that read. If
+   * there are no such writes but a value that was read has since been removed, returns the delta that removed the
+   * value.
    */
   #changesSince(key: string, saw: ReadonlyVector, builder: FindingBuilder): readonly Dot[] {
     const { later, remaining } = liveWritesSince(this.#space.entry(key), saw)
@@ -278,9 +281,9 @@ export class ConflictDetector {
   }
 
   /**
-   * Detects conflicts between a local delta written with `basedOn` and the changes made since the reads that it names.
-   * The delta's causal context already covers those changes, so no other node will see them as concurrent and compare
-   * them.
+   * Detects the conflicts of a local write that used `basedOn` to name the versions it had read. The write is compared
+   * with the changes made since those reads. Only this node can do so: it applied those changes before the write, so to
+   * other nodes they do not look concurrent.
    */
   basedOn(delta: Delta, bases: Bases): readonly Finding[] {
     const builder = new FindingBuilder(this.#space, this.#recorded, new Edits(delta))
@@ -299,8 +302,8 @@ export class ConflictDetector {
   }
 
   /**
-   * Compares the local delta with the changes that `other`, a delta that the local writer had not seen, made to the
-   * entry `key`.
+   * Compares the local delta with the changes that the delta `other` made to the entry `key`. The local writer had not
+   * seen `other`.
    */
   #compareUnseen(builder: FindingBuilder, other: DeltaTouches, key: string, budget: { pairs: number }): void {
     const { own } = builder

@@ -21,8 +21,8 @@ import { hadSeen, sawUpTo, type SpaceView } from '../rules/space-view.ts'
 import { latestDecisions, decisionHistoryId, type HistoryDecision } from '../record/decision-history.ts'
 
 /**
- * Read access to the cases that are already recorded. Evidence need not be collected again for a branch that a case
- * already has.
+ * Read access to the cases that are already recorded. The builder uses it to avoid collecting evidence that a case
+ * already contains.
  */
 export interface RecordedCases {
   decisionHistory(id: string): readonly HistoryDecision[]
@@ -45,9 +45,9 @@ export class FindingBuilder {
   readonly #drafts = new Map<string, Draft>()
   readonly #histories = new Map<string, readonly HistoryDecision[]>()
   /**
-   * Caches the finding that `add` last contributed to, because hundreds of writes may conflict over one subject. A
-   * subject with earlier decisions is not cached, because its case id depends on which decisions the two writers had
-   * seen.
+   * Caches the finding that the last call of `add` extended, because hundreds of consecutive calls may concern the same
+   * subject, such as one field. The cache is not used for a subject that has been decided before. The case id then
+   * depends on which decisions the two writers had seen, so it may differ between calls.
    */
   #last: { readonly rule: ConflictRule; readonly subject: readonly Value[]; readonly draft: Draft } | undefined
   #fullId: string | undefined
@@ -95,8 +95,8 @@ export class FindingBuilder {
   }
 
   /**
-   * Returns the id of a case to which `add` could not add a conflict, because the case had reached its limit on
-   * branches. Returns undefined if that has not happened since the last call.
+   * Returns the id of the last case for which `add` dropped a conflict because the case had reached its limit on
+   * branches. Returns undefined if `add` has dropped none since the previous call.
    */
   takeFull(): string | undefined {
     const id = this.#fullId
@@ -179,8 +179,9 @@ export function branchOf(edits: Edits, touches: readonly Touch[]): Branch {
 }
 
 /**
- * Returns the other fields that a delta changed in the records that `parts` involves. A decision on the case applies to
- * these changes too. Their paths and values together must fit within `limits.caseValueBytes`.
+ * Returns a delta's changes to fields that are not in conflict, but that belong to the same records as the conflicting
+ * changes `parts`. A decision on the case applies to these changes too. Their paths and values together are limited to
+ * `limits.caseValueBytes`.
  */
 function otherChangesOf({ puts, drops }: Edits, parts: readonly BranchPart[]): BranchPart[] {
   const otherChanges: BranchPart[] = []

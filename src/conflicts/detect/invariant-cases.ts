@@ -47,7 +47,7 @@ export class SubjectCases {
     return { id: caseId(this.#space.id, this.#rule, this.#subject, after), after: after.map(plainDot) }
   }
 
-  /** Returns the cases that the latest decisions on the subject belong to. */
+  /** Returns the cases in which the latest decisions about this subject were made. */
   #decided(): readonly Case[] {
     const ids = new Set(latestDecisions(this.#history).flatMap(({ caseId: id }) => id ?? none))
     return [...ids].sort().flatMap((id) => this.#cases.read(id) ?? none)
@@ -64,9 +64,9 @@ export class SubjectCases {
    * Returns the case to which a violation belongs. `witnesses` are the dots of the live values that violate the
    * invariant.
    *
-   * Returns undefined if no case is needed, because the author of an earlier decision chose to tolerate the violation.
-   * That requires that the author had seen all witnesses, or that `isNoWorse` reports the remaining witnesses as
-   * harmless.
+   * Returns undefined if an earlier decision already tolerates the violation, so that no case is needed. A decision
+   * does so if its author had seen all the violating values, or if `isNoWorse` reports that the values written since
+   * are harmless.
    */
   caseFor(
     witnesses: readonly Dot[],
@@ -80,14 +80,14 @@ export class SubjectCases {
     const later = witnesses.filter(
       (dot) => !decisions.some((decision) => sameDot(decision, dot) || decisionHadSeen(decision, dot)),
     )
-    // A person or agent who decides a case chooses to tolerate its violation, so the violation is not reported again.
-    // `evidenceAgent` makes no such choice: it closes a case automatically when the violation ends. Its decisions must
-    // not suppress a new report.
+    // A decision by a person or agent means that the violation is tolerated, and is not reported again. A decision by
+    // `evidenceAgent` does not count. That agent only closes a case automatically after its violation has ended, so a
+    // new violation must still be reported.
     const isAccepted = decisions.some(({ agent }) => agent !== evidenceAgent)
     if (isAccepted && (later.length === 0 || isNoWorse?.(later, decided) === true)) return undefined
-    // Choose the same case id as the nodes that wrote the new violating values, by using only the decisions that all
-    // those writers had seen. If a writer had missed a decision, the result is the id of that decision's case, which
-    // then reopens.
+    // Derive the case id from the decisions that every writer of the new violating values had seen, so that this node
+    // computes the same id as those writers. If a writer had missed a decision, this yields the id of the case that was
+    // decided, and that case reopens.
     const seen = this.#history.filter((dot) =>
       later.every((write) => dot.seq <= sawUpTo(this.#space, write, dot.origin)),
     )
@@ -101,9 +101,9 @@ export interface Evidence {
 }
 
 /**
- * Adds a branch for a write that violates an invariant. `rebuilt` is the partial delta that `rebuildDeltas`
- * reconstructed from the write's live values. If the log still has the original delta, the original is used, because it
- * has more detail.
+ * Adds a write that violates an invariant to the evidence, as one side (branch) of the case. `rebuilt` is a partial
+ * delta, reconstructed from the write's live values. The original delta has more detail, so it is used instead if the
+ * log still has it.
  */
 export function addWitness(evidence: Evidence, space: SpaceView, rebuilt: Delta): void {
   const logged = space.delta(rebuilt)

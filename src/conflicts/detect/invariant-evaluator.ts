@@ -65,7 +65,7 @@ export interface Admission {
    */
   readonly recordsEffect: boolean
   readonly error: SkeinError | undefined
-  /** Reports whether the transaction ends the violation behind this case. */
+  /** Reports whether the transaction ends the invariant violation that caused the given case. */
   repairs(head: CaseHead): boolean
 }
 
@@ -85,14 +85,15 @@ export class Invariants implements IndexObserver {
   #active: readonly ActiveInvariant[] = none
   readonly #queue = new Map<string, Check>()
   /**
-   * The number of checks that index scans have queued since the queue was last empty. They do not count against
-   * `maxQueuedChecks`. Otherwise a scan that overflowed the queue would trigger another scan, forever.
+   * The number of checks that index scans have queued since the queue was last empty. These checks do not count against
+   * `maxQueuedChecks`. Exceeding that limit starts a new scan, so a large scan would otherwise restart itself forever.
    */
   #scannedChecks = 0
   /**
    * Remembers recent removals, so that a case can show the removal that caused a violation, such as the deletion of a
-   * referenced entry. Maps a rule and a scope (see `Invariant.removalScope`) to the latest delta that removed something
-   * in that scope. The delta is forgotten once a writer that had seen it writes to the scope.
+   * referenced entry. The key is a rule and a scope (see `Invariant.removalScope`), and the value is the latest delta
+   * that removed something in that scope. A removal is forgotten when a writer that has seen it writes to the same
+   * scope.
    */
   readonly #removals = new Map<string, Dot>()
 
@@ -140,8 +141,9 @@ export class Invariants implements IndexObserver {
   }
 
   /**
-   * True if a rule tracks external effects. A transaction that records such an effect is accepted even if an open
-   * conflict blocks writes to its entries, or if it violates other invariants.
+   * True if some rule detects duplicate external effects. Such an effect cannot be undone, so a transaction that
+   * records one is always accepted. This holds even if an open conflict blocks writes to its entries, or if it violates
+   * other invariants.
    */
   get tracksEffects(): boolean {
     return this.#active.some(({ rule }) => rule.kind.hasExternalEffects === true)
@@ -173,15 +175,16 @@ export class Invariants implements IndexObserver {
 
   built(index: SecondaryIndex): void {
     const active = this.#withSignature(index.definition.signature)
-    // Cases whose violations ended while the index was incomplete can close now.
+    // Re-examine all cases. No case can close while the index is incomplete, so some violations may have ended in the
+    // meantime.
     this.#host.rescan()
     const subject = active?.invariant.sumSubject
     if (active !== undefined && subject !== undefined) this.#queueSubject(active, subject)
   }
 
   /**
-   * Rechecks the subject of a closed case. Its violation may have recurred through changes that the closing node had
-   * not received.
+   * Checks the invariant again after one of its cases has closed. The node that closed the case may not have received
+   * changes that violate the invariant again.
    */
   closed(conflict: Case): void {
     const active = this.#invariantFor(conflict)
@@ -250,7 +253,8 @@ export class Invariants implements IndexObserver {
       for (const subject of subjects ?? none) this.#checkSubject(active, subject, isOwn, nowMs)
       left -= check.kind === 'children' && check.next !== undefined ? maxChecksPerStep : (subjects?.length ?? 1)
     }
-    // The stored index catalog records whether checks are queued. The queue is now empty, so mark the space as changed.
+    // Mark the space as changed, so that its index catalog is stored again. The catalog records whether checks are
+    // queued, and the queue is now empty.
     space.touch()
   }
 
@@ -260,8 +264,8 @@ export class Invariants implements IndexObserver {
     const [next] = children.splice(maxChecksPerStep)
     if (next === undefined) delete check.next
     else check.next = next
-    // The index lists each referring item of a log separately, but the log is checked as a whole, so remove duplicate
-    // keys.
+    // Remove duplicate keys. The index lists a log entry once for each item that refers to the parent, but one check
+    // covers the whole log.
     return [...new Set(children.map(([child]) => child))].map((child) => [check.parent, child])
   }
 

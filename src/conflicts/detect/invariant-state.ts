@@ -59,8 +59,9 @@ export class StagedState implements IndexedState {
   readonly #index: SecondaryIndex
   readonly #entries: ReadonlyMap<string, StagedEntry>
   /**
-   * Maps each entry key to the indexed parts of that entry which the transaction changes. Their changes are listed in
-   * `changes`. If the transaction clears a log or set, the cleared items are not included.
+   * For each entry key, the parts of the entry that the transaction changes. A part is the unit of indexing: a record,
+   * a register, or one item of a log or set. Items that the transaction removes by clearing a whole log or set are not
+   * listed.
    */
   readonly #parts = new Map<string, ReadonlySet<string>>()
   /** The transaction's net effect on the count, sum and members of each indexed value, by encoded value. */

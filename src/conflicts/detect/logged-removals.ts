@@ -25,8 +25,8 @@ export function loggedRemovals(space: SpaceView): LoggedRemovals {
 class LoggedRemovals {
   readonly #space: SpaceView
   /**
-   * The range of each origin's log that has been indexed, so that the many calls after a partition read the log only
-   * once.
+   * The range of each origin's log that has already been indexed. Healing a partition causes many lookups, and this
+   * lets them share one read of the log.
    */
   readonly #ranges = new Map<OriginId, { readonly from: number; readonly to: number }>()
   readonly #byKey = new Map<string, Dot[]>()

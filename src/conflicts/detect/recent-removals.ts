@@ -20,8 +20,8 @@ import type { DeletedValue } from './replaced-values.ts'
 /** Maximum removals remembered per entry. This limit and `generationDots` are untuned. */
 const maxRemovalsPerEntry = 8
 /**
- * Removals are cached in two generations, each of which holds this many dots. A removal counts as one dot. A removal
- * that compacted a document counts as one further dot per compacted edit.
+ * Removals are cached in two generations, and each generation holds at most this many dots. A removal takes one dot. If
+ * the removal compacted a document, it takes one more dot for each compacted edit.
  */
 const generationDots = 8192
 
@@ -32,11 +32,11 @@ interface Removal extends Dot {
   /** The digest of the entry after the removal, if it is known. */
   readonly digest: string | undefined
   /**
-   * True if the delta is a decision, or a repair after a decision, and the entry still exists. Such a delta removed
-   * only the losing values, which does not count as a deletion.
+   * True if the delta removed only the losing values of a conflict, and the entry still exists. Decisions and their
+   * automatic repairs do this. It does not count as a deletion.
    */
   readonly removesLosers: boolean
-  /** If the delta replaced a document's cells with a snapshot, the newest of the edits that it compacted. */
+  /** The newest edits that the delta compacted, if it replaced a document's edits with a snapshot. Otherwise empty. */
   readonly compacted: readonly Dot[]
 }
 
@@ -64,9 +64,9 @@ export class Removals {
     const isRepair = delta.agent === evidenceAgent || isDecision(delta)
     const add = (key: string): void => {
       if (isSystemKey(key) || this.of(key).at(-1)?.localSeq === localSeq) return
-      // Record the entry's digest after the removal, so that the method `after` can tell whether a reader saw the
-      // removal. No digest is needed if the delta also wrote to the entry, because a later read then lists the delta's
-      // dot in its version.
+      // Record the entry's digest after the removal. A read that reports the same digest has seen the removal. If the
+      // delta also wrote to the entry, no digest is needed, because the version of any later read lists the delta's
+      // dot.
       const digest = written.has(key) ? undefined : this.#digestOf(key)
       const compacted = written.has(key) ? newestDots(replaced?.get(key)) : none
       const { origin, seq, agent } = delta
@@ -103,8 +103,8 @@ export class Removals {
     const entry = this.#space.entry(key)
     const types = entry.types()
     if (types.length === 0) return emptyDigest
-    // Only a large entry, stored in chunks, has a `count`. Hashing such an entry after every removal would be too
-    // expensive.
+    // Compute the digest only for small entries, because hashing a large one after every removal would be too
+    // expensive. An entry is large if its cells have a `count`, which only chunked storage provides.
     const isSmall = types.every((type) => hasFields(type) && entry.cells(type).count === undefined)
     return isSmall ? summarizeEntry(entry).digest : undefined
   }

@@ -1,4 +1,7 @@
-/** Collects the values that the delta being applied deletes or replaces, which the delta itself does not contain. */
+/**
+ * Collects the old values that a delta deletes or replaces while it is applied. The delta itself does not contain those
+ * values.
+ */
 import { limits } from '../../base/limits.ts'
 import { cellKey } from '../../crdt/change-set.ts'
 import { hasDot, type Sibling, type Siblings } from '../../crdt/cell-model-and-merge.ts'
@@ -20,7 +23,7 @@ export interface DeletedValue {
 
 interface Details {
   readonly deleted: DeletedValue[]
-  /** Writes that superseded values which this node had already removed. */
+  /** The delta's writes that were meant to overwrite a value, but found that this node had already removed it. */
   readonly orphanedWrites: CellWrite[]
   readonly replaced: LiveCell[]
 }
@@ -77,8 +80,8 @@ export function withDeletedValues(finding: Finding, deleted: readonly DeletedVal
   const { kind, target } = finding.head
   if (kind !== deletion.name || target === undefined || target.path !== undefined) return undefined
   const { key, type } = target
-  // A type with `countsByOrigin` keeps one cell per origin. No other origin may write that cell, so a decision could
-  // not restore its value.
+  // Do not record the values of a type that keeps one cell per origin (`countsByOrigin`). Only that origin may write
+  // the cell, so a decision made elsewhere could not restore the value.
   if (typeOf(type)?.countsByOrigin === true) return undefined
   const siblings = deleted.filter((candidate) => candidate.key === key).map(({ sibling }) => sibling)
   const ofType = siblings.filter(({ name }) => name.charCodeAt(0) === type)

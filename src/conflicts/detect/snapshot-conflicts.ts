@@ -110,9 +110,9 @@ export function detectSnapshotConflicts(
 }
 
 /**
- * Reports writes that may have been concurrent with a removal whose delta has been pruned from the log. `writes` are
- * the writes of `delta` that overwrote values which this node had already removed. Skips entries for which `findings`
- * already has a deletion conflict.
+ * Reports writes that may have been concurrent with a removal, in cases where the removal has been pruned from the log
+ * and cannot be compared. Each of `writes` belongs to `delta`, and overwrote a value that this node had already
+ * removed. An entry is skipped if `findings` already has a deletion conflict for it.
  */
 export function detectAmbiguousOverwrites(
   delta: Delta,
@@ -159,7 +159,10 @@ function sidesOf(cell: MergedCell, key: string, theirVector: Seen, read: (dot: D
   const ours = mine.filter((sibling) => !hasDot(cell.theirs, sibling) && !covers(theirVector, sibling))
   const theirs = merged.filter((sibling) => !hasDot(mine, sibling))
   const isRemoved = (dot: Dot): boolean => covers(theirVector, dot) && !hasDot(cell.theirs, dot)
-  /** Reports whether this local write replaced a value that the snapshot's sender had seen and no longer has. */
+  /**
+   * Reports whether this local write overwrote a value that the snapshot's sender has removed. The sender has removed a
+   * value if its version vector covers the value but its snapshot does not contain it.
+   */
   const replacedRemoved = (sibling: Sibling): boolean =>
     read(sibling)?.writes.some((write) => {
       return write.key === key && write.type === type && write.path === path && write.supersedes.some(isRemoved)
@@ -185,7 +188,8 @@ function ambiguousCells(sides: readonly Sides[], isComplete: boolean): Sides[] {
   return fields.filter(
     ({ ours, theirs, isRemovedThere, isRemovedHere, cell }) =>
       (ours.length > 0 && (isRemovedThere || isEmptyThere)) ||
-      // If the local log is complete, it contains the local removals, and the rules have already evaluated them.
+      // A local removal is ambiguous only if the local log is incomplete. A complete log contains the removal, so the
+      // rules have already evaluated it.
       (!isComplete && ((theirs.length > 0 && isEmptyHere) || (isRemovedHere && cell.merged.length > 0))),
   )
 }

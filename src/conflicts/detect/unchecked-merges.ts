@@ -32,9 +32,15 @@ export const uncheckedMergeRule: Pick<RuleKind, 'name' | 'description' | 'severi
     'Review what both sides wrote during the partition, then dismiss this conflict. The branches are only examples.',
 }
 
-/** Rules that relate any two entries, so any two writes may conflict. */
+/**
+ * The kinds of rule that compare writes to different entries. Under these rules, any two concurrent writes may
+ * conflict.
+ */
 const crossEntryRules = new Set(['stale', 'fence', 'custom'])
-/** Rules that can miss a conflict only in a text or document that both sides changed. */
+/**
+ * The kinds of rule that compare edits within one text or document. They can miss a conflict only if both sides of a
+ * merge edited the same entry.
+ */
 const editRules = new Set(['text', 'document'])
 const deletionRule = 'delete'
 
@@ -44,7 +50,7 @@ const deletionRule = 'delete'
  */
 interface EntrySides {
   readonly key: string
-  /** Values that the other side had not seen. */
+  /** The values on this node (`ours`) and on the remote side (`theirs`) that the opposite side had not seen. */
   readonly ours: readonly LiveCell[]
   readonly theirs: readonly LiveCell[]
   /**
@@ -57,8 +63,8 @@ interface EntrySides {
 
 /**
  * Tracks one merge of remote data, so that it is counted and reported only once. A merge is either a snapshot or a run
- * of consecutive deltas from one origin. Deltas count only if their writer had not seen some deltas that this node has
- * since pruned.
+ * of consecutive deltas from one origin. Such a run is tracked only if it is concurrent with deltas that this node has
+ * pruned from its log.
  */
 interface Merge {
   hasOurs: boolean
@@ -132,8 +138,8 @@ export class UncheckedMerges {
       const theirs = puts
         .filter((put) => put.key === key)
         .map((put) => ({ ...put, siblings: [{ ...delta, value: put.value, expires: put.expires }] }))
-      // Detect a local deletion of the text that the log no longer shows. A remote edit to a deleted text has no
-      // visible effect, so the text still reads as empty after the edit.
+      // Detect that this node deleted the text, although the log no longer shows the deletion. A remote edit to a
+      // deleted text has no visible effect, so the sign is a text that still reads as empty after the edit.
       const isDangling =
         ours.length === 0 && theirs.some(({ type }) => type === text.id) && text.read(entry.cells(text.id)).value === ''
       const isDeleted = deletions.some((deletion) => deletion.key === key)
@@ -185,8 +191,8 @@ function missesEdit(rule: ConflictRule, sides: EntrySides): boolean {
   const isEdit = ({ type }: LiveCell): boolean => (kind.name === 'text' ? type === text.id : isEditable(type))
   const [editedHere, editedThere] = [sides.ours.some(isEdit), sides.theirs.some(isEdit)]
   if (kind.name !== deletionRule) return editRules.has(kind.name) && editedHere && editedThere
-  // A side that removed values without writing any has deleted the entry. A side that both removed and wrote values has
-  // only compacted the entry.
+  // A deletion conflict is possible only if exactly one side edited the entry, and the other side removed values. If a
+  // side removed values but also wrote some, it compacted the entry rather than deleting it.
   if (editedHere === editedThere) return false
   return (editedHere ? sides.removedThere : sides.removedHere).some(isEditable)
 }

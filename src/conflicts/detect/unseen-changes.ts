@@ -1,4 +1,7 @@
-/** The changes to an entry that a writer had not seen, although its node had them. */
+/**
+ * Finds the changes to an entry that happened between an agent's read and its write. The agent's node had applied them,
+ * but the agent had not seen them.
+ */
 import { none } from '../../base/collections/short-lists.ts'
 import type { Basis } from '../../crdt/based-on.ts'
 import type { Entry } from '../../crdt/change-set.ts'
@@ -9,9 +12,9 @@ import { dotName } from '../dot-codec.ts'
 import type { Removals } from './recent-removals.ts'
 
 interface LiveWrites {
-  /** One live sibling per delta that the read does not cover, newest first. */
+  /** The live values that were written after the read, newest first. Each delta contributes one value. */
   readonly later: readonly Sibling[]
-  /** For each origin, the sequence number of its last write that the read covers and that is still live. */
+  /** For each origin, the highest sequence number among the values that the read saw and that are still live. */
   readonly remaining: ReadonlyMap<OriginId, number>
 }
 

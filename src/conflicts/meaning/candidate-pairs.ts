@@ -58,10 +58,10 @@ interface ValueWrite extends DetectorSide, Timed {
 /** The types whose content is compared. */
 export const comparedTypes: readonly number[] = [register.id, record.id, log.id, text.id]
 
-/** Whether a rule sends the values of an entry to its detector. */
+/** Reports whether a `meaning` rule sends the values of this entry to its contradiction detector. */
 export function isWatched({ prefix, except }: ConflictRule, key: string): boolean {
-  // Skip system tasks, or a detector's own tasks would become its input. Other tasks are compared only if the rule's
-  // prefix selects them explicitly.
+  // Skip system tasks, because detectors run as system tasks and must not examine their own records. Other tasks are
+  // compared only if the rule's prefix selects them explicitly.
   if (isSystemKey(key) || key.startsWith(taskPrefix + systemTaskPrefix)) return false
   if (key.startsWith(taskPrefix) && !prefix.startsWith(taskPrefix)) return false
   return key.startsWith(prefix) && !except.some((excluded) => key.startsWith(excluded))
@@ -161,7 +161,8 @@ function valueWriteOf(key: string, delta: Delta, fields: MeaningSettings['fields
   const lines = cells.flatMap(({ type, path, value }) => {
     const rendered = typeof value === 'string' ? value : JSON.stringify(jsonOf(value))
     if (type !== record.id) return [rendered]
-    // An object in a record is stored as `{}` and its fields.
+    // Skip the `{}` marker of a nested object. A record stores the object's fields in separate cells, and each of those
+    // gets its own line.
     return isObject(value) ? [] : [`${fieldNamesOf(path).join('.')}: ${rendered}`]
   })
   const { agent, time } = delta

@@ -62,8 +62,8 @@ const lineBreak: Run = { client: -1, clock: 0, length: 1, text: '\n' }
 const contextLength = 1_000
 
 /**
- * Returns the passages that these deltas edited. If another writer has built on an edit, that edit counts as common
- * history rather than as a side of the conflict. Throws `too_large` if the document does not fit in memory.
+ * Returns the passages that these deltas edited. An edit is left out if another writer saw it and then edited its
+ * characters, because both writers share it. Throws `too_large` if the document does not fit in memory.
  */
 export function passagesOf(entry: Entry, deltas: readonly Delta[]): Passage[] {
   const all = deltas.toSorted(byTime).flatMap((delta) => editOf(entry.key, delta) ?? [])

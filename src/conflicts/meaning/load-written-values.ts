@@ -50,8 +50,9 @@ export function writeAt(source: WriteSource, dot: Dot, keys: readonly string[]):
 }
 
 /**
- * Returns a copy of a case with the values that were too long to record filled in, where the entries or the log still
- * have them. The newest branches are filled in first, up to `limits.restoredBytes` in total.
+ * Returns a copy of a case with its long values filled in. A case omits values that are too long to record, so they are
+ * read from the entries or the log if still available. The newest branches are filled in first, up to
+ * `limits.restoredBytes` in total.
  */
 export function withFullValues(source: WriteSource, stored: Case): Case {
   let leftBytes: number = limits.restoredBytes

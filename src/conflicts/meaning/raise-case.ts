@@ -92,7 +92,8 @@ function branchAt(source: WriteSource, dot: Dot, keys: readonly string[]): Branc
   const delta = writeAt(source, dot, keys)
   const edits = delta && new Edits(delta)
   const byKey = keys.map((key) => (edits === undefined ? none : touchesOf(edits, key)))
-  // A branch records a limited number of parts, so list the first change to each entry before all other changes.
+  // Put the first change to each entry at the front. A case records only a limited number of changes per branch, and
+  // this order keeps as many entries as possible represented.
   const touches = [...byKey.flatMap((all) => all.slice(0, 1)), ...byKey.flatMap((all) => all.slice(1))]
   if (edits !== undefined && touches.length > 0) return branchOf(edits, touches)
   // Use the same error whether the dot is unknown or wrote to other entries, so that the caller learns nothing about

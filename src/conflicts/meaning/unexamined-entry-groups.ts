@@ -44,9 +44,9 @@ interface PendingGroupsConfig {
 export class PendingGroups {
   readonly #config: PendingGroupsConfig
   readonly #groups = new Map<string, PendingGroup>()
-  /** The rules whose detectors this node has. */
+  /** The rules whose contradiction detector is configured on this node. */
   rules: readonly ConflictRule[] = []
-  /** The names of the rules whose detectors this node does not have. */
+  /** The names of the rules whose contradiction detector is not configured on this node. */
   notEvaluated: readonly string[] = []
   /**
    * The number of groups dropped because `limits.pendingGroups` was reached, plus the number of pairs of writes on

@@ -189,8 +189,8 @@ test.for([
   ([how, version]) => {
     const history = new History(2)
     const [a, b] = history.sites as [Site, Site]
-    const fields = [{ rule: 'field' }]
-    const refunds = [{ rule: 'effect', prefix: 'refund-', receipt: 'receipt' }]
+    const fields = [{ rule: 'field' }] as const
+    const refunds = [{ rule: 'effect', prefix: 'refund-', receipt: 'receipt' }] as const
     a.declare(fields, 1)
     b.declare(refunds, version)
     if (how === 'as a snapshot') a.merge(b)

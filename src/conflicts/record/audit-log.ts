@@ -91,7 +91,10 @@ export function auditPages(after: number = 0): RowRange {
 }
 
 interface AuditRetention {
-  /** Lines are deleted at this age. If it is unset, they are deleted when there are more than `maxLines`. */
+  /**
+   * Lines older than this are deleted. If this is unset, the oldest lines are deleted once there are more than
+   * `maxLines`.
+   */
   readonly auditMs?: number | undefined
   readonly maxLines?: number
 }
@@ -128,8 +131,8 @@ export class Audit {
     writeLine(hashInput, fact, atMs)
     this.#pageFor(next, last).rawPart(hashInput.bytes, from, hashInput.at)
     this.#head = { first, next: next + 1, anchor, last: digest() }
-    // Try to delete two old pages rather than one, to make up for earlier calls that could delete none. A page cannot
-    // be deleted until the page after it is on disk.
+    // Delete up to two old pages, so that deletion can catch up after falling behind. It can fall behind because a page
+    // cannot be deleted until the next page is on disk.
     if (this.#dropPage(atMs)) this.#dropPage(atMs)
     // Store the ends of the hash chain once per batch. The row is encoded only when the batch is written, so it
     // reflects all lines in the batch.

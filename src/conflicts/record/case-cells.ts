@@ -60,7 +60,7 @@ function parseParts(value: Value | undefined): BranchPart[] {
 export function encodeHead({ after, decides, kind, rule, safe, severity, subject, target }: CaseHead): Uint8Array {
   const path = target?.path === undefined ? null : fromBinaryString(target.path)
   const encodedTarget = target ? [target.key, target.type, path] : null
-  // The fields are listed in canonical order, so they need not be sorted.
+  // The fields are written in the order of the canonical encoding, which saves the encoder from sorting them.
   return encodeValue({
     after: after.map(dotValue),
     decides,

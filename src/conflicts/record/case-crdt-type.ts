@@ -33,8 +33,8 @@ export const caseType: CrdtType<null> = {
       },
     },
     /**
-     * Records that the current delta changed a user's entry in order to decide case `id`. The record goes into a
-     * separate system entry, which lists all decisions that changed that user entry.
+     * Records that the current delta changed a user's entry as part of deciding case `id`. This operation runs on a
+     * separate system entry, which lists all the decisions that changed the user's entry.
      */
     wrote: {
       parameters: ['id'],
@@ -82,8 +82,8 @@ function open(cells: Cells, change: Change, { head, branches, ancestors }: Findi
 }
 
 /**
- * Reports whether a case already records this superseded value (ancestor) with at least as many changed cells.
- * Comparing the encoded bytes is enough, because an encoding with more cells sorts higher.
+ * Reports whether a case already records this ancestor (an earlier write that a conflicting delta superseded) in at
+ * least as much detail. Comparing the encoded bytes is enough, because an ancestor that lists more cells sorts higher.
  */
 function hasAncestor(cells: Cells, ancestor: Ancestor, bytes: Uint8Array): boolean {
   return cells.get(dotPath('ancestor', ancestor)).some(({ value }) => compareBytes(value, bytes) >= 0)
@@ -100,8 +100,8 @@ export function hasAncestors(cells: Cells, { ancestors }: Finding): boolean {
 }
 
 /**
- * Reports whether the case exists and needs none of these branches added, either because it has them all or because it
- * has reached its limit on branches.
+ * Reports whether writing these branches would add nothing to an existing case. That is so if the case has them all, or
+ * if it has reached its limit on branches.
  */
 export function hasBranches(cells: Cells, branches: readonly Dot[]): boolean {
   if (cells.get(headPath).length === 0) return false

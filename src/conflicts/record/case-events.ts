@@ -39,8 +39,8 @@ export interface ConflictEvent extends Pick<Case, 'id' | 'rule' | 'severity'> {
 type ChangedCell = 'head' | CellKind | QueueCell
 
 /**
- * Returns, by case id, the kinds of cell that these writes changed in the case or in its triage record (the queue
- * entry).
+ * Returns, for each case id, which kinds of cell these writes changed. This covers both the case itself and its triage
+ * record (the queue entry).
  */
 export function changedCells(
   space: Space,

@@ -121,8 +121,9 @@ export function queueCell(path: Path, siblings: Siblings): QueueCell | undefined
 }
 
 /**
- * Returns the idempotency key of a compensation. It is derived from the branches that the decision resolved, so it is
- * the same on every node and does not change when more branches are recorded later.
+ * Returns the idempotency key of the action that a `compensate` decision runs. The key is derived from the branches
+ * that the decision resolved. It is therefore the same on every node, and does not change if the case gains branches
+ * later.
  */
 export function compensationKey({ id, decisions }: Case, action: string): string {
   const [first] = standingDecisions(decisions)
@@ -138,14 +139,14 @@ export function roundOf({ decisions }: Pick<Case, 'decisions'>): string {
 }
 
 /**
- * Builds the names under which job statuses are stored. Each name includes the triage round, case revision or
- * idempotency key that the job applies to, so a later job of the same kind gets a different name.
+ * Builds the names of a case's jobs, under which their statuses are stored. Each name includes a value that changes
+ * when the job must run again: the triage round, the case revision or the idempotency key.
  */
 export const jobNames = {
   notify: (level: number, round: string): string => `notify ${level} ${round}`,
   ask: (resolver: string, revision: string): string => `ask ${revision} ${resolver}`,
   run: (key: string): string => `run ${key}`,
-  /** Names the job that tells a notification target that no node provides a required action. */
+  /** The job that notifies operators when a decision requires an action that no node provides. */
   missing: (key: string): string => `notify-missing ${key}`,
 }
 

@@ -1,7 +1,8 @@
 /**
- * A case is a recorded conflict. Its state is derived from its cells (`case-cells.ts`) and never stored. It is open
- * while it has a branch that no decision had seen, or while two concurrent decisions differ. A closed case therefore
- * reopens only when a branch or decision arrives later.
+ * A case is the replicated record of a conflict, and each conflicting delta is one of its branches. Whether a case is
+ * open is derived from its cells (`case-cells.ts`) and never stored. It is open if it has a branch that no decision's
+ * author had seen, or if two concurrent decisions differ. A closed case therefore reopens only when a further branch or
+ * decision arrives.
  */
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import { sortShortList, none } from '../../base/collections/short-lists.ts'
@@ -29,13 +30,13 @@ export interface CaseHead extends Pick<ConflictRule, 'severity' | 'safe' | 'deci
   readonly subject: readonly Value[]
   readonly target: DisputeTarget | undefined
   /**
-   * The latest decisions on the subject that the writers on both sides of the conflict had seen. These dots are part of
-   * the case id. If the subject is decided and later conflicts again, the new conflict therefore gets a new case.
+   * The latest earlier decisions about the same subject, limited to those that both conflicting writers had seen. These
+   * dots are part of the case id, so a subject that conflicts again after a decision gets a new case.
    */
   readonly after: readonly Dot[]
 }
 
-/** One change, to a cell or a whole entry, that a delta in a conflict made. */
+/** One change that a conflicting delta made to a cell or to a whole entry. */
 export interface BranchPart {
   readonly key: string
   readonly type: number
@@ -81,7 +82,7 @@ export interface CaseDecision extends Timed {
 
 interface CaseState<Of extends Dot> {
   readonly state: 'open' | 'closed'
-  /** The branches that the authors of the decisions had not seen, and that therefore keep the case open. */
+  /** The conflicting deltas that keep the case open, because the authors of its decisions had not seen them. */
   readonly unresolved: readonly Of[]
   /** True if two concurrent decisions differ. */
   readonly contradictory: boolean
@@ -95,8 +96,8 @@ export interface Case extends CaseHead, CaseState<Branch> {
    */
   readonly revision: string
   /**
-   * The conflicting deltas, oldest first. `ancestors` and `decisions` are also ordered oldest first, but the decisions
-   * in force come after all other decisions.
+   * The conflicting deltas, oldest first. `ancestors` is also ordered oldest first. So is `decisions`, except that the
+   * decisions in force come last.
    */
   readonly branches: readonly Branch[]
   readonly ancestors: readonly Ancestor[]
@@ -111,8 +112,8 @@ export function keysOf({ branches }: Pick<Case, 'branches'>): readonly string[] 
 }
 
 /**
- * Computes the id of a case, which is the same on every node that detects its branches. It includes the space, because
- * another space may have the same rules, keys and dots.
+ * Computes the id of a case. Every node that detects the conflict computes the same id. The space is part of the id,
+ * because another space may have the same rules, keys and dots.
  */
 export function caseId(space: string, rule: string, subject: readonly Value[], after: readonly Dot[]): string {
   return digestOf([space, rule, subject, after.toSorted(compareDots).map(dotValue)])
@@ -211,7 +212,7 @@ function readState(cells: Cells): Pick<Case, 'state' | 'decisions'> {
   return { state: stateOf(branches, decisions).state, decisions }
 }
 
-/** Reports whether a case is closed and needs no further action. */
+/** Reports whether a case is closed and none of its decisions requires a compensating action. */
 export function isCaseFinished(cells: Cells): boolean {
   const { state, decisions } = readState(cells)
   return state === 'closed' && !decisions.some(({ choice }) => choice.kind === 'compensate')
@@ -224,18 +225,19 @@ export function closingDecision(cells: Cells): CaseDecision | undefined {
 }
 
 /**
- * Reports whether a case is open and has reached its limit on branches, so that it records no more. A closed case is
- * never full. It can accept new branches even if its overflow marker (the `more` cell) remains, as happens when the
- * decision's author had not seen the marker.
+ * Reports whether a case is open and has reached its limit on branches. The `more` cell marks that the limit was
+ * reached. A closed case is never full, even though it keeps that cell if the decision's author had not seen it.
  */
 export function isFull(cells: Cells): boolean {
   return cells.get(morePath).length > 0 && readState(cells).state === 'open'
 }
 
 /**
- * Reports whether the author of a decision had seen the delta `dot`. If so, the decision resolves that delta even if
- * `resolves` does not list it. A delta can be missing from `resolves` if the author's node pruned it from the log
- * before comparing it. Another node, which had not yet received the decision, may then add the delta to the case.
+ * Reports whether the author of a decision had seen the delta `dot`. If so, the decision resolves that delta, even if
+ * `resolves` does not list it.
+ *
+ * For example, the author's node may have pruned the delta from its log before detecting the conflict. Another node may
+ * still detect it, and add the delta to the case before the decision arrives there.
  */
 export function decisionHadSeen({ origin, seq, resolves, seen }: CaseDecision, dot: Dot): boolean {
   return (dot.origin === origin ? dot.seq < seq : covers(seen, dot)) || hasDot(resolves, dot)
@@ -251,9 +253,8 @@ export function isResolvedBy(decisions: readonly CaseDecision[], { branches, oth
 }
 
 /**
- * Returns the branches that still need a decision. A case is fully resolved only if the author of a single decision had
- * seen all its branches. Otherwise every branch that some decision missed is returned, even if another decision had
- * seen it.
+ * Returns the branches that still need a decision. There are none if the author of one decision had seen all branches.
+ * Otherwise a branch is unresolved unless the authors of all decisions had seen it.
  */
 function unresolvedBranches<Of extends Dot>(
   decisions: readonly CaseDecision[],

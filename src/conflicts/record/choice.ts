@@ -60,9 +60,9 @@ export function choiceValue(choice: Choice): Readonly<Record<string, Value>> {
 }
 
 /**
- * Returns the value to store in a choice's `action` field. Older versions of Skein ignore `operations`, so a choice
- * with operations stores their digest in `action`. The digest lets an older version tell two such decisions apart, and
- * makes it reject a proposal with operations.
+ * Returns the value to store in a choice's `action` field. For a choice with `operations`, this is the digest of the
+ * operations. The digest is for older versions of Skein, which ignore `operations`. It lets them tell two such
+ * decisions apart, and makes them reject such a proposal.
  */
 function actionOf({ action, operations }: Choice): string | undefined {
   return operations === undefined ? action : digestOf(operations)

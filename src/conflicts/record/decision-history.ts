@@ -32,7 +32,10 @@ export function readDecisionHistory(cells: Cells): HistoryDecision[] {
   })
 }
 
-/** Returns the decisions that no other decision in the list had seen. The list must be causally closed. */
+/**
+ * Returns the decisions that no other decision in the list supersedes. The list must include every decision that any of
+ * its members had seen.
+ */
 export function latestDecisions<Of extends HistoryDecision>(decisions: readonly Of[]): Of[] {
   const superseded = new Set(decisions.flatMap(({ supersedes }) => supersedes.map(dotName)))
   return decisions.filter((decision) => !superseded.has(dotName(decision)))

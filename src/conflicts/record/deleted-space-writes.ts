@@ -97,9 +97,9 @@ export function checkRescueChoice({ kind }: Choice): void {
 }
 
 /**
- * Yields the values of an entry that the node which deleted the space had not seen. If an unseen value is an edit of a
- * text or document, yields all values of that document. Claims are excluded: they are leases on the deleted space and
- * end with it.
+ * Yields the values of an entry that were written concurrently with the deletion of its space. `seen` is the version
+ * vector of the deleting node. If one such value is an edit of a text or document, all values of that document are
+ * yielded. Claims are excluded, because they end with the space.
  */
 export function* unseenValues(entry: StoredEntry, seen: ReadonlyVector): Generator<RescuedValue, void, void> {
   const { key } = entry
@@ -154,8 +154,8 @@ export function rescue(replica: Replica, deleted: Space, values: readonly Rescue
       }
       const record = space.entry(caseKey(id))
       const hasHead = record.cells(caseType.id).get(headPath).length > 0
-      // Write the branch even beyond `limits.caseBranches`, because only a new branch reopens a case that has been
-      // decided in the meantime.
+      // Add this delta to the case as a branch, ignoring `limits.caseBranches`. The case may have been decided in the
+      // meantime, and only a new branch reopens it.
       const run = (_: unknown, writer: Change): undefined => {
         const { origin, seq, time } = writer
         if (!hasHead) writer.putBytes(headPath, encodeHead(head))
@@ -218,8 +218,8 @@ export function hasUndecidedValues(rescued: Entry): boolean {
 }
 
 /**
- * Reports whether the system entry `rescued` has ever held a value of this key. The branches of the case cannot answer
- * this, because they may list only some of the rescued keys.
+ * Reports whether any value of this key has been copied from a deleted space into the system entry `rescued`. The case
+ * cannot answer this, because it may list only some of the copied keys.
  */
 export function hasRescued(rescued: Entry, key: string): boolean {
   for (const [path, [about]] of rescued.cells(systemTypes.rescued).all()) {
@@ -229,9 +229,9 @@ export function hasRescued(rescued: Entry, key: string): boolean {
 }
 
 /**
- * Restores or discards the values that were rescued from a deleted space. Each delta also removes the values that it
- * has processed. If a crash or a `busy` error interrupts the call, repeating the decision therefore continues with the
- * remaining values. The loop has no limit of its own, and runs until it is done or the replica throws `busy`.
+ * Restores or discards the values that were rescued from a deleted space. Runs until all values are processed or the
+ * replica throws `busy`. Each delta removes the values that it has processed, so after a crash or a `busy` error,
+ * repeating the decision continues with the remaining values.
  */
 export function resolveRescued(
   replica: Replica,
@@ -255,8 +255,8 @@ export function resolveRescued(
 }
 
 /**
- * Restores values without ever replacing one. If the cell is occupied, or the key has another type or document, the
- * value goes to the first free `KEY~rescued-N`.
+ * Writes rescued values back to their keys without overwriting anything. If the cell already holds a different value,
+ * or the key holds another type or document, the value is written to the first free key `KEY~rescued-N`.
  */
 function restore(change: ChangeSet, space: Space, rescued: Entry, values: readonly RescuedValue[]): void {
   const restored = new Map<string, Uint8Array>()
@@ -268,7 +268,8 @@ function restore(change: ChangeSet, space: Space, rescued: Entry, values: readon
     if (writers.has(writer)) continue
     writers.add(writer)
     const type = name.charCodeAt(0)
-    // Restoring some accounts of a budget without the grants and transfers between them would allow double spending.
+    // Never restore a budget. Only some of its accounts may have been rescued, and restoring them without the transfers
+    // between them would allow double spending.
     if (type === budget.id) continue
     for (let attempt = 0; ; attempt++) {
       const entry = space.entry(attempt === 0 ? key : spareKey(key, attempt))

@@ -15,7 +15,7 @@ export interface Finding {
   readonly head: CaseHead
   readonly branches: ReadonlyMap<string, Branch>
   readonly ancestors: ReadonlyMap<string, Ancestor>
-  /** Branches of the same conflict that were already recorded. */
+  /** The dots of further conflicting deltas that the case already records, and that `branches` therefore omits. */
   readonly others: ReadonlyMap<string, Dot>
 }
 

@@ -1,6 +1,7 @@
 /**
- * Tracks the entries to which an open conflict blocks writes, which it does if its rule has `safe: 'hold'`. Local
- * writes to these entries are rejected until the conflict is resolved, while remote writes are applied as usual.
+ * Tracks the entries that are write-protected by an open conflict. A conflict protects its entries if its rule has
+ * `safe: 'hold'`. Local writes to these entries are rejected until the conflict is resolved, while remote writes are
+ * applied as usual.
  *
  * This index is derived from the cases and stored in local rows. Before a write is rejected, the case itself is read to
  * confirm that it still blocks the entry.
@@ -51,9 +52,9 @@ export class HeldEntries extends ConflictsByKey {
   }
 
   /**
-   * Call this when a snapshot has changed a case. Which entries the case now blocks is unknown until the case is
-   * reread, so this stores a row with an empty list of entry keys. If the node restarts first, `load` treats that row
-   * as a request to reread the case.
+   * Marks a case as needing to be reread, because a snapshot merge has changed it and it may now block different
+   * entries. The mark is also stored, as a row with no entry keys, so that the case is still reread if the node
+   * restarts first.
    */
   changed(id: string): void {
     this.#persist(id, none)

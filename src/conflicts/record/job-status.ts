@@ -16,7 +16,10 @@ export interface Attribution {
 
 export interface JobStatus extends Attribution {
   readonly name: string
-  /** `missing` means that no live node can run the job. A node that later gains the capability still runs it. */
+  /**
+   * `missing` means that no live node has the endpoint that the job needs. The job still runs if a node with that
+   * endpoint appears later.
+   */
   readonly state: 'taken' | 'done' | 'failed' | 'missing'
   readonly node: string
   /** A receipt, the reason for a failure, or the name of the missing endpoint. */

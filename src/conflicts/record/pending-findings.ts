@@ -32,7 +32,8 @@ interface PendingFinding {
   readonly rows: Row[]
   sizeBytes: number
   /**
-   * True if the finding includes the values of a deleted entry, which a case written by another node may be missing.
+   * True if the finding includes the old values of a deleted entry. If another node writes the case, it may not have
+   * those values, and this node must then add them.
    */
   hasDeleted: boolean
 }

@@ -56,7 +56,8 @@ export function resourceAuditFacts(delta: Delta, cells: (key: string) => Cells):
       if (detected !== undefined) add('drifted', key.slice(recordedStatePrefix.length), encodeDetected(detected))
     } else if (key.startsWith(taskPrefix)) {
       const isEnding = path.endsWith(endPath) || path.endsWith(lostPath)
-      // Only a task with options can have an effect. Most have none, so their records need not be read.
+      // Read the task's record only if the task has options. An effect is declared in the options, and most tasks have
+      // none.
       const isEnd = isEnding && cells(key).get(optionsPath).length > 0
       // A decision that also writes a case resolves a task escalation. It is audited as a conflict event, so do not
       // audit it again here.

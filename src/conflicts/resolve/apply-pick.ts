@@ -25,8 +25,9 @@ import { CellSet, overlaps, type CellAddress } from './cell-set.ts'
 import { Collisions, allParts, followsAll, isInDispute, siblingsAt } from './disputed-cells.ts'
 
 /**
- * Before a rollback restores an earlier value, it searches the logs to check that no other origin has removed that
- * value. It searches the log of the picked branch's origin, and of at most this many recently active origins. Untuned.
+ * Limits the number of recently active origins whose logs a rollback searches. Before restoring an earlier value, a
+ * rollback searches these logs, and the log of the picked branch's origin, to check that no writer has removed the
+ * value. Untuned.
  */
 const maxRemovingOrigins = 16
 
@@ -40,8 +41,8 @@ export class BranchPick {
   readonly #changes: readonly BranchPart[]
   readonly #losers: readonly Branch[]
   /**
-   * The cells of the entry that hold a value which no branch or decision of the case wrote. A pick must not replace
-   * such values.
+   * The cells of the entry whose current value was written outside this case, that is, by neither a branch nor a
+   * decision. A pick must not replace such values.
    */
   readonly #later: CellSet<CellAddress>
   readonly #isBuiltOn: boolean
@@ -66,7 +67,8 @@ export class BranchPick {
       siblings.every((sibling) => isInDispute(conflict, sibling)) ? [] : [{ key, type, path }],
     )
     this.#later = new CellSet(later)
-    // Later edits of a document or list may depend on content that picking a deletion would remove.
+    // Record whether a document or list has been edited outside this case. Such edits may depend on its earlier
+    // content, which picking a deletion would remove.
     this.#isBuiltOn = later.length > 0 && !hasFields(type)
   }
 
@@ -100,8 +102,8 @@ export class BranchPick {
     const related = this.#changes.filter((part) => overlaps(part, cell))
     const put = related.find(({ act, path }) => act === 'put' && path === cell.path)
     if (related.length === 0) return this.#rollBack(cell, live)
-    // The picked value is no longer live. Restore it only if another branch of the case displaced it, and no write from
-    // outside the case has changed the cell.
+    // The picked value is no longer in the cell. Write it again only if it was overwritten by another side of this
+    // conflict, and no unrelated write has changed the cell since.
     const isDisplaced = put !== undefined && !this.#hasLaterWrite(cell) && this.#hasDisputedValue(cell)
     if (isDisplaced) this.#rewrite(cell, disputed, this.#picked, recordedValue(put, disputed))
     else this.#replace(cell, disputed, undefined)
@@ -129,8 +131,8 @@ export class BranchPick {
     const last = live.findLast((sibling) => hasDot(this.#losers, sibling)) ?? writer
     if (last === undefined || (live.length === 0 && change?.act !== 'drop')) return
     const previous = this.#valueBefore(last, cell)
-    // If the log no longer shows the earlier value, keep the losing branch's value. That loses less data than removing
-    // the field.
+    // Restore the value that the cell held before the losing write. If the log no longer shows that value, leave the
+    // losing value in place, which loses less data than removing the field.
     if (previous !== undefined && !this.#hasLaterWrite(cell)) this.#replace(cell, lost, previous.value)
   }
 
@@ -158,9 +160,10 @@ export class BranchPick {
   }
 
   /**
-   * Reports whether an earlier value would be gone even without the losing branch. `value` is the dot of the earlier
-   * write, and `loser` is the losing branch that replaced it. The result is true if a change concurrent with `loser`
-   * also removed the value, and undefined if the log is too incomplete to tell.
+   * Reports whether an earlier value was also removed by a writer other than the losing branch, in which case a
+   * rollback must not restore it. `value` is the dot of the earlier write, and `loser` is the losing branch that
+   * replaced it. Only changes concurrent with `loser` are considered. Returns undefined if the log is too incomplete to
+   * tell.
    */
   #isRemovedElsewhere(cell: CellAddress, value: Dot, loser: Dot): boolean | undefined {
     const space = this.#space
@@ -247,9 +250,9 @@ function isAt(part: CellAddress, { key, type, path }: CellAddress): boolean {
  *   picked branch but no opposing branch.
  */
 function losersOf(space: SpaceView, branches: readonly Branch[], picked: Branch): readonly Branch[] {
-  // A branch that the picked branch's node had seen normally joins the winning side. A write with `basedOn` is an
-  // exception, because it does not supersede values that its agent had not read. Detect this by checking whether the
-  // other branch's value is still live next to the picked value.
+  // Reports whether a branch's value is still live in the same cell as the picked value. Such a branch opposes the
+  // picked one, even if the picked writer's node had received it. This happens after a write with `basedOn`, which does
+  // not overwrite values that its agent had not read.
   const isLiveBeside = (branch: Branch): boolean =>
     allParts(picked).some((part) => part.act === 'put' && hasDot(siblingsAt(space, part), branch))
   const collidingWith = (side: readonly Branch[]): readonly Branch[] => {
@@ -272,9 +275,9 @@ function losersOf(space: SpaceView, branches: readonly Branch[], picked: Branch)
 }
 
 /**
- * Returns the value that the picked branch wrote, or throws if it is unavailable. A short value is recorded in the
- * case. A long value is not, and is available only if an automatic repair has put a copy back in the cell. That repair
- * runs after two concurrent decisions picked different sides.
+ * Returns the value that the picked branch wrote, or throws if it is unavailable. The case records only short values. A
+ * long value is looked for in the cell, where an automatic repair puts a copy after two concurrent decisions have
+ * picked different sides.
  */
 function recordedValue({ value, omittedBytes }: BranchPart, live: Siblings): Uint8Array {
   if (value !== undefined) return value

@@ -30,7 +30,7 @@ function clash(
 ): [History, Site, Site, Site] {
   const history = new History(3, capabilities)
   const [a, b, c] = history.sites as [Site, Site, Site]
-  a.declare([{ rule: 'field', ...rule }], 1, escalation)
+  a.declare([{ rule: 'field', ...rule } as RuleDeclaration], 1, escalation)
   history.pass(1)
   a.write('order-1', record, 'set', { fields: { status: 'paid' } }, writers[0])
   b.write('order-1', record, 'set', { fields: { status: 'cancelled' } }, writers[1])

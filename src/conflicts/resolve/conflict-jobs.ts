@@ -38,8 +38,8 @@ import type { SpaceCases } from './space-cases.ts'
 /** The external endpoints that this node can call. */
 export interface ConflictCapabilities {
   /**
-   * The number of notification targets. The first is notified of a conflict unless a policy resolves it. The others are
-   * notified in sequence while it is overdue.
+   * The number of notification targets. The first target is notified of every conflict that no policy resolves. The
+   * other targets are notified one after another while the conflict is overdue.
    */
   readonly targets: number
   readonly resolvers: ReadonlySet<string>
@@ -110,8 +110,8 @@ const maxChecksPerStep = 100
 /** Check times are rounded up to a multiple of this, so that cases due at about the same time are handled together. */
 const tickMs = 1_000
 /**
- * A case closes automatically only after its entries have been unchanged for this long, so that a hot key has one
- * lasting case rather than many short ones. Untuned.
+ * A case closes automatically only after its entries have been unchanged for this long. Without the delay, a hot key
+ * would open and close many short-lived cases. Untuned.
  */
 const quietMs = 1_000
 /**
@@ -120,19 +120,22 @@ const quietMs = 1_000
  */
 const deadlineMs = 30 * 60_000
 /**
- * Extra delay before taking over a job from a node that appears dead. When a partition heals, that node's job statuses
- * arrive before the failure detector considers the node alive again. Without the delay, its jobs would be taken over
+ * Extra delay before this node takes over a job from a peer that appears dead. When a partition heals, the peer's job
+ * claims arrive before the failure detector marks it alive again. The delay keeps this node from taking over those jobs
  * needlessly.
  */
 const takeoverDelayMs = 5_000
-/** Maximum time for which a starting or resuming node waits to learn what other nodes have done. Untuned. */
+/**
+ * Maximum time for which a node postpones older jobs after it starts or resumes. It waits in order to learn whether
+ * other nodes have already done them. Untuned.
+ */
 const maxCatchUpMs = 60_000
 /** Initial backoff after a job fails on this node. It doubles each time, up to `maxBackoffMs`. */
 const initialBackoffMs = 30_000
 const maxBackoffMs = 5 * 60_000
 /**
- * How long a resolver or action task may go unstarted before this node reports that no node provides the resolver or
- * action. By then any node that provides it would have started the task, even after the maximum backoff.
+ * If no node starts a resolver or action task within this time, this node reports that no node provides the resolver or
+ * action. The time exceeds the maximum backoff, so a node that provides it would have started the task by then.
  */
 const missingMs = maxBackoffMs + 60_000
 
@@ -155,7 +158,10 @@ export class ConflictJobs {
   #claims: JobClaim[] = []
   /** When this node began catching up with its peers in each space, or undefined once it has caught up. */
   #catchUpSince = new WeakMap<Space, number | undefined>()
-  /** Wall-clock time at which this node started or resumed. Older jobs may already have been done elsewhere. */
+  /**
+   * Wall-clock time at which this node started or resumed. Other nodes may already have done the jobs of any case
+   * raised before this time.
+   */
   #startedMs = Infinity
   /**
    * The monotonic time minus the wall-clock time, as of the last step. Backoffs are converted to monotonic time,
@@ -178,8 +184,8 @@ export class ConflictJobs {
   }
 
   /**
-   * Schedules a check of the case if it may need work. Even a node without notification targets or policies has some
-   * work: it must ensure that a decided compensating action runs, and it may close a task escalation.
+   * Schedules a check of the case if it may need work. This applies even to a node without notification targets or
+   * policies, which must still add the tasks for compensating actions and close task escalations that have ended.
    */
   examine(space: Space, id: string, conflict?: Case): void {
     const cases = this.#config.cases(space)
@@ -221,8 +227,8 @@ export class ConflictJobs {
   }
 
   /**
-   * Call this when the node resumes after being suspended. Its state is then as stale as after a restart, and other
-   * nodes may already have sent the notifications, so it must catch up before it runs jobs.
+   * Call this when the node resumes after being suspended. Other nodes may have sent notifications in the meantime, so
+   * this node catches up with its peers before it runs jobs, as it does after a restart.
    */
   resumed(wallMs: number): void {
     const { frontier } = this.#config.replica
@@ -291,7 +297,8 @@ export class ConflictJobs {
         const rejection = tryWrite(() => cases.resolve(id, { ...decision, automatic: true }, wallMs))
         if (rejection === undefined) return Infinity
         if (rejection.retryable) {
-          // The disk is behind. Make this node wait for its turn again, so that the nodes do not all retry at once.
+          // The write was rejected temporarily, for example because the disk is slow. Restart this node's wait for its
+          // turn, so that the nodes do not all retry at once.
           subject.waits.delete(name)
           next = nowMs + tickMs
         }
@@ -359,8 +366,8 @@ export class ConflictJobs {
     const jobStatus = this.#readStatus(space, id, name)
     if (isTerminal(jobStatus) || phase === 'done' || phase === 'cancelled' || phase === 'escalated') return Infinity
     if (phase === 'running') return nowMs + missingMs
-    // A job status without a task means that a node of version 0.2, which uses no tasks, has claimed the work. Wait for
-    // that node.
+    // The job has a status but no task, so a node of version 0.2 has claimed it (that version does not use tasks). Wait
+    // for that node to finish.
     if (existing === undefined && jobStatus !== undefined && !this.#isLost(space, jobStatus, wallMs))
       return nowMs + graceMs
     const extraMs = existing === undefined ? 0 : missingMs
@@ -369,8 +376,8 @@ export class ConflictJobs {
     const rejection = tryWrite(() => {
       this.#config.replica.transact(space, { nowMs: wallMs, ...writer }, (change) => {
         if (existing === undefined) addExternalTask(taskEntry(change, space, externalTaskKey(task)), task)
-        // Write a job status along with the task. Nodes of version 0.2 use no tasks, and would otherwise do the same
-        // work.
+        // Also write a job status, which tells nodes of version 0.2 that the work is taken. They do not read tasks, and
+        // would otherwise do the work a second time.
         const status =
           existing === undefined ? ({ state: 'taken' } as const) : ({ state: 'missing', result: task.name } as const)
         const update: JobStatusUpdate = { name, node: this.#config.node, ...status }
@@ -393,14 +400,13 @@ export class ConflictJobs {
     const dueMs = Math.max(atMs, this.#backoffs.get(jobKey(job))?.untilMs ?? -Infinity)
     if (dueMs > nowMs) return dueMs
     if (jobStatus?.node === node) {
-      // The job status names this node. If the job is not in progress, this node claimed it before a restart and
-      // recorded no result, so start it again.
+      // This node has already claimed the job. If the job is not running, the node restarted before it recorded a
+      // result, so start the job again.
       if (!this.#inProgress.has(jobKey(job))) this.#begin(job, 0)
       return Infinity
     }
-    // `wait` names the timer that tracks this node's wait for its turn. Taking over another node's claim uses a
-    // separate timer, so that time already spent waiting to make the first claim does not shorten the wait for the
-    // takeover.
+    // `wait` names the timer that measures how long this node has waited for its turn. A takeover from another node
+    // gets its own timer, so that its wait starts from zero.
     const wait = jobStatus === undefined ? name : `${name} ${jobStatus.node}`
     if (jobStatus !== undefined && !this.#isLost(space, jobStatus, wallMs)) {
       waits.delete(name)
@@ -431,9 +437,9 @@ export class ConflictJobs {
   }
 
   /**
-   * Returns the offset that converts a case's wall-clock times to monotonic time. The offset also corrects for clock
-   * skew. `sinceMs` is when the case was raised, by the clock of the node that raised it. If that clock runs ahead,
-   * `sinceMs` may be later than this node's first check of the case. The case is then treated as raised at that first
+   * Returns the offset that converts a case's wall-clock times to this node's monotonic time. `sinceMs` is when the
+   * case was raised, by the clock of the node that raised it. If that clock runs ahead, `sinceMs` may be later than the
+   * time at which this node first checked the case. The offset then treats the case as raised at the time of that first
    * check.
    */
   #monotonicOffset(subject: TrackedCase, sinceMs: number, nowMs: number, wallMs: number): number {
@@ -441,8 +447,9 @@ export class ConflictJobs {
   }
 
   /**
-   * Reports whether this node knows what other nodes have done about a case raised at `sinceMs`. If the case predates
-   * this node's start, the node must first catch up with the live members, but it waits at most `maxCatchUpMs`.
+   * Reports whether this node is up to date enough to run the jobs of a case raised at `sinceMs`. If the case predates
+   * this node's start, other nodes may already have run them. The node must then first catch up with the live members,
+   * but it waits at most `maxCatchUpMs`.
    */
   #isCurrent(space: Space, sinceMs: number, nowMs: number): boolean {
     return sinceMs >= this.#startedMs || this.#hasCaughtUp(space, nowMs)
@@ -478,8 +485,8 @@ export class ConflictJobs {
         const chunk = owned.slice(at, at + limits.casesPerDelta)
         batch = this.#write(space, chunk, { state, node, result }, wallMs)
       }
-      // Remove the jobs from `#inProgress` only after writing their outcome. If the write throws, they must not be
-      // started again.
+      // Remove the jobs from `#inProgress` only after their outcome is written. If the write throws, the jobs stay
+      // listed, which prevents this node from running them again.
       for (const job of spaceJobs) {
         this.#inProgress.delete(jobKey(job))
         this.examine(space, job.id)

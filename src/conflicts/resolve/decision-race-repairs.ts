@@ -40,16 +40,16 @@ interface CellValue extends CellAddress {
  */
 interface DecidedValue extends CellValue {
   /**
-   * The decision that wrote the value. Undefined if the value was restored automatically, or if its case was purged.
-   * Any concurrent write then takes precedence over the value.
+   * The decision that wrote the value. It is undefined if the value was restored automatically or if its case was
+   * purged. A value without a decision loses to any concurrent write.
    */
   readonly decision: CaseDecision | undefined
 }
 
 interface Restoration extends CellValue {
   /**
-   * True if the two decisions that removed each other's values belong to one case, which has therefore reopened. If
-   * they belong to different cases, the restored values raise a new case.
+   * Describes two decisions that removed each other's values. True if both decided the same case, which has therefore
+   * reopened. False if they decided different cases, so that the restored values raise a new case.
    */
   readonly isReopened: boolean
 }
@@ -67,9 +67,9 @@ export class DecisionRepairs {
    */
   readonly #contested = new Set<string>()
   /**
-   * The values that a snapshot merge removed from this node and that may need to be restored, by entry key. A value is
-   * listed if its cell ended up empty although both sides had a value in it. This happens when two decisions removed
-   * each other's values.
+   * The local values that a snapshot merge removed and that may need to be restored, by entry key. A value is listed if
+   * both sides had a value in its cell, yet the merge left the cell empty. This happens when two decisions removed each
+   * other's values.
    */
   readonly #emptied = new Map<string, readonly CellValue[]>()
 
@@ -148,8 +148,8 @@ export class DecisionRepairs {
   }
 
   /**
-   * Queues the removal of values that a decision wrote to an entry, if a later change takes precedence over them. That
-   * change is either a live write that is concurrent with the decision, or a removal in the delta `arrived`.
+   * Queues the removal of each value in the entry that a decision wrote but that a later change should override. The
+   * later change is either a live write that is concurrent with the decision, or a removal in the delta `arrived`.
    */
   #retractOutranked(key: string, arrived: DeltaCells | undefined): void {
     const decided = this.#decidedValues(key, (cell) => arrived?.changes(cell) !== false)
@@ -162,8 +162,8 @@ export class DecisionRepairs {
         if (other.sibling.agent === restoreAgent || sameDot(other.sibling, sibling)) return false
         if (other.path !== value.path && (isObjectMarker(other.sibling.value) || isObjectMarker(sibling.value)))
           return false
-        // Two values that were both written by decisions do not displace each other. A value that was restored
-        // automatically is weaker, and a decision's value does displace it.
+        // A value written by one decision never overrides a value written by another decision. It does override a value
+        // that was restored automatically.
         const isDecided = sibling.agent !== restoreAgent && decisions?.(other.sibling) !== undefined
         return !isDecided && this.#isLater(other.sibling, value)
       }
@@ -192,11 +192,11 @@ export class DecisionRepairs {
   }
 
   /**
-   * Queues the removal of values that the arriving decision `delta` wrote to cells which another writer had
-   * concurrently removed. The removal wins only if that writer had seen all branches.
+   * Handles an arriving decision, `delta`, that wrote to cells which another writer had concurrently removed. If that
+   * writer had seen all sides of the conflict, its removal wins, and the decision's value is queued for removal.
    *
-   * The removal is looked up in the log. If the log is incomplete, a removal is assumed when the values that the
-   * decision meant to replace are already gone.
+   * The concurrent removal is looked up in the log. If the log is incomplete, a removal is assumed whenever the values
+   * that the decision meant to replace are already gone.
    */
   #retractOverRemoved(delta: Delta, key: string, replacedCells: readonly LiveCell[]): void {
     const decided = this.#decidedValues(key, () => true).filter(({ sibling }) => sameDot(sibling, delta))
@@ -207,8 +207,8 @@ export class DecisionRepairs {
     let concurrent: { readonly removals: readonly DeltaCells[]; readonly isComplete: boolean } | undefined
     for (const value of decided) {
       const branches = value.decision?.resolves ?? []
-      // If a branch's value was still live when the decision arrived, then no writer who had seen all branches has
-      // removed the cell.
+      // Keep the decision's value if one of the conflicting values was still in the cell when the decision arrived. A
+      // writer that had seen all sides and removed the cell would have removed that value too.
       const wasLive = ({ siblings }: LiveCell): boolean => siblings.some((sibling) => hasDot(branches, sibling))
       if (replaced.overlapping(value).some(wasLive)) continue
       if (concurrent === undefined) {
@@ -224,9 +224,9 @@ export class DecisionRepairs {
   }
 
   /**
-   * Handles two concurrent decisions that removed each other's picked values. Queues the restoration of each value in
-   * `removed` that a decision had picked. If whoever removed the value had seen that decision, the removal was
-   * deliberate, and the value is not restored.
+   * Handles two concurrent decisions that picked different values, so that each removed the value which the other had
+   * picked. Queues the restoration of every picked value in `removed`. A value is not restored if its remover had seen
+   * the decision that picked it, because that removal was deliberate.
    */
   #restoreCrossed(key: string, removed: readonly CellValue[], hadSeenDecision: (decision: Dot) => boolean): void {
     for (const { decisions, contradictory } of this.#cases.decidedOn(key)) {

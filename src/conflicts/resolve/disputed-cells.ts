@@ -73,7 +73,9 @@ export function disputedCells({ branches }: Pick<Case, 'branches'>): readonly Ce
   return cells
 }
 
-/** Returns the record and register cells of an entry in which a plain read hides a concurrent value. */
+/**
+ * Returns the record and register cells of an entry that hold concurrent values, of which a plain read shows only one.
+ */
 function contestedCells(space: SpaceView, key: string): readonly LiveCell[] {
   const entry = space.entry(key)
   return entry
@@ -108,19 +110,20 @@ export function followsAll(space: SpaceView, write: Dot, dots: readonly Dot[]): 
   return [...last].every(([origin, seq]) => seq <= sawUpTo(space, write, origin))
 }
 
-/** Whether later writes have replaced or deleted every disputed value. */
+/** Reports whether later writes have replaced or deleted every value that the case disputes. */
 export function isOverwritten(space: SpaceView, conflict: Case): boolean {
   const cells = disputedCells(conflict)
   const keys = keysOf(conflict)
-  // A record, register or claim shows by its live dots whether a write is still in effect. Other types compact or
-  // accumulate their writes, so a write may be in effect after its dot has disappeared. For those types, the values
-  // count as gone only if all the entries have been deleted.
+  // For a record, register or claim, a write is in effect exactly as long as its value is live. Other types compact or
+  // accumulate their writes, so the live values do not show whether a write is still in effect. For those types, report
+  // an overwrite only if all the entries have been deleted.
   if (cells.length === 0 || cells.some(({ type }) => !hasFields(type) && type !== claim.id)) {
     return keys.length > 0 && keys.every((key) => space.entry(key).types().length === 0)
   }
   const isDisputed = (siblings: Siblings): boolean => siblings.some((sibling) => isInDispute(conflict, sibling))
   if (cells.some((cell) => isDisputed(siblingsAt(space, cell)))) return false
-  // A case records only a limited number of a branch's fields, so check the remaining cells of its entries too.
+  // Also check the other cells of the entries that hold concurrent values. A case records only a limited number of
+  // fields per branch, so it may not list every disputed cell.
   return !keys.some((key) => contestedCells(space, key).some(({ siblings }) => isDisputed(siblings)))
 }
 
@@ -129,7 +132,7 @@ export function isOverwritten(space: SpaceView, conflict: Case): boolean {
  * value. See `RuleKind.openWhile`.
  */
 export function hasViolationEnded(space: SpaceView, conflict: Case, rule: ConflictRule): boolean {
-  // Contradictory decisions require another decision, whatever they left in the entry.
+  // If two concurrent decisions differ, the case stays open until it is decided again, whatever the entries now hold.
   if (conflict.contradictory) return false
   switch (rule.kind.openWhile) {
     case 'values-conflict':
@@ -166,9 +169,9 @@ function hasConflictingValues(space: SpaceView, key: string, rule: ConflictRule)
 }
 
 /**
- * Returns the branches that a policy may pick, oldest first. These are normally the branches that no later write has
- * revised or withdrawn. The exception is a case in which each branch overwrote the previous one, as when one receipt
- * overwrites another. There the overwriting itself is in dispute, so all branches are returned.
+ * Returns the branches that a policy may pick, oldest first. Normally a branch is excluded if a later write has revised
+ * or withdrawn it. However, all branches are returned if each one overwrote the previous one, as when one receipt
+ * overwrites another. In such a case the overwriting itself is the conflict.
  */
 export function currentBranches(space: SpaceView, conflict: Case): readonly Branch[] {
   const { branches } = conflict
@@ -184,9 +187,9 @@ export function currentBranches(space: SpaceView, conflict: Case): readonly Bran
 }
 
 /**
- * A case stops recording branches when it reaches its limit. This function finds the conflicting values that were left
- * out by reading the entries, and returns them as branches. A value is not conflicting if it has no concurrent value
- * and its writer had seen every recorded branch.
+ * Returns the conflicting writes that a case omits because it reached its limit on branches. They are rebuilt as
+ * branches from the live values of the case's entries. A live value counts as conflicting if its cell holds concurrent
+ * values, or if its writer had missed a recorded branch.
  */
 export function unrecordedBranches(space: SpaceView, conflict: Case): readonly Branch[] {
   const contested = keysOf(conflict).flatMap((key) => contestedCells(space, key))
@@ -220,8 +223,9 @@ function entryFingerprint(entry: Entry): Value {
   return entry.types().map((type): Value => {
     const cells = entry.cells(type)
     if (type === claim.id) {
-      // Use only the claim's fencing token and holder, so that a renewal does not change the revision. Renewals are so
-      // frequent that every decision would otherwise be based on an outdated revision.
+      // For a claim, use only the fencing token and the holder, so that renewing the claim does not change the
+      // revision. Renewals are so frequent that the revision would otherwise be outdated before a decision could be
+      // submitted.
       const { fence, holder } = claim.read(cells).value as ClaimState
       return [fence, holder]
     }

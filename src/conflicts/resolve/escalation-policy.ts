@@ -80,7 +80,7 @@ const dueTimes = object(
   'How long a conflict may stay open before it is overdue, by severity, in milliseconds.',
 )
 
-/** Declared together with the rules of a space. */
+/** The schema of an escalation policy, which is declared together with the rules of a space. */
 export const escalationFields = {
   'approvers?': {
     ...listOf(string),
@@ -238,7 +238,10 @@ function applies(
   return keys.every((key) => key.startsWith(prefix))
 }
 
-/** Reports whether a policy may decide: no human has decided before, and the decisions do not contradict each other. */
+/**
+ * Reports whether a policy may decide the case. It may if no human has decided the case before, and no two concurrent
+ * decisions differ.
+ */
 function mayDecide({ decisions, contradictory }: Case, approvers: readonly string[]): boolean {
   return !contradictory && !decisions.some(({ agent }) => includesAgent(approvers, agent))
 }
@@ -284,17 +287,17 @@ function unanimousChoice(all: readonly { readonly choice: Choice }[]): Choice | 
 }
 
 /**
- * Returns the choice for the `person` policy, which lets humans win over agents. If humans have decided the case before
- * and all their decisions agree, that choice is repeated. If no human has decided, the policy picks the branch that a
- * human wrote, provided that exactly one such branch has not been overwritten by a human.
+ * Returns the choice of the `person` policy, which lets humans win over agents. If humans have decided the case before
+ * and all agree, their choice is repeated. If no human has decided, the policy considers the branches written by
+ * humans, ignoring those that a human later overwrote. It picks one only if exactly one remains.
  */
 function humanChoice(conflict: Case, approvers: readonly string[], sides: PolicyInputs['sides']): Choice | undefined {
   const isByHuman = ({ agent }: { readonly agent: string }): boolean => includesAgent(approvers, agent)
   const decided = conflict.decisions.filter(isByHuman)
   const last = decided.at(-1)
   if (last !== undefined) {
-    // If a different human wrote a branch that the decision does not cover, the humans disagree, so make no automatic
-    // choice.
+    // Make no automatic choice if another human wrote a branch that is still unresolved, because the two humans may
+    // disagree.
     if (conflict.unresolved.some((branch) => branch.agent !== last.agent && isByHuman(branch))) return undefined
     // Never repeat a decision that applies operations. They were meant for the values at the time of that decision.
     return last.choice.operations === undefined ? unanimousChoice(decided) : undefined

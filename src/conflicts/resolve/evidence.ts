@@ -158,7 +158,7 @@ export function buildEvidence(
       ({ name }) => name === conflictCase.kind,
     ) ?? ruleKind(conflictCase.kind)
   const { branches, decisions, unresolved, ancestors: _, target: __, after: ___, ...facts } = conflictCase
-  // Many tasks waiting for approval are normal, so escalations never count as repeated.
+  // Never mark a task escalation as a recurring conflict, because it is normal for many tasks to wait for approval.
   const isRepeated =
     !isTaskEscalation(conflictCase) && (repeats >= limits.repeatedConflicts || similar >= limits.similarConflicts)
   const times = branches.map(({ time }) => timeToMs(time))

@@ -1,6 +1,7 @@
 /**
- * Counts how often similar conflicts recur after being resolved. A conflict counts only if it was written after the
- * previous one was resolved, so a burst counts as one. The counts are kept in memory only.
+ * Counts how often similar conflicts recur after being resolved. A conflict counts as a recurrence only if its writes
+ * happened after the previous conflict was resolved. A burst of simultaneous conflicts therefore counts once. The
+ * counts are kept in memory only.
  */
 import { limits } from '../../base/limits.ts'
 

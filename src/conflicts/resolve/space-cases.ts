@@ -84,8 +84,8 @@ export class SpaceCases {
   readonly openByKey: ConflictsByKey = new ConflictsByKey()
   readonly #view: SpaceView & { readonly name: string }
   /**
-   * For each case that was found to be at its limit on branches, the version of the case's entry at that time. The
-   * result remains valid until the version changes.
+   * Caches the cases that have reached their limit on branches. Maps each case id to the version of the case's entry at
+   * the time of the check. The cached result is valid until that version changes.
    */
   readonly #fullAt = new Map<string, number>()
   readonly #violationEnded: (conflict: Case) => string | undefined
@@ -139,12 +139,13 @@ export class SpaceCases {
       return this.escalations.escalatedTask(conflict) ? undefined : 'the task is no longer escalated'
     const kind = conflict.kind === snapshotMergeRule.name ? snapshotMergeRule : ruleKind(conflict.kind)
     if (kind === undefined || 'hasExternalEffects' in kind) return undefined
-    // Contradictory decisions may both have changed the entries, which needs review even if the invariant holds.
+    // Keep the case open if two concurrent decisions differ, even if the invariant holds again. Both decisions may have
+    // changed the entries, so the result needs review.
     if ('invariant' in kind) return conflict.contradictory ? undefined : this.#violationEnded(conflict)
     const rule = this.#rules.set.rules.find((candidate) => candidate.name === conflict.rule && candidate.kind === kind)
     const hasEnded = rule !== undefined && hasViolationEnded(this.#view, conflict, rule)
-    // A case at its limit on branches may not record every conflict in its entry. While live values still conflict,
-    // keep the case open even if all recorded branches have been overwritten.
+    // Keep the case open while live values of the entry still conflict, even if every recorded branch has been
+    // overwritten. A case records only a limited number of branches, so conflicting writes may be missing from it.
     const mayHideOthers = rule?.kind.openWhile === 'values-conflict' && !conflict.contradictory && !hasEnded
     if (!mayHideOthers && isOverwritten(this.#view, conflict)) return 'later writes have replaced or deleted all sides'
     return hasEnded ? 'the violation has ended' : undefined
@@ -259,8 +260,8 @@ export class SpaceCases {
   }
 
   /**
-   * Builds the evidence for a case. By default the case is read by its id. A caller that has added to the case, as
-   * `withFullValues` does, passes its copy as `conflict`.
+   * Builds the evidence for a case. By default the case is read by its id. To use a modified copy instead, such as the
+   * result of `withFullValues`, pass it as `conflict`.
    */
   evidence(id: string, nowMs: number, conflict: Case | undefined = this.read(id)): Conflict | undefined {
     if (conflict === undefined) return undefined
@@ -419,8 +420,9 @@ function closedError(id: string): SkeinError {
 }
 
 /**
- * Returns the version vector to store with a decision. To bound its size, it lists only the origins that wrote most
- * recently, since a branch that is detected after the decision most likely comes from one of those origins.
+ * Returns the version vector to store with a decision, which shows what the decision's author had seen. To bound its
+ * size, the vector lists only the origins that wrote most recently. Any conflicting delta that is detected after the
+ * decision most likely comes from one of them.
  */
 function latestSeen({ logs }: Space): ReadonlyVector {
   const latest = [...logs.values()].sort((a, b) => b.time - a.time).slice(0, limits.decisionOrigins)

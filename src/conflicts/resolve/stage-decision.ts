@@ -43,7 +43,7 @@ export function checkChoice(conflict: Case, choice: Choice): void {
   if (!decisionKinds.includes(kind)) throw invalidChoice(`kind must be one of ${decisionKinds.join(', ')}`)
   if (isDeletedSpace(conflict)) checkRescueChoice(choice)
   if (isTaskEscalation(conflict)) {
-    // The command line parses an option such as `1` as a number.
+    // Accept a number as well as a string, because the command line parses an option name such as `1` as a number.
     if (kind === 'write' && (typeof value === 'string' || typeof value === 'number')) return
     throw invalidChoice("a task escalation must be decided with `write`, using one of the task's options as the value")
   }
@@ -81,8 +81,8 @@ function checkOperations(conflict: Case, operations: readonly EntryOperation[]):
   if (!areOperations(operations) || operations.length > limits.transactOperations) {
     throw invalidChoice(`operations must be a list of 1 to ${limits.transactOperations} objects with key and op`)
   }
-  // For a dangling reference, also allow the keys in the subject. The missing entry appears in no branch if its
-  // deletion has been pruned from the log.
+  // For a dangling reference, the decision may also change the missing entry, whose key is in the case's subject. The
+  // branches may not mention that key, because the deletion may have been pruned from the log.
   const keys: readonly unknown[] = [...keysOf(conflict), ...(conflict.kind === reference.name ? conflict.subject : [])]
   for (const { key, type, op, ifMatch } of operations) {
     if (ifMatch !== undefined)
@@ -121,7 +121,7 @@ function targetOf({ target, branches }: Case): DisputeTarget | undefined {
   return isSameCell ? { key, type, path } : undefined
 }
 
-/** Whether one of the branches can replace all others. */
+/** Reports whether the case can be decided by picking one of its sides (branches) as the winner. */
 export function canPick(conflict: Case): boolean {
   return !isTaskEscalation(conflict) && !isDeletedSpace(conflict) && targetOf(conflict) !== undefined
 }
@@ -146,8 +146,8 @@ function valueCellOf(conflict: Case): CellAddress | undefined {
 }
 
 /**
- * Adds the writes of a decision to the transaction. A picked or written value never replaces a value whose writer had
- * seen all branches.
+ * Adds the writes of a decision to the transaction. The decision never overwrites a later value, that is, one whose
+ * writer had already seen all sides of the conflict.
  */
 export function stageDecision(change: ChangeSet, space: NamedView, conflict: Case, choice: Choice): void {
   if (choice.kind === 'pick') {

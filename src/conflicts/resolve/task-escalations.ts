@@ -104,8 +104,8 @@ function isHarmless(path: Path): boolean {
 
 /**
  * A cheap filter that reports whether this write could escalate the task. It avoids parsing the records of ordinary
- * tasks, which have one input, no options and one result. The caller passes the written `value` because looking it up
- * in `cells` would cost more than the whole check: every attempt writes to paths of its own.
+ * tasks, which have one input, no options and one result. The caller passes the written `value`, because looking it up
+ * in `cells` would cost more than the rest of the check.
  */
 function mayEscalate(path: Path, value: Uint8Array | undefined, cells: Cells): boolean {
   if (path === inputPath) return cells.get(path).length > 1
@@ -125,8 +125,8 @@ function escalationOf(task: Task): Escalation | undefined {
 }
 
 /**
- * Returns the case id of a task's escalation. It does not depend on earlier decisions or declared rules, which other
- * nodes may not have yet.
+ * Returns the case id of a task's escalation. Unlike other case ids, it depends on neither earlier decisions nor
+ * declared rules, because other nodes may not have received those yet.
  */
 export function escalationCaseId(space: string, key: string, task: Task): string | undefined {
   const escalation = escalationOf(task)
@@ -168,17 +168,16 @@ function detectEscalation(
 }
 
 function evidencePaths({ attempts }: Task, { reason, options, fence }: Escalation): readonly Path[] {
-  // If the task has conflicting inputs, its attempts are relevant evidence only when one of them has already completed.
-  // The escalation then offers the option `keep`.
+  // Decide whether to show the task's attempts. For an escalation about conflicting inputs, they matter only if an
+  // attempt has already completed. The escalation offers the option `keep` in exactly that situation.
   const isAboutWork = reason !== 'input' || options.includes('keep')
   const tried = isAboutWork ? attempts.filter((attempt) => attempt.fence <= fence) : none
   const ends = tried.slice(-limits.caseBranches).flatMap(({ id, end, isLost }) => {
     const last = end !== undefined ? 'end' : isLost ? 'lost' : 'start'
     return [last, 'asks', 'kept', 'undone'].map((name) => pathOf(['attempts', id, name]))
   })
-  // Include the write of the task's input if the escalation is about the input, or if there are no attempts to show.
-  // Also include it for an approval, because the input's author is the one who requests the approval, even if an
-  // application added the requirement later.
+  // Show the write of the task's input if the escalation is about the input, or if there are no attempts to show. Also
+  // show it for an approval, because the input's author counts as the requester of the approval.
   const isAboutInput = reason === 'input' || reason === 'approve' || ends.length === 0
   return [...(isAboutInput ? [inputPath] : none), ...ends, decisionPath]
 }

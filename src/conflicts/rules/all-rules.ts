@@ -19,7 +19,7 @@ import { transition } from './transition.ts'
 import { typesUnderOneKey } from './type-mismatch.ts'
 import { unique } from './unique.ts'
 
-export const ruleKinds: readonly RuleKind[] = [
+export const ruleKinds = [
   field,
   deletion,
   doubleClaim,
@@ -38,9 +38,9 @@ export const ruleKinds: readonly RuleKind[] = [
   documentOverlap,
   meaning,
   question,
-]
+] as const
 
-const byName = new Map(ruleKinds.map((kind) => [kind.name, kind]))
+const byName = new Map<string, RuleKind>(ruleKinds.map((kind) => [kind.name, kind]))
 
 /** Returns undefined for a kind that only a newer version knows. */
 export function ruleKind(name: string): RuleKind | undefined {

@@ -25,8 +25,8 @@ import {
   type Subject,
   type DecidedBranch,
 } from './invariant-interface.ts'
-import { defineInvariant, type ConflictRule, type RuleKind } from './rule-interface.ts'
-import { invalidSetting, nonEmptyString, nonEmptyStringList } from './common-setting-schemas.ts'
+import { defineInvariant, type ConflictRule } from './rule-interface.ts'
+import { fieldName, invalidSetting, nonEmptyStringList } from './common-setting-schemas.ts'
 
 interface Settings {
   readonly keys?: readonly string[]
@@ -36,7 +36,7 @@ interface Settings {
   readonly max?: number
 }
 
-export const bound: RuleKind = defineInvariant({
+export const bound = defineInvariant({
   name: 'bound',
   description: 'a sum is out of bounds',
   severity: 'high',
@@ -45,7 +45,7 @@ export const bound: RuleKind = defineInvariant({
   settings: {
     'keys?': nonEmptyStringList,
     'together?': boolean,
-    'field?': nonEmptyString,
+    'field?': fieldName,
     'min?': number,
     'max?': number,
   },
@@ -131,8 +131,8 @@ function boundInvariant({ prefix, settings }: ConflictRule): Invariant {
 }
 
 /**
- * Reconstructs the cells that count towards a sum as they were when a decision was made. Cells that have changed since
- * then (`later`) take their values from the branches that the decision resolved.
+ * Reconstructs the summed cells of an entry as they were when a conflict was decided. `later` lists the cells that have
+ * changed since. Their old values are taken from the branches of the decided case.
  */
 function entryBefore(
   key: string,

@@ -15,8 +15,8 @@ interface WrittenValue extends Timed {
 
 export interface ConcurrentValue extends WrittenValue {
   /**
-   * Returns the earlier writes that are ancestors of this value but of no other concurrent value, newest first. Returns
-   * undefined if they have been pruned from the log.
+   * Returns the earlier writes that led to this value, newest first, omitting the history that it shares with the other
+   * concurrent values. Returns undefined if those writes have been pruned from the log.
    */
   earlier(): readonly WrittenValue[] | undefined
 }
@@ -30,8 +30,8 @@ const maxConcurrentValues = 8
 const maxLineageSteps = 64
 
 /**
- * Returns the concurrent values of a cell, so that the caller can check whether they agree. Returns an empty list if
- * one write has superseded all the others. That is not agreement, because the agent that made the write may never have
+ * Returns the concurrent values of a cell, so that the caller can check whether they agree. Returns an empty list if a
+ * single write has overwritten all the others. An overwrite does not show agreement, because its agent may never have
  * read the values that it replaced.
  */
 export function readConcurrentValues(
@@ -52,7 +52,7 @@ export function readConcurrentValues(
 
 interface Lineage {
   readonly steps: readonly WrittenValue[]
-  /** The names of the dots that the value's own write and the earlier writes in `steps` superseded. */
+  /** The dots, as strings, of all writes that were overwritten by this value or by one of its `steps`. */
   readonly supersedes: readonly string[]
   /** Whether the steps go back to the first write to the cell. */
   readonly isComplete: boolean
@@ -78,9 +78,9 @@ function lineageOf(space: SpaceView, { key, type, path }: DisputeTarget, value: 
 }
 
 /**
- * A lineage is the chain of writes that led to a value. Truncates each lineage where it joins another, since both
- * writers had seen everything before that point. If any lineage is not known far enough back, all results are
- * undefined.
+ * Removes the shared history from each lineage (the chain of writes that led to a concurrent value). A lineage is cut
+ * where it joins another one, because both writers had seen everything before that point. If any lineage cannot be
+ * traced back far enough, every result is undefined.
  */
 function withoutShared(lineages: readonly Lineage[]): readonly (readonly WrittenValue[] | undefined)[] {
   const own = lineages.map(({ steps, supersedes, isComplete }, at) => {

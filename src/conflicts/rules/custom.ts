@@ -12,7 +12,7 @@ import { valueOfPath } from '../../crdt/types/cell-helpers.ts'
 import { typeOf } from '../../crdt/types/all-types.ts'
 import { touchesOfEntries, type Edits } from './delta-edits.ts'
 import { byTime, defineRule } from './rule-interface.ts'
-import type { ConflictRule, ConcurrentWrite, RuleKind, RuleVerdict, Touch, Values } from './rule-interface.ts'
+import type { ConflictRule, ConcurrentWrite, RuleVerdict, Touch, Values } from './rule-interface.ts'
 import { integer } from '../../base/schema.ts'
 import { nonEmptyString, nonEmptyStringList } from './common-setting-schemas.ts'
 
@@ -45,7 +45,7 @@ export interface CustomFunctions {
   run(name: string, version: number, candidates: readonly ConflictCandidate[]): readonly boolean[]
 }
 
-export const custom: RuleKind = defineRule({
+export const custom = defineRule({
   name: 'custom',
   description: 'a custom function found two incompatible changes',
   severity: 'medium',
@@ -60,9 +60,9 @@ export const custom: RuleKind = defineRule({
   touches: (edits, rule) => {
     const bucketOf = (key: string): string => (rule.settings['keys'] === undefined ? key : '')
     const touches = touchesOfEntries(edits, rule, bucketOf)
-    // Call the custom function once per pair of deltas, not once per pair of changes. To that end, the first change in
-    // each bucket carries in its `note` everything that the delta did to the bucket's entries. Changes without a note
-    // are never compared, and serve only as evidence.
+    // Arrange for the custom function to be called once per pair of deltas, not once per pair of changes. Only the
+    // first change in each group of compared entries (bucket) gets a `note`, which describes everything that the delta
+    // did to those entries. Changes without a note are never compared, and serve only as evidence.
     return [...Map.groupBy(touches, ({ bucket }) => bucket).values()].flatMap((all) => {
       const [first, ...others] = all as [Touch, ...Touch[]]
       return [{ ...first, note: changeOf(edits, new Set(all.map(({ key }) => key))) }, ...others]

@@ -2,10 +2,10 @@
 import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { deletionOf, fieldNamesOf, touchOf, withKeyPrefix } from './delta-edits.ts'
-import { defineRule, type ConcurrentWrite, type RuleKind, type RuleVerdict } from './rule-interface.ts'
+import { defineRule, type ConcurrentWrite, type RuleVerdict } from './rule-interface.ts'
 import { isWithin } from './field.ts'
 
-export const deletion: RuleKind = defineRule({
+export const deletion = defineRule({
   name: 'delete',
   description: 'one writer deleted what another concurrently updated',
   severity: 'medium',

@@ -73,7 +73,8 @@ export class Edits {
   }
 
   /**
-   * The delta's puts in the form that rules compare, grouped into one bucket per entry. Many rules need nothing else.
+   * The values that the delta wrote, as changes that a rule can compare. Changes to the same entry share a `bucket`,
+   * and so are compared with each other. Many rules need nothing else.
    */
   get written(): readonly Touch[] {
     return (this.#written ??= this.puts.map((put) => touchOf(put, put.key)))
@@ -190,8 +191,8 @@ export function isField(path: Path, field: string): boolean {
 }
 
 /**
- * Returns a delta's writes into the map-valued record field that the rule's `field` setting names, such as `basedOn: {
- * 'plan-1': version }`. Each result has a key of that map (`name`) and the write that set it.
+ * Returns a delta's writes to the keys of a map, such as `'plan-1'` in `basedOn: { 'plan-1': version }`. The map is the
+ * record field named by the rule's `field` setting. Each result has the map key (`name`) and the write that set it.
  */
 export function putsInMap(
   { puts }: Edits,

@@ -39,8 +39,8 @@ export interface LocationChange {
 const maxNameLength = 128
 
 /**
- * Returns a function that replaces long names with their digests, and caches the results. Shortening and caching bound
- * the work, because a small Automerge change can repeat one long name in two hundred thousand operations, at one byte
+ * Returns a function that replaces long names with their digests, and caches the results. This guards against a small
+ * Automerge change that is expensive to process: one change can repeat a long name in 200,000 operations, at one byte
  * per operation.
  */
 function nameShortener(): (name: string) => string {
@@ -211,9 +211,8 @@ export function yjsEdit(updates: readonly Update[]): readonly LocationChange[] {
   const edit = new LocationChanges()
   const { removed, deleted } = rangesOf(updates)
   const shorten = nameShortener()
-  // Only `limits.documentLocations` removals are recorded, so prefer the ones that matter to the `document` rule by
-  // taking the shortest deleted ranges first. A removed map value has length 1, whereas a long range is deleted text,
-  // which the rule ignores.
+  // Record the shortest deleted ranges first, because only `limits.documentLocations` removals are kept. The `document`
+  // rule needs the removals of map values, which have length 1. A long range is deleted text, which the rule ignores.
   let left = limits.documentLocations
   for (const [client, from, to] of removed.toSorted((a, b) => a[2] - a[1] - (b[2] - b[1]))) {
     for (let clock = from; clock < to && left > 0; clock++, left--) edit.remove([unitName({ client, clock })])

@@ -14,10 +14,10 @@ import { text } from '../../crdt/types/text.ts'
 import { checkUpdate, type Update } from '../../crdt/types/yjs-check.ts'
 import { bucketOf, fieldNamesOf, withKeyPrefix, type Put } from './delta-edits.ts'
 import { automergeEdit, yjsEdit, type LocationChange } from './describe-document-edit.ts'
-import { defineRule, type ConcurrentWrite, type RuleKind, type Touch } from './rule-interface.ts'
+import { defineRule, type ConcurrentWrite, type Touch } from './rule-interface.ts'
 import { sameValue } from './field.ts'
 
-export const documentOverlap: RuleKind = defineRule({
+export const documentOverlap = defineRule({
   name: 'document',
   description:
     'concurrent edits set one location of a document to different values, or one removed what the other wrote into',
@@ -58,8 +58,8 @@ function touchesOf(puts: readonly [Put, ...Put[]]): Touch[] {
       act: isRemoval ? 'drop' : 'put',
       key,
       type,
-      // Use the location rather than the cell's path, which differs for each edit, so that evidence about one location
-      // is shown together.
+      // Identify the change by its location in the document, so that the evidence groups all changes to one location.
+      // The cell's own path would not do, because every edit is stored in a different cell.
       path: pathOf(location),
       value: isRemoval ? undefined : encodeLenient(value),
       supersedes: [],

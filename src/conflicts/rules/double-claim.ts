@@ -8,9 +8,9 @@ import { rootPath } from '../../crdt/cell-model-and-merge.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { claim } from '../../crdt/types/claim.ts'
 import { withKeyPrefix } from './delta-edits.ts'
-import { defineRule, type ConcurrentWrite, type RuleKind } from './rule-interface.ts'
+import { defineRule, type ConcurrentWrite } from './rule-interface.ts'
 
-export const doubleClaim: RuleKind = defineRule({
+export const doubleClaim = defineRule({
   name: 'claim',
   version: 2,
   description: 'two agents hold the same claim',

@@ -18,8 +18,8 @@ import { record } from '../../crdt/types/record.ts'
 import type { IndexTerm } from '../../replica/secondary-index.ts'
 import { nestable, type LiveCell } from './delta-edits.ts'
 import { fieldInCell, fieldValues, partWithFields, valueExcerpt, type FieldValue } from './invariant-interface.ts'
-import { defineInvariant, type RuleKind } from './rule-interface.ts'
-import { nonEmptyString } from './common-setting-schemas.ts'
+import { defineInvariant } from './rule-interface.ts'
+import { fieldName } from './common-setting-schemas.ts'
 
 /**
  * What the rule's index stores for one receipt of an external effect: its idempotency key, its digest, and the write
@@ -39,7 +39,7 @@ type Receipt = {
   readonly cell: Uint8Array | number
 }
 
-export const doubleEffect: RuleKind = defineInvariant({
+export const doubleEffect = defineInvariant({
   name: 'effect',
   description: 'one idempotency key has two different receipts',
   severity: 'critical',
@@ -48,10 +48,10 @@ export const doubleEffect: RuleKind = defineInvariant({
   advice: 'Check with the provider what happened. Do not retry. If both effects happened, compensate one of them.',
   hasExternalEffects: true,
   settings: {
-    receipt: nonEmptyString,
-    'key?': nonEmptyString,
-    // This version ignores the setting. Nodes of version 0.3 read it from the replicated rules, and report an
-    // overwritten receipt only if it is set.
+    receipt: fieldName,
+    'key?': fieldName,
+    // Accepted only for nodes of version 0.3, which report an overwritten receipt only if this is set. The current
+    // version ignores it.
     'overwritten?': boolean,
   },
   invariant: ({ prefix, settings }) => {
@@ -90,8 +90,8 @@ export const doubleEffect: RuleKind = defineInvariant({
           witnesses: () => members.flatMap(({ key, terms }) => terms.map((term) => witnessOf(key, receiptOf(term)))),
         }
       },
-      // If the later writes only repeat receipts that a decision already covered, no further external effect has
-      // happened.
+      // The later writes are harmless if they only repeat receipts that the decided case already contains, because no
+      // further external effect has happened.
       isNoWorse: (later, decided) =>
         later.every(({ type, path, siblings }) =>
           siblings.every(({ value }) =>
@@ -134,9 +134,11 @@ function newReceipt(entry: Entry, field: FieldValue, digest: string, keyField?: 
 }
 
 /**
- * Returns the idempotency key of a receipt. In a record, the key is a separate field that may have concurrent values.
- * This chooses the value written together with the receipt, or else the last value written before the receipt, or else
- * the first value written after it.
+ * Returns the idempotency key that belongs to a receipt. In a record, the key is a separate field and may have
+ * concurrent values. In order of preference, the result is:
+ * - the value written together with the receipt,
+ * - the last value written before the receipt,
+ * - the first value written after the receipt.
  */
 function idempotencyKeyOf(entry: Entry, receipt: FieldValue, keyField: string): Value {
   if (receipt.type !== record.id) return fieldInCell(receipt, receipt.sibling.value, keyField)
@@ -147,8 +149,8 @@ function idempotencyKeyOf(entry: Entry, receipt: FieldValue, keyField: string): 
 }
 
 function witnessOf(key: string, { type, path, origin, seq, time, agent, expires, cell }: Receipt): LiveCell {
-  // For a long value, the index stores only the length. A case also records only the length, so zero bytes of that
-  // length can stand in for the value.
+  // If the index stored only the length of a long value, substitute a zero-filled buffer of that length. The content
+  // does not matter, because the case will also record only the length.
   const value = typeof cell === 'number' ? new Uint8Array(cell) : cell
   return { key, type, path, siblings: [{ origin, seq, time, agent, expires, value }] }
 }

@@ -1,8 +1,9 @@
 /**
- * The `fence` rule: work was done under a stale fencing token, after another agent had taken the claim. A record
- * states, for each claim, the fencing token under which it was written: `{ under: { 'task-1': 3 } }`. The rule is
- * needed even without a partition. An agent that was suspended for a minute continues as if it still held the claim,
- * although its node knows otherwise.
+ * The `fence` rule: an agent wrote under a stale fencing token, after another agent had taken over the claim. Each
+ * record states the fencing token that its writer held for each claim: `{ under: { 'task-1': 3 } }`.
+ *
+ * This can happen even without a partition. An agent that was suspended for a minute continues as if it still held the
+ * claim, although its node knows of the new holder.
  */
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { isObject, type Value } from '../../base/encoding/value.ts'
@@ -10,16 +11,16 @@ import { rootPath } from '../../crdt/cell-model-and-merge.ts'
 import { claim } from '../../crdt/types/claim.ts'
 import { putsInMap, touchOf, type Edits } from './delta-edits.ts'
 import { byTime, defineRule } from './rule-interface.ts'
-import type { ConflictRule, ConcurrentWrite, RuleKind, RuleVerdict, Touch } from './rule-interface.ts'
-import { nonEmptyString } from './common-setting-schemas.ts'
+import type { ConflictRule, ConcurrentWrite, RuleVerdict, Touch } from './rule-interface.ts'
+import { fieldName } from './common-setting-schemas.ts'
 
-export const fence: RuleKind = defineRule({
+export const fence = defineRule({
   name: 'fence',
   description: 'work was done under a stale fencing token',
   severity: 'high',
   advice: 'Review what was done after another agent had acquired the claim, and whether both results are valid.',
   hasExternalEffects: true,
-  settings: { field: nonEmptyString },
+  settings: { field: fieldName },
   touches: (edits, rule) => [...grantedFences(edits), ...usedFences(edits, rule)],
   declaredReads: (edits, rule) =>
     usedFences(edits, rule).map((touch) => ({ touch, key: touch.bucket, saw: new Map() })),

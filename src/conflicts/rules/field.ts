@@ -6,11 +6,11 @@ import { rootPath } from '../../crdt/cell-model-and-merge.ts'
 import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { bucketOf, fieldNamesOf, touchOf, withKeyPrefix } from './delta-edits.ts'
-import { defineRule, type ConcurrentWrite, type RuleKind, type RuleVerdict, type Touch } from './rule-interface.ts'
+import { defineRule, type ConcurrentWrite, type RuleVerdict, type Touch } from './rule-interface.ts'
 import { areValuesEqual } from './compare-concurrent-values.ts'
-import { nonEmptyStringList } from './common-setting-schemas.ts'
+import { fieldNameList } from './common-setting-schemas.ts'
 
-export const field: RuleKind = defineRule({
+export const field = defineRule({
   name: 'field',
   description: 'concurrent writes set one field to different values',
   severity: 'medium',
@@ -19,7 +19,7 @@ export const field: RuleKind = defineRule({
     'Pick a side, which rolls back the whole change of the others, or write a merged value. Until then the newer value is visible.',
   isPerEntry: true,
   openWhile: 'values-conflict',
-  settings: { 'fields?': nonEmptyStringList },
+  settings: { 'fields?': fieldNameList },
   touches: ({ puts }, { prefix, settings }) => {
     const fields = settings['fields'] as readonly string[] | undefined
     const touches: Touch[] = []

@@ -4,13 +4,13 @@
  */
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { writtenTo } from './delta-edits.ts'
-import { defineRule, type ConcurrentWrite, type RuleKind } from './rule-interface.ts'
+import { defineRule, type ConcurrentWrite } from './rule-interface.ts'
 import { areValuesEqual } from './compare-concurrent-values.ts'
 import { verdictOnField } from './field.ts'
 import { listOf, string } from '../../base/schema.ts'
-import { nonEmptyString } from './common-setting-schemas.ts'
+import { fieldName } from './common-setting-schemas.ts'
 
-export const exclusive: RuleKind = defineRule({
+export const exclusive = defineRule({
   name: 'exclusive',
   description: 'one field was concurrently set to incompatible values',
   severity: 'high',
@@ -19,7 +19,7 @@ export const exclusive: RuleKind = defineRule({
   isPerEntry: true,
   openWhile: 'values-conflict',
   settings: {
-    'field?': nonEmptyString,
+    'field?': fieldName,
     values: { ...listOf({ ...listOf(string), minItems: 2 }), minItems: 1 },
   },
   touches: (edits, { prefix, settings }) => writtenTo(settings['field'] as string | undefined, edits, prefix),

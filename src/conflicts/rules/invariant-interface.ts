@@ -26,7 +26,7 @@ export type Subject = readonly Value[]
 export interface IndexMember {
   readonly key: string
   readonly part: string
-  /** The index terms of this part of the entry that have the value which was looked up. */
+  /** The index terms of this part of the entry. Only the terms that match the looked-up value are included. */
   readonly terms: readonly IndexTerm[]
 }
 
@@ -50,9 +50,9 @@ export interface InvariantViolation {
   /** How badly the invariant is violated. A local write must not increase it. */
   readonly degree: number | bigint
   /**
-   * Identifies the individual occurrences of the violation, such as each duplicate receipt. A write that adds a new
-   * occurrence makes the violation worse. This is needed if the index forgets old occurrences, because `degree` may
-   * then stay the same.
+   * Identifies the individual occurrences of the violation, such as each duplicate receipt. A write that adds an
+   * occurrence makes the violation worse, even if `degree` stays the same. `degree` can stay the same because some
+   * indexes forget old occurrences.
    */
   readonly occurrences?: ReadonlySet<string>
   /** The entries that are involved. */
@@ -85,19 +85,21 @@ export interface Invariant extends Omit<IndexDefinition, 'signature'> {
   /** Returns the subject's violation, if any. The subject may come from a stored case, so it may have any shape. */
   violation(subject: Subject, state: IndexedState): InvariantViolation | undefined
   /**
-   * The subject of a sum over all entries, if the invariant has one. It can be checked only once the index is
-   * completely built.
+   * Set if the invariant bounds a sum over all entries, and identifies that sum. The sum can be checked only once the
+   * index is completely built.
    */
   readonly sumSubject?: Subject
   /**
-   * An entry under this prefix must exist as long as the index lists references to its key. Subjects then have the form
-   * `[referenced key, referring key]`.
+   * Set if the invariant checks references. Each entry under this prefix must exist for as long as the index lists a
+   * reference to it. The subjects of such an invariant have the form `[referenced key, referring key]`.
    */
   readonly referencedPrefix?: string
   /**
-   * Lets a case show the removal that caused a violation, although a removal leaves no live value. Returns a name (the
-   * scope) under which the latest removal from the entry `key` is remembered. A violation with the same `removalScope`
-   * then includes that removal. Returns undefined if a removal from this entry cannot violate the invariant.
+   * Returns a name (the scope) under which the latest removal from the entry `key` is remembered. Returns undefined if
+   * a removal from this entry cannot violate the invariant.
+   *
+   * A removal leaves no live value, so a case could not otherwise show it as the cause of a violation. A violation that
+   * sets the same `removalScope` gets the remembered removal as one of its branches.
    */
   removalScope?(key: string): string | undefined
   /**
@@ -173,8 +175,9 @@ export function valueExcerpt(value: Value): string {
 }
 
 /**
- * Returns the parts of an entry (see `partWithFields`) that may be indexed under a value. The items of a log or set are
- * normally looked up in the index. All items are read only if the index has too many matches to list.
+ * Returns the parts of an entry that may contain this value. A part is a whole record or register, or one item of a log
+ * or set. Items are normally looked up in the index. If the index has too many matches to list, all items of the entry
+ * are returned.
  */
 export function partsWithValue(entry: Entry, value: Value, state: IndexedState): readonly string[] {
   if (!entry.types().some((type) => type === log.id || type === set.id)) return ['']

@@ -11,9 +11,9 @@ import { limits } from '../../base/limits.ts'
 import { number, integer } from '../../base/schema.ts'
 import { none } from '../../base/collections/short-lists.ts'
 import { defineRule, type ConflictRule, type RuleKind } from './rule-interface.ts'
-import { invalidSetting, nonEmptyString, nonEmptyStringList } from './common-setting-schemas.ts'
+import { fieldNameList, invalidSetting, nonEmptyString } from './common-setting-schemas.ts'
 
-export const meaning: RuleKind = defineRule({
+export const meaning = defineRule({
   name: 'meaning',
   description: 'a detector found that two writes contradict each other',
   severity: 'low',
@@ -24,7 +24,7 @@ export const meaning: RuleKind = defineRule({
   settings: {
     detector: { ...nonEmptyString, maxLength: limits.detectorNameLength },
     'threshold?': { ...number, minimum: 0, maximum: 1 },
-    'fields?': nonEmptyStringList,
+    'fields?': fieldNameList,
     'separator?': nonEmptyString,
     'window?': { ...integer, minimum: 2, maximum: limits.caseBranches },
   },

@@ -11,21 +11,22 @@ import {
   valueExcerpt,
   witnessOf,
 } from './invariant-interface.ts'
-import { defineInvariant, type RuleKind } from './rule-interface.ts'
-import { nonEmptyString } from './common-setting-schemas.ts'
+import { defineInvariant } from './rule-interface.ts'
+import { fieldName } from './common-setting-schemas.ts'
 
-export const reference: RuleKind = defineInvariant({
+export const reference = defineInvariant({
   name: 'reference',
   description: 'an entry refers to another that does not exist',
   severity: 'high',
   advice: 'Restore the parent, move the child, or delete the child too.',
   settings: {
-    field: nonEmptyString,
+    field: fieldName,
     to: { ...string, description: 'The key prefix of the referenced entries.' },
   },
   invariant: ({ prefix, settings }) => {
     const { field, to } = settings as { readonly field: string; readonly to: string }
-    // Truncate a long name to one character beyond the key limit, so that it still cannot match an existing key.
+    // Returns the key that a field value refers to. An overlong key is cut to one character more than the key limit,
+    // which bounds its size and still matches no existing entry.
     const parentOf = (name: Value): string | undefined =>
       typeof name === 'string' ? (to + name).slice(0, limits.keyBytes + 1).toWellFormed() : undefined
     return {

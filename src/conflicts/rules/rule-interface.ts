@@ -34,7 +34,9 @@ export const deciders: readonly Decider[] = ['anyone', 'agent', 'person']
 
 /** What one delta did to one item that a rule watches. */
 export interface Touch {
-  /** Identifies the touched item. Only touches in the same bucket are compared. */
+  /**
+   * Identifies the item that was changed, such as a field. Two changes are compared only if their buckets are equal.
+   */
   readonly bucket: string
   readonly act: 'put' | 'drop' | 'delete'
   readonly key: string
@@ -125,8 +127,8 @@ export function isExcepted({ except }: Pick<ConflictRule, 'except'>, key: string
  */
 export type TouchClass = 0 | 1 | 2 | undefined
 
-export interface RuleKind {
-  readonly name: string
+export interface RuleKind<Name extends string = string, Settings extends SchemaFields = SchemaFields> {
+  readonly name: Name
   /** Increment this when the rule's verdicts change. A node with a lower version does not evaluate the rule. */
   readonly version: number
   /** What rules of this kind detect, in one line. */
@@ -141,15 +143,15 @@ export interface RuleKind {
   /** Rules of this kind compare only concurrent changes of one entry, and make one case for each entry. */
   readonly isPerEntry?: true
   /**
-   * Lets a case close before all of its branches are overwritten. With `values-conflict`, it stays open while two live
-   * values of the entry conflict under the rule. With `sides-live`, it stays open while two of its branches have live
-   * values.
+   * Lets a case close automatically before all of its conflicting values have been overwritten. With `values-conflict`,
+   * the case stays open only while two live values of the entry conflict under the rule. With `sides-live`, it stays
+   * open only while at least two of its branches have live values.
    */
   readonly openWhile?: 'values-conflict' | 'sides-live'
   /** Rules of this kind evaluate current values, not only the two deltas. */
   readonly readsCurrentValues?: true
   /** The settings specific to this kind, in addition to those common to all rules. */
-  readonly settings: SchemaFields
+  readonly settings: Settings
   /** Checks settings that depend on each other. Throws `invalid_argument`. */
   check?(settings: RuleSettings): void
   /** Provided by kinds of rule that check an invariant on the current state instead of comparing deltas. */
@@ -161,8 +163,9 @@ export interface RuleKind {
    */
   classify?(touch: Touch): TouchClass
   /**
-   * Returns the entries that the writer declares it had read. Only the node that accepted the write checks these reads,
-   * because that node may have held newer changes than the writer had read.
+   * Returns the entries and versions that the writer of a delta declares it had read. The node that accepted the write
+   * compares them with its own state, to detect changes that it had received but the writer had not read. Other nodes
+   * do not repeat this check.
    */
   declaredReads?(edits: Edits, rule: ConflictRule): readonly DeclaredRead[]
   /**
@@ -171,9 +174,9 @@ export interface RuleKind {
    */
   evaluate(a: ConcurrentWrite, b: ConcurrentWrite, rule: ConflictRule, values: Values): RuleVerdict | undefined
   /**
-   * Evaluates a write with `basedOn` against an earlier change to the entry that its writer had not seen. Unlike a
-   * truly concurrent delta, such a write is applied on top of the earlier change and may modify what that change wrote.
-   * Provide this method if the rule must detect that. `evaluate` is called as well.
+   * Compares a write that used `basedOn` with an earlier change that the write's agent had not read. The node applied
+   * the earlier change first, so the write may have modified that change's content, which a truly concurrent write
+   * cannot do. Provide this method if the rule must detect such modifications. `evaluate` is called as well.
    */
   readonly evaluateSuccessive?: (earlier: Edits, later: Edits, key: string) => RuleVerdict | undefined
   /**
@@ -193,12 +196,23 @@ export interface RuleKind {
 /** Defaults shared by most kinds. */
 const ruleDefaults = { version: 1, safe: 'keep-both', decides: 'agent', settings: {} } as const
 
-export function defineRule(kind: Omit<RuleKind, keyof typeof ruleDefaults> & Partial<RuleKind>): RuleKind {
-  return { ...ruleDefaults, ...kind }
+type NoSettings = Readonly<Record<never, never>>
+
+type RuleDefinition<Name extends string, Settings extends SchemaFields, Provided extends keyof RuleKind = never> = Omit<
+  RuleKind<Name, Settings>,
+  keyof typeof ruleDefaults | Provided
+> &
+  Partial<RuleKind<Name, Settings>>
+
+/** The result keeps the exact types of the name and the settings, from which `RuleDeclaration` is derived. */
+export function defineRule<Name extends string, Settings extends SchemaFields = NoSettings>(
+  kind: RuleDefinition<Name, Settings>,
+): RuleKind<Name, NoInfer<Settings>> {
+  return { ...ruleDefaults, ...kind } as RuleKind<Name, Settings>
 }
 
-export function defineInvariant(
-  kind: Omit<Parameters<typeof defineRule>[0], 'touches' | 'evaluate'> & Pick<Required<RuleKind>, 'invariant'>,
-): RuleKind {
-  return defineRule({ ...kind, touches: () => [], evaluate: () => undefined })
+export function defineInvariant<Name extends string, Settings extends SchemaFields>(
+  kind: RuleDefinition<Name, Settings, 'touches' | 'evaluate'> & Pick<Required<RuleKind>, 'invariant'>,
+): RuleKind<Name, NoInfer<Settings>> {
+  return defineRule<Name, Settings>({ ...kind, touches: () => [], evaluate: () => undefined })
 }

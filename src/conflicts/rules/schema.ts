@@ -9,10 +9,10 @@ import type { Entry } from '../../crdt/change-set.ts'
 import { record } from '../../crdt/types/record.ts'
 import { fieldNamesOf } from './delta-edits.ts'
 import { isUserKey } from './invariant-interface.ts'
-import { defineInvariant, type RuleKind } from './rule-interface.ts'
+import { defineInvariant } from './rule-interface.ts'
 import { checkShape, matchesShape, type KnownField } from './json-schema-subset.ts'
 
-export const schema: RuleKind = defineInvariant({
+export const schema = defineInvariant({
   name: 'schema',
   description: 'a record violates its schema',
   severity: 'high',
@@ -29,7 +29,8 @@ export const schema: RuleKind = defineInvariant({
     }
     return {
       prefix,
-      // Watch every field, not only those in the schema: any field makes the record exist, and then `required` applies.
+      // Watch every field of a record, not only the fields that the schema names. Writing any field creates the record,
+      // and the schema's `required` fields must then be present.
       partOf: (cell) => (cell.charCodeAt(0) === record.id ? '' : undefined),
       terms: (entry) => (isInvalid(entry) ? [{ value: entry.key }] : none),
       subjects: (key) => [[key]],

@@ -11,13 +11,13 @@ export interface SpaceView extends Values {
   /** The id of the space, the same on every node. */
   readonly id: string
   /**
-   * Returns an origin's causal context as of its last delta. `unseen` returns the ranges of the logs that this causal
-   * context does not cover.
+   * Returns what an origin had seen of the other origins when it wrote its last delta. `unseen` returns the opposite:
+   * the ranges of the logs that it had not seen.
    */
   seen(origin: OriginId): Seen
   /**
-   * Approximates how much of `other` the origin `origin` had seen at the start of its log. Returns the highest sequence
-   * number of `other` that `origin` had seen at its first delta, or possibly at a later one.
+   * Returns the highest sequence number of `other` that `origin` had seen when it wrote its first delta. The result may
+   * be too high, because it may be taken from a later delta of `origin`.
    */
   seenEarly(origin: OriginId, other: OriginId): number
   unseen(origin: OriginId): readonly Unseen[]
@@ -60,9 +60,9 @@ export function deltaAt(space: Space, dot: Dot): Delta | undefined {
 /**
  * Returns the encoded delta with all its writes, or undefined if its values were purged.
  *
- * The log's `isPurged` flag alone does not show this. The flag is also set on a delta that has only lost part of its
- * causal context, and such a delta is still usable. The two are told apart by the clear operation that purging leaves
- * in a delta.
+ * The log's `isPurged` flag is not enough to decide this, because it is also set on a usable delta that has only lost
+ * part of its causal context. A delta whose values were purged is recognized by the clear operation that purging adds
+ * to it.
  */
 function bodyAt(space: Space, { origin, seq }: Dot): Uint8Array | undefined {
   const row = space.logs.get(origin)?.entryOrRemainder(seq)
@@ -136,8 +136,8 @@ function sawBeforeMention(space: SpaceView, { origin, seq }: Dot, other: OriginI
   const now = space.seen(origin).get(other) ?? 0
   if (now === 0) return 0
   for (let at = seq + 1; at <= space.head(origin); at++) {
-    // The log can no longer return this delta, which may have been the first to mention `other`. Assume that the writer
-    // had seen nothing from `other`.
+    // The log no longer has this delta, so it is unknown whether the writer learned of `other` only then. Assume that
+    // the writer had seen nothing from `other`.
     if (space.delta({ origin, seq: at }) === undefined) return 0
     const next = space.delta({ origin, seq: at })?.context.find((dot) => dot.origin === other)
     if (next === undefined) continue

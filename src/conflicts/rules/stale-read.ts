@@ -7,15 +7,15 @@
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { dotsOf } from '../../crdt/entry-version.ts'
 import { deletionOf, putsInMap, touchOf } from './delta-edits.ts'
-import { defineRule, type ConcurrentWrite, type RuleKind, type RuleVerdict } from './rule-interface.ts'
-import { nonEmptyString } from './common-setting-schemas.ts'
+import { defineRule, type ConcurrentWrite, type RuleVerdict } from './rule-interface.ts'
+import { fieldName } from './common-setting-schemas.ts'
 
-export const stale: RuleKind = defineRule({
+export const stale = defineRule({
   name: 'stale',
   description: 'a write was based on an entry that changed concurrently',
   severity: 'medium',
   advice: 'Check whether the write is still correct given the current value. If not, redo it.',
-  settings: { field: nonEmptyString },
+  settings: { field: fieldName },
   touches: (edits, rule) => [
     ...edits.written,
     ...edits.drops.map((drop) => touchOf(drop, drop.key)),
@@ -25,7 +25,8 @@ export const stale: RuleKind = defineRule({
   declaredReads: (edits, rule) =>
     putsInMap(edits, rule).flatMap(({ put, name }) => {
       const version = tryDecodeValue(put.value)
-      // The version of an entry with many writers is abbreviated to a digest, which does not reveal what was read.
+      // A version lists the dots that were read. If the entry has many writers, the version is only a digest, and what
+      // was read cannot be recovered from it.
       const [names, digest] = typeof version === 'string' ? version.split('~') : []
       const dots = names === undefined || (names === '' && digest !== undefined) ? undefined : dotsOf(names)
       if (dots === undefined) return []

@@ -4,11 +4,11 @@
  * matching escalations are treated.
  */
 import { none } from '../../base/collections/short-lists.ts'
-import { deciders, defineRule, watches, type ConflictRule, type Decider, type RuleKind } from './rule-interface.ts'
+import { deciders, defineRule, watches, type ConflictRule, type Decider } from './rule-interface.ts'
 import { oneOf } from '../../base/schema.ts'
 import { invalidSetting, nonEmptyString } from './common-setting-schemas.ts'
 
-export const question: RuleKind = defineRule({
+export const question = defineRule({
   name: 'question',
   description: 'a task is escalated and awaits a decision',
   severity: 'medium',
@@ -33,7 +33,8 @@ export function escalationRuleFor(key: string, storedReason: string, rules: read
   const applies = (rule: ConflictRule): boolean =>
     rule.kind === question && watches(rule, key) && (rule.settings['why'] ?? storedReason) === storedReason
   const rule = rules.find(applies) ?? defaultRule
-  // When a task has only exhausted its attempts, a person knows no more than an agent, so anyone may decide.
+  // If the task has merely used up its attempts (`spent`), anyone may decide. The decision needs no knowledge that only
+  // a person would have.
   const defaultDecider: Decider = storedReason === 'spent' ? 'anyone' : question.decides
   return { ...rule, decides: (rule.settings['decides'] as Decider | undefined) ?? defaultDecider }
 }

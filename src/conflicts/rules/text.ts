@@ -16,7 +16,7 @@ import type { Value } from '../../base/encoding/value.ts'
 import { text } from '../../crdt/types/text.ts'
 import { structKind, type Struct, type UnitId, type Update } from '../../crdt/types/yjs-check.ts'
 import { bucketOf, withKeyPrefix, type Edits, type Put } from './delta-edits.ts'
-import { defineRule, type RuleKind, type Touch } from './rule-interface.ts'
+import { defineRule, type Touch } from './rule-interface.ts'
 import { UnitRanges, rangesOf, unitName, type UnitRange } from './yjs-id-ranges.ts'
 import { isEdit, parseYjsUpdates } from './document.ts'
 
@@ -40,7 +40,7 @@ interface BlockEdit {
  */
 const blockUnits = 1024
 
-export const textOverlap: RuleKind = defineRule({
+export const textOverlap = defineRule({
   name: 'text',
   version: 3,
   description: 'concurrent edits changed the same passage of a text',
@@ -53,9 +53,9 @@ export const textOverlap: RuleKind = defineRule({
       touchesOf(entryPuts as [Put, ...Put[]]),
     )
   },
-  // Within a block of characters, two edits can overlap only if at least one of them deleted something. Skip the other
-  // pairs by putting insert-only edits in class 1, whose members are never compared with each other. Two insertions at
-  // the same position are still detected, because `touchesOf` also lists each insertion position as an item of class 0.
+  // Put edits that deleted nothing in this block into class 1, whose members are never compared with each other. Two
+  // edits can overlap within a block only if one of them deleted something. Two insertions at the same position are
+  // still detected, because `touchesOf` lists each insertion position separately, in class 0.
   classify: ({ note }) => ((note as BlockEdit | undefined)?.deleted.length === 0 ? 1 : 0),
   evaluate: ({ touch: a }, { touch: b }) => {
     const [first, second] = [a.note, b.note] as unknown as readonly (BlockEdit | undefined)[]
@@ -65,9 +65,10 @@ export const textOverlap: RuleKind = defineRule({
 })
 
 /**
- * Reports whether the later edit modified the earlier edit's work. That is the case if it deleted characters that the
- * earlier edit inserted, or inserted between two such characters. It is also the case if it deleted the characters on
- * both sides of a range that the earlier edit deleted.
+ * Reports whether the later edit modified the result of the earlier edit. It did if it:
+ * - deleted characters that the earlier edit inserted,
+ * - inserted between two characters that the earlier edit inserted, or
+ * - deleted the characters on both sides of a range that the earlier edit deleted.
  */
 function editsOver(earlier: Edits, later: Edits, key: string): boolean {
   const updatesOf = ({ puts }: Edits): Update[] =>
@@ -111,7 +112,7 @@ function touchesOf(puts: readonly [Put, ...Put[]]): Touch[] {
       .map((struct) => struct.text)
       .join('')
       .slice(0, limits.caseValueBytes / 4)
-      // The text may contain half a surrogate pair, which could not be stored.
+      // Replace lone surrogates, which cannot be stored. Truncation may have split a surrogate pair.
       .toWellFormed(),
     deleted: deleted.reduce((sum, [, from, to]) => sum + to - from, 0),
   }
@@ -142,7 +143,8 @@ function insertionPoints(
   for (const { left, right, parent } of structs.filter(isInsertion).slice(0, limits.textPieces)) {
     if (right === undefined && left !== undefined && !isReplacing) continue
     if (left !== undefined) positions.add(`behind ${unitName(left)}`)
-    // A document may contain several texts. Only a struct with no neighbours, which starts a text, names its parent.
+    // The insertion starts a text, so identify the position by the text that contains it, because a document may have
+    // several texts. Yjs names this parent only in a struct that has no neighbours.
     else if (parent !== undefined) positions.add(`in ${typeof parent === 'object' ? unitName(parent) : parent}`)
     if (right === undefined || own.has(right)) continue
     positions.add(`before ${unitName(right)}`)

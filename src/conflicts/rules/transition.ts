@@ -1,17 +1,18 @@
 /**
- * The `transition` rule: a state field was concurrently moved to two states, and no allowed transition leads from the
- * older one to the newer, visible one. Each step was allowed on its own, but their merge is not.
+ * The `transition` rule: two writers concurrently moved a state field to different states. The newer state wins the
+ * merge, but no allowed transition leads to it from the older state. Each write was valid on its own, yet the merged
+ * result skips the allowed transitions.
  */
 import { equalBytes } from '../../base/encoding/bytes.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import { writtenTo } from './delta-edits.ts'
-import { byTime, defineRule, type RuleKind } from './rule-interface.ts'
+import { byTime, defineRule } from './rule-interface.ts'
 import { writtenString } from './incompatible-values.ts'
 import { verdictOnField } from './field.ts'
 import { listOf, mapOf, string } from '../../base/schema.ts'
-import { nonEmptyString } from './common-setting-schemas.ts'
+import { fieldName } from './common-setting-schemas.ts'
 
-export const transition: RuleKind = defineRule({
+export const transition = defineRule({
   name: 'transition',
   description: 'concurrent state transitions are each valid, but not in sequence',
   severity: 'high',
@@ -20,7 +21,7 @@ export const transition: RuleKind = defineRule({
   isPerEntry: true,
   openWhile: 'values-conflict',
   settings: {
-    'field?': nonEmptyString,
+    'field?': fieldName,
     steps: mapOf(listOf(string), 'Maps each state to the states that may follow it.'),
   },
   touches: (edits, { prefix, settings }) => writtenTo(settings['field'] as string | undefined, edits, prefix),

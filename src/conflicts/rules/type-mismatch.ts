@@ -2,9 +2,9 @@
 import { record } from '../../crdt/types/record.ts'
 import { register } from '../../crdt/types/register.ts'
 import { withKeyPrefix } from './delta-edits.ts'
-import { defineRule, type RuleKind } from './rule-interface.ts'
+import { defineRule } from './rule-interface.ts'
 
-export const typesUnderOneKey: RuleKind = defineRule({
+export const typesUnderOneKey = defineRule({
   name: 'types',
   description: 'one key was concurrently created with two types',
   severity: 'medium',

@@ -4,15 +4,15 @@
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import { nestable } from './delta-edits.ts'
 import { fieldValues, partWithFields, valueExcerpt, witnessOf } from './invariant-interface.ts'
-import { defineInvariant, type RuleKind } from './rule-interface.ts'
-import { nonEmptyString } from './common-setting-schemas.ts'
+import { defineInvariant } from './rule-interface.ts'
+import { fieldName } from './common-setting-schemas.ts'
 
-export const unique: RuleKind = defineInvariant({
+export const unique = defineInvariant({
   name: 'unique',
   description: 'two entries have the same value in a unique field',
   severity: 'high',
   advice: 'Merge the two entries if they are duplicates. Otherwise give one of them a different value.',
-  settings: { field: nonEmptyString },
+  settings: { field: fieldName },
   invariant: ({ prefix, settings }) => {
     const field = settings['field'] as string
     return {

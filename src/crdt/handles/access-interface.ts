@@ -9,16 +9,16 @@ import type { Written } from '../crdt-type-interface.ts'
 import type { TypeName } from '../types/all-types.ts'
 
 /**
- * Declares what the methods of a handle return, so that one handle class can serve both an embedded node, where a read
- * returns a value, and a client, where it returns a promise.
+ * Declares the return types of handle methods. One handle class can then serve both an embedded node, where a read
+ * returns a value, and a client, where a read returns a promise.
  *
- * TypeScript lacks higher-kinded types, so the member `of` acts as a type parameter, which `HandleResult` fills in. For
- * example, a client declares `read` as `Promise<this['of']>`, and `HandleResult<…, 'read', number>` is then
- * `Promise<number>`. There is also one member per CRDT type, which gives the type of its handle.
+ * This emulates higher-kinded types, which TypeScript lacks. The member `of` acts as a type parameter, and
+ * `HandleResult` fills it in. For example, a client declares `read` as `Promise<this['of']>`, so `HandleResult<…,
+ * 'read', number>` is `Promise<number>`. There is also one member per CRDT type, which gives the type of its handle.
  */
 export interface HandleResults extends Readonly<Record<TypeName | 'of' | 'read' | 'watch', unknown>> {
   readonly receipt: { readonly result: unknown; readonly durable: Promise<void> }
-  /** The options of reads, as further arguments. */
+  /** The types of the extra arguments that read methods accept. */
   readonly readOptions: readonly unknown[]
   readonly historyOptions: readonly unknown[]
 }
@@ -39,14 +39,15 @@ export interface Access<Kind extends HandleResults> {
   /** Converts bytes to the form that this kind of space accepts as an operation argument. */
   bytes(bytes: Uint8Array): unknown
   /**
-   * Returns a copy of this `Access` whose writes, if still waiting for the node, are abandoned when the signal aborts.
+   * Returns a copy of this `Access` that is tied to `signal`. When the signal aborts, writes made through the copy stop
+   * waiting for the node.
    */
   until(signal: AbortSignal): Access<Kind>
   /** Returns a monotonic time in milliseconds that also advances while the host is suspended. */
   monotonicMs(): number
   /**
-   * Throws if calls that wait are not allowed here, as inside a transaction. `call` is the name of the call, for the
-   * error message.
+   * Throws if the caller must not wait here, for example because it is inside a transaction. `call` names the method
+   * for the error message.
    */
   checkWaiting(call: string): void
 }
@@ -61,7 +62,10 @@ export interface Read<T, Other = unknown> {
   readonly conflicts?: readonly string[]
   /** The agent that wrote the newest part of the entry, and when (milliseconds). */
   readonly by: { readonly agent: string; readonly at: number } | undefined
-  /** Names the state that was read, for `basedOn`. Empty if the entry does not exist. */
+  /**
+   * Identifies the state that was read. Pass it as `basedOn` to a write that depends on this read. Empty if the entry
+   * does not exist.
+   */
   readonly version: string
 }
 
@@ -76,9 +80,9 @@ export interface WatchOptions {
   /** Resumes from the token of an earlier event. The watch delivers all later changes, or a gap event if it cannot. */
   readonly since?: string
   readonly signal?: AbortSignal
-  /** Events carry the value of the entry, so that it need not be read. */
+  /** If true, each event includes the entry's value, so the watcher need not read the entry. */
   readonly values?: boolean
-  /** Only changes that came from other nodes. */
+  /** If true, only changes from other nodes are delivered. */
   readonly remote?: boolean
 }
 
@@ -97,9 +101,9 @@ export interface HistoryItem {
   readonly at: number
   readonly agent: string
   readonly reason: string | undefined
-  /** The entry, or all values of one type in it, were deleted. */
+  /** True if the change deleted the entry, or all values of one CRDT type in the entry. */
   readonly cleared: boolean
-  /** The values that the change wrote to this entry were purged. */
+  /** Set if the values that this change wrote have since been purged, that is, erased from the history. */
   readonly purged?: true
   readonly changes: readonly HistoryChange[]
 }

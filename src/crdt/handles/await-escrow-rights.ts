@@ -11,8 +11,8 @@ import { sleep } from '../../base/async/timers.ts'
  */
 const initialBackoffMs = 5
 /**
- * The longest delay between retries. It is shorter than the time for which a node keeps unspent escrow rights that it
- * has received.
+ * The longest delay between retries. It must be short, so that a retry spends newly received escrow rights before the
+ * node may pass them on to another node.
  */
 const maxBackoffMs = 125
 

@@ -5,7 +5,10 @@
  */
 import { countText, valueText } from '../../base/text/format.ts'
 
-/** A subset of `HistoryItem` with values in their JSON form, which is all that the console has. */
+/**
+ * The fields of a `HistoryItem` that are needed to describe it. Values are in JSON form, because the web console
+ * receives only JSON.
+ */
 interface HistoryText {
   /** The key of the entry, if the history covers several entries. */
   readonly key?: string
@@ -31,8 +34,8 @@ type Describer = (change: HistoryChange, before: unknown, all: readonly HistoryC
 
 const describers: Readonly<Record<string, Describer>> = {
   counter({ value, supersedes }, before) {
-    // A removed counter cell does not change the count, so there is nothing to describe. Such removals come from Skein
-    // 0.2, which after a restart moved the totals of the node's earlier epochs into a new cell.
+    // Removing a counter cell does not change the count, so there is nothing to describe. Only Skein 0.2 wrote such
+    // removals: after a restart, it moved the node's old totals into a new cell.
     if (value === undefined) return []
     const total = balanceOf(value)
     if (before === undefined && supersedes.length > 0) return [[`${total} in total by its node`]]
@@ -42,7 +45,7 @@ const describers: Readonly<Record<string, Describer>> = {
   set: ({ value, path }) => [[value === true ? 'added' : 'removed', valueText(path)]],
   flag: ({ value }) => [[value === true ? 'enabled' : 'disabled']],
   log: ({ value }, before) => [value === undefined ? removed(before) : ['appended', valueText(value)]],
-  // A list item has a value and a position. A change of the position alone is a move.
+  // A list item has a value cell and a position cell. A change that writes only the position cell is a move.
   list({ path, value }, before, all) {
     const [cell, id] = partsOf(path)
     if (cell === 'v') return [value === undefined ? removed(before) : ['inserted', valueText(value)]]
@@ -67,8 +70,8 @@ const describers: Readonly<Record<string, Describer>> = {
       .map(([did, by]) => [`${did} ${by}${suffix}`])
   },
   text({ value }) {
-    // An ordinary text change is described only as "edited". A change that comes from the evidence of a text conflict
-    // also says what its side inserted and deleted.
+    // An ordinary text change is described only as "edited". The changes listed in a text conflict also carry
+    // `inserted` and `deleted`, and are described in more detail.
     const { inserted = '', deleted = 0 } = (value ?? {}) as { readonly inserted?: string; readonly deleted?: number }
     const deletions: readonly Action[] = deleted > 0 ? [[`deleted ${countText(deleted, 'character')}`]] : []
     const insertions: readonly Action[] = inserted === '' ? [] : [['wrote', valueText(inserted)]]
@@ -94,8 +97,8 @@ export function historyTexts(items: readonly HistoryText[]): string[] {
 }
 
 /**
- * Describes a clear. Compacting a document and trimming a log both clear the entry and rewrite what remains, so neither
- * is shown as a deletion.
+ * Describes a change that cleared the entry. For a document or a log, a clear is not shown as a deletion, because
+ * compacting a document and trimming a log also use clears.
  */
 function describeClear(type: string | undefined): readonly Action[] {
   if (type === 'text' || type === 'doc') return []

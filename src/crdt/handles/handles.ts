@@ -24,7 +24,7 @@ import type {
   WatchOptions,
 } from './access-interface.ts'
 import { checkKey } from './write-settings.ts'
-import type { SpaceSchemas, SchemaValue } from './space-schema-types.ts'
+import type { FieldName, FieldPath, SchemasByType, SchemaValue, SpaceSchemas } from './space-schema-types.ts'
 
 abstract class AnyHandle<Kind extends HandleResults, T, Other = unknown> {
   readonly key: string
@@ -40,7 +40,7 @@ abstract class AnyHandle<Kind extends HandleResults, T, Other = unknown> {
     return this.access.read(this.key, this.type, ...options) as HandleResult<Kind, 'read', Read<T, Other>>
   }
 
-  /** Every live sibling of every cell, as written. */
+  /** Returns the raw content of the entry: every live value of every cell, including concurrent values. */
   siblings(...options: Kind['readOptions']): HandleResult<Kind, 'read', CellSibling[]> {
     return this.access.siblings(this.key, this.type, ...options)
   }
@@ -50,8 +50,8 @@ abstract class AnyHandle<Kind extends HandleResults, T, Other = unknown> {
     return this.access.history(this.key, ...options)
   }
 
-  watch(options: WatchOptions = {}): Kind['watch'] {
-    return this.access.watchKey(this.key, options)
+  watch(options: WatchOptions = {}): HandleResult<Kind, 'watch', { readonly value?: T }> {
+    return this.access.watchKey(this.key, options) as HandleResult<Kind, 'watch', { readonly value?: T }>
   }
 
   /** Deletes the entry, with the values of all types under its key. */
@@ -94,7 +94,7 @@ export class AnyRecord<Kind extends HandleResults, T> extends AnyHandle<Kind, T 
   }
 
   /** Removes fields. Each is given by its name, or by the path of names to a nested field. */
-  unset(...paths: readonly (string | readonly string[])[]): HandleResult<Kind, 'receipt'> {
+  unset(...paths: readonly (FieldName<T> | FieldPath<T>)[]): HandleResult<Kind, 'receipt'> {
     return this.run('unset', { paths })
   }
 }
@@ -207,9 +207,9 @@ export class AnyClaim<Kind extends HandleResults> extends AnyHandle<Kind, ClaimS
   }
 
   /**
-   * Acquires the claim, runs the work while renewing the claim, and releases it. If the claim is lost, the work's
-   * signal is aborted and this call fails with `stale_fence`, whatever the work returns. A client also loses the claim
-   * if its node is unreachable for longer than `ttlMs`.
+   * Acquires the claim, runs `work` while renewing the claim, and then releases the claim. If the claim is lost
+   * meanwhile, the signal passed to `work` aborts, and this call fails with `stale_fence` regardless of the work's
+   * result. A client also loses the claim if its node is unreachable for longer than `ttlMs`.
    */
   hold<T>(work: Work<T>, options: HoldOptions = {}): Promise<T> {
     const { access, key } = this
@@ -342,13 +342,15 @@ export class AnyText<Kind extends HandleResults> extends AnyHandle<Kind, string>
   override delete(): HandleResult<Kind, 'receipt'>
   override delete(at: number, count: number): HandleResult<Kind, 'receipt'>
   override delete(...range: readonly [at?: number, count?: number]): HandleResult<Kind, 'receipt'> {
-    // An index that is undefined by mistake must not delete the whole document.
+    // Check the argument count rather than the values, so that an accidentally undefined index does not delete the
+    // whole document.
     return range.length === 0 ? super.delete() : this.run('delete', { at: range[0], count: range[1] })
   }
 
   /**
-   * Replaces the passage `find`, which must occur exactly once. This also works in a text that an editor keeps under
-   * another Yjs root name. An empty `find` matches the end of the text.
+   * Replaces the passage `find`, which must occur exactly once, with `text`. All texts in the Yjs document are
+   * searched, including those that an editor stores under its own root name. An empty `find` matches the end of the
+   * text.
    */
   replace(find: string, text: string): HandleResult<Kind, 'receipt'> {
     return this.run('replace', { find, text })
@@ -377,7 +379,20 @@ export class AnyDoc<Kind extends HandleResults, T> extends AnyHandle<Kind, T> {
   }
 }
 
-export type AnyFields = { readonly [name: string]: Value }
+/** Any string. `Key` is inferred as its literal type, unless the caller passes a type argument. */
+type KeyArgument<Key extends string> = Key | (string & {})
+
+/**
+ * A handle whose value type comes from the schema of `Key`, or from an explicit type argument, as in
+ * `record<Task>(key)`. One of `Key` and `T` always has its default, `never`, and adds nothing to the union.
+ */
+type TypedHandle<
+  Kind extends HandleResults,
+  Schemas,
+  Type extends keyof SchemasByType,
+  Key extends string,
+  T,
+> = HandleResult<Kind, Type, T | SchemaValue<Schemas, Key, Type>>
 
 /** `Handles` implements this type, so that a CRDT type without a handle method is a compile error. */
 type Methods = Readonly<Record<TypeName, (key: string) => unknown>>
@@ -393,32 +408,34 @@ export class Handles<Schemas extends SpaceSchemas, Kind extends HandleResults> i
     this.access = access
   }
 
-  register<T = SchemaValue<Schemas, 'register', Value>>(key: string): HandleResult<Kind, 'register', T> {
-    return new AnyRegister<Kind, T>(this.access, checkKey(key))
+  register<T = never, Key extends string = never>(
+    key: KeyArgument<Key>,
+  ): TypedHandle<Kind, Schemas, 'register', Key, T> {
+    return new AnyRegister(this.access, checkKey(key))
   }
 
-  record<T = SchemaValue<Schemas, 'record', AnyFields>>(key: string): HandleResult<Kind, 'record', T> {
-    return new AnyRecord<Kind, T>(this.access, checkKey(key))
+  record<T = never, Key extends string = never>(key: KeyArgument<Key>): TypedHandle<Kind, Schemas, 'record', Key, T> {
+    return new AnyRecord(this.access, checkKey(key))
   }
 
   counter(key: string): HandleResult<Kind, 'counter'> {
     return new AnyCounter(this.access, checkKey(key))
   }
 
-  set<T = SchemaValue<Schemas, 'set', Value>>(key: string): HandleResult<Kind, 'set', T> {
-    return new AnySet<Kind, T>(this.access, checkKey(key))
+  set<T = never, Key extends string = never>(key: KeyArgument<Key>): TypedHandle<Kind, Schemas, 'set', Key, T> {
+    return new AnySet(this.access, checkKey(key))
   }
 
   flag(key: string): HandleResult<Kind, 'flag'> {
     return new AnyFlag(this.access, checkKey(key))
   }
 
-  log<T = SchemaValue<Schemas, 'log', Value>>(key: string): HandleResult<Kind, 'log', T> {
-    return new AnyLog<Kind, T>(this.access, checkKey(key))
+  log<T = never, Key extends string = never>(key: KeyArgument<Key>): TypedHandle<Kind, Schemas, 'log', Key, T> {
+    return new AnyLog(this.access, checkKey(key))
   }
 
-  list<T = SchemaValue<Schemas, 'list', Value>>(key: string): HandleResult<Kind, 'list', T> {
-    return new AnyList<Kind, T>(this.access, checkKey(key))
+  list<T = never, Key extends string = never>(key: KeyArgument<Key>): TypedHandle<Kind, Schemas, 'list', Key, T> {
+    return new AnyList(this.access, checkKey(key))
   }
 
   claim(key: string): HandleResult<Kind, 'claim'> {

@@ -25,66 +25,79 @@ interface WeightedOperation {
 }
 
 /**
- * Maximum weight of one transaction, in bytes plus an allowance for each cell. Well below the limits of a delta and of
- * a request.
+ * The maximum estimated size of one import transaction, in bytes, including `cellWeight` for each cell. It is well
+ * below the size limits of a delta and of a request.
  */
 const maxChangeWeight = 400_000
 /**
- * The weight added per cell, for its name, list position and other overhead. With `maxChangeWeight`, it limits a
- * transaction to 4,000 elements.
+ * The estimated overhead of one cell in bytes, for its path, list position and so on. Together with `maxChangeWeight`,
+ * it limits a transaction to 4,000 elements.
  */
 const cellWeight = 100
 /** Maximum operations in one transaction of an import. This is below the node's limit for one request. */
 const maxOperationsPerChange = 500
-/** UTF-16 units of a text that are inserted by one operation. */
+/** The maximum UTF-16 code units that one operation inserts into a text. */
 const textUnits = 50_000
 
-/**
- * For each CRDT type, a function that returns the operations that recreate an entry from its value. Claims and budgets
- * are skipped and reported, because a copy would duplicate the lease or the escrow rights.
- */
-const importers: Readonly<
-  Record<Exclude<TypeName, 'claim' | 'budget'>, (value: unknown) => readonly WeightedOperation[]>
-> = {
-  register: (value) => [withWeight({ op: 'set', value })],
-  record: (value) =>
-    isObject(value)
-      ? splitOperation(
-          Object.entries(value),
-          ([name, field]) => countCells(field) * cellWeight + estimateBytes(name) + estimateBytes(field),
-          (fields) => ({ op: 'set', fields: Object.fromEntries(fields) }),
-        )
-      : passThrough({ op: 'set', fields: value }, value),
-  counter: (value) => (value === 0 ? [] : [withWeight({ op: 'incr', by: value })]),
-  set: (value) => elements(value, (values) => ({ op: 'add', values })),
-  flag: (value) => [withWeight({ op: value === true ? 'enable' : 'disable' })],
-  log: (value) => elements(value, (values) => ({ op: 'append', values })),
-  list: (value) => elements(value, (values, at) => ({ op: 'insert', at, values })),
-  text: (value) =>
-    typeof value === 'string'
-      ? textPieces(value).map(([at, text]) => withWeight({ op: 'insert', at, text }))
-      : [withWeight({ op: 'insert', at: 0, text: value })],
-  doc: (value) =>
-    Object.entries((value ?? {}) as Readonly<Record<string, unknown>>).map(([name, field]) =>
-      withWeight({ op: 'set', path: [name], value: field }),
+interface Importer {
+  /** The kind of JSON value that the type requires, for the error message. */
+  readonly expected: string
+  /** Returns the operations that recreate an entry from its value, or undefined if the value is of another kind. */
+  operations(value: unknown): readonly WeightedOperation[] | undefined
+}
+
+function importer<T>(
+  expected: string,
+  accepts: (value: unknown) => value is T,
+  operations: (value: T) => readonly WeightedOperation[],
+): Importer {
+  return { expected, operations: (value) => (accepts(value) ? operations(value) : undefined) }
+}
+
+function elementImporter(make: (values: unknown, at: number) => Operation): Importer {
+  return importer('an array', Array.isArray, (elements: readonly unknown[]) =>
+    splitOperation(elements, (element) => cellWeight + estimateBytes(element), make),
+  )
+}
+
+/** Claims and budgets are skipped and reported, because a copy would duplicate the lease or the escrow rights. */
+const importers: Readonly<Record<Exclude<TypeName, 'claim' | 'budget'>, Importer>> = {
+  register: {
+    expected: 'a JSON value',
+    operations: (value) => (value === undefined ? undefined : [withWeight({ op: 'set', value })]),
+  },
+  record: importer('an object', isObject, (record) =>
+    splitOperation(
+      Object.entries(record),
+      ([name, field]) => countCells(field) * cellWeight + estimateBytes(name) + estimateBytes(field),
+      (fields) => ({ op: 'set', fields: Object.fromEntries(fields) }),
     ),
+  ),
+  counter: importer(
+    'a number',
+    (value) => typeof value === 'number',
+    (by) => (by === 0 ? [] : [withWeight({ op: 'incr', by })]),
+  ),
+  set: elementImporter((values) => ({ op: 'add', values })),
+  flag: importer(
+    'true or false',
+    (value) => typeof value === 'boolean',
+    (isEnabled) => [withWeight({ op: isEnabled ? 'enable' : 'disable' })],
+  ),
+  log: elementImporter((values) => ({ op: 'append', values })),
+  list: elementImporter((values, at) => ({ op: 'insert', at, values })),
+  text: importer(
+    'a string',
+    (value) => typeof value === 'string',
+    (whole) => textPieces(whole).map(([at, text]) => withWeight({ op: 'insert', at, text })),
+  ),
+  doc: importer('an object', isObject, (doc) =>
+    Object.entries(doc).map(([name, value]) => withWeight({ op: 'set', path: [name], value })),
+  ),
 }
 
 function withWeight(operation: Operation): WeightedOperation {
   return { operation, weight: cellWeight + estimateBytes(operation) }
-}
-
-/**
- * Handles a value that has the wrong shape for its CRDT type. An object or array is sent unchanged, so that the node
- * reports what is wrong. Any other value yields no operation.
- */
-function passThrough(operation: Operation, value: unknown): readonly WeightedOperation[] {
-  return typeof value !== 'object' || value === null ? [] : [withWeight(operation)]
-}
-
-function elements(value: unknown, make: (values: unknown, at: number) => Operation): readonly WeightedOperation[] {
-  if (!Array.isArray(value)) return passThrough(make(value, 0), value)
-  return splitOperation(value as readonly unknown[], (element) => cellWeight + estimateBytes(element), make)
 }
 
 /**
@@ -146,9 +159,17 @@ function estimateBytes(value: unknown, depth: number = 0): number {
   return sum
 }
 
-/** Returns the operations that recreate the line's entry, or undefined if its type cannot be imported. */
-function operationsFor({ type, value }: Line): readonly WeightedOperation[] | undefined {
-  return Object.hasOwn(importers, type) ? importers[type as keyof typeof importers](value) : undefined
+/**
+ * Returns the operations that recreate the line's entry, or undefined if its type cannot be imported. Throws
+ * `malformed` if the value does not fit the type, so that `replace` never deletes an entry for such a line.
+ */
+function operationsFor({ key, type, value }: Line, number: number): readonly WeightedOperation[] | undefined {
+  if (!Object.hasOwn(importers, type)) return undefined
+  const typeImporter = importers[type as keyof typeof importers]
+  const operations = typeImporter.operations(value)
+  if (operations !== undefined) return operations
+  const message = `line ${number}: the value of the ${type} ${key} must be ${typeImporter.expected}`
+  throw new SkeinError('malformed', message, { line: number })
 }
 
 /** Parses one line of an import. Throws `malformed`, with the line number, if the line is invalid. */
@@ -163,7 +184,10 @@ function parseLine(text: string, number: number, into: string | undefined): Line
   return { space, key, type, value }
 }
 
-/** Formats an entry as one line. Throws if the node cannot read the entry's value, since the line would lose it. */
+/**
+ * Formats an entry as one line of JSON. Throws if the node cannot read the entry's value, rather than export the entry
+ * without its value.
+ */
 export function lineText({ space, key, type, value, failure }: Line & { readonly failure?: ErrorCode }): string {
   if (failure !== undefined) {
     throw new SkeinError(failure, `cannot export ${key} in space ${space}: this node cannot read it`, {
@@ -235,7 +259,7 @@ export interface ImportStep {
   readonly isFirst: boolean
 }
 
-/** Totals that grow while lines are read. */
+/** The statistics of an import, updated as lines are read. */
 interface ImportCount {
   lines: number
   /** Entries that were written. */
@@ -247,7 +271,7 @@ interface ImportCount {
 }
 
 export function importCount(): ImportCount {
-  // No prototype: a line may name its type `constructor`.
+  // `leftOut` has no prototype, because its keys are type names from the input, and could be `constructor`.
   return { lines: 0, entries: 0, skipped: 0, leftOut: Object.create(null) as Record<string, number> }
 }
 
@@ -322,21 +346,23 @@ async function* allSteps(
     count.lines++
     if (text.trim() === '') continue
     let line: Line
+    let operations: readonly WeightedOperation[] | undefined
     try {
       line = parseLine(text, count.lines, into)
+      operations = operationsFor(line, count.lines)
     } catch (error) {
       yield flush()
       throw error
     }
     const { space, key, type } = line
     const entry = JSON.stringify([space, key])
-    const operations = operationsFor(line)
     if (operations === undefined) {
       count.leftOut[type] = (count.leftOut[type] ?? 0) + 1
       continue
     }
     count.entries++
-    // A second line for the same entry must see what the first has written.
+    // If the current group already writes this entry, end the group first, so that this line sees the earlier line's
+    // writes.
     if (waitingEntries.has(entry)) yield flush()
     let isFirst = true
     for (const { operation, weight } of replace ? [deletion, ...operations] : operations) {

@@ -105,7 +105,8 @@ export async function hold<T>(claim: Holdable, work: Work<T>, options: HoldOptio
     } catch (error) {
       if (end.signal.aborted) return
       if (error instanceof SkeinError && error.code === 'stale_fence') lose('another agent acquired it')
-      // The disk is full or the node is unreachable. There is still time to retry.
+      // The renewal failed for another reason, such as a full disk or an unreachable node. Retry until the claim
+      // expires.
       else scheduleRenewal(claim.nowMs() + ttlMs * retryAfter)
     }
   }
@@ -125,7 +126,7 @@ export async function hold<T>(claim: Holdable, work: Work<T>, options: HoldOptio
       for await (const _change of changes) await check()
       lose('its node was closed, or its space deleted')
     } catch {
-      // Without a watch, renewals still detect the loss.
+      // Ignore a failed watch. If the claim is lost, the next renewal detects the loss.
     }
   }
   armExpiry(requestedMs)
@@ -142,8 +143,8 @@ export async function hold<T>(claim: Holdable, work: Work<T>, options: HoldOptio
     clearTimeout(expiry)
     signal?.removeEventListener('abort', onAbort)
     const released = claim.release(fence).catch((error: unknown) => {
-      // Only `stale_fence` matters, since it reveals that the claim was lost. After any other error, the claim simply
-      // expires.
+      // Rethrow only `stale_fence`, which reveals that the claim was lost during the work. If the release fails for
+      // another reason, the claim simply expires.
       if (lost === undefined && error instanceof SkeinError && error.code === 'stale_fence') throw error
     })
     if (lost === undefined) await released
@@ -152,8 +153,8 @@ export async function hold<T>(claim: Holdable, work: Work<T>, options: HoldOptio
 }
 
 /**
- * Acquires the claim, but stops waiting if the signal aborts while the node is unreachable. A claim that is acquired
- * after that is released.
+ * Acquires the claim, or rejects as soon as the signal aborts. If the request still succeeds after the abort, the claim
+ * is released again.
  */
 async function acquireUnlessAborted(claim: Holdable, ttlMs: number, signal: AbortSignal | undefined): Promise<Held> {
   const acquisition = claim.acquire(ttlMs)

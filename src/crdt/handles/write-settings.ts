@@ -1,4 +1,4 @@
-/** The settings of a write, and checks of the names in it. */
+/** Defines the options of a write, and validates them and the keys and names that a write uses. */
 import type { Durability } from '../../base/row-interfaces.ts'
 import { utf8Length } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
@@ -15,8 +15,9 @@ export interface WriteSettings {
   /** Delete the written value after this time, unless it has been overwritten by then. */
   readonly ttlMs?: number
   /**
-   * The `version` of the read on which the write is based; for a transaction over several entries, the versions by key.
-   * What other agents changed after that read counts as concurrent: it is not overwritten, and conflict rules apply.
+   * The `version` returned by the read on which this write is based. For a transaction over several entries, give the
+   * versions by key. Changes that other agents made after that read count as concurrent with this write: they are not
+   * overwritten, and conflict rules apply.
    */
   readonly basedOn?: BasedOn
 }
@@ -24,8 +25,8 @@ export interface WriteSettings {
 const settingNames = ['agent', 'reason', 'durability', 'ttlMs', 'basedOn'] as const
 
 /**
- * Validates the settings and returns a copy of the values that were checked, because a getter could return something
- * else when read again.
+ * Validates the settings and returns a copy. Callers must use the copy, because a getter on the original could return a
+ * different value after validation.
  */
 export function checkSettings(settings: WriteSettings): WriteSettings {
   const { agent, reason, durability, ttlMs, basedOn } = checkOptions(settings, settingNames)

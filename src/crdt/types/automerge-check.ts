@@ -64,7 +64,7 @@ interface Target {
   readonly name: string
   /** Whether the change writes to the object by key, not by position. */
   readonly keyed: boolean
-  /** The objects that the change creates below this one, with depths relative to it. */
+  /** The objects that the change creates inside this object. Their depths are relative to this object. */
   readonly made: readonly ObjectFacts[]
 }
 
@@ -76,11 +76,11 @@ export interface ChangeChunk {
   readonly actor: string
   readonly seq: number
   readonly startOp: number
-  /** The counter of the last operation in the change, or startOp - 1 without any. */
+  /** The counter of the last operation in the change, or `startOp - 1` if the change has no operations. */
   readonly maxOp: number
   /**
-   * The new objects that the change creates in the document root, and the new objects nested in those. Objects that it
-   * creates inside existing objects are listed in `targets` instead.
+   * The objects that the change creates in the document root, including their new descendants. Objects that the change
+   * creates inside any other existing object are listed in `targets`.
    */
   readonly made: readonly ObjectFacts[]
   readonly targets: readonly Target[]
@@ -99,10 +99,12 @@ export interface DocumentChunk {
 export type Chunk = ChangeChunk | DocumentChunk
 
 /**
- * Estimates the bytes of memory (WebAssembly heap plus JavaScript objects) that these operations occupy in a document
- * once it has been read. Measured with Automerge 3.5.0 on documents of 20,000 operations, and accurate to within a
- * third: a null in a list takes 240, a character of text 170, an empty list in a list 680, a map field 630, a
- * one-character change 400. The exception is a short non-text string, which takes twice the estimate.
+ * Estimates the bytes of memory that an Automerge document with these counts occupies after it has been read, including
+ * the WebAssembly heap and JavaScript objects.
+ *
+ * Measured with Automerge 3.5.0 on documents of 20,000 operations. A null in a list takes 240 bytes, a character of
+ * text 170, an empty list in a list 680, a map field 630, and a one-character change 400. The estimate is accurate to
+ * within a third, except that a short immutable string takes twice the estimate.
  */
 export function documentMemory(changes: number, operations: number, objects: number, keyed: number): number {
   return 200 * (changes + operations) + 450 * objects + 400 * keyed
@@ -208,8 +210,9 @@ function checkOperations(
   decodeColumn(columns.get(spec.markName) ?? noBytes, spec.markName, actions.length)
 
   /**
-   * Checks that an operation id (`counter`, `actor`) refers to an operation before the current one, whose counter is
-   * `own`. Returns `counter`. Counters from `startOp` on belong to this change.
+   * Checks that the operation id (`counter`, `actor`) refers to an earlier operation, and returns `counter`. `own` is
+   * the counter of the current operation. A counter of `startOp` or above refers to this change, so its actor must be
+   * the change's author (index 0).
    */
   const checkReference = (
     counter: number | null | undefined,
@@ -469,8 +472,8 @@ function parseChunk(reader: ChunkReader, allowance: Allowance | undefined): Chun
 }
 
 /**
- * Returns the bytes of a change produced by Automerge, without magic and checksum, and uncompressed (Automerge
- * compresses long changes). Equal bytes mean equal changes. Does not validate the change.
+ * Returns an Automerge change in a form suitable for comparing bytes: decompressed, and without the magic number and
+ * checksum. The change must come from Automerge, because it is not validated.
  */
 export function plainContents(bytes: Uint8Array): Uint8Array {
   const reader = new ChunkReader(bytes, 8)
@@ -488,7 +491,7 @@ function frameChunk(type: number, contents: Uint8Array): Uint8Array {
   return concatBytes([Uint8Array.from(head), contents])
 }
 
-/** The remaining quota of operations and inflated bytes for one caller's chunks. */
+/** How many more operations and decompressed bytes are accepted while parsing one caller's input. */
 interface Allowance extends InflateBudget {
   operations: number
 }

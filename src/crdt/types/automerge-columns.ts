@@ -207,7 +207,7 @@ export function inflate(bytes: Uint8Array, budget: InflateBudget): Uint8Array {
     budget.left -= buffer.length
     if (engine.bytesWritten === bytes.length) return buffer
   } catch {
-    // The error is raised below.
+    // Fall through and reject the data below.
   }
   return rejectBytes('compressed data is corrupt or too large')
 }

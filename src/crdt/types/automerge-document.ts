@@ -1,15 +1,16 @@
 /**
  * Builds the in-memory Automerge document for an entry of type `doc` from the entry's cells, and turns edits into new
- * cells. A cell holds either changes or a snapshot, which is the whole document in Automerge's compact format. The path
- * of a single change's cell is the hash of the change, so a change that arrives by two routes is stored once.
- * materialized-document.ts holds the parts shared with the text type.
+ * cells. A cell holds either changes or a snapshot, which is the whole document in Automerge's compact format. A single
+ * change is stored under its hash, so a change that arrives by two routes is stored once. materialized-document.ts
+ * holds the parts shared with the text type.
  *
- * - Untrusted bytes, including cells from peers, reach Automerge only after automerge-check.ts has validated them and
- *   every change and object that they reference is present. If Automerge panics, it throws and remains usable (tested).
- *   The affected document is freed and rebuilt without the offending change.
- * - Automerge requires that an actor (a writer id) never uses one of its sequence numbers twice. Local edits therefore
- *   use an actor id made of a hash of the origin and the entry key, plus the sequence number of the delta in which the
- *   actor was first used. No number is then reused, even after a crash, a deletion or a rollback.
+ * - Untrusted bytes, including cells from peers, are validated by automerge-check.ts first. A change is passed to
+ *   Automerge only once every change and object that it references is present. If Automerge panics, it throws and
+ *   remains usable (tested). The affected document is then freed and rebuilt without the offending change.
+ * - Automerge requires that an actor (a writer id) never uses one of its sequence numbers twice. The actor id for local
+ *   edits therefore has two parts: a hash of the origin and the entry key, and the sequence number of the delta that
+ *   first used the actor. If a crash, deletion or rollback loses some of the actor's edits, the node starts a new
+ *   actor.
  */
 import type * as A from '@automerge/automerge'
 import { assert } from '../../base/assert.ts'
@@ -43,9 +44,9 @@ import { copyOf, freeze } from './cell-helpers.ts'
  */
 const hashPathPrefix = '\xc4'
 /**
- * Writing and loading a snapshot take time for every change in the document's history, so long histories are compacted
- * less often. A document with n changes gets a new snapshot only once its entry has n / `changesPerCell` cells.
- * Untuned.
+ * A document with n changes in its history gets a new snapshot only once its entry has n / `changesPerCell` cells.
+ * Documents with long histories are thus compacted less often, because writing and loading a snapshot takes time
+ * proportional to the history. Untuned.
  */
 const changesPerCell = 16
 /** Batch size for applying changes when some of them may be faulty. */
@@ -59,8 +60,9 @@ const maxApplyBatch = 512
 /** After Automerge has failed to apply this many changes, all remaining changes are excluded from the document. */
 const maxFailures = 64
 /**
- * A change may use memory in proportion to its uncompressed size. So that extreme compression cannot raise that
- * allowance, the size is capped at this multiple of the compressed size. Untuned: text deflates to a third.
+ * The memory that a change may use is proportional to its uncompressed size. For that calculation, the uncompressed
+ * size is capped at this multiple of the compressed size, so a highly compressed change cannot claim much memory.
+ * Untuned: text deflates to a third.
  */
 const maxInflationRatio = 4
 /**
@@ -84,7 +86,7 @@ class DocSource implements CellSource {
     this.chunks = chunks
   }
 
-  /** Forgets the result of loading this cell. Call it before loading the cell into another document. */
+  /** Resets `flaw` and `waiting`. Call this before loading the cell into a rebuilt document. */
   restart(): void {
     this.flaw = undefined
     this.waiting = 0
@@ -119,8 +121,8 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
   /** Changes with a missing dependency, by the hash of that dependency. */
   readonly #waiting = new Map<string, IncomingChange[]>()
   /**
-   * True while the document is known to have no concurrent values: the last read found none, and every later change
-   * depends on all changes before it.
+   * True if the document is known to have no concurrent values, so reads can skip searching for them. It is set when a
+   * read finds none, and cleared when a concurrent change is applied.
    */
   #linear = true
   #reading: Reading<Value> | undefined
@@ -133,8 +135,8 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
   }
 
   /**
-   * Frees the WebAssembly memory. The garbage collector would do so late, because it cannot see how much memory a
-   * handle holds.
+   * Frees the document's WebAssembly memory now. The JavaScript garbage collector cannot see that memory, and would
+   * free it too late.
    */
   override release(): void {
     free(this.#doc)
@@ -227,9 +229,9 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
         }
         try {
           const loaded = automerge().load<PlainFields>(chunk.bytes, { actor: '00' })
-          // Adopt the loaded snapshot as the document only if no changes are applied, buffered or incoming. Otherwise
-          // split it into changes, because a buffered change is retried only when its missing dependency arrives as a
-          // change.
+          // Use the loaded snapshot directly as the document only if there are no other changes, whether applied,
+          // buffered or incoming. Otherwise apply the snapshot change by change, which also unblocks any buffered
+          // changes that depend on its content.
           if (this.#changes.size + this.#waiting.size + incoming.length === 0) this.#loadSnapshot(loaded, chunk)
           else {
             const backend = automerge().getBackend(this.#doc)
@@ -347,8 +349,8 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
     if (change.seq <= before.length) return 'clash'
     const last = before.at(-1)
     if (change.seq !== before.length + 1 || (last !== undefined && change.startOp <= last.maxOp)) return 'failed'
-    // A change's operations must be numbered after all operations that its writer had seen. An empty change must also
-    // leave no gap in the numbering, because Automerge could not save the document.
+    // Reject a change whose operation counters do not start after those of its dependencies. Also reject an empty
+    // change that skips counters, because Automerge could then not save the document.
     const maxSeenOp = change.deps.reduce((max, dep) => Math.max(max, this.#changes.get(dep)?.maxOp ?? 0), 0)
     if (change.startOp <= maxSeenOp || (change.maxOp < change.startOp && change.startOp > maxSeenOp + 1))
       return 'failed'
@@ -401,8 +403,8 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
   }
 
   /**
-   * Applies a batch of changes. Returns false if Automerge does not then give back the same changes byte for byte,
-   * because such a document could be saved but not reloaded. If this method throws, the document is unusable.
+   * Applies a batch of changes, then reads them back from Automerge as a check. Returns false if the bytes differ,
+   * because such a document could be saved but not loaded again. If this method throws, the document is unusable.
    */
   #apply(batch: readonly IncomingChange[]): boolean {
     if (batch.length === 0) return true
@@ -417,8 +419,9 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
     const all = batch.map(({ change }) => change.bytes)
     const batchSize = heads.length === 0 ? all.length : maxApplyBatch
     const backend = automerge().getBackend(this.#doc)
-    // Either let Automerge patch its JavaScript view of the document, or rebuild that view afterwards. For an empty
-    // document, rebuilding takes half the time.
+    // Automerge exposes the document as JavaScript objects. For a linear sequence of changes, let Automerge patch those
+    // objects. Otherwise rebuild them afterwards (see `materialize`). An empty document is always rebuilt, which takes
+    // half the time.
     const isPatched = heads.length > 0 && (isChain || all.length === 1)
     for (let at = 0; at < all.length;) {
       const from = at
@@ -468,9 +471,9 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
     } catch (error) {
       cause = throwIfTerminated(error)
     }
-    // The batch may include a change from an earlier call, which was buffered until the caller's changes arrived and
-    // may be the faulty one. In that case, accept the caller's changes, and have the document rebuilt without the
-    // faulty change.
+    // The batch failed. It may include a buffered change from an earlier call, which the caller's changes have just
+    // unblocked. That change may be at fault, so accept the caller's changes and schedule a rebuild, which leaves out
+    // any faulty change. If the batch holds only the caller's changes, reject them.
     if (batch.some(({ source }) => !sources.includes(source))) this.distrust()
     else throw documentInvalid('Automerge rejected the change', cause)
     return sources
@@ -532,10 +535,10 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
     // Each edit also gets a cell of its own, even if a snapshot in the same delta contains it, so that the history can show it.
     for (const source of sources) {
       const [{ actor, hash }] = source.chunks as readonly [ChangeChunk]
-      // A change is normally stored under its hash. The exception is a change by this node's own Automerge actor that
-      // an external editor resubmits after the entry was deleted: it is stored under a (time, index) path. If the node
-      // found its own actor under a hash path, it would assume that all earlier edits of that actor are present, and
-      // would continue to use the actor.
+      // A change is normally stored under its hash. But an external editor may resubmit one of this node's own changes
+      // after the entry was deleted. Store such a change under a (time, index) path instead. When the node finds its
+      // own change under a hash path, it assumes that all its earlier edits are present and reuses the actor id, which
+      // would be unsafe here.
       const isResubmitted = !isOwn && actor.startsWith(prefix)
       this.write(change, isResubmitted ? pathOf(this.nextPath(change, false)) : pathOf(fromHex(hash)), source)
     }
@@ -658,9 +661,9 @@ function free(doc: A.Doc<PlainFields>): void {
 }
 
 /**
- * Rebuilds the JavaScript view of the whole document. Automerge can instead patch its previous view, but gets some
- * batches wrong: if one change removes a value and another overwrites the key without having seen that value, the
- * removed value stays.
+ * Rebuilds the JavaScript objects that represent the document. Automerge can patch the existing objects instead, but
+ * does so incorrectly for some concurrent changes. For example, if one change removes a value and a concurrent change
+ * overwrites the same key, the removed value stays visible.
  */
 function materialize(backend: ReturnType<typeof A.getBackend>): A.Doc<PlainFields> {
   const state = { handle: backend, heads: undefined, freeze: false, patchCallback: undefined }
@@ -682,8 +685,8 @@ function parseChange(bytes: Uint8Array): ChangeChunk {
 }
 
 /**
- * Returns the prefix of the Automerge actor id that this origin uses to edit the entry. The rest of the id is the delta
- * sequence number at which the actor started.
+ * Returns the first part of the Automerge actor id that this origin uses to edit the entry. The second part is the
+ * sequence number of the delta that first used the actor.
  */
 function actorPrefix(origin: OriginId, key: string): string {
   const name = utf8(`${origin} ${key}`)
@@ -696,9 +699,9 @@ function actorOf(prefix: string, since: number): string {
 }
 
 /**
- * Returns the number that distinguishes the local Automerge actor: the sequence number of the delta in which the actor
- * was first used. A cell with a local edit has this number in its actor id, and a compacted cell has it as the third
- * element of its path. Returns undefined for any other cell.
+ * Returns the `since` number that a cell records, or undefined if it records none. `since` identifies the local
+ * Automerge actor: it is the sequence number of the delta that first used the actor. A local edit has the number in its
+ * actor id. A compacted cell has the number as the third element of its path.
  */
 function sinceOf({ path, source }: LoadedCell<DocSource>, prefix: string): number | undefined {
   const place = pathValue(path)

@@ -42,7 +42,8 @@ export function sameJson(value: Value, bytes: Uint8Array): boolean {
   try {
     return equalBytes(encodeValue(value), bytes)
   } catch {
-    // A document may contain values that Skein does not allow: deeper nesting, or text that is not well-formed.
+    // Encoding fails for values that Automerge allows but Skein does not, such as deep nesting or ill-formed strings.
+    // Treat them as different.
     return false
   }
 }

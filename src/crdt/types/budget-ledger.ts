@@ -28,8 +28,8 @@ export interface Totals {
 }
 
 /**
- * Open reservations by id, with their sum. All operations of a transaction mutate one instance in place, because with a
- * copy per operation, a thousand operations would take a second.
+ * An account's open reservations by id, with their sum. The operations of a transaction all mutate the same instance.
+ * Copying it for each operation would make a thousand operations take a second.
  */
 export class Reservations extends Map<string, number> {
   sum = 0n
@@ -56,8 +56,8 @@ export class Reservations extends Map<string, number> {
 
 export interface Account extends Totals {
   /**
-   * The hybrid time at which the account was first written. A node has one account per epoch, and this field orders
-   * them: a new account always gets a later time than the node's earlier accounts.
+   * The hybrid time at which the account was first written. A node has one account for each epoch (each run of its
+   * process). A newer account of a node always has a later `born` time, so this field orders them.
    */
   readonly born: number
   /** The number of the next reservation. No number is used twice. */
@@ -70,8 +70,8 @@ export interface Account extends Totals {
 
 interface CarriedTotals extends Totals {
   /**
-   * These totals include every account of the same node that was first written at or before this time. 0 if no account
-   * is included.
+   * The `born` time of the newest account in these totals. The totals also include all older accounts of the same node.
+   * 0 if they include no account.
    */
   readonly born: number
 }
@@ -79,8 +79,8 @@ interface CarriedTotals extends Totals {
 export interface Takeover extends Totals {
   readonly to: OriginId
   /**
-   * The sequence number of the last delta in which the old origin wrote its account before the takeover. A higher
-   * number later shows that the old origin has written again.
+   * The sequence number of the old origin's last write to its account, as known at the takeover. If the account
+   * reappears with a higher number, the old origin has written after the takeover.
    */
   readonly seq: number
   /**
@@ -90,8 +90,8 @@ export interface Takeover extends Totals {
   readonly since: number
   readonly born: number
   /**
-   * The taken-over origin's next reservation number. Its reservations with lower numbers were handed over to its
-   * successor, `to`.
+   * The old origin's next reservation number at the time of the takeover. All reservations with lower numbers now
+   * belong to the successor, `to`.
    */
   readonly next: number
   readonly carried: CarriedTotals
@@ -289,9 +289,9 @@ export function ownReservations(
 }
 
 /**
- * Reports whether an account belongs to an epoch whose takeover has been compacted. Only the most recent takeovers of a
- * node keep their own cells, and the totals of older ones are added together in `carried`. How much of that sum came
- * from this account is then unknown.
+ * Reports whether this account was taken over so long ago that its takeover cell no longer exists. A node keeps cells
+ * only for its most recent takeovers, and sums the totals of older ones in `carried`. The individual totals of such an
+ * account are therefore unknown.
  */
 export function isClosed({ takeovers }: BudgetLedger, origin: OriginId, account: Account): boolean {
   for (const [other, { carried }] of takeovers) {
@@ -373,8 +373,8 @@ export function reservationEnd(id: string): number {
 }
 
 /**
- * Returns the amount that `origin` may spend according to these cells. Rights that it has yet to take over from earlier
- * epochs of its node are not included.
+ * Returns the amount that `origin` may spend according to these cells. It excludes rights that still belong to the
+ * node's earlier epochs and have not been taken over yet.
  */
 export function rightsOf(cells: Cells, origin: OriginId): number {
   return Number(sumsOf(decodeLedger(cells)).rights.get(origin) ?? 0n)

@@ -26,8 +26,8 @@ import { integerArgument } from './argument-validators.ts'
 interface Tally {
   readonly origin: OriginId
   /**
-   * The sequence number of the delta that wrote these totals. It is 0 if another origin wrote them in a repair, so that
-   * totals written by `origin` itself take precedence.
+   * The sequence number of the delta that wrote these totals. If a different origin wrote them during a repair, it is
+   * 0, which ranks them below any totals that `origin` wrote itself.
    */
   readonly seq: number
   readonly plus: number
@@ -42,10 +42,7 @@ const max = Number.MAX_SAFE_INTEGER
 const pathHead = '\xc4\x10'
 
 const writer = new Writer()
-/**
- * Caches of the mapping between origins and cell paths, in both directions. Like the cache of `originToBytes`, they are
- * large enough for all origins of a space.
- */
+/** Caches that map origins to cell paths and back. They can hold all origins of a space. */
 const paths = new Map<OriginId, Path>()
 const origins = new Map<Path, OriginId>()
 
@@ -95,8 +92,8 @@ function encode(plus: number, minus: number, absorbed: readonly Tally[]): Uint8A
 }
 
 /**
- * Decodes a counter cell, or throws `malformed`. The cell's `absorbed` records hold the totals of earlier epochs of the
- * same node, so a record for any other node is invalid.
+ * Decodes a counter cell, or throws `malformed`. `absorbed` is a list, written by Skein 0.2, of the totals that the
+ * same node had before it restarted. A record in it for another node is invalid.
  */
 function decode(bytes: Uint8Array, origin: OriginId, seq: number): Totals {
   const reader = new Reader(bytes)
@@ -114,7 +111,10 @@ function decode(bytes: Uint8Array, origin: OriginId, seq: number): Totals {
   return { origin, seq, plus, minus, absorbed }
 }
 
-/** Decodes the valid siblings of a cell. There is only one unless the origin has forked. */
+/**
+ * Decodes the valid siblings of a counter cell. A cell normally has one sibling. It has several only after a fork, in
+ * which two copies of a node wrote under the same origin.
+ */
 function totalsOf(origin: OriginId, siblings: Siblings): readonly Totals[] {
   let totals: Totals[] = []
   for (const sibling of siblings) {
@@ -207,8 +207,9 @@ export const counter: CrdtType<number> = {
         const count = new LatestTotals()
         const live = collect(count, cells, origin)
         const sum = count.sum() + by
-        // Take this origin's totals from `count` rather than from its own cell. A clone of this node may have removed
-        // that cell and copied its totals into the clone's `absorbed` records.
+        // Look up this origin's totals in `count`, which covers all cells. The origin's own cell may be missing,
+        // because a clone of this node running Skein 0.2 may have moved the totals into the `absorbed` list of its own
+        // cell.
         const own = count.of(origin)
         const plus = (own?.plus ?? 0) + (by > 0 ? by : 0)
         const minus = (own?.minus ?? 0) + (by < 0 ? -by : 0)

@@ -16,7 +16,10 @@ import { MaterializedDoc } from './automerge-document.ts'
 import { bytesArgument, materializeDocument, isTooLarge, withDocument } from './materialized-document.ts'
 import { automerge, automergeTermination, throwIfTerminated } from './document-libraries.ts'
 
-/** Calls `run`. Once Automerge has terminated, every error is replaced by the termination error. */
+/**
+ * Calls `run`. If `run` throws because Automerge's WebAssembly module has terminated, throws `documents_failed` instead
+ * of the original error.
+ */
 function guarded<T>(run: () => T): T {
   try {
     return run()
@@ -146,8 +149,8 @@ export const doc: CrdtType<Value> = {
       return guarded(() => open(cells).reading)
     } catch (error) {
       const failure = isTooLarge(error) ? error : automergeTermination()
-      // Reading must not throw, so return an empty document. `failure` is set if the document is too large or Automerge
-      // has terminated. No other input is known that passes validation and still cannot be read.
+      // `read` must not throw, so return an empty document and report the cause in `failure`. The only known causes are
+      // a document that is too large and a terminated Automerge module.
       return { value: {}, concurrent: [], ...(failure !== undefined && { failure }) }
     }
   },

@@ -23,8 +23,9 @@ export function yjs(): typeof Yjs {
 let terminationError: SkeinError | undefined
 
 /**
- * Returns the error that made Automerge unusable in this process, if any. Its WebAssembly module terminates when it
- * runs out of memory, and cannot be reloaded because the first instance would keep its memory.
+ * Returns the error that made Automerge unusable in this process, if any. Automerge's WebAssembly module terminates
+ * when it runs out of memory. It is not loaded a second time, because the terminated instance never releases its
+ * memory.
  */
 export function automergeTermination(): SkeinError | undefined {
   return terminationError
@@ -65,6 +66,7 @@ function automergePath(): string {
   try {
     return fileURLToPath(import.meta.resolve('@automerge/automerge'))
   } catch {
-    return fileURLToPath(new URL('../../../included/automerge/fullfat_node.cjs', import.meta.url))
+    // The path is relative to `dist`, which contains the bundle with this code.
+    return fileURLToPath(new URL('included/automerge/fullfat_node.cjs', import.meta.url))
   }
 }

@@ -39,8 +39,8 @@ export function exists(siblings: Siblings): boolean {
 export function add(cells: Cells, change: Change, path: Path): void {
   const siblings = cells.get(path)
   const { expires } = change
-  // If the element has a live add that outlasts this expiring add, write nothing, so that its lifetime is not
-  // shortened.
+  // Skip this expiring add if the element is already present and will stay at least as long. Writing would shorten the
+  // element's lifetime.
   if (expires > 0 && exists(siblings) && siblings.some((sibling) => lastsUntil(expires, sibling))) return
   if (!holdsOnly(siblings, positive, expires)) change.putBytes(path, positive)
 }

@@ -66,8 +66,8 @@ function compareSteps(a: PositionStep, b: PositionStep): number {
 }
 
 /**
- * Compares a candidate position with the position `other`. The candidate consists of the first `depth` steps of
- * `other`, followed by `step`.
+ * Compares a candidate position with `other`, without building the candidate. The candidate is the first `depth` steps
+ * of `other`, followed by `step`. Returns a negative number if the candidate sorts first.
  */
 function compareChild(step: PositionStep, depth: number, other: ItemPosition): number {
   const next = other[depth]
@@ -103,12 +103,12 @@ function isNewer(a: ItemId, b: ItemId): boolean {
 }
 
 /**
- * Returns the shortest position strictly between `before` and `after` whose last step is a new step of `origin`. An
- * undefined neighbour stands for an end of the list. Otherwise `before` must sort before `after`.
+ * Returns a position for a new item: the shortest position strictly between `before` and `after` that ends in a new
+ * step by `origin`. An undefined neighbour stands for an end of the list. `before` must sort before `after`.
  *
- * If `origin` placed a neighbour, the position must also lie in the *branch* of the newest such neighbour, so that
- * concurrent insertions do not interleave (see the file header). The branch consists of that neighbour, the newer steps
- * of `origin` beside it in the tree, and their descendants. A suitable position always exists, namely a child of one of
+ * If `origin` itself inserted one of the neighbours, the new item continues that run of insertions, so that concurrent
+ * runs do not interleave. The position must then lie in that neighbour's *branch*, as defined in the file header. If
+ * `origin` inserted both neighbours, the newer one counts. A suitable position always exists, namely a child of one of
  * the neighbours.
  */
 export function positionBetween(
@@ -134,8 +134,9 @@ export function positionBetween(
   const lastDepth = branch === undefined ? 0 : branch.length - 1
 
   /**
-   * Reports whether a candidate position, the first `depth` steps of `path` followed by `step`, lies in the branch of
-   * the newest neighbour that `origin` placed.
+   * Reports whether a candidate position continues `origin`'s own run of insertions, by lying in the subtree of
+   * `branch` or of a newer step by `origin` next to it. The candidate is the first `depth` steps of `path`, followed by
+   * `step`. Always true if `origin` inserted neither neighbour.
    */
   const inBranch = (step: PositionStep, depth: number, path: ItemPosition): boolean => {
     if (last === undefined || (path === branch && depth > lastDepth)) return true
@@ -154,8 +155,8 @@ export function positionBetween(
       if (depth > path.length) continue
       for (const step of steps) {
         if (compareChild(step, depth, path) * sign <= 0) continue
-        // While `depth` is within the steps that both neighbours share, the candidate must also be checked against the
-        // other neighbour.
+        // The candidate is on the correct side of `path`. If it branches off within the prefix that both neighbours
+        // share, also check that it is on the correct side of the `other` neighbour.
         if (other !== undefined && depth <= shared && compareChild(step, depth, other) * sign >= 0) continue
         if (inBranch(step, depth, path)) return [...path.slice(0, depth), step]
       }
@@ -276,7 +277,8 @@ interface Item {
 }
 
 function compareItems(a: Item, b: Item): number {
-  // Only forged cells can share a position, but all replicas must still order them identically.
+  // Break ties by item id. Two items share a position only if a faulty peer forged a cell, but all replicas must still
+  // agree on their order.
   return comparePositions(a.position, b.position) || (a.tail < b.tail ? -1 : a.tail > b.tail ? 1 : 0)
 }
 
@@ -305,8 +307,8 @@ function newestPosition(id: ItemId, siblings: Siblings): [Sibling, ItemPosition]
 }
 
 /**
- * Returns the fallback position of an item that has no readable position, because its move expired or the cell is
- * invalid. The fallback is a right child of the root, named by the item's id.
+ * Returns the fallback position for an item whose position cell has expired or is invalid. The fallback is a right
+ * child of the root, derived from the item's id.
  */
 function firstPosition(id: ItemId): ItemPosition {
   return [{ side: right, ...id }]
@@ -315,15 +317,16 @@ function firstPosition(id: ItemId): ItemPosition {
 type Cell = readonly [Path, Siblings]
 
 /**
- * Bytes of memory for one item, excluding its value, and for each step of its position that is shared with a neighbour.
- * Measured on lists of 5,000 items.
+ * Memory estimates in bytes. `itemWeight` is the cost of one item, excluding its value. `stepWeight` is the cost of
+ * each step of its position, which is small because neighbours share step objects. Measured on lists of 5,000 items.
  */
 const itemWeight = 560
 const stepWeight = 8
 
 /**
- * The items of a list in order, cached in `Cells.memo` between calls. Each call decodes only the cells that changed.
- * Siblings are not retained, because their values are views into pages of cells that every write replaces.
+ * The items of a list in order, cached in `Cells.memo`. Each update of the cache decodes only the cells that changed.
+ * The cache keeps decoded values rather than siblings, because a sibling's bytes would keep a whole outdated storage
+ * page in memory.
  */
 class SortedItems implements MemoValue {
   /** The items in list order. The next call of `SortedItems.of` may modify this array. */
@@ -336,8 +339,8 @@ class SortedItems implements MemoValue {
   readonly #byTail = new Map<string, Item>()
   #version: number | undefined
   /**
-   * The cells as of the previous call. They are compared with the current cells if `Cells` has no version and so cannot
-   * report what changed.
+   * The cells as of the previous update. If `Cells` cannot report what changed, the changes are found by comparing the
+   * current cells with these.
    */
   #previousCells: readonly Cell[] = []
   /** The frozen value shared by all readers. */
@@ -530,7 +533,8 @@ function indexArgument(args: Arguments, name: string, length: number, last: numb
 function gap(items: readonly Item[], at: number): readonly [ItemPosition | undefined, ItemPosition | undefined] {
   const before = items[at - 1]?.position
   if (before === undefined) return [before, items[at]?.position]
-  // Forged cells may share a position. Nothing fits between them, so insert after all of them.
+  // If several items share the position `before`, insert after all of them, since nothing fits between them. That
+  // happens only if a faulty peer forged cells.
   for (; ; at++) {
     const after = items[at]?.position
     if (after === undefined || comparePositions(before, after) !== 0) return [before, after]
@@ -544,8 +548,9 @@ function gap(items: readonly Item[], at: number): readonly [ItemPosition | undef
 const maxOrphansRemoved = 16
 
 /**
- * Removes orphans: position cells whose item was removed while another writer moved it. An orphan never regains its
- * value, because any replica that has seen the move has also seen the item's creation.
+ * Removes orphans: position cells that remain because one writer removed an item while another moved it. This is safe
+ * because the missing value cannot still be in transit. Causal delivery guarantees that the item's creation arrived
+ * before the move.
  */
 function removeOrphans({ orphans }: SortedItems, change: Change): void {
   let left = maxOrphansRemoved

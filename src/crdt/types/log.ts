@@ -39,26 +39,26 @@ function itemsAt(path: Path, siblings: Siblings): readonly Item[] {
 }
 
 /**
- * Returns the items from oldest to newest. They must be sorted although the cells come in path order, because the paths
- * of very small timestamps sort after those of ordinary timestamps.
+ * Returns the items from oldest to newest. The cells come in path order, which usually equals time order. Sorting is
+ * still needed, because very small timestamps are encoded differently and their paths sort last.
  */
 function itemsOf(cells: Cells): Item[] {
   return [...cells.all()].flatMap((cell) => itemsAt(...cell)).sort(compareItems)
 }
 
 /**
- * The lowest path whose time is small enough to be encoded as a MessagePack unsigned integer. Ordinary times are
- * encoded as floats, whose bytes sort first. If a log has any cell at or after this path, its path order differs from
- * its time order.
+ * The first path with a very small timestamp. MessagePack encodes such timestamps as unsigned integers and ordinary
+ * timestamps as floats, and floats sort first. If a log has a cell at or after this path, its path order therefore
+ * differs from its time order.
  */
 const smallTimes = '\x92\xcc'
 
 /**
- * The fast path for trimming a log to `keep` items: returns the oldest items to remove, without reading the whole log.
- * Returns undefined if the fast path does not apply.
+ * The fast path for trimming a log to `keep` items. Returns the oldest items, which must be removed, without reading
+ * the whole log. Returns undefined if the fast path does not apply.
  *
- * It counts cells rather than items. A cell in which concurrent appends have put two items counts as one, so the log
- * keeps one item too many until that cell is among the oldest.
+ * The fast path assumes one item per cell. If concurrent appends have put two items in one cell, the log temporarily
+ * keeps one item too many.
  */
 function oldestBeyond(cells: Cells, keep: number): readonly Item[] | undefined {
   const { count } = cells
@@ -81,8 +81,8 @@ function newestOf(cells: Cells, count: number): readonly Item[] {
   const items = last?.flatMap((cell) => itemsAt(...cell)) ?? []
   const [first] = items
   if (first === undefined) return itemsOf(cells).slice(-count)
-  // Items with the same time are ordered by delta rather than by path, so the tail may be missing some of them. Read
-  // all items that have the time of the first item.
+  // Also read the earlier cells that have the same timestamp as `first`. Items with equal timestamps are not ordered by
+  // path, so those cells may hold some of the newest `count` items.
   for (const [path, siblings] of cells.all(pathOf([first.time, 0]))) {
     if (path === first.path) break
     items.push(...itemsAt(path, siblings))
@@ -108,9 +108,9 @@ const clearThreshold = 32
 const maxListedDots = limits.deltaBytes / 10
 
 /**
- * Removes the `old` items from the log. If there are many, it is shorter to clear the entry and list the `survivors` as
- * exceptions. Otherwise each item takes one write. At most `maxRemovals` such writes are made, and the next append
- * removes the remaining items.
+ * Removes the `old` items from the log, in one of two ways. If there are many, it clears the entry and lists the
+ * `survivors` as exceptions, which makes a smaller delta. Otherwise it removes each item with its own write, up to
+ * `maxRemovals` writes. The next append removes any items that remain.
  */
 function removeItems(change: Change, old: readonly Item[], survivors: readonly Item[], maxRemovals: number): void {
   const own = (dot: Dot): boolean => dot.origin === change.origin && dot.seq === change.seq
@@ -122,7 +122,8 @@ function removeItems(change: Change, old: readonly Item[], survivors: readonly I
       if (!own(sibling)) keep.set(dotKey(sibling), { origin: sibling.origin, seq: sibling.seq })
     }
     change.clear([...keep.values()])
-    // The clear spares this delta's items, and old items that share a delta with a survivor. Remove those individually.
+    // Some old items survive the clear and must be removed individually. A clear keeps items by dot, so it keeps every
+    // item of the current delta, and every item that was appended in the same delta as a survivor.
     single = old.filter(({ sibling }) => own(sibling) || keep.has(dotKey(sibling)))
   }
   for (const { path, sibling } of single.slice(0, maxRemovals)) change.remove(path, [sibling])
@@ -148,8 +149,8 @@ function timeOf(cells: Cells, { time }: Change): number {
 }
 
 /**
- * Returns cells whose timestamp is later than `time`, including at least the latest such cell. Normally there are none.
- * If a writer's clock was ahead there may be many, so only the last is read where possible.
+ * Returns cells whose timestamp is later than `time`. Normally there are none, but there may be many if a writer's
+ * clock was ahead. The caller needs only the latest, so only the last cell is returned where that is possible.
  */
 function laterThan(cells: Cells, time: number): Iterable<readonly [Path, Siblings]> {
   const from = pathOf([Math.min(time + 1, maxTime), 0])

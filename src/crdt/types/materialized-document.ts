@@ -30,8 +30,8 @@ const minCellsToCompact = 64
 /** Per-cell overhead in bytes: dot, time, agent and path. */
 const cellOverhead = 64
 /**
- * Maximum size of one compacted cell. It is below the limit on a cell's value, to leave room for the value's header and
- * for bytes that merging cells adds.
+ * Maximum size of one compacted cell. It is below the limit on a cell's value, because the value needs a header, and
+ * because merged cells can be larger than the sum of their parts.
  */
 export const maxCompactedCellBytes: number = 200 * 1024
 /** Maximum size of a snapshot, which may span several cells. Leaves room in the delta for its other writes. */
@@ -44,9 +44,9 @@ const maxBytesWithCompaction = limits.deltaBytes - maxDocumentSnapshotBytes - 64
 /** In a document too large for a snapshot, cells of at least this size are not compacted again. */
 const segmentBytes = 100 * 1024
 /**
- * Keeps several writers from compacting a document at once. The writer that compacted last uses the normal threshold,
- * and all other writers raise theirs by at least this fraction. Untuned: it leaves ample time for the last writer's
- * next compaction to reach the others.
+ * The minimum fraction by which a writer raises its compaction threshold if another writer did the last compaction. The
+ * last compactor thus goes first, and the writers do not all compact at once. Untuned: it leaves ample time for a
+ * compaction to reach the other writers.
  */
 const otherWriterDelay = 0.5
 /**
@@ -108,8 +108,8 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
   /** Whether an operation has started to modify the document. If that operation fails, the document is unusable. */
   touched = false
   /**
-   * Distinguishes the author id (the Yjs client id or Automerge actor id) that this node uses for local edits. It is
-   * the sequence number of the delta in which that id was first used. Undefined until an id has been chosen.
+   * The number from which this node derives its author id (the Yjs client id or Automerge actor id) for local edits. It
+   * is the sequence number of the delta that first used the id. Undefined until an id has been chosen.
    */
   protected since: number | undefined
   /** The key of the entry. */
@@ -136,12 +136,13 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
   protected abstract reset(): void
   protected abstract check(bytes: Uint8Array): S | undefined
   /**
-   * Applies new cells. Returns false if the document is now unusable or depends on the order in which cells arrived.
+   * Applies new cells to the document. Returns false if the document must be rebuilt, because it is unusable or because
+   * its content might depend on the order in which cells arrived.
    */
   protected abstract feed(fresh: readonly LoadedCell<S>[]): boolean
   /**
-   * Loads all cells into an empty document, tolerating any content. The result depends only on the cells and their
-   * order.
+   * Rebuilds the document from all cells. It must tolerate invalid content, and the result must depend only on the
+   * cells and their order.
    */
   protected abstract reload(all: readonly LoadedCell<S>[]): void
   /**
@@ -164,8 +165,8 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
   }
 
   /**
-   * Must be called before an operation modifies the document. Throws if growth by `grownBytes` is too much for an input
-   * of `inputBytes`.
+   * Must be called before an operation modifies the document. Throws `too_large` if the expected growth, `grownBytes`,
+   * is out of proportion to the size of the input, `inputBytes`.
    */
   protected begin(change: Change, grownBytes: number, inputBytes: number): void {
     change.mayHold(this.memoryBytes + grownBytes, grownBytes, inputBytes)
@@ -215,8 +216,8 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
   }
 
   /**
-   * Reports whether the cells in `gone` may have been replaced by another writer's compaction in `fresh`. If so, their
-   * content still belongs in the document, and a rebuild may be unnecessary.
+   * Reports whether the removed cells (`gone`) may have been compacted into the new cells (`fresh`) by another writer.
+   * A compaction does not change the document's content, so the document may not need a rebuild.
    */
   #mayBeCompacted(fresh: readonly LoadedCell<S>[], gone: readonly LoadedCell<S>[]): boolean {
     return (
@@ -299,9 +300,10 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
   }
 
   /**
-   * Returns a unique path for a new cell: [time, index]. Pass `isProof` for a cell that can exist only if all edits
-   * under the local author id (the Yjs client or Automerge actor) exist too, such as a snapshot. `since` is then
-   * appended to the path, which lets the node recover that author id after the document is rebuilt.
+   * Returns a unique path for a new cell: [time, index]. If `isProof` is true, the path is [time, index, since], where
+   * `since` identifies this node's author id (its Yjs client or Automerge actor). After a rebuild, the node reuses the
+   * author id that it finds in such a path. Pass `isProof` only if the cell's presence proves that none of that
+   * author's edits are missing, as for a snapshot.
    */
   protected nextPath(change: Change, isProof: boolean): number[] {
     const place = [change.time, change.nextIndex()]
@@ -309,12 +311,12 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
   }
 
   /**
-   * Chooses the author id (the Yjs client or Automerge actor) for local edits, and returns the number `since` from
-   * which the id is derived. The previous id is reused if that is safe; see `#lastAuthor`. Otherwise `since` is the
-   * sequence number of the current delta.
+   * Returns the number `since`, from which this node derives its author id (the Yjs client or Automerge actor) for
+   * local edits. The previous number is reused if that is safe; see `#lastAuthor`. Otherwise a new author id starts,
+   * and `since` is the sequence number of the current delta.
    *
-   * `sinceOf` returns the `since` number recorded in a cell, if any. `isUsed` reports whether the id for a given number
-   * is already taken by another writer, by chance or deliberately.
+   * `sinceOf` returns the `since` number recorded in a cell, if any. `isUsed` reports whether another writer already
+   * uses the author id for a given number.
    */
   protected authorSince(
     { origin, seq }: Dot,
@@ -327,13 +329,13 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
   }
 
   /**
-   * After a rebuild, recovers the `since` number of the author id that `origin` last used for its edits. Returns
-   * undefined if that id must not be reused.
+   * After a rebuild, finds the author id (the Yjs client or Automerge actor) that `origin` last used, and returns its
+   * `since` number. Returns undefined if the id must not be reused.
    *
-   * Reuse is safe only if all edits made under the id are still present. This method checks that the origin's newest
-   * cells with a `since` number are readable and agree on the number. That is enough, because only two things remove an
-   * edit. A snapshot removes its cell but keeps its content, and a deletion also removes the cells that record the
-   * number.
+   * An author id may be reused only if all its edits are still in the document. It is enough to check that the origin's
+   * newest cells with a `since` number are readable and agree on the number. The reason is that edits are lost only
+   * when the entry is deleted, and a deletion removes those cells too. A snapshot replaces cells, but keeps their
+   * edits.
    */
   #lastAuthor(origin: OriginId, sinceOf: (cell: LoadedCell<S>) => number | undefined): number | undefined {
     let newest: LoadedCell<S>[] = []
@@ -406,12 +408,13 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
     const isLarge = before > maxDocumentSnapshotBytes
     const minBytes = (isLarge ? segmentBytes : before) * wait
     if (size < minBytes) {
-      // Planning visits every cell, so do not plan again until enough cells have been added to make up a good part of
-      // the missing bytes.
+      // The edits are still too small to be worth compacting. Planning visits every cell, so postpone the next attempt
+      // by a number of cells proportional to the shortfall.
       this.#nextCompactionAt = count + Math.ceil((minBytes - size) / (8 * cellOverhead))
       return undefined
     }
-    // If nothing can be compacted, do not retry immediately.
+    // Do not plan again until the cell count has doubled, in case this plan compacts nothing. A successful compaction
+    // resets the threshold.
     this.#nextCompactionAt = 2 * count
 
     let freeBytes = maxCompactedCellBytes - added
@@ -432,8 +435,9 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
 }
 
 /**
- * Returns a writer's multiplier for the compaction threshold. Writers other than the last compactor wait longer, with
- * per-origin jitter, so that they do not all compact at once.
+ * Returns the factor by which the writer `own` multiplies its compaction threshold. `last` is the writer that compacted
+ * last, and its factor is 1. Every other writer has a higher factor that varies by origin, so that the writers do not
+ * all compact at once.
  */
 function compactionDelayFactor(last: OriginId, own: OriginId): number {
   return last === own ? 1 : 1 + otherWriterDelay + Number.parseInt(own.slice(-4), 16) / 0x10000
@@ -509,7 +513,7 @@ export function withDocument<C extends MaterializedDocument<CellSource>>(
   run: (copy: C) => void,
 ): undefined {
   const copy = materializeDocument(cells, kind)
-  // The open document takes memory, even if the operation writes nothing.
+  // Count the open document against the transaction's memory limit, even if the operation writes nothing.
   change.mayHold(copy.memoryBytes, 0, 0)
   try {
     run(copy)
@@ -536,7 +540,7 @@ export function bytesArgument(args: Arguments, name: string): Uint8Array {
   try {
     if (typeof input === 'string') return Uint8Array.from(atob(input), (unit) => unit.charCodeAt(0))
   } catch {
-    // The error is raised below.
+    // The string is not valid base64. Fall through to the error below.
   }
   throw invalidArgument(name, 'bytes or a base64 string', input)
 }

@@ -24,7 +24,7 @@ import type { Cells, Change, CrdtType, MemoValue } from '../crdt-type-interface.
 import { fieldsArgument, invalidArgument, isFields, listArgument } from './argument-validators.ts'
 import { mostRecentFirst, valueOf, valueOfPath, type Loser } from './cell-helpers.ts'
 
-/** A losing field, as reported in `concurrent`. */
+/** A value that lost to a concurrent write, with the path of its field, as reported in `concurrent`. */
 interface LostField {
   readonly path: readonly string[]
   readonly value: Value
@@ -66,10 +66,7 @@ const encodedNames: Cache<string> = new Cache((name: string): string => {
 const topPaths: Cache<Path> = new Cache((name: string): Path => `\x91${encodedNames.get(name)}`)
 
 const head = { one: 0x91, max: 0x9f, long: 0xdc } as const
-/**
- * The boundary between top-level and nested fields in path order. Exactly the paths with more than one field name sort
- * after it.
- */
+/** In path order, all top-level fields sort before this string, and all nested fields sort after it. */
 const nestedPaths = '\x92'
 
 /** Returns the number of bytes before the first name, or 0 if the path is not an array of names. */
@@ -104,8 +101,8 @@ function hasAny(cells: Iterable<unknown>): boolean {
 }
 
 /**
- * Yields the paths of all fields nested below `path`. For each depth, these paths are contiguous in path order. They
- * can be found by comparing byte prefixes, because encoded field names are self-delimiting.
+ * Yields the paths of all fields nested below `path`. Paths sort by depth first, so the fields below `path` form one
+ * contiguous range per depth. Each range is found by its byte prefix.
  */
 function* pathsBelow(cells: Cells, path: Path): Generator<Path, void, void> {
   const body = path.slice(headLength(path))
@@ -169,7 +166,7 @@ class RecordEdit {
     if (typeof value !== 'object' || value === null || Array.isArray(value) || value instanceof Uint8Array) {
       this.#setLeaf(path, value, depth)
     } else if (!isFields(value)) {
-      // Not a plain object. Encoding it throws an error with the reason.
+      // The value is not a plain object, so it is invalid. Call `encodeValue` only to throw the appropriate error.
       encodeValue(value)
     } else if (depth >= limits.valueDepth) {
       throw new SkeinError('too_deep', `fields must be nested at most ${limits.valueDepth} levels deep`, {
@@ -190,8 +187,8 @@ class RecordEdit {
 
   #setEmpty(path: Path): void {
     const { expires } = this.#change
-    // Write the `{}` marker unless the field is already an object that will last as long as this write. Existing values
-    // that expire sooner do not count.
+    // Make the field an object by writing `{}`, unless the field is an object already. If the existing object would
+    // expire before this write does, write `{}` anyway.
     const lasts = (at: Path): boolean => this.#cells.get(at).some((sibling) => lastsUntil(expires, sibling))
     const survives = lasts(path) || (!this.#isReplacing && this.#below(path).some(lasts))
     const isObject = survives && this.#cells.get(path).every(isMarker)

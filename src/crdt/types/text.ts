@@ -5,9 +5,9 @@
  *
  * - Untrusted bytes, including cells from peers, reach Yjs only through yjs-check.ts and yjs-apply-updates.ts. If the
  *   bytes fail these checks, a local write is rejected, and a peer's cell is skipped.
- * - Yjs requires that a client id never uses one of its clock values twice. Local edits therefore use a client id that
- *   is a hash of the origin, the entry key, and the sequence number of the delta in which the id was first used. No
- *   clock value is then reused, even after a crash, a deletion or a rollback.
+ * - Yjs requires that a client id never uses one of its clock values twice. The client id for local edits is therefore
+ *   a hash of the origin, the entry key, and the sequence number of the delta that first used the id. If a crash,
+ *   deletion or rollback loses some of the client's edits, the node starts a new client id.
  *
  * A Yjs document can have several named top-level objects, called roots. The entry's value is the plain text of the
  * root `rootName`, without formatting or embeds. A read returns the texts of the other roots in `roots`, and `ydoc`
@@ -57,16 +57,16 @@ export const rootName = 'text'
 /** Maximum UTF-16 code units inserted per update. Each takes up to three bytes, so the update fits in a cell. */
 const maxUnitsPerUpdate = 60_000
 /**
- * A write may grow a document in proportion to its input size. The size of a Yjs update is first divided by this
- * number, so an update is allowed a quarter of the memory of an equally large Automerge change. Measured: editors'
- * updates take at most 55 bytes of memory per byte, and subdocuments take 170.
+ * The memory that a write may add to a document is proportional to the size of its input. Yjs needs less memory than
+ * Automerge, so the size of a Yjs update is divided by this number first. Measured: editors' updates take at most 55
+ * bytes of memory per input byte, and subdocuments take 170.
  */
 const growthDivisor = 4
 /** The first byte of a compacted cell's path. See `sinceOf`. */
 const arrayOfOne = '\x91'
 /**
- * If Yjs throws on more cells than this, all updates are excluded from the document. No known update passes validation
- * and then makes Yjs throw.
+ * If Yjs throws on more than this many cells during a rebuild, the rebuild gives up and excludes all updates. This is
+ * only a safeguard: no known update passes validation and then makes Yjs throw.
  */
 const maxFailures = 8
 
@@ -77,12 +77,12 @@ function clientOf(origin: OriginId, key: string, since: number): number {
 }
 
 /**
- * Returns the `since` number in a cell's path, if there is one. The Yjs client id for local edits is derived from this
- * number, which is the sequence number of the delta in which the id was first used.
+ * Returns the `since` number in a cell's path, if there is one. The node derives its Yjs client id from this number,
+ * which is the sequence number of the delta that first used the id.
  *
- * A path is [time, index] or [time, index, since]. The second form marks a cell that can exist only if all earlier
- * edits of that client exist too. A compacted cell wraps its path in another array, so that it sorts before the
- * remaining edits.
+ * A path is [time, index] or [time, index, since]. The second form is used only if the cell's presence proves that none
+ * of the client's earlier edits are missing. A compacted cell wraps its path in another array, so that it sorts before
+ * the edits.
  */
 function sinceOf({ path }: LoadedCell<UpdateSource>): number | undefined {
   const value = pathValue(path)
@@ -95,7 +95,10 @@ export class MaterializedText extends MaterializedDocument<UpdateSource> {
   doc!: Y.Doc
   #feed!: Feed
   #text: string | undefined
-  /** Whether the text may contain surrogate pairs. Only then are edit positions checked for splitting one. */
+  /**
+   * Whether the text may contain surrogate pairs. If it is false, edits skip the check that their position is not
+   * inside a pair.
+   */
   hasPairs = false
 
   constructor() {
@@ -154,7 +157,7 @@ export class MaterializedText extends MaterializedDocument<UpdateSource> {
 
   protected override reset(): void {
     this.doc = new (yjs().Doc)()
-    // Updates do not carry the type of a root, so declare it.
+    // Declare the main root as a text, because Yjs updates do not say what type a root has.
     this.doc.getText(rootName)
     this.#feed = new Feed(this.doc)
     this.since = undefined
@@ -210,7 +213,8 @@ export class MaterializedText extends MaterializedDocument<UpdateSource> {
     for (let failed = 0; ; failed++) {
       this.reset()
       if (this.feed(all)) return
-      // Exclude the update on which Yjs threw, and after repeated failures all updates.
+      // Yjs threw, so exclude the update that caused the error and try again. After `maxFailures` attempts, exclude all
+      // updates.
       const culprit = this.#feed.current
       for (const { source } of all) source?.restart(failed === maxFailures || source === culprit)
     }
@@ -246,16 +250,17 @@ export class MaterializedText extends MaterializedDocument<UpdateSource> {
     const splitsCharacter = sources.some(({ cuts }) => cuts)
     if (emitted.length === 0 && !isTogether && !splitsCharacter) return pending && !this.#waitsFor(bytes) ? sources : []
     this.#text = undefined
-    // Store the updates that Yjs emitted only if they are smaller than the input. They may be larger, because they
-    // include earlier updates that were waiting for this update.
+    // Choose what to store: the caller's update, or the updates that Yjs emitted, which hold only the new part. The
+    // emitted updates can be larger than the input, because they include any buffered updates that the input unblocked.
+    // Store them only if they are smaller.
     const isSmaller = emitted.every(({ length }) => length < bytes.length)
     if (pending || isTogether || splitsCharacter || !isSmaller) return sources
     return emitted.flatMap((encoded) => piecesOf(parseTrustedUpdate(encoded))).map((piece) => new UpdateSource(piece))
   }
 
   /**
-   * Rebuilds the document with `fresh` included. An update that is costly to apply incrementally may be cheap when fed
-   * with all the others; see `add` in yjs-apply-updates.ts.
+   * Rebuilds the document from all stored updates and `fresh` in one batch. An update that is too costly to apply on
+   * its own may be cheap in a batch, because `Feed.add` can then choose the order.
    */
   #addTogether(fresh: readonly UpdateSource[]): void {
     const sources = [...this.all()].flatMap(({ source }) => source ?? []).concat(fresh)
@@ -305,8 +310,9 @@ export class MaterializedText extends MaterializedDocument<UpdateSource> {
 
   /**
    * Writes cells for updates that have already been applied to the document. Pass `isOwn` if the updates are local
-   * edits that inserted characters. Yjs can apply such an insertion only after all earlier edits of the same client, so
-   * its cell path may record that the client id is safe to reuse; see `nextPath`.
+   * insertions. Their cell paths then record this node's Yjs client id, so that the node can reuse the id after a
+   * rebuild (see `nextPath`). That is safe because Yjs applies an insertion only if all earlier insertions of the same
+   * client are present.
    */
   put(change: Change, sources: readonly UpdateSource[], isOwn: boolean = false): void {
     if (sources.length === 0) return
@@ -471,8 +477,8 @@ export function ydoc(cells: Cells): Y.Doc {
   const copy = new MaterializedText()
   copy.follow(cells)
   const { doc } = copy
-  // Give the subdocuments the real Yjs client id. They were created while `Feed` had temporarily replaced it with an
-  // invalid id.
+  // Correct the client id of the subdocuments. They copied it from the parent document at a time when `Feed` had set it
+  // to a placeholder.
   for (const inner of doc.subdocs) inner.clientID = doc.clientID
   return doc
 }

@@ -28,15 +28,15 @@ import { structKind, type Deletion, type Section, type Struct, type UnitId, type
 export const maxTypeDepth = 256
 
 /**
- * The work allowance for positioning items, which requires scanning between an item's neighbours. It starts at
- * `initialSteps`, and grows by `stepsPerByte` for each byte of applied updates. Measured: a million steps take about
- * half a second, both here and in Yjs.
+ * Limits the CPU time that Yjs spends on a document. To position an item, Yjs scans the items between its neighbours,
+ * and each scanned item is one step. A document is allowed `initialSteps`, plus `stepsPerByte` for each byte of applied
+ * updates. Measured: a million steps take about half a second, both here and in Yjs.
  */
 const initialSteps = 1_000_000
 const stepsPerByte = 4
 /**
- * The cost of walking back by one item towards the first value of a map key, as a fraction of a scan step. It is cheap
- * because it only follows a pointer.
+ * The cost, in scan steps, of visiting one earlier value of a map key. It is a fraction of a step because Yjs only
+ * follows a pointer.
  */
 const cheapStep = 1 / 16
 
@@ -81,8 +81,8 @@ export class UpdateSource {
   }
 
   /**
-   * Resets the update so that it can be applied to another document. Pass `failed` if Yjs has just thrown on this
-   * update. An update that has failed once stays excluded from every later document.
+   * Resets the state so that the update can be applied to a rebuilt document. Pass `failed` if Yjs has just thrown on
+   * this update. A failed update stays excluded from all later rebuilds.
    */
   restart(failed: boolean): void {
     this.waiting = 0
@@ -95,8 +95,8 @@ class Cursor {
   readonly section: Section
   next = 0
   /**
-   * While this section is blocked: the clock that the Yjs client on which it depends must reach before the section can
-   * continue.
+   * If this section is waiting for content from some Yjs client, this is the clock value that the client must reach to
+   * unblock the section.
    */
   need = 0
 
@@ -202,16 +202,16 @@ export class Feed {
           source.waiting += source.update.sections.length
           for (const section of source.update.sections) cursors.push(new Cursor(source, section))
         }
-        // Feed higher client ids first, as Yjs encodes them. If two clients inserted many items at one position, the
-        // lower client's items then integrate without scanning. In the opposite order, each item of one client would
-        // scan all items of the other client.
+        // Apply sections in descending order of client id, as Yjs itself does. This matters if two clients inserted
+        // many items at the same position. In this order Yjs places the items without scanning, whereas ascending order
+        // takes quadratic time.
         cursors.sort((a, b) => b.section.client - a.section.client)
         for (const cursor of cursors) this.#run(cursor)
         this.#wait(sources.flatMap((source) => source.update.deletions))
         this.#delete()
         if (transaction.deleteSet.clients.size > 0) this.#changed = true
-        // Clear the list of changed types, or Yjs would clean up their formatting, which no writer asked for. This
-        // document has no listeners that need the list.
+        // Clear Yjs's list of changed types. Yjs would use the list to tidy up text formatting, which would be an edit
+        // that no writer made. The list is otherwise needed only by listeners, and this document has none.
         transaction.changed.clear()
       })
     } finally {
@@ -261,7 +261,8 @@ export class Feed {
         this.#advanced.add(struct.client)
         const woken = this.#wake(struct.client)
         if (woken.length === 0) continue
-        // Continue with the highest client id among the sections that are ready, for the reason given in `add`.
+        // This struct has unblocked other sections. Requeue the current section with them, and continue with the
+        // highest client id, which is the fastest order for Yjs (see `add`).
         cursor.next++
         ready.push(cursor, ...woken)
         ready.sort((a, b) => a.section.client - b.section.client)
@@ -313,12 +314,16 @@ export class Feed {
     yjs().applyUpdate(this.doc, oneStruct(struct, bytes))
     const { store } = this.doc
     if (store.pendingStructs === null && this.state(struct.client) === end(struct)) return undefined
-    // Yjs believes that something is missing, and would keep this struct pending forever.
+    // Yjs did not apply the struct, and has buffered it to wait for a dependency that will never arrive. Discard the
+    // buffered struct.
     store.pendingStructs = null
     return 'failed'
   }
 
-  /** Dry-runs the scan by which Yjs will position an item (Item.integrate), and charges its steps to the allowance. */
+  /**
+   * Checks a struct before Yjs applies it, and returns its flaw, if any. Simulates the scan by which Yjs will position
+   * the item (Item.integrate), and deducts the scan's steps from the document's work allowance, `#steps`.
+   */
   #precheck(struct: Struct, state: number): Flaw | undefined {
     // If the start of the struct's content is already in the document, the remainder is positioned directly after it.
     const after = struct.clock < state ? { client: struct.client, clock: state - 1 } : struct.left
@@ -329,8 +334,9 @@ export class Feed {
     const parent: unknown = neighbour === undefined ? this.#parentOf(struct) : neighbour.parent
     const key = neighbour === undefined ? (struct.key ?? null) : neighbour.parentSub
     if (left instanceof yjs().GC) {
-      // The start of the struct's content is in the document, but was garbage-collected with its parent. That is
-      // consistent only if the struct names a parent that no longer exists.
+      // The document already has the first part of this struct, but that part was garbage-collected when its parent
+      // type was deleted. The struct must therefore name a deleted parent. If it does not, it is different content
+      // under the same ids.
       return typeof struct.parent === 'object' && this.#parentOf(struct) === undefined ? undefined : 'clash'
     }
     if (left !== undefined && right !== undefined && (right.parent !== parent || right.parentSub !== key))
@@ -520,8 +526,9 @@ interface Part {
 }
 
 /**
- * Groups consecutive parts into runs of about `maxBytes`. The parts of each Yjs client must be adjacent in `parts`. If
- * `isOneClient` is true, all parts in a run are from the same client. Otherwise a run has at most one part per client.
+ * Groups consecutive parts into batches of about `maxBytes`. In the input, the parts of each Yjs client must be
+ * adjacent. If `isOneClient` is true, each batch holds parts of a single client. If it is false, each batch holds at
+ * most one part per client.
  */
 function runsOf<P extends Part>(parts: readonly P[], maxBytes: number, isOneClient: boolean): P[][] {
   const runs: P[][] = []

@@ -56,7 +56,8 @@ function startsOf(cron: string, timeZone: string, nowMs: number): readonly numbe
   try {
     return lastTimes({ cron, timeZone }, nowMs, 1 + earlierPeriods)
   } catch {
-    // Another node has set a time zone that this host does not know, so this node cannot compute any period.
+    // Return no periods if the schedule cannot be evaluated here, for example because another node set a time zone that
+    // this host does not know.
     return []
   }
 }

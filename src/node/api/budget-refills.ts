@@ -40,8 +40,9 @@ interface RefillHost extends Pick<
 export class BudgetRefills implements NodeHooks {
   readonly #node: RefillHost
   /**
-   * Budgets in which this node had too few escrow rights since the last poll. The next poll checks whether they are due
-   * for a refill. Without this list, the poll would check only the budgets that this node has used before.
+   * The budgets in which this node has had too few escrow rights since the last poll. The next poll also checks these
+   * for a due refill. It would otherwise miss them, because it normally checks only budgets that this node has used
+   * before.
    */
   readonly #requested = new Map<string, { readonly space: Space; readonly key: string }>()
   #timer: NodeJS.Timeout | undefined
@@ -88,7 +89,8 @@ export class BudgetRefills implements NodeHooks {
       }
       this.#requested.clear()
       for (const [space, key] of budgets.values()) {
-        // Computing a budget's periods takes a few milliseconds, and one transaction can add a thousand budgets.
+        // Let other work run between budgets. Computing one budget's periods takes a few milliseconds, and there may be
+        // thousands of budgets.
         await this.#node.scheduler.enter(callerName)
         await this.#refill(space, key).catch((error: unknown) => {
           // The node is closing, or its disk is full. The next poll retries.
@@ -123,9 +125,10 @@ export class BudgetRefills implements NodeHooks {
   }
 
   /**
-   * Grants a period's amount through an exclusive task, which any node may take. The grant and the task's completion
-   * are one transaction. If the granting node disappears before that transaction has replicated, the task is escalated
-   * like any effect with an unknown outcome, because granting again would double the amount.
+   * Grants a period's amount exactly once, by running the grant as an exclusive task that any node may take. The grant
+   * and the task's completion are one transaction. If the granting node disappears before that transaction has
+   * replicated, the task is escalated to an operator instead of retried, because a second grant would double the
+   * amount.
    */
   async #grantOnce(space: Space, period: string, amount: number): Promise<void> {
     const { tasks } = this.#handle(space)

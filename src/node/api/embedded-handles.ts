@@ -11,7 +11,7 @@ import { summarizeCells } from '../../crdt/entry-summary.ts'
 import { versionOf } from '../../crdt/entry-version.ts'
 import type { Access, CellSibling, HistoryItem, Read, WatchOptions } from '../../crdt/handles/access-interface.ts'
 import * as shared from '../../crdt/handles/handles.ts'
-import type { SpaceSchemas } from '../../crdt/handles/space-schema-types.ts'
+import type { AnyFields, SpaceSchemas } from '../../crdt/handles/space-schema-types.ts'
 import { checkKey, invalidOption } from '../../crdt/handles/write-settings.ts'
 import { monotonicMs } from '../tasks/suspend-aware-clock.ts'
 import type { Watch } from '../watch/watch.ts'
@@ -20,7 +20,7 @@ import { newestOf, requireReadable, siblingsOf } from './untyped-entry-read.ts'
 import type { Receipt } from './receipt.ts'
 
 export interface RegisterHandle<T = Value> extends shared.AnyRegister<Embedded, T> {}
-export interface RecordHandle<T = shared.AnyFields> extends shared.AnyRecord<Embedded, T> {}
+export interface RecordHandle<T = AnyFields> extends shared.AnyRecord<Embedded, T> {}
 export interface CounterHandle extends shared.AnyCounter<Embedded> {}
 export interface SetHandle<T = Value> extends shared.AnySet<Embedded, T> {}
 export interface FlagHandle extends shared.AnyFlag<Embedded> {}
@@ -57,7 +57,7 @@ interface Embedded {
   readonly of: unknown
   readonly read: this['of']
   readonly receipt: Receipt<this['of']>
-  readonly watch: Watch
+  readonly watch: Watch<this['of']>
   readonly readOptions: []
   readonly historyOptions: []
   readonly register: RegisterHandle<this['of']>
@@ -74,8 +74,8 @@ interface Embedded {
 }
 
 /**
- * Base class through which handles read and write entries. By default, the methods for history, watches and waiting
- * throw, because a transaction must not use them. The subclass that is used outside transactions overrides them.
+ * Base class through which handles read and write entries. Its methods for history, watches and waiting throw, because
+ * they are not allowed in a transaction. The subclass for use outside transactions overrides them.
  */
 export abstract class EntryAccess implements Access<Embedded> {
   abstract cells(key: string, type: CrdtType): Cells
@@ -92,7 +92,7 @@ export abstract class EntryAccess implements Access<Embedded> {
     const { last, heads, digest } = summarizeCells(type.id, cells)
     const by = last && written(last, undefined)
     return {
-      // A record without fields does not exist.
+      // A record with no live fields reads as undefined, not as an empty object.
       value: last === undefined && name === 'record' ? undefined : value,
       exists: last !== undefined,
       concurrent,

@@ -41,7 +41,7 @@ export const arbiterCheckFields = {
 const examination = object(arbiterCheckFields)
 export type ArbiterCheckResult = ValueOf<typeof examination>
 
-const rounds = 3
+const maxRounds = 3
 const writers = 4
 const measuredWrites = 20
 /** After this time, `examine` starts no further rounds, so slow storage is tested with fewer writes. */
@@ -53,7 +53,8 @@ export async function examine(arbiter: Arbiter, key: string): Promise<ArbiterChe
   if (fault !== undefined) return { fault, medianMs: 0, slowestMs: 0 }
   const untilMs = performance.now() + timeLimitMs
   let multiWinnerRounds = 0
-  for (let round = 0; round === 0 || (round < rounds && performance.now() < untilMs); round++) {
+  let rounds = 0
+  for (; rounds === 0 || (rounds < maxRounds && performance.now() < untilMs); rounds++) {
     const version = (await arbiter.read(key))?.version
     const writes = Array.from({ length: writers }, () => arbiter.write(key, randomUUID(), version))
     const outcomes = await Promise.allSettled(writes)

@@ -37,8 +37,8 @@ const defaultSessionMs = 60_000
 /** The maximum interval between maintenance ticks for the locks and the arbiter. */
 const tickMs = 1_000
 /**
- * How long this node waits for a peer to sync on its behalf with members that this node cannot reach. It must exceed
- * the peer's own timeout for those members.
+ * How long this node waits after asking a peer to sync with the members that this node cannot reach itself. It must be
+ * longer than the peer's own timeout for that sync.
  */
 const relayMs = 25_000
 /** How long a closing node waits for the arbiter. */
@@ -76,6 +76,7 @@ export class ExclusiveWork {
   readonly #claims: TaskLocks | undefined
   #timer: NodeJS.Timeout | undefined
   #isTicking = false
+  #isAbandoned = false
 
   /** Without an `arbiter` in the configuration, exclusive tasks are rejected. */
   constructor(node: ExclusiveHost, { arbiter: source, sessionMs = defaultSessionMs, observer }: ArbiterConfig) {
@@ -94,15 +95,15 @@ export class ExclusiveWork {
     this.links = new ArbiterRpc(node, rows, async () => {
       const spaces = this.#spaces
       const { late, beyond } = await node.fleet.missing(spaces)
-      await node.synced({ spaces: spaces.map(({ name }) => name) })
+      await node.synced({ peers: 'alive', spaces: spaces.map(({ name }) => name) })
       return [...late, ...beyond]
     })
     if (source === undefined) return
     const arbiter = new VerifiedArbiter({
       node: node.id,
       source,
-      // Start from the default timeout, and clamp it to between a tenth and a half of `sessionMs`. The upper bound lets
-      // a short session, as in tests, survive one unanswered request. The lower bound gives slow storage more time to
+      // Use the default response timeout, clamped to between a tenth and a half of `sessionMs`. The upper bound lets a
+      // short session, as in tests, survive one unanswered request. The lower bound gives slow storage more time to
       // respond if a long session is configured.
       responseTimeoutMs: Math.max(Math.min(arbiterTimeoutMs, sessionMs / 2), sessionMs / 10),
       sessionMs,
@@ -161,9 +162,14 @@ export class ExclusiveWork {
     return this.arbiter.send(request)
   }
 
+  /** Makes `close` leave this node's locks and session to expire at the arbiter, as a crash would. */
+  abandon(): void {
+    this.#isAbandoned = true
+  }
+
   /**
-   * Releases this node's arbiter locks. `spaces` holds one release function per space. Other nodes can then take over
-   * this node's tasks immediately, unless attempts are still running in other processes.
+   * Releases this node's arbiter locks, so that other nodes can take over its tasks immediately. Tasks whose attempts
+   * are still running in other processes are not released. `spaces` holds one release function per space.
    */
   async close(spaces: readonly (() => Promise<void>)[]): Promise<void> {
     clearInterval(this.#timer)
@@ -171,7 +177,7 @@ export class ExclusiveWork {
       await Promise.all(spaces.map((release) => release()))
       if (this.#claims?.heldCount === 0) await this.arbiter?.run(this.#claims.end())
     }
-    await Promise.race([free(), sleep(closingMs, undefined, { ref: false })])
+    if (!this.#isAbandoned) await Promise.race([free(), sleep(closingMs, undefined, { ref: false })])
     await this.arbiter?.[Symbol.asyncDispose]()
   }
 
@@ -206,8 +212,8 @@ export class ExclusiveWork {
     const node = this.#node
     const { replica, fleet } = node
     let isCertain = !this.#isFleetBucket
-    // If this node knows of no space with exclusive tasks, it first syncs with the other members in an extra round
-    // (-1).
+    // If this node knows of no space with exclusive tasks, start with an extra round (-1), in which it may learn of
+    // such spaces from the other members.
     for (let round = this.#spaces.length === 0 ? -1 : 0; round < 2; round++) {
       const spaces = this.#spaces
       for (const space of spaces) {
@@ -224,7 +230,8 @@ export class ExclusiveWork {
         const message = `${who} is unreachable and may still use the previous arbiter. Exclusive tasks wait until it returns. If it is permanently gone, run \`skein peers forget\` or \`skein arbiter accept --force\``
         throw new SkeinError('replication_timeout', message, { missing: late })
       }
-      await node.synced(spaces.length > 0 ? { spaces: spaces.map(({ name }) => name) } : {}).catch((error: unknown) => {
+      const selection = spaces.length > 0 ? { spaces: spaces.map(({ name }) => name) } : {}
+      await node.synced({ peers: 'alive', ...selection }).catch((error: unknown) => {
         if (!isForced) throw error
       })
     }

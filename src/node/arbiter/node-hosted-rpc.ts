@@ -121,7 +121,7 @@ export class ArbiterRpc {
       this.#waiting.delete(frame.seq)
       return
     }
-    // On failure, send no response: the requester then reads the object to learn the outcome.
+    // If the request fails, send no response. The requester times out, and then reads the object to learn the outcome.
     void this.#handleRequest(from, frame).then(
       (response) => this.#send(from, response),
       () => undefined,

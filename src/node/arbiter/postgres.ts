@@ -46,7 +46,7 @@ export async function postgresArbiter({
     connect_timeout: timeoutMs / 1_000,
     query_timeout: timeoutMs / 1_000,
     cancel_timeout: 1,
-    // Poolers such as PgBouncer do not support prepared statements.
+    // Disable prepared statements, which connection poolers such as PgBouncer do not support.
     prepare: false,
     fetch_types: false,
     unref_sockets: true,
@@ -57,9 +57,9 @@ export async function postgresArbiter({
   const sql: Sql = (await loadDriver())(url, options)
 
   /**
-   * The query that reads an object together with the server's identity. Some PostgreSQL-compatible databases cannot
-   * report an identity, and `read` then switches to a query without it. The identity serves to detect a failover that
-   * may have lost writes, which such databases prevent by other means.
+   * The query that reads an object together with the server's identity. A change of identity reveals a failover, which
+   * may have lost writes. Some PostgreSQL-compatible databases cannot report an identity, so `read` falls back to a
+   * query without it. Those databases prevent lost writes by other means.
    */
   let select = selectFrom(server)
 
@@ -92,7 +92,7 @@ export async function postgresArbiter({
       return row && { value: row.value, version: row.version, ...(row.server && { server: row.server }) }
     },
     async write(key, value, version) {
-      // A random version never recurs, even if the row is deleted and recreated.
+      // Use a random version rather than a counter, so that no version recurs even if the row is deleted and recreated.
       const next = randomUUID()
       const rows = version === undefined ? run(insert, [key, value, next]) : run(update, [key, value, next, version])
       return (await rows)[0]?.version

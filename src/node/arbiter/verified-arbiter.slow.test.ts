@@ -218,7 +218,7 @@ test('[AR4] a node that reaches the others only through a hub can accept the arb
   }
   const [ann, bob] = [await join('ann'), await join('bob')]
   expect(await begin(hub, 'refund/1')).toBeUndefined()
-  await Promise.all([ann.synced(), bob.synced()])
+  await Promise.all([ann.synced({ peers: 'alive' }), bob.synced({ peers: 'alive' })])
   await expect.poll(() => ann.machine.membership.member(bob.id as NodeId)).toBeDefined()
   storage.rows.clear()
   // With the timeout for members stretched to an hour, `accept` only returns if it does not wait for Bob directly.

@@ -22,7 +22,7 @@ export interface ArbiterSource {
   readonly name: string
   /**
    * Whether the arbiter is the same bucket through which the members sync. Such a bucket is known to belong to this
-   * fleet, so the node does not check the bucket until a task first needs the arbiter.
+   * fleet, so checking it can wait until a task first needs the arbiter.
    */
   readonly isFleetBucket?: boolean
   /**
@@ -69,7 +69,7 @@ export class VerifiedArbiter implements AsyncDisposable {
   readonly #host: VerifiedArbiterHost
   #engine: Promise<OpenArbiter> | undefined
   #reportedState: ArbiterStatus['state'] = 'up'
-  /** Why the storage cannot be an arbiter. */
+  /** Set if the storage failed the check for conditional writes, and so cannot be an arbiter. */
   #unsupported: SkeinError | undefined
   #proof: Promise<void> | undefined
   #provedMs = -Infinity
@@ -182,8 +182,8 @@ export class VerifiedArbiter implements AsyncDisposable {
   async #prove(): Promise<void> {
     this.#provedMs = performance.now()
     const backend = this.#timed(await this.#open())
-    // Git remotes are not probed: every git server updates a ref by compare-and-swap, and servers accept only a low
-    // rate of pushes.
+    // Skip the conditional-write check for git remotes. Every git server updates a ref by compare-and-swap, and the
+    // check's writes would be slow, because servers accept only a low rate of pushes.
     const fault = this.name.startsWith('git:') ? undefined : await findArbiterFault(backend, `check/${this.#host.node}`)
     const message = `${this.name} cannot be the arbiter: ${fault}. Use storage with conditional writes`
     if (fault !== undefined) throw new SkeinError('arbiter_unsupported', message)

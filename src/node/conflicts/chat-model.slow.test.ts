@@ -16,7 +16,7 @@ import { endpointsOf } from './endpoint-options.ts'
 import { BudgetExhausted, TokenBudget, type BudgetHost } from './token-budget.ts'
 
 const key = 'sk-very-secret'
-const rules = [{ rule: 'meaning', detector: 'chat' }]
+const rules = [{ rule: 'meaning', detector: 'chat' }] as const
 const contradiction = '{"contradiction": true, "confidence": 0.8}'
 const unlimited = { reserve: () => Promise.resolve(() => undefined) }
 

@@ -1,9 +1,10 @@
 /**
  * A detector and a resolver that call a model behind an OpenAI-compatible chat endpoint.
  *
- * Any agent can write the values that a prompt quotes. They are sent as one JSON document in the user message, never in
- * the instructions. A model may still obey them, so its response is confined to a few validated fields: the detector
- * returns a score, and the resolver selects among existing choices. Neither can supply a value.
+ * Prompts quote entry values, which any agent can write, so prompt injection is possible. The values are sent as one
+ * JSON document in the user message, never in the instructions. A model may still obey text in them, so its response is
+ * limited to a few validated fields. The detector returns a score, the resolver selects one of the existing choices,
+ * and neither can supply a new value.
  */
 import { jsonOf } from '../../base/encoding/json.ts'
 import { limits } from '../../base/limits.ts'
@@ -67,8 +68,8 @@ export class ChatModel {
     this.#endpoint = {
       kind: 'webhook',
       url: url.href,
-      // Private addresses are safe to allow, because only the operator configures this URL. They are needed because a
-      // model often runs on the same host.
+      // Allow private addresses, because a model often runs on the same host. This is safe because only the operator
+      // can configure the URL.
       allowPrivate: true,
       ...(options.key !== undefined && { headers: { authorization: `Bearer ${options.key}` } }),
     }

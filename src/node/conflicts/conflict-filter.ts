@@ -21,8 +21,11 @@ const filters = object(conflictFilters)
 export interface ConflictOptions extends ValueOf<typeof filters> {}
 
 /**
- * Reports whether a human should decide the conflict now. That is the case if its rule does not leave the decision to
- * an agent, if it is overdue, or if it blocks writes and no policy will decide it. A snoozed conflict never qualifies.
+ * Reports whether a human should decide the conflict now. A snoozed conflict never qualifies. Any other conflict does
+ * if:
+ * - its rule does not leave the decision to an agent,
+ * - it is overdue, or
+ * - it blocks writes and no policy will decide it.
  */
 export function needsHumanDecision(conflict: Pick<Conflict, 'decides' | 'overdue' | 'stage' | 'isEscalated'>): boolean {
   return conflict.stage !== 'snoozed' && (conflict.decides !== 'agent' || conflict.overdue || conflict.isEscalated)

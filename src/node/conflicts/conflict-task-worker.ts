@@ -48,8 +48,8 @@ const workersPerPool = 4
 const pollMs = 30_000
 const pauseMs = 1_000
 /**
- * How long a detector task waits when the daily token budget is exhausted. Other calls may release their reservations
- * in the meantime.
+ * How long a detector task waits when the model's daily token budget is exhausted. Tokens may become available again
+ * before the day ends, because running calls reserve more than they use.
  */
 const exhaustedPauseMs = 10 * 60_000
 const jobKinds = { action: 'compensate', resolver: 'resolve', detector: 'detect' } as const
@@ -114,7 +114,8 @@ export class ConflictTaskWorker {
         const task = await tasks.next(names, nextOptions)
         if (task !== undefined) await tasks.finish(task.id, task.attempt, await this.#execute(space, task))
       } catch {
-        // The node is closing, its disk is full, or another node has taken over the task.
+        // Pause and try again. The error means that the node is closing, its disk is full, or another node has taken
+        // over the task.
         await sleep(pauseMs, undefined, { signal }).catch(() => undefined)
       }
     }
@@ -179,7 +180,8 @@ export class ConflictTaskWorker {
     const { choice, confidence, reason } = parseResolverResponse(await this.#call(endpoint, `${id} ${revision}`, body))
     const stored = this.#node.machine.conflicts.cases(space).read(id)
     if (stored === undefined) throw new Error('the conflict no longer exists')
-    // The conflict may have gained branches during the call. The choice stays valid, because no branch was removed.
+    // Validate the resolver's choice against the current case. The case may have gained branches during the call, but
+    // that cannot invalidate the choice, because branches are never removed.
     checkChoice(stored, choice)
     const by = { agent: resolverAgent(name), reason, proposal: { choice, revision, confidence } }
     this.#recordOutcome(space, id, jobNames.ask(name, revision), { state: 'done' }, by)

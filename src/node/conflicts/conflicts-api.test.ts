@@ -261,7 +261,7 @@ test('[M9] open conflicts are counted again after a restart, and the audit log c
 test('[M2] a bound applies to the sum over a prefix, even after a restart', async () => {
   const dir = await mkdtemp(join(tmpdir(), 'skein-together-'))
   onTestFinished(() => rm(dir, { recursive: true, force: true }))
-  const rules = [{ rule: 'bound', prefix: 'spent-', together: true, max: 100 }]
+  const rules = [{ rule: 'bound', prefix: 'spent-', together: true, max: 100 }] as const
   const definition = defineSpace({ version: 1, rules })
   const before = await openNode({ dir, agent: 'agent-a' })
   before.space('s', definition).counter('spent-a').incr(40)

@@ -87,9 +87,12 @@ export interface RaiseOptions extends RaiseArguments, Pick<ConflictCallOptions, 
 /** A change of an entry that is involved in a conflict. */
 export interface ConflictHistoryItem extends HistoryItem {
   readonly key: string
-  /** The change is a branch of the conflict. */
+  /** True if this change is one of the conflicting writes (branches). */
   readonly isBranch: boolean
-  /** The branches whose writers had seen this change. Only up to `maxHistoryBranches` branches are considered. */
+  /**
+   * The conflicting writes (branches) whose writers had seen this change. At most `maxHistoryBranches` of them are
+   * checked.
+   */
   readonly seenBy: readonly Dot[]
 }
 
@@ -193,8 +196,9 @@ const raiseOptions = [...callOptions, 'keys', 'dots', 'severity'] as const
 const itemsBefore = 10
 const itemsAround = 50
 /**
- * Maximum entries whose history is read, and maximum branches for which `seenBy` is computed. Each entry costs one log
- * scan, and each branch costs up to one scan per origin. Untuned.
+ * Limits on the work for a conflict's history: the number of entries whose history is read, and the number of branches
+ * for which `seenBy` is computed. Each entry costs one log scan, and each branch costs up to one scan per origin.
+ * Untuned.
  */
 const maxHistoryKeys = 8
 const maxHistoryBranches = 8
@@ -309,9 +313,10 @@ export class NodeConflicts {
   }
 
   /**
-   * Reports a contradiction that no rule detected. The receipt's result is the conflict id, which is derived from the
-   * entries and their writes, so reporting it again on any node adds a reason to the same conflict. Such a conflict
-   * does not block its entries, and only a policy that names the rule `raised` acts on it.
+   * Reports a contradiction that no rule detected, and returns a receipt whose result is the conflict id. The id is
+   * derived from the entries and their writes, so a repeated report on any node only adds its reason to the same
+   * conflict. The conflict does not block writes to its entries. A policy resolves it only if the policy names the rule
+   * `raised`.
    */
   raise(options: RaiseOptions): Receipt<string> {
     const { space: name, keys: named, dots, severity, ...settings } = checkOptions(options, raiseOptions)
@@ -464,8 +469,8 @@ export class NodeConflicts {
     const statuses: ConflictStats[] = []
     const { space: only, since } = checkOptions(options, ['space', 'since'])
     for (const space of this.#spaces(only)) {
-      // Start with the conflicts that were detected here but have no case yet. If a case is written in the meantime,
-      // the loop below lists its id too, and the set removes the duplicate.
+      // Collect the ids of all open conflicts, starting with those that were detected here but have no case yet. If
+      // such a case is written in the meantime, the loop below lists its id again, and the set removes the duplicate.
       const open = new Set(
         this.#conflicts.cases(space).pending.filter((id) => this.#conflicts.cases(space).read(id)?.state === 'open'),
       )
@@ -576,7 +581,7 @@ export class NodeConflicts {
         safe,
         decides,
         ...structuredClone(settings),
-      })),
+      })) as readonly RuleDeclaration[],
       notEvaluated,
     }
   }
@@ -601,7 +606,10 @@ export class NodeConflicts {
     return current.version < rules.version || isSameRuleSet(current, rules)
   }
 
-  /** @internal Signals a gap to all watches, because a snapshot may have added cases without individual events. */
+  /**
+   * @internal Sends a gap event to all conflict watches after a snapshot merge. The snapshot may have added cases, for
+   * which there are no individual events.
+   */
   merged(): void {
     for (const watch of this.#watches) watch.skip()
   }

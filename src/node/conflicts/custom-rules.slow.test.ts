@@ -23,7 +23,7 @@ async function afterMerge(
   const rules = [
     { rule: 'custom', name: 'mine', function: 'mine', functionVersion },
     { rule: 'delete', prefix: 'other' },
-  ]
+  ] as const
   const here = node.space('s', defineSpace({ rules }))
   here.record('t').set({ by: 'left' })
   // Make the other node's writes the newer ones.
@@ -115,7 +115,7 @@ test.each([
   expect(await node.conflicts.stats()).toMatchObject([{ open: 0, notEvaluated: ['mine'], missed: 1 }])
   // The other rules are still evaluated.
   expect(await Array.fromAsync(node.conflicts.list())).toEqual([])
-  const rules = [{ rule: 'field' }]
+  const rules = [{ rule: 'field' }] as const
   node.space('s', defineSpace({ rules, version: 2 }))
   expect(await node.conflicts.stats()).toMatchObject([{ notEvaluated: [] }])
 })
@@ -153,7 +153,7 @@ test('[M14] a function gets all writes that one write may conflict with in one c
     await node.close()
     await other.close()
   })
-  const rules = [{ rule: 'custom', function: 'mine', functionVersion: 1 }]
+  const rules = [{ rule: 'custom', function: 'mine', functionVersion: 1 }] as const
   const here = node.space('s', defineSpace({ rules })).register('t')
   const there = other.space('s').register('t')
   for (let at = 0; at < 50; at++) {
@@ -183,7 +183,7 @@ test('[M14] a failing function is reported once, with its error code', async () 
     await node.close()
     await other.close()
   })
-  const rules = [{ rule: 'custom', function: 'mine', functionVersion: 1 }]
+  const rules = [{ rule: 'custom', function: 'mine', functionVersion: 1 }] as const
   node.space('s', defineSpace({ rules })).record('t').set({ a: 1 })
   for (let at = 0; at < 5; at++)
     other
@@ -273,7 +273,7 @@ test('[M14] a value with the deepest nesting is compared under every rule', asyn
     { rule: 'unique', prefix: 't', field: 'by' },
     { rule: 'effect', prefix: 't', receipt: 'at', key: 'by' },
     { rule: 'field', prefix: 't' },
-  ]
+  ] as const
   const here = node.space('s', defineSpace({ rules }))
   here.record('t1').set({ by: deep as string, at: 1 })
   other.space('s').record('t1').set({ by: 'y', at: 3 })

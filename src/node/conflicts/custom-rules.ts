@@ -1,8 +1,8 @@
 /**
- * The functions of `custom` rules. Each is compiled from its source text in a separate context, without access to the
- * clock, random numbers or the host application. It sees only its arguments, so it returns the same result on every
- * node, and its failures cannot harm the node (`rule-sandbox.ts`). This is not a security boundary and need not be: an
- * application that registers functions already controls the process.
+ * Manages the functions of `custom` rules. Each function is compiled from its source text in a separate context
+ * (`rule-sandbox.ts`), without access to the clock, random numbers or the host application. A function therefore
+ * returns the same result on every node, and its failures cannot harm the node. The sandbox is not a security boundary:
+ * an application that registers functions already controls the process.
  */
 import { Script } from 'node:vm'
 import { SkeinError } from '../../base/errors.ts'
@@ -32,7 +32,10 @@ delete Math.random`
 const freeMs = 5
 /** Maximum candidates per message to the sandbox, which keeps a message to a few megabytes. Untuned. */
 const maxBatchSize = 64
-/** The fraction of elapsed time that slow calls may use, apart from a bounded burst. See `#charge`. */
+/**
+ * The fraction of elapsed time that a rule function may spend in calls longer than `freeMs`. A limited burst above this
+ * is allowed; see `#charge`.
+ */
 const slowShare = 0.1
 
 export class RegisteredRules implements CustomFunctions {

@@ -1,14 +1,15 @@
 /** Writes that are concurrent with the deletion of their space, on real nodes. */
+import { randomBytes } from 'node:crypto'
 import { expect, test } from 'vitest'
 import { serveNode, temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
-import { openOn, partitionedFleet } from '../../../test/support/transport/partition.test-kit.ts'
+import { partitionedFleet } from '../../../test/support/transport/partition.test-kit.ts'
 import type { Conflict } from '../../conflicts/resolve/evidence.ts'
 import { spaceRange, table } from '../../replica/row-keys.ts'
 import { TokenStore } from '../../service/auth/tokens.ts'
 import { MemoryStore } from '../../store/memory-store.ts'
-import type { Batch, Store } from '../../store/store-interface.ts'
-import type { Durability, Row, RowRange } from '../../base/row-interfaces.ts'
-import type { SkeinNode } from '../node.ts'
+import type { Store } from '../../store/store-interface.ts'
+import type { Row, RowRange } from '../../base/row-interfaces.ts'
+import { SkeinNode } from '../node.ts'
 
 type Nodes = readonly [SkeinNode, SkeinNode, SkeinNode, SkeinNode]
 
@@ -212,19 +213,31 @@ test('[M45] a decision requires permission on the whole space, because the case 
   expect(await decide(whole)).toMatchObject({ status: 200 })
 }, 120_000)
 
-/** Records the rows that a crash after each batch would leave. */
-class RecordingStore extends MemoryStore {
-  images: Row[][] | undefined
-
-  override async write(batch: Batch, durability: Durability): Promise<void> {
-    await super.write(batch, durability)
-    this.images?.push(await rowsOf(this))
+/** From now on, appends to the returned list the rows that a crash after each batch would leave. */
+function recordImages(store: Store): Row[][] {
+  const images: Row[][] = []
+  const write = store.write.bind(store)
+  store.write = async (batch, durability) => {
+    await write(batch, durability)
+    images.push(await rowsOf(store))
   }
+  return images
+}
+
+function openOn(store: Store, agent: string): Promise<SkeinNode> {
+  return SkeinNode.open({
+    store,
+    agent,
+    durability: 'memory',
+    retention: { retentionMs: 1e12, retentionBytes: 1e12 },
+    cacheBytes: 1e6,
+    randomId: () => randomBytes(8).toString('hex'),
+    now: Date.now,
+  })
 }
 
 test('[M46] a node that crashes after any batch of a rescue loses no write', async () => {
-  const store = new RecordingStore()
-  const { nodes, partition, heal } = await partitionedFleet(2, { 1: store })
+  const { nodes, partition, heal } = await partitionedFleet(2)
   const [a, b] = nodes as Nodes
   a.space('s').register('first').set(0)
   await heal()
@@ -233,10 +246,10 @@ test('[M46] a node that crashes after any batch of a rescue loses no write', asy
   const written = Object.fromEntries(['p', 'q', 'r', 's', 't'].map((key) => [key, key.repeat(200_000)]))
   for (const [key, value] of Object.entries(written)) await b.space('s').register(key).set(value).durable
   const oldRows = spaceRange(table.entry, b.replica.open('s').number)
-  store.images = []
+  const recorded = recordImages(b.store)
   partition([])
-  await expect.poll(() => rowsOf(store, oldRows), soon).toEqual([])
-  const images = store.images.splice(0)
+  await expect.poll(() => rowsOf(b.store, oldRows), soon).toEqual([])
+  const images = recorded.splice(0)
   let interrupted = 0
   for (const rows of images) {
     const copy = new MemoryStore()

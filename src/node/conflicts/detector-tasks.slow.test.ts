@@ -16,7 +16,7 @@ import type { DetectorResponse, DetectorBody, ResolverResponse, ResolverBody } f
 
 const deploy = 'Deploy on Friday.'
 const freeze = 'Freeze all deploys this week.'
-const rule = { rule: 'meaning', detector: 'judge' }
+const rule = { rule: 'meaning', detector: 'judge' } as const
 
 /** A detector that reports a contradiction if one side mentions Friday and the other a freeze. */
 function recordingDetector(): {

@@ -159,7 +159,7 @@ export class Detection {
       }
     } catch (error) {
       if (!(error instanceof SkeinError) || error.retryable || !node.isOpen) throw error
-      // An entry that cannot be read must not keep the other groups waiting.
+      // Count the group as missed and move on, so that an unreadable entry does not hold up the other groups.
       node.machine.conflicts.of(space).groups.missed++
       return []
     }
@@ -182,9 +182,9 @@ export class Detection {
   }
 
   /**
-   * Reports whether a case already exists for a contradiction between this pair of writes. Normally that case has the
-   * pair's id. For a passage of text, the id changes whenever either writer edits the passage again. Any open case that
-   * includes an edit from each of the two writers therefore counts as well.
+   * Reports whether a case already exists for a contradiction between this pair of writes. Normally such a case has the
+   * same id as the pair. For a passage of text, however, the pair's id changes with every further edit. For a text, any
+   * open case that includes an edit from each of the two writers therefore also counts.
    */
   #isReported(space: Space, rule: ConflictRule, { id, sides }: CandidatePair): boolean {
     const cases = this.#node.machine.conflicts.cases(space)
@@ -217,7 +217,8 @@ export class Detection {
     const candidates = new Candidates(space.id, rule)
     for (const key of keys) candidates.add(space.entry(key))
     const pair = candidates.pairs.find(({ id }) => id === fields['conflict'])
-    // One of the writes was overwritten while the task waited.
+    // The pair no longer exists, because one of its writes was overwritten while the task waited. There is nothing to
+    // score.
     if (pair === undefined) return null
     const { sides, merged } = pair
     const about = { event: 'detect', detector, space: space.name, rule: rule.name } as const

@@ -14,7 +14,7 @@ const rules = [
   { rule: 'effect', prefix: 'pay', key: 'order', receipt: 'receipt' },
   { rule: 'unique', prefix: 'user', field: 'mail' },
   { rule: 'reference', prefix: 'child', field: 'parent', to: 'parent-' },
-]
+] as const
 const shop = defineSpace({ rules })
 
 async function cases(node: SkeinNode): Promise<readonly string[]> {

@@ -40,7 +40,10 @@ export interface ChatEndpoint extends ChatModelOptions {
 }
 
 export interface Endpoints {
-  /** The first target is notified first. The next one follows if the conflict is not resolved in time. */
+  /**
+   * The notification targets, in order of escalation. Each further target is notified if the conflict is still not
+   * resolved in time.
+   */
   readonly targets: readonly NotificationTarget[]
   readonly resolvers: ReadonlyMap<string, Endpoint | ChatEndpoint>
   readonly detectors: ReadonlyMap<string, Endpoint | ChatEndpoint>
@@ -207,8 +210,8 @@ export class ConflictNotifier {
       const readCaseId = (entry: StoredEntry): string | undefined => {
         space.entries.hasSystemRow(entry.key)
         const id = caseIdOf(entry.key)
-        // Skip a finished case, unless the index of open conflicts still lists it. A snapshot may have closed the case
-        // without updating the index, and the loop below must then remove it from the index.
+        // Skip cases that are closed and need no further action. Do not skip one that the index of open conflicts still
+        // lists: a snapshot has closed it without updating the index, and the loop below must remove it from the index.
         return id === undefined || (!openIndex.has(space.name, id) && isCaseFinished(entry.cells(caseType.id)))
           ? undefined
           : id
@@ -368,7 +371,10 @@ export class ConflictNotifier {
   }
 }
 
-/** Whether the conflict is open, or its decision has not taken full effect. */
+/**
+ * Reports whether a notification is still needed, because the conflict is open or its decision has not been fully
+ * carried out.
+ */
 function needsNotification({ state, compensations, missing }: Conflict): boolean {
   return (
     state === 'open' ||

@@ -36,8 +36,8 @@ interface OpenInSpace {
 export class OpenConflictIndex {
   readonly #spaces = new Map<string, OpenInSpace>()
   /**
-   * Tracks the scan that fills this index, by space. While the scan runs, the value is a symbol that identifies it.
-   * Once the scan has finished, the value is undefined, and the index is complete.
+   * The state of the scan that fills this index, for each space. While the scan runs, the value is a symbol that
+   * identifies the scan. A key with the value undefined means that the scan has finished and the index is complete.
    */
   readonly #searches = new Map<string, symbol | undefined>()
 

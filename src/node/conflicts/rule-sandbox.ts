@@ -10,9 +10,9 @@ import { MessageChannel, Worker, receiveMessageOnPort, type MessagePort } from '
 import { limits } from '../../base/limits.ts'
 
 /**
- * A response from the sandbox subprocess. On success, `results` covers the first candidates of the request, not
- * necessarily all, and `tookMs` is the time that they took. On failure, `error` is the reason, and `hasExited` tells
- * whether the subprocess has exited.
+ * A response from the sandbox subprocess. On success, `results` has one result for each evaluated candidate, and
+ * `tookMs` is the time that the evaluation took. If time ran out, only the first candidates were evaluated. On failure,
+ * `error` is the reason, and `hasExited` tells whether the subprocess has exited.
  */
 interface SandboxResponse {
   readonly results?: readonly boolean[]
@@ -152,7 +152,8 @@ export function evaluate(
   source: string,
   candidates: readonly string[],
 ): { readonly results: readonly boolean[]; readonly tookMs: number } {
-  // An unsolicited message means that the subprocess was killed externally.
+  // Discard the sandbox if a message arrived while no request was pending. Such a message means that something else has
+  // killed the subprocess.
   if (sandbox !== undefined && receiveMessageOnPort(sandbox.port) !== undefined) stopSandbox()
   sandbox ??= startSandbox()
   sandbox.idle.refresh()

@@ -50,7 +50,8 @@ export class TokenBudget {
   async reserve(tokens: number): Promise<(usedTokens: number) => void> {
     const limit = this.#tokensPerDay
     if (tokens > limit) throw new NonRetryableError(`the call may use ${tokens} tokens, but tokensPerDay is ${limit}`)
-    // A clock that goes back does not begin a new day.
+    // Never return to an earlier day if the clock is set back. The token count would be reset when the clock reached
+    // the current day again.
     const day = Math.max(this.#day, Math.floor(this.#host.now() / dayMs))
     if (day > this.#day) this.#spentTokens = 0
     this.#day = day

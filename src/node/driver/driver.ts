@@ -24,7 +24,7 @@ interface Traffic {
 interface Scan {
   readonly snapshot: StoreSnapshot
   readonly pages: AsyncIterator<readonly Row[]>
-  /** The page after the current one. It is read ahead to know which page is the last. */
+  /** The next page of the scan. It is read ahead so that the driver can tell whether the current page is the last. */
   next: Promise<IteratorResult<readonly Row[]>>
 }
 
@@ -98,8 +98,8 @@ export class Driver {
 
   async stop(): Promise<void> {
     if (this.#state === 'running') {
-      // Flush first: recently stored writes may not have been sent to peers yet, and a node without a disk would lose
-      // them.
+      // Send queued deltas to peers before announcing the departure. A node without a disk would otherwise lose the
+      // writes that it has not sent yet.
       this.#reportDrained()
       this.feed({ kind: 'leave' })
     }
@@ -165,8 +165,8 @@ export class Driver {
   }
 
   /**
-   * Schedules the last work of a machine step, which is to start a commit and set the timer. This work runs in a
-   * microtask, so that the callers that the step has notified resume first.
+   * Schedules the final work of a state machine step: starting a commit and setting the timer. This work runs in a
+   * microtask, so that any callers whose promises the step resolved continue first.
    */
   #finishSoon(): void {
     if (this.#isFinishing) return
@@ -353,8 +353,8 @@ export class Driver {
     const dueMs = performance.now() + waitMs
     this.#timer = setTimeout(() => {
       this.#reportLag(performance.now() - dueMs)
-      // A timer that fires early means that the clock was stepped back. The machine must learn the new time, or its
-      // timers would stall until the clock caught up.
+      // If the timer fires early by the wall clock, the clock has been set back. Feed the machine a timer input anyway,
+      // so that it learns the new time. Its timers would otherwise stall until the clock caught up.
       const isEarly = this.#node.now() < this.#timerAt - minReportedLagMs
       const isPostponed = this.#machine.wakeAt > this.#timerAt && !isEarly
       this.#timerAt = Infinity

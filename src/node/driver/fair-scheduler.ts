@@ -17,9 +17,9 @@ const tickMs = 10
 const longStepMs = 50
 
 /**
- * Bounds the memory of `#usedMs`. Above this many callers, the scheduler forgets those that have used no more than the
- * baseline `#servedMs`. Scheduling is unaffected, because every caller counts as having used at least that baseline
- * anyway.
+ * Limits the size of `#usedMs`. When more callers than this are tracked, the scheduler forgets those whose used time is
+ * at most the baseline `#servedMs`. This does not affect scheduling, because an unknown caller is treated as being at
+ * the baseline.
  */
 const maxTrackedCallers = 1024
 
@@ -43,8 +43,8 @@ export class FairScheduler {
   /** The event loop time that each caller has used. Only the differences between callers matter. */
   readonly #usedMs = new Map<string, number>()
   /**
-   * The virtual time of fair queuing: the time that the most recently scheduled caller had used. Every caller counts as
-   * having used at least this much, so a caller cannot save up time by being idle.
+   * The baseline for used time (the virtual time of fair queuing). It is the used time of the caller that was scheduled
+   * most recently. Every caller counts as having used at least this much, so an idle caller cannot save up time.
    */
   #servedMs = 0
 

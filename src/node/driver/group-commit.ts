@@ -48,8 +48,8 @@ const retryFirstMs = 100
 const retryMaxMs = 5_000
 /**
  * If at least this many writers wait for one batch, they are split into two groups that are notified one tick apart.
- * Their next writes then go into separate batches, so one batch can be prepared while the other is written. See
- * `#commit`. Untuned.
+ * The groups' next writes then go into separate batches, so that one batch can be prepared while the other is being
+ * written. See `#commit`. Untuned.
  */
 const minWaitersToSplit = 16
 /**
@@ -63,9 +63,9 @@ const minWaitersToPipeline = 8
  */
 const idleMs = 5
 /**
- * How long a batch may accumulate if it holds only deltas pushed by peers. This is longer than `idleMs`, because the
- * peers also have these deltas. At 50 writes per second, the delay saves a quarter of the CPU time of a node that only
- * receives, compared with storing each delta separately. Untuned.
+ * How long a batch may accumulate if it holds only deltas received from peers. This can be longer than `idleMs`,
+ * because the peers already have these deltas. Measured at 50 writes per second, the delay saves a receiving node a
+ * quarter of its CPU time, compared with storing each delta separately. Untuned.
  */
 const receivedMs = 100
 /**
@@ -74,8 +74,8 @@ const receivedMs = 100
  */
 const idleBytes = 262_144
 /**
- * How long a batch written with `os` durability may stay unsynced on a node with peers. The limit exists because peers
- * rely on what this node has on disk. It equals a few gossip rounds. Untuned.
+ * How long a batch written with `os` durability may stay unsynced on a node with peers. Peers rely on what this node
+ * has on disk, so the sync cannot wait indefinitely. Untuned: a few gossip rounds.
  */
 const syncEveryMs = 1_000
 
@@ -185,17 +185,17 @@ export class GroupCommit {
   }
 
   /**
-   * The number of bytes that are not stored yet. The replica's own count lags briefly behind the store, so this getter
-   * returns zero as soon as the store has everything.
+   * The number of bytes that are not stored yet. The replica's own count is updated slightly after a batch has been
+   * stored, so it is overridden with zero when the store already has everything.
    */
   get waitingBytes(): number {
     return this.isWaiting ? this.#replica.waitingBytes : 0
   }
 
   /**
-   * Registers a write and its requested durability. A request for more durability than the store supports is lowered to
-   * the store's maximum. That happens only for the node's internal writes, because a caller's write would already have
-   * been rejected.
+   * Registers a write and its requested durability. If the store cannot provide that durability, the store's highest
+   * level is used. This applies only to the node's internal writes, because an application's write with an unsupported
+   * durability has already been rejected.
    */
   request(requested: Durability): void {
     const best = this.#store.supports.durability
@@ -205,7 +205,7 @@ export class GroupCommit {
   }
 
   /**
-   * Returns the number of the batch to wait for. Once that batch is stored, everything that is readable now has the
+   * Returns the number of a batch to wait for. Once that batch is stored, all data that is readable now has reached the
    * given durability. Requests a sync if one is needed.
    */
   batchToAwait(space: Space, durability: Durability): number {
@@ -341,8 +341,8 @@ export class GroupCommit {
       // After a permanent rejection, there is nothing left to try.
       if (this.rejection === undefined) this.kick()
       const last = this.#last
-      // Writes that arrived during the last batch or sync need one more batch. Deltas that peers still send are not
-      // waited for.
+      // Wait until all writes made before this call are stored, which may take a further batch after the current one.
+      // Do not wait for deltas that peers send later.
       do await this.#committing
       while (this.#committing !== undefined && this.#stored < last)
     } finally {
@@ -352,9 +352,9 @@ export class GroupCommit {
   }
 
   /**
-   * Waits one event loop tick, so that all writes of that tick share a batch. If the previous batch had at most one
-   * write, there is probably a single writer, and the wait is skipped: writes that it makes without an intervening
-   * `await` share a batch anyway.
+   * Waits one event loop tick, so that all writes of that tick share a batch. The wait is skipped if the previous batch
+   * had at most one write, which suggests a single writer. Waiting would gain nothing then, because the writes that one
+   * writer makes without an `await` already share a batch.
    */
   #accumulate(): Promise<void> {
     return this.#isSingleWriter ? Promise.resolve() : nextTurn()
@@ -362,9 +362,10 @@ export class GroupCommit {
 
   /**
    * Writes batches back to back while there is work. The next batch is submitted before the callers of the previous
-   * batch are notified, so that those callers make their next writes while the store is busy. If many callers waited
-   * for the same batch, half of them are notified first. From then on the two halves alternate: the batch of one half
-   * is prepared while the store writes the batch of the other half.
+   * batch are notified, so that they make their next writes while the store is busy.
+   *
+   * If many callers waited for the same batch, they are notified in two halves. From then on the halves alternate: one
+   * half fills a batch while the store writes the other half's batch.
    */
   async #commit(): Promise<void> {
     let inFlight = this.#hasWork ? this.#begin() : undefined
@@ -402,8 +403,8 @@ export class GroupCommit {
   }
 
   /**
-   * Notifies the callers that wait for the stored batch before the node does its own processing of that batch. Used
-   * when there is a single writer, whose latency is then little more than that of the disk write.
+   * Notifies the callers that wait for the batch just stored, ahead of the node's own processing of that batch. This is
+   * used when there is a single writer, and reduces its latency to little more than the disk write.
    */
   #notifyEarly(): Promise<void> {
     for (const waiters of this.#waiting) if (waiters.batch <= this.#stored) waiters.notify()
@@ -424,8 +425,9 @@ export class GroupCommit {
   }
 
   /**
-   * Prepares the next batch while the store is still writing the previous one. Does nothing unless all the writers that
-   * were just notified have made their next write. Later writes are not added to the prepared batch.
+   * Prepares the next batch while the store is still writing the previous one. `notified` is the number of writers that
+   * were just notified. The batch is prepared only once that many new writes have arrived, because no writes can be
+   * added to it afterwards.
    */
   readonly #prepareNext = (stored: number, notified: number): void => {
     if (this.#stored !== stored || this.#writes < notified || !this.#isDue) return

@@ -82,7 +82,7 @@ async function post(
     {
       method: 'POST',
       signal,
-      // A new connection each time, so that the address is checked just before use.
+      // Open a new connection for every call, so that the SSRF check sees the address that is actually used.
       agent: false,
       ...(!allowPrivate && { lookup: publicLookup }),
       headers: {
@@ -115,7 +115,7 @@ async function run(command: readonly string[], { key, body }: EndpointRequest, s
   const [file = '', ...args] = command
   const child = spawn(file, args, {
     stdio: ['pipe', 'pipe', 'ignore'],
-    // A process group of its own, so that its child processes can be stopped too.
+    // Start the command in its own process group, so that its child processes can be killed with it.
     detached: true,
     env: { PATH: process.env['PATH'], SKEIN_KEY: key },
   })
@@ -131,7 +131,7 @@ async function run(command: readonly string[], { key, body }: EndpointRequest, s
   }
   signal.addEventListener('abort', kill, { once: true })
   try {
-    // A command may ignore its input.
+    // Ignore errors on standard input, because a command may exit without reading it.
     child.stdin.on('error', () => undefined)
     child.stdin.end(JSON.stringify(jsonOf(body)))
     const text = await readText(child.stdout, limits.responseBytes, () => killGroup(child))

@@ -59,8 +59,8 @@ export class EndpointCaller {
    * Returns the endpoint's response, or throws the last attempt's error. `shouldRetry` is checked before each retry.
    *
    * A call that starts while the circuit breaker is open throws `BreakerOpen` at once. A call that is already retrying
-   * when the breaker opens waits for the breaker to reset, and then continues. This lets the call use up its attempts,
-   * which is how a permanent failure is recognized.
+   * when the breaker opens waits for the breaker to reset, and then continues. It must be able to use all its attempts,
+   * because only then is a failure treated as permanent.
    */
   async call(
     key: string,

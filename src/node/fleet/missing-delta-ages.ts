@@ -1,7 +1,6 @@
 /**
- * Tracks how long this node has known that it is missing deltas. Members report what they have stored. If a report
- * includes a delta that is missing here, the gap's age counts from that report, not from the first time that the age is
- * queried.
+ * Tracks how long this node has known that it is missing deltas. It learns of missing deltas when members report what
+ * they have stored. The age of a missing delta counts from the first report that included it.
  */
 import type { Dot, OriginId, ReadonlyVector } from '../../crdt/version-vector.ts'
 
@@ -18,8 +17,8 @@ interface Observation {
 
 /**
  * The relative precision with which the age of missing deltas is tracked. The longer deltas have been missing, the
- * fewer peer reports are recorded: after an hour, at most one every quarter of an hour. A week therefore needs only a
- * few dozen observations.
+ * fewer peer reports are recorded: after an hour, at most one every 15 minutes. Tracking a week of lag therefore takes
+ * only a few dozen records.
  */
 const precision = 1 / 4
 

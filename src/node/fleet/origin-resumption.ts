@@ -38,7 +38,10 @@ const pollIntervalMs = 10
 export class IssuedTickets {
   readonly #tickets = new Map<NodeId, string>()
 
-  /** Issues a new ticket if `presented` is empty. Otherwise returns 'yes' for the valid ticket, once. */
+  /**
+   * Issues a new ticket if `presented` is empty. Otherwise redeems `presented`, and returns 'yes' if it is the valid
+   * ticket. A ticket can be redeemed only once.
+   */
   respond(from: NodeId, presented: string, randomId: () => string = randomUUID): string | undefined {
     const issued = this.#tickets.get(from)
     this.#tickets.delete(from)
@@ -51,7 +54,7 @@ export class IssuedTickets {
 
 interface TicketHost extends Pick<NodeCore, 'replica' | 'machine' | 'requestCommit'> {
   readonly driver: Pick<Driver, 'feed'>
-  /** Tickets travel in the frames of the arbiter RPC. */
+  /** The channel for ticket requests, which reuse the frames of the arbiter RPC. */
   readonly exclusive: { readonly links: { ticket(peer: NodeId, presented: string): Promise<string | undefined> } }
 }
 
@@ -60,8 +63,8 @@ const peersOf = ({ machine }: TicketHost): readonly NodeId[] =>
 
 async function requestTicket(node: TicketHost, peer: NodeId, presented: string): Promise<string | undefined> {
   const response = node.exclusive.links.ticket(peer, presented).catch(() => undefined)
-  // Use two timers of half the timeout each. If this process is paused, only the running timer expires, and the peer
-  // still has the second half to respond.
+  // Split the timeout into two consecutive timers. If this process is suspended, only the running timer expires, so the
+  // peer still has the second half in which to respond.
   const half = (): Promise<undefined> => sleep(waitMs / 2, undefined, { ref: false })
   return Promise.race([response, half().then(half)])
 }

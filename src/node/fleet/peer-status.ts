@@ -7,11 +7,12 @@ import { limits } from '../../base/limits.ts'
 import { listOf, number, object, oneOf, string, boolean, integer, type ValueOf } from '../../base/schema.ts'
 import type { RowReader } from '../../base/row-interfaces.ts'
 import { tryParseJson, asList } from '../../base/encoding/value.ts'
-import { decodeMemberMeta, decodeRelease } from '../../gossip/member-table.ts'
+import { decodeMemberMeta, decodeRelease, type Member } from '../../gossip/member-table.ts'
 import { localKey } from '../../replica/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
 import { isBucket } from '../../wire/short-ids.ts'
+import type { Journal } from '../history/journal.ts'
 import type { NodeCore } from '../node-core-interface.ts'
 import type { SpaceLag, Fleet } from './replication-progress.ts'
 
@@ -46,12 +47,18 @@ export const peerFields = {
   version: { ...string, description: 'The Skein version that the peer runs.' },
   linked: boolean,
   onRoster: { ...boolean, description: 'Whether log pruning waits for the peer.' },
+  'forgotten?': { ...boolean, description: 'An operator has forgotten the peer, so it is not expected to return.' },
+  'unreachableForMs?': {
+    ...number,
+    description:
+      'For a `dead` peer, the time since it was first suspected. For an `unknown` one, since it was last linked.',
+  },
 }
 const fields = object(peerFields)
 
 export interface PeerStatus extends ValueOf<typeof fields> {
   readonly address: string
-  /** How long this member's missing deltas have blocked log pruning. */
+  /** How long log pruning has been blocked because this member is missing deltas. */
   readonly blocksMs: number | undefined
   /** The wall-clock time at which this node last had a link to the member. */
   readonly lastSeenMs: number | undefined
@@ -61,6 +68,9 @@ export interface PeerStatus extends ValueOf<typeof fields> {
    */
   readonly spaces: readonly SpaceLag[]
 }
+
+/** A member's state, without the fields that take time proportional to the number of spaces. */
+export type MemberStatus = Omit<PeerStatus, 'spaces' | 'nameCollisions' | 'name'>
 
 /** The stored record of a member that this node has been linked to. */
 interface PeerRecord {
@@ -77,9 +87,9 @@ const rowKey = localKey('peers')
  */
 const triedAddresses = 8
 /**
- * How often last-seen times are stored if nothing else has changed. Storing every change would be costly: in a large
- * fleet links open and close constantly, and one row lists all members. Stale times do little harm, since after a crash
- * they only decide which members to dial first.
+ * How often the members' last-seen times are stored if nothing else has changed. Storing every change would be costly,
+ * because links open and close constantly in a large fleet, and all members share one row. Stale times do little harm:
+ * after a crash, they only affect which members are dialled first.
  */
 const saveEveryMs = 3_600_000
 /**
@@ -93,6 +103,7 @@ interface PeersHost extends Pick<
   'id' | 'settings' | 'replica' | 'machine' | 'now' | 'checkReadable' | 'requestCommit'
 > {
   readonly fleet: Pick<Fleet, 'lag' | 'nameCollisions'>
+  readonly journal: Pick<Journal, 'get'>
 }
 
 export class Peers {
@@ -103,6 +114,10 @@ export class Peers {
    */
   readonly #isEnrolling: boolean
   readonly #records = new Map<string, PeerRecord>()
+  /** The members that an operator has forgotten. The membership protocol lists them as dead for another day. */
+  readonly #forgotten = new Set<string>()
+  /** When each member that is now suspect or dead stopped responding. */
+  readonly #suspectedMs = new Map<NodeId, number>()
   readonly #startedMs: number
   #savedMs = 0
   /** Whether a last-seen time has changed since the last save. */
@@ -125,7 +140,8 @@ export class Peers {
   static addresses(records: readonly PeerRecord[]): string[] {
     return (
       records
-        // Skip buckets: the node must sync through a bucket only while its configuration names that bucket.
+        // Leave out remembered bucket addresses. A node must use a bucket only while its current configuration names
+        // that bucket.
         .filter(({ address }) => address !== '' && !isBucket(address))
         .sort((a, b) => b.lastMs - a.lastMs)
         .slice(0, triedAddresses)
@@ -143,12 +159,33 @@ export class Peers {
 
   /** All members that this node knows of, except itself. */
   list(): PeerStatus[] {
-    const { machine } = this.#node
+    const { machine, fleet } = this.#node
     this.#node.checkReadable()
+    const names = this.names()
+    return this.members().map((member) => {
+      const node = member.node as NodeId
+      // The last known version vectors of absent members show which spaces they replicated.
+      const isKnown = (space: Space): boolean => machine.replica.frontier.vectorOf(space.id, node) !== undefined
+      const spaces = machine.replica.spaces.filter((space) => machine.replicaSets.holds(space, node) ?? isKnown(space))
+      const name = names.get(node)
+      return {
+        ...member,
+        ...(name !== undefined && { name }),
+        spaces: spaces.map((space) => fleet.lag(space, node)),
+        nameCollisions: machine.replica.spaces
+          .filter((space) => fleet.nameCollisions(space).includes(node))
+          .map(({ name }) => name),
+      }
+    })
+  }
+
+  /** @internal Like `list`, without names and without anything about spaces. */
+  members(): MemberStatus[] {
+    const { machine } = this.#node
+    const nowMs = this.#node.now()
     const members = new Map([...machine.membership.members()].map((member) => [member.node as string, member]))
     const blockers = new Map(machine.blockers.map(({ node, ageMs }) => [node, ageMs]))
-    const links = new Map([...machine.links.peers].map((peer) => [peer.node as string, peer]))
-    const names = this.names()
+    const roster = new Set(this.roster)
     const clocks = new Map<string, number>(machine.replica.wall.skewedPeers)
     const nodes = new Set([
       ...clocks.keys(),
@@ -159,37 +196,36 @@ export class Peers {
     return [...nodes].sort().map((node) => {
       const member = members.get(node)
       const record = this.#records.get(node)
-      const link = links.get(node)
-      // The last known version vectors of absent members show which spaces they replicated.
-      const isKnown = (space: Space): boolean =>
-        machine.replica.frontier.vectorOf(space.id, node as NodeId) !== undefined
-      const spaces = machine.replica.spaces.filter(
-        (space) => machine.replicaSets.holds(space, node as NodeId) ?? isKnown(space),
-      )
-      const name = names.get(node)
+      const link = machine.links.peer(node as NodeId)
       const { zone, problem } = decodeMemberMeta(member?.zone ?? '')
       const aheadMs = clocks.get(node)
+      // A bucket takes no part in the membership protocol, so it counts as alive while it is linked.
+      const state = member?.state ?? (link === undefined ? 'unknown' : 'alive')
+      const lostMs =
+        state === 'dead' ? this.#suspectedMs.get(node as NodeId) : state === 'unknown' ? record?.lastMs : undefined
       return {
         node,
-        ...(name !== undefined && { name }),
         address: member?.address ?? record?.address ?? machine.replicaSets.buckets.get(node as NodeId) ?? '',
-        // A bucket takes no part in the membership protocol, so it counts as alive while it is linked.
-        state: member?.state ?? (link === undefined ? 'unknown' : 'alive'),
+        state,
         zone,
         ...(problem !== '' && { problem }),
         ...(aheadMs !== undefined && { aheadMs }),
         linked: link !== undefined,
         version: decodeRelease(member?.version ?? 0),
-        onRoster: machine.replica.frontier.roster.includes(node as NodeId),
+        onRoster: roster.has(node),
+        ...(this.#forgotten.has(node) && { forgotten: true }),
+        ...(lostMs !== undefined && { unreachableForMs: Math.max(0, nowMs - lostMs) }),
         blocksMs: blockers.get(node as NodeId),
-        lastSeenMs: link === undefined ? record?.lastMs : this.#node.now(),
-        spaces: spaces.map((space) => this.#node.fleet.lag(space, node)),
-        nameCollisions: machine.replica.spaces
-          .filter((space) => this.#node.fleet.nameCollisions(space).includes(node as NodeId))
-          .map(({ name }) => name),
+        lastSeenMs: link === undefined ? record?.lastMs : nowMs,
         unreplicatedSpaces: link?.unreplicatedSpaces.size ?? 0,
       }
     })
+  }
+
+  /** Returns the display name of a node. If the node is unreachable, the journal may still have its name. */
+  nameOf(id: string, names: ReadonlyMap<string, string> = this.names()): string {
+    const name = names.get(id) ?? this.#node.journal.get('name', id)
+    return typeof name === 'string' ? name : id.slice(0, 8)
   }
 
   /**
@@ -231,18 +267,19 @@ export class Peers {
    * Removes a member from the roster and forgets it, so that log pruning no longer waits for it. If the member is still
    * running and has the fleet key, it rejoins within seconds and catches up through a full comparison.
    *
-   * With an automatic roster, this method throws if the member is currently linked, because its next link would add it
-   * again.
+   * If the roster is automatic, this method throws for a member that is currently linked, because that member would be
+   * added again as soon as it reconnects.
    */
   async forget(node: string): Promise<void> {
     this.#node.checkReadable()
-    const isKnown = this.#records.has(checkNode(node)) || this.roster.includes(node)
+    const isKnown = this.#records.has(checkNode(node)) || this.isMember(node)
     if (!isKnown) throw new SkeinError('invalid_argument', `unknown member ${node}`, { node })
     if (this.#isEnrolling && this.#node.machine.links.peer(node as NodeId) !== undefined) {
       const message = `member ${node} is still connected: stop it, or rotate the fleet key to exclude it. If it has already stopped, retry in a few seconds`
       throw new SkeinError('invalid_argument', message, { node })
     }
     this.#remove([node])
+    this.#forgotten.add(node)
     this.#save()
   }
 
@@ -257,6 +294,7 @@ export class Peers {
 
   /** Called when a link to the member comes up. */
   linked(node: string): void {
+    this.#forgotten.delete(node)
     if (!this.#records.has(node)) this.#evictAbsent()
     this.#enrol(node, this.#isEnrolling || this.#records.get(node)?.onRoster === true)
   }
@@ -282,6 +320,17 @@ export class Peers {
     if (record === undefined) return
     record.lastMs = this.#node.now()
     this.#isDirty = true
+  }
+
+  /** @internal Called when the membership protocol changes a member's state. */
+  memberChanged({ node, state }: Member): void {
+    if (state === 'alive' || state === 'left') this.#suspectedMs.delete(node)
+    else if (!this.#suspectedMs.has(node)) {
+      // The protocol drops long-dead members without an event, so remove their times here.
+      const { membership } = this.#node.machine
+      for (const other of this.#suspectedMs.keys()) if (!membership.member(other)) this.#suspectedMs.delete(other)
+      this.#suspectedMs.set(node, this.#node.now())
+    }
   }
 
   /** Persists the last-seen times. */

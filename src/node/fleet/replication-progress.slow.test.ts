@@ -318,6 +318,7 @@ test('[FL13] `synced` queries only deltas that peers are not known to have, even
   }
   const b = await open(ws(), a.status().addresses)
   await b.synced()
+  expect(b.replica.open('s').vector.size).toBe(300)
   await until(() => b.fleet.lag(b.replica.open('s'), a.id).missingOnPeer === 0)
   const before = b.driver.traffic.sentBytes
   await b.synced()
@@ -355,14 +356,15 @@ test('[FL14] nodes on one host that all join the same node connect to each other
   expect(dialOnly.status().addresses).toEqual([])
 })
 
-test('[FL15] `reached` and `synced` do not wait for a member unreachable from this node, and `verify` lists it', async () => {
+test('[FL15] `reached` and `synced` name a member unreachable from this node unless told to skip it, and `verify` lists it', async () => {
   const hub = await open(ws())
   const a = await open(openWsTransport(), hub.status().addresses)
   const b = await open(openWsTransport(), hub.status().addresses)
   hub.space('tasks').register('k').set(1)
   for (const node of [a, b]) await until(() => node.peers.list().length === 2 && node.replica.spaces.length === 1)
-  expect(await a.space('tasks').register('k').set(2).reached()).toEqual([hub.id])
-  await a.synced()
+  expect(await a.space('tasks').register('k').set(2).reached({ peers: 'alive' })).toEqual([hub.id])
+  await a.synced({ peers: 'alive' })
+  await expect(a.synced({ timeoutMs: 500 })).rejects.toThrow(new RegExp(`${b.id} .*not linked to this node`))
   const { spaces } = await a.verify({ timeoutMs: 60_000 })
   expect(spaces).toMatchObject([{ space: 'tasks', equal: false }])
   expect(spaces[0]?.members.find(({ node }) => node === b.id)?.result).toBe('unresponsive')

@@ -1,8 +1,7 @@
 /**
  * Tracks which member has which deltas of a space, and lets callers wait on that: until a write has been replicated,
  * until this node is in sync, or until all replicas are equal. To find out, this node sends requests to its peers,
- * awaits their reports, and retries requests that may have been lost. It does not wait for members that it cannot
- * reach, because it cannot learn what they have stored.
+ * awaits their reports, and retries requests that may have been lost.
  */
 import type { MachineEvent } from '../machine/input-output.ts'
 import type { ReplicaMember } from '../machine/replica-sets.ts'
@@ -14,17 +13,22 @@ import type { StoredVector } from '../../replica/durable-vectors.ts'
 import type { Space } from '../../replica/space.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
 import { GapAges } from './missing-delta-ages.ts'
+import { RollCall } from './roll-call.ts'
+import { decodeMemberMeta, isActive } from '../../gossip/member-table.ts'
 import type { Peer } from '../machine/links.ts'
 import type { NodeCore } from '../node-core-interface.ts'
 import type { Driver } from '../driver/driver.ts'
 
-/**
- * How many members must acknowledge. `peers` is either a number, which does not count this node, or `all`: every member
- * that is alive, replicates the space and is reachable from here. A member is unreachable if it has neither a link to
- * this node nor an address.
- */
 export interface ReachOptions {
-  readonly peers?: number | 'all'
+  /**
+   * Which members must confirm:
+   * - `all`, the default: every member that replicates the space, including roster members that are down or partitioned
+   *   from this node.
+   * - `alive`: the members that this node currently considers alive and can connect to. On an isolated node, that may be
+   *   none.
+   * - a number: that many live members, not counting this node.
+   */
+  readonly peers?: number | 'all' | 'alive'
   /** The default is 10 s. */
   readonly timeoutMs?: number
   readonly signal?: AbortSignal
@@ -63,6 +67,11 @@ export interface VerifyResult {
   readonly members: readonly MemberComparison[]
 }
 
+interface Progress {
+  readonly reached: readonly NodeId[]
+  readonly missing: readonly NodeId[]
+}
+
 const exchangeCounters = ['deltasIn', 'deltasOut', 'cellsIn', 'cellsOut', 'bytesIn', 'bytesOut', 'roundTrips'] as const
 
 export interface SyncStats extends Pick<SessionReport, (typeof exchangeCounters)[number]> {
@@ -89,12 +98,14 @@ const reachTimeoutMs = 10_000
 const retryIntervalMs = 300
 
 interface FleetHost extends Pick<NodeCore, 'machine' | 'now'> {
+  readonly hasSeeds: boolean
   readonly driver: Pick<Driver, 'step' | 'lastConnectError'>
 }
 
 export class Fleet {
   readonly #node: FleetHost
   readonly #listeners = new Set<(event: MachineEvent) => void>()
+  readonly #rollCall: RollCall
   readonly #gaps = new GapAges()
   /** For each link, the spaces whose state the peer has reported since the link was opened. */
   readonly #reported = new WeakMap<Peer, WeakSet<Space>>()
@@ -107,13 +118,46 @@ export class Fleet {
 
   constructor(node: FleetHost) {
     this.#node = node
+    this.#rollCall = new RollCall(node)
   }
 
   /** Handles an event of the state machine. */
   event(event: MachineEvent): void {
     if (event.kind === 'peer-report') this.#onPeerReport(event.report)
+    else if (event.kind === 'pong') this.#rollCall.acked(event.node, event.seq)
     else if (event.kind === 'sync' && event.event.kind === 'integrity') this.#recordDiffering(event.event)
     for (const listener of this.#listeners) listener(event)
+  }
+
+  /** Calls `listener` with every event of the state machine, until the returned function is called. */
+  subscribe(listener: (event: MachineEvent) => void): () => void {
+    this.#listeners.add(listener)
+    return () => void this.#listeners.delete(listener)
+  }
+
+  /** Times one ping to a member, which is dialled if necessary. Resolves with undefined after the timeout. */
+  async roundTripMs(node: NodeId, timeoutMs: number, signal: AbortSignal): Promise<number | undefined> {
+    const sentMs = new Map<number, number>()
+    let roundTripMs: number | undefined
+    const unsubscribe = this.subscribe((event) => {
+      const fromMs = event.kind === 'pong' && event.node === node ? sentMs.get(event.seq) : undefined
+      if (fromMs !== undefined) roundTripMs ??= performance.now() - fromMs
+    })
+    try {
+      await this.#wait(
+        () => roundTripMs !== undefined,
+        timeoutMs,
+        signal,
+        () => {
+          const round = this.#rollCall.begin()
+          sentMs.set(round, performance.now())
+          this.#rollCall.ping([node], round)
+        },
+      )
+      return roundTripMs
+    } finally {
+      unsubscribe()
+    }
   }
 
   #onPeerReport(report: Exclude<AntiEntropyReport, SessionReport>): void {
@@ -146,36 +190,80 @@ export class Fleet {
     for (const listener of this.#listeners) listener({ kind: 'failed', code: 'closed', reason: '' })
   }
 
-  /** Splits the live replicas into those that have stored these dots and those that have not confirmed them. */
-  visibility(space: Space, dots: readonly Dot[]): { readonly reached: string[]; readonly missing: string[] } {
-    const reached: string[] = []
-    const missing: string[] = []
-    for (const { node } of this.#replicas(space)) (this.#hasStored(space, node, dots) ? reached : missing).push(node)
+  /**
+   * Splits the space's known replicas, including those that are down, into those that have stored these dots and those
+   * that have not confirmed them.
+   */
+  visibility(space: Space, dots: readonly Dot[]): Progress {
+    const replicas = new Set([...this.#liveReplicas(space), ...this.#downMembers(space)])
+    return this.#progress(space, dots, [...replicas].sort())
+  }
+
+  #progress(space: Space, dots: readonly Dot[], replicas: readonly NodeId[]): Progress {
+    const reached: NodeId[] = []
+    const missing: NodeId[] = []
+    for (const node of replicas) (this.#hasStored(space, node, dots) ? reached : missing).push(node)
     return { reached, missing }
+  }
+
+  #liveReplicas(space: Space): NodeId[] {
+    return this.#replicas(space).map(({ node }) => node)
   }
 
   /** Waits until enough members have stored the dots, and resolves with those members. */
   async reached(space: Space, dots: readonly Dot[], options: ReachOptions = {}): Promise<readonly string[]> {
-    const { peers = 'all', timeoutMs = reachTimeoutMs, signal } = options
+    const { timeoutMs = reachTimeoutMs, signal } = options
+    const peers = checkPeers(options.peers)
+    const progress = (): Progress =>
+      this.#progress(space, dots, peers === 'all' ? this.#possibleReplicas(space) : this.#liveReplicas(space))
     const isEnough = (): boolean => {
       if (space.deleted) return true
-      if (peers === 'all') return this.#reachableReplicas(space).every(({ node }) => this.#hasStored(space, node, dots))
-      return this.visibility(space, dots).reached.length >= peers
+      if (peers === 'all') return progress().missing.length === 0
+      if (peers === 'alive')
+        return this.#reachableReplicas(space).every(({ node }) => this.#hasStored(space, node, dots))
+      return progress().reached.length >= peers
     }
-    const isDone = isEnough() || (await this.#wait(isEnough, timeoutMs, signal, () => this.#requestStored(space, dots)))
+    const request = (): void => {
+      this.#requestStored(space, dots)
+      if (peers !== 'all') return
+      const undecided = progress().missing.filter((node) => this.#node.machine.replicaSets.holds(space, node) !== true)
+      this.#rollCall.ping(undecided, this.#rollCall.roundOf(space))
+    }
+    const isDone = isEnough() || (await this.#wait(isEnough, timeoutMs, signal, request))
     if (space.deleted)
       throw new SkeinError('space_deleted', `space ${space.name} was deleted while waiting for replication`)
-    const { reached, missing } = this.visibility(space, dots)
+    const { reached, missing } = progress()
     if (isDone) return reached
     const liveCount = reached.length + missing.length
     const reason =
-      peers !== 'all' && liveCount < peers
+      typeof peers === 'number' && liveCount < peers
         ? `${peers} ${peers === 1 ? 'acknowledgement' : 'acknowledgements'} required, but only ${liveCount} live ${liveCount === 1 ? 'peer replicates' : 'peers replicate'} this space`
-        : `no acknowledgement from ${missing.join(', ')}`
+        : `no acknowledgement from ${this.#describe(missing)}`
     throw new SkeinError('replication_timeout', `replication timed out after ${timeoutMs} ms: ${reason}`, {
       reached,
       missing,
     })
+  }
+
+  /** Lists unconfirmed members for an error message. If some of them cannot respond, says why, and what to do. */
+  #describe(nodes: readonly NodeId[]): string {
+    const { membership, replicaSets } = this.#node.machine
+    const reachable = new Set(this.#reachableMembers())
+    let isAnyAbsent = false
+    const descriptions = nodes.map((node) => {
+      const bucket = replicaSets.buckets.get(node)
+      if (bucket !== undefined) return `${node} (${bucket})`
+      const member = membership.member(node)
+      let problem = ''
+      if (member?.state === 'left') problem = 'stopped'
+      else if (member === undefined || member.state === 'dead') problem = 'down or partitioned'
+      else if (!reachable.has(node)) problem = 'not linked to this node, and has no address'
+      isAnyAbsent ||= problem !== ''
+      const details = [decodeMemberMeta(member?.zone ?? '').name, problem].filter((text) => text !== '')
+      return details.length === 0 ? node : `${node} (${details.join(': ')})`
+    })
+    const advice = ". Pass peers: 'alive' to wait only for reachable members, or forget those that will not return"
+    return descriptions.join(', ') + (isAnyAbsent ? advice : '')
   }
 
   /**
@@ -192,7 +280,7 @@ export class Fleet {
    */
   async awaitHandover(space: Space, dots: readonly Dot[], timeoutMs: number): Promise<void> {
     const isOver = (): boolean => {
-      const { reached, missing } = this.visibility(space, dots)
+      const { reached, missing } = this.#progress(space, dots, this.#liveReplicas(space))
       return reached.length > 0 || missing.length === 0
     }
     await this.#wait(isOver, timeoutMs, undefined, () => this.#requestStored(space, dots))
@@ -238,8 +326,8 @@ export class Fleet {
     try {
       await this.#wait(isDone, timeoutMs, undefined, () => {
         for (const { space, dots } of open) {
-          // Request the peers' full version vectors first (an empty list of dots). A response about specific dots says
-          // nothing about other origins.
+          // First ask the peers for their full version vectors, by sending an empty list of dots. A response about
+          // specific dots would say nothing about other origins.
           if (this.#awaitsReport(space)) driver.step(() => machine.requestStored(space, [], this.#node.now()))
           if (dots.length > 0) driver.step(() => machine.requestStored(space, dots, this.#node.now()))
         }
@@ -267,6 +355,44 @@ export class Fleet {
       const link = this.#node.machine.links.peer(node)
       return link !== undefined && this.#reported.get(link)?.has(space) !== true
     })
+  }
+
+  /**
+   * Asks the live replicas of a space for their version vectors, and waits until each has confirmed this node's current
+   * deltas. If the space has not changed meanwhile, it then asks for their digests too. While writes are in flight,
+   * digests could not match, and would only start needless delta exchanges. Resolves when the timeout expires.
+   */
+  async refreshReports(space: Space, timeoutMs: number): Promise<void> {
+    const { machine, driver } = this.#node
+    const endMs = performance.now() + timeoutMs
+    const root = rootText(space.tree.root)
+    const dots = this.#unconfirmed(space)
+    const replicas = this.#reachableReplicas(space).map(({ node }) => node)
+    const [unconfirmed, uncompared] = [new Set(replicas), new Set(replicas)]
+    const listener = (event: MachineEvent): void => {
+      if (event.kind !== 'peer-report' || event.report.space !== space) return
+      const { kind, peer } = event.report
+      if (kind === 'compared') uncompared.delete(peer)
+      if (this.#hasStored(space, peer, dots)) unconfirmed.delete(peer)
+    }
+    const awaitAll = (pending: ReadonlySet<NodeId>): Promise<boolean> =>
+      this.#wait(
+        () => pending.size === 0,
+        Math.max(0, endMs - performance.now()),
+        undefined,
+        () => undefined,
+      )
+    this.#listeners.add(listener)
+    try {
+      this.#requestStored(space, [])
+      if (dots.length > 0) this.#requestStored(space, dots)
+      await awaitAll(unconfirmed)
+      if (space.deleted || rootText(space.tree.root) !== root) return
+      driver.step(() => machine.compare(space, this.#node.now()))
+      await awaitAll(uncompared)
+    } finally {
+      this.#listeners.delete(listener)
+    }
   }
 
   /** Returns the newest dot of each origin that some live member has not confirmed as stored. */
@@ -297,10 +423,72 @@ export class Fleet {
 
   /**
    * Resolves once the members have stored everything that this node has now, and this node has everything that the
-   * members had. Writes may continue meanwhile.
+   * members had. Writes may continue meanwhile. `selectSpaces` is called after the members have announced their current
+   * spaces, so that it can include spaces that this node did not have before.
    */
-  async synced(spaces: readonly Space[], options: ReachOptions = {}, among?: readonly ReplicaMember[]): Promise<void> {
-    const { peers = 'all', timeoutMs = reachTimeoutMs, signal } = options
+  async synced(selectSpaces: () => readonly Space[], options: ReachOptions = {}): Promise<void> {
+    const { timeoutMs = reachTimeoutMs, signal } = options
+    const peers = checkPeers(options.peers)
+    checkTimeout(timeoutMs)
+    const endMs = performance.now() + timeoutMs
+    const leftMs = (): number => Math.max(0, endMs - performance.now())
+    const explain = ({ nodes, shortfall }: Unconfirmed): SkeinError => {
+      const waitingFor = nodes.length === 0 ? [] : [`waiting for ${this.#describe(nodes)}`]
+      const tooFew = shortfall === 0 ? [] : [`too few live peers (${Number(peers) - shortfall} of ${peers})`]
+      const reason = [...tooFew, ...waitingFor].join('; ')
+      return new SkeinError('replication_timeout', `sync timed out after ${timeoutMs} ms: ${reason}`, { nodes })
+    }
+
+    // A node that has met no member since it started would find no one to wait for, unless it waits for its roster.
+    const { membership, replica } = this.#node.machine
+    const hasMembers =
+      membership.members().next().done !== true || (peers === 'all' && replica.frontier.roster.length > 0)
+    if (this.#node.hasSeeds && !hasMembers) await this.awaitFirstPeer(options)
+
+    const round = this.#rollCall.begin()
+    const silent = await this.#callRoll(round, peers, leftMs(), signal)
+    if (!isEmpty(silent)) throw explain(silent)
+
+    const replicasOf = (space: Space): readonly NodeId[] =>
+      peers === 'all' ? this.#possibleReplicas(space, round) : this.#reachableReplicas(space).map(({ node }) => node)
+    const lagging = await this.#exchange(selectSpaces(), replicasOf, peers, leftMs(), signal)
+    if (!isEmpty(lagging)) throw explain(lagging)
+  }
+
+  /** Waits until the members have answered a roll call. Returns those that had not when the timeout expired. */
+  async #callRoll(
+    round: number,
+    peers: Peers,
+    timeoutMs: number,
+    signal: AbortSignal | undefined,
+  ): Promise<Unconfirmed> {
+    const members = (): NodeId[] => (peers === 'all' ? this.#allMembers() : this.#reachableMembers())
+    const silent = (): Unconfirmed => unconfirmedOf(members(), peers, (node) => this.#rollCall.hasAnswered(node, round))
+    // A member without a link is only dialled at first. Ping it as soon as the link is up, after the current step.
+    const onLinkUp = (event: MachineEvent): void => {
+      if (event.kind !== 'peer' || event.state !== 'up') return
+      setImmediate(() => this.#closed || this.#rollCall.ping([event.node], round))
+    }
+    this.#listeners.add(onLinkUp)
+    try {
+      const ping = (): void => this.#rollCall.ping(members(), round)
+      return (await this.#wait(() => isEmpty(silent()), timeoutMs, signal, ping)) ? allConfirmed : silent()
+    } finally {
+      this.#listeners.delete(onLinkUp)
+    }
+  }
+
+  /**
+   * Waits until this node and the replicas of each space have each other's deltas. Returns the replicas that had not
+   * confirmed this when the timeout expired.
+   */
+  async #exchange(
+    spaces: readonly Space[],
+    replicasOf: (space: Space) => readonly NodeId[],
+    peers: Peers,
+    timeoutMs: number,
+    signal: AbortSignal | undefined,
+  ): Promise<Unconfirmed> {
     const { machine, driver } = this.#node
     const stages = spaces.map((space) => ({
       space,
@@ -308,6 +496,9 @@ export class Fleet {
       /** What members have reported as stored since this call began. */
       reported: new Map<string, ReadonlyVector>(),
     }))
+    // A report may cover only some origins, for example if it answers a request about specific dots. The reports of a
+    // member add up to its whole version vector once it has answered a ping that followed the request for that vector.
+    const round = this.#rollCall.begin()
     const bySpace = new Map(stages.map((stage) => [stage.space, stage]))
     const listener = (event: MachineEvent): void => {
       if (event.kind !== 'peer-report') return
@@ -323,47 +514,43 @@ export class Fleet {
       // so the vector alone does not prove that this node is in sync.
       return (
         theirs !== undefined &&
+        this.#rollCall.hasAnswered(node, round) &&
         !space.catchingUp &&
         countMissing(theirs, space.vector) === 0 &&
         this.#hasStored(space, node, dots)
       )
     }
-    const laggingNodes = (stage: (typeof stages)[number]): string[] => {
-      const replicas = among ?? this.#reachableReplicas(stage.space)
-      const late = replicas.filter(({ node }) => !isInSync(stage, node))
-      const enough = peers === 'all' || stage.space.deleted ? replicas.length : peers
-      if (replicas.length - late.length >= enough) return []
-      const nodes: string[] = late.map(({ node }) => node)
-      if (replicas.length < enough) nodes.push(`${enough - replicas.length} more replicas of ${stage.space.name}`)
-      return nodes
-    }
+    const lagging = (stage: (typeof stages)[number]): Unconfirmed =>
+      stage.space.deleted
+        ? allConfirmed
+        : unconfirmedOf(replicasOf(stage.space), peers, (node) => isInSync(stage, node))
     this.#listeners.add(listener)
     try {
       const isDone = await this.#wait(
-        incrementalEvery(stages, (stage) => laggingNodes(stage).length === 0),
+        incrementalEvery(stages, (stage) => isEmpty(lagging(stage))),
         timeoutMs,
         signal,
         () => {
+          const asked = new Set<NodeId>()
           for (const stage of stages) {
-            if (laggingNodes(stage).length === 0) continue
+            if (isEmpty(lagging(stage))) continue
             const { space, dots } = stage
             const replicas = this.#reachableReplicas(space)
             const open = dots.filter((dot) => replicas.some(({ node }) => !this.#hasStored(space, node, [dot])))
-            if (open.length > 0) driver.step(() => machine.requestStored(space, open, this.#node.now()))
+            // A bucket answers no pings, so its first report must be the complete one.
             driver.step(() => machine.requestStored(space, [], this.#node.now()))
+            if (open.length > 0) driver.step(() => machine.requestStored(space, open, this.#node.now()))
             driver.step(() => machine.compare(space, this.#node.now()))
+            for (const { node } of replicas) asked.add(node)
           }
+          this.#rollCall.ping([...asked], round)
         },
       )
-      if (isDone) return
-      const nodes = [...new Set(stages.flatMap(laggingNodes))]
-      throw new SkeinError(
-        'replication_timeout',
-        `sync timed out after ${timeoutMs} ms: waiting for ${nodes.join(', ')}`,
-        {
-          nodes,
-        },
-      )
+      const open = isDone ? [] : stages.map(lagging)
+      return {
+        nodes: [...new Set(open.flatMap(({ nodes }) => nodes))],
+        shortfall: Math.max(0, ...open.map(({ shortfall }) => shortfall)),
+      }
     } finally {
       this.#listeners.delete(listener)
     }
@@ -382,7 +569,8 @@ export class Fleet {
       if (event.kind === 'peer-report' && event.report.kind === 'compared') {
         const { space, peer, found: state } = event.report
         const members = comparisons.get(space)
-        // A member that was found equal stays so for this call. Later writes do not count.
+        // Once a member has been found equal, keep that result for the rest of this call, even if later writes make the
+        // replicas differ again.
         if (members?.get(peer) !== 'equal') members?.set(peer, state)
       } else if (event.kind === 'session') addUp(sums, event.report)
     }
@@ -480,6 +668,38 @@ export class Fleet {
     return this.#node.machine.replicaSets.withBuckets(space).sort((a, b) => (a.node < b.node ? -1 : 1))
   }
 
+  /** Returns the roster, the live members and the buckets. */
+  #allMembers(): NodeId[] {
+    if (this.#closed) throw new SkeinError('closed', 'the node is closed')
+    const { membership, replica, replicaSets } = this.#node.machine
+    const live = [...membership.members()].filter(isActive).map(({ node }) => node)
+    return [...new Set([...replica.frontier.roster, ...live, ...replicaSets.buckets.keys()])].sort()
+  }
+
+  /** Returns the buckets, and the live members that have a link to this node or can be dialled. */
+  #reachableMembers(): NodeId[] {
+    const { membership, links, replicaSets } = this.#node.machine
+    const reachable = [...membership.members()].filter(
+      (member) => isActive(member) && (member.address !== '' || links.peer(member.node) !== undefined),
+    )
+    return [...reachable.map(({ node }) => node), ...replicaSets.buckets.keys()].sort()
+  }
+
+  /**
+   * Returns all members, live or not, except those that are known not to replicate the space. That is known once a
+   * member has answered a roll call that began after this node had the space, and still does not list the space.
+   */
+  #possibleReplicas(space: Space, round: number = this.#rollCall.roundOf(space)): NodeId[] {
+    const { replica, replicaSets } = this.#node.machine
+    const awaited = new Set(replica.frontier.waitedFor(space.id))
+    return this.#allMembers().filter(
+      (node) =>
+        replicaSets.buckets.has(node) ||
+        (replicaSets.holds(space, node) ?? awaited.has(node)) ||
+        !this.#rollCall.hasAnswered(node, round),
+    )
+  }
+
   /** Returns the replicas that are reachable from here; none if the space was deleted. */
   #reachableReplicas(space: Space): readonly ReplicaMember[] {
     if (space.deleted) return []
@@ -501,8 +721,8 @@ export class Fleet {
    * has stored this node's current deltas. Then it waits until this node has every write that the members had made up
    * to that point.
    *
-   * Returns the members that prevented completion, so an empty list means success. Unlike `synced`, it requires all
-   * roster members: if any are absent, it returns them without waiting.
+   * Returns the members that prevented completion, so an empty list means success. Unlike `synced`, it does not wait
+   * for absent members, but returns them at once.
    */
   async barrier(space: Space, options: Pick<ReachOptions, 'timeoutMs' | 'signal'>): Promise<readonly string[]> {
     const { timeoutMs = reachTimeoutMs, signal } = options
@@ -518,22 +738,14 @@ export class Fleet {
     const dots = [...space.vector].map(([origin, seq]) => ({ origin, seq }))
     const unconfirmed = (): NodeId[] => members.filter((node) => !this.#hasStored(space, node, dots))
     const endMs = this.#node.now() + timeoutMs
-    // The order of the two waits matters. `synced` below fetches what each member reports having. Only a report sent
-    // after the member has confirmed the dots is certain to include all writes that it made before receiving them.
+    // The order of the two waits matters. First wait until every member has confirmed this node's deltas. Only then
+    // call `#exchange`, which fetches what each member reports having. An earlier report could omit writes that the member
+    // made before it received this node's deltas.
     const isStored = (): boolean => unconfirmed().length === 0
     if (!isStored() && !(await this.#wait(isStored, timeoutMs, signal, () => this.#requestStored(space, dots))))
       return unconfirmed()
-    try {
-      await this.synced(
-        [space],
-        { timeoutMs: Math.max(0, endMs - this.#node.now()), ...(signal && { signal }) },
-        present,
-      )
-      return []
-    } catch (error) {
-      if (!(error instanceof SkeinError) || error.code !== 'replication_timeout') throw error
-      return error.details['nodes'] as readonly string[]
-    }
+    const leftMs = Math.max(0, endMs - this.#node.now())
+    return (await this.#exchange([space], () => members, 'all', leftMs, signal)).nodes
   }
 
   #membersMissing(space: Space, dots: readonly Dot[]): NodeId[] {
@@ -546,8 +758,7 @@ export class Fleet {
 
   /**
    * Waits for the members to confirm that they have stored this node's current deltas, and returns those that have not:
-   * - `late`: members that did not confirm in time. Unlike in `reached`, this includes members that are down, unless
-   *   they left cleanly.
+   * - `late`: members that did not confirm in time. This includes members that are down, unless they left cleanly.
    * - `beyond`: live members that only other nodes can query, because neither this node nor the member can dial the
    *   other.
    */
@@ -581,7 +792,7 @@ export class Fleet {
     signal: AbortSignal | undefined,
     request: () => void,
   ): Promise<boolean> {
-    if (!(timeoutMs >= 0)) throw new SkeinError('invalid_argument', 'timeoutMs must be a non-negative number')
+    checkTimeout(timeoutMs)
     const abortError = (): SkeinError => new SkeinError('aborted', 'the wait was aborted', {}, signal?.reason)
     if (signal?.aborted === true) throw abortError()
     const { promise, resolve, reject } = Promise.withResolvers<boolean>()
@@ -611,6 +822,39 @@ export class Fleet {
       signal?.removeEventListener('abort', abort)
     }
   }
+}
+
+function checkTimeout(timeoutMs: number): void {
+  if (!(timeoutMs >= 0)) throw new SkeinError('invalid_argument', 'timeoutMs must be a non-negative number')
+}
+
+type Peers = NonNullable<ReachOptions['peers']>
+
+function checkPeers(peers: unknown = 'all'): Peers {
+  if (peers === 'all' || peers === 'alive' || (Number.isInteger(peers) && (peers as number) >= 0)) return peers as Peers
+  const message = `invalid peers ${JSON.stringify(peers)}: must be 'all', 'alive' or a non-negative integer`
+  throw new SkeinError('invalid_argument', message, { argument: 'peers' })
+}
+
+/** What keeps a wait from ending. */
+interface Unconfirmed {
+  /** The members that have not confirmed. */
+  readonly nodes: readonly NodeId[]
+  /** How many more members would be needed even if all of these confirmed. */
+  readonly shortfall: number
+}
+
+const allConfirmed: Unconfirmed = { nodes: [], shortfall: 0 }
+
+function unconfirmedOf(members: readonly NodeId[], peers: Peers, hasConfirmed: (node: NodeId) => boolean): Unconfirmed {
+  const required = typeof peers === 'number' ? peers : members.length
+  const nodes = members.filter((node) => !hasConfirmed(node))
+  if (members.length - nodes.length >= required) return allConfirmed
+  return { nodes, shortfall: Math.max(0, required - members.length) }
+}
+
+function isEmpty({ nodes, shortfall }: Unconfirmed): boolean {
+  return nodes.length === 0 && shortfall === 0
 }
 
 /**

@@ -25,7 +25,8 @@ export async function rewindNode(
     } catch (error) {
       if (!(error instanceof SkeinError) || error.code !== 'history_pruned') throw error
       node.omittedSpaces.set(space.name, error)
-      // The other spaces can still be served without this one.
+      // The space's log does not reach back to `atMs`, so the space is omitted. Fail only if that is true of every
+      // space.
       if (node.omittedSpaces.size === spaces.length) throw error
       node.replica.deleteSpace(space.name, false)
     }

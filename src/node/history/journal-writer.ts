@@ -96,7 +96,7 @@ export class JournalWriter implements NodeHooks {
     if (lastMs === undefined || startMs - lastMs < minBackfillMs) return
     // Backfilling needs the changes that peers made during the downtime. Wait at most a minute for an unreachable
     // member.
-    await this.#node.synced({ timeoutMs: minuteMs }).catch(ignoreSkeinError)
+    await this.#node.synced({ peers: 'alive', timeoutMs: minuteMs }).catch(ignoreSkeinError)
     await this.#backfill(lastMs, startMs).catch(ignoreSkeinError)
   }
 
@@ -159,11 +159,12 @@ export class JournalWriter implements NodeHooks {
       if (space === undefined) return
       const name: JournalName = ['agent', space, agent]
       const isKnown = journal.get(...name) === node
-      // Record only arrivals and departures. An agent changes its value often, and may be present at several nodes.
+      // Record only when an agent arrives at or leaves a node. Changes of its presence value are too frequent to
+      // record.
       if (isKnown === (value !== undefined)) return
       if (value !== undefined) journal.set(name, node)
-      // The agent has disappeared, possibly because its node has failed, so record the time. If the node turns out to
-      // be up, the next `#sample` removes this record.
+      // Record the time at which the agent disappeared, in case the cause is a failure of its node. If the node turns
+      // out to be up, the next `#sample` removes this record.
       else journal.set(name, `${node}@${nowMs}`)
     } else return
     this.#writeSoon()

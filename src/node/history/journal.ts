@@ -266,7 +266,8 @@ class JournalReader {
   #add(name: string, at: number, value: Value): void {
     const past = this.#past.get(name) ?? []
     this.#past.set(name, past)
-    // Before the start of the interval, only a name's last value matters.
+    // Discard the name's earlier values until the requested interval begins. Only the last value before the interval is
+    // needed.
     if (at <= this.#fromMs) past.length = 0
     if (JSON.stringify(past.at(-1)?.[1] ?? null) !== JSON.stringify(value))
       past.push([Math.max(at, this.#fromMs), value])

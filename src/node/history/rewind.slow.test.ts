@@ -135,7 +135,7 @@ test('a value that one side of a partition removed does not reappear because the
   await write([stores[1]], (space) => space.record('r').set({ removed: 2 }))
   const node = await open(stores[0])
   const other = await open(stores[1])
-  await other.synced()
+  await other.synced({ peers: 'alive' })
   expect(node.space('s').record('r').get().value).toEqual({ kept: 1, removed: 2 })
   for (const each of [node, other]) {
     await using then = await each.asOf(removedMs - 10_000, 'test')

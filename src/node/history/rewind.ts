@@ -20,9 +20,9 @@ import type { Space } from '../../replica/space.ts'
 import { LogMergeReader } from '../watch/log-replay.ts'
 
 /**
- * Limits on how far back `localSeqOfUnseen` searches the log to find out which changes a writer had seen. They matter
- * only after a partition that exceeds them: the point-in-time result may then show a value that had already been
- * removed. Untuned: the time limit covers one night, and searching this many deltas takes a few milliseconds.
+ * Limits on how far back `localSeqOfUnseen` searches the log to find out which changes a writer had seen. If a
+ * partition lasted longer than these limits cover, a point-in-time read may show a value that had already been removed.
+ * Untuned: the time limit covers one night, and searching this many deltas takes a few milliseconds.
  */
 const maxPartitionMs = 12 * 3_600_000
 const maxSearchedDeltas = 1_000
@@ -138,8 +138,8 @@ function localSeqOfUnseen(space: Space, view: SpaceView, atMs: number): number {
         localSeq = Math.min(localSeq, other.log.entryOrRemainder(seen.seq + 1)?.localSeq ?? 1)
       }
     }
-    // The search reached the start of this origin's log, and no causal context mentioned the origins that remain in
-    // `others`. This origin may therefore have seen none of their changes.
+    // The search reached the start of this origin's log without finding any sign that it had seen the origins left in
+    // `others`. Assume that it saw none of their changes, and replay those from as far back as `maxPartitionMs` allows.
     if (seq === 0)
       for (const other of others.values())
         localSeq = Math.min(localSeq, localSeqAfter(other.log, atMs - maxPartitionMs))
@@ -184,12 +184,12 @@ function valuesOf({ origin, seq }: Dot, body: Uint8Array | undefined): ReadonlyM
 }
 
 /**
- * Returns the time from which a pruned log has every delta of its origin. Returns 0 if the origin wrote nothing after
- * `atMs`, because rewinding to `atMs` then has none of its deltas to undo.
+ * Returns the earliest time from which this origin's pruned log is complete. Returns 0 if the origin wrote nothing
+ * after `atMs`, because a rewind to `atMs` then needs none of its deltas.
  */
 export function completeSince(log: OriginLog, atMs: number): number {
   const lastMs = timeToMs(log.time)
-  // Pruned deltas are no newer than the log's last delta.
+  // If even the origin's last delta predates `atMs`, so do all the pruned ones, and none of them has to be undone.
   if (lastMs <= atMs) return 0
   const first = log.entryOrRemainder(log.floor)
   return first === undefined ? lastMs : timeToMs(decodeDelta(log.origin, log.floor, first.body).time)
@@ -235,8 +235,8 @@ class EntryAsOf {
   }
 
   /**
-   * Restores the values that were superseded after `atMs`. This is needed if only part of the log was replayed, because
-   * the writes of those values may precede that part. `find` reads a value from the log.
+   * Restores the values that were overwritten or removed after `atMs`, reading each from the log with `find`. This is
+   * needed after a partial replay of the log, which may have started after those values were written.
    */
   recall(find: (ref: ValueRef) => Sibling | undefined): void {
     for (const ref of this.#supersededLater) if (!this.#gone.has(nameOf(ref))) this.#add(ref.name, find(ref))

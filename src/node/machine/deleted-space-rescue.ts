@@ -19,8 +19,8 @@ import type { Input, Output } from './input-output.ts'
 /** The scan id used by the rescue. Expiry uses 0, and anti-entropy numbers its scans from 1. */
 export const rescueScan = -1
 /**
- * How long a node waits before it rescues values from a deleted space, if it wrote none of them itself. The delay lets
- * the nodes that wrote the values go first, so that not every replica stores a copy. Untuned.
+ * How long a node waits before it rescues values from a deleted space, if it wrote none of those values itself. The
+ * nodes that wrote them go first, so that not every replica stores its own copy. Untuned.
  */
 const graceMs = 2_000
 const retryMs = 5_000
@@ -86,7 +86,9 @@ export class DeletedSpaceRescue {
     return none
   }
 
-  /** The number of the store batch that must be written for all changes so far to be stored. */
+  /**
+   * The number of the store batch that contains the latest change. Once it is written, all changes so far are stored.
+   */
   get #lastBatch(): number {
     return this.#replica.batch - (this.#replica.dirty ? 0 : 1)
   }

@@ -19,9 +19,9 @@ const pullBytes = 65_536
  */
 const maxUndrainedPullBytes = limits.linkQueueBytes / 8
 /**
- * The number of deltas that a peer receives in the full encoding after it has pulled a delta. The compact encoding
- * requires the peer to know the origins that a delta refers to, and a pull suggests that the peer does not know them
- * yet. Untuned.
+ * After a peer has pulled a delta, this many further deltas are sent to it in the full encoding. The compact encoding
+ * can be decoded only by a peer that knows all the origins in a delta, and a pull suggests that the peer does not know
+ * them yet. Untuned.
  */
 const fullDeltasAfterPull = 16
 

@@ -88,8 +88,9 @@ export class BudgetRights {
   }
 
   /**
-   * Called when a peer that replicates these spaces becomes available. This node gave its rights away when it last
-   * stopped, so it now requests a share of each budget that it has not used since.
+   * Called when a peer that replicates these spaces becomes available. Requests a share of the escrow rights in each
+   * budget that this node has not used since it started. The node has no rights in those budgets, because it gave them
+   * away when it last stopped.
    */
   peerAnnounced(spaces: ReadonlySet<SpaceId>): void {
     for (const { space, key, isUnused } of this.#own.values()) {
@@ -106,8 +107,8 @@ export class BudgetRights {
         continue
       }
       if (own.endsMs > this.#replica.wall.now(wallMs)) continue
-      // Unschedule the budget before the refund. If the refund throws because of corrupt rows, `endsMs` stays Infinity,
-      // and the refund is not retried until the next write to the budget.
+      // Clear the budget's refund time before attempting the refund. If the refund throws because of corrupt rows, it
+      // is then not retried until the next write to the budget.
       own.endsMs = Infinity
       own.endsMs = refundExpired(this.#replica, own.space, own.key, wallMs)
     }

@@ -44,8 +44,8 @@ interface ExpiryScan {
 export class Expiry {
   readonly #host: ExpiryHost
   /**
-   * The time of the last scan. Like all expiry times, it is read from the clock that is corrected against the peers'
-   * clocks, so it stays valid when the host's wall clock is stepped.
+   * The time of the last scan. Like all expiry times, it comes from the replica's clock, which is corrected against the
+   * peers' clocks. It therefore stays valid if the host's wall clock jumps.
    */
   #lastScanMs = -Infinity
   #scan: ExpiryScan | undefined
@@ -83,8 +83,8 @@ export class Expiry {
       replica.shared.nextExpiry = Math.max(next, Math.min(this.#lastScanMs, correctedMs) + gatherMs)
       return undefined
     }
-    // The scan may miss values that are written from now on. `newestMs` tracks the earliest expiry time among such
-    // values, starting from this reset, and `#end` uses it to schedule the next scan.
+    // Reset `newestMs`, which then tracks the earliest expiry time among the values written from now on. This scan may
+    // miss those values, so `#end` uses `newestMs` to schedule the next scan.
     space.expiries.newestMs = Infinity
     return { space, batch: replica.dirty ? replica.batch : replica.batch - 1, isScanning: false, nextMs: Infinity }
   }

@@ -94,7 +94,10 @@ export type Input =
   | { readonly kind: 'presence'; readonly update: PresenceInput & { readonly kind: 'set' } }
   /** A new epoch of sixteen random hexadecimal digits, in response to the `renew` output. */
   | { readonly kind: 'epoch'; readonly epoch: string }
-  /** The event loop was late by this much, so timeouts may be this node's own fault. */
+  /**
+   * The event loop was blocked for this long. A timeout during that time may be caused by this node rather than by a
+   * peer.
+   */
   | { readonly kind: 'lag'; readonly lagMs: number }
   /** A node was discovered by other means than membership, such as on the local network. */
   | { readonly kind: 'discovered'; readonly node: NodeId; readonly address: string }
@@ -140,6 +143,8 @@ export type MachineEvent =
   | { readonly kind: 'session'; readonly report: SessionReport }
   /** A peer reported what it has stored, or how its replica of a space compares with this node's. */
   | { readonly kind: 'peer-report'; readonly report: Exclude<AntiEntropyReport, SessionReport> }
+  /** A member answered `Machine.ping`. */
+  | { readonly kind: 'pong'; readonly node: NodeId; readonly seq: number }
   /** Deltas were dropped because the deltas they depend on never arrived. */
   | { readonly kind: 'dropped'; readonly space: string; readonly dots: readonly Dot[] }
   /**
@@ -147,7 +152,9 @@ export type MachineEvent =
    * the deltas. Those members will catch up by snapshot transfer.
    */
   | { readonly kind: 'pruned'; readonly aboveFrontier: number; readonly blockers: readonly Blocker[] }
-  /** A deleted space was searched for concurrent writes, and its rows may be removed now. */
+  /**
+   * A deleted space has been searched for writes that were concurrent with its deletion. Its rows may now be removed.
+   */
   | { readonly kind: 'rescued'; readonly space: string }
   /** A conflict was recorded, gained a branch, or was closed. */
   | { readonly kind: 'conflict'; readonly event: ConflictEvent }
@@ -158,3 +165,6 @@ export type MachineEvent =
   | { readonly kind: 'arbiter'; readonly from: NodeId; readonly frame: ArbiterRequestFrame | ArbiterResponseFrame }
   | { readonly kind: 'failed'; readonly code: string; readonly reason: string }
   | { readonly kind: 'rejected'; readonly code: string; readonly reason: string }
+
+/** Pings with this sequence number or a higher one come from `Machine.ping`. SWIM numbers its own pings from 1. */
+export const firstRollCallSeq: number = 2 ** 31

@@ -42,8 +42,8 @@ export interface Peer {
   readonly node: NodeId
   readonly epoch: string
   /**
-   * The epoch that the peer had on an earlier link, if a link with the current epoch replaced that link. Used to detect
-   * two running copies of one node.
+   * If this link replaced an earlier link to the same node, the epoch that the node had on the earlier link. It is used
+   * to detect two running copies of one node.
    */
   readonly replacedEpoch: string | undefined
   readonly address: string
@@ -55,8 +55,8 @@ export interface Peer {
   readonly skewMs: number
   readonly minor: number
   /**
-   * The number of further deltas to send without the compact encoding. It is set when the peer pulls a delta, since the
-   * peer may then not know all origins.
+   * How many more deltas to send to this peer in the full encoding instead of the compact one. The count is set when
+   * the peer pulls a delta, which suggests that it does not know all the origins that the compact encoding refers to.
    */
   pendingFullDeltas: number
   /** The spaces that the peer replicates; undefined until its first announcement. */
@@ -65,6 +65,8 @@ export interface Peer {
   unreplicatedSpaces: ReadonlySet<string>
   readonly queue: PeerQueue
   usedMs: number
+  /** The round-trip time of the last membership probe that the peer acked directly. */
+  roundTripMs?: number
 }
 
 interface LinksConfig extends Pick<MachineConfig, 'fleet' | 'address' | 'join' | 'random'> {
@@ -97,8 +99,8 @@ interface Target {
   readonly address: string
   node: NodeId | undefined
   /**
-   * Whether this is a join address. This node keeps a link open to every join address, and to every address with a
-   * `neighbour`. It dials any other address only once, to deliver the frames in `waiting`.
+   * Whether this is a join address. This node keeps a link open to every join address and to every broadcast neighbour
+   * (`neighbour`). Any other address is dialled only once, to deliver the frames in `waiting`.
    */
   join: boolean
   neighbour: NodeId | undefined
@@ -130,8 +132,9 @@ const idleMs = 20_000
  */
 const maxWaiting = 16
 /**
- * Two nodes that run from copies of one data directory have the same id, so each one's link replaces the other's. To
- * limit the flapping, the replaced copy is rejected for this long. Untuned: longer than a redial takes.
+ * Two processes that run from copies of one data directory have the same node id, so their links keep replacing each
+ * other. To limit the flapping, this node rejects the replaced process for this long. Untuned: longer than a redial
+ * takes.
  */
 const cloneHoldMs = 10_000
 /**
@@ -396,9 +399,9 @@ export class Links {
   }
 
   /**
-   * Detects two running copies of one node. `other` is the current link to the node. If `other` recently replaced a
-   * link with the epoch of this hello, the supposedly restarted process is still running, and the result is a
-   * rejection.
+   * Returns a rejection if this hello comes from a second running copy of a node. `other` is the current link to that
+   * node. If `other` recently replaced a link that had this hello's epoch, the replacement looked like a restart. This
+   * hello shows that the old process is in fact still running.
    */
   #rejectClone(other: Peer | undefined, { epoch }: Hello, nowMs: number): readonly [string, string] | undefined {
     if (other === undefined || other.replacedEpoch !== epoch) return undefined

@@ -20,6 +20,7 @@ import {
   decodeMemberMeta,
   decodeRelease,
   encodeMemberMeta,
+  isActive,
   isReleaseTooOld,
   versionNumber,
   type Member,
@@ -36,11 +37,12 @@ import type {
   NodeId,
   RightsRequest,
   Spaces,
+  StoredRequest,
 } from '../../wire/frame-types.ts'
 import { Expiry, expiryScan } from './expiry.ts'
 import { DeltaSender } from './delta-sender.ts'
 import { FreshDelta } from './push-frames.ts'
-import type { Input, MachineEvent, Output, MachineConfig } from './input-output.ts'
+import { firstRollCallSeq, type Input, type MachineEvent, type Output, type MachineConfig } from './input-output.ts'
 import { UnpersistedDeltas } from './unpersisted-deltas.ts'
 import { Links, type LinkId, type Peer } from './links.ts'
 import { BudgetRights } from './escrow-transfer-scheduler.ts'
@@ -86,9 +88,9 @@ export class Machine {
   #checks = 0
   #isHalted = false
   /**
-   * Whether the replica has changed since anti-entropy was last told of a change. Anti-entropy is told only after this
-   * step's timers have run. Telling it earlier would postpone its end-of-burst timer, even if that timer is already
-   * due.
+   * Whether the replica has changed since anti-entropy was last notified. The notification is delayed until this step's
+   * timers have run. Each notification postpones anti-entropy's timer for the end of a burst of writes, and a timer
+   * that is already due must fire first.
    */
   #hasChanged = false
 
@@ -288,8 +290,28 @@ export class Machine {
     return this.#finishStep(this.#monotonic(wallMs))
   }
 
-  /** Sends an arbiter request or response, on a best-effort basis. */
-  sendToMember(node: NodeId, frame: ArbiterRequestFrame | ArbiterResponseFrame, wallMs: number): readonly Output[] {
+  /**
+   * Pings the linked members among `nodes`, and dials the other live ones. Each ack is reported as a `pong` event. `seq`
+   * must be at least `firstRollCallSeq`.
+   */
+  ping(nodes: readonly NodeId[], seq: number, wallMs: number): readonly Output[] {
+    const nowMs = this.#monotonic(wallMs)
+    this.#announce(nowMs)
+    for (const node of nodes) {
+      const member = this.membership.member(node)
+      if (member === undefined || !isActive(member)) continue
+      if (this.#links.peer(node) === undefined) this.#links.connect(node, member.address)
+      else this.#links.send(node, { kind: 'ping', seq, updates: [] })
+    }
+    return this.#finishStep(nowMs)
+  }
+
+  /** Sends a request or response to one member, on a best-effort basis. */
+  sendToMember(
+    node: NodeId,
+    frame: ArbiterRequestFrame | ArbiterResponseFrame | StoredRequest,
+    wallMs: number,
+  ): readonly Output[] {
     this.#links.send(node, frame, this.membership.member(node)?.address)
     return this.#finishStep(this.#monotonic(wallMs))
   }
@@ -437,7 +459,12 @@ export class Machine {
       case 'deletion':
         return this.announcements.deleted(from, frame, this.#wall(nowMs))
       case 'ping':
+        // The sender of a roll call relies on receiving this node's new spaces before the ack.
+        if (frame.seq >= firstRollCallSeq) this.#announce(nowMs)
+        return this.#stepMembership({ kind: 'message', from, frame }, nowMs)
       case 'ack':
+        if (frame.seq >= firstRollCallSeq) this.#event({ kind: 'pong', node: from, seq: frame.seq })
+        return this.#stepMembership({ kind: 'message', from, frame }, nowMs)
       case 'ping-request':
       case 'nack':
         return this.#stepMembership({ kind: 'message', from, frame }, nowMs)
@@ -467,9 +494,9 @@ export class Machine {
   }
 
   /**
-   * Handles a membership frame, and rejects the peer if its release is too old. The peer's hello cannot reveal that,
-   * because 0.2 and 0.3 have the same protocol version. The release first appears in the peer's membership update about
-   * itself, which follows the hello.
+   * Handles a membership frame, and rejects the peer if its release is too old. This check cannot be made on the peer's
+   * hello, because releases 0.2 and 0.3 have the same protocol version. The release is first stated in the peer's
+   * membership update about itself, which follows the hello.
    */
   #onMembers(peer: Peer, frame: Members, nowMs: number): void {
     const own = frame.members.find(({ node }) => node === peer.node)
@@ -495,7 +522,7 @@ export class Machine {
           if (member.state === 'dead' || member.state === 'left') {
             this.#rings.delete(member.node)
             this.#stepPresence({ kind: 'departed', node: member.node }, nowMs)
-            // The member is dead: it will not read the messages that are queued on its link.
+            // Close the link to a dead member, because it will never read the messages that are queued on the link.
             const peer = this.#links.peer(member.node)
             if (peer !== undefined && member.state === 'dead') this.#links.drop(peer.link, nowMs)
           }
@@ -507,14 +534,17 @@ export class Machine {
           break
         case 'forgotten':
           this.#rings.delete(output.node)
-          // Log pruning waits for absent roster members, and needs their last known version vectors. The vector of any
-          // other member can be forgotten.
+          // Forget the member's version vector unless it is on the roster. Log pruning waits for absent roster members,
+          // so it needs their last known vectors.
           if (!this.replica.frontier.roster.includes(output.node)) this.replica.frontier.forget(output.node)
           this.#stepPresence({ kind: 'departed', node: output.node }, nowMs)
           break
-        case 'probed':
+        case 'probed': {
+          const peer = this.#links.peer(output.node)
+          if (peer !== undefined) peer.roundTripMs = output.tookMs
           this.#config.metrics?.probed?.(output.node, output.tookMs)
           break
+        }
       }
     }
     if (changed) this.#stepBroadcast({ kind: 'roster' }, nowMs)
@@ -529,7 +559,7 @@ export class Machine {
     const peer = this.#links.peer(node)
     if (peer !== undefined && peer.spaces === undefined) return
     const dialable = address !== '' || this.#config.address !== ''
-    // The spaces that a peer reported are remembered after its link ends.
+    // If there is no link to the member at present, keep the list of spaces that it last announced.
     this.#rings.set({
       node,
       zone: decodeMemberMeta(zone).zone,

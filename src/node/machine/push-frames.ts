@@ -10,9 +10,9 @@ import type { Deltas, OriginId, Run, SpaceId } from '../../wire/frame-types.ts'
  */
 const minCompactDots = 4
 /**
- * The minimum number of context dots for which an origin's first delta uses the compact encoding. It is higher than
- * `minCompactDots`, because the context of a first delta lists all other writers. If those writers have also just
- * started, the receiver may not know them yet, and could not decode the compact encoding. Untuned.
+ * Like `minCompactDots`, but for an origin's first delta. The threshold is higher because a first delta's context lists
+ * all other writers. Those writers may also have just started, and a receiver that does not know them yet cannot decode
+ * the compact encoding. Untuned.
  */
 const minCompactDotsFirst = 64
 
@@ -60,7 +60,8 @@ export class FreshDelta {
     const { space, delta, body } = this.#applied
     const { seq, context } = delta
     if (context.length < (seq === 1 ? minCompactDotsFirst : minCompactDots)) return this.frame
-    // If a new origin has appeared recently, peers may not know it yet and could not decode the compact encoding.
+    // Use the full encoding if a new origin has appeared recently. A peer that does not know the origin yet could not
+    // decode the compact encoding.
     if (!space.history.ranks.isUnchanged() && seq > 1) return this.frame
     const compactBody = encodeCompactDelta(delta, body, space.history.ranks)
     return compactBody === undefined ? this.frame : this.#frame(compactBody)

@@ -37,7 +37,10 @@ import type {
   Spaces,
 } from '../../wire/frame-types.ts'
 
-/** Rules are declared for the name of a space, so they also apply to its next generation. */
+/**
+ * How system entries are treated when a space's content moves to its next generation. The rules move with it, because
+ * they are declared for the name of the space.
+ */
 const systemKeysMoved: SystemKeys = { moved: [rulesKey], pinningPrefix: rescuedPrefix }
 
 /**
@@ -82,11 +85,11 @@ export class SpaceAnnouncements {
   /** For each space that an application created on this node: when, and the roster at that time. */
   readonly #created = new WeakMap<Space, { readonly atMs: number; readonly roster: readonly NodeId[] }>()
   /**
-   * Spaces that this node has dropped on a peer's report, but for which it has not yet received the `deletion` frame.
-   * This happens to spaces that no other node shared.
+   * The spaces that this node has deleted on a peer's report, but for which the peer's `deletion` frame has not arrived
+   * yet. A space is deleted this early only if no other node shared it.
    *
-   * The frame carries the version vector that the deleting node had seen. This node does not pass the deletion on until
-   * it has that vector, because other replicas need it to keep their concurrent writes.
+   * This node does not forward the deletion until the frame arrives. The frame carries the deleting node's version
+   * vector, which other replicas need in order to rescue their concurrent writes.
    */
   readonly #awaitingDeletion = new Set<SpaceId>()
   /**
@@ -118,8 +121,8 @@ export class SpaceAnnouncements {
 
   /**
    * Returns the frames that tell a peer which of its announced spaces have been deleted. The reply to the peer's first
-   * announcement also includes tombstones. `initialFrames` carries only the most recent tombstones, which may not
-   * suffice for a peer that was absent for long.
+   * announcement also includes tombstones. `initialFrames` has sent only the most recent tombstones, and a peer that
+   * was absent for a long time may need older ones.
    */
   deletionsAmong({ spaces }: Spaces, isFirst: boolean): readonly Frame[] {
     const { tombstones: ended, storedBatch } = this.#config.replica
@@ -132,8 +135,8 @@ export class SpaceAnnouncements {
   /** The frames for all peers, if a space was added or removed. */
   step(nowMs: number): readonly Frame[] {
     const { spacesVersion, storedBatch } = this.#config.replica
-    // A deletion is announced only once it is stored. Otherwise a crash could undo it locally, and repeating the
-    // deletion would then delete a newer generation of the space.
+    // Announce a deletion only after it is stored. If it were announced earlier, a crash could undo it on this node
+    // while peers create the space's next generation. Repeating the deletion would then delete that new generation.
     if (this.#announced === spacesVersion || storedBatch < this.#deletionBatch) return none
     this.#announced = spacesVersion
     const { spaces, frontier, origin } = this.#config.replica
@@ -168,9 +171,9 @@ export class SpaceAnnouncements {
       else if (local !== undefined && generation > local.generation && !isShared(local, node)) {
         if (migrateToGeneration(replica, local, generation, systemKeysMoved, nowMs)) return
         replica.beginAfter(name, generation - 1)
-        // Report the differing generations as a name collision. If the peer's protocol version has `deletion` frames,
-        // wait first: such a frame may still arrive and remove the space, either from this peer or via the node that
-        // created the space.
+        // The peer has a different generation of this space, so report a name collision. If the peer's protocol version
+        // supports `deletion` frames, delay the report, because such a frame may still arrive and remove the local
+        // space.
         this.#noteDifference(local, node, generation, nowMs, peer.minor >= deletionMinor ? followMs : 0)
       } else {
         this.#collisions.delete(`${node} ${name}`)
@@ -204,8 +207,8 @@ export class SpaceAnnouncements {
     const { replica } = this.#config
     const failures = this.#forEachSpace(spaces, peer, ({ name, generation }) => {
       const local = replica.find(name)
-      // Record the deleted generation even if the local space is kept. If the local space is later deleted and
-      // recreated, it then gets a generation that no node considers deleted.
+      // Record the deleted generation even if the local space is kept. If the space is recreated here later, its
+      // generation must be higher than every generation that any node considers deleted.
       replica.beginAfter(name, generation)
       if (local === undefined || local.generation > generation || awaitsDeletion(local, peer)) return
       if (isShared(local, node)) replica.deleteSpace(name, false)
@@ -234,8 +237,9 @@ export class SpaceAnnouncements {
       }
       replica.beginAfter(name, next - 1)
       replica.deleteSpace(name, false, vector)
-      // If this node has writes that the deleting node had not seen, start a new epoch. Those writes may be restored
-      // later, and list items and counter cells are addressed by origin, so new writes must not reuse their origin.
+      // Start a new epoch if this node has writes that the deleting node had not seen. Those writes may later be
+      // restored into the next generation of the space. List items and counter cells are addressed by origin, so new
+      // writes under the same origin could collide with them.
       if ((space.vector.get(replica.origin) ?? 0) > (vector?.get(replica.origin) ?? 0) && isKnown) replica.renewSoon()
       if (isHeld) replica.openGeneration(name, next)?.addReplica(node, false)
     })
@@ -243,10 +247,10 @@ export class SpaceAnnouncements {
   }
 
   /**
-   * Reports whether a deletion by the peer `node` applies to a local space that the peer never replicated. It applies
-   * if this node created the space recently, while the peer was already on its roster, because both nodes then used the
-   * same name during a partition. It does not apply to an older space, because a single returning member must not wipe
-   * what the fleet has long been using.
+   * Reports whether this node created the space recently, at a time when the peer `node` was already on its roster. If
+   * so, the two nodes are assumed to have created the same name during a partition, and the peer's deletion applies to
+   * the local space too. An older space is never deleted in this way, so that one returning member cannot wipe a space
+   * that the fleet has long been using.
    */
   #wasCreatedConcurrently(space: Space, node: NodeId, nowMs: number): boolean {
     const created = this.#created.get(space)
@@ -281,9 +285,9 @@ export class SpaceAnnouncements {
   }
 
   /**
-   * Calls `follow` for each reported space that this node has or wants to replicate. Continues after errors, and
-   * returns them by space name. Pass `peer` if the report is a space list or a tombstone, which the peer may follow up
-   * with a `deletion` frame. Pass undefined for the `deletion` frame itself.
+   * Calls `follow` for each reported space that this node has or wants to replicate. An error does not stop the loop;
+   * the errors are returned by space name. `peer` is the sender of a space list or of tombstones, which may still be
+   * followed by a `deletion` frame. It is undefined when the report is the `deletion` frame itself.
    */
   #forEachSpace(
     reported: readonly Generation[],

@@ -38,7 +38,8 @@ export class UnpersistedDeltas {
       const { event, needsDisk } = this.#pending[at] as UnpersistedDelta
       const { space, delta } = event
       const log = space.logs.get(delta.origin)
-      // The space was deleted, or the origin was rolled back past this delta, so it is never sent.
+      // Drop the delta without sending it if its space was deleted, or if its origin's log was rolled back to before
+      // it.
       const isDropped = space.deleted || (log?.seq ?? 0) < delta.seq
       if (!isDropped && ((needsDisk ? log?.durableSeq : log?.storedSeq) ?? 0) < delta.seq) break
       if (needsDisk) this.#needDisk--

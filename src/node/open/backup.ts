@@ -159,7 +159,8 @@ async function* readBackup(
     const chain = new Uint32Array(4)
     let count = 0
     for (let at = backupHeader.length; at < last;) {
-      // Read more than one chunk's worth, because a chunk ends on a record boundary.
+      // Read up to twice the chunk size. A chunk ends on a record boundary, so it is usually somewhat larger than
+      // `chunkBytes`.
       let bytes = await read(handle, at, Math.min(2 * chunkBytes, last - at))
       const rows: (readonly [Uint8Array, Uint8Array])[] = []
       let length = 0

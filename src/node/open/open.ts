@@ -18,6 +18,7 @@ import { isLoopback } from '../../base/loopback.ts'
 import { parseFleetKeys } from '../security/fleet-key.ts'
 import { ephemeralIdentity, openIdentity } from '../security/identity.ts'
 import { checkName } from '../../crdt/handles/write-settings.ts'
+import { libp2pInstallCommand } from './libp2p-install-command.ts'
 import { ownVersion } from '../package-version.ts'
 import { endpointsOf, type ConflictEndpointOptions } from '../conflicts/endpoint-options.ts'
 import type { NodePlugin } from '../plugin.ts'
@@ -32,8 +33,8 @@ import type { Arbiter } from '../arbiter/arbiter-interface.ts'
 import { openExternalArbiter, parseArbiterUrl } from '../arbiter/url.ts'
 import { storageArbiter } from '../arbiter/object-store-arbiter.ts'
 import { bucketAt, parseBucketUrl, storageAt, type Variables } from '../../object-store/url.ts'
-import { openBucketTransport } from '../../transport/bucket/transport.ts'
 import type { BucketStoreOptions } from '../../transport/bucket/request-executor.ts'
+import type { BucketTransport, BucketTransportOptions } from '../../transport/bucket/transport.ts'
 import type { WsTls } from '../../transport/ws.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
 
@@ -89,7 +90,7 @@ export interface OpenOptions {
   /** Nodes to contact first. This node learns of the other members from them, and remembers their addresses. */
   readonly join?: string | readonly string[]
   /**
-   * Waits until this node and the other members have each other's changes, as `node.synced()` does, for this many
+   * Waits until this node and the live members have each other's changes, for this many
    * milliseconds, or 10 s if `true`. On timeout, `openNode` closes the node and rejects with `replication_timeout`.
    * Requires `join` or `bucket`.
    */
@@ -239,7 +240,7 @@ export async function openNode(options: OpenOptions): Promise<SkeinNode> {
     return node
   }
   try {
-    await node.synced(synced === true ? {} : { timeoutMs: synced })
+    await node.synced({ peers: 'alive', ...(synced !== true && { timeoutMs: synced }) })
     return node
   } catch (error) {
     await node.close()
@@ -249,8 +250,8 @@ export async function openNode(options: OpenOptions): Promise<SkeinNode> {
 
 /**
  * `warnIfIsolated` waits for this interval twice before it warns, which gives nodes that start together time to find
- * each other. With two timers, a process that is suspended during the first can still connect during the second.
- * Untuned.
+ * each other. It uses two timers rather than one long one, so that a process that is suspended during the first wait
+ * still has the second wait to connect. Untuned.
  */
 const isolationCheckMs = 1_000
 
@@ -285,7 +286,7 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
     cacheBytes = 32 * 1024 * 1024,
   } = options
   if ((named === undefined) === !memory) throw invalid('exactly one of dir and memory: true must be set')
-  // The application may change its working directory while the node is open.
+  // Resolve the path now, because the application may change its working directory while the node is open.
   const dir = named && resolve(named)
   if (agent !== undefined) checkName(agent, 'agent name', limits.agentBytes)
   const { durability = memory ? 'memory' : 'disk' } = options
@@ -354,8 +355,8 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
 }
 
 /**
- * How long `resumeInheritedOrigin` waits to download the deltas of the earlier node whose id this node has inherited.
- * It is long enough to receive a gigabyte. Untuned.
+ * A node that syncs only through a bucket may take over the id of an earlier node. This is how long it then waits to
+ * download that node's deltas; see `resumeInheritedOrigin`. Untuned: long enough to receive a gigabyte.
  */
 const historyMs = 60_000
 
@@ -365,7 +366,7 @@ const historyMs = 60_000
  * received all deltas written under it.
  */
 async function resumeInheritedOrigin(node: SkeinNode, name: string): Promise<void> {
-  const isSynced = await node.synced({ timeoutMs: historyMs }).then(
+  const isSynced = await node.synced({ peers: 'alive', timeoutMs: historyMs }).then(
     () => true,
     () => false,
   )
@@ -388,8 +389,8 @@ async function openDataDir(dir: string, onCorruption: 'fail' | 'quarantine', has
   writeOwner(dir, { pid: process.pid, since: new Date().toISOString(), isOpening: true })
   const close = store.close.bind(store)
   store.close = () => {
-    // Remove the owner file before closing the store releases the directory lock. After that, another process may have
-    // written its own owner file.
+    // Remove the owner file first, while this process still holds the directory lock. Closing the store releases the
+    // lock, and another process may then write its own owner file.
     removeOwner(dir)
     return close()
   }
@@ -482,9 +483,9 @@ function networkingOf(
     else parseWsAddress(address)
   }
   const dialsWs = join.some((address) => kindOf(address, transport) === 'ws')
-  // If `listen` is not set, a node without a fleet key listens on a loopback address, because two nodes that only dial
-  // could never connect to each other. Loopback is enough, since a fleet without a key is confined to one host. A node
-  // with TLS gets no such default, because it may not want plaintext connections.
+  // If `listen` is not set and there is no fleet key, listen on a loopback address by default. Two nodes that only dial
+  // could never connect to each other, and a fleet without a key is confined to one host anyway. This default does not
+  // apply if TLS is configured, because the node may not want to accept plaintext connections.
   const isLocal = fleetKeys.length === 0 && options.tls === undefined && dialsWs
   const listen = addresses('listen', isLocal ? 'ws://127.0.0.1:0' : undefined)
   for (const [name, text] of Object.entries({ fleet, zone })) {
@@ -505,13 +506,13 @@ function networkingOf(
   const hasOnlyBucket = dir === undefined && transports === undefined && listen.length + join.length === 0 && !discovers
   return async (identity, found) => {
     if (bucket !== undefined && hasOnlyBucket) {
-      const bucketTransport = openBucketTransport({ ...common, ...bucket, member: { id: identity.node as NodeId } })
+      const bucketTransport = await openBucket({ ...common, ...bucket, member: { id: identity.node as NodeId } })
       return { ...base, transports: [bucketTransport], join: [bucket.name], name: await bucketTransport.takeName() }
     }
     const networkTransports =
       transports ?? (await openTransports({ listen, join, advertise, fleetKeys, identity, found }, options))
     if (bucket === undefined) return { ...base, transports: networkTransports, join }
-    const bucketTransport = openBucketTransport({ ...common, ...bucket })
+    const bucketTransport = await openBucket({ ...common, ...bucket })
     return { ...base, transports: [...networkTransports, bucketTransport], join: [...join, bucket.name] }
   }
 }
@@ -585,7 +586,7 @@ async function openTransports(
   { listen, join, advertise, ...more }: TransportSetup,
   options: OpenOptions,
 ): Promise<Transport[]> {
-  const { transport, libp2p } = options
+  const { transport, libp2p, plugins = [] } = options
   const defaultKind = transport ?? 'ws'
   const kinds = new Set([...listen, ...join].map((address) => kindOf(address, defaultKind)))
   if (transport !== undefined) kinds.add(defaultKind)
@@ -604,9 +605,15 @@ async function openTransports(
         ? await openWs({ ...more, join, ...addresses }, options)
         : await openLibp2p({ ...more, join, ...addresses }, options)
     const scheme = kind === 'ws' && options.tls !== undefined ? 'wss' : kind
-    opened.push(kind === defaultKind ? withDnsAddresses(base, scheme) : base)
+    const wrapped = plugins.reduce((inner, plugin) => plugin.wrapTransport?.(inner) ?? inner, base)
+    opened.push(kind === defaultKind ? withDnsAddresses(wrapped, scheme) : wrapped)
   }
   return opened
+}
+
+async function openBucket(options: BucketTransportOptions): Promise<BucketTransport> {
+  const { openBucketTransport } = await import('../../transport/bucket/transport.ts')
+  return openBucketTransport(options)
 }
 
 async function openWs(
@@ -629,7 +636,9 @@ async function openLibp2p(
 ): Promise<Transport> {
   const plugin = plugins.find((candidate) => candidate.openLibp2p !== undefined)
   if (plugin?.openLibp2p === undefined) {
-    const message = 'libp2p needs its plugin: install skein-libp2p, and pass its `libp2pPlugin` in `plugins`'
+    const message =
+      `libp2p requires its plugin. Run: ${libp2pInstallCommand()}\n` +
+      "Then add `import { libp2pPlugin } from 'skein-libp2p'`, and pass `plugins: [libp2pPlugin]` to openNode"
     throw new SkeinError('transport_missing', message, { transport: 'libp2p' })
   }
   return plugin.openLibp2p({

@@ -26,9 +26,11 @@ const abandonedMs = 5_000
 /**
  * Atomically replaces the content of the file at `path`.
  *
- * If this process runs as root, the file is given to the owner of `ownerPath`, so that a node running as that user can
- * read it. If `ownerPath` equals `path`, the file's group keeps any read access that it had. If `text` is a function,
- * it is called while no other process can write the file, so it can safely read the old content.
+ * - If this process runs as root, the file is given to the owner of `ownerPath`, so that a node running as that user
+ *   can read it.
+ * - If `ownerPath` equals `path`, the file's group keeps any read access that it had.
+ * - If `text` is a function, it is called while no other process can write the file, so it can safely read the old
+ *   content.
  */
 export function replaceSecretFile(path: string, text: string | (() => string), ownerPath: string): void {
   const tempPath = `${path}.new`

@@ -104,7 +104,8 @@ export function writeOwner(dir: string, owner: Owner): void {
     writeFileSync(`${path}.new`, `${JSON.stringify(owner)}\n`, { mode: 0o600 })
     renameSync(`${path}.new`, path)
   } catch {
-    // Without the file, other processes learn that the directory is locked, but not by which process.
+    // Ignore the error, because the file is only informational. Other processes still find the directory locked, but
+    // cannot tell by which process.
   }
 }
 
@@ -112,7 +113,7 @@ export function removeOwner(dir: string): void {
   try {
     rmSync(ownerPath(dir), { force: true })
   } catch {
-    // A node must be able to stop even if the disk accepts no writes.
+    // Ignore the error, because a node must be able to stop even if its disk accepts no writes.
   }
 }
 

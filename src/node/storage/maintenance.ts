@@ -93,8 +93,8 @@ export class Maintenance {
 }
 
 /**
- * Merges the numeric ids of spaces into ranges of consecutive ids, so that fewer store scans are needed. Even a scan
- * that finds nothing is costly: an empty range is a store's slowest case.
+ * Merges the numeric ids of spaces into ranges of consecutive ids, so that fewer store scans are needed. Every scan is
+ * costly, and a scan that finds nothing is the store's slowest case.
  */
 function toRanges(numbers: readonly number[]): readonly { readonly first: number; readonly last: number }[] {
   const runs: { readonly first: number; last: number }[] = []

@@ -91,8 +91,9 @@ export class Purges implements NodeHooks {
       else if (keys.includes(key)) others.push(caseKey(id), queueKey(id))
     }
     for (const id of rescues) {
-      // This conflict holds values that were rescued from a deleted space. Purging its record would also erase the
-      // undecided rescued values of other entries, which can be reached only through that record.
+      // Reject the purge if this conflict still holds undecided values that were rescued from a deleted space. Those
+      // values may belong to other entries, and they would be lost, because they can be reached only through the
+      // conflict's record.
       if (hasUndecidedValues(space.entry(rescuedPrefix + id))) {
         const message = `conflict ${id} contains values of ${key} from a deleted space, and must be resolved before the purge`
         throw new SkeinError('entry_held', message, { key, conflict: id })
@@ -110,7 +111,7 @@ export class Purges implements NodeHooks {
   status(space: Space, key: string): PurgeReport {
     const record = purgeKey(key)
     const { purges, done } = this.#read(space, record)
-    // Without a purge, no member counts as done.
+    // If the entry was never purged, report no members at all.
     if (purges.length === 0) return { done: [], waiting: [] }
     const members = [this.#node.id, ...this.#replicas(space)]
     const isDone = (node: string): boolean => this.#isDoneBy(space, record, node)
@@ -203,9 +204,9 @@ export class Purges implements NodeHooks {
   async #execute(space: Space, records: ReadonlySet<string>): Promise<void> {
     const node = this.#node
     const isDue = ({ dot }: Purge): boolean => !this.#isDoneLocally(space, dot)
-    // A purge record needs work in two cases. Either this node has not executed one of the record's purges, or it has
-    // not yet reported in the record that it did. The second case arises on a node created from a backup, whose purges
-    // were reported under the original node's id.
+    // A purge record needs work if this node has not executed one of its purges, or has executed them without reporting
+    // that in the record. The report is missing on a node restored from a backup, because the purges were reported
+    // under the original node's id.
     const isOpen = (record: string): boolean =>
       !this.#isDoneBy(space, record, node.id) || this.#read(space, record).purges.some(isDue)
     const open = [...records].filter(isOpen)
@@ -221,8 +222,8 @@ export class Purges implements NodeHooks {
         else await nextTurn()
         if (!node.isOpen) return
       }
-      // Purge the conflicts only now: once the log is clean, no new conflict can be detected that contains the purged
-      // values.
+      // Remove the purged values from the conflicts only after the log has been purged. Until then, a newly detected
+      // conflict could copy the values from the log again.
       node.conflicts.purged(space, purge)
     }
     await this.#flush()

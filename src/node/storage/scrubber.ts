@@ -1,7 +1,7 @@
 /**
- * Periodically rereads the store's files to detect corruption before the data is needed. If opening the store left some
- * LevelDB tables unread, the first scrub runs soon afterwards: LevelDB does not verify their checksums, and a corrupt
- * key merely appears to be missing.
+ * Periodically rereads the store's files to detect corruption before the data is needed. If some LevelDB tables were
+ * not read when the store was opened, the first scrub runs soon after opening. LevelDB does not verify the checksums of
+ * those tables, so a corrupt key would merely appear to be missing.
  */
 import { SkeinError } from '../../base/errors.ts'
 import type { ScrubOptions, ScrubReport, Store } from '../../store/store-interface.ts'
@@ -49,7 +49,8 @@ export class Scrubber {
 
   async run(options: ScrubOptions): Promise<ScrubReport> {
     const report = await this.#store.scrub(options)
-    // An incomplete run that found no corruption proves nothing about the files that it did not read.
+    // Record the result only if the scrub was complete or found corruption. An incomplete scrub that found nothing does
+    // not show that the store is intact.
     if (report.complete || report.corruptions.length > 0)
       this.last = { atMs: this.#now(), damages: report.corruptions.length }
     this.#onReport(report)

@@ -300,7 +300,8 @@ export class SpaceTasks {
   /** Resolves once this node has caught up with a live peer, or after a short timeout if there is none. */
   async #catchUp(): Promise<void> {
     const addresses = [...this.#node.status().join, ...this.#node.peers.list().map(({ address }) => address)]
-    // A git remote would not deliver changes within the timeout.
+    // Do not wait if there are no peers, or if they are reachable only through git remotes, which are too slow to
+    // deliver changes within the timeout.
     if (this.#isAlone || addresses.every((address) => address.startsWith('git:'))) return
     await this.#node.synced({ spaces: [this.#of.name], peers: 1, timeoutMs: catchUpTimeoutMs }).catch(() => undefined)
   }

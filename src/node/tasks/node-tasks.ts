@@ -64,8 +64,8 @@ export class NodeTasks {
   }
 
   /**
-   * Returns the space's index of unfinished tasks, creating it if needed. `changes` is the space's change count at node
-   * startup. The stored index is trusted only if it was saved at the same count.
+   * Returns the space's index of unfinished tasks, creating it if needed. `changes` is the number of changes that the
+   * space had when the node started. The stored index is up to date only if it was saved with that same number.
    */
   #unfinishedOf(space: Space, changes: number): UnfinishedTasks {
     let unfinished = this.#unfinished.get(space)

@@ -1,25 +1,21 @@
 /** Workflows, effects and their charges after both sides of a partition have worked on them. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, onTestFinished, test, vi } from 'vitest'
-import { openNode } from '../open/open.ts'
-import { MemoryNetwork } from '../../../test/support/transport/memory-transport.test-kit.ts'
+import { cluster } from '../../../packages/testing/cluster/index.ts'
 import { RejectedError, createWorker } from '../../../packages/worker/index.ts'
 import type { SkeinNode } from '../node.ts'
 
-const addresses = ['memory:a', 'memory:b']
 /** After each stall of the host, a partitioned node waits 3 s to catch up. */
 const soon = { timeout: 50_000 }
 
 /** Opens two connected nodes that can be partitioned. */
 async function fleet() {
-  const network = new MemoryNetwork()
-  const open = (address: string, agent: string) =>
-    openNode({ memory: true, agent, transports: [network.transport({ address })], join: addresses })
-  const nodes = await Promise.all([open('memory:a', 'ann'), open('memory:b', 'bob')])
+  const pair = await cluster(2, { node: (index) => ({ memory: true, agent: index === 0 ? 'ann' : 'bob' }) })
+  const { nodes } = pair
   const stop = new AbortController()
   onTestFinished(async () => {
     stop.abort()
-    await Promise.all(nodes.map((node) => node.close()))
+    await pair.close()
   })
   // Both sides hold escrow rights.
   for (const node of nodes) {
@@ -27,9 +23,7 @@ async function fleet() {
     await node.space('shop').budget('money').grant(100).durable
   }
   for (const node of nodes) await expect.poll(() => moneyOf(node).granted, soon).toBe(200)
-  const partition = (): void => addresses.forEach((address) => network.freeze(address))
-  const heal = (): void => addresses.forEach((address) => network.thaw(address))
-  return { nodes, partition, heal, signal: stop.signal }
+  return { nodes, partition: () => pair.partition([0], [1]), heal: () => pair.heal(), signal: stop.signal }
 }
 
 const moneyOf = (node: SkeinNode) => node.space('shop').budget('money').get().value
@@ -48,10 +42,10 @@ test('[TA14] a resource that both sides of a partition paid for is charged once 
       spend: () => ({ budget: 'money', amount: 10 }),
     }),
   )
-  partition()
+  await partition()
   await Promise.all(refunds.map((refund) => refund('1')))
   expect(nodes.map((node) => moneyOf(node).spent)).toEqual([10, 10])
-  heal()
+  await heal()
   const paid = () => nodes.map((node) => [moneyOf(node).spent, moneyOf(node).held, moneyOf(node).available])
   await sleep(500)
   await expect.poll(paid, soon).toEqual([
@@ -99,14 +93,14 @@ test.each([
     worker.work({ signal }).catch(() => undefined)
     return flow
   })
-  partition()
+  await partition()
   for (const flow of flows) await flow.add('o-1')
   const stateOf = (node: SkeinNode, id: string) => async () => (await node.space('shop').tasks.get(id))?.state
   const [here, there] = nodes as [SkeinNode, SkeinNode]
   await expect.poll(stateOf(here, 'label/o-1'), soon).toBe('cancelled')
   await expect.poll(stateOf(there, 'label/o-1'), soon).toBe('done')
   if (other === 'ends') await expect.poll(stateOf(there, 'flow/o-1'), soon).toBe('done')
-  heal()
+  await heal()
   if (other === 'ends') {
     for (const node of nodes) await expect.poll(stateOf(node, 'flow/o-1'), soon).toBe('escalated')
     // The label may be compensated before it is known that the workflow was done. Either way, the record, the provider
@@ -135,13 +129,13 @@ test('[TA14] a task is charged even if its reservation was refunded on the other
   const first = await tasks.next(['pay'], { waitMs: 20_000 })
   await tasks.finish('pay/1', first?.attempt ?? '', { error: 'refused', isRejected: true })
   await expect.poll(async () => (await others.get('pay/1'))?.attempts[0]?.end, soon).toBe('failed')
-  partition()
+  await partition()
   await tasks.decide('pay/1', 'drop')
   expect(moneyOf(here).held).toBe(0)
   const second = await others.next(['pay'], { waitMs: 10_000 })
   await others.finish('pay/1', second?.attempt ?? '', { result: 1, receipt: 're_1' })
   expect(moneyOf(there)).toMatchObject({ held: 10, spent: 0 })
-  heal()
+  await heal()
   for (const node of nodes) {
     await expect.poll(() => [moneyOf(node).held, moneyOf(node).spent], soon).toEqual([0, 10])
   }
@@ -157,7 +151,7 @@ test('an effect with a short lease does not lose its attempt while it waits for 
     run: (_, { fence }) => ({ id: `attempt ${fence}` }),
     once: { receipt: ({ id }) => id },
   })
-  partition()
+  await partition()
   const waits = vi.spyOn(node.fleet, 'reached')
   expect(await pay('1')).toMatchObject({ receipt: 'attempt 1' })
   // A second wait may be equally long, which leaves half of the lease. With a longer lease, the wait would be 3 s.
@@ -169,7 +163,7 @@ test('a worker that sees its attempt in the record can end it before a partition
   const { nodes, partition } = await fleet()
   const { tasks } = (nodes[0] as SkeinNode).space('shop')
   await tasks.add('mail/1', { input: 1, effect: {} })
-  partition()
+  await partition()
   const taking = tasks.next(['mail'])
   await expect.poll(async () => (await tasks.get('mail/1'))?.state, soon).toBe('running')
   const attempt = (await tasks.get('mail/1'))?.attempts[0]?.attempt ?? ''
@@ -185,13 +179,13 @@ test('[TA3] if two nodes start an effect concurrently, one yields because the ot
   expect(await space.tasks.next(['mail'])).toBeUndefined()
   await space.tasks.add('mail/1', { input: 1, effect: {} })
   const state = async () => (await space.tasks.get('mail/1'))?.state
-  partition()
+  await partition()
   const taking = space.tasks.next(['mail'])
   await expect.poll(state, soon).toBe('running')
   // The other node started before it knew of this attempt, which sorts last.
   const start = [{ by: 'bob', at: Date.now(), leaseMs: 60_000, patient: true }]
   space.record('task/mail/1').set({ attempts: { '1-a': { start } } })
-  heal()
+  await heal()
   expect(await taking).toBeUndefined()
   expect(await state()).toBe('running')
 })

@@ -17,12 +17,12 @@ const receiptRetentionMs = 10 * 365 * dayMs
 const deleteBatchSize = 100
 
 /**
- * Reports whether this node should delete a task: the task has finished, and its entry has not been written to for the
- * retention period. The timestamps inside the task are not used, since they come from one worker's clock, which may
- * have been wrong.
+ * Reports whether this node should delete a task, because the task has finished and its entry has not been written for
+ * the retention period. The timestamps inside the task are not used, because they come from one worker's clock, which
+ * may have been wrong.
  *
- * The replicas take turns, ordered by `rank`. The node with rank 0 deletes the task as soon as it expires. In case that
- * node does not use tasks at all, the node with rank 1 deletes it a day later, and so on.
+ * The replicas take turns in order of `rank`. Rank 0 deletes the task as soon as it expires, rank 1 a day later, and so
+ * on. The later ranks are needed because a node that does not use tasks never deletes any.
  */
 export function isPastRetention(
   entry: StoredEntry,

@@ -26,8 +26,8 @@ export class UnfinishedTasks {
   /** Key of the marker row, which holds the change count. */
   readonly #markerKey: Uint8Array
   /**
-   * The last batch that already includes an update of the marker row. It keeps `changed` from updating the row twice in
-   * one batch.
+   * The number of the last store batch that updates the marker row. `changed` uses it to update the row only once per
+   * batch.
    */
   #markerBatch = 0
   readonly #keys = new Set<string>()

@@ -30,8 +30,8 @@ export interface LoggedDelta {
   /** The delta was purged, so its values are missing. */
   readonly isPurged: boolean
   /**
-   * The last sequence number of this log that the reader must read without skipping. After it, a key search may again
-   * skip segments that do not mention the key.
+   * The reader must read this log sequentially up to this sequence number. Beyond it, a search for a key may again skip
+   * the log segments that do not mention the key.
    */
   readonly readTo: number
 }
@@ -81,7 +81,10 @@ export class LogMergeReader {
     return isRead
   }
 
-  /** Reports whether pruning removed deltas that precede `first`. Each gap is reported only once. */
+  /**
+   * Reports whether deltas before the next one (`first`) were pruned from the log and so could not be read. Each gap is
+   * reported only once.
+   */
   takeGap(): boolean {
     const hadGap = this.#hasGap
     this.#hasGap = false
@@ -89,7 +92,7 @@ export class LogMergeReader {
   }
 
   #add(log: Log, fromSeq: number, readTo: number): void {
-    // Logs may be pruned while they are read.
+    // Note a gap if the wanted delta has been pruned, which can happen while the log is being read.
     if (fromSeq < log.floor) this.#hasGap = true
     let seq = Math.max(fromSeq, log.floor)
     let to = readTo
@@ -104,9 +107,10 @@ export class LogMergeReader {
   }
 
   /**
-   * Skips the log segment that contains `seq` if the segment does not mention the key. Returns two sequence numbers:
+   * Decides whether a search for `key` can skip the log segment that contains `seq`. It can if the segment does not
+   * mention the key. Returns two sequence numbers:
    * - The next delta to read. For a skipped segment, this is the segment's last delta.
-   * - The last delta that this decision covers. The reader calls this method again only beyond that delta.
+   * - The last delta to which the decision applies. The reader calls this method again after that delta.
    */
   #skipSegment({ key, keys }: Search, log: Log, seq: number): readonly [number, number] {
     const segment = findSegment(log, seq)

@@ -182,8 +182,8 @@ export class Watchers implements NodeHooks {
       if (!this.#isServing) this.#serve()
       for (const { queue } of matching) if (queue.from !== undefined) this.#lagging.add(queue)
     } else if (this.#lagging.size === 0) return
-    // Trim the change buffer. While `#serve` still has readers to serve, trimming would free nothing, because those
-    // readers need the buffered deltas. It is therefore postponed, unless the buffer is full.
+    // Trim the shared change buffer. Postpone this while `#serve` is still delivering to readers, because they need the
+    // buffered deltas and little could be freed. A full buffer is always trimmed.
     if (!this.#isServing || this.#recent.isFull) this.#trimRecent()
   }
 
@@ -206,7 +206,10 @@ export class Watchers implements NodeHooks {
     return watchers
   }
 
-  /** Removes the deltas that all watchers have read, and the oldest ones if `recent` is too large. */
+  /**
+   * Removes the deltas that all watchers have read from the change buffer. If the buffer is still too large, also
+   * removes the oldest unread ones.
+   */
   #trimRecent(): void {
     const recent = this.#recent
     let oldestUnread = recent.end
@@ -244,8 +247,8 @@ export class Watchers implements NodeHooks {
         dot: { origin: delta.origin, seq: delta.seq },
         local: own,
         conflict: this.#isInConflict(space, key) || (type !== undefined && hasConcurrent(space.entry(key), type)),
-        // Only the token of a transaction's last change points past the transaction. Resuming from the token of an
-        // earlier change repeats the whole transaction.
+        // The last change of a delta gets a token that points after the delta. Earlier changes get a token that points
+        // before it, so a watcher that resumes in the middle of a transaction receives the whole transaction again.
         token: at === last ? this.#token(space, localSeq, delta) : this.#token(space, localSeq - 1, delta, true),
         ...(filter.values && type !== undefined && inlineValue(space.entry(key), type)),
       }
@@ -262,10 +265,9 @@ export class Watchers implements NodeHooks {
   }
 
   /**
-   * Encodes a position in the space's local apply order as a watch token. After a restore from a backup, a different
-   * delta may occupy the same position, so the token also includes a dot by which `#parseToken` detects this. Normally,
-   * that is the dot of the delta at the position. With `isNext`, it is the dot of the following delta, prefixed with
-   * `+`.
+   * Encodes a position in the space's local apply order as a watch token. The token also includes the dot of the delta
+   * at that position. After a restore from a backup, a different delta may occupy the position, and `#parseToken`
+   * detects this by the dot. With `isNext`, the token holds the dot of the following delta instead, prefixed with `+`.
    */
   #token(space: Space, localSeq: number, at: Dot | undefined, isNext: boolean = false): string {
     const pin = at === undefined ? '' : `${isNext ? '+' : ''}${at.origin}-${at.seq.toString(36)}`
@@ -273,12 +275,13 @@ export class Watchers implements NodeHooks {
   }
 
   /**
-   * The position that a token points to; undefined if it belongs to another node or space, or to a history before a
-   * restore.
+   * Returns the position that a token points to. Returns undefined if the token was issued by another node, for another
+   * space, or before this node was restored from a backup.
    */
   #parseToken(space: Space, token: unknown): number | undefined {
     if (token === startToken) return 0
-    // Tokens that stream clients rebuild have an extra period after the `+`: see `src/service/entries/encode-event-rows.ts`.
+    // The pattern allows an extra period after the `+`, which appears in tokens that stream clients reassemble; see
+    // `src/service/entries/encode-event-rows.ts`.
     const match = /^w1\.([0-9a-f]{16})\.(\d+)\.([0-9a-z]{1,11})\.(?:(\+?)\.?([0-9a-f]{32})-([0-9a-z]{1,11}))?$/.exec(
       String(token),
     )

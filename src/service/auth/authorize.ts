@@ -13,7 +13,10 @@ export { allPermissions, type Grant, type Permission } from './permissions.ts'
 export type RequiredPermission = Permission | 'any' | 'checked-inside'
 
 export interface Caller {
-  /** Identifies the caller in limits and logs: the token's id, or where the request came from. */
+  /**
+   * Identifies the caller in rate limits, quotas and logs. It is the token's id or, without a token, a name for where
+   * the request came from.
+   */
   readonly id: string
   /** The agent to which writes are attributed. If undefined, the request may name one. */
   readonly agent: string | undefined
@@ -113,16 +116,16 @@ export function requirePermission(
 ): void {
   if (hasPermission(caller, permission, space, key, isPrefix)) return
   const where = key === '' ? `space ${space}` : `${key} in space ${space}`
-  // Name the right permission in the error. If the key also requires `run` and the caller lacks it, report `run`: the
-  // caller may well have `permission` itself.
+  // Choose the permission to name in the error. If the key also requires `run` and the caller lacks that, name `run`,
+  // because the caller may already have the permission that was asked for.
   const missing = startsProcesses(permission, key) && !hasPermission(caller, 'run', space, key) ? 'run' : permission
   throw forbidden(caller, missing, where, { permission: missing, space })
 }
 
 /**
  * Removes from an error the details that this caller may not see. Only a `constraint_violation` is affected, because it
- * reveals other entries and their values. The caller gets the full error if it may read every key under the common
- * prefix of those entries. Otherwise it learns only the rule and the key that it wrote.
+ * names other entries and their values. The caller gets the full error if it may read every key under the common prefix
+ * of those entries. Otherwise the error names only the rule and the key that the caller wrote.
  */
 export function redactError(caller: Caller, error: unknown): unknown {
   if (!(error instanceof SkeinError) || error.code !== 'constraint_violation') return error

@@ -1,8 +1,8 @@
 /** The permissions that a caller can have, and their text syntax. */
 /**
- * `work` allows taking and finishing tasks. `spend` allows spending from budgets, and is implied by `write`. `run`
- * allows changing the records that determine which processes run on a host. `admin` covers spaces and the node itself;
- * it implies `run`, but none of the other permissions.
+ * The permissions that a grant can contain. `work` allows taking and finishing tasks. `spend` allows spending from
+ * budgets, and is implied by `write`. `run` allows changing the records that determine which processes run on a host.
+ * `admin` allows administering spaces and the node itself; it implies `run`, but none of the other permissions.
  */
 export const allPermissions = ['read', 'write', 'work', 'spend', 'resolve', 'run', 'admin'] as const
 export type Permission = (typeof allPermissions)[number]

@@ -18,7 +18,7 @@ export interface EscalationConflict {
   readonly branches: readonly { readonly agent: string }[]
 }
 
-/** Throws if the token's agent requested the approval that it is now giving or proposing. */
+/** Throws if the caller is approving, or proposing to approve, a task whose approval its own agent requested. */
 export function rejectSelfApproval(
   { agent }: Pick<Caller, 'agent'>,
   { kind, subject, branches }: EscalationConflict,

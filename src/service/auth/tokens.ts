@@ -30,9 +30,9 @@ const reloadIntervalMs = 1000
 const tokenPattern = /^skt1_[A-Za-z0-9_-]{43}$/
 
 /**
- * The only space that the metrics token may read. The space need not exist: `/metrics` merely checks for the `read`
- * permission on it. A token can thus be allowed to read metrics without access to the entries of other spaces. Metrics
- * need a permission because they reveal the names of tasks and agents in all spaces.
+ * The name of the only space that the metrics token may read. The space need not exist: `/metrics` merely checks that
+ * the caller has the `read` permission on it. This lets a token read metrics without having access to any real entries.
+ * Metrics require a permission at all because they reveal the names of tasks and agents in all spaces.
  */
 export const metricsSpace = 'prometheus'
 
@@ -248,7 +248,10 @@ const tokenFile = object({
   ),
 })
 
-/** Parses the token file, and throws if it is invalid. Ignoring an invalid file could admit callers without a token. */
+/**
+ * Parses the token file, and throws if it is invalid. An invalid file must not be treated as empty, because a node with
+ * no tokens admits callers without one.
+ */
 function parseTokenFile(content: string, path: string): readonly StoredToken[] {
   try {
     const file = JSON.parse(content) as ValueOf<typeof tokenFile>

@@ -28,7 +28,7 @@ interface CachedResponse {
   readonly fingerprint: string
   readonly atMs: number
   readonly response: Value
-  /** The batch that stores both the response and its write. */
+  /** The number of the commit batch that writes both the response and its write to disk. */
   readonly batch: number
 }
 
@@ -114,9 +114,9 @@ export class Idempotency {
   }
 
   /**
-   * Returns the next response to evict, if any, after `holder` has added a response. The first choice is the oldest
-   * response of `holder`, if it has expired. The second choice, if the cache is over its limit, is the oldest response
-   * of the holder that uses the most quota.
+   * Returns the next response to evict, if any, after `holder` has added a response. If the oldest response of `holder`
+   * has expired, returns that one. Otherwise, if the cache is over its limit, returns the oldest response of whichever
+   * holder uses the most quota.
    */
   #nextEviction(holder: string): QuotaItem<CachedResponse> | undefined {
     const own = this.#quota.oldestOf(holder)

@@ -53,7 +53,7 @@ const maxLoadedBytes = 2 * limits.sessionBytes
 interface RetainedResponse {
   readonly response: Value
   readonly quotaItem: QuotaItem<number>
-  /** The batch that stores both the response and its write. */
+  /** The number of the commit batch that writes both the response and its write to disk. */
   readonly batch: number
 }
 
@@ -139,8 +139,8 @@ export class StreamSession {
     if (responses === undefined) this.#rows.set(row, (responses = new Map<number, RetainedResponse>()))
     const { replica } = this.#node
     const { batch } = replica
-    // Schedule the row only once per batch. It is encoded when the batch is written, and then includes all responses so
-    // far.
+    // Schedule the row for writing only once per commit batch. The row is encoded only when the batch is written, so it
+    // will include any responses that are added until then.
     if (this.#lastScheduled.batch !== batch || this.#lastScheduled.row !== row) {
       this.#lastScheduled = { batch, row }
       this.#store(row)
@@ -209,7 +209,10 @@ export class StreamSession {
     return true
   }
 
-  /** Releases responses from memory. The row on disk is deleted only once all its responses are confirmed. */
+  /**
+   * Removes the responses up to the write number `upTo` from memory. Their row on disk is deleted only once the client
+   * has confirmed all responses in it.
+   */
   #release(responses: Map<number, RetainedResponse>, upTo: number): void {
     for (const [number, { quotaItem }] of responses) {
       if (number > upTo) continue
@@ -309,8 +312,8 @@ export class Sessions {
   }
 
   /**
-   * @internal Reports whether the caller has used up its share of the memory for retained responses. A caller may use
-   * at most as many bytes as remain free, so that no caller can starve the others.
+   * @internal Reports whether the caller has used up its share of the memory for retained responses. A caller's share
+   * is used up once it holds as many bytes as are still free, so no caller can starve the others.
    */
   isFullFor(caller: string): boolean {
     return this.quota.sizeOf(caller) + this.quota.size >= limits.sessionBytes

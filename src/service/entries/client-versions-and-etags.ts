@@ -22,8 +22,8 @@ export function parseVersion(text: string): Version {
   const digest = at < 0 ? undefined : text.slice(at + 1)
   const dots = dotsOf(at < 0 ? text : text.slice(0, at))
   if (dots === undefined || (digest !== undefined && !digestPattern.test(digest))) throw invalidVersion()
-  // Reject a version with a repeated origin or too many origins. Asking other members about a version takes one
-  // protocol frame, which lists a limited number of origins, each only once.
+  // Reject a version with a repeated origin or too many origins. The node may have to ask other members about the
+  // version in a single protocol frame. A frame holds a limited number of origins, each only once.
   const origins = new Set(dots.map(({ origin }) => origin))
   if (origins.size < dots.length || origins.size > limits.frameOrigins) throw invalidVersion()
   return { dots, digest }
@@ -34,8 +34,8 @@ function invalidVersion(): SkeinError {
 }
 
 /**
- * Returns the version to report after a write: the entry's version, extended to include the write's dot. The extension
- * is needed after a removal, whose dot does not appear in the entry's version.
+ * Returns the version to report after a write: the entry's version, plus the write's dot if the version lacks it. That
+ * is the case after a removal, because a removal leaves no value in the entry that carries its dot.
  */
 export function versionAfter(entry: string, receipt: string): string {
   // Fast path: the dot of this write is nearly always the only dot in the entry's version.

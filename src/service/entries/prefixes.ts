@@ -26,8 +26,9 @@ interface PrefixQuery extends Paging {
 }
 
 /**
- * The entries under each prefix are counted at least up to this number, even if the page has already scanned
- * `limits.pageScanned` entries. Counting a hundred prefixes this far takes on the order of ten milliseconds. Untuned.
+ * A listing counts each prefix's entries up to at least this number, even if the page has already scanned
+ * `limits.pageScanned` entries. Counting this many entries for a hundred prefixes takes about ten milliseconds.
+ * Untuned.
  */
 const minCounted = 100
 

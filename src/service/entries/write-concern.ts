@@ -6,7 +6,7 @@ import type { FleetView } from '../fleet-view.ts'
 import { parseVersion } from './client-versions-and-etags.ts'
 
 export interface WriteConcern {
-  readonly for: 'none' | 'durable' | 'all' | { readonly peers: number }
+  readonly for: 'none' | 'durable' | 'all' | 'alive' | { readonly peers: number }
   readonly timeoutMs: number
 }
 
@@ -15,15 +15,15 @@ export interface WriteConcern {
  * Untuned.
  */
 export const defaultTimeoutMs = 10_000
-export const waitPattern = '^(none|durable|all|peers:[0-9]{1,4})$'
+export const waitPattern = '^(none|durable|all|alive|peers:[0-9]{1,4})$'
 
 export function parseWriteConcern(wait: string = 'durable', timeoutMs: number = defaultTimeoutMs): WriteConcern {
-  if (wait === 'durable' || wait === 'none' || wait === 'all') return { for: wait, timeoutMs }
+  if (wait === 'durable' || wait === 'none' || wait === 'all' || wait === 'alive') return { for: wait, timeoutMs }
   const peers = /^peers:([0-9]{1,4})$/.exec(wait)?.[1]
   if (peers !== undefined) return { for: { peers: Number(peers) }, timeoutMs }
   throw new SkeinError(
     'invalid_argument',
-    `invalid wait ${JSON.stringify(wait)}: must be none, durable, peers:N or all`,
+    `invalid wait ${JSON.stringify(wait)}: must be none, durable, peers:N, alive or all`,
     { argument: 'wait' },
   )
 }
@@ -42,8 +42,9 @@ export async function awaitWriteConcern(
   space: string,
   version: string,
   /**
-   * Returns a promise that resolves when the write is durable. It is passed as a function so that the promise is
-   * created only if the request waits for it. Otherwise a failure would cause an unhandled rejection.
+   * Returns a promise that resolves when the write is durable. This is a function so that the promise is created only
+   * if the request waits for it. A promise that is never awaited would cause an unhandled rejection if the write
+   * failed.
    */
   whenDurable: () => Promise<void>,
   wait: WriteConcern,
@@ -71,8 +72,8 @@ interface Race {
 }
 
 /**
- * The latest timeout race for each durability promise. All writes of one batch wait for the same promise, so waits that
- * start within `timerSharingMs` of each other can share one timer.
+ * For each durability promise, the latest race between that promise and a timeout. All writes of one commit batch wait
+ * for the same promise, so waits that start within `timerSharingMs` of each other can share one timer.
  */
 const races = new WeakMap<Promise<void>, Race>()
 const timerSharingMs = 10

@@ -1,6 +1,6 @@
 /**
- * Groups of writes to individual entries, with one request and one response per group. Applications write in bursts,
- * and their writes mostly differ only in key and value.
+ * Write groups: several independent single-entry writes that a client sends as one request, and that get one response.
+ * Grouping saves overhead, because applications write in bursts, and their writes mostly differ only in key and value.
  */
 import { limits } from '../../base/limits.ts'
 import type { ProblemDetails } from '../http/problem-details.ts'

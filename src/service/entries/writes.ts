@@ -243,14 +243,15 @@ export class Writes {
     const settings = { agent, reason, durability, ttlMs, basedOn } as WriteSettings
     const [receipt, applied] = this.#inSpace(space, (handle) => write(handle.as(settings)))
     if (idempotencyKey !== undefined) {
-      // Choose whose quota the cached response counts against. A token identifies one agent, so its caller id suffices.
-      // Without tokens, all requests have the same caller, so the agent that the request names is added.
+      // Choose whose quota the cached response counts against. With a token, the caller id already identifies one
+      // agent. Without tokens, all requests have the same caller id, so append the agent name from the request to give
+      // each agent its own quota.
       const holder = caller.agent === undefined && agent !== undefined ? `${caller.id} ${agent}` : caller.id
       this.#idempotency.retain(caller.id, idempotencyKey, fingerprint, applied as unknown as Value, holder)
     }
     if (once !== undefined) once.session.retain(once.number, applied as unknown as Value)
-    // Wait for the resulting version, not only for this write's own delta. A write that changed nothing then still
-    // waits until the state that it observed is durable.
+    // Wait for the write concern on the resulting version, not only on this write's own delta. A write that changed
+    // nothing has no delta, but it still waits until the state that it saw is durable.
     return {
       ...applied,
       ...(await awaitWriteConcern(this.#fleet, space, applied.version, () => receipt.durable, wait)),
@@ -274,9 +275,9 @@ export class Writes {
   }
 
   /**
-   * Reports whether the space's invariants track external effects. If so, a group of independent writes must not be
-   * combined into one transaction. The reason is that the rules are waived for a whole transaction if it records a
-   * second receipt for an effect, so unrelated writes would escape the rules too.
+   * Reports whether any of the space's invariants track external effects. In such a space, a group of independent
+   * writes must not be combined into one transaction. A transaction that records a second receipt for an effect is
+   * exempt from the invariants, and the unrelated writes in it would be exempt too.
    */
   #tracksEffects(name: string): boolean {
     const space = this.#node.replica.find(name)

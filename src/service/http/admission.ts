@@ -56,7 +56,8 @@ export class RequestAdmission {
    */
   checkSource({ headers, rawHeaders, socket, url }: IncomingMessage): string | undefined {
     const { host, origin } = headers
-    // Node uses the first Host header, but a proxy in front may have used the last.
+    // Reject a request with several Host headers. Node.js uses the first one, but a proxy in front of this server may
+    // have used the last.
     if (countHostHeaders(rawHeaders) > 1)
       throw new SkeinError('invalid_argument', 'a request must have exactly one Host header')
     if (host === undefined || host !== this.#lastHost) {
@@ -72,15 +73,15 @@ export class RequestAdmission {
       this.#lastHost = host
     }
     if (origin !== undefined) {
-      // Allow a page that this node serves itself. The Host header was checked above, so another site cannot have this
-      // origin.
+      // Allow requests from a page that this node serves itself, whose origin matches the Host header. The Host header
+      // was validated above, so no other site can have this origin.
       if (origin === `${'encrypted' in socket ? 'https' : 'http'}://${host}`) return undefined
       if (this.#origins.has(origin)) return origin
       throw new SkeinError('origin_rejected', `origin ${JSON.stringify(origin)} is not allowed`)
     }
-    // Browsers load images and scripts without an Origin header, but Sec-Fetch-Site still marks those requests as
-    // cross-site, so reject them. The exception is a link from another site that opens the console, because the
-    // console's files hold no data.
+    // Reject cross-site requests that have no Origin header. Browsers omit that header when they load images and
+    // scripts, but Sec-Fetch-Site still marks those requests as cross-site. A link from another site that opens the
+    // console is allowed, because the console's files hold no data.
     const site = headers['sec-fetch-site']
     const isNavigation = url === '/' && headers['sec-fetch-dest'] === 'document'
     if (site !== undefined && site !== 'same-origin' && site !== 'none' && !isNavigation) {
@@ -120,7 +121,7 @@ export class RequestAdmission {
   }
 }
 
-/** A token bucket per id, with a capacity of one second's worth. */
+/** A rate limiter with one token bucket per id. Each bucket holds one second's worth of requests. */
 class RateLimiter {
   readonly #unit: string
   readonly #perSecond: number

@@ -67,7 +67,8 @@ export class Connections {
     const connection = this.#bySocket.get(socket) ?? this.#byName.get(nameOf(socket))
     if (connection === undefined || connection.caller === id) return
     this.#bySocket.set(socket, connection)
-    // A proxy sends requests of many callers over one connection. The connection counts for the most recent caller.
+    // Move the connection to the share of this request's caller. A proxy sends the requests of many callers over one
+    // connection, and the connection counts against the most recent one.
     connection.release()
     connection.release = noop
     connection.caller = undefined

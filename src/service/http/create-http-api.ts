@@ -176,7 +176,7 @@ export async function createHttp(options: HttpOptions): Promise<HttpServer> {
   const parts = { service, routes: allRoutes(operations), admission, connections, slots, events, streams }
   const { app, servers, enter } = await createApp(parts, options, timing.stalledMs)
   const { port: main, socket: admin } = servers
-  /** A named pipe on Windows has no file. */
+  /** On Windows, the socket is a named pipe, which has no file in the file system. */
   const hasFile = process.platform !== 'win32'
   let closeAgents = (): Promise<unknown> => Promise.resolve()
   try {
@@ -213,7 +213,8 @@ export async function createHttp(options: HttpOptions): Promise<HttpServer> {
     const ended = Promise.all([closeServer(main), closeServer(admin), closeAgents()])
     service.close()
     await Promise.all([events.close(), streams.close(graceMs)])
-    // Without this, a connection would stay idle after its last response until the client closes it.
+    // While the server closes, keep closing connections that have become idle. Otherwise each would stay open after its
+    // last response until its client closed it.
     const sweep = setInterval(() => {
       main.closeIdleConnections()
       admin.closeIdleConnections()

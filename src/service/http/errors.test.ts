@@ -55,6 +55,7 @@ const deep = `{"type":"register","op":"set","value":${'['.repeat(900_000)}${']'.
 const unknownOrigins = Array.from({ length: 65 }, (_, i) => `${i.toString(16).padStart(32, '0')}-1`).join('_')
 
 const cases: readonly [code: ErrorCode, method: string, path: string, init?: TestRequest][] = [
+  ['peer_unreachable', 'POST', '/v1/bench', { body: { valueBytes: 8, durationMs: 100, timeoutMs: 100 } }],
   ['invalid_argument', 'GET', '/v1/spaces/s/entries?limit=0'],
   ['invalid_argument', 'GET', '/v1/spaces/s/entries?limit=many'],
   ['invalid_argument', 'GET', '/v1/spaces/s/entries?colour=red'],
@@ -230,7 +231,7 @@ test('[M32] a write that violates an invariant is rejected, and the error names 
 })
 
 test('[M12] a write to an entry that a conflict holds is rejected', async () => {
-  const rules = [{ rule: 'exclusive', field: 'status', values: [['done', 'cancelled']] }]
+  const rules = [{ rule: 'exclusive', field: 'status', values: [['done', 'cancelled']] }] as const
   await using it = await serveNode(await memory())
   const here = it.node.space('s', defineSpace({ rules }))
   here.record('t').set({ status: 'done' })

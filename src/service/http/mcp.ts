@@ -62,7 +62,8 @@ export class McpRoute {
     const handler = await (this.#handler ??= this.#load())
     const agentHeader = raw.headers[String(headers['agent']).toLowerCase()]
     const agent = agentHeader === undefined ? undefined : decodeHeader(agentHeader, 'Skein-Agent')
-    // A sessionless client of the 2025 protocol does not send its name, so its User-Agent header is used instead.
+    // Derive the client's name from its User-Agent header. This is needed for sessionless clients of the 2025 MCP
+    // protocol, which do not send their name.
     const [userAgent = 'mcp'] = /^[\w.-]+/.exec(raw.headers['user-agent'] ?? '') ?? []
     const gone = responseClosedSignal(reply)
     const requestHeaders = Object.entries(raw.headers).filter(

@@ -139,7 +139,8 @@ function operationOf(route: Route, components: Components): Readonly<Record<stri
   const { summary, response, media = 'application/json', statuses = {}, open } = route
   const { description = 'The response.' } = response as { readonly description?: string }
   const name = nameOf(route)
-  const content = { [media]: { schema: components.named(`${capitalized(name)}Response`, response) } }
+  // Not `…Response`: oapi-codegen declares a type of that name for each operation.
+  const content = { [media]: { schema: components.named(`${capitalized(name)}Output`, response) } }
   const responses: Record<string, Response> = { 200: { description, content } }
   for (const [status, meaning] of Object.entries(statuses)) {
     responses[status] = { description: meaning, ...(status !== '304' && { content }) }

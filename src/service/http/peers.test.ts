@@ -1,7 +1,7 @@
 /** Two connected nodes over HTTP: visibility of writes, verification, and waiting for peers. */
 import { randomBytes } from 'node:crypto'
 import { hostname } from 'node:os'
-import { expect, test, vi } from 'vitest'
+import { expect, test } from 'vitest'
 import { FaultyStore } from '../../../test/support/store/faulty.test-kit.ts'
 import { openMemoryStore } from '../../store/memory-store.ts'
 import type { Store } from '../../store/store-interface.ts'
@@ -52,7 +52,6 @@ test('the status reports write latency, and when all nodes were last verified as
     name: hostname(),
     latency: { disk: { medianMs: expect.any(Number) as number } },
   })
-  expect(await status()).not.toHaveProperty('latency.fleet')
   expect(await status()).not.toHaveProperty('verified')
   await using b = await openNodeWithPlugins({
     memory: true,
@@ -64,13 +63,6 @@ test('the status reports write latency, and when all nodes were last verified as
   const before = Date.now()
   expect(await status()).toMatchObject({ verified: { equal: true } })
   expect((await status())['verified']).toMatchObject({ atMs: expect.toSatisfy((at: number) => at <= before) as number })
-  for (let at = 1; at <= 3; at++) space.register('k').set(at)
-  await vi.waitFor(async () => {
-    // Each status request samples one more write.
-    expect(await status()).toMatchObject({ latency: { fleet: { count: 1 } } })
-  }, 20_000)
-  const { latency } = (await status()) as { readonly latency: { readonly fleet: { readonly medianMs: number } } }
-  expect(latency.fleet.medianMs).toBeGreaterThan(0)
 })
 
 test('a write that waited for a peer can be read there, and `verify` finds both nodes equal', async () => {

@@ -61,6 +61,7 @@ export const statusOf: Readonly<Partial<Record<ErrorCode, number>>> = {
   documents_failed: 503,
   embeddings_failed: 503,
   replication_timeout: 503,
+  peer_unreachable: 503,
   store_failed: 503,
   store_full: 507,
 }

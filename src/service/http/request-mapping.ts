@@ -117,7 +117,7 @@ export function decodeHeader(header: string | readonly string[], name: string): 
     try {
       return decodeURIComponent(header)
     } catch {
-      // Reported below.
+      // Invalid percent-encoding. Fall through to the error below.
     }
   }
   throw invalid(name, 'must be a single percent-encoded UTF-8 value')

@@ -41,7 +41,7 @@ interface AppDeps {
  * usually absorb shorter ones immediately. Untuned.
  */
 const minTrackedResponseLength = 65_536
-/** Allows a key of `limits.keyBytes` with every byte percent-encoded. */
+/** Maximum length of a path parameter. It allows a key of `limits.keyBytes` with every byte percent-encoded. */
 const maxParameterLength = 3 * limits.keyBytes
 
 /**
@@ -92,7 +92,8 @@ export async function createApp(
         return await mcp.relay(request, request.socket, admit)
       }
       if (path !== '/v1/stream') throw new SkeinError('not_found', 'only /v1/stream and /mcp can be upgraded')
-      // If the request is not a valid WebSocket handshake, the library has already responded.
+      // `upgrade` returns false if the request is not a valid WebSocket handshake. The `ws` library has then already
+      // sent the error response, so only report the rejection.
       if (!streams.upgrade(request, socket, head, admit)) onRejected?.({ at: 'upgrade', code: 'invalid_argument' })
     } catch (error) {
       onRejected?.({ at: 'upgrade', code: problemOf(error).code })
@@ -141,7 +142,8 @@ export async function createApp(
       // Parse the body only once the scheduler gives its caller a turn.
       await waitForTurn(callers.get(raw) ?? anonymous, bytes.length)
       const text = decompress(bytes, raw.headers['content-encoding'])
-      // Decoding invalid UTF-8 would silently store U+FFFD in place of the original bytes.
+      // Reject invalid UTF-8. Decoding would silently replace the invalid bytes with U+FFFD, and the altered text would
+      // be stored.
       if (!isUtf8(text)) throw new SkeinError('invalid_argument', 'the body is not UTF-8')
       return parseUntrustedJson(text)
     },
@@ -287,7 +289,8 @@ function addRoute(
   app.route({
     method: methodOf(route),
     url: urlOf(route),
-    // Many health probes send HEAD requests, for example `wget --spider`.
+    // Also answer HEAD on routes that need no token, because many health probes send HEAD requests, for example `wget
+    // --spider`.
     exposeHeadRoute: route.open === true,
     config: { open: route.open === true },
     handler: async (request, reply) => route.respond(callOf(request, reply), argumentsOf(request)),

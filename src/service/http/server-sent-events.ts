@@ -76,7 +76,8 @@ export class EventStreams {
     this.#open.add(stop)
     const stream = this.#run(out, events, stop, recheck)
       .catch(() => {
-        // The node was closed, or a row could not be read. The client reconnects and receives the error.
+        // The watch failed because the node was closed or a row could not be read. Drop the connection. The client
+        // reconnects, and gets the error as the response to that request.
         out.destroy()
       })
       .finally(() => {

@@ -90,7 +90,10 @@ export class StreamConnection {
   readonly #socket: WebSocket
   readonly #admit: (requests: number) => Caller
   readonly #out: Outbox
-  /** Received frames. The list is cleared when the last request in them has begun. */
+  /**
+   * The received frames whose requests have not all started yet. The list is cleared once the last request in it has
+   * started.
+   */
   readonly #frames: Buffer[] = []
   #inFlight = 0
   /** Resolves when an in-flight request completes. */
@@ -214,7 +217,8 @@ export class StreamConnection {
         if (!scheduler.tryContinue(this.#caller.id)) yield scheduler.enter(this.#caller.id)
         const request = this.#parseRequest(message)
         if (request.ready !== undefined) {
-          // Ignore a failure here. The request reports the error when it is executed.
+          // Wait until the request's preparation is done, such as loading a large entry. A failure can be ignored here,
+          // because the request reports the error when it is executed.
           yield request.ready.catch(() => undefined)
           yield scheduler.enter(this.#caller.id)
         }
@@ -348,7 +352,7 @@ export class StreamConnection {
     try {
       text = `{"id":${id},"ok":${JSON.stringify(ok)}}`
     } catch (error) {
-      // The response exceeds the maximum string length, which is reported below.
+      // A `RangeError` means that the response exceeds the maximum string length. It is reported as `too_large` below.
       if (!(error instanceof RangeError)) return this.#failed(id, error)
     }
     if (text === undefined || (3 * text.length > maxResponseBytes && Buffer.byteLength(text) > maxResponseBytes)) {

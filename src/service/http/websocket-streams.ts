@@ -51,8 +51,8 @@ export class Streams {
 }
 
 /**
- * How long a rejected client may take to read the reason. Without this limit, a client that never disconnects would
- * hold the connection forever.
+ * How long the connection stays open after a rejected upgrade, so that the client can read the reason. Without this
+ * limit, a client that never disconnects would hold the connection forever.
  */
 const lingerMs = 1_000
 

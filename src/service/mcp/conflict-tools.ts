@@ -6,7 +6,7 @@ import { severities } from '../../conflicts/rules/rule-interface.ts'
 import type { OperationTool } from './tool.ts'
 
 const conflict = { ...string, description: 'The conflict id' }
-/** Without a space, conflicts are looked up in all spaces. */
+/** These tools have no default space, so that a conflict is looked up in all spaces unless the agent names one. */
 const defaults = { space: undefined }
 
 const decisionFields: SchemaFields = {

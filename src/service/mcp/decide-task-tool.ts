@@ -35,7 +35,8 @@ export const decideTaskTool: Tool = tool({
     if (escalation === undefined || conflict === undefined) {
       throw new SkeinError('conflict_closed', `${task} is not escalated`, { task })
     }
-    // Do not prompt the person for a decision that would be rejected.
+    // Check for self-approval before prompting the person, so that they are not asked for a decision that the node
+    // would then reject.
     rejectSelfApproval(caller, conflict, 'yes')
     return context.write('decideTask', {
       space,

@@ -76,8 +76,9 @@ export class TrackedCall {
       return await this.#call(operation, { ...args, basedOn })
     } catch (error) {
       if (!(error instanceof SkeinError && error.code === 'replica_behind')) throw error
-      // The agent read this version from this node, so the node can lack it only if the space has since been deleted.
-      // Retry with an empty `basedOn`, because the agent has seen nothing of the space's new generation.
+      // `replica_behind` means that this node lacks the version in `basedOn`. The agent read that version from this
+      // same node, so the space must have been deleted since. Retry with an empty `basedOn`, because the agent has seen
+      // nothing of the recreated space.
       return this.#call(operation, { ...args, basedOn: '' })
     }
   }

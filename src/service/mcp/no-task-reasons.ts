@@ -18,7 +18,7 @@ async function explainNoTask(context: ToolContext, space: string, names: readonl
     )
     return parts.join(' ')
   } catch (error) {
-    // A token may be allowed to take tasks but not to read them.
+    // The caller's token may allow taking tasks but not reading them. In that case, give no explanation.
     if (error instanceof SkeinError && error.code === 'forbidden') return 'No task is ready.'
     throw error
   }

@@ -99,7 +99,8 @@ async function notifyCoalesced(
       }, coalesceMs)
     }
   } catch {
-    // The node closes, or the space was deleted. The client notices when it reads the resource again.
+    // The watch ended because the node is closing or the space was deleted. The client gets the error when it next
+    // reads the resource.
   }
 }
 

@@ -147,8 +147,8 @@ export function budgetPage(budget: Budget): ResultPage {
     ],
     next: [
       ...(available - forgotten > 0 ? [] : [next('grant', 'grant more', 'AMOUNT')]),
-      // Suggest a refund if reservations are open. This is meant for reservations made outside tasks; a task's
-      // reservation is released when the task ends.
+      // If reservations are open, suggest a refund. The suggestion is meant for reservations made outside tasks,
+      // because a task's reservation is released automatically when the task ends.
       ...(open.length === 0 ? [] : [next('refund', 'release a reservation whose process has died', 'ID')]),
     ],
   }

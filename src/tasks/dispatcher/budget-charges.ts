@@ -27,7 +27,8 @@ function countBillableResources(task: Task, isDone: boolean): number {
   const isNonRefundable = task.settings.spend?.nonRefundable === true
   const undone = task.attempts.filter((attempt) => attempt.isUndone && (isNonRefundable || !attempt.isRemoved))
   const names = new Set(undone.map((attempt) => `${attempt.round} ${resourceIdOf(task, attempt)}`))
-  // An operator may have declared the task done without a receipt.
+  // A task that is done counts as at least one resource, because an operator may have declared it done without any
+  // attempt recording a resource.
   return names.size + Math.max(isDone ? 1 : 0, createdResources(task).length)
 }
 
@@ -83,8 +84,8 @@ export function balanceCharges(tx: EntryHandles, entry: TaskEntry, node: string)
 }
 
 /**
- * Makes one payment or refund. Returns true if the attempt is now paid for, false if it is not, and undefined if the
- * budget could not cover the payment.
+ * Makes one payment or refund. Returns whether the attempt is paid for afterwards: true after a payment, and false
+ * after a refund. Returns undefined if the budget could not cover the payment.
  */
 function applyAdjustment(
   tx: EntryHandles,
@@ -99,7 +100,7 @@ function applyAdjustment(
     return false
   }
   const handle = tx.budget(budget)
-  // An operator may have refunded the reservation manually.
+  // Check that the reservation is still open, because an operator may have refunded it manually.
   const isOpen = reserved !== undefined && kind !== 'pay' && Object.hasOwn(handle.get().value.reservations, reserved)
   if (kind === 'refund') {
     if (isOpen) handle.refund(reserved)
@@ -116,7 +117,8 @@ function applyAdjustment(
 }
 
 /**
- * Reserves the amount, unless one of the `earlier` reservations is still open. Returns the id of the new reservation.
+ * Reserves the amount and returns the id of the new reservation. If one of the `earlier` reservations is still open,
+ * reserves nothing and returns undefined.
  */
 export function reserveOnce(
   tx: EntryHandles,

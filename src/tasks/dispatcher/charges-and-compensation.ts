@@ -66,12 +66,12 @@ export class Settlement {
   #compensateLate(key: string, task: Task): void {
     const { kind } = phaseOf(task)
     const { of } = Object(taskName(key).endsWith(':undo') ? task.inputs[0] : undefined) as { readonly of?: Value }
-    // If this is a finished compensation task, record the resources that it covers as removed. This is repeated on
-    // every change, because the other side of a partition may have assigned the same compensation task to another
-    // attempt of the original task.
+    // If the changed task is a finished compensation, mark the resources that it undid as removed in the original task.
+    // Do this on every change, not only once. After a partition heals, further attempts of the original task may turn
+    // out to share this compensation task.
     if (kind === 'done' && typeof of === 'string') this.#write((tx) => endUndo(openTaskEntry(tx, key), true))
-    // Check whether a workflow step needs late compensation at three points: when the step completes, when its workflow
-    // is cancelled, and when that workflow's compensation finishes.
+    // A workflow step may complete after its workflow was cancelled, and must then still be compensated. Check for this
+    // when the step completes, when the workflow is cancelled, and when the workflow's compensation finishes.
     const workflow = kind === 'done' && typeof of === 'string' ? this.#host.read(keyOfTask(of)) : task
     const isCancelled = kind === 'cancelled' || workflow !== task || task.decision?.choice === 'drop'
     const isCreated = kind === 'done' && (task.for.length > 0 || task.decision?.choice === 'undo')

@@ -30,9 +30,9 @@ interface Failure {
   readonly key: string
   readonly error: string
   /**
-   * True if the breaker should neither lengthen its pauses nor escalate the task. This is set for effects, whose
-   * provider may simply be down for hours. It is also set for Skein's own system tasks, which contain no code for a
-   * user to fix.
+   * True if failures of this task neither lengthen the pauses nor escalate the task. It is set for effects, whose
+   * provider may simply be down for hours. It is also set for Skein's system tasks, because a user could not fix their
+   * code anyway.
    */
   readonly isTolerant: boolean
 }
@@ -46,7 +46,10 @@ interface Streak {
   /** The first error. Later errors may be mere consequences of it. */
   readonly error: string
   pauses: number
-  /** The monotonic time at which the pause ends. 0 once the pause is over and `returned` has reported the name. */
+  /**
+   * The monotonic time at which the pause ends. It is reset to 0 once the method `returned` has reported the end of the
+   * pause.
+   */
   untilMs: number
   isTolerant: boolean
   /**
@@ -78,8 +81,9 @@ export class CircuitBreakers {
   }
 
   /**
-   * Records that an attempt requeued its task. That is neither a success nor a failure, since a workflow may wait for
-   * months. Returns true if the attempt was the trial after a pause, in which case another trial may begin at once.
+   * Records that an attempt put its task back in the queue. This counts as neither success nor failure, because a
+   * workflow may legitimately wait for months. Returns true if the attempt was the single trial allowed after a pause.
+   * Another trial may then begin at once.
    */
   requeued(key: string, name: string): boolean {
     const streak = this.#streaks.get(name)
@@ -106,8 +110,8 @@ export class CircuitBreakers {
 
   /** Records a failure. Returns whether the task should be escalated. */
   failed(agent: string, name: string, nowMs: number, { key, error, isTolerant }: Failure): boolean {
-    // Repair tasks never open the breaker. A repair fails because of one external resource, and this may be the only
-    // agent that can repair the other resources.
+    // Never pause an agent for failed repair tasks. A repair usually fails because of one particular external resource,
+    // and this may be the only agent that can repair the other resources.
     if (name.endsWith(repairSuffix)) return false
     const streak: Streak = this.#streaks.get(name) ?? {
       consecutive: 0,
@@ -133,7 +137,10 @@ export class CircuitBreakers {
     return shouldEscalate
   }
 
-  /** Reports whether the breaker escalated this task. If so, a change to the task may be the operator's decision. */
+  /**
+   * Reports whether the breaker escalated this task to an operator. The caller uses this to recognize the operator's
+   * decision when the task changes.
+   */
   hasEscalated(key: string, name: string): boolean {
     return this.#streaks.get(name)?.escalatedKey === key
   }

@@ -22,8 +22,8 @@ interface Rejection {
 /** A member that has not received an attempt's outcome within this time is treated as partitioned. */
 const replicationTimeoutMs = 10_000
 /**
- * A task stops counting as waiting for the arbiter if its lock is not requested again within this time. Such a task was
- * done elsewhere or has no local worker. Untuned: a few times the default retry delay.
+ * A task no longer counts as waiting for the arbiter once this node has not requested its lock for this long. The task
+ * has then been done elsewhere, or has no local worker. Untuned: a few times the default retry delay.
  */
 const waitingExpiryMs = 30_000
 
@@ -54,9 +54,9 @@ export class ExclusiveTasks {
       const history = lockHistoryOf(this.#host.read(key))
       const { retryMs: waitMs } = this.#host.locks()
       const result = yield* this.#host.locks().take(this.#nameOf(key), history)
-      // Call `locks` again, because a check of the arbiter's identity may have finished during the request. If that
-      // check failed, the call throws. If it passed, the call makes the space record the arbiter's id before any work
-      // is done.
+      // Call `locks` again for its side effects, because a check of the arbiter's identity may have finished while the
+      // lock was being requested. If the check failed, `locks` throws. If it passed, `locks` records the arbiter's id
+      // in the space, which must happen before any work is done.
       const { isUnreachable } = this.#host.locks()
       if ('kind' in result && result.kind === 'unreachable' && !isUnreachable) {
         return { reason: 'retrying the lock request to the arbiter', waitMs }
@@ -89,11 +89,11 @@ export class ExclusiveTasks {
   }
 
   /**
-   * Gives up the task's arbiter lock after an attempt has ended. Normally the lock is released at the arbiter, together
-   * with the attempt's id, so that the next holder waits until it has received the attempt's outcome.
+   * Gives up the task's arbiter lock after an attempt has ended. Normally this writes a release to the arbiter. The
+   * release names the attempt, so that the lock's next holder waits until it has received that attempt's outcome.
    *
-   * That write is skipped if the task is done and all members receive the outcome in time. No node will request the
-   * lock again, so it is only dropped from memory.
+   * The release is skipped if the task is done and all members receive the outcome in time. No node will request the
+   * lock again, so this node only drops it from memory.
    */
   *ended(key: string, write: AppliedTransaction): DispatcherOperation<void> {
     const task = this.#host.read(key)

@@ -72,9 +72,8 @@ export type DispatcherOutput =
   /** Resumes after `ms` milliseconds. */
   | { readonly kind: 'time'; readonly ms: number }
   /**
-   * Resumes when this node has caught up with a live member, or after a short time if there is no live member. The
-   * dispatcher numbers the times that the node was out of touch with its peers, and `absence` says which of them the
-   * node is recovering from.
+   * Resumes when this node has caught up with a live member, or after a short time if there is none. `absence` is a
+   * counter that identifies the startup or process stall after which the node is catching up.
    */
   | { readonly kind: 'catch-up'; readonly absence: number }
   /** Resumes when the host's `wake` is called for `waiter`, after `timeoutMs`, or when `signal` aborts. */

@@ -18,13 +18,13 @@ import type { DispatcherHost, EntryHandles } from './input-output.ts'
 
 /**
  * The maximum number of attempts per rate-limit window. A higher limit is scaled down to a shorter window: 1,000 per
- * second becomes 100 per 100 ms. This keeps the list of reservations short, since it is stored in one value that every
- * attempt rewrites.
+ * second becomes 100 per 100 ms. Each attempt in the window holds a reservation, and every attempt rewrites the whole
+ * list of reservations, so the list must stay short.
  */
 const maxRights = 100
 /**
- * Maximum delay before retrying a rate-limited task, since other nodes may transfer rights before a local reservation
- * expires. Untuned.
+ * Maximum delay before a rate-limited task is retried. The retry does not always wait for a local reservation to
+ * expire, because other nodes may transfer escrow rights to this node sooner. Untuned.
  */
 const retryMs = 500
 
@@ -99,7 +99,8 @@ export class RateLimiter {
       if (nowMs >= sinceMs + graceMs * this.#host.rank(keyOf(name))) space.budget(rightsKeyOf(name)).grant(missing)
     }
     const free = rights[origin] ?? 0
-    // Only one node at a time revokes surplus rights.
+    // Only the holder with the lowest origin id revokes surplus rights, so that several nodes do not revoke the same
+    // surplus.
     const isFirst = holdings.every(([of]) => of >= origin)
     if (missing < 0 && free > 0 && isFirst) space.budget(rightsKeyOf(name)).revoke(Math.min(free, -missing))
   }

@@ -65,14 +65,15 @@ const nodeWideErrors: readonly ErrorCode[] = [
  */
 const stallThresholdMs = 1_500
 /**
- * After beginning an attempt, a node may wait this long before handing the task to its worker. A node that was offered
- * the task earlier may have begun an attempt too, and the wait lets that attempt arrive. Untuned: several one-way
- * network delays.
+ * How long a node may wait between beginning an attempt and handing the task to its worker. Another node may have begun
+ * an attempt at the same task, and the wait gives that attempt time to replicate here. Untuned: several one-way network
+ * delays.
  */
 const confirmMs = 40
 /**
- * The timeout for each of two waits before an effect is handed to a worker: first for the attempt to replicate to the
- * live nodes, then for any competing attempt to be requeued. With 250 ms, busy hosts produced duplicate effects.
+ * Before an effect is handed to a worker, the node waits twice: for its attempt to replicate to the live nodes, and
+ * then for any competing attempt to be requeued. This is the timeout of each wait. A timeout of 250 ms caused duplicate
+ * effects on busy hosts.
  */
 const replicationTimeoutMs = 3_000
 /**
@@ -100,7 +101,8 @@ interface Waiter<Tx extends EntryHandles> {
   readonly names: readonly string[]
   readonly options: NextOptions
   /**
-   * Set once an attempt has been started for this waiting worker. The operation returns the task to hand to the worker.
+   * Set once an attempt has been started for this waiting worker. This operation returns the task to hand to the
+   * worker.
    */
   begun: TakeOperation | undefined
 }
@@ -121,8 +123,8 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     { readonly amount: number; readonly reason: string; readonly untilMs: number }
   >()
   /**
-   * While tasks are being loaded from disk, the keys of the tasks written in the meantime. Their loaded state is stale,
-   * and must not overwrite the newer state in the index.
+   * The keys of the tasks that were written while loading from disk is in progress. The copy loaded from disk is stale
+   * for these tasks, and must not overwrite their newer state in the index.
    */
   #written: Set<string> | undefined
   /** Keys of loaded tasks whose worker ran inside an earlier process of this node, and so exited with that process. */
@@ -133,9 +135,9 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   #isScanning = false
   #lastMs: number
   /**
-   * Counts this node's absences, which are its startup and each later stall of its process. During an absence, other
-   * nodes may have done this node's tasks. The dispatcher therefore proceeds only once it has caught up with its peers
-   * after the latest absence.
+   * Counts the periods in which this node was out of touch with its peers: one for startup, and one for each later
+   * stall of its process. Other nodes may have done this node's tasks during such a period, so the dispatcher waits
+   * until it has caught up after the latest one.
    */
   #absences = 1
   #caughtUpTo = 0
@@ -202,8 +204,8 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
 
   /** Advances timers. Call it four times a second. */
   tick(): void {
-    // The result is not needed, but the call records the current time. Without it, a long wait for peers would look
-    // like a gap between calls, and be counted as another stall.
+    // Call `#isCurrent` only for its side effect of recording the current time. The dispatcher treats a long gap
+    // between two such calls as a process stall, and a long wait for peers must not look like one.
     this.#isCurrent()
     const { monotonicMs } = this.#clocks
     this.#settlement.retry(monotonicMs)
@@ -270,7 +272,8 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     const added = this.#host.read(key)
     const { state, reason } =
       added === undefined ? { state: 'blocked', reason: undefined } : this.index.schedulingOf(key, added, this.#clocks)
-    // A task with a `reason` was postponed. Try it anyway, because the cause may have gone away since.
+    // Try to begin the task if it is ready, or if it was only postponed (`reason` is set). The cause of the
+    // postponement may have gone away.
     const isDue = added !== undefined && phaseOf(added).kind === 'open' && (state === 'ready' || reason !== undefined)
     const mayBegin = isDue && this.index.isFor(key, options.versions) && this.#mayTake(space, taskName(key))
     const begun = mayBegin ? this.#begin(space, key, options) : undefined
@@ -325,8 +328,8 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     yield* this.current()
     this.#checkAuthor(space, id, attempt)
     const key = requireTaskKey(id)
-    // Check the arbiter lock only if the task is not an effect. The outcome of an effect describes external state, so
-    // it is recorded even if the lock was lost.
+    // Check that this node still holds the arbiter lock, except for an effect. The outcome of an effect describes
+    // external state, so it is recorded even if the lock was lost.
     if (this.#host.read(key)?.settings.effect === undefined) yield* this.#checkLock(key, attempt)
     const writer = { agent: space.agent, nowMs: this.#clocks.wallMs }
     const write = space.transact((tx) => {
@@ -342,9 +345,9 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   }
 
   /**
-   * Handles the loss of a worker's connection. Unless the worker reconnects and sends a heartbeat in time, its attempt
-   * is marked as lost without waiting for the lease to expire. Effects keep their full lease, because the worker may
-   * still be acting externally. So do exclusive tasks, because they must not run twice at once.
+   * Handles the loss of a worker's connection. If the worker does not reconnect and send a heartbeat in time, its
+   * attempt is marked as lost before the lease expires. Two kinds of task keep their full lease: effects, because the
+   * worker may still be acting externally, and exclusive tasks, because they must not run twice at once.
    */
   *workerDisconnected(id: string, attempt: string): DispatcherOperation<void> {
     const key = requireTaskKey(id)
@@ -549,8 +552,8 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
       return undefined
     } catch (error) {
       if (!(error instanceof SkeinError) || nodeWideErrors.includes(error.code)) return failed(error)
-      // The error concerns only this task: a conflict blocks it, its budget is short, or its record cannot be written.
-      // Other tasks can proceed.
+      // Postpone only this task, and let the other tasks proceed. The error is specific to the task: a conflict blocks
+      // it, its budget is short, or its record cannot be written.
       this.#postpone(key, error)
       return undefined
     }
@@ -558,11 +561,12 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
 
   /**
    * Delays handing a task to its worker until it is clear that no other node has begun a competing attempt. `wait`
-   * selects how thoroughly this is checked; see `confirmationMode`. With `reach`, each node waits until its own attempt
-   * has reached the other nodes and then reads the record, so at least one node sees both attempts.
+   * selects how thoroughly this is checked; see `confirmationMode`.
    *
-   * Of two competing attempts, the one whose id sorts last proceeds, and the other is requeued. With `reach`, the
-   * winner also waits until it sees the loser requeued, because only that proves that the loser did not act.
+   * In the mode `reach`, each node waits until the other nodes have received its attempt, and then rereads the task. If
+   * two attempts compete, at least one node therefore sees both. The attempt whose id sorts last proceeds, and the
+   * other attempt is requeued. In this mode the winner also waits until it sees the requeue, which proves that the
+   * loser did not act.
    */
   *#confirm(
     write: AppliedTransaction,
@@ -598,7 +602,8 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
    */
   #requeue(key: string, attempt: string): undefined {
     const recorded = this.#host.read(key)?.attempts.find(({ id }) => id === attempt)
-    // The attempt's worker may have found the attempt in the record and ended it already. Keep that outcome.
+    // Do not overwrite an outcome that is already recorded. The worker may have learned of the attempt by reading the
+    // task's record, and ended it.
     if (recorded?.end !== undefined) return
     if (this.breakers.requeued(key, taskName(key))) this.index.refresh(taskName(key))
     const end = [encodeAttemptEnd({ kind: 'later', at: this.#clocks.wallMs, waitMs: 0 })]
@@ -702,8 +707,8 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
   }
 
   /**
-   * Marks an attempt as lost. If `expired` is given, it names an attempt whose lease ran out, and nothing is marked if
-   * that attempt has sent a heartbeat since. Without `expired`, whichever attempt of the task is unfinished is marked.
+   * Marks an attempt as lost. If `expired` is given, that attempt is marked, unless it has sent a heartbeat since its
+   * lease expired. Otherwise the task's unfinished attempt is marked.
    */
   #markLost(key: string, expired?: ExpiredLease['attempt']): void {
     try {

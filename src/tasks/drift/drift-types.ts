@@ -8,7 +8,7 @@ import { anyFields, listOf, number, object, oneOf, string, boolean, integer, typ
 export interface ObservedResource {
   /** The external id. */
   readonly id: string
-  /** The id of the desired resource that this resource's ownership tag names. */
+  /** The id of the desired resource that this resource belongs to, as read from its ownership tag. */
   readonly desiredId?: string
   readonly fields: Fields
   /** The resource's page in the provider's web interface. */
@@ -117,7 +117,7 @@ export interface DriftRules {
    * `exists`. The name `want` denotes the desired state.
    */
   readonly authority: (field: string) => string | undefined
-  /** A difference younger than this is classified as lag. */
+  /** A difference younger than this is classified as `lag`, meaning that it may still resolve by itself. */
   readonly graceMs: number
   /** Maximum delay until a new resource is visible at its provider. At least `graceMs`. */
   readonly visibleAfterMs: (adapter: string) => number

@@ -14,8 +14,8 @@ const verbs: Readonly<Record<string, string>> = {
 }
 
 /**
- * For adapters that manage a resource on behalf of an agent, how the prompt names that resource. All other adapters run
- * the agent's own process.
+ * Maps an adapter to the words that the prompt uses for its resource. Only adapters that manage a resource on behalf of
+ * an agent are listed. All other adapters run the agent's own process.
  */
 const childResources: Readonly<Record<string, string>> = {
   stripe: 'the subscription',

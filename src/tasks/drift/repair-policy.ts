@@ -16,8 +16,8 @@ export interface Drift extends Difference {
 /** Determines whether a difference is repaired, escalated or only reported. */
 export interface RepairPolicy {
   /**
-   * Classes to repair automatically. A class that is also in `escalate` is repaired only at full confidence, and
-   * escalated otherwise.
+   * The classes of difference that are repaired automatically. If a class is also listed in `escalate`, a difference is
+   * repaired only if it was diagnosed with full confidence, and is escalated otherwise.
    */
   readonly repair: readonly DriftClass[]
   /** Classes to escalate to an operator. */
@@ -108,13 +108,13 @@ export interface Repair {
   readonly id: string
   readonly difference: Difference
   /**
-   * The sequence number of this repair among the resource's repairs of the same type. It is deterministic, so two
-   * observations of the same difference request the same repair.
+   * The sequence number of this repair among the resource's repairs of the same type. Two nodes that observe the same
+   * difference compute the same number, and so request the same repair task.
    */
   readonly number: number
   /**
-   * The number of consecutive earlier repairs, each within a day of the next. Capped at the number that causes an
-   * escalation.
+   * How many times in a row the resource was repaired before, with at most a day between repairs. Counting stops at the
+   * number that causes an escalation.
    */
   readonly repeats: number
 }
@@ -193,8 +193,8 @@ export function earlierRepair({
 }
 
 /**
- * Reports whether another repair may follow the previous repair, `last`. A completed repair must first have had time to
- * show at the provider, which is the case if it finished before the time `visibleMs`.
+ * Reports whether a new repair may be requested after the previous repair, `last`. A completed repair needs time to
+ * become visible at the provider, so it must have finished before the time `visibleMs`.
  */
 export function mayRepairAgain(
   { since }: Difference,
@@ -203,7 +203,8 @@ export function mayRepairAgain(
   nowMs: number = Infinity,
 ): boolean {
   if (last === undefined) return true
-  // A cancelled repair blocks further repairs only for the same occurrence of the difference, identified by `since`.
+  // If the previous repair was cancelled, allow a new one only if the difference has disappeared and appeared again
+  // since. A new occurrence has a different start time, `since`.
   if (last.state === 'cancelled') return last.difference?.since !== since
   // Do not wait for a repair dated more than a minute in the future. Its time must come from a wrong clock, since nodes
   // reject peers whose clocks are more than a minute off.
@@ -212,8 +213,9 @@ export function mayRepairAgain(
 
 /**
  * Counts how many times in a row a resource has been repaired, with at most a day between repairs. `earlier` lists the
- * recent repairs, newest first. Repairs before `sinceMs` do not count. `to` holds the values that the next repair would
- * write, and repairs that wrote other values do not count either, because they were for an earlier desired state.
+ * recent repairs, newest first, and `to` holds the values that the next repair would write. Two kinds of repair are not
+ * counted: those before `sinceMs`, and those that wrote values other than `to`, because they aimed at an earlier
+ * desired state.
  */
 export function countRepeatedRepairs(
   earlier: readonly EarlierRepair[],

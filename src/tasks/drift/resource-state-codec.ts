@@ -205,7 +205,7 @@ export function encodeDetected({ differences, ...summary }: Detected): Fields {
   })
 }
 
-/** Counts differences by class, excluding lag. */
+/** Counts differences by class, excluding those that may still resolve by themselves (`lag`). */
 function countDrift(differences: Iterable<Difference>): DriftCounts {
   const counts: Partial<Record<DriftClass, number>> = {}
   for (const { class: kind, triage } of differences) if (triage !== 'lag') counts[kind] = (counts[kind] ?? 0) + 1

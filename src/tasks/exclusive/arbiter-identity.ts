@@ -68,9 +68,9 @@ interface FleetObject extends ArbiterId {
 }
 
 /**
- * A recovery that this node has yet to complete, by writing `next` to the arbiter's `fleet` object. `before` is the
- * arbiter's id at the time when the node found the problem. If another node has changed that id since, it has started
- * its own recovery, and this one is abandoned. A recovery that an operator requested has no `before`.
+ * A pending recovery, in which this node gives the arbiter the new id `next`. `before` is the id that the arbiter had
+ * when this node found the problem; it is unset if an operator requested the recovery. If the arbiter's id has changed
+ * from `before`, another node has started a recovery first, and this node abandons its own.
  */
 interface Recovery {
   readonly next: FleetObject
@@ -117,8 +117,8 @@ export class FleetArbiter {
   #fleet: FleetObject | undefined
   #recovery: Recovery | undefined
   /**
-   * The arbiter id from a recovery that this node lost to another node. This node had already announced the id, so some
-   * members may have recorded it instead of the winner's id, which calls for another recovery.
+   * The arbiter id that this node announced in a recovery that another node then completed first, with a different id.
+   * Some members may have recorded this id instead of the final one, and another recovery is then needed.
    */
   #overtaken: string | undefined
   /**
@@ -167,16 +167,16 @@ export class FleetArbiter {
    * starts the recovery, which informs the other members.
    */
   lost(): void {
-    // Schedule a recovery only if this node has seen exclusive tasks. Otherwise it cannot find out what was done under
-    // the lost locks, and leaves the recovery to other members.
+    // Schedule a recovery only if one of this node's spaces has exclusive tasks. A node without them cannot find out
+    // what was done under the lost locks, so it leaves the recovery to other members.
     if (this.#host.recordedIds().length > 0) this.#recovery ??= { next: this.#next(), before: this.id }
     this.#disable(rolledBackReason)
   }
 
   /**
-   * Called when a task's record shows a lock number that the arbiter does not have. This normally means that the
-   * arbiter lost data, and exclusive work is disabled. An implausibly high number is ignored instead: it indicates a
-   * corrupt task record, and one such task must not keep disabling the arbiter for all others.
+   * Called when a task's record shows a lock number that the arbiter has no record of granting. This normally means
+   * that the arbiter lost data, so exclusive work is disabled. An implausibly high number is ignored, because it
+   * indicates a corrupt task record. One corrupt task must not keep disabling the arbiter for all other tasks.
    */
   missingLock(lockNumber: number): void {
     if (lockNumber <= this.from + maxLockHandovers) this.lost()
@@ -228,7 +228,7 @@ export class FleetArbiter {
     if (stored === undefined || fleet === undefined) return this.#disable(lostDataReason)
     if (this.#isReplaced(fleet, this.#recovery?.before)) this.#recovery = undefined
     if (this.#recovery !== undefined) return
-    // This node restarted in the middle of its own recovery.
+    // This node cleared the arbiter's id to start a recovery, and restarted before it finished. Resume the recovery.
     if (fleet.id === '' && fleet.by === node) this.#recovery = { next: this.#next(), before: '' }
     if (fleet.id === '') return this.#disable(`was disabled by node ${fleet.by}, which has not re-enabled it yet`)
     if (recordedIds().some(({ id }) => id !== fleet.id)) {

@@ -46,14 +46,14 @@ export function lockHistoryOf(task: Task | undefined): LockHistory {
   const attempts = task?.attempts ?? []
   const last = attempts.at(-1)
   return {
-    // Adding 1 matters only if the last attempt is a placeholder; see `takeOver` in attempts.ts. The holder of lock n
-    // gives a placeholder the highest fencing token of lock n - 1, so adding 1 yields n, the highest lock that was
-    // actually granted.
+    // Derive the highest granted lock number from the fencing token of the last attempt. Adding 1 corrects for a
+    // placeholder attempt (see `takeOver` in task-transitions.ts), and changes nothing otherwise. A placeholder is
+    // written under lock n but carries the highest token of lock n - 1, so its token plus 1 belongs to lock n.
     number: last === undefined ? 0 : lockNumberOf({ fence: last.fence + 1 }),
     has: (id) => {
       const match = attempts.find((attempt) => attempt.id === id)
-      // An attempt that requeued the task is soon deleted from the record. A missing attempt therefore counts as
-      // recorded if the record has a later attempt.
+      // If the attempt is not in the record, treat its outcome as received when the record has a later attempt. The
+      // attempt may simply have been deleted, as happens soon after an attempt requeues its task.
       return match === undefined
         ? (last?.fence ?? 0) > Number.parseInt(id, 10)
         : match.end !== undefined || match.isLost
@@ -131,8 +131,8 @@ export class TaskLocks {
   #grantedBy: string | undefined
   /**
    * Maps the JSON text of each unconfirmed session renewal to the time at which this node sent it. If a response is
-   * lost, the node reads the session back from the arbiter, and looks up the text here to learn which renewal took
-   * effect and how long it is valid.
+   * lost, the node reads its session back from the arbiter and looks up the text here. That shows which renewal took
+   * effect, and so how long the session is valid.
    */
   readonly #sentMs = new Map<string, number>()
   #isRenewing = false
@@ -251,7 +251,8 @@ export class TaskLocks {
       if (error !== noResponse) throw error
     }
     const stored = yield* this.#arbiter.read(key)
-    // Give up if a new run began during these requests, which happens when a different arbiter is accepted.
+    // Give up if this node discarded its session and drew a new run id during these requests. That happens when a
+    // different arbiter is accepted.
     if (this.#run !== run) return false
     if (stored !== undefined && this.#sentMs.has(stored.value)) return this.#renewed(stored.value, stored.version)
     const storedRun = stored && parseSession(stored.value)?.run
@@ -316,7 +317,8 @@ export class TaskLocks {
       if (this.#arbiter.id === undefined) return { kind: 'unreachable' }
       if (!this.#isValid()) {
         if (!(yield* this.renew())) return { kind: 'unreachable' }
-        // If the session was renewed before another node terminated it, this node still holds its locks.
+        // The session had expired locally, but the renewal succeeded. If no other node terminated the session in the
+        // meantime, this node still holds its locks and need not request this one.
         const lock = this.#held.get(task)
         if (lock !== undefined) return lock
       }
@@ -343,8 +345,10 @@ export class TaskLocks {
         const heldMs = yield* this.#checkSession(node, run)
         if (heldMs !== undefined) return { kind: 'held', by: node, forMs: heldMs }
       }
-      // If the stored lock names this node, it is left over from an earlier run or from a write that got no response,
-      // and is simply overwritten.
+      // Work out whether this is a takeover, meaning that an earlier holder may have acted without this node knowing.
+      // It is if another node never released the lock, or if the previous lock was itself a takeover under which no
+      // attempt is recorded. A lock that still names this node is simply overwritten: it is left over from an earlier
+      // run, or from a write that got no response.
       const isInDoubt = record.isTakeover === true && history.number < record.number
       const isTakeover = (node !== undefined && !isOwn) || isInDoubt
       const number = Math.max(record.number, former) + 1
@@ -375,7 +379,8 @@ export class TaskLocks {
     } catch (error) {
       if (error !== noResponse) throw error
       const stored = yield* this.#arbiter.read(lockKey(task))
-      // The write may still take effect. If it does, the next call finds it.
+      // The arbiter does not show the write yet, but the write may still take effect. If it does, the next request for
+      // this lock will find it.
       if (stored?.value !== value) throw noResponse
       version = stored.version
     }
@@ -404,8 +409,8 @@ export class TaskLocks {
     const key = sessionKey(node)
     const stored = yield* this.#arbiter.read(key)
     const revived: Session = { run, write: unique() }
-    // The session object was deleted, but its node may still be working. Recreate it, so that the node gets a full
-    // timeout.
+    // The other node's session object was deleted, but that node may still be working. Recreate the object, so that the
+    // node has a full session timeout in which to renew it.
     if (stored === undefined) yield* this.#arbiter.write(key, JSON.stringify(revived), undefined)
     if (stored === undefined) return 0
     if (parseSession(stored.value)?.run !== run) return undefined
@@ -533,7 +538,10 @@ function lockKey(task: string): string {
   return `claim/${task}`
 }
 
-/** Reports whether the stored lock predates lock `number`, which `node` has written. */
+/**
+ * Reports whether the lock stored at the arbiter is older than lock `number`, which `node` wrote. If so, the arbiter
+ * has lost that write.
+ */
 function isBefore(record: LockRecord | undefined, number: number, node: string): boolean {
   const owner = record?.by?.[0] ?? record?.lastBy ?? node
   return record === undefined || record.number < number || (record.number === number && owner !== node)

@@ -61,7 +61,7 @@ export class BucketStore {
       case 'create': {
         const body = isSealed ? this.#seal.seal(request.name, request.bytes) : request.bytes
         const version = await storage.put(request.name, body, request).catch((error: unknown) => {
-          // Another write to this object is in progress.
+          // HTTP 409 means that another write to this object is in progress. Treat the object as already existing.
           if (error instanceof SkeinError && error.details['status'] === 409) return undefined
           throw error
         })

@@ -32,7 +32,7 @@ export interface BucketTransportOptions extends BucketStoreOptions {
   readonly onEvent?: (event: TransportEvent) => void
 }
 
-interface BucketTransport extends Transport {
+export interface BucketTransport extends Transport {
   /**
    * Reads the bucket and leases the node id under which this member will write (its writer name). Call it before
    * opening the node with that id. Resolves to undefined if the bucket is unreachable, and throws if the bucket rejects
@@ -50,7 +50,7 @@ export function openBucketTransport(options: BucketTransportOptions): BucketTran
   const links = new Set<BucketLink>()
   const corrupt = new Set<string>()
   const store = new BucketStore(options)
-  /** A link that has already read the bucket and is waiting for the node to dial. */
+  /** A link that `takeName` opened before the node existed. The node's first dial reuses it. */
   let preopened: BucketLink | undefined
   const open = async (signal?: AbortSignal): Promise<BucketLink> => {
     const link = new BucketLink(options, store, corrupt)
@@ -96,10 +96,10 @@ export function openBucketTransport(options: BucketTransportOptions): BucketTran
 }
 
 /**
- * The bytes of memory to allow per byte stored in the bucket, for a node that has no data directory and so keeps all
- * entries in memory. The measured ratio is 18 for small entries.
+ * Estimates memory use for a node without a data directory, which keeps all entries in memory: the bytes of memory per
+ * byte stored in the bucket. The measured ratio is 18 for small entries.
  */
-const memoryRatio = 15
+const memoryRatio = 18
 
 function capacityBytes(): number {
   // If the process has no memory limit, `constrainedMemory` returns either 0 or more than the host has.

@@ -14,14 +14,15 @@ describeWithFleet('agents and their tasks', (stage) => {
   }
 
   test('Fleet lists the stuck agent, and verifies the nodes only after confirmation', async () => {
-    await using tab = await open('#/fleet')
+    await using tab = await open('#/agents')
     const { page } = tab
     await page.getByRole('heading', { name: '4 agents on ' }).waitFor()
     expect(await page.locator('tbody tr').first().textContent()).toMatch(/billing-7.*Stuck.*mail\/o-4417/)
     await page.keyboard.press('f')
     await page.getByRole('row').nth(2).waitFor({ state: 'detached' })
     expect(page.url()).toContain('state=stuck')
-    await page.getByText('not yet').waitFor()
+    await page.getByRole('link', { name: 'Replication' }).click()
+    await page.getByRole('button', { name: 'Compare all nodes' }).waitFor()
     await page.keyboard.press('v')
     await page.getByRole('dialog', { name: 'Compare all nodes' }).waitFor()
     expect(stage.fleet.one.status()).not.toHaveProperty('verified')
@@ -31,7 +32,7 @@ describeWithFleet('agents and their tasks', (stage) => {
   })
 
   test('the agent page shows why it is stuck, and pauses its tasks only after confirmation', async () => {
-    await using tab = await open('#/fleet')
+    await using tab = await open('#/agents')
     const { page } = tab
     await page.keyboard.press('j')
     await page.keyboard.press('Enter')

@@ -47,3 +47,14 @@ export async function openTab(browser: Browser, url: string, options: BrowserCon
   await page.locator('h1').first().waitFor()
   return { page, errors, [Symbol.asyncDispose]: () => context.close() }
 }
+
+/** Saves a screenshot of the whole page. It enlarges the window first, so that the sidebar is as tall as the page. */
+export async function captureWholePage(page: Page, path: string): Promise<void> {
+  const width = 1360
+  await page.setViewportSize({ width, height: 600 })
+  const height = await page.evaluate<number>(
+    'new Promise((resolve) => requestAnimationFrame(() => setTimeout(() => resolve(document.documentElement.scrollHeight))))',
+  )
+  await page.setViewportSize({ width, height })
+  await page.screenshot({ path })
+}

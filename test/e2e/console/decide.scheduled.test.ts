@@ -60,11 +60,11 @@ describeWithFleet('decisions', (stage) => {
     await page.keyboard.press('1')
     await page.getByText('The entry keeps what').waitFor()
     // A new side clears the selection.
-    await stage.fleet.network.isolate('two')
+    await stage.fleet.network.partition([1], { mode: 'reset' })
     while (stage.fleet.one.peers.list().some(({ linked }) => linked)) await new Promise((next) => setTimeout(next, 20))
     await stage.fleet.one.space('shop').record('order-311').set({ due: '1 May' }).durable
     await stage.fleet.two.space('shop').record('order-311').set({ due: '2 May' }).durable
-    stage.fleet.network.heal()
+    await stage.fleet.network.heal()
     await page.getByText('The conflict has changed.').waitFor()
     expect(await page.getByRole('radio', { checked: true }).count()).toBe(0)
     const conflictOnPeer = (): string => JSON.stringify(stage.fleet.two.conflicts.get(conflict.id))

@@ -2,24 +2,20 @@
  * A small fleet with content on every console screen: open decisions, working and stuck agents, tasks, drift and
  * data. `node test/e2e/console/fleet.ts` runs it until Ctrl-C, for console development.
  */
-import { mkdtemp, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { PartitionableNetwork } from '../../../packages/cli/demo/partitionable-network.ts'
+import { defaultPlugins } from '../../../packages/cli/daemon/plugins.ts'
+import { cluster, type Cluster } from '../../../packages/testing/cluster/index.ts'
 import { defineSpace } from '../../../src/node/api/define-space.ts'
 import { createHttp, type HttpServer } from '../../../src/service/http/create-http-api.ts'
 import type { SkeinNode } from '../../../src/node/node.ts'
-import { openWsTransport } from '../../../src/transport/ws.ts'
 import { createWorker } from '../../../packages/worker/index.ts'
-import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
 
 export interface Fleet extends AsyncDisposable {
   /** The address of the console of each node. */
   readonly urls: readonly [string, string]
   readonly one: SkeinNode
   readonly two: SkeinNode
-  readonly network: PartitionableNetwork
+  readonly network: Cluster
 }
 
 const shop = defineSpace({
@@ -38,14 +34,11 @@ const shop = defineSpace({
 })
 
 export async function openFleet(): Promise<Fleet> {
-  const dir = await mkdtemp(join(tmpdir(), 'skein-console-'))
-  const network = new PartitionableNetwork()
-  const open = (name: string, agent: string, others: readonly string[]): Promise<SkeinNode> => {
-    const transport = network.wrap(name, openWsTransport({ listen: ['ws://127.0.0.1:0'] }))
-    return openNodeWithPlugins({ dir: join(dir, name), agent, transports: [transport], join: others })
-  }
-  const one = await open('one', 'support-3', [])
-  const two = await open('two', 'support-8', one.status().addresses)
+  const network = await cluster(2, {
+    transport: 'ws',
+    node: (index) => ({ agent: index === 0 ? 'support-3' : 'support-8', plugins: defaultPlugins() }),
+  })
+  const [one, two] = network.nodes
   const servers: readonly HttpServer[] = await Promise.all([one, two].map((node) => createHttp({ node, port: 0 })))
   const stop = new AbortController()
   await writeOrders(one, two, network)
@@ -60,9 +53,7 @@ export async function openFleet(): Promise<Fleet> {
       stop.abort()
       await Promise.allSettled(ended)
       for (const server of servers) await server.close()
-      for (const node of [one, two]) await node.close()
-      await network[Symbol.asyncDispose]()
-      await rm(dir, { recursive: true, force: true })
+      await network.close()
     },
   }
 }
@@ -89,7 +80,7 @@ async function isQuiescent(node: SkeinNode): Promise<boolean> {
 }
 
 /** Two agents refund one order on both sides of a partition, and give another order two due dates. */
-async function writeOrders(one: SkeinNode, two: SkeinNode, network: PartitionableNetwork): Promise<void> {
+async function writeOrders(one: SkeinNode, two: SkeinNode, network: Cluster): Promise<void> {
   one.space('shop', shop)
   const write = (node: SkeinNode, key: string, reason: string, fields: Readonly<Record<string, string | number>>) =>
     node.space('shop').as({ reason }).record(key).set(fields)
@@ -97,13 +88,13 @@ async function writeOrders(one: SkeinNode, two: SkeinNode, network: Partitionabl
   await write(one, 'order-311', 'bought', { customer: 'ada', status: 'open', due: '7 March' }).durable
   await until(() => areLinked(one))
   await one.synced({ peers: 1 })
-  await network.isolate('two')
+  await network.partition([1], { mode: 'reset' })
   await until(() => !areLinked(one) && !areLinked(two))
   write(one, 'refund-4417', 'ticket 8812', { status: 'paid', receipt: 're_3QkX51' })
   write(one, 'order-311', 'the customer called', { due: '14 March' })
   write(two, 'refund-4417', 'chat 5530', { status: 'paid', receipt: 're_3QkY77' })
   write(two, 'order-311', 'the supplier is late', { due: '21 March' })
-  network.heal()
+  await network.heal()
   await until(async () => (await Array.fromAsync(one.conflicts.list({ space: 'shop' }))).length === 2)
 }
 

@@ -1,24 +1,11 @@
 /** The Overview and agent screens: keyboard use, accessibility, and an unresponsive node. */
 import { join } from 'node:path'
-import axe from 'axe-core'
-import type { Page } from 'playwright-core'
 import { beforeAll, expect, test } from 'vitest'
 import { openTab } from './browser.ts'
 import { fleetNames, openOverviewFleet, type FleetName } from './overview-fleets.ts'
+import { violations } from './accessibility.ts'
 import { writeManagedAgents } from './managed-agents.ts'
 import { describeInBrowser, describeWithFleet } from './suite.ts'
-
-interface Violation {
-  readonly id: string
-  readonly nodes: readonly { readonly html: string }[]
-}
-
-/** Runs axe-core. The script is a string, because this project is compiled without DOM types. */
-async function violations(page: Page): Promise<readonly string[]> {
-  await page.evaluate(axe.source)
-  const { violations: found } = await page.evaluate<{ readonly violations: readonly Violation[] }>('axe.run()')
-  return found.map(({ id, nodes }) => `${id}: ${nodes[0]?.html}`)
-}
 
 describeWithFleet('an unhealthy fleet', (stage) => {
   beforeAll(() => writeManagedAgents(stage.fleet.one))
@@ -74,7 +61,7 @@ describeWithFleet('an unhealthy fleet', (stage) => {
     })
     await page.goto(stage.fleet.urls[0])
     await page.locator('.row-list li').first().waitFor()
-    await page.evaluate("location.hash = '#/fleet'")
+    await page.evaluate("location.hash = '#/agents'")
     await page.getByRole('row').first().waitFor()
     isUnresponsive = true
     await page.evaluate("location.hash = '#/overview'")

@@ -44,6 +44,7 @@ describeWithFleet('every screen', (stage) => {
       `timeline?at=${outageMs}`,
       `conflict/${conflict?.id}`,
       'fleet',
+      'agents',
       'agent/support-3',
       'agent/ada?space=cloud',
       'tasks',

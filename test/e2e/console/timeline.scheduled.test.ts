@@ -24,6 +24,7 @@ describeWithFleet('the timeline', (stage) => {
     await page.getByRole('row', { name: /billing-7.*Idle.*cairo/ }).waitFor()
     await page.keyboard.press('Escape')
     await page.getByRole('button', { name: 'Back to now' }).waitFor({ state: 'detached' })
+    await page.getByRole('navigation', { name: 'Fleet' }).getByRole('link', { name: 'Agents' }).click()
     await page.getByRole('row', { name: /writer-4.*Offline.*was on cairo, which is unreachable/ }).waitFor()
     expect(tab.errors).toEqual([])
   })

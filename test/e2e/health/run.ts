@@ -12,7 +12,7 @@ import { parseArgs } from 'node:util'
 import { fakeModels, fakeTelegram } from '../../../packages/testing/index.ts'
 import { prng } from '../../../src/base/prng.ts'
 import { problemKinds, type Health } from '../../../packages/health/health-report.ts'
-import { Cluster } from '../../cluster/cluster.ts'
+import { TestCluster } from '../../cluster/cluster.ts'
 
 const { values } = parseArgs({
   options: { short: { type: 'boolean' }, keep: { type: 'boolean' }, help: { type: 'boolean' } },
@@ -47,12 +47,12 @@ function settingsOf(index: number): string {
   return file
 }
 
-const cluster = await Cluster.open({
+const cluster = await TestCluster.open({
   count: 5,
   home,
-  chance: prng(1),
-  isAstray: true,
-  words: (index) => ['--config', settingsOf(index)],
+  random: prng(1),
+  hasAdjustableClocks: true,
+  args: (index) => ['--config', settingsOf(index)],
 })
 
 /** Lists the processes of this run (nodes, controllers and agents), optionally only those of one host. */
@@ -86,8 +86,9 @@ process.on('exit', () => {
 
 async function request(index: number, method: string, path: string, body?: unknown): Promise<unknown> {
   const options = { body, headers: { 'skein-agent': `pricer-${index + 1}` }, timeoutMs: 20_000 }
-  const answer = await cluster.member(index).ask(method, path, options)
-  if (answer.kind !== 'answer' || answer.status >= 400) throw new Error(`${method} ${path}: ${JSON.stringify(answer)}`)
+  const answer = await cluster.member(index).request(method, path, options)
+  if (answer.kind !== 'response' || answer.status >= 400)
+    throw new Error(`${method} ${path}: ${JSON.stringify(answer)}`)
   return answer.body
 }
 
@@ -182,7 +183,7 @@ async function checkCommandsAgree(index: number): Promise<void> {
 // --- setup ------------------------------------------------------------------------------------------------------
 
 const [one, two, three, four, five] = [0, 1, 2, 3, 4] as const
-await Promise.all([one, two, three, four, five].map((index) => cluster.start(index)))
+await cluster.startAll()
 log(`five nodes run in ${home}`)
 
 const rules = [
@@ -261,12 +262,11 @@ if (initial.problems.length > 0) failures++
 // --- faults -----------------------------------------------------------------------------------------------------
 
 log('node-2 is killed with its controller and its agents')
-cluster.network.up(two, false)
 killAll(processIds(`node-${two}/`))
 log('the clock of node-4 is set three hours ahead, and node-4 starts again')
-await cluster.end(four, 'SIGTERM')
+await cluster.stop(four)
 cluster.member(four).skew(hoursAhead)
-await cluster.start(four)
+await cluster.restart(four)
 await Promise.all([
   expectReported(
     {
@@ -354,7 +354,7 @@ await expectReported(
 
 if (values.short !== true) {
   log('node-3 is partitioned, and both sides pay three refunds and set 300 prices')
-  cluster.between([three], [one, four, five], { cut: 'hold' })
+  await cluster.partition([three], [one, four, five])
   await expectReported(
     { kind: 'isolated', summary: /node-3 cannot reach any peer/, detail: /may be stale/, remedy: /network/ },
     [three],
@@ -376,7 +376,7 @@ if (values.short !== true) {
       }
     }),
   )
-  cluster.network.heal()
+  await cluster.heal()
   log('the partition heals')
   await expectReported(
     {

@@ -3,14 +3,11 @@
  * killed and the network is partitioned. Afterwards every client must find exactly the facts that were acknowledged and
  * not removed.
  */
-import { mkdtemp, rm } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { prng, type Prng } from '../../../src/base/prng.ts'
-import { daemon, type Daemon } from '../../support/cli/cli.test-kit.ts'
 import { freePort } from '../../cluster/ports.ts'
-import { Proxies, clear } from '../../cluster/proxy.ts'
+import type { SkeinClient } from '../../../packages/client/index.ts'
+import { cluster, type Cluster } from '../../../packages/testing/cluster/index.ts'
 import type { MemoryClient } from './clients.ts'
 
 export interface Plan {
@@ -27,87 +24,6 @@ const subjects = Array.from({ length: 10 }, (_, at) => `customer-${at}`)
 const retryWindowMs = 120_000
 /** How long the nodes may take to converge after the last fault. Untuned. */
 const settleMs = 60_000
-
-/** Two nodes, each behind a proxy that can partition the network. */
-class Pair implements AsyncDisposable {
-  readonly urls: string[] = []
-  readonly #dir: string
-  readonly #proxies: Proxies
-  readonly #args: (readonly string[])[] = []
-  readonly #nodes: Daemon[] = []
-
-  private constructor(dir: string, proxies: Proxies) {
-    this.#dir = dir
-    this.#proxies = proxies
-  }
-
-  static async open(): Promise<Pair> {
-    const ports = [await freePort(), await freePort()]
-    // Each proxy is dialled by the other node only.
-    const proxies: Proxies = new Proxies(
-      (_remote, local) => (proxies.place(0).advertise.endsWith(`:${local}`) ? 1 : 0),
-      () => 0.5,
-    )
-    const pair = new Pair(await mkdtemp(join(tmpdir(), 'skein-memory-clients-')), proxies)
-    for (const [at, port] of ports.entries()) await proxies.open(at, port)
-    for (const at of [0, 1]) {
-      const { listen, advertise } = proxies.place(at)
-      const http = `127.0.0.1:${await freePort()}`
-      const join_ = ['--join', proxies.place(1 - at).advertise]
-      pair.#args.push([
-        '--dir',
-        join(pair.#dir, String(at)),
-        '--listen',
-        listen,
-        '--advertise',
-        advertise,
-        '--http',
-        http,
-        ...join_,
-      ])
-      pair.urls.push(`http://${http}`)
-      await pair.start(at)
-    }
-    return pair
-  }
-
-  async start(at: number): Promise<void> {
-    this.#nodes[at] = await daemon(this.#args[at] ?? [])
-    this.#proxies.up(at, true)
-  }
-
-  async kill(at: number): Promise<void> {
-    this.#proxies.up(at, false)
-    await this.#nodes[at]?.stop('SIGKILL')
-  }
-
-  cut(isCut: boolean): void {
-    for (const from of [0, 1]) this.#proxies.set(from, 1 - from, { ...clear, cut: isCut ? 'hold' : 'none' })
-  }
-
-  /** Resolves when both nodes have the same content. */
-  async equal(): Promise<void> {
-    const roots = async (): Promise<unknown[]> =>
-      Promise.all(
-        this.urls.map(
-          async (url) => ((await (await fetch(`${url}/v1/spaces/memory`)).json()) as { readonly root?: string }).root,
-        ),
-      )
-    const untilMs = Date.now() + settleMs
-    for (;;) {
-      const [one, other] = await roots()
-      if (one !== undefined && one === other) return
-      if (Date.now() > untilMs) throw new Error('the nodes did not converge')
-      await sleep(100)
-    }
-  }
-
-  async [Symbol.asyncDispose](): Promise<void> {
-    for (const node of this.#nodes) await node.stop('SIGKILL')
-    await this.#proxies.close()
-    await rm(this.#dir, { recursive: true, force: true })
-  }
-}
 
 async function untilDone(call: () => Promise<void>): Promise<void> {
   const untilMs = Date.now() + retryWindowMs
@@ -140,18 +56,18 @@ async function write(client: MemoryClient, count: number, acknowledged: Map<stri
 }
 
 /** Kills nodes and partitions the network until the signal aborts. Returns the number of faults. */
-async function injectFaults(pair: Pair, random: Prng, over: AbortSignal): Promise<number> {
+async function injectFaults(pair: Cluster<SkeinClient>, random: Prng, over: AbortSignal): Promise<number> {
   let count = 0
   while (!over.aborted) {
     await sleep(3_000 + random.below(5_000))
     const at = random.below(2)
     if (random.chance(0.5)) {
       await pair.kill(at)
-      await pair.start(at)
+      await pair.restart(at)
     } else {
-      pair.cut(true)
+      await pair.partition([0], [1])
       await sleep(500 + random.below(1_500))
-      pair.cut(false)
+      await pair.heal()
     }
     count++
   }
@@ -160,8 +76,13 @@ async function injectFaults(pair: Pair, random: Prng, over: AbortSignal): Promis
 
 /** Runs the scenario and returns the violations. */
 export async function trial({ clients, facts, faults, seed, log }: Plan): Promise<readonly string[]> {
-  await using pair = await Pair.open()
-  const opened = await Promise.all(clients.map((open, at) => open(pair.urls[at % 2] as string)))
+  // The clients keep their URLs while the nodes restart, so the HTTP ports are fixed.
+  const ports = [await freePort(), await freePort()]
+  await using pair = await cluster(2, {
+    processes: true,
+    node: (at) => ({ args: ['--http', `127.0.0.1:${ports[at]}`] }),
+  })
+  const opened = await Promise.all(clients.map((open, at) => open(pair.url(at % 2))))
   const open = opened.flatMap((client, at) => (client === undefined ? [] : [{ client, count: facts[at] ?? 0 }]))
   const acknowledged = new Map(subjects.map((about) => [about, new Set<string>()]))
   const writing = open.map(async ({ client, count }) => {
@@ -174,7 +95,7 @@ export async function trial({ clients, facts, faults, seed, log }: Plan): Promis
   void written.finally(() => over.abort()).catch(() => undefined)
   const count = faults ? await injectFaults(pair, prng(seed), over.signal) : 0
   await written
-  await pair.equal()
+  await pair.converged({ timeoutMs: settleMs })
   log(
     `${count} crashes and partitions injected; each client now searches for ${[...acknowledged.values()].reduce((sum, { size }) => sum + size, 0)} facts`,
   )

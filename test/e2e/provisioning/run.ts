@@ -20,7 +20,8 @@ import { prng } from '../../../src/base/prng.ts'
 import { fakeStripe, type FakeSubscription } from '../../../packages/testing/index.ts'
 import { daemon, skein, type Daemon, type CliResult } from '../../support/cli/cli.test-kit.ts'
 import { freePort } from '../../cluster/ports.ts'
-import { Proxies, clear, type Rule } from '../../cluster/proxy.ts'
+import { portOf } from '../../../packages/testing/cluster/network.ts'
+import { Proxies } from '../../../packages/testing/cluster/proxies.ts'
 
 const help = `npm run test:suite -- provisioning [options]
 
@@ -113,24 +114,23 @@ const [a, b] = hosts as [Host, Host]
 
 const random = prng(1)
 /** The nodes connect only through these proxies, so that they can be partitioned. Each is dialled by the other node. */
-const proxies: Proxies = new Proxies(
-  (_from, to) => (portOf(proxies.place(0).advertise) === to ? 1 : 0),
-  () => random.uint32() / 2 ** 32,
-)
-const portOf = (address: string): number => Number(new URL(address.replace(/^(?!ws)/, 'ws://')).port)
-for (const [place, { listen }] of hosts.entries()) {
-  await proxies.open(place, portOf(listen))
-  proxies.up(place, true)
+const proxies = new Proxies(() => random.uint32() / 2 ** 32)
+const advertised: string[] = []
+for (const [node, { listen }] of hosts.entries()) {
+  advertised.push(`ws://127.0.0.1:${await proxies.listen(1 - node, node)}`)
+  proxies.forward(node, portOf(listen))
 }
 
 async function start(host: Host): Promise<void> {
-  const [own, other] = [proxies.place(hosts.indexOf(host)), proxies.place(1 - hosts.indexOf(host))]
+  const [own = '', other = ''] = host === a ? advertised : advertised.toReversed()
   const environment = { STRIPE_KEY: 'rk_test_1', PAY_BACK_KEY: 'sk_test_1', WEBHOOK: secret, RESEND_KEY: 're_1' }
-  const words = ['--dir', 'data', '--listen', own.listen, '--advertise', own.advertise, '--join', other.advertise]
+  const words = ['--dir', 'data', '--listen', host.listen, '--advertise', own, '--join', other]
   host.node = await daemon(words, { cwd: host.cwd, environment })
 }
 
 function kill(pid: number): void {
+  // An empty list of children or an empty pid file reads as 0, which would kill this process group.
+  if (!(pid > 0)) return
   try {
     process.kill(pid, 'SIGKILL')
   } catch {
@@ -382,16 +382,13 @@ const scenarios: Readonly<Record<string, () => Promise<void>>> = {
   },
   async partition() {
     const before = agentPids(a).length + agentPids(b).length
-    const cut = (rule: Rule): void => {
-      proxies.set(0, 1, rule)
-      proxies.set(1, 0, rule)
-    }
-    cut({ ...clear, cut: 'hold' })
+    proxies.set(0, 1, { partition: 'blackhole' })
+    proxies.set(1, 0, { partition: 'blackhole' })
     await pay('hal')
     await welcomed('hal')
     await sleep(25_000)
     const during = agentPids(a).length + agentPids(b).length - before
-    cut(clear)
+    proxies.clear()
     const converged = await until('a single process', () => agentPids(a).length + agentPids(b).length === before + 1)
     await sleep(10_000)
     log(

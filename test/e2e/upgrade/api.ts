@@ -1,5 +1,5 @@
 /** Sends requests to a node of either version, using the names of the current version on both. */
-import type { Member } from '../../cluster/member.ts'
+import type { TestMember } from '../../cluster/member.ts'
 import type { Version } from './versions.ts'
 
 export type Body = Readonly<Record<string, unknown>>
@@ -72,16 +72,16 @@ function translate(
 }
 
 /** Only the task and agent routes are translated. Entries are read as they are stored. */
-export function requesterOf(member: Member, version: Version): Requester {
+export function requesterOf(member: TestMember, version: Version): Requester {
   return async (method, path, body, agent) => {
     const isTranslated = is03(version) && /^\/v1\/(?:tasks|agents)\b/.test(path)
     const route = isTranslated ? path.replace(/\w+$/, (name) => nameIn(version, name)) : path
-    const response = await member.ask(method, route, {
+    const response = await member.request(method, route, {
       body: isTranslated ? translateTo(version, body) : body,
       headers: agent === undefined ? {} : { 'skein-agent': agent },
       timeoutMs: hangTimeoutMs,
     })
-    if (response.kind !== 'answer' || response.status >= 300) {
+    if (response.kind !== 'response' || response.status >= 300) {
       throw new Error(`node ${member.index}: ${method} ${route}: ${JSON.stringify(response)}`)
     }
     return isTranslated ? translateOldTasks(response.body) : response.body

@@ -7,7 +7,7 @@ import { Client } from '@modelcontextprotocol/client'
 import { StdioClientTransport } from '@modelcontextprotocol/client/stdio'
 import type { createWorker } from '../../../packages/worker/index.ts'
 import type { SkeinClient, connect } from '../../../packages/client/index.ts'
-import type { Member } from '../../cluster/member.ts'
+import type { TestMember } from '../../cluster/member.ts'
 import { nameIn, translateTo, type Requester } from './api.ts'
 import type { Version } from './versions.ts'
 
@@ -63,7 +63,7 @@ class Application {
   readonly #writing: Promise<void>
   readonly #lastWrite = new AbortController()
 
-  static async open(name: string, member: Member, version: Version, provider: Provider): Promise<Application> {
+  static async open(name: string, member: TestMember, version: Version, provider: Provider): Promise<Application> {
     const modules = (await Promise.all(version.libraries.map((path) => import(path)))) as readonly object[]
     const library = Object.assign({}, ...modules) as Readonly<Record<string, unknown>>
     const client = await (library['connect'] as typeof connect)({ node: `unix:${member.socket}`, agent: name })
@@ -157,7 +157,7 @@ class McpAgent {
   #adding: Promise<void> = Promise.resolve()
   #isClosed = false
 
-  async open(name: string, member: Member, { program }: Version): Promise<void> {
+  async open(name: string, member: TestMember, { program }: Version): Promise<void> {
     const env = { SKEIN_NODE: `unix:${member.socket}`, PATH: process.env['PATH'] ?? '' }
     const args = [program, 'mcp']
     await this.#client.connect(new StdioClientTransport({ command: process.execPath, args, env, stderr: 'ignore' }))
@@ -184,7 +184,7 @@ class McpAgent {
 }
 
 export class Applications {
-  readonly #members: readonly Member[]
+  readonly #members: readonly TestMember[]
   readonly #provider = new Provider()
   /** All applications so far, including replaced ones. */
   readonly #all: Application[] = []
@@ -196,7 +196,7 @@ export class Applications {
   #isOver = false
   #disputing: Promise<void> = Promise.resolve()
 
-  constructor(members: readonly Member[]) {
+  constructor(members: readonly TestMember[]) {
     this.#members = members
   }
 
@@ -210,7 +210,7 @@ export class Applications {
   }
 
   /** Stops what runs on this node, unless it has the node's next version. In that case it must reconnect. */
-  async stopUnless({ index }: Member, next: Version): Promise<void> {
+  async stopUnless({ index }: TestMember, next: Version): Promise<void> {
     const application = this.#running.get(index)
     if (application === undefined || application.version === next) return
     this.#running.delete(index)
@@ -218,7 +218,7 @@ export class Applications {
   }
 
   /** Starts an application of this version on the node, unless one is running there. */
-  async start(member: Member, version: Version): Promise<void> {
+  async start(member: TestMember, version: Version): Promise<void> {
     if (this.#running.has(member.index)) return
     const name = `app${this.#all.length}-${version.number.replaceAll('.', '-')}`
     const application = await Application.open(name, member, version, this.#provider)
@@ -233,14 +233,14 @@ export class Applications {
   /** Two agents record different receipts for one order, which violates a rule of the space. The nodes take turns. */
   async #dispute(): Promise<void> {
     for (let number = 1; !this.#isOver; number++) {
-      const up = this.#members.filter(({ isUp }) => isUp)
+      const up = this.#members.filter(({ isRunning }) => isRunning)
       const path = `/v1/spaces/orders/entries/refund-${number}/ops`
       const responses = []
       for (const agent of ['ada', 'cyd']) {
         const body = { type: 'record', op: 'set', fields: { receipt: `${agent}-${number}` } }
-        responses.push(await up[number % up.length]?.ask('POST', path, { body, headers: { 'skein-agent': agent } }))
+        responses.push(await up[number % up.length]?.request('POST', path, { body, headers: { 'skein-agent': agent } }))
       }
-      const isWritten = responses.every((response) => response?.kind === 'answer' && response.status === 200)
+      const isWritten = responses.every((response) => response?.kind === 'response' && response.status === 200)
       if (isWritten) this.#disputes.push(`refund-${number}`)
       await sleep(4 * pauseMs)
     }

@@ -11,10 +11,10 @@ import { isDeepStrictEqual, parseArgs } from 'node:util'
 import { prng } from '../../../src/base/prng.ts'
 import { stackOf } from '../../cluster/campaign.ts'
 import { check } from '../../cluster/checker.ts'
-import { Cluster } from '../../cluster/cluster.ts'
+import { TestCluster } from '../../cluster/cluster.ts'
 import { History } from '../../cluster/history.ts'
-import type { Member } from '../../cluster/member.ts'
-import { Client, budgets, readAll, type Shared } from '../../cluster/workload.ts'
+import type { TestMember } from '../../cluster/member.ts'
+import { Client, budgets, readAll, type SharedKeys } from '../../cluster/workload.ts'
 import { hangTimeoutMs, requesterOf, type Requester } from './api.ts'
 import { Applications } from './applications.ts'
 import { checkHandovers } from './handovers.ts'
@@ -25,7 +25,7 @@ import { skippedExitCode } from '../../support/exit-codes.ts'
 /** The last commit of version 0.3.0. */
 const defaultCommit = '71b33341'
 const nodes = 3
-const spreadsWithinMs = 40_000
+const propagationMs = 40_000
 /** How long the applications work between two steps. */
 const stepPauseMs = 1_000
 const maxPrinted = 12
@@ -59,13 +59,13 @@ function settings(): { readonly from: string; readonly keep: boolean; readonly s
 
 class Upgrade {
   readonly problems: string[] = []
-  readonly #cluster: Cluster
+  readonly #cluster: TestCluster
   readonly #applications: Applications
   /** The version of each node. */
   readonly #versions: Version[]
   readonly #startMs = performance.now()
 
-  constructor(cluster: Cluster, applications: Applications, initial: Version) {
+  constructor(cluster: TestCluster, applications: Applications, initial: Version) {
     this.#cluster = cluster
     this.#applications = applications
     this.#versions = cluster.members.map(() => initial)
@@ -87,12 +87,12 @@ class Upgrade {
   /** Restarts one node with this version, following the steps in docs/guide/fleet.md. */
   async restart(index: number, version: Version): Promise<void> {
     const member = this.#cluster.member(index)
-    await this.#cluster.end(index, 'SIGTERM')
+    await this.#cluster.stop(index)
     await this.#applications.stopUnless(member, version)
     await this.#requireWritesWithout(member)
     member.program = version.program
     this.#versions[index] = version
-    await this.#cluster.start(index)
+    await this.#cluster.restart(index)
     await this.#applications.start(member, version)
     const resumedMs = await this.#applications.resumed(index, hangTimeoutMs)
     if (resumedMs === undefined) this.problems.push(`the application on node ${index} did not resume`)
@@ -108,15 +108,15 @@ class Upgrade {
   }
 
   /** Checks that every other node accepts a write while `stopped` is down. */
-  async #requireWritesWithout(stopped: Member): Promise<void> {
+  async #requireWritesWithout(stopped: TestMember): Promise<void> {
     const body = { type: 'counter', op: 'incr', by: 1 }
     for (const member of this.#cluster.members) {
       if (member === stopped) continue
-      const response = await member.ask('POST', '/v1/spaces/probes/entries/probe/ops', {
+      const response = await member.request('POST', '/v1/spaces/probes/entries/probe/ops', {
         body,
         timeoutMs: hangTimeoutMs,
       })
-      if (response.kind === 'answer' && response.status === 200) continue
+      if (response.kind === 'response' && response.status === 200) continue
       this.problems.push(
         `a write to node ${member.index} failed while node ${stopped.index} was down: ${JSON.stringify(response)}`,
       )
@@ -156,10 +156,10 @@ class Upgrade {
     let respondedMs = performance.now()
     let longestMs = 0
     const body = { type: 'counter', op: 'incr', by: 1 }
-    const write = async (member: Member): Promise<void> => {
+    const write = async (member: TestMember): Promise<void> => {
       while (!isOver()) {
-        const response = await member.ask('POST', '/v1/spaces/probes/entries/probe/ops', { body })
-        if (response.kind === 'answer' && response.status === 200) {
+        const response = await member.request('POST', '/v1/spaces/probes/entries/probe/ops', { body })
+        if (response.kind === 'response' && response.status === 200) {
           longestMs = Math.max(longestMs, performance.now() - respondedMs)
           respondedMs = performance.now()
         }
@@ -171,8 +171,7 @@ class Upgrade {
   }
 
   async checkResult(): Promise<void> {
-    const unequal = await this.#cluster.equalWithin(hangTimeoutMs)
-    if (unequal !== undefined) this.problems.push(`the nodes are not equal:\n${unequal}`)
+    this.problems.push(...(await this.#cluster.convergenceProblems(hangTimeoutMs)))
     const requesters = this.#cluster.members.map(({ index }) => this.requester(index))
     const findProblems = async (): Promise<readonly string[]> => {
       const [first, ...others] = await Promise.all(requesters.map(readState))
@@ -188,28 +187,25 @@ class Upgrade {
       await sleep(2_000)
       problems = await findProblems()
     }
-    this.problems.push(...problems)
-    for (const { index, crashes } of this.#cluster.members) {
-      for (const crash of crashes) this.problems.push(`node ${index}: ${crash} unexpectedly`)
-    }
+    this.problems.push(...problems, ...this.#cluster.crashes)
   }
 }
 
 async function upgrade(before: Version, home: string): Promise<readonly string[]> {
-  const chance = prng(1)
-  const cluster = await Cluster.open({ count: nodes, home, chance: chance.fork(1) })
+  const random = prng(1)
+  const cluster = await TestCluster.open({ count: nodes, home, random: random.fork(1) })
   const history = new History(join(home, 'history.jsonl'))
-  const shared: Shared = { registers: [] }
+  const shared: SharedKeys = { registers: [] }
   const [reader, ...clients] = Array.from(
     { length: nodes + 1 },
-    (_, number) => new Client(number, cluster, history, chance.fork(10 + number), shared),
+    (_, number) => new Client(number, cluster, history, random.fork(10 + number), shared),
   ) as [Client, ...Client[]]
   const applications = new Applications(cluster.members)
   const run = new Upgrade(cluster, applications, before)
   let isOver = false
   try {
     for (const member of cluster.members) member.program = before.program
-    await Promise.all(cluster.members.map(({ index }) => cluster.start(index)))
+    await cluster.startAll()
     await fill(run.requester(0))
     for (const key of budgets) await reader.do({ f: 'grant', key, amount: 100 }, { node: 0 })
     await applications.open(before, run.requester(0))
@@ -240,26 +236,26 @@ async function upgrade(before: Version, home: string): Promise<readonly string[]
     await cluster.close()
     history.close()
   }
-  const { anomalies, figures } = check(history.events, {
+  const { anomalies, stats } = check(history.events, {
     nodes,
-    spreadsWithinMs,
-    clocksApartMs: history.wallMovedMs,
+    propagationMs,
+    maxClockSkewMs: history.wallClockShiftMs,
   })
-  run.log(`${figures['operations ok']} operations over HTTP, ${applications.summary}`)
-  return [...run.problems, ...anomalies.map(({ check: name, what }) => `${name}: ${what}`)]
+  run.log(`${stats['operations ok']} operations over HTTP, ${applications.summary}`)
+  return [...run.problems, ...anomalies.map(({ check: name, message }) => `${name}: ${message}`)]
 }
 
 /** Saves the directory of a current node that holds one of everything. */
 async function saveCurrent(home: string): Promise<void> {
   mkdirSync(savedDir, { recursive: true })
-  const cluster = await Cluster.open({ count: 1, home, chance: prng(1) })
+  const cluster = await TestCluster.open({ count: 1, home, random: prng(1) })
   const member = cluster.member(0)
-  await cluster.start(0)
+  await cluster.restart(0)
   const request = requesterOf(member, current)
   await fill(request)
   const state = await readState(request)
-  await cluster.end(0, 'SIGTERM')
-  save(current.number, member.dir, state)
+  await cluster.stop(0)
+  save(current.number, member.dataDir, state)
   await cluster.close()
   print(`saved ${current.number}`)
 }

@@ -5,7 +5,7 @@
 import { Agent } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { StreamClient } from '../../support/service/http/stream.test-kit.ts'
-import { ask } from '../../cluster/http.ts'
+import { httpRequest } from '../../cluster/http.ts'
 
 const openTasks = 20_000
 const tasksAtOnce = 1_000
@@ -19,7 +19,7 @@ export async function callers(url: string, token: string, forMs: number): Promis
   const door = { port: Number(new URL(url).port), agent }
   const headers = { authorization: `Bearer ${token}` }
   const post = (path: string, body: object, more = {}) =>
-    ask(door, 'POST', path, { body, headers: { ...headers, ...more }, timeoutMs })
+    httpRequest(door, 'POST', path, { body, headers: { ...headers, ...more }, timeoutMs })
   for (let filed = 0; filed < openTasks; filed += tasksAtOnce) {
     const operations = Array.from({ length: tasksAtOnce }, (_, at) => {
       return { key: `task/t${at % 20}/${filed + at}`, type: 'task', op: 'add', input: at }
@@ -41,14 +41,14 @@ export async function callers(url: string, token: string, forMs: number): Promis
     waitForTasks(url, token, untilMs),
     again(() => post('/mcp', { ...listening, params: { notifications: { resourceSubscriptions: uris } } }, accepting)),
     again(() => post('/v1/tasks/hoard', { task: 'large/1', input })),
-    again(() => ask(door, 'GET', '/v1/tasks', { headers, timeoutMs })),
-    again(() => ask(door, 'GET', '/metrics', { headers, timeoutMs })),
+    again(() => httpRequest(door, 'GET', '/v1/tasks', { headers, timeoutMs })),
+    again(() => httpRequest(door, 'GET', '/metrics', { headers, timeoutMs })),
     again(() => post('/v1/codes', {})),
     again((at) => post(`/v1/tasks/junk-${at}/next`, { names: ['x'] })),
     again(async (at) => {
       const task = `refund/mine-${performance.now()}-${at}`
       const begun = await post('/v1/tasks/jobs/begin', { task, input: at })
-      const { attempt } = Object(begun.kind === 'answer' ? begun.body['task'] : undefined) as { attempt?: string }
+      const { attempt } = Object(begun.kind === 'response' ? begun.body['task'] : undefined) as { attempt?: string }
       if (attempt !== undefined) await post('/v1/tasks/jobs/finish', { task, attempt, error: 'failed' })
     }),
   ])

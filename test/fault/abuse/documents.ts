@@ -6,7 +6,7 @@ import { Agent } from 'node:http'
 import { deflateRawSync } from 'node:zlib'
 import * as automerge from '@automerge/automerge'
 import * as Y from 'yjs'
-import { ask, type HttpEndpoint } from '../../cluster/http.ts'
+import { httpRequest, type HttpEndpoint } from '../../cluster/http.ts'
 
 const entries = 230
 const writers = 4
@@ -88,15 +88,19 @@ async function write(
     const one = attempts[at % attempts.length] as Attempt
     const { operation } = one
     const key = `d-${at % entries}`
-    const asked = await ask(door, 'POST', `${space}/entries/${key}/ops`, { body: operation, headers, timeoutMs })
-    if (asked.kind === 'answer' && asked.status === 413) {
+    const asked = await httpRequest(door, 'POST', `${space}/entries/${key}/ops`, {
+      body: operation,
+      headers,
+      timeoutMs,
+    })
+    if (asked.kind === 'response' && asked.status === 413) {
       one.count = Math.ceil(one.count * smaller)
       one.operation = one.make(one.count)
     }
-    await ask(door, 'GET', `${space}/entries/${key}`, { headers, timeoutMs })
+    await httpRequest(door, 'GET', `${space}/entries/${key}`, { headers, timeoutMs })
     if (at % changesAtOnce !== writer) continue
     const operations = Array.from({ length: changesAtOnce }, (_, i) => ({ key: `${key}-${i}`, ...operation }))
-    await ask(door, 'POST', `${space}/transact`, { body: { operations }, headers, timeoutMs })
-    await ask(door, 'GET', `${space}/entries?limit=1000`, { headers, timeoutMs })
+    await httpRequest(door, 'POST', `${space}/transact`, { body: { operations }, headers, timeoutMs })
+    await httpRequest(door, 'GET', `${space}/entries?limit=1000`, { headers, timeoutMs })
   }
 }

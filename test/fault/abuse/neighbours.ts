@@ -1,7 +1,7 @@
 /** The bystanders. Each has its own token, sends a few ordinary requests per second, and holds a watch. */
 import { Agent, get } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { ask, type RequestOutcome } from '../../cluster/http.ts'
+import { httpRequest, type RequestOutcome } from '../../cluster/http.ts'
 
 const everyMs = 200
 /** A request that takes longer counts as rejected. */
@@ -52,12 +52,12 @@ async function neighbour(url: string, token: string, name: string, until: AbortS
     fresh: boolean,
   ): Promise<RequestOutcome> => {
     const door = { port, agent: fresh ? new Agent() : agent }
-    const asked = await ask(door, method, `/v1/spaces/jobs/entries${path.startsWith('?') ? '' : '/'}${path}`, {
+    const asked = await httpRequest(door, method, `/v1/spaces/jobs/entries${path.startsWith('?') ? '' : '/'}${path}`, {
       ...options,
       timeoutMs,
     })
-    const what = asked.kind === 'answer' ? (asked.status >= 400 ? String(asked.body['code']) : '') : asked.kind
-    if (what !== '') refused.push(`${method} ${path}: ${what}${asked.kind === 'lost' ? ` (${asked.why})` : ''}`)
+    const what = asked.kind === 'response' ? (asked.status >= 400 ? String(asked.body['code']) : '') : asked.kind
+    if (what !== '') refused.push(`${method} ${path}: ${what}${asked.kind === 'lost' ? ` (${asked.reason})` : ''}`)
     return asked
   }
   await send(first, false)
@@ -75,7 +75,7 @@ async function neighbour(url: string, token: string, name: string, until: AbortS
   }
   await Promise.all([...answers, watching])
   const again = await send(first, true)
-  if (again.kind === 'answer' && again.body['replayed'] !== true) refused.push('a retried request was applied twice')
+  if (again.kind === 'response' && again.body['replayed'] !== true) refused.push('a retried request was applied twice')
   refused.push(...(await others()))
   return { latenciesMs, refused }
 }
@@ -86,8 +86,12 @@ async function neighbour(url: string, token: string, name: string, until: AbortS
  */
 async function useOthers(port: number, headers: object, name: string): Promise<() => Promise<readonly string[]>> {
   const post = async (path: string, body: object): Promise<Readonly<Record<string, unknown>>> => {
-    const asked = await ask({ port, agent: new Agent() }, 'POST', path, { body, headers: { ...headers }, timeoutMs })
-    return asked.kind === 'answer' ? asked.body : { code: asked.kind }
+    const asked = await httpRequest({ port, agent: new Agent() }, 'POST', path, {
+      body,
+      headers: { ...headers },
+      timeoutMs,
+    })
+    return asked.kind === 'response' ? asked.body : { code: asked.kind }
   }
   const { code } = await post('/v1/codes', {})
   return async () => {

@@ -3,7 +3,7 @@ import { Agent } from 'node:http'
 import { connect, type Socket } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { StreamClient } from '../../support/service/http/stream.test-kit.ts'
-import { ask, type HttpEndpoint } from '../../cluster/http.ts'
+import { httpRequest, type HttpEndpoint } from '../../cluster/http.ts'
 
 const halfSent = 700
 const watches = 600
@@ -48,7 +48,7 @@ class Pace {
   next(): Promise<unknown> {
     return (this.#last = this.#last.then(async () => {
       if (performance.now() >= this.#untilMs) return
-      if (++this.#opened % maxUnaccepted === 0) await ask(this.#door, 'GET', '/healthz')
+      if (++this.#opened % maxUnaccepted === 0) await httpRequest(this.#door, 'GET', '/healthz')
       await sleep(1000 / connectionsPerSecond)
     }))
   }

@@ -3,7 +3,7 @@
  * test:suite -- abuse --steps`.
  */
 import { Agent } from 'node:http'
-import { ask } from '../../cluster/http.ts'
+import { httpRequest } from '../../cluster/http.ts'
 
 const connections = 4
 const timeoutMs = 60_000
@@ -30,7 +30,7 @@ export async function worst(url: string, token: string, forMs: number): Promise<
     { operations: Array.from({ length: 900_000 }, () => 1) },
   ]
   const post = (path: string, body: object): Promise<unknown> =>
-    ask(door, 'POST', `/v1/spaces/hoard/${path}`, { body, headers, timeoutMs })
+    httpRequest(door, 'POST', `/v1/spaces/hoard/${path}`, { body, headers, timeoutMs })
   await post('entries/worst%2Fbudget/ops', { type: 'budget', op: 'grant', amount: 1_000_000_000 })
   const untilMs = performance.now() + forMs
   await Promise.all(

@@ -17,9 +17,9 @@ import { isDeepStrictEqual, parseArgs } from 'node:util'
 import type { Fault } from '../../../packages/testing/fakes/fake-server.ts'
 import { prng } from '../../../src/base/prng.ts'
 import { fakeModels, fakeStripe, fakeTelegram } from '../../../packages/testing/index.ts'
-import { ask } from '../../cluster/http.ts'
+import { httpRequest } from '../../cluster/http.ts'
 import { freePort } from '../../cluster/ports.ts'
-import { Proxies, clear } from '../../cluster/proxy.ts'
+import { Proxies } from '../../../packages/testing/cluster/proxies.ts'
 
 const { values } = parseArgs({
   options: {
@@ -59,19 +59,16 @@ for (const [name, value] of [['stripe', 'sk_test'], ['key', 'sk-1'], ...ids.map(
 
 // Endpoints 0 and 1 are the nodes, and the rest are providers. Nodes dial each other, and controllers dial providers.
 const nodeCount = 2
-const proxies = new Proxies(
-  (_from, to) => [1, 0].find((_other, node) => portOf(node) === to) ?? nodeCount + providers.length,
-  () => chance.uint32() / 2 ** 32,
-)
+const controllers = nodeCount + providers.length
+const proxies = new Proxies(() => chance.uint32() / 2 ** 32)
 const ports = [await freePort(), await freePort()]
-for (const [place, port] of [...ports, ...providers.map(({ url }) => Number(new URL(url).port))].entries()) {
-  await proxies.open(place, port)
-  proxies.up(place, true)
+const targetPorts = [...ports, ...providers.map(({ url }) => Number(new URL(url).port))]
+const proxyPorts: number[] = []
+for (const [place, port] of targetPorts.entries()) {
+  proxyPorts.push(await proxies.listen(place < nodeCount ? 1 - place : controllers, place))
+  proxies.forward(place, port)
 }
-function portOf(place: number): number {
-  return Number(new URL(proxies.place(place).advertise).port)
-}
-const urlOf = (place: number): string => `http://127.0.0.1:${portOf(place)}`
+const urlOf = (place: number, scheme = 'http'): string => `${scheme}://127.0.0.1:${proxyPorts[place]}`
 
 const nodes: (ChildProcess | undefined)[] = []
 const sockets = ports.map((_, at) => join(dir, `node-${at}`, 'node.sock'))
@@ -94,10 +91,9 @@ function startNode(at: number): void {
     config,
     JSON.stringify({ agents: { host: `host-${at}`, repair: 'now', secrets, adapters: systems, escalate: [] } }),
   )
-  const [own, other] = [proxies.place(at), proxies.place(1 - at)]
-  const args = ['up', '--config', config, '--dir', home, '--http', 'none', '--listen', own.listen]
+  const args = ['up', '--config', config, '--dir', home, '--http', 'none', '--listen', `127.0.0.1:${ports[at]}`]
   const log = openSync(join(dir, `log-${at}`), 'a')
-  const joins = ['--advertise', own.advertise, '--join', other.advertise]
+  const joins = ['--advertise', urlOf(at, 'ws'), '--join', urlOf(1 - at, 'ws')]
   nodes[at] = spawn(process.execPath, [main, ...args, ...joins], { stdio: ['ignore', 'ignore', log] })
 }
 
@@ -110,6 +106,7 @@ async function killNode(at: number): Promise<void> {
 }
 
 function kill(pid: number, signal: NodeJS.Signals): void {
+  if (!(pid > 0)) return
   try {
     process.kill(pid, signal)
   } catch {
@@ -152,8 +149,8 @@ async function request(method: string, path: string, body?: unknown): Promise<Re
   let why = ''
   for (let tries = below(2); tries < 60; tries++) {
     const endpoint = endpoints[tries % nodeCount] as (typeof endpoints)[number]
-    const answer = await ask(endpoint, method, path, { body, headers: { 'skein-agent': 'ann' } })
-    if (answer.kind === 'answer' && answer.status < 500) {
+    const answer = await httpRequest(endpoint, method, path, { body, headers: { 'skein-agent': 'ann' } })
+    if (answer.kind === 'response' && answer.status < 500) {
       if (answer.status < 400 || answer.status === 404) return answer.body
       throw new Error(`${method} ${path}: ${JSON.stringify(answer.body)}`)
     }
@@ -261,18 +258,11 @@ const actions: readonly (() => Promise<void>)[] = [
   },
   async () => {
     note('partitions')
-    for (const [from, to] of [
-      [0, 1],
-      [1, 0],
-    ] as const)
-      proxies.set(from, to, { ...clear, cut: 'hold' })
+    proxies.set(0, 1, { partition: 'blackhole' })
+    proxies.set(1, 0, { partition: 'blackhole' })
     await change()
     await sleep(below(8_000))
-    for (const [from, to] of [
-      [0, 1],
-      [1, 0],
-    ] as const)
-      proxies.set(from, to, clear)
+    proxies.clear()
   },
   async () => {
     note('agents killed')
@@ -282,9 +272,9 @@ const actions: readonly (() => Promise<void>)[] = [
   async () => {
     note('providers down')
     const place = nodeCount + below(providers.length)
-    proxies.up(place, false)
+    proxies.forward(place, undefined)
     await sleep(below(5_000))
-    proxies.up(place, true)
+    proxies.forward(place, targetPorts[place])
   },
   async () => {
     const fault = oneOf(providerFaults)
@@ -361,7 +351,7 @@ while (Date.now() < endMs) {
   if (below(6) === 0) await decideSome()
 }
 
-proxies.heal()
+proxies.clear()
 for (const item of providers) item.clearFaults()
 const healEndMs = Date.now() + healMs
 let left = mismatches()

@@ -141,7 +141,7 @@ async def main() -> None:
             try:
                 await take_turn(task, if_busy=if_busy, on_event=events.append)
             except Later as later:
-                other = later.behind
+                other = later.blocked_by
                 raise
         return other or space.tasks.get(name)["state"]
 

@@ -270,7 +270,7 @@ async def adk() -> None:
 
 async def guide(extra: str) -> None:
     """Runs the program of a framework with a scripted model. It must print the comments that stand behind `print`."""
-    page = (Path(__file__).parents[2] / "docs" / "reference" / "python-frameworks.md").read_text()
+    page = (Path(__file__).parents[3] / "docs" / "reference" / "python-frameworks.md").read_text()
     common, *sections = page.split("\n## ")
     own = next(section for section in sections if f"from skein_client.{extra.replace('-', '_')} " in section)
     program = "\n".join(re.findall(r"^```python\n(.*?)^```$", common + own, re.MULTILINE | re.DOTALL))

@@ -7,6 +7,7 @@ import * as Automerge from '@automerge/automerge'
 import { describe, expect, test } from 'vitest'
 import * as Y from 'yjs'
 import { z } from 'zod'
+import { handleOf } from '../../support/handle-of-type.ts'
 import { SkeinError, backup, defineSpace, errorTable, openNode, restore } from '../../../src/index.ts'
 import type { TypeName } from '../../../src/crdt/types/all-types.ts'
 import type {
@@ -140,7 +141,7 @@ describe('[A2] every operation, in memory and on disk', () => {
   async function check(node: SkeinNode, kind: TypeName): Promise<void> {
     const space = node.space('all').as({ agent: 'agent-7', reason: 'test' })
     const called = new Set<string>()
-    const handle = recording(space[kind](kind), called)
+    const handle = recording(handleOf(space, kind, kind), called)
     const script = scripts[kind] as (handle: object, node: SkeinNode) => void
     expect(handle.get().exists).toBe(false)
     const watching = handle.watch()
@@ -158,13 +159,13 @@ describe('[A2] every operation, in memory and on disk', () => {
     if (kind === 'budget')
       expect(() => handle.delete()).toThrow(expect.objectContaining({ code: 'budget_not_deletable' }))
     else {
-      const doomed = recording(space[kind](`${kind} to delete`), called)
+      const doomed = recording(handleOf(space, kind, `${kind} to delete`), called)
       script(doomed, node)
       doomed.delete()
       expect(doomed.get().exists).toBe(kind === 'claim')
     }
     // `hold` is a helper made of several operations, and has tests of its own.
-    expect([...called].sort()).toEqual(methodsOf(space[kind](kind)).filter((name) => name !== 'hold'))
+    expect([...called].sort()).toEqual(methodsOf(handleOf(space, kind, kind)).filter((name) => name !== 'hold'))
   }
 
   test.each(kinds)('%s', async (kind) => {
@@ -177,7 +178,7 @@ describe('[A2] every operation, in memory and on disk', () => {
       await check(onDisk, kind)
     }
     await using again = await openNode({ dir })
-    expect(again.space('all')[kind](kind).get().value).toEqual(values[kind])
+    expect(handleOf(again.space('all'), kind, kind).get().value).toEqual(values[kind])
     const rows = await Array.fromAsync(again.space('all').entries())
     expect(rows.find(({ key }) => key === kind)).toEqual({ key: kind, type: kind, value: values[kind] })
   })
@@ -463,6 +464,13 @@ describe('[A4] a schema', () => {
     expect(() => space.set('set').add({ id: 2 }, wrong)).toThrow(violation)
     space.list('list').remove(0, 3)
     expect(space.list('list').get().exists).toBe(false)
+  })
+
+  test('rejects an invalid value for a register that already holds an invalid one', async () => {
+    await using node = await openNode({ memory: true })
+    node.space('s').register('k').set(5)
+    const space = node.space('s', defineSpace({ schema: { register: z.string() } }))
+    expect(() => space.register('k').set(6 as never)).toThrow(/expected string/)
   })
 
   test('types the values that are read, including in listings', async () => {

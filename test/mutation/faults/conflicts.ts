@@ -451,7 +451,7 @@ export const conflictFaults: readonly Fault[] = [
     file: 'src/conflicts/rules/text.ts',
     find: 'if (a.allName === b.allName) return false',
     replace: '',
-    tests,
+    tests: ['src/conflicts/conflicts-busy'],
   },
   {
     name: 'conflicts: two insertions after the same character do not conflict',

@@ -235,7 +235,8 @@ export const taskFaults: readonly Fault[] = [
     file: 'packages/worker/attempt-machine.ts',
     find: 'if (isAccepted || (isDoubtful && !hasWaited)) {',
     replace: 'if (isAccepted) {',
-    crash: { job: 'tasks:1', case: 'find-sent/empty' },
+    // Not a crash run: on a busy machine, the delay has passed by the time the next process starts.
+    tests: ['packages/worker/attempt-machine'],
   },
   {
     name: 'effects: an attempt on the other side of a partition is forgotten',

@@ -277,8 +277,13 @@ export const layers: readonly Layer[] = [
     purpose: 'The deterministic simulator: whole fleets in virtual time, with faults generated from a seed.',
   },
   {
+    path: 'packages/testing/cluster/',
+    purpose: 'Clusters of real nodes for tests, benchmarks and demos, with partitions, delays and crashes.',
+  },
+  {
     path: 'packages/testing/',
-    purpose: 'The exports of `skein/testing`, with which users test their programs in simulated fleets.',
+    purpose:
+      'The exports of `skein/testing`, with which users test their agents in real clusters and in simulated fleets.',
   },
   {
     path: 'packages/console/',
@@ -306,6 +311,11 @@ export const layers: readonly Layer[] = [
     path: 'packages/cli/',
     packages: [yaml],
     purpose: 'The command line: argument parsing, the HTTP client, output formatting, and the daemon.',
+  },
+  {
+    path: 'packages/cli/bench/',
+    purpose:
+      '`skein bench`: measures the convergence lag of a fleet, and reports it as text, JSON or a page with plots.',
   },
   {
     path: 'packages/cli/daemon/',

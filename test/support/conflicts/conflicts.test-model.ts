@@ -86,7 +86,7 @@ const startsWith = (long: readonly string[], short: readonly string[]): boolean 
 const subjectOf = ({ key, type, names }: Fact): Value[] => [key, type, type === 2 ? names : []]
 
 /** Returns the subjects on which two deltas conflict. */
-type Evaluator = (a: Act, b: Act, rule: RuleDeclaration) => Value[][]
+type Evaluator = (a: Act, b: Act, rule: Readonly<Record<string, unknown>>) => Value[][]
 
 const bothWays =
   (evaluate: Evaluator): Evaluator =>

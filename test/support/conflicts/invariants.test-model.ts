@@ -22,7 +22,7 @@ export function isInvariant({ rule }: { readonly rule: string }): boolean {
 type Fields = Readonly<Record<string, Value | undefined>>
 
 /** The subjects that are violated in the state of a site. The schema is that of the random histories. */
-function violated(site: Site, rule: RuleDeclaration): readonly Value[][] {
+function violated(site: Site, rule: RuleDeclaration & Readonly<Record<string, unknown>>): readonly Value[][] {
   const keys = site.keys().filter((key) => !key.startsWith('\u0000'))
   const records = keys.map((key) => ({ key, fields: site.read(key, record) as Fields }))
   const field = rule['field'] as string
@@ -51,7 +51,10 @@ function violated(site: Site, rule: RuleDeclaration): readonly Value[][] {
 }
 
 /** The idempotency keys that got two different receipts. With a key field, only receipts that were written with it count. */
-function paidTwice(written: readonly Written[], rule: RuleDeclaration): readonly Value[][] {
+function paidTwice(
+  written: readonly Written[],
+  rule: RuleDeclaration & { readonly rule: 'effect' },
+): readonly Value[][] {
   const receipts = new Map<Value, Set<Value>>()
   for (const { delta } of written) {
     const objects = new Map<string, { readonly key: string; fields: Fields }>()

@@ -216,8 +216,8 @@ function holdCommand(
     async run(call) {
       const data = await call.client().call(operation, { ...targetAgent(call), hold, reason: call.text('reason') })
       const { phase, summary: diagnosis } = await call.client().call('explainAgent', targetAgent(call))
-      // If the agent is waiting for an operator's decision, print that instead of the confirmation: releasing a stop or
-      // a pause does not end the wait.
+      // If the agent is waiting for an operator's decision, print its diagnosis instead of the usual confirmation.
+      // Releasing a stop or a pause does not end that wait, so the confirmation would mislead.
       return { data, text: phase === 'needs_decision' ? diagnosis : `${call.args[0]} ${confirmation}` }
     },
   }

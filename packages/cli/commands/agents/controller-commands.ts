@@ -11,7 +11,7 @@ import { pathToFileURL } from 'node:url'
 import type { ControllerOptions } from '@skein/agents/controller'
 import { repairsKey } from '@skein/agents'
 import { digestOf } from '@skein/core/encoding'
-import { ifFound } from '../../http-client.ts'
+import { ifFound, pagesOf } from '../../http-client.ts'
 import {
   CommandRejectedError,
   UsageError,
@@ -66,8 +66,9 @@ async function run(call: Call): Promise<undefined> {
   // Windows named pipe, which has no directory.
   const [, socket] = /^unix:(?:\/\/)?([^\\].*)$/.exec(settings.node ?? node) ?? []
   const sockets = socket === undefined ? undefined : new AgentSockets(dirname(socket))
-  // Restarting the host or its service stops all agents, although the agents are not faulty. The controller therefore
-  // counts only repairs made after this start time when it checks whether an agent keeps needing repair.
+  // Record when the controller started. To decide whether an agent keeps needing repair, the controller counts only
+  // repairs made after this time. Earlier repairs may be due to a restart of the host, which stops all agents although
+  // they are not faulty.
   const startedMs = Date.now()
   const log = (line: string): void => call.screen.warn(line)
   const working = new AgentController({
@@ -136,7 +137,9 @@ async function moveAll(call: Call, from: string, to: string | undefined): Promis
   const hosts = (to === undefined ? controllerHosts : [to]).filter(
     (host) => host !== from && controllerHosts.includes(host),
   )
-  const { agents } = await call.client().call('agents', { space, limit: 1000 })
+  // Read all pages first, because moving an agent can change its position in the listing.
+  const listing = await Array.fromAsync(pagesOf(call.client(), 'agents', { space, limit: 1000 }))
+  const agents = listing.flatMap((page) => page.agents)
   const rows: string[][] = []
   for (const { agent } of agents.filter(({ phase }) => phase !== undefined)) {
     const placement = await placementOf(call, space, agent).catch(() => undefined)

@@ -21,12 +21,12 @@ const customers: Command = {
   args: [{ name: 'SPACE', optional: true }],
   examples: ['skein customers'],
   async run(call) {
-    // The space does not exist until the first agent is created.
+    // Treat `not_found` as an empty list, because the space does not exist until the first agent is created.
     const response = await ifFound(call.client().call('customers', { space: call.args[0] ?? 'cloud' }))
     const data = response ?? { customers: [], unprovisioned: 0 }
     const rows = data.customers.map((row, index) => {
       const { customer, status = '', agent = '', phase = '', summary } = row
-      // Customers without an agent are listed first.
+      // Highlight the customers that have no agent. The node lists them first, and `unprovisioned` is their count.
       const tone: Tone | undefined = index < data.unprovisioned ? 'bad' : undefined
       return [customer, moneyText(row), status, agent, phase, tone === undefined ? summary : { text: summary, tone }]
     })
@@ -144,8 +144,9 @@ async function compareCustomers(call: Call): Promise<CommandResult> {
       const [isRefundPromised, refundedCents] = [promised.has(id), invoice?.charge?.amount_refunded ?? 0]
       const isRecent = Date.now() - 1_000 * created < provisioningGraceMs
       const differences = [
-        // Exclude overdue subscriptions (`past_due`). Their agents are stopped after a grace period of some days, so an
-        // agent may correctly be either running or stopped.
+        // Report a paying subscription whose agent is not running. Overdue subscriptions (`past_due`) are excluded:
+        // their agents are stopped after a grace period of some days, so such an agent may correctly be either running
+        // or stopped.
         ...(isSubscriptionPaying(stripeSubscription) && status !== 'past_due' && !running && !isRecent
           ? ['paying, but no agent is running']
           : []),

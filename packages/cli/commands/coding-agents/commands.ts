@@ -307,7 +307,7 @@ export const repositoryCommands: readonly Command[] = [
         .client()
         .call('assignments', { space })
         .catch((error: unknown) => {
-          // The space does not exist until its first write.
+          // Treat `not_found` as no assignments, because the space does not exist until its first write.
           if (error instanceof CommandRejectedError && error.code === 'not_found') return none
           throw error
         })

@@ -74,7 +74,8 @@ export async function serveRepository(call: Call): Promise<undefined> {
    */
   const session = async (meta: unknown): Promise<AgentSession> => {
     const id = environment['CLAUDE_CODE_SESSION_ID'] || asString(asFields(meta)['threadId']) || String(process.pid)
-    // After an error the next call retries, because a node may have been started since.
+    // If opening the session fails, do not cache the failure. The next call tries again, because a node may have been
+    // started by then.
     opened ??= open(id).catch((error: unknown) => {
       opened = undefined
       throw error
@@ -113,9 +114,9 @@ export async function serveRepository(call: Call): Promise<undefined> {
     const textResult = (message: string): object => ({ content: [{ type: 'text', text: message }] })
     if (name === 'hook') {
       const response = await handleHook(input, meta).catch(() => undefined)
-      // Without a response, the hook lets the agent's tool call proceed unchecked, because a failure in Skein must
-      // never block an agent. The unchecked call may have been a `git push`, so note in the session that the agent may
-      // have pushed.
+      // If the session gave no response in time, let the agent's tool call proceed unchecked, because a failure in
+      // Skein must never block an agent. The unchecked call may be a `git push`, so record in the session that the
+      // agent may have pushed.
       if (response === undefined) void opened?.then((agent) => (agent.mayHavePushed = true)).catch(() => undefined)
       return textResult(response ?? '{}')
     }
@@ -146,8 +147,8 @@ export async function serveRepository(call: Call): Promise<undefined> {
       }
     }
     if (method === 'ping') return {}
-    // Only the MCP client calls the `hook` tool, never the model. Leaving the tool out of the list saves the model's
-    // tokens.
+    // List the tools without the `hook` tool. Only the MCP client calls that tool, never the model, so listing it would
+    // waste the model's tokens.
     if (method === 'tools/list') return { tools }
     if (method !== 'tools/call') return undefined
     return run(params['name'], asFields(params['arguments']), params['_meta'])

@@ -6,7 +6,10 @@ import { localNodeProblems } from '../../node-health.ts'
 import { httpRoute, type Route } from '../route.ts'
 import { count, listOf, number, object, string, boolean, integer } from '../../../base/schema.ts'
 
-/** Maps each kind of health problem that makes a node unready to its name in `failed`. */
+/**
+ * The kinds of health problem that make a node unready. Each maps to the name under which the readiness probe lists it
+ * in the response field `failed`.
+ */
 const causes: Readonly<Record<string, string>> = { disk: 'state', clock: 'clock', node: 'joining' }
 
 export const probeRoutes: readonly Route[] = [

@@ -58,7 +58,8 @@ export const watchRoutes: readonly Route[] = [
 ]
 
 async function* changes(events: Watch): AsyncGenerator<ServerSentEvent, void, void> {
-  // Send a token first. A client that loses its connection before the first event can then resume from here.
+  // Send the watch token before any change, so that a client that loses its connection before the first event can
+  // resume from the start of this watch.
   yield { id: events.token }
   for await (const event of events) yield { name: event.kind, id: event.token, data: jsonOf(event) }
 }

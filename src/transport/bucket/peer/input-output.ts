@@ -18,7 +18,9 @@ export type BucketInput =
       readonly storeMs: number
     }
   | { readonly kind: 'timer' }
-  /** The node has purged values. The output `purged` follows once they are gone from the bucket too. */
+  /**
+   * The node has purged (erased) values, and the bucket must drop them too. The output `purged` follows once it has.
+   */
   | { readonly kind: 'purge' }
   /** Flushes what the node has sent, then stops. */
   | { readonly kind: 'end' }
@@ -48,11 +50,15 @@ export interface BucketPeerConfig {
   readonly maxBytes: number
   /** Reports whether this node replicates the named space. */
   readonly holds: (name: string) => boolean
-  /** Snapshots found to be corrupt. The set is shared with the next link to the same bucket. */
+  /**
+   * The snapshots that were found to be corrupt. The set outlives this link, so that the next link to the same bucket
+   * skips them too.
+   */
   readonly corrupt: Set<string>
   /**
-   * Set for a member whose only storage is this bucket. Instead of adding a new origin on every start, such a member
-   * leases a reusable node id from the bucket and writes under that id (its writer name, see writer-name-leases.ts).
+   * Set for a member whose only storage is this bucket. To avoid adding a new origin at every start, such a member
+   * leases a reusable node id from the bucket, and writes under that id. The id is called a writer name; see
+   * writer-name-leases.ts.
    */
   readonly member?: ShortLivedMember
   readonly timing?: Partial<BucketTiming>

@@ -35,19 +35,22 @@ interface LogHost {
 }
 
 /**
- * The size of the cache of log objects. The cache helps at startup, when the node requests the deltas of every object
- * that was just read.
+ * The maximum size of the cache of log objects. The cache matters at startup: the objects are read once to index them,
+ * and again when the node requests their deltas.
  */
 const cacheBytes = 16_777_216
-/** The number of objects read concurrently, once `batchReadThreshold` consecutive objects have been found. */
+/**
+ * Log objects are first read one at a time. After `batchReadThreshold` consecutive objects have been found, they are
+ * read `maxConcurrentLogReads` at a time.
+ */
 export const maxConcurrentLogReads = 16
 const batchReadThreshold = 4
 
 export class BucketLog {
   next = 1
   /**
-   * The number of the most recent log object that revealed a gap in the log, or 0 if there is no gap. An object reveals
-   * a gap if it is itself missing or corrupt, or if its content shows that an earlier object is missing or corrupt.
+   * The number of the latest log object at which a gap in the log was detected, or 0 if there is no gap. A gap means
+   * that this object or an earlier object is missing or corrupt.
    */
   gapAt = 0
   readonly #host: LogHost
@@ -136,19 +139,19 @@ export class BucketLog {
       const batch = numbers.splice(0, maxConcurrentLogReads)
       for (const [at, frames = []] of (yield* this.read(batch)).entries()) {
         const number = batch[at] as number
-        // Skip unreadable objects that are out of sequence. A stray object with a high number would otherwise move this
-        // member past the real end of the log.
+        // Ignore an unreadable object unless it has the next expected number. Otherwise a stray object with a high
+        // number would move this member's position past the real end of the log.
         if (frames.length > 0 || number === this.next) this.#accept(number, frames, true)
       }
     }
-    // If no object can be decrypted, assume that the bucket belongs to another fleet. Do not assume this for a git
-    // remote: its log may have been started by a member of this fleet that did not have the new fleet key yet.
+    // If no object can be decrypted, assume that the bucket belongs to another fleet. A git remote is exempt, because a
+    // member of this fleet may have started its log with an outdated fleet key.
     const isForeign = this.#objectsSealed > 0 && this.#objectsRead === 0 && !this.#host.address.startsWith('git:')
     if (isForeign) {
       throw new SkeinError('bucket_foreign', `no key of this fleet decrypts the objects in ${this.#host.address}`)
     }
-    // Check whether the next object once existed. Members delete log objects only from the oldest on, so a deleted
-    // object after the last one read means that the log has a gap.
+    // Check whether the next object once existed and was deleted. Members delete only the oldest log objects, so a
+    // deleted object at the end means that something else removed part of the log.
     const [after] = yield [{ method: 'get', name: this.at(logName(this.next)) }]
     if (after?.kind === 'none' && after.wasDeleted === true) this.gapAt = this.next
   }
@@ -168,8 +171,8 @@ export class BucketLog {
   }
 
   /**
-   * Appends the next log object. Returns false if its number is taken, either by another member or by an earlier
-   * request of this member whose response was lost.
+   * Appends an object to the log, under the next number. Returns false if an object with that number exists already.
+   * Either another member created it, or an earlier attempt by this member succeeded without a response.
    */
   *create(frames: readonly Frame[], isAwaited: boolean = true): BucketSteps<boolean> {
     const name = this.at(logName(this.next))

@@ -9,8 +9,8 @@ import { decodePacket, encodePackets } from '../../../wire/codec.ts'
 import type { Frame } from '../../../wire/frame-types.ts'
 
 /**
- * The marker object names the fleet and the folder that holds all other objects. It is not encrypted, and it changes if
- * the bucket is emptied.
+ * The name of the marker object, which identifies the fleet and the folder that holds all other objects. The marker is
+ * not encrypted. If the bucket is emptied, a new marker with different content is created, which is how members notice.
  */
 export const markerName = 'skein.json'
 export const format = 1

@@ -53,22 +53,22 @@ import { WriteSchedule } from './write-schedule.ts'
 import { originOfWriterName, WriterNames, writesBudget, type ShortLivedMember } from './writer-name-leases.ts'
 
 /**
- * A returning node may need deltas from before the latest snapshot. This is the maximum number of log objects that are
- * searched for them; a node that is further behind gets a snapshot instead. Untuned.
+ * The maximum number of log objects to read back for a node that needs deltas from before the latest snapshot. A node
+ * that is further behind gets a snapshot instead. Untuned.
  */
 const maxReadBack = 1_024
 const silentAfterMs = 300_000
 /**
- * The bucket peer answers a node's digest by requesting its version vector. While the node's causal context is
- * unchanged, it does so at most this often. The value equals `exchangeIntervalMs`, the corresponding limit between two
- * nodes.
+ * The minimum interval between requests for the node's version vector, as long as the node's digest is unchanged. The
+ * value equals `exchangeIntervalMs`, the corresponding limit between two nodes.
  */
 const vectorExchangePauseMs = 300
 /** The delay before retrying a failed snapshot. */
 const snapshotRetryMs = 30_000
 /**
- * A gap this long between two responses of the object store means that the process was suspended. The value is half of
- * `purgeMs`, the time after which another member's purge may have truncated the log.
+ * If this much time passes between two responses of the object store, the process is assumed to have been suspended.
+ * The value is half of `purgeMs`, which is how soon another member may delete log objects that this member has not
+ * read.
  */
 const suspendedMs = 150_000
 
@@ -81,7 +81,7 @@ export class BucketPeer {
   readonly #list = new SpaceList()
   readonly #spaces = this.#list.all
   readonly #names: WriterNames
-  /** The frames that announce a stored snapshot, until they are written to the log. */
+  /** The frames that announce a newly stored snapshot and are still waiting to be written to the log. */
   #announcement: readonly SnapshotBegin[] = []
   /** A snapshot whose parts are uploaded, but which is not yet committed by its `end` object. */
   #pendingSnapshot: Snapshot | undefined
@@ -99,7 +99,7 @@ export class BucketPeer {
   #pollMs: number
   #lastActivityMs = 0
   readonly #writes: WriteSchedule
-  /** Frames to respond to once the log has been read to its end. */
+  /** Frames from the node that are answered only after the log has been read to its end. See `needsFreshRead`. */
   #deferredFrames: Frame[] = []
   /** Whether the last poll of the log found new objects. */
   #lastRoundFoundObjects = false
@@ -170,6 +170,11 @@ export class BucketPeer {
 
   /** When the next timer input is due. */
   get wakeAt(): number {
+    return this.#isEnded ? Infinity : Math.min(this.#roundAt, this.#tasks.timeoutAt)
+  }
+
+  /** When the next round of polling and uploading is due. */
+  get #roundAt(): number {
     return this.#isBusy || this.#isEnded ? Infinity : Math.min(this.#pollAt, this.#writes.atMs)
   }
 
@@ -207,19 +212,19 @@ export class BucketPeer {
     }
     if (!this.#isBusy && this.#isEnding && !this.#hasPending && this.#pendingSnapshot === undefined)
       this.#end(undefined)
-    else if (nowMs >= this.wakeAt) this.#work(this.#round())
+    else if (nowMs >= this.#roundAt) this.#work(this.#round())
     const outputs = this.#outputs
     this.#outputs = []
     return outputs
   }
 
   /**
-   * Records the time of a response from the object store. If a long gap between responses shows that this process was
-   * suspended, ends the link, so that a new link starts from the latest snapshot.
+   * Records the time of a response from the object store. If the gap since the previous response shows that this
+   * process was suspended, ends the link, so that a new link starts from the latest snapshot.
    *
    * Continuing would be unsafe. During the suspension, other members may have extended the log and deleted its older
-   * objects. This member's next object number would then look free, but no other member would read an object with that
-   * number.
+   * objects. This member's next object number would then appear to be free, and it would write an object that no other
+   * member reads.
    */
   #onResponse(storeMs: number): void {
     if (storeMs - this.#lastResponseMs > suspendedMs) {
@@ -299,8 +304,8 @@ export class BucketPeer {
     if (frame.wantsReply) this.#writes.compare(this.#hasPending)
     const context = String(frame.context)
     if (state.equalAt === context) return this.#send({ ...frame, durable: true, wantsReply: false })
-    // If the last version vector exchange did not make the node and the bucket equal, another exchange will not help
-    // until something changes.
+    // Do not request the version vector again right away if the node's digest has not changed. The previous exchange
+    // did not make the node and the bucket equal, so repeating it would not help.
     if (state.lastDigest === context && this.#nowMs - state.askedMs < vectorExchangePauseMs) return
     state.lastDigest = context
     state.askedMs = this.#nowMs
@@ -321,7 +326,7 @@ export class BucketPeer {
     this.#send({ kind: 'spaces', spaces: [...this.#spaces.values()].map(({ held }) => held) }, this.#list.ended)
   }
 
-  /** Registers spaces announced by the node or, if `isLogged`, by the log. */
+  /** Registers spaces that the node has announced or, if `isLogged`, that were read from the bucket. */
   #onSpaces(spaces: readonly ReplicatedSpace[], isLogged: boolean): void {
     let isChanged = false
     for (const held of spaces) isChanged = this.#list.keep(held, isLogged, this.#node) || isChanged
@@ -414,9 +419,9 @@ export class BucketPeer {
   }
 
   /**
-   * Extends the delta index backwards until it includes the deltas that the node needs. `next` gives the first needed
-   * sequence number of each origin. The index initially covers only the log objects after the snapshot from which this
-   * link started.
+   * Reads older log objects and adds them to the index of deltas, until the index includes the deltas that the node
+   * needs. `next` gives the first needed sequence number of each origin. Initially the index covers only the log
+   * objects after the snapshot from which this link started.
    */
   *#readBack(state: BucketSpace, next: ReadonlyMap<OriginId, number>): BucketSteps {
     while (logObjectsFrom(state, next) === undefined && this.#from > 1 && this.#log.next - this.#from < maxReadBack) {
@@ -437,15 +442,15 @@ export class BucketPeer {
     }
   }
 
-  // Reading and writing the bucket.
+  // Opens the link: finds the latest snapshot, reads the log after it, and reports `ready`.
 
   *#open(): BucketSteps {
     yield* this.#log.find()
     const snapshot = yield* this.#snapshots.find()
     if (snapshot !== undefined) this.#restore(snapshot)
     yield* this.#log.readAll()
-    // Announce the snapshot in the log if no announcement was found. The member that took it may have been killed
-    // before doing so.
+    // If the log has no announcement of the snapshot, announce it now. The member that took the snapshot may have been
+    // killed before it could do so.
     if (snapshot !== undefined && this.#snapshotAt < this.#from) this.#announce(announcementOf(snapshot, () => true))
     this.#names.check()
     if (this.#log.gapAt > 0) yield* this.#requestSnapshot()
@@ -458,9 +463,9 @@ export class BucketPeer {
   }
 
   /**
-   * Handles a gap in the log by asking the members that have the missing deltas to take a snapshot. If this is a new
-   * member whose only storage is the bucket, also throws, because the member must wait for that snapshot. With
-   * incomplete state, it could spend a budget twice or repeat completed work.
+   * Handles a gap in the log, by writing a log object that asks the other members for a snapshot. If this is a new
+   * member whose only storage is the bucket, it also throws. Such a member must wait for the snapshot, because with
+   * incomplete state it could spend a budget twice or repeat completed work.
    */
   *#requestSnapshot(): BucketSteps {
     const { address, member } = this.#config
@@ -475,9 +480,9 @@ export class BucketPeer {
   }
 
   /**
-   * Acquires the node id under which a short-lived member writes (its writer name). Reusing an earlier member's name
-   * requires a log object that claims it. A new name needs no such object, because it is recorded with the member's
-   * first write.
+   * Acquires the node id under which a short-lived member writes (its writer name). To reuse an earlier member's name,
+   * this member must first claim the name in a log object. If no name is available, the member uses its own id, which
+   * needs no claim.
    */
   *#acquireName(member: ShortLivedMember): BucketSteps {
     const fits = (name: NodeId): boolean =>
@@ -529,8 +534,8 @@ export class BucketPeer {
   /** Reads new log objects, then uploads what is pending. */
   *#round(): BucketSteps {
     yield* this.#log.check()
-    // A new log object is rarely followed at once by another. If the link is quiet, stop reading after the first new
-    // object, which saves a request. The next poll finds any further objects.
+    // If the link has been quiet, stop reading after the first new log object. A second object is unlikely, so this
+    // saves a request. The next poll finds any further objects.
     const deferred = this.#deferredFrames.splice(0)
     const foundObjects = yield* this.#log.readOn(
       !this.#lastRoundFoundObjects && !this.#hasPending && deferred.length === 0,
@@ -561,7 +566,7 @@ export class BucketPeer {
     return false
   }
 
-  /** Uploads the pending deltas together, because later deltas may depend on earlier ones. */
+  /** Uploads the pending deltas in one log object, or as many of them as fit. */
   *#store(): BucketSteps {
     if (yield* this.#log.create(this.#pendingFrames(), this.#writes.isAwaited)) this.#writes.stored(this.#hasPending)
     // Another member created this log object first. The next round reads that object, and so learns which deltas still
@@ -586,8 +591,8 @@ export class BucketPeer {
   }
 
   /**
-   * Handles log object `number`, and sends the node the deltas that it does not have yet. `isOld` means that the object
-   * was already there when the link opened, so later objects may exist.
+   * Handles log object `number`, and sends the node those of its deltas that the node does not have yet. `isOld` means
+   * that the object is being read while the link opens, so later objects may follow.
    */
   #onLogObject(number: number, frames: readonly Frame[], isOld: boolean): void {
     let covered: number | undefined
@@ -612,7 +617,7 @@ export class BucketPeer {
     const state = this.#spaces.get(space)
     if (state === undefined) return
     const { news, origins, hasGap } = addLogged(state, log, runs)
-    // Only record the gap. A member that has the missing deltas will close it, by uploading them or a snapshot.
+    // Record a gap, but take no action. A member that has the missing deltas will upload them or a snapshot.
     if (hasGap) this.#log.gapAt = log
     if (origins.size === 0) return
     if (news.length > 0) {
@@ -698,8 +703,8 @@ export class BucketPeer {
   }
 
   /**
-   * Commits the snapshot by creating its `end` object, but not before the log has every delta that the snapshot
-   * contains. Members that follow only the log would otherwise miss those deltas.
+   * Commits the snapshot by creating its `end` object, once the log has every delta that the snapshot contains. Running
+   * members read only the log, so they would miss any delta that is only in the snapshot.
    */
   *#finishSnapshot(snapshot: Snapshot): BucketSteps {
     const isMissing = (space: SpaceId, { origin, seq }: Dot): boolean =>
@@ -742,8 +747,8 @@ export class BucketPeer {
 }
 
 /**
- * Reports whether the log must be read to its end before the frame is answered. That is the case if the node sent the
- * frame on behalf of a caller who is waiting for the node to catch up, for example in `synced`.
+ * Reports whether the log must be read to its end before this frame is answered. That applies to the frames by which
+ * the node checks that it is up to date, for example in `synced`.
  */
 function needsFreshRead(frame: Frame): boolean {
   return (frame.kind === 'digest' && frame.wantsReply) || (frame.kind === 'stored-request' && frame.vector.length === 0)

@@ -14,7 +14,10 @@ export type BucketRequest =
       readonly bytes: Uint8Array<ArrayBuffer>
       /** A caller is waiting for this write. */
       readonly isAwaited?: boolean
-      /** If the store rejects the write, the bucket peer repeats it later, together with any newer changes. */
+      /**
+       * True if the bucket peer will itself retry a rejected write, together with any newer changes, so that the
+       * storage need not retry it.
+       */
       readonly isRepeated?: boolean
     }
   /**
@@ -84,10 +87,17 @@ export class BucketTasks {
     if (this.#tasks.get(number)?.idleMs !== undefined) this.resume(number, [], nowMs)
   }
 
+  /** When the first of the tasks that wait for the node times out. Infinity if none is waiting. */
+  get timeoutAt(): number {
+    let idleMs = Infinity
+    for (const task of this.#tasks.values()) idleMs = Math.min(idleMs, task.idleMs ?? Infinity)
+    return idleMs + idleTimeoutMs
+  }
+
   /** Fails the tasks that have waited too long. */
   timer(nowMs: number): void {
     for (const [number, task] of this.#tasks) {
-      if (nowMs - (task.idleMs ?? Infinity) < idleTimeoutMs) continue
+      if (nowMs < (task.idleMs ?? Infinity) + idleTimeoutMs) continue
       const error = new SkeinError('peer_lost', 'the node did not respond')
       this.#step(number, nowMs, ({ steps }) => steps.throw(error))
     }

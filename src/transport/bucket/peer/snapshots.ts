@@ -59,8 +59,8 @@ export interface FoundSnapshot extends Snapshot {
 type SnapshotFrame = SnapshotBegin | SnapshotChunk | SnapshotAck
 
 /**
- * The target size of each object that stores part of a snapshot. Untuned: at 4 Mbit/s or more, one object is downloaded
- * before the node considers the bucket unresponsive.
+ * The target size of each object that stores part of a snapshot. Untuned: at 4 Mbit/s, an object of this size downloads
+ * within the time that the node waits for the next chunk.
  */
 const partBytes = 2_097_152
 /**
@@ -112,8 +112,8 @@ export class Snapshots {
   }
 
   /**
-   * Returns the latest `count` snapshots that can be decrypted and decoded, newest first. Forged snapshots are thereby
-   * skipped, because creating a readable one requires the fleet key.
+   * Returns the latest `count` snapshots that can be decrypted and decoded, newest first. This skips forged snapshots,
+   * because an attacker without the fleet key cannot create a readable snapshot.
    */
   *#readable(objects: readonly ListedObject[], count: number): BucketSteps<readonly FoundSnapshot[]> {
     const { corrupt, log } = this.#host
@@ -190,8 +190,8 @@ export class Snapshots {
     const end: Frame[] = [{ kind: 'spaces', spaces: covered.map(({ held }) => held) }, ...extraFrames]
     for (const { held, vector } of covered) {
       const heads = yield* this.#takeSpace(held, session, folder, inbox, end)
-      // The node may have received deltas that it has not applied yet. Reject a snapshot that lacks any logged delta,
-      // because the log that a snapshot covers is later deleted.
+      // Reject the snapshot if it lacks a delta from the log, which happens if the node has received the delta but not
+      // applied it yet. The log objects that a snapshot covers are later deleted, so that delta would be lost.
       for (const [origin, seq] of vector) {
         if ((heads.get(origin) ?? 0) < seq) throw new SkeinError('busy', `space ${held.name} is still catching up`)
       }

@@ -18,7 +18,10 @@ export class SpaceList {
     return { kind: 'tombstones', spaces: [...this.#tombstones].map(([name, generation]) => ({ name, generation })) }
   }
 
-  /** Registers a space announced by the node or, if `isLogged`, by the log. Returns whether it is new. */
+  /**
+   * Registers a space that the node has announced or, if `isLogged`, that was read from the bucket. Returns whether the
+   * space is new.
+   */
   keep(held: ReplicatedSpace, isLogged: boolean, node: NodeId | undefined): boolean {
     const { id, name, generation } = held
     const same = this.#all.get(id)
@@ -37,9 +40,9 @@ export class SpaceList {
   }
 
   /**
-   * Handles the deletion of a space by the local node, and returns whether the deletion applies to the bucket's space.
-   * It applies only if the node has replicated or written to that space. Otherwise the node may merely have deleted an
-   * unrelated space with the same name before it joined.
+   * Handles the local node's deletion of a space, and returns whether the deletion applies to the bucket's space of
+   * that name. It applies only if the node has replicated or written to the bucket's space. Otherwise the node may have
+   * deleted an unrelated space with the same name before it joined the fleet.
    */
   endedBy(deletion: Generation, node: NodeId | undefined): boolean {
     const current = this.#named.get(deletion.name)

@@ -42,8 +42,8 @@ export interface BucketSpace {
   /** The bucket is missing deltas that the node has pruned from its log. Only a snapshot can supply their content. */
   isBehind: boolean
   /**
-   * The causal context hash in the node's last sync digest. If it equals `equalAt`, the hash at which the node and the
-   * bucket were last equal, they are still equal: a causal context never returns to an earlier value.
+   * The causal context hash in the node's latest digest. `equalAt` is the hash at the time when the node and the bucket
+   * were last found equal. If the two hashes match, the node has not changed since, so no new comparison is needed.
    */
   lastDigest: string
   /** When the node's version vector was last requested. */

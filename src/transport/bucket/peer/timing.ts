@@ -3,16 +3,15 @@ export const defaultBucketTiming = {
   /** New deltas are batched for this long, so that a burst becomes one object. */
   gatherMs: 100,
   /**
-   * How long new deltas are batched while the bucket serves only as a backup, instead of `gatherMs`. The bucket is
-   * considered a backup when no changes arrive through it, which means that the other members have direct links or are
-   * unreachable.
+   * How long new deltas are batched, instead of `gatherMs`, while the bucket serves only as a backup. That is assumed
+   * when no changes arrive through the bucket, because the other members then either have direct links or are offline.
    */
   backupMs: 100,
   /** Whether a pending write is uploaded at once when the node asks the bucket to confirm that the write is stored. */
   storesAsked: true,
   /**
-   * Maximum extra delay before uploading deltas that other members wrote. The delay lets those members go first,
-   * because members with access to the bucket usually upload their own deltas.
+   * The maximum extra delay before this member uploads deltas that other members wrote. Those members usually upload
+   * their own deltas first, which makes this upload unnecessary.
    */
   foreignMs: 1_000,
   /**
@@ -50,8 +49,8 @@ export const remoteTiming: BucketTiming = {
   ...defaultBucketTiming,
   gatherMs: 30_000,
   backupMs: 600_000,
-  // A node asks its peers to confirm every write, so that it can show operators their progress. These requests must not
-  // trigger an upload here, because a git remote cannot sustain one push per write.
+  // Do not upload early when the node asks for a write to be confirmed. A node asks that for every write, to show
+  // progress to operators, and a git remote cannot sustain one push per write.
   storesAsked: false,
   foreignMs: 20_000,
   pollMs: 5_000,

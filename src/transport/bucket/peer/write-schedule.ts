@@ -5,9 +5,8 @@ import type { Prng } from '../../../base/prng.ts'
 import { defaultBucketTiming, type BucketTiming } from './timing.ts'
 
 /**
- * If the bucket has delivered no new changes for this long, the other members are assumed to have direct links to this
- * node. They then do not depend on the bucket for this node's changes either, so uploads use the `backupMs` delay.
- * Untuned.
+ * If the bucket has delivered no new changes for this long, this node assumes that the other members have direct links
+ * to it. The bucket is then only a backup, so uploads use the longer `backupMs` delay. Untuned.
  */
 const directAfterMs = 180_000
 /** Maximum backoff for a member that repeatedly finds the next log object number taken by another member. Untuned. */
@@ -47,8 +46,8 @@ export class WriteSchedule {
   }
 
   /**
-   * Schedules an upload of pending deltas. `isOwn` means that this node wrote them. Deltas of other members wait
-   * longer, because members with access to the bucket usually upload their own.
+   * Schedules an upload of pending deltas. `isOwn` means that this node wrote the deltas. Deltas of other members wait
+   * longer, because those members usually upload them first.
    */
   wait(isOwn: boolean): void {
     const gatherMs = isOwn && this.isAwaited ? 0 : this.#gatherMs
@@ -63,8 +62,9 @@ export class WriteSchedule {
   }
 
   /**
-   * Called when a caller is waiting for the node and the bucket to become equal. Uploads pending writes (`isWaiting`)
-   * at once, but at most once per `gatherMs`, because the caller keeps repeating its request.
+   * Called when a caller is waiting for the node and the bucket to become equal. If there are pending deltas
+   * (`isWaiting`), schedules their upload at once. It does so at most once per `gatherMs`, because the caller repeats
+   * its request frequently.
    */
   compare(isWaiting: boolean): void {
     if (!isWaiting || this.#now() < this.#storedMs + this.#timing.gatherMs) return
@@ -73,8 +73,8 @@ export class WriteSchedule {
   }
 
   /**
-   * Notes that the bucket had changes that the node did not, which means that some members have no direct link to the
-   * node.
+   * Notes that the bucket delivered changes that the node did not have. Some members evidently depend on the bucket, so
+   * uploads return to the short `gatherMs` delay.
    */
   reported(): void {
     this.#receivedMs = this.#now()
@@ -89,8 +89,8 @@ export class WriteSchedule {
   }
 
   /**
-   * Backs off because the object's number was taken, either by another member or by an earlier request of this member
-   * whose response was lost.
+   * Schedules a retry, with randomized backoff, after an upload failed because a log object with that number already
+   * existed.
    */
   lost(): void {
     this.#losses++

@@ -1,14 +1,14 @@
 /**
  * Lets short-lived members reuse the node ids of earlier members. A space remembers every origin permanently, so
- * members that live for minutes should not each add one. Instead, such a member leases a node id from the bucket,
- * called a writer name, and continues the history of the name's previous holder.
+ * members that live for minutes should not each add a new origin. Instead, such a member leases a node id from the
+ * bucket, called a writer name, and continues the history of the name's previous holder.
  *
  * Every log object that such a member creates declares its writer name, in the format of a membership update. `by` is
  * the member and `node` is the name. The state `left` means that the name is free and that everything written under it
  * is in the log.
  *
- * If two members want the same name, the order of their objects in the log decides. A member reads the log to its end
- * before it writes, so it learns in time that its name was taken.
+ * If two members want the same name, the order of their objects in the log decides. A member always reads the log to
+ * its end before it writes, so it notices that its name was taken before it writes under that name again.
  *
  * See docs/internals/decisions/writer-names.md for the rationale.
  */
@@ -31,8 +31,8 @@ export interface ShortLivedMember {
 
 interface NameRules {
   /**
-   * While fewer writer names than this exist, a new member creates a new name rather than taking over the name of an
-   * unresponsive member. Untuned.
+   * The number of writer names from which names are considered scarce. Below it, a new member that finds no free name
+   * creates a new name. From this number on, it may take over the name of an unresponsive member. Untuned.
    */
   readonly spareNames: number
   /** A member that has created no object for this long is considered unresponsive. */
@@ -56,8 +56,8 @@ export function writesBudget({ origin, seq, bodies }: Run): boolean {
 
 export class WriterNames {
   /**
-   * Whether this member's writer name (its leased node id) may own budget rights. Another member may reuse such a name
-   * only after an explicit release. It may not take the name over from an unresponsive holder, because that holder
+   * Whether this member may hold budget rights under its writer name (its leased node id). Such a name is reused only
+   * after its holder has released it explicitly. It is never taken from an unresponsive holder, because that holder
    * could still spend the rights.
    */
   hasBudgets = false
@@ -110,8 +110,8 @@ export class WriterNames {
     const names = [...this.#names.values()].filter(({ node }) => isUsable(node))
     const free = names.filter(({ state }) => state === 'left')
     const withRights = free.filter(({ version }) => version === 1)
-    // Prefer names that carry budget rights. Choose at random, so that members that start together pick different
-    // names.
+    // Prefer a free name that holds budget rights, so that the rights are used. Choose at random, so that members that
+    // start together pick different names.
     if (free.length > 0) return random.pick(withRights.length > 0 ? withRights : free).node
     const [first] = names.filter(({ version }) => version === 0).toSorted((a, b) => a.incarnation - b.incarnation)
     const isSilent = first !== undefined && storeMs - first.incarnation >= this.#rules.silentMs
@@ -123,8 +123,8 @@ export class WriterNames {
   }
 
   /**
-   * Reports whether this member must write a log object for the sake of its writer name: either to release the name, or
-   * to renew the lease before another member takes the name over.
+   * Reports whether this member must write a log object even if it has no deltas. It must do so to release its writer
+   * name when it leaves, or to renew its lease on the name before another member takes the name over.
    */
   isDue(storeMs: number): boolean {
     const last = this.#member?.name && this.#names.get(this.#member.name)

@@ -38,7 +38,7 @@ async function serve(life: MemberOptions): Promise<Commands> {
       await receipt.reached({ peers: 1, timeoutMs: waitMs })
     },
     async content() {
-      await node.synced({ timeoutMs: waitMs })
+      await node.synced({ peers: 'alive', timeoutMs: waitMs })
       const state = (): Omit<Content, 'ids'> => {
         const { root = '', origins = 0 } = node.status().spaces.find(({ name }) => name === 'jobs') ?? {}
         return { root, total: space.counter('total').get().value, writers: origins }

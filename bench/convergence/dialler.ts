@@ -4,9 +4,6 @@
  */
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs'
 
-/** Undefined if the system has no such tables. Then the links of one pair cannot be told from those of another. */
-export const canIdentifyDiallers: boolean = process.platform === 'linux'
-
 /** The one of these processes that owns the socket bound to `port` and connected to `peerPort`. */
 export function processOf(port: number, peerPort: number, pids: readonly number[]): number | undefined {
   const inode = inodeOf(port, peerPort)

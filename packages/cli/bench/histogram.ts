@@ -56,10 +56,9 @@ export class Histogram {
     return Number.NaN
   }
 
-  /** The share of the records up to each value, for a distribution curve. */
-  curve(): [value: number, share: number][] {
-    let sum = 0
-    return this.#sorted().map(([bucket, count]) => [Math.min(valueOf(bucket), this.max), (sum += count) / this.count])
+  /** Returns the middle and the count of each bucket that is not empty, in ascending order. */
+  buckets(): [value: number, count: number][] {
+    return this.#sorted().map(([bucket, count]) => [Math.min(valueOf(bucket), this.max), count])
   }
 
   data(): HistogramData {
@@ -75,4 +74,44 @@ export class Histogram {
     for (const data of all) whole.add(data)
     return whole
   }
+}
+
+export interface Percentiles {
+  readonly p50: number
+  readonly p90: number
+  readonly p99: number
+  readonly p999: number
+  readonly max: number
+}
+
+/** Returns the percentiles, in milliseconds, of a histogram that has counted microseconds. */
+export function percentilesMs(histogram: Histogram): Percentiles {
+  const at = (share: number): number => histogram.quantile(share) / 1000
+  return { p50: at(0.5), p90: at(0.9), p99: at(0.99), p999: at(0.999), max: histogram.max / 1000 }
+}
+
+export interface Bin {
+  readonly from: number
+  readonly to: number
+  readonly count: number
+}
+
+/** The minimum ratio of a bin's bounds. A bin spans several buckets, so that their rounding leaves no false gaps. */
+const minBinRatio = 1.04
+/** The lower bound of the first bin if there are smaller values, which a logarithmic scale cannot show. */
+const minBinValue = 0.01
+
+/** Groups ascending buckets into at most `maxBins` bins of equal width on a logarithmic scale, for display. */
+export function logarithmicBins(buckets: readonly { value: number; count: number }[], maxBins: number): Bin[] {
+  if (buckets.length === 0) return []
+  const low = Math.max(minBinValue, buckets[0]?.value ?? 0)
+  const span = Math.log(Math.max(low, buckets.at(-1)?.value ?? 0) / low)
+  const step = Math.max(span / maxBins, Math.log(minBinRatio))
+  const length = Math.min(maxBins, Math.floor(span / step) + 1)
+  const counts = Array.from({ length }, () => 0)
+  for (const { value, count } of buckets) {
+    const at = Math.min(length - 1, Math.floor(Math.log(Math.max(value, low) / low) / step))
+    counts[at] = (counts[at] ?? 0) + count
+  }
+  return counts.map((count, at) => ({ from: low * Math.exp(at * step), to: low * Math.exp((at + 1) * step), count }))
 }

@@ -1,0 +1,102 @@
+/** `skein bench`: reads the options, has the node run the benchmark, and reports the result. */
+import { access, constants, writeFile } from 'node:fs/promises'
+import { dirname } from 'node:path'
+import { SkeinError } from '@skein/core/common'
+import { CommandRejectedError, countOption, UsageError, type Call, type CommandResult } from '../command.ts'
+import { bytes, duration, type ValueReader } from '../parse-sizes-and-durations.ts'
+import { htmlReport } from './html-report.ts'
+import type { LocalOptions } from './local-fleet.ts'
+import { measureLag } from './measure-lag.ts'
+import { judge } from './report.ts'
+import { settingRanges, type BenchSettings } from './result.ts'
+import { textReport } from './text-report.ts'
+
+/** Each node of `--local` is a process of about 100 MB. */
+const maxLocalNodes = 32
+
+export async function runBench(call: Call): Promise<CommandResult> {
+  const settings = readSettings(call)
+  const local = readLocalOptions(call)
+  const maxP99Ms = quantityOption(call, 'max-p99', duration)
+  const htmlFile = call.text('html')
+  // Fail before the run rather than after it.
+  if (htmlFile !== undefined) await access(dirname(htmlFile), constants.W_OK).catch(cannotWrite(htmlFile))
+
+  const measured =
+    local === undefined
+      ? measureLag(call.client(), settings, call)
+      : (await import('./local-fleet.ts')).measureLocalFleet(local, settings, call)
+  const result = await measured.catch((error: unknown) => {
+    // Ctrl-C also ends the node processes of `--local`, so it can cause all kinds of errors.
+    throw call.stop.aborted ? new CommandRejectedError('aborted', 'interrupted without a result', '') : error
+  })
+  const report = judge(result, maxP99Ms)
+  if (htmlFile !== undefined) await writeFile(htmlFile, htmlReport(report, new Date())).catch(cannotWrite(htmlFile))
+  return {
+    data: report,
+    text: textReport(report, call.screen),
+    ok: report.ok,
+    ...(htmlFile !== undefined && { note: `wrote ${htmlFile}` }),
+  }
+}
+
+function readSettings(call: Call): BenchSettings {
+  const rate = call.text('rate') === 'max' ? undefined : countOption(call, 'rate', 100)
+  if (rate !== undefined && rate > settingRanges.rate.maximum) {
+    throw new UsageError(`--rate must be at most ${settingRanges.rate.maximum}, or max`)
+  }
+  return {
+    ...(rate !== undefined && { rate }),
+    valueBytes: quantityOption(call, 'size', bytes, settingRanges.valueBytes) ?? 128,
+    durationMs: quantityOption(call, 'duration', duration, settingRanges.durationMs) ?? 10_000,
+    timeoutMs: quantityOption(call, 'timeout', duration, settingRanges.timeoutMs) ?? 10_000,
+    ...(call.has('peer') && { peers: call.texts('peer') }),
+  }
+}
+
+function readLocalOptions(call: Call): LocalOptions | undefined {
+  if (!call.has('local')) {
+    const misplaced = ['delay', 'partition'].find((option) => call.has(option))
+    if (misplaced !== undefined) throw new UsageError(`--${misplaced} requires --local`)
+    return undefined
+  }
+  const misplaced = ['node', 'peer'].find((option) => call.has(option))
+  if (misplaced !== undefined) throw new UsageError(`--local starts its own fleet, so it excludes --${misplaced}`)
+  const nodes = countOption(call, 'local')
+  if (nodes < 2 || nodes > maxLocalNodes)
+    throw new UsageError(`--local must be from 2 to ${maxLocalNodes}, not ${nodes}`)
+  return {
+    nodes,
+    // Beyond this delay, the failure detector suspects healthy nodes.
+    delayMs: quantityOption(call, 'delay', duration, { minimum: 0, maximum: 500 }) ?? 0,
+    partitionMs: quantityOption(call, 'partition', duration, settingRanges.durationMs) ?? 5_000,
+  }
+}
+
+function quantityOption(
+  call: Call,
+  option: string,
+  reader: ValueReader<number>,
+  { minimum, maximum } = { minimum: 0, maximum: Infinity },
+): number | undefined {
+  const text = call.text(option)
+  if (text === undefined) return undefined
+  // A bare number could mean seconds or milliseconds, and a gate must not guess.
+  if (reader === duration && /^[\d.]*[1-9][\d.]*$/.test(text)) {
+    throw new UsageError(`--${option} must have a unit, such as ${text}ms or ${text}s`)
+  }
+  let value: number
+  try {
+    value = reader.read(text)
+  } catch (error) {
+    throw new UsageError(`--${option}: ${(error as Error).message}`)
+  }
+  if (value >= minimum && value <= maximum) return value
+  throw new UsageError(`--${option} must be from ${reader.show(minimum)} to ${reader.show(maximum)}, not ${text}`)
+}
+
+function cannotWrite(file: string): (error: unknown) => never {
+  return (error) => {
+    throw new SkeinError('file_failed', `${file} cannot be written`, {}, error)
+  }
+}

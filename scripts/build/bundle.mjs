@@ -1,0 +1,105 @@
+/**
+ * Bundles the JavaScript of a published package, because Node loads a few large files several times faster than hundreds
+ * of small ones.
+ *
+ * All entry points of a package are bundled together, so each module exists once, and each `import()` still loads its
+ * code on demand. The output is not minified: stack traces show the names of the source.
+ */
+import { isBuiltin } from 'node:module'
+import { join, relative, sep } from 'node:path'
+import { rolldown } from 'rolldown'
+import { tiersByModule } from './chunks.mjs'
+import { bundledName, root } from './manifests.mjs'
+
+/**
+ * Third-party packages whose code is copied into the bundle, tree-shaken, so that users need not install them. The last
+ * one is the bundler's own helper for `using` declarations.
+ */
+const includedPackages = ['@modelcontextprotocol/server', 'prom-client', '@oxc-project/runtime']
+
+/**
+ * Writes the bundle to `dir`. `entries` are source files, relative to the repository.
+ * @returns {Promise<{ modules: string[], packages: Set<string> }>} The bundled files, and the packages that they import.
+ */
+export async function bundleScripts(/** @type {string[]} */ entries, /** @type {string} */ dir) {
+  /** @type {Set<string>} */
+  const packages = new Set()
+  const bundler = await rolldown({
+    cwd: root,
+    input: Object.fromEntries(entries.map((source) => [bundledName(source), join(root, source)])),
+    platform: 'node',
+    // Required by the tiers. test/repo/package.scheduled.test.ts checks that no entry point gains an export.
+    preserveEntrySignatures: 'allow-extension',
+    // Node 22 has no `using` declarations.
+    transform: { target: 'es2024' },
+    plugins: [resolvedAtRunTime(entries, packages)],
+    external(specifier, importer = '') {
+      const name = packageOf(specifier)
+      if (name === undefined || name.startsWith('@skein/') || includedPackages.includes(name)) return false
+      // An included package brings its own dependencies. Only the tracing API must be shared with the application.
+      if (importer.includes('node_modules') && name !== '@opentelemetry/api') return false
+      packages.add(name)
+      return true
+    },
+    // A module is left out unless one of its exports is used. Otherwise a name from `src/entry-points` would load all
+    // the modules that its file re-exports.
+    treeshake: { moduleSideEffects: (id) => /node_modules|node-version\.ts$/.test(id) },
+    // It is intended that some entry points import a module on demand, and others statically.
+    checks: { ineffectiveDynamicImport: false, bundlerTimings: false },
+  })
+  try {
+    const chunks = (await bundler.generate()).output.filter((file) => file.type === 'chunk')
+    const hasNode = entries.includes('./src/index.ts')
+    const tiers = hasNode ? tiersByModule(chunks) : new Map()
+    await bundler.write({
+      dir,
+      codeSplitting: {
+        groups: [{ debugName: 'tiers', name: (id) => tiers.get(id) }],
+        includeDependenciesRecursively: false,
+      },
+      comments: { legal: true, annotation: false, jsdoc: false },
+      minifyInternalExports: false,
+    })
+    return { modules: chunks.flatMap(({ moduleIds }) => moduleIds), packages }
+  } finally {
+    await bundler.close()
+  }
+}
+
+/** Returns the name of the package that a specifier refers to, or undefined for a path or a module of Node. */
+export function packageOf(/** @type {string} */ specifier) {
+  return isBuiltin(specifier) ? undefined : /^(?:@[\w-]+\/)?[\w-][\w.-]*(?=\/|$)/.exec(specifier)?.[0]
+}
+
+/**
+ * Handles `import.meta.resolve('…')`. If it names one of our source files, such as the script of a child process, that
+ * file becomes an entry point of the bundle. If it names a package, the package is added to `packages`.
+ * @returns {import('rolldown').Plugin}
+ */
+function resolvedAtRunTime(/** @type {string[]} */ entries, /** @type {Set<string>} */ packages) {
+  const declared = new Set(entries.map((entry) => join(root, entry)))
+  return {
+    name: 'resolved-at-run-time',
+    transform: {
+      filter: { id: /\.ts$/, code: 'import.meta' },
+      async handler(code, id) {
+        if (/new URL\(\s*'[^']+\.ts'/.test(code)) {
+          this.error("the package has no source files: locate a script with import.meta.resolve('./name.ts')")
+        }
+        let result = code
+        for (const [call, specifier = ''] of code.matchAll(/import\.meta\.resolve\('(.+?)'\)/g)) {
+          const name = packageOf(specifier)
+          if (name !== undefined && !name.startsWith('@skein/')) {
+            packages.add(name)
+            continue
+          }
+          const source = (await this.resolve(specifier, id))?.id ?? this.error(`cannot resolve ${specifier}`)
+          const fileName = `${bundledName(relative(root, source).replaceAll(sep, '/'))}.js`
+          if (!declared.has(source)) this.emitFile({ type: 'chunk', id: source, fileName, preserveSignature: 'strict' })
+          result = result.replace(call, `import.meta.resolve('./${fileName}')`)
+        }
+        return result
+      },
+    },
+  }
+}
