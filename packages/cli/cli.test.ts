@@ -11,6 +11,7 @@ import { chatServer, eventually } from '../../test/support/node/conflicts/meanin
 import { daemon, skein, type Daemon, type RunOptions, type CliResult } from '../../test/support/cli/cli.test-kit.ts'
 import { managedAgentCommands } from './commands/agents/commands.ts'
 import { customerCommands } from './commands/agents/customer-commands.ts'
+import { benchCommand } from './bench/command.ts'
 import { budgetCommands } from './commands/budgets.ts'
 import { commands } from './commands/all-commands.ts'
 import { driftCommands } from './commands/drift.ts'
@@ -810,6 +811,7 @@ test.runIf(isFullSize)('the tests have run every command', () => {
     runCommand,
     mcpCommand,
     uiCommand,
+    benchCommand,
   ].flat()
   for (const { name } of elsewhere) ran.add(name)
   for (const name of ['down', 'key metrics']) ran.add(name)

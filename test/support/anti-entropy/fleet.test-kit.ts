@@ -142,6 +142,12 @@ export interface FleetPlan {
   readonly pageRows?: number
 }
 
+interface PageRead {
+  readonly member: Member
+  readonly sync: Member['sync']
+  readonly scan: number
+}
+
 export class Fleet {
   nowMs: number = startMs
   readonly random: Prng
@@ -229,9 +235,9 @@ export class Fleet {
         }
         case 'more':
           // The driver would read the same page twice, and miss the next one.
-          if (this.#pages.some((page) => page.member === member && page.scan === output.scan))
+          if (this.#pages.some((page) => page.sync === member.sync && page.scan === output.scan))
             throw new Error('a page was asked for while another one is read')
-          this.#pages.push({ member, scan: output.scan })
+          this.#pages.push({ member, sync: member.sync, scan: output.scan })
           break
         case 'end-scan':
           member.scans.delete(output.scan)
@@ -255,7 +261,8 @@ export class Fleet {
     }
   }
 
-  readonly #pages: { readonly member: Member; readonly scan: number }[] = []
+  /** The pending page reads. A restart replaces `sync` and numbers scans from 1 again, so it voids earlier reads. */
+  readonly #pages: PageRead[] = []
 
   /** Stores one batch, or delivers one page or one frame, at random. Returns false when there is nothing to do. */
   step(): boolean {
@@ -278,9 +285,9 @@ export class Fleet {
   }
 
   #page(): void {
-    const { member, scan } = this.#pages.shift() as { member: Member; scan: number }
+    const { member, sync, scan } = this.#pages.shift() as PageRead
     const running = member.scans.get(scan)
-    if (running === undefined) return
+    if (running === undefined || sync !== member.sync) return
     const rows = running.list.slice(running.at, running.at + this.pageRows)
     running.at += rows.length
     member.sync.page(scan, rows, running.at >= running.list.length, running.rows, this.nowMs)
