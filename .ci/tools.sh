@@ -2,7 +2,7 @@
 # A test whose program is missing is skipped, and the report says so.
 
 tools=$HOME/.cache/skein-tools
-export PATH=$PATH:$tools/conda/bin:$tools/go
+export PATH=$PATH:$tools/conda/bin:$tools/go:$tools/helm/bin:$tools/kubernetes/bin
 
 install_tools() {
   local packages=()
@@ -11,24 +11,42 @@ install_tools() {
   command -v dockerd >/dev/null || packages+=(docker.io)
   command -v named >/dev/null || packages+=(bind9)
   [ -d /usr/lib/postgresql ] || packages+=(postgresql)
-  if [ "${#packages[@]}" -gt 0 ] && [ "$(id -u)" -eq 0 ] && command -v apt-get >/dev/null; then
-    { apt-get update && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends "${packages[@]}"; } >/dev/null 2>&1 ||
-      echo "could not install ${packages[*]}"
-  fi
+  install_debian_packages "${packages[@]}"
 
-  local conda
-  if conda=$(command -v micromamba || command -v conda) && [ ! -x "$tools/conda/bin/tofu" ]; then
-    "$conda" create -q -y -p "$tools/conda" --override-channels -c conda-forge \
-      minio-server=2025.01.20.14.49.07 opentofu=1.11.5 terraform-provider-dns=3.5.0 terraform-provider-docker=4.2.0 >/dev/null 2>&1 ||
-      echo 'could not install MinIO and OpenTofu'
-  fi
-
+  install_conda_packages conda tofu \
+    minio-server=2025.01.20.14.49.07 opentofu=1.11.5 terraform-provider-dns=3.5.0 terraform-provider-docker=4.2.0
+  install_conda_packages helm helm kubernetes-helm=4.2.0
   install_go_tool stripe-mock github.com/stripe/stripe-mock@v0.203.0
 }
 
 # Versity's S3 gateway, the second S3 server of the scheduled suites. Its build takes minutes.
 install_versity() {
   install_go_tool versitygw github.com/versity/versitygw/cmd/versitygw@v1.8.0
+}
+
+# What the scheduled suites `kubernetes` and `compose` need in addition.
+install_container_tools() {
+  local packages=(crun containernetworking-plugins iproute2 iptables mmdebstrap)
+  command -v containerd >/dev/null || packages+=(containerd)
+  install_debian_packages "${packages[@]}"
+  install_conda_packages kubernetes kubelet \
+    kubernetes-server=1.34.3 kubernetes-node=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16 coredns=1.8.4 docker-compose=5.5.1
+}
+
+install_debian_packages() {
+  if [ $# -gt 0 ] && [ "$(id -u)" -eq 0 ] && command -v apt-get >/dev/null; then
+    { apt-get update && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends "$@"; } >/dev/null 2>&1 ||
+      echo "could not install $*"
+  fi
+}
+
+# install_conda_packages ENVIRONMENT PROGRAM PACKAGE...: creates the environment unless it already has the program.
+install_conda_packages() {
+  local conda
+  if conda=$(command -v micromamba || command -v conda) && [ ! -x "$tools/$1/bin/$2" ]; then
+    "$conda" create -q -y -p "$tools/$1" --override-channels -c conda-forge "${@:3}" >/dev/null 2>&1 ||
+      echo "could not install ${*:3}"
+  fi
 }
 
 install_go_tool() {

@@ -47,6 +47,7 @@ const forStart = [
   'prom-client',
   '@modelcontextprotocol/server',
   'zod',
+  '@aws-sdk/credential-provider-node',
   '@automerge/automerge',
 ]
 /** Common vitest options whose value is a separate argument, which must not be mistaken for a path. */

@@ -100,7 +100,8 @@ export type {
 export type { CellSibling, HistoryChange, HistoryItem, Read, WatchOptions } from './crdt/handles/access-interface.ts'
 export type { ClaimState } from './crdt/types/claim.ts'
 export type { Value } from './base/encoding/value.ts'
-export type { BudgetState } from './crdt/types/budget.ts'
+export type { ReclaimOptions, ReclaimReport } from './node/fleet/stranded-rights.ts'
+export type { BudgetState, BudgetValue } from './crdt/types/budget.ts'
 export type { Dot, OriginId } from './crdt/version-vector.ts'
 export type { Written } from './crdt/crdt-type-interface.ts'
 
@@ -109,6 +110,7 @@ export type { Receipt } from './node/api/receipt.ts'
 export type { EntryChanged, Watch, WatchEvent, WatchGap } from './node/watch/watch.ts'
 
 // Purging
+export type { DropOptions } from './node/fleet/held-spaces.ts'
 export type { PurgeReport } from './node/storage/purges.ts'
 
 // Presence
@@ -131,6 +133,7 @@ export type {
   SyncReport,
   VerifyResult,
 } from './node/fleet/replication-progress.ts'
+export type { LeaveOptions, LeaveReport } from './node/fleet/leave.ts'
 export type { Peers, PeerStatus } from './node/fleet/peer-status.ts'
 export type { MemberState } from './wire/frame-types.ts'
 export type { Comparison } from './anti-entropy/outputs-and-limits.ts'

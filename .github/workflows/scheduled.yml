@@ -32,6 +32,8 @@ jobs:
           - test:suite -- reconcilers
           - test:suite -- agents
           - test:suite -- upgrade
+          - test:suite -- kubernetes
+          - test:suite -- compose
           - test:suite -- health
           - test:suite -- provisioning
           - test:suite -- opentofu
@@ -50,7 +52,7 @@ jobs:
         with:
           node-version: 24
       # Root can install servers, mount small disks and create network namespaces. CI uses MinIO, so this uses the other S3 server.
-      - run: sudo env "PATH=$PATH" S3_SERVER=versity bash -c "source .ci/tools.sh && install_tools && install_versity && npm run $RUN"
+      - run: sudo env "PATH=$PATH" S3_SERVER=versity bash -c "source .ci/tools.sh && install_tools && install_versity && install_container_tools && npm run $RUN"
         env:
           RUN: ${{ matrix.run }}
       - name: Show the seeds to commit as regression tests

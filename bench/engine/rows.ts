@@ -47,6 +47,8 @@ function recording(store: Store, batches: Operation[][]): Store {
     snapshot: () => store.snapshot(),
     scrub: (options) => store.scrub(options),
     compact: () => store.compact(),
+    sizeOf: (range) => store.sizeOf(range),
+    reclaim: (range) => store.reclaim(range),
     close: () => store.close(),
     [Symbol.asyncDispose]: () => store.close(),
     batch() {

@@ -8,6 +8,7 @@ import { baseline } from './baseline.ts'
 import { bucket } from '../replication/bucket.ts'
 import { checkpoints } from '../integrations/checkpoints/suite.ts'
 import { benchConflicts } from '../engine/conflicts/run.ts'
+import { churn } from '../replication/churn/run.ts'
 import { compare } from '../convergence/compare.ts'
 import { webConsole } from '../service/console.ts'
 import { convergence } from '../convergence/run.ts'
@@ -27,6 +28,7 @@ import { machineLines, printed, requestRights, writeInto, type Measured, type Re
 import { recallSuite } from '../integrations/recall/suite.ts'
 import { scale } from '../replication/scale.ts'
 import type { Suite } from './scenario.ts'
+import { spaces } from '../replication/spaces.ts'
 import { startup } from '../engine/startup.ts'
 import { store } from '../engine/store.ts'
 import { sync } from '../replication/sync.ts'
@@ -43,6 +45,7 @@ const suites: readonly Suite[] = [
   hop,
   sync,
   scale,
+  spaces,
   merge,
   tasks,
   agents,
@@ -66,6 +69,7 @@ Other commands, each with its own --help:
   compare      compares two convergence runs: regression or noise
   accuracy     checks that skein bench reports a known delay, on four hosts in network namespaces
   baseline     compares bytes, round trips, copies and hops with the committed figures
+  churn        2,000 short-lived diskless jobs, a quarter of them killed: origins, costs, lost writes and budgets
   conflicts    recall and precision of conflict detection, for five ways in which two writes meet
   meaning      precision, recall and cost of a model as the detector of contradictions
   pairs        compares the processor time of a write with that of another commit, also on a busy machine
@@ -134,6 +138,7 @@ async function runSuite({ name, scenarios }: Suite, quick: boolean, only: string
 if (process.argv[2] === 'convergence') process.exit(await convergence(process.argv.slice(3)))
 if (process.argv[2] === 'accuracy') process.exit(await accuracy(process.argv.slice(3)))
 if (process.argv[2] === 'baseline') process.exit(await baseline(process.argv.slice(3)))
+if (process.argv[2] === 'churn') process.exit(await churn(process.argv.slice(3)))
 if (process.argv[2] === 'conflicts') process.exit(await benchConflicts(process.argv.slice(3)))
 if (process.argv[2] === 'meaning') process.exit(await meaning(process.argv.slice(3)))
 if (process.argv[2] === 'pairs') process.exit(await pairs(process.argv.slice(3)))

@@ -49,6 +49,7 @@ function optionsOf(seed: number, nodes: number): SimOptions {
     notifies: false,
     pipelines: false,
     presence: false,
+    diskless: [],
   }
 }
 

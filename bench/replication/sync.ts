@@ -110,7 +110,7 @@ function exchange(a: Side, b: Side): Exchanged {
     [b, a],
   ] as const) {
     one.sync.linkUp(other.node, nowMs)
-    one.sync.holds(other.node, [one.space.id])
+    one.sync.holds(other.node, new Set([one.space.id]))
   }
   let total = 0
   let half = 0

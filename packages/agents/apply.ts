@@ -69,6 +69,7 @@ export async function applyManifests(service: Service, caller: Caller, query: Ap
     requirePermission(caller, 'read', space, key)
     if (!dryRun) requirePermission(caller, 'write', space, key)
   }
+  service.node.firstCatchUp.check(space)
   const handle = service.node.replica.find(space) && service.requireSpace(space)
   const others = handle === undefined ? [] : await listAgentRecords(handle, caller)
   // Nothing is awaited from here until all writes are applied, so no other write can change the records in between.

@@ -55,8 +55,7 @@ export async function listAgents(service: Service, caller: Caller, query: AgentQ
       ? undefined
       : (decodeCursor(cursor, listing, 'number', 'string', 'string') as readonly [number, string, string])
   if (only !== undefined) requireSpaceVisible(caller, only)
-  const names =
-    only === undefined ? service.node.replica.spaces.map(({ name }) => name) : [service.requireSpace(only).name]
+  const names = service.spacesToReport(only)
   const all: AgentView[] = []
   for (const space of names.filter((name) => isSpaceVisible(caller, name))) {
     for (const [agent, facts] of await collectFacts(service, caller, space)) all.push(viewOf(agent, space, facts))
@@ -193,7 +192,7 @@ export async function* listManagedAgents(
   hasController: boolean = node.isPointInTime,
 ): AsyncGenerator<ManagedAgent, void, void> {
   const prefix = desiredKey('agent', '')
-  const space = node.space(name)
+  const space = node.space(name).as({ local: true })
   const controller = readControllerStatus(space)
   const now = { ...controller, hasController: controller.hasController || hasController }
   const read = ({ key }: StoredEntry): AgentEvidence | undefined =>

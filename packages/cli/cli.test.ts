@@ -249,6 +249,8 @@ test.runIf(isFullSize)(
     expect(await succeed(['peers', 'forget', c.ready.node], atB)).toContain('If it is still running, it will rejoin')
     expect(await json(['peers', 'roster'], atB)).toEqual([a.ready.node])
     expect(await json(['peers', 'roster', c.ready.node], atB)).toEqual([a.ready.node, c.ready.node])
+    expect(await succeed(['leave'], atB)).toContain(`has left the fleet. Its data is on ${a.ready.node}.`)
+    expect(await json(['peers', 'roster'], atA)).not.toContain(b.ready.node)
 
     const keyless = await daemon(['--dir', join(dir, 'stranger'), ...join_])
     const status = await run(['status'], { environment: { SKEIN_NODE: keyless.ready.http } })

@@ -105,6 +105,10 @@ export const settings = {
     fallback: [],
     help: 'Origins of web pages that may send requests, such as `https://ops.example`. All others are rejected.',
   },
+  tokenFile: {
+    reader: plainText('FILE'),
+    help: 'A file of [tokens that you provide](security.md#tokens-from-a-file), one `AGENT TOKEN GRANT...` per line. Changes take effect without a restart.',
+  },
   httpRate: {
     reader: countValue,
     fallback: String(limits.httpRequestsPerSecond),
@@ -123,7 +127,7 @@ export const settings = {
   },
   bucket: {
     reader: bucketText,
-    help: 'A bucket through which members that cannot connect to each other replicate: `s3://BUCKET/PREFIX`. Credentials come from `AWS_ACCESS_KEY_ID` and the other standard S3 variables.',
+    help: 'A bucket through which members that cannot connect to each other replicate: `s3://BUCKET/PREFIX`. Credentials come from `AWS_ACCESS_KEY_ID`, an AWS profile, or the role of the pod, task or instance.',
   },
   advertise: {
     reader: advertiseText,
@@ -159,6 +163,11 @@ export const settings = {
     reader: plainText('NAME'),
     help: 'The name of the node. The default is the host name.',
   },
+  uniqueName: {
+    reader: choice(['off', 'on']),
+    fallback: 'off',
+    help: 'No other node has this name, so peers forget any earlier node of that name, such as the one whose disk was replaced.',
+  },
   zone: {
     reader: plainText('NAME', 'may be empty'),
     fallback: '',
@@ -167,7 +176,7 @@ export const settings = {
   spaces: {
     reader: listReader(pattern),
     fallback: ['*'],
-    help: 'The spaces that this node replicates from its peers: names, or prefixes that end in `*`. It always replicates its own.',
+    help: 'The spaces that this node holds: names, or prefixes that end in `*`. Any other space fails with `not_held`, unless it is already on disk.',
   },
   durability: {
     reader: choice(['memory', 'os', 'disk']),
@@ -294,7 +303,7 @@ export const settings = {
   },
   arbiterKeyFile: {
     reader: plainText('FILE'),
-    help: "A file with the arbiter's credentials, in lines such as `AWS_ACCESS_KEY_ID=…` or `PGPASSWORD=…`. By default they come from the environment.",
+    help: "A file with the arbiter's credentials, in lines such as `AWS_ACCESS_KEY_ID=…` or `PGPASSWORD=…`. By default they come from the environment, or from an AWS profile or role.",
   },
 } satisfies Readonly<Record<string, Setting<unknown>>>
 

@@ -18,6 +18,8 @@ import { defaultNodeUrl, resolveNodeAddress } from '@skein/client/discovery'
 export const responseTimeoutMs = 15_000
 /** Timeout for long-running requests, such as anti-entropy with a remote peer or rewriting a store. Untuned. */
 export const longRequestTimeoutMs = 300_000
+/** The delay before a request that failed with `catching_up` is repeated. Untuned. */
+const catchUpRetryMs = 250
 /** Hint for a request that was sent but got no response. */
 const unknownOutcomeHint = 'If the request was a write, the node may have applied it: check before you retry.'
 
@@ -80,12 +82,20 @@ export class Client {
 
   /**
    * Runs an operation on the node. Argument and response types are derived from its definition in
-   * `service/operations/`.
+   * `service/operations/`. While the node is in its first catch-up, the request is retried for the response timeout.
    *
    *     const { tasks } = await client.call('listTasks', { space: 'fleet', state: 'escalated' })
    */
-  call<Name extends CallName>(name: Name, ...[args, options]: CallArguments<Name>): Promise<ResponseOf<Name>> {
-    return this.json('POST', `/v1/call/${name}`, { ...options, body: args ?? {} }) as Promise<ResponseOf<Name>>
+  async call<Name extends CallName>(name: Name, ...[args, options]: CallArguments<Name>): Promise<ResponseOf<Name>> {
+    for (const endMs = performance.now() + responseTimeoutMs; ;) {
+      try {
+        return (await this.json('POST', `/v1/call/${name}`, { ...options, body: args ?? {} })) as ResponseOf<Name>
+      } catch (error) {
+        const isCatchingUp = error instanceof CommandRejectedError && error.code === 'catching_up'
+        if (!isCatchingUp || performance.now() >= endMs) throw error
+      }
+      await new Promise((resolve) => setTimeout(resolve, catchUpRetryMs))
+    }
   }
 
   /**

@@ -12,7 +12,7 @@ import { openMetrics } from './telemetry/metrics.ts'
 const patience = { timeout: 90_000, interval: 250 }
 
 test('a partition is reported as a possible partition, with what each side lacks', { timeout: 180_000 }, async () => {
-  await using fleet = await cluster(4, { node: () => ({ memory: true, plugins: defaultPlugins({}) }) })
+  await using fleet = await cluster(4, { node: () => ({ plugins: defaultPlugins({}) }) })
   const [near, , far] = fleet.nodes
   await using served = await serveNode(near)
   const client = new Client({ node: served.server.url, token: undefined, agent: undefined })

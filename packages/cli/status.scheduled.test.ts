@@ -92,5 +92,5 @@ test('[FL16] members that are away and lack changes are named, beside those that
     'unknown: 9 of 11 nodes unreachable (down, or a partition): d0 (5 changes unacknowledged), d1 (5 changes unacknowledged), d2 (5 changes unacknowledged) and 6 more',
   )
   // Nobody waits for him any more.
-  expect(lines([peer, { ...dead, onRoster: false, forgotten: true }])).toBe('yes, with 1 peer')
+  expect(lines([peer, { ...dead, onRoster: false, diskless: true }])).toBe('yes, with 1 peer')
 })

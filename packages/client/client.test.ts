@@ -558,3 +558,10 @@ test('a client finds the node that `skein run` names in the environment', async 
   expect(it.node.space('fleet').record('t-1').get().by?.agent).toBe('job')
   await client.close()
 })
+
+test('a client lists more spaces than fit on a page', async () => {
+  await using it = await serveNode(await memory())
+  await using client = await connect({ node: it.server.url })
+  for (let job = 0; job < 1001; job++) it.node.space(`job-${job}`)
+  expect(new Set(await client.spaceNames()).size).toBe(1001)
+})

@@ -12,6 +12,7 @@ import { checkJson } from './check-json.ts'
 import { targetOf, type Dial } from './stream-connection.ts'
 import { Session, type ClientEvent, type SessionOptions } from './reconnecting-session.ts'
 import { ClientConflicts } from './client-conflicts.ts'
+import { HolderRouter } from './holder-router.ts'
 import type { CallOptions } from './remote-handles.ts'
 import { ClientSpace } from './space.ts'
 import { checkDefinition, decodeEscalation } from '@skein/core/handles'
@@ -24,6 +25,11 @@ export interface ConnectOptions {
   readonly node?: string
   /** An agent token, or a function that returns one. The function is called again for each new connection. */
   readonly token?: string | (() => string)
+  /**
+   * Further nodes, for the spaces that `node` does not hold. When a request fails with `not_held`, the client repeats it
+   * on one of these that holds the space. A node without a `token` of its own gets the client's token.
+   */
+  readonly otherNodes?: readonly (string | { readonly node: string; readonly token?: string | (() => string) })[]
   /** The default agent for writes. With a token it is the token's agent, and any other name is rejected. */
   readonly agent?: string
   /**
@@ -127,7 +133,14 @@ export class SkeinClient implements AsyncDisposable {
 
   /** The spaces of the node that this client may see. */
   async spaces(options: { readonly signal?: AbortSignal } = {}): Promise<readonly SpaceStatus[]> {
-    return (await call(this.#session, 'spaces', {}, options.signal)).spaces
+    const spaces: SpaceStatus[] = []
+    let cursor: string | undefined
+    do {
+      const page = await call(this.#session, 'spaces', cursor === undefined ? {} : { cursor }, options.signal)
+      spaces.push(...page.spaces)
+      cursor = page.cursor
+    } while (cursor !== undefined)
+    return spaces
   }
 
   async spaceNames(): Promise<readonly string[]> {
@@ -150,6 +163,18 @@ export class SkeinClient implements AsyncDisposable {
     }
     this.#declared.delete(name)
     return true
+  }
+
+  /**
+   * Removes a space from the connected node only. Resolves with the id of a member that has all of its writes on disk,
+   * or with undefined if the node does not have the space. Rejects with `last_copy` if no other live host keeps it.
+   */
+  async dropSpace(
+    name: string,
+    options: CallOptions & { readonly timeoutMs?: number } = {},
+  ): Promise<string | undefined> {
+    const { signal, timeoutMs } = checkOptions(options, ['signal', 'timeoutMs'])
+    return (await call(this.#session, 'dropSpace', { space: name, timeoutMs }, signal)).holder?.node
   }
 
   /**
@@ -193,18 +218,26 @@ export class SkeinClient implements AsyncDisposable {
       signal,
       spaces,
     } = checkOptions(options, ['peers', 'timeoutMs', 'signal', 'spaces'])
-    for (const untilMs = performance.now() + timeoutMs; ;) {
-      // The node limits how long a single request may wait, so a longer timeout takes several requests.
-      const leftMs = Math.max(0, Math.round(untilMs - performance.now()))
-      const request = { spaces, wait: waitParameter(peers), timeoutMs: Math.min(leftMs, limits.waitMs) }
-      try {
-        await call(this.#session, 'synced', request, signal)
-        return
-      } catch (error) {
-        const isTimeout = error instanceof SkeinError && error.code === 'replication_timeout'
-        if (!isTimeout || leftMs <= limits.waitMs) throw error
+    const untilMs = performance.now() + timeoutMs
+    const { router } = this.#session
+    const sync = async (session: Session): Promise<void> => {
+      const served = spaces?.filter((name) => (router?.holderOf(name) ?? this.#session) === session)
+      for (;;) {
+        // The node limits how long a single request may wait, so a longer timeout takes several requests.
+        const leftMs = Math.max(0, Math.round(untilMs - performance.now()))
+        const request = { spaces: served, wait: waitParameter(peers), timeoutMs: Math.min(leftMs, limits.waitMs) }
+        try {
+          await call(session, 'synced', request, signal)
+          return
+        } catch (error) {
+          const isTimeout = error instanceof SkeinError && error.code === 'replication_timeout'
+          if (!isTimeout || leftMs <= limits.waitMs) throw error
+        }
       }
     }
+    await sync(this.#session)
+    // Earlier writes may have followed `not_held` to other nodes.
+    if (router !== undefined) await Promise.all((await router.holders()).map(sync))
   }
 
   /**
@@ -222,8 +255,9 @@ export class SkeinClient implements AsyncDisposable {
   }
 
   /** Resolves when every request so far has succeeded or failed. */
-  flush(): Promise<void> {
-    return this.#session.flush()
+  async flush(): Promise<void> {
+    await this.#session.flush()
+    for (const holder of (await this.#session.router?.holders()) ?? []) await holder.flush()
   }
 
   /**
@@ -231,7 +265,9 @@ export class SkeinClient implements AsyncDisposable {
    * pending then fail. A write that was already sent fails with `outcome_unknown`, and any other request with `closed`.
    */
   async close(options: { readonly timeoutMs?: number } = {}): Promise<void> {
-    await this.#session.close(options.timeoutMs ?? defaultCloseTimeoutMs)
+    const { timeoutMs = defaultCloseTimeoutMs } = options
+    await this.#session.close(timeoutMs)
+    await this.#session.router?.close(timeoutMs)
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -244,10 +280,20 @@ export async function connectOver(dial: Dial, options: ConnectOptions): Promise<
   const {
     node = defaultNodeUrl,
     token,
+    otherNodes = [],
     ...rest
-  } = checkOptions(options, ['node', 'token', 'agent', 'timeoutMs', 'signal', 'onEvent'])
+  } = checkOptions(options, ['node', 'token', 'otherNodes', 'agent', 'timeoutMs', 'signal', 'onEvent'])
+  if (!Array.isArray(otherNodes as unknown))
+    throw new SkeinError('invalid_argument', 'otherNodes must be an array', { argument: 'otherNodes' })
+  const others = otherNodes.map((other) =>
+    typeof other === 'string' ? addressResolver(other, token) : addressResolver(other.node, other.token ?? token),
+  )
+  return begin(dial, addressResolver(node, token), rest, others)
+}
+
+function addressResolver(node: string, token: ConnectOptions['token']): SessionOptions['resolveAddress'] {
   const target = targetOf(node)
-  return begin(dial, async () => ({ target, token: parseToken(typeof token === 'function' ? token() : token) }), rest)
+  return async () => ({ target, token: parseToken(typeof token === 'function' ? token() : token) })
 }
 
 /** Validates a token and trims it, since one read from a file usually ends with a newline. */
@@ -271,14 +317,14 @@ export async function begin(
   dial: Dial,
   resolveAddress: SessionOptions['resolveAddress'],
   { agent, timeoutMs = defaultConnectTimeoutMs, signal, onEvent = warn }: ConnectionOptions,
+  otherNodes: readonly SessionOptions['resolveAddress'][] = [],
 ): Promise<SkeinClient> {
   let lastError: SkeinError | undefined
   const failure = Promise.withResolvers<never>()
-  const session = new Session({
-    dial,
+  const createSession = (options: Pick<SessionOptions, 'resolveAddress' | 'onEvent'>): Session =>
+    new Session({ dial, session: toHex(crypto.getRandomValues(new Uint8Array(12))), random: Math.random, ...options })
+  const session = createSession({
     resolveAddress,
-    session: toHex(crypto.getRandomValues(new Uint8Array(12))),
-    random: Math.random,
     onEvent(event) {
       if (event.kind === 'disconnected') {
         lastError = event.error
@@ -288,6 +334,17 @@ export async function begin(
       onEvent(event)
     },
   })
+  const openOther = (resolveOther: SessionOptions['resolveAddress']): Session => {
+    // The events `connected` and `disconnected` describe the main node only.
+    const other = createSession({
+      resolveAddress: resolveOther,
+      onEvent: (event) => event.kind === 'write-failed' && onEvent(event),
+    })
+    other.router = session.router
+    other.dial()
+    return other
+  }
+  if (otherNodes.length > 0) session.router = new HolderRouter(session, () => otherNodes.map(openOther))
   const client = new SkeinClient(session, agent)
   failure.promise.catch(() => undefined)
   session.dial()

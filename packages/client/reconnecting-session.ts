@@ -15,6 +15,7 @@ import { Requests, type NewRequest, type RequestOutcome, type Request, type Requ
 import { WriteGroup, rejectedWritesOf, type WriteSubject } from './pending-writes.ts'
 import type { ClientReceipt } from './receipt.ts'
 import { eventOf } from './decode-event-rows.ts'
+import type { HolderRouter } from './holder-router.ts'
 import type { WatchHost, WatchListener } from './reconnecting-watch.ts'
 
 export type ClientEvent =
@@ -63,6 +64,11 @@ const eagerFlushRequests = 32
 const maxRequestBytes = limits.streamMessageBytes - 512
 
 export class Session implements WatchHost {
+  /** Set if the client has other nodes, to which requests can follow a `not_held` error. */
+  router: HolderRouter | undefined = undefined
+  /** Whether the first attempt to connect has succeeded or failed. */
+  hasDialled = false
+  readonly #firstDial: PromiseWithResolvers<void> = Promise.withResolvers<void>()
   readonly #options: SessionOptions
   readonly #requests = new Requests()
   readonly #watches = new Set<WatchListener>()
@@ -102,7 +108,16 @@ export class Session implements WatchHost {
     return this.#requests.size
   }
 
+  /** Resolves when `hasDialled` becomes true. */
+  get firstDial(): Promise<void> {
+    return this.#firstDial.promise
+  }
+
   emit(event: ClientEvent): void {
+    if (event.kind !== 'write-failed') {
+      this.hasDialled = true
+      this.#firstDial.resolve()
+    }
     this.#options.onEvent(event)
   }
 
@@ -212,7 +227,8 @@ export class Session implements WatchHost {
       })
       if (signal === undefined) return
       const drop = (): void => {
-        if (this.#requests.drop(request.id) === undefined) return
+        // A request that is no longer queued here has been forwarded to a holder. Its response is then ignored.
+        this.#requests.drop(request.id)
         const isOutcomeUnknown = kind === 'write' && request.wasSent
         reject(
           isOutcomeUnknown
@@ -277,7 +293,7 @@ export class Session implements WatchHost {
     return receipt
   }
 
-  /** Resends a group of writes to learn whether it is durable yet. */
+  /** Queues a request that was made before: to learn whether its writes are durable yet, or on behalf of another session. */
   resend(request: (id: number) => NewRequest): void {
     this.#requests.add(request(this.#requests.nextId()))
     this.#sendSoon(false)
@@ -364,7 +380,20 @@ export class Session implements WatchHost {
     const request = this.#requests.onResponse(id, status, rejectedWritesOf(ok).size)
     if (request === undefined) return
     if (problem === undefined) request.settle({ kind: 'ok', ok })
-    else request.settle({ kind: 'failed', error: errorOf(problem) })
+    else this.#onRejected(request, errorOf(problem))
+  }
+
+  #onRejected(request: Request, error: SkeinError): void {
+    if (error.code !== 'not_held' || request.kind === 'connection') return request.settle({ kind: 'failed', error })
+    // The node may have applied an earlier attempt of this write before it dropped the space.
+    if (request.kind === 'write' && request.isRepeated) return fail(request, error)
+    if (this.router === undefined || request.isForwarded === true) return request.settle({ kind: 'failed', error })
+    this.router.forward(this, request, error)
+  }
+
+  findHolder(error: SkeinError, use: (holder: WatchHost | undefined) => void): void {
+    if (this.router === undefined) use(undefined)
+    else this.router.follow(this, error, (holder) => use(holder?.state === 'closed' ? undefined : holder))
   }
 
   #wakeWaiters(): void {
@@ -526,7 +555,7 @@ function asError(error: unknown): SkeinError {
 }
 
 function retryDelayOf(problem: ServerMessage['problem']): number | undefined {
-  if (problem?.code !== 'rate_limited') return undefined
+  if (problem?.code !== 'rate_limited' && problem?.code !== 'catching_up') return undefined
   const { retryAfterMs } = (problem.details ?? {}) as { readonly retryAfterMs?: unknown }
   return typeof retryAfterMs === 'number' ? Math.min(Math.max(1, retryAfterMs), limits.waitMs) : undefined
 }

@@ -13,6 +13,8 @@ export interface WatchHost {
   beginWatch(watch: WatchListener, message: Readonly<Record<string, unknown>>): number
   endWatch(id: number): void
   reading(isReading: boolean): void
+  /** Calls `use` with the session of a node that holds the space of a `not_held` error, or with undefined. */
+  findHolder(error: SkeinError, use: (holder: WatchHost | undefined) => void): void
   request(message: Readonly<Record<string, unknown>>, kind: RequestKind): Promise<unknown>
   /** Resolves when the session has room for another request. Await this after a `busy` error. */
   waitForCapacity(): Promise<void>
@@ -33,7 +35,10 @@ export interface WatchListener {
 const missingSpaceRetryMs = 250
 
 export abstract class LinkWatch<Event> extends EventReader<Event> implements WatchListener {
-  readonly #host: WatchHost
+  /** The session that serves the watch. It changes if the watch follows a `not_held` error. */
+  #host: WatchHost
+  /** The session on which the watch was created. It keeps the process alive while a reader waits. */
+  readonly #firstHost: WatchHost
   /** The watch's id on this connection. */
   #id: number | undefined = undefined
   #isUp = false
@@ -44,6 +49,7 @@ export abstract class LinkWatch<Event> extends EventReader<Event> implements Wat
   constructor(host: WatchHost, signal: AbortSignal | undefined) {
     super(signal)
     this.#host = host
+    this.#firstHost = host
     this.#begun.promise.catch(() => undefined)
   }
 
@@ -66,7 +72,7 @@ export abstract class LinkWatch<Event> extends EventReader<Event> implements Wat
   }
 
   protected override waits(isWaiting: boolean): void {
-    this.#host.reading(isWaiting)
+    this.#firstHost.reading(isWaiting)
   }
 
   /** The request that starts the watch. Undefined while the watch is paused. */
@@ -103,10 +109,23 @@ export abstract class LinkWatch<Event> extends EventReader<Event> implements Wat
       return this.markReady()
     }
     this.#id = undefined
+    if (outcome.error.code === 'not_held') return this.#moveToHolder(outcome.error)
     if (outcome.error.code !== 'not_found') return this.fail(outcome.error)
     this.missing()
     this.#retryTimer = setTimeout(() => this.subscribe(), missingSpaceRetryMs)
     keepAlive(this.#retryTimer, false)
+  }
+
+  #moveToHolder(error: SkeinError): void {
+    // A watch moves only once, so that two nodes with outdated lists of holders cannot pass it back and forth.
+    if (this.#host !== this.#firstHost) return this.fail(error)
+    this.#host.removeWatch(this)
+    this.#isUp = false
+    this.#host.findHolder(error, (holder) => {
+      if (holder === undefined || this.isOver) return this.fail(error)
+      this.#host = holder
+      holder.addWatch(this)
+    })
   }
 
   ended(how: string, error: SkeinError | undefined): void {

@@ -23,6 +23,8 @@ export interface NewRequest {
   /** The sequence number of a write, or of the first write of a group. */
   readonly write?: number | undefined
   readonly group?: WriteGroup
+  /** Set if another node has rejected the request with `not_held`. It is not forwarded a second time. */
+  readonly isForwarded?: boolean
   /**
    * How much the request counts against the queue's limits on requests and characters. By default it counts as one
    * request, with the length of its text.
@@ -41,6 +43,8 @@ export interface Request extends NewRequest {
   readonly position: number
   /** True if the request was sent over this connection or an earlier one. */
   wasSent: boolean
+  /** True if an earlier attempt may have been executed, so that a rejection does not prove that nothing changed. */
+  isRepeated: boolean
 }
 
 /**
@@ -131,7 +135,7 @@ export class Requests {
 
   #enqueue(request: NewRequest, position: number, wasSent: boolean): Request {
     const { id, text, write, weight = { requests: 1, characters: text.length } } = request
-    const queued: Request = { ...request, weight, position, wasSent }
+    const queued: Request = { ...request, weight, position, wasSent, isRepeated: wasSent }
     // Mark the write as unconfirmed only here, after the capacity check has passed. A write that fails that check never
     // gets a response, so it would block the confirmation of all later writes forever.
     if (write !== undefined) this.#unconfirmed.set(write, position)
@@ -293,6 +297,10 @@ export class Requests {
    * requeues all others.
    */
   lost(): void {
+    for (const id of this.#inFlight) {
+      const request = this.#all.get(id)
+      if (request !== undefined) request.isRepeated = true
+    }
     this.#inFlight.clear()
     for (const request of this.#all.values()) if (request.kind === 'connection') this.drop(request.id)
     this.requeue([])

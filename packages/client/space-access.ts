@@ -39,7 +39,7 @@ const steadyMs: () => number = monotonicClock(() => Date.now())
 /** Maximum length of a write that is batched with other writes. Batching gains nothing for a longer write. Untuned. */
 const maxRowCharacters = 16_384
 
-const emptyBudget = { granted: 0, spent: 0, held: 0, revoked: 0, available: 0, overspent: 0 }
+const emptyBudget = { granted: 0, spent: 0, held: 0, revoked: 0, available: 0, spendable: 0, stranded: 0, overspent: 0 }
 
 /** For each CRDT type, creates the value that a read returns if the entry does not exist. */
 const emptyValue: Readonly<Record<TypeName, () => unknown>> = {
@@ -57,7 +57,8 @@ const emptyValue: Readonly<Record<TypeName, () => unknown>> = {
 }
 
 export class RemoteSpaceAccess implements Access<Remote> {
-  readonly session: Session
+  /** The session of the client's main node. */
+  readonly mainSession: Session
   readonly space: string
   readonly settings: ClientWriteSettings
   readonly schemas: SpaceSchemas | undefined
@@ -68,12 +69,22 @@ export class RemoteSpaceAccess implements Access<Remote> {
   readonly #head: string
 
   constructor(session: Session, space: string, settings: ClientWriteSettings, schemas: SpaceSchemas | undefined) {
-    this.session = session
+    this.mainSession = session
     this.space = space
     this.settings = settings
     this.schemas = schemas
     const { signal: _signal, basedOn: _basedOn, ...rest } = settings
     this.#head = JSON.stringify({ space, ...rest }).slice(1, -1)
+  }
+
+  /** The session for the next request: that of a holder, if the main node does not hold the space. */
+  get session(): Session {
+    return this.mainSession.router?.sessionFor(this.space) ?? this.mainSession
+  }
+
+  /** The argument that asks for the local state. It is omitted by default, because older nodes reject it. */
+  get #local(): { readonly local?: true } {
+    return this.settings.local === true ? { local: true } : {}
   }
 
   async read(key: string, type: TypeName, options?: ReadOptions): Promise<Read<unknown>> {
@@ -125,7 +136,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
     const siblings: CellSibling[] = []
     let last: EntryResponse | undefined
     try {
-      const args = { ...query, space: this.space, limit: limits.pageItems }
+      const args = { ...query, ...this.#local, space: this.space, limit: limits.pageItems }
       for await (const page of pages(this.session, 'get', args, signal)) {
         if (Array.isArray(page.value)) value.push(...(page.value as readonly unknown[]))
         siblings.push(...(page.siblings ?? []))
@@ -154,8 +165,10 @@ export class RemoteSpaceAccess implements Access<Remote> {
     checkJson(args)
     if (this.schemas !== undefined) checkOperation(this.schemas, key, type, op, args)
     // A write cannot join a group if it has a condition, a signal or a `basedOn` version, because all writes of a group
-    // share the same settings.
-    if (condition === undefined && this.settings.signal === undefined && this.#versionOf(key) === undefined) {
+    // share the same settings. An operation on a claim is conditional too: it may have to be retried on its own after
+    // `catching_up`.
+    const isConditional = condition !== undefined || type === 'claim'
+    if (!isConditional && this.settings.signal === undefined && this.#versionOf(key) === undefined) {
       const row = `[${JSON.stringify(key)},"${type}","${op}",${JSON.stringify(args)}]`
       if (row.length <= maxRowCharacters) return this.session.batch(this.#head, row)
     }
@@ -198,7 +211,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
   }
 
   until(signal: AbortSignal): RemoteSpaceAccess {
-    return new RemoteSpaceAccess(this.session, this.space, { ...this.settings, signal }, this.schemas)
+    return new RemoteSpaceAccess(this.mainSession, this.space, { ...this.settings, signal }, this.schemas)
   }
 
   readonly monotonicMs: typeof steadyMs = steadyMs
@@ -216,7 +229,12 @@ export class RemoteSpaceAccess implements Access<Remote> {
     signal?: AbortSignal,
   ): Promise<ResponseOf<Name> | undefined> {
     try {
-      return await call(this.session, name, { space: this.space, ...args } as never, signal)
+      return await call(
+        this.session,
+        name,
+        { space: this.space, ...args, ...(name === 'get' && this.#local) } as never,
+        signal,
+      )
     } catch (error) {
       if (isMissing(error)) return undefined
       throw error
@@ -230,7 +248,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
     signal?: AbortSignal,
   ): AsyncGenerator<ResponseOf<Name>, void, void> {
     try {
-      yield* pages(this.session, name, { space: this.space, ...args } as never, signal)
+      yield* pages(this.session, name, { space: this.space, ...args, ...this.#local } as never, signal)
     } catch (error) {
       if (!isMissing(error)) throw error
     }

@@ -38,11 +38,11 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
     this.name = name
   }
 
-  /** The same space with other settings for writes. */
+  /** The same space with other settings for writes. The setting `local` also applies to reads of entries. */
   as({ signal, ...settings }: ClientWriteSettings): ClientSpace<Schemas> {
-    const { session, settings: before, schemas } = this.access
+    const { mainSession, settings: before, schemas } = this.access
     return new ClientSpace(
-      session,
+      mainSession,
       this.name,
       { ...before, ...checkSettings(settings), ...(signal && { signal }) },
       schemas,

@@ -62,8 +62,8 @@ ${lines}`
 const hasPython = spawnSync('python3', ['-c', 'import sys; sys.exit(sys.version_info < (3, 10))']).status === 0
 const languages = Object.entries({ JavaScript: javascriptWorker, ...(hasPython && { Python: pythonWorker }) })
 
-async function twoHosts(workerAt: (url: string) => Promise<Worker>) {
-  const fleet = await partitionedFleet(2)
+async function twoHosts(workerAt: (url: string) => Promise<Worker>, { memory = true } = {}) {
+  const fleet = await partitionedFleet(2, { memory })
   const workers = fleet.nodes.map(async (node) => {
     const server = await createHttp({ node, port: 0 })
     onTestFinished(() => server.close())
@@ -138,7 +138,7 @@ test.each(languages)(
 )
 
 test('[M47] a member that is gone keeps pieces from being deleted until an operator forgets it', async () => {
-  const { nodes, here, heal, storedDrafts } = await twoHosts(javascriptWorker)
+  const { nodes, here, heal, storedDrafts } = await twoHosts(javascriptWorker, { memory: false })
   const [node, gone] = nodes as [SkeinNode, SkeinNode]
   await here.put(0, undefined, 0, true, true)
   await heal()

@@ -3,7 +3,7 @@ import { SkeinError } from '@skein/core/common'
 import { describeBudget, listBudgets } from './budget-reports.ts'
 import { operation } from '@skein/core/plugin'
 import { anything, integer, listOf, number, object, string, type Schema } from '@skein/core/schema'
-import type { BudgetState } from '@skein/core'
+import type { BudgetValue } from '@skein/core'
 import type { TimeSeries } from './event-text-and-forecasts.ts'
 
 const fields = {
@@ -12,8 +12,8 @@ const fields = {
   value: {
     ...anything,
     description:
-      'The value of the budget entry: `granted`, `spent`, `held`, `revoked`, `available`, `rights` and `reservations`.',
-  } as Schema<BudgetState>,
+      'The value of the budget entry: `granted`, `spent`, `held`, `revoked`, `available` (unspent), `spendable` (held by nodes that are up), `stranded` (held by nodes that are gone), `overspent`, `rights` and `reservations`.',
+  } as Schema<BudgetValue>,
   'hourly?': { ...integer, description: 'The burn rate per hour, measured over the last 30 minutes.' },
   'emptyAt?': { ...integer, description: 'When the budget will be exhausted at this rate.' },
   'emptySince?': { ...integer, description: 'Since when the budget has been unable to satisfy a request.' },

@@ -9,12 +9,12 @@ import {
   decodeRefill,
   hasPermission,
   isRate,
-  nodeOf,
   periodsOf,
+  poolOrigin,
   type Caller,
   type Service,
 } from '@skein/core/plugin'
-import type { BudgetState, HistoryItem, OriginId } from '@skein/core'
+import type { BudgetState, HistoryItem } from '@skein/core'
 import { toHex } from '@skein/core/bytes'
 import { toTimeSeries, tasksByBudget } from '../health/timeline.ts'
 import type { budgetView, budgetDetail } from './budget-operations.ts'
@@ -44,12 +44,11 @@ export async function listBudgets(
   spaceFilter: string | undefined,
 ): Promise<readonly BudgetView[]> {
   const { node } = service
-  const names =
-    spaceFilter === undefined ? node.replica.spaces.map(({ name }) => name) : [service.requireSpace(spaceFilter).name]
+  const names = service.spacesToReport(spaceFilter)
   const seriesByBudget = await readSeries(service, node.now() - hourMs)
   const views: BudgetView[] = []
   for (const space of names) {
-    const handle = service.requireSpace(space)
+    const handle = service.requireSpace(space, { local: true })
     const keys: string[] = []
     const refilling = new Set<string>()
     for await (const [key, refills] of handle.scan(
@@ -87,7 +86,7 @@ async function readSeries({ node }: Service, fromMs: number): Promise<SeriesByBu
 }
 
 function viewOf({ node }: Service, space: string, key: string, seriesByBudget: SeriesByBudget): BudgetView {
-  const { value } = node.space(space).budget(key).get()
+  const { value } = node.space(space).as({ local: true }).budget(key).get()
   const series = seriesByBudget.get(JSON.stringify([space, key])) ?? []
   const since = Number(node.journal.get('budget', space, key) ?? 0)
   const rate = burnRate(series, node.now())
@@ -122,7 +121,7 @@ export async function describeBudget(
     ...view,
     remaining: series.filter(([at]) => at >= node.now() - dayMs),
     ...(baseline !== undefined && { baseline }),
-    holders: holdersOf(service, view.value),
+    holders: holdersOf(service, space, view.value),
     spenders: await spendersOf(service, caller, space, period),
     waiting: ((await tasksByBudget(service, caller, space)).get(key) ?? []).map((task) => ({
       id: task.id,
@@ -132,18 +131,25 @@ export async function describeBudget(
 }
 
 /** Lists the holders of escrow rights. Rights belong to an origin, that is, to one run of a node. */
-function holdersOf(service: Service, { rights }: BudgetState): readonly Holder[] {
+function holdersOf(service: Service, spaceName: string, { rights }: BudgetState): readonly Holder[] {
   const { node } = service
+  const space = node.replica.find(spaceName)
+  if (space === undefined) return []
   const [peers, names] = [node.peers.list(), node.peers.names()]
   return Object.entries(rights)
     .filter(([, amount]) => amount !== 0)
     .map(([origin, amount]) => {
-      const id = nodeOf(origin as OriginId)
+      const id = node.strandedRights.holderOf(origin)
       const ownState = origin === node.replica.origin ? 'local' : 'restarted'
       const peer = peers.find((candidate) => candidate.node === id)
-      const isForgotten = peer === undefined || (peer.state === 'dead' && !peer.onRoster)
-      const state = id === node.id ? ownState : isForgotten ? 'forgotten' : peer.state
-      return { node: id, name: service.nameOf(id, names), state, rights: amount }
+      const peerState = node.strandedRights.stateOf(origin, space) === 'gone' ? 'gone' : (peer?.state ?? 'unknown')
+      const state = id === node.id ? ownState : peerState
+      return {
+        node: id,
+        name: origin === poolOrigin ? 'killed jobs' : service.nameOf(id, names),
+        state,
+        rights: amount,
+      }
     })
     .toSorted((a, b) => b.rights - a.rights)
 }
@@ -153,7 +159,10 @@ function holdersOf(service: Service, { rights }: BudgetState): readonly Holder[]
  * spent by one change is the difference from that account's previous total.
  */
 async function spendersOf({ node }: Service, caller: Caller, space: string, key: string): Promise<readonly Spender[]> {
-  const { items } = await node.space(space).historyPage(key, { limit: maxChangesScanned, caller: caller.id })
+  const { items } = await node
+    .space(space)
+    .as({ local: true })
+    .historyPage(key, { limit: maxChangesScanned, caller: caller.id })
   const lastTotals = new Map<string, number>()
   const byAgent = new Map<string, number[]>()
   const nowMs = node.now()

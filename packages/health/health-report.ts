@@ -34,7 +34,7 @@ import {
   type Service,
 } from '@skein/core/plugin'
 import { desiredStatePrefix, isSystemTaskId, recordedStatePrefix } from '@skein/core/tasks'
-import { findOutage, isExpected, isReachable, outageText } from '@skein/core/views'
+import { commandText, findOutage, isExpected, isReachable, outageText, reclaimBudgetAction } from '@skein/core/views'
 import type { health } from './operations.ts'
 import type { ValueOf } from '@skein/core/schema'
 import { toTimeSeries, tasksByBudget } from './timeline.ts'
@@ -77,6 +77,11 @@ const renewMs = 7 * 24 * hourMs
  * message. If there are more distinct messages than this, all these agents are reported as one problem.
  */
 const maxDistinctCauses = 3
+/**
+ * Stranded rights are a problem from this fraction of a budget's remainder on. Below it, every killed job that held one
+ * unit would raise an alert. Untuned.
+ */
+const minStrandedFraction = 0.01
 /** Limits the problems of each kind, so that a thousand empty budgets do not hide an expiring certificate. */
 const maxProblemsPerKind = 20
 
@@ -142,6 +147,7 @@ async function buildReport(service: Service, caller: Caller): Promise<Health> {
     ...agents.filter(({ conditions }) => conditions.Running?.reason === 'copy').map(duplicateAgentProblem),
     ...(await taskAndResourceProblems(service, caller, down)),
     ...(await Promise.all(spaces.map((space) => unhandledTaskProblems(service, caller, space, down, checks)))).flat(),
+    ...(await budgetRightsProblems(service, caller)),
     ...deadlineProblems(service),
     ...retentionProblems(service, spaces),
     ...spaces.flatMap((space) => checks.flatMap((check) => check.problems?.(service, caller, space) ?? [])),
@@ -294,7 +300,7 @@ async function listActiveAgents(
   space: string,
   isIsolated: boolean,
 ): Promise<readonly Agent[]> {
-  const plan = (id = ''): unknown => recordOf(service.node.space(space), desiredKey('plan', id))
+  const plan = (id = ''): unknown => recordOf(service.node.space(space).as({ local: true }), desiredKey('plan', id))
   const all = await Array.fromAsync(listManagedAgents(service, caller, space, isIsolated))
   return all
     .filter(({ status }) => !inactivePhases.includes(status.phase))
@@ -386,7 +392,7 @@ async function unservedCustomerProblems(
 
 /** Reports plans whose rollout has stopped. Agents stay on the previous plan until a corrected one is applied. */
 async function rolloutProblems({ node }: Service, caller: Caller, name: string): Promise<readonly HealthProblem[]> {
-  const [space, prefix] = [node.space(name), desiredKey('plan', '')]
+  const [space, prefix] = [node.space(name).as({ local: true }), desiredKey('plan', '')]
   const keys = await Array.fromAsync(space.scan(prefix, '', ({ key }) => key, caller.id))
   return keys.flatMap((key) => {
     const {
@@ -509,6 +515,31 @@ async function taskAndResourceProblems(
   return problems
 }
 
+/** Reports budgets that are overspent, or whose rights are stranded on nodes that are gone. */
+async function budgetRightsProblems({ node }: Service, caller: Caller): Promise<readonly HealthProblem[]> {
+  const problems: HealthProblem[] = []
+  for (const [[, space = '', key = '']] of node.journal.all('budget')) {
+    await node.yieldToScheduler(caller.id)
+    if (node.replica.find(space) === undefined || !hasPermission(caller, 'read', space, key)) continue
+    const { available, spendable, stranded, overspent } = node.space(space).as({ local: true }).budget(key).get().value
+    const command = `\`${commandText(reclaimBudgetAction(space, key))}\``
+    const add = (...texts: [summary: string, detail: string, remedy: string]): void => {
+      problems.push(createProblem('budget', texts, ['budgets', space, key]))
+    }
+    if (overspent > 0) {
+      const detail = 'A node has used rights that were reclaimed from it, or has run twice.'
+      const remedy = `After a reclaim, cover it with ${command}, and grant more first if too little is left. Otherwise see \`skein doctor\`.`
+      add(`Budget ${key} is overspent by ${overspent}`, detail, remedy)
+    }
+    if (stranded > 0 && stranded >= minStrandedFraction * available) {
+      const detail = `Only ${spendable} can be spent.`
+      const remedy = `Make sure that those nodes have stopped, then run ${command}.`
+      add(`Budget ${key} has ${stranded} stranded on nodes that are gone`, detail, remedy)
+    }
+  }
+  return problems
+}
+
 /**
  * Reports tasks that no worker handles. Tasks that a plugin declares as a backlog, such as issues, are excluded,
  * because they are expected to wait until a coding agent has time for them.
@@ -540,8 +571,9 @@ async function screensFor(
   spaces: readonly string[],
   checks: readonly HealthChecks[],
 ): Promise<readonly string[]> {
+  const visible = new Set(spaces)
   const has = async (...prefixes: readonly string[]): Promise<boolean> => {
-    for (const space of node.replica.spaces.filter(({ name }) => spaces.includes(name)))
+    for (const space of node.replica.spaces.filter(({ name }) => visible.has(name)))
       for (const prefix of prefixes.filter((candidate) => hasPermission(caller, 'read', space.name, candidate, true)))
         for await (const _first of node.scans.entries(space, prefix, '', () => true)) return true
     return false
@@ -552,7 +584,7 @@ async function screensFor(
     pluginScreens[name] = await has(...prefixes)
   }
   const filled = {
-    budgets: [...node.journal.all('budget')].some(([[, space = '']]) => spaces.includes(space)),
+    budgets: [...node.journal.all('budget')].some(([[, space = '']]) => visible.has(space)),
     drift: await has(recordedStatePrefix, desiredStatePrefix),
     ...pluginScreens,
     audit: next > first,

@@ -159,7 +159,9 @@ export async function tasksByBudget(
   space: string,
 ): Promise<ReadonlyMap<string | undefined, readonly TaskView[]>> {
   if (!hasPermission(caller, 'read', space)) return new Map()
-  const { tasks } = await service.requireSpace(space).tasks.list({ state: 'waiting', limit: maxTasksRead })
+  const { tasks } = await service
+    .requireSpace(space, { local: true })
+    .tasks.list({ state: 'waiting', limit: maxTasksRead })
   return Map.groupBy(tasks, ({ spend }) => spend?.budget)
 }
 

@@ -62,7 +62,7 @@ export class Libp2pConnection extends SocketConnection<Libp2pParts> {
     })
   }
 
-  get waitingBytes(): number {
+  protected get bufferedBytes(): number {
     return this.#queuedBytes + this.parts.stream.writeBufferLength
   }
 
@@ -71,7 +71,7 @@ export class Libp2pConnection extends SocketConnection<Libp2pParts> {
   }
 
   protected hasRoom(): boolean {
-    if (this.waitingBytes >= highWaterBytes) this.#owesDrained = true
+    if (this.bufferedBytes >= highWaterBytes) this.#owesDrained = true
     return !this.#owesDrained
   }
 
@@ -127,9 +127,9 @@ export class Libp2pConnection extends SocketConnection<Libp2pParts> {
         return this.fail('peer_lost', `connection failed: ${(error as Error).message}`, error)
       }
     }
-    if (this.state !== 'open' || !this.#owesDrained || this.waitingBytes > 0 || stream.writableNeedsDrain) return
+    if (this.state !== 'open' || !this.#owesDrained || this.bufferedBytes > 0 || stream.writableNeedsDrain) return
     this.#owesDrained = false
-    this.handlers?.drained()
+    this.drained()
   }
 
   /**

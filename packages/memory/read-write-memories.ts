@@ -255,6 +255,7 @@ async function* readCooperatively(
 function readableSpace(service: Service, caller: Caller, name: string): SpaceHandle | undefined {
   requirePermissionInSpace(caller, 'read', name)
   service.node.checkReadable()
+  service.node.firstCatchUp.check(name)
   return service.node.replica.find(name) === undefined ? undefined : service.node.space(name)
 }
 

@@ -58,13 +58,16 @@ export function listingFailures(
 
 /** Delay before a task retries after finding its budget exhausted, in case more has been granted. Untuned. */
 const emptyBudgetMs = 60_000
+/** The same delay if the budget has enough, and the node has requested the rights from its peers. Untuned. */
+const missingRightsMs = 5_000
 
 /** Converts an error thrown by an attempt to the attempt's outcome. */
 export function failureOf(error: unknown, isEffect: boolean = true): Outcome & { readonly error: string } {
   // An exhausted budget is not the task's fault, so the task is postponed and the attempt is not counted. Effects fail
   // instead, because they may already have called their provider.
   if (!isEffect && error instanceof SkeinError && error.code === 'budget_exceeded') {
-    return { laterMs: emptyBudgetMs, error: error.message }
+    const { asked, inFleet } = error.details
+    return { laterMs: Number(inFleet) >= Number(asked) ? missingRightsMs : emptyBudgetMs, error: error.message }
   }
   if (!(error instanceof RejectedError)) return { error: errorText(error) }
   return { error: errorText(error), isRejected: true, ...(error.isNonRetryable && { isNonRetryable: true }) }

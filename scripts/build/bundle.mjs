@@ -15,7 +15,12 @@ import { bundledName, root } from './manifests.mjs'
  * Third-party packages whose code is copied into the bundle, tree-shaken, so that users need not install them. The last
  * one is the bundler's own helper for `using` declarations.
  */
-const includedPackages = ['@modelcontextprotocol/server', 'prom-client', '@oxc-project/runtime']
+const includedPackages = [
+  '@aws-sdk/credential-provider-node',
+  '@modelcontextprotocol/server',
+  'prom-client',
+  '@oxc-project/runtime',
+]
 
 /**
  * Writes the bundle to `dir`. `entries` are source files, relative to the repository.

@@ -1,5 +1,5 @@
 /** Lists the packages whose code is in a bundle, as their licences and the SBOM require. */
-import { readFileSync } from 'node:fs'
+import { readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 
 /** Returns the version and licence of each package to which one of these files belongs. */
@@ -8,8 +8,11 @@ export function licencesOf(/** @type {Iterable<string>} */ files) {
   return [...new Set(folders)]
     .filter((folder) => folder !== undefined)
     .map((folder) => {
-      const { name, version } = JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8'))
-      return `${name} ${version}\n\n${readFileSync(join(folder, 'LICENSE'), 'utf8')}`
+      const { name, version, license } = JSON.parse(readFileSync(join(folder, 'package.json'), 'utf8'))
+      // A few packages of the AWS SDK only name their licence. The SDK's other packages contain its text.
+      const file = readdirSync(folder).find((entry) => entry.startsWith('LICENSE'))
+      const text = file === undefined ? `Licensed under ${license}.\n` : readFileSync(join(folder, file), 'utf8')
+      return `${name} ${version}\n\n${text}`
     })
     .join('\n')
 }

@@ -81,6 +81,16 @@ export const suites: Readonly<Record<string, Suite>> = {
     minutes: 1,
     file: 'test/e2e/upgrade/run.ts',
   },
+  kubernetes: {
+    purpose: 'the Helm chart on a real cluster: scaling, restarts and lost volumes under load',
+    minutes: 15,
+    file: 'test/e2e/kubernetes/run.ts',
+  },
+  compose: {
+    purpose: 'compose.yaml on a real Docker engine: kills, a replaced volume, down and up',
+    minutes: 10,
+    file: 'test/e2e/compose/run.ts',
+  },
   health: {
     purpose: 'compound faults on five nodes, each of which the health report must name',
     minutes: 3,

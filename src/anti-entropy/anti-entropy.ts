@@ -44,6 +44,7 @@ interface AntiEntropyConfig extends Pick<SyncContext, 'node' | 'replica' | 'rand
   readonly limits?: Partial<SyncLimits>
   /** The wall clock, if it differs from the clock that drives the timers. */
   wall?(nowMs: number): number
+  isHostOf?(peer: NodeId): boolean
 }
 
 export class AntiEntropy {
@@ -52,7 +53,6 @@ export class AntiEntropy {
   readonly #context: SyncContext
   readonly #peers = new Map<NodeId, SyncPeer>()
   readonly durability: DurabilityReports
-  readonly #byId = new Map<SpaceId, Space>()
   readonly #scans: Scans
   readonly #storedStates: StoredStates
   readonly #forks: Forks
@@ -73,8 +73,12 @@ export class AntiEntropy {
   /** When the current burst of changes counts as ended. Each further change postpones this time. */
   #burstEndsAt = -Infinity
   #sendsDigestAfterBurst = false
-  /** The replica's `spacesVersion` at the last check for deleted spaces. */
-  #spacesVersion = 0
+  /** The spaces that were created or removed since the last check. */
+  readonly #changedSpaces: Set<Space>
+  /** The spaces of which some peer may need a digest. */
+  readonly #unsettled = new Set<Space>()
+  /** The index in the replica's list of spaces at which the next round continues its sweep of all spaces. */
+  #sweepAt = 0
 
   constructor(config: AntiEntropyConfig) {
     const { node, replica, random } = config
@@ -90,11 +94,13 @@ export class AntiEntropy {
       activeExchanges: new Set(),
       undrained: new Map(),
       wall,
+      isHostOf: (peer) => config.isHostOf?.(peer) === true,
     }
+    this.#changedSpaces = replica.trackSpaces()
     this.#scans = new Scans(this.outputs)
     this.#storedStates = new StoredStates(replica)
     this.#forks = new Forks(this.#context)
-    this.durability = new DurabilityReports(this.#context, (id) => this.#find(id))
+    this.durability = new DurabilityReports(this.#context, (id) => replica.byId(id))
   }
 
   linkUp(node: NodeId, nowMs: number): void {
@@ -103,22 +109,21 @@ export class AntiEntropy {
       if (receiver.peer === node && receiver.paused) receiver.resume(nowMs)
   }
 
-  /** Records the spaces that a peer replicates. */
-  holds(node: NodeId, spaces: Iterable<SpaceId>): void {
+  /** Records the spaces that a peer replicates. The set is not copied, so the caller may update it in place. */
+  holds(node: NodeId, spaces: ReadonlySet<SpaceId>): void {
     const peer = this.#peers.get(node)
-    if (peer !== undefined) peer.spaces = new Set(spaces)
+    if (peer !== undefined) peer.spaces = spaces
   }
 
   /** Forgets a space that this node no longer replicates. */
   drop(id: SpaceId): void {
-    this.#byId.delete(id)
     for (const peer of this.#peers.values()) peer.forget(id)
   }
 
   /** Sends more missing deltas to a node whose send queue has drained. Returns whether there are outputs. */
   drained(node: NodeId, nowMs: number): boolean {
     if (!this.#context.undrained.delete(node)) return false
-    for (const exchange of this.#peers.get(node)?.exchanges.values() ?? []) exchange.drained(nowMs)
+    for (const exchange of this.#context.activeExchanges) if (exchange.peer === node) exchange.drained(nowMs)
     return this.outputs.length > 0
   }
 
@@ -151,6 +156,11 @@ export class AntiEntropy {
       this.#sendsDigestAfterBurst = random.below(Math.max(1, this.#peers.size)) < limits.burstSenders
     this.#burstEndsAt = nowMs + limits.burstMs
     if (this.#sendsDigestAfterBurst) this.#burstAt = this.#burstEndsAt
+  }
+
+  /** Makes a coming round examine a space that has changed. */
+  unsettle(space: Space): void {
+    this.#unsettled.add(space)
   }
 
   /**
@@ -206,15 +216,21 @@ export class AntiEntropy {
   #endDeleted(nowMs: number): void {
     for (const [space, receiver] of this.#receivers) if (space.deleted) receiver.end('stopped', nowMs)
     for (const sender of this.#senders) if (sender.space.deleted) sender.end('stopped', nowMs)
-    const { spacesVersion } = this.#context.replica
-    if (this.#spacesVersion === spacesVersion) return
-    this.#spacesVersion = spacesVersion
+    if (this.#changedSpaces.size === 0) return
+    for (const space of this.#changedSpaces) {
+      if (space.deleted) this.#forgetExchanges(space)
+      // A space that was just loaded may have a snapshot to finish applying.
+      else if (space.snapshotMerge !== undefined) this.#unsettled.add(space)
+    }
+    this.#changedSpaces.clear()
+  }
+
+  #forgetExchanges({ id }: Space): void {
     for (const { exchanges } of this.#peers.values()) {
-      for (const [id, exchange] of exchanges) {
-        if (!exchange.space.deleted) continue
-        exchanges.delete(id)
-        this.#context.activeExchanges.delete(exchange)
-      }
+      const exchange = exchanges.get(id)
+      if (exchange?.space.deleted !== true) continue
+      exchanges.delete(id)
+      this.#context.activeExchanges.delete(exchange)
     }
   }
 
@@ -264,7 +280,8 @@ export class AntiEntropy {
   }
 
   timer(nowMs: number): void {
-    const { limits, backoff } = this.#context
+    const { limits, backoff, activeExchanges } = this.#context
+    this.#endDeleted(nowMs)
     if (nowMs >= this.#roundAt || nowMs >= this.#burstAt) {
       this.#burstAt = Infinity
       this.#roundMs = nowMs
@@ -272,12 +289,7 @@ export class AntiEntropy {
       this.#roundAt = nowMs + Math.round(limits.roundMs * (0.95 + this.#context.random.below(1000) / 10_000))
       this.#round(nowMs)
     }
-    for (const peer of this.#peers.values()) {
-      for (const exchange of peer.exchanges.values()) {
-        if (exchange.hasTimedOut(nowMs)) exchange.end('timeout', nowMs)
-      }
-    }
-    for (const space of this.#context.replica.spaces) this.#startApplier(space)
+    for (const exchange of activeExchanges) if (exchange.hasTimedOut(nowMs)) exchange.end('timeout', nowMs)
     // Also advance sessions that are waiting for the store, in case a batch was stored without a notification.
     this.stored(nowMs)
     for (const sender of this.#senders) {
@@ -300,16 +312,37 @@ export class AntiEntropy {
    * the space has not changed since.
    */
   #round(nowMs: number): void {
-    const { roundPeers, quiescentMs } = this.#context.limits
+    const { replica, limits } = this.#context
+    const { roundPeers, quiescentSpaces } = limits
+    const quiescentMs = limits.quiescentMs * Math.max(1, replica.spaces.length / quiescentSpaces)
     const peers = this.#randomPeers(this.#peers.size)
-    for (const space of peers.length > 0 ? this.#context.replica.spaces : []) {
+    const spaces = this.#takeSpacesToExamine()
+    for (const space of spaces) {
+      this.#startApplier(space)
+      if (peers.length === 0) continue
       const { id } = space
       const state = spaceFingerprint(space)
       const isDue = (peer: SyncPeer): boolean =>
         peer.spaces.has(id) && !peer.isQuiescent(id, state, nowMs - quiescentMs)
       for (const { node } of peers.filter(isDue).slice(0, roundPeers)) this.#sendDigest(node, space, id)
     }
-    for (const peer of peers.slice(0, roundPeers)) this.durability.report(peer, nowMs)
+    for (const peer of peers.slice(0, roundPeers)) this.durability.report(peer, spaces, nowMs)
+  }
+
+  /**
+   * Returns the next `sweepSpaces` of all spaces, and the `roundSpaces` that have been unsettled longest, which then
+   * count as settled. Sending a digest unsettles a space again, so it is examined until no peer is due.
+   */
+  #takeSpacesToExamine(): ReadonlySet<Space> {
+    const { replica, limits } = this.#context
+    if (this.#sweepAt >= replica.spaces.length) this.#sweepAt = 0
+    const spaces = new Set(replica.spaces.slice(this.#sweepAt, this.#sweepAt + limits.sweepSpaces))
+    this.#sweepAt += limits.sweepSpaces
+    for (const space of [...this.#unsettled].slice(0, limits.roundSpaces)) {
+      this.#unsettled.delete(space)
+      if (!space.deleted) spaces.add(space)
+    }
+    return spaces
   }
 
   /** Whether a delta exchange or snapshot transfer may be waiting for the next batch of rows to be stored. */
@@ -332,20 +365,18 @@ export class AntiEntropy {
     if (this.#peers.get(node)?.spaces.has(space.id) === true) this.#sendDigest(node, space, space.id, true)
   }
 
-  /** Sends a peer the digest of every space that both replicate. */
-  sendDigests(node: NodeId): void {
-    const peer = this.#peers.get(node)
-    if (peer === undefined) return
-    for (const space of this.#context.replica.spaces) {
-      const { id } = space
-      if (peer.spaces.has(id)) this.#sendDigest(node, space, id)
+  /** Sends a peer the digest of each space that both replicate, or only of those among `ids`. */
+  sendDigests(node: NodeId, ids?: Iterable<SpaceId>): void {
+    for (const id of ids ?? this.#peers.get(node)?.spaces ?? []) {
+      const space = this.#context.replica.byId(id)
+      if (space !== undefined) this.#sendDigest(node, space, id)
     }
   }
 
   handle(from: NodeId, frame: Frame, nowMs: number): void {
     const peer = this.#peers.get(from)
     if (peer === undefined || !('space' in frame)) return
-    const space = this.#find(frame.space)
+    const space = this.#context.replica.byId(frame.space)
     if (space === undefined) return
     try {
       this.#handle(peer, space, frame, nowMs)
@@ -601,6 +632,7 @@ export class AntiEntropy {
       wantsReply,
     }
     this.outputs.push({ kind: 'send', to, frame })
+    this.#unsettled.add(space)
     const peer = this.#peers.get(to)
     const state = spaceFingerprint(space)
     if (frame.durable && peer?.equalStates.get(space.id) === state)
@@ -621,14 +653,6 @@ export class AntiEntropy {
       chosen.push(...peers.splice(this.#context.random.below(peers.length), 1))
     }
     return chosen
-  }
-
-  #find(id: SpaceId): Space | undefined {
-    const cached = this.#byId.get(id)
-    if (cached !== undefined && !cached.deleted) return cached
-    this.#byId.delete(id)
-    for (const space of this.#context.replica.spaces) if (space.id === id) this.#byId.set(id, space)
-    return this.#byId.get(id)
   }
 }
 

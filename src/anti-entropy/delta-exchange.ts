@@ -309,7 +309,10 @@ export class DeltaExchange {
 
   #pump(nowMs: number): void {
     const { limits, undrained } = this.#context
-    const { windowBytes, chunkBytes, undrainedBytes, bootstrapLogBytes } = limits
+    const { windowBytes, chunkBytes, undrainedBytes } = limits
+    const bootstrapLogBytes = this.#context.isHostOf(this.peer)
+      ? limits.disklessBootstrapLogBytes
+      : limits.bootstrapLogBytes
     while (this.#theirs !== undefined && this.#bytesInFlight < windowBytes) {
       const before = undrained.get(this.peer) ?? 0
       if (before >= undrainedBytes) return

@@ -36,9 +36,9 @@ export class DurabilityReports {
    * reports to decide which deltas it may prune (replica/stable-frontier.ts). The `durable` flag of a digest is not
    * enough, because it is meaningful only when both replicas are equal, which is rare under constant writes.
    */
-  report(peer: SyncPeer, nowMs: number): void {
+  report(peer: SyncPeer, spaces: Iterable<Space>, nowMs: number): void {
     const { storedMs } = this.#context.limits
-    for (const space of this.#context.replica.spaces) {
+    for (const space of spaces) {
       const { id } = space
       if (!peer.spaces.has(id) || nowMs - (peer.equalMs.get(id) ?? -Infinity) < storedMs) continue
       let lastReport = peer.sentReports.get(id)

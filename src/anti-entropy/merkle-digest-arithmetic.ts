@@ -3,6 +3,7 @@
  * 32-bit numbers. The first four are the element-wise sum of the siblings' hashes, and the fifth is the number of
  * siblings.
  */
+import { bigEndianBytes } from '../base/encoding/bytes.ts'
 import type { Sum } from '../replica/merkle-tree.ts'
 
 /**
@@ -10,10 +11,7 @@ import type { Sum } from '../replica/merkle-tree.ts'
  * all 16, because the receiver verifies the snapshot against them.
  */
 export function rootBytes(root: Sum, length: number = 8): Uint8Array {
-  const bytes = new Uint8Array(length)
-  const view = new DataView(bytes.buffer)
-  for (let i = 0; 4 * i < length; i++) view.setUint32(4 * i, root[i] as number)
-  return bytes
+  return bigEndianBytes(root, length)
 }
 
 /** Decodes a 16-byte Merkle root and its sibling count into a `Sum`. */

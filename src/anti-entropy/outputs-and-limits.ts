@@ -112,9 +112,13 @@ export interface SyncContext {
   readonly outputs: SyncOutput[]
   /** The delta exchanges in progress, with all peers. They are notified whenever a batch of rows is stored. */
   readonly activeExchanges: Set<{
+    readonly peer: NodeId
     readonly isSending: boolean
     readonly awaitsStore: boolean
     stored(nowMs: number): void
+    drained(nowMs: number): void
+    hasTimedOut(nowMs: number): boolean
+    end(outcome: 'timeout', nowMs: number): void
   }>
   /** Bytes of deltas sent to each peer since its link last drained, over all spaces. */
   readonly undrained: Map<NodeId, number>
@@ -123,6 +127,8 @@ export interface SyncContext {
    * differ, because the timer clock may run ahead.
    */
   wall(nowMs: number): number
+  /** Reports whether this node is a host and the peer is diskless. */
+  isHostOf(peer: NodeId): boolean
 }
 
 /** Default sizes and intervals; tests shrink them. Untuned unless a measurement is given. */
@@ -134,6 +140,15 @@ export const defaultSyncLimits = {
    * thousand spaces, a shorter interval is a noticeable load.
    */
   quiescentMs: 120_000,
+  /** Beyond this many spaces, `quiescentMs` grows in proportion, so that an idle node's traffic does not. */
+  quiescentSpaces: 1000,
+  /**
+   * Number of spaces that a round examines in turn, besides those that have changed. At this rate, each space is
+   * examined at least three times per `quiescentMs`.
+   */
+  sweepSpaces: 32,
+  /** Maximum number of changed spaces that a round examines. The others wait for later rounds. Untuned. */
+  roundSpaces: 1000,
   /** Number of peers that receive digests in each round. */
   roundPeers: 1,
   /**
@@ -211,6 +226,11 @@ export const defaultSyncLimits = {
    * thousand writers, the log is forty times as large as the cells.
    */
   bootstrapLogBytes: 1_048_576,
+  /**
+   * The same limit for a host and a diskless replica. Short-lived jobs join all the time, and would each replay the
+   * writes of all earlier jobs. A snapshot of a small space with a hundred origins is smaller than this.
+   */
+  disklessBootstrapLogBytes: 65_536,
   /** Snapshot entries applied per step, so that steps stay short. */
   applyEntries: 1000,
   /** Maximum number of snapshots sent concurrently. */

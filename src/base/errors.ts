@@ -76,7 +76,7 @@ const rows = {
     meaning: 'This node does not hold enough escrow rights to spend that amount.',
     retry: true,
     action:
-      'Retry shortly: the node is requesting rights from its peers. Unreachable nodes keep theirs, and `skein budget` lists them. Otherwise spend less, or grant more.',
+      'Retry shortly, or pass `waitMs`: the node is requesting rights from its peers. Unreachable nodes keep theirs, and `skein budget` lists them. Otherwise spend less, or grant more.',
   },
   unknown_reservation: {
     meaning: 'This node has no open reservation with that id. It was settled, refunded, or made on another node.',
@@ -151,6 +151,23 @@ const rows = {
   space_deleted: {
     meaning: 'The handle belongs to a space that was deleted.',
     action: 'Get the space from the node again. This creates a new, empty one.',
+  },
+  not_held: {
+    meaning:
+      'This node does not hold the space: its `spaces` setting excludes it, or it was dropped. `holders` in the details lists the live members that hold it.',
+    action:
+      "Use a holder, or add one to the client's `otherNodes`. To hold the space here, add its name to `spaces` and restart the node.",
+  },
+  catching_up: {
+    meaning:
+      'This node is fetching the space for the first time, so an entry that it lacks may exist. The request depends on that entry being absent, or lists entries.',
+    retry: true,
+    action:
+      'Retry; clients do so automatically. In an embedded node, await `synced()` first. Pass `local` to accept the incomplete local state.',
+  },
+  last_copy: {
+    meaning: 'The space was not dropped, because no other live member with a disk keeps a copy.',
+    action: 'Let another host hold the space first. To remove it from the whole fleet, use `skein spaces delete`.',
   },
   busy: {
     meaning: 'Too many writes are waiting for the disk, or a client has too many pending requests.',
@@ -308,8 +325,8 @@ const rows = {
   },
   name_taken: {
     meaning:
-      'This member replicates only through a bucket, and was inactive for more than ten minutes. Another member has taken over its writer name and history.',
-    state: 'lost, if it had not reached the bucket',
+      'This diskless node lost contact with the bucket or the hosts that lent it its writer name, and another node may have taken over the name and its history.',
+    state: 'lost, unless the bucket or a peer had confirmed it',
     action: 'Open the node again.',
   },
   replication_timeout: {

@@ -68,7 +68,8 @@ export class Conflicts {
   readonly #config: ConflictsConfig
   readonly #spaces = new Map<Space, SpaceConflicts>()
   readonly #toRepair = new Set<Space>()
-  #spacesVersion = -1
+  /** The spaces that were created or removed since the last call of `due`. */
+  readonly #changedSpaces: Set<Space>
   #wakeAt = Infinity
   /**
    * The store batch and time of the last delta that was completely filled with cases. A full delta is the sign of a
@@ -80,6 +81,7 @@ export class Conflicts {
 
   constructor(config: ConflictsConfig) {
     this.#config = config
+    this.#changedSpaces = config.replica.trackSpaces()
     this.audit = new Audit(config.replica, config.rows, config)
     this.jobs = new ConflictJobs({
       ...config,
@@ -157,7 +159,7 @@ export class Conflicts {
   }
 
   merged(space: Space, nowMs: number): void {
-    this.#spaces.get(space)?.merged(nowMs)
+    this.of(space).merged(nowMs)
   }
 
   /**
@@ -195,18 +197,16 @@ export class Conflicts {
   }
 
   due(nowMs: number, wallMs: number): void {
-    const { replica } = this.#config
-    if (this.#spacesVersion !== replica.spacesVersion) {
-      this.#spacesVersion = replica.spacesVersion
-      for (const [space, conflicts] of this.#spaces) {
-        if (!space.deleted) continue
-        conflicts.clear()
+    for (const space of this.#changedSpaces) {
+      this.#changedSpaces.delete(space)
+      // Load the rules of a new space now. Waiting for its first delta would be too late, because a snapshot may be
+      // merged first.
+      if (!space.deleted) this.of(space)
+      else if (this.#spaces.has(space)) {
+        this.of(space).clear()
         this.#spaces.delete(space)
         this.jobs.spaceDeleted(space)
       }
-      // Load the rules of every new space now. Waiting for its first delta would be too late, because a snapshot may be
-      // merged first.
-      for (const space of replica.spaces) this.of(space)
     }
     if (nowMs >= this.#wakeAt) this.#write(nowMs, wallMs)
     this.jobs.due(nowMs, wallMs)

@@ -48,6 +48,7 @@ export interface Entry {
 
 interface Stamp extends Pick<Change, 'origin' | 'seq' | 'time' | 'nowMs' | 'agent' | 'retired'> {
   unchangedMs(key: string, write: Dot): number
+  unconfirmedRights?(key: string, received: () => number): number
   readonly bases?: Bases | undefined
 }
 
@@ -638,6 +639,10 @@ class EntryChange implements Change {
 
   retired(origin: OriginId): boolean {
     return this.#stamp.retired(origin)
+  }
+
+  unconfirmedRights(received: () => number): number {
+    return this.#stamp.unconfirmedRights?.(this.#staged.name, received) ?? 0
   }
 
   unchangedMs(write: Dot): number {

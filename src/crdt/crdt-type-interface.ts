@@ -73,6 +73,11 @@ export interface Change {
    */
   retired(origin: OriginId): boolean
   /**
+   * Returns how much of the transfers to the writing origin must not be spent yet. It is 0 except under a revocable
+   * writer name, where a transfer may be meant for the name's next holder. `received` computes the transfers' total.
+   */
+  unconfirmedRights(received: () => number): number
+  /**
    * Returns how many milliseconds ago this node received the given write, measured by a monotonic clock. Arrival times
    * are not persisted. For a write that arrived before the last restart, the time counts from the first call to this
    * method.

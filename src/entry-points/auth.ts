@@ -1,3 +1,4 @@
 /** The entry point `@skein/core/auth`: the token store and the identity of a node. */
 export { ephemeralIdentity } from '../node/security/identity.ts'
+export { ProvisionedTokens } from '../service/auth/provisioned-tokens.ts'
 export { metricsToken, TokenStore } from '../service/auth/tokens.ts'

@@ -21,7 +21,13 @@ export { EntryAccess, NodeHandles } from '../node/api/embedded-handles.ts'
 export { checkAll, stage } from '../node/api/transaction.ts'
 export { matchesSpacePattern } from '../node/config.ts'
 export { budgetRows } from '../node/machine/escrow-transfer-scheduler.ts'
-export type { Input, MachineConfig, MachineEvent, Output } from '../node/machine/input-output.ts'
+export {
+  firstRollCallSeq,
+  type Input,
+  type MachineConfig,
+  type MachineEvent,
+  type Output,
+} from '../node/machine/input-output.ts'
 export { Machine } from '../node/machine/machine.ts'
 export type { AppliedDelta, Committed, ContentChange, Replica } from '../replica/replica.ts'
 export { entryKeyOf, metaKey, spaceRange, table, tableRange, tablesOfSpace, tablesToOpen } from '../replica/row-keys.ts'

@@ -11,7 +11,14 @@ export {
   verdictText,
 } from '../conflicts/format.ts'
 export { findOutage, isExpected, isReachable, outageText } from '../node/fleet/reachability.ts'
-export { budgetPage, budgetsPage, createBudgetAction, spendingAnomaly, type Budget } from '../service/views/budgets.ts'
+export {
+  budgetPage,
+  budgetsPage,
+  createBudgetAction,
+  reclaimBudgetAction,
+  spendingAnomaly,
+  type Budget,
+} from '../service/views/budgets.ts'
 export {
   commandText,
   isSentence,

@@ -39,10 +39,30 @@ export function decodeMemberMeta(text: string): Readonly<Record<'zone' | 'name' 
  */
 const releaseMultiplier = 1_000_000
 
-export function versionNumber(protocol: { readonly major: number; readonly minor: number }, release: string): number {
+/**
+ * A diskless member adds this to its version number. Older releases ignore that digit and forward the number unchanged,
+ * so the flag also reaches members that have no link to the diskless one.
+ */
+const disklessFlag = 500_000
+
+export function versionNumber(
+  protocol: { readonly major: number; readonly minor: number },
+  release: string,
+  isDiskless: boolean = false,
+): number {
   const [, major = 0, minor = 0, patch = 0] = /^(\d{1,3})\.(\d{1,3})\.(\d{1,3})/.exec(release) ?? []
   const number = (Number(major) * 1000 + Number(minor)) * 1000 + Number(patch)
-  return number * releaseMultiplier + 1000 * protocol.major + protocol.minor
+  return number * releaseMultiplier + (isDiskless ? disklessFlag : 0) + 1000 * protocol.major + protocol.minor
+}
+
+/** Returns the minor protocol version that a member has advertised, or undefined if it has advertised none. */
+export function protocolMinor({ version }: Pick<Member, 'version'>): number | undefined {
+  return version === 0 ? undefined : version % 1000
+}
+
+/** Reports whether a member has advertised that it keeps its data only in memory. */
+export function isDiskless({ version }: Pick<Member, 'version'>): boolean {
+  return version % releaseMultiplier >= disklessFlag
 }
 
 /** Returns the Skein release that a member runs, or '' if it has not advertised a version yet. */
@@ -69,6 +89,8 @@ export interface KnownMember extends Mutable<Member> {
   /** When this node last sent its full member list to the member. */
   listSentMs: number
   isInProbeOrder: boolean
+  /** Whether the member is no longer expected to return. It stays in the table only to outvote stale gossip. */
+  isDropped: boolean
 }
 
 /** A member is active while it is alive or suspect. */
@@ -121,6 +143,7 @@ export class MemberTable {
       suspicion: undefined,
       listSentMs: -Infinity,
       isInProbeOrder: false,
+      isDropped: false,
     }
     this.#members.set(node, member)
     this.#activate(member)
@@ -212,6 +235,7 @@ export class MemberTable {
   /** Inserts the member at a random position among those not yet probed in this round. */
   #activate(member: KnownMember): void {
     this.activeCount++
+    member.isDropped = false
     if (member.isInProbeOrder) return
     member.isInProbeOrder = true
     const at = this.#nextProbe + this.#random.below(this.#probeOrder.length - this.#nextProbe + 1)

@@ -13,7 +13,10 @@ import type { NodeId, SpaceId } from '../wire/frame-types.ts'
 export interface RingMember {
   readonly node: NodeId
   readonly zone: string
-  /** Undefined until the member has announced its spaces. Until then, it is assumed to replicate every space. */
+  /**
+   * Undefined until the member has announced its spaces. Until then, it is assumed to replicate every space. A change
+   * within the set does not raise the rings' `version`.
+   */
   readonly spaces: ReadonlySet<SpaceId> | undefined
   /** Whether the local node can dial the member, or the member can dial the local node. */
   readonly dialable: boolean
@@ -57,8 +60,7 @@ export class NeighbourRings {
   set(member: RingMember): void {
     const { node, zone } = member
     const before = this.#entries.get(node)
-    if (before !== undefined && isEqual(before.member, member)) return
-    this.version++
+    if (before === undefined || !isEqual(before.member, member)) this.version++
     if (before !== undefined && before.member.zone === zone) {
       const entry = { member, positions: before.positions }
       this.#entries.set(node, entry)

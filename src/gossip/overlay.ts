@@ -33,6 +33,8 @@ export class OverlayView {
   readonly space: SpaceId
   readonly #self: NodeId
   mesh = true
+  /** The nodes to which this node wants links for the sake of this space. */
+  desiredLinks: readonly NodeId[] = []
   readonly nodes: (NodeId | undefined)[] = []
   readonly slotOf: Map<NodeId, number> = new Map()
   /**

@@ -82,6 +82,8 @@ export type BroadcastInput =
   | { readonly kind: 'hold'; readonly space: SpaceId }
   | { readonly kind: 'drop'; readonly space: SpaceId }
   | { readonly kind: 'roster' }
+  /** A member on the rings started or stopped replicating these spaces. */
+  | { readonly kind: 'holders'; readonly spaces: readonly SpaceId[] }
   /** The first link to the node is up, and its hello has arrived. */
   | { readonly kind: 'linked'; readonly node: NodeId }
   /** The last link to the node is down. `failed`: the node could not be dialled. */
@@ -157,7 +159,10 @@ export class Broadcast {
   readonly #views = new Map<SpaceId, OverlayView>()
   readonly #links = new Set<NodeId>()
   readonly #failed = new Set<NodeId>()
-  #desiredLinks = new Set<NodeId>()
+  /** The nodes to which the caller was asked to maintain a link. */
+  readonly #desiredLinks = new Set<NodeId>()
+  /** For each node, the number of spaces that want a link to it. */
+  readonly #linkDemand = new Map<NodeId, number>()
   /** The overlays of the spaces that have IHAVEs to send or missing deltas to pull. */
   readonly #busy = new Set<OverlayView>()
   /** The version of the hash rings from which neighbours were last chosen. */
@@ -201,7 +206,10 @@ export class Broadcast {
         break
       case 'hold':
         if (!this.#views.has(input.space)) this.#views.set(input.space, new OverlayView(input.space, this.#self.node))
-        this.#chooseNeighbours()
+        this.#chooseNeighboursIn([input.space])
+        break
+      case 'holders':
+        this.#chooseNeighboursIn(input.spaces)
         break
       case 'drop':
         this.#drop(input.space)
@@ -242,15 +250,40 @@ export class Broadcast {
 
   #chooseNeighbours(): void {
     this.#chosenAt = this.#roster.version
-    const desired = new Set<NodeId>()
     for (const node of this.#failed) if (!this.#roster.has(node)) this.#failed.delete(node)
-    for (const view of this.#views.values()) {
+    this.#chooseNeighboursIn(this.#views.keys())
+  }
+
+  #chooseNeighboursIn(spaces: Iterable<SpaceId>): void {
+    for (const space of spaces) {
+      const view = this.#views.get(space)
+      if (view === undefined) continue
+      const desired = new Set<NodeId>()
       this.#chooseFor(view, desired)
+      this.#setDesiredLinks(view, [...desired])
       view.deleteDepartedWriters((writer) => writer !== this.#self.node && !this.#roster.has(writer))
     }
-    for (const node of desired) if (!this.#desiredLinks.has(node)) this.#outputs.push({ kind: 'connect', node })
-    for (const node of this.#desiredLinks) if (!desired.has(node)) this.#outputs.push({ kind: 'disconnect', node })
-    this.#desiredLinks = desired
+    this.#updateLinks()
+  }
+
+  #setDesiredLinks(view: OverlayView, nodes: readonly NodeId[]): void {
+    const demand = this.#linkDemand
+    for (const node of view.desiredLinks) demand.set(node, (demand.get(node) ?? 0) - 1)
+    for (const node of nodes) demand.set(node, (demand.get(node) ?? 0) + 1)
+    view.desiredLinks = nodes
+  }
+
+  /** Requests the links that some space wants, and withdraws the requests for the others. */
+  #updateLinks(): void {
+    for (const [node, spaces] of this.#linkDemand) {
+      if (spaces === 0) {
+        this.#linkDemand.delete(node)
+        if (this.#desiredLinks.delete(node)) this.#outputs.push({ kind: 'disconnect', node })
+      } else if (!this.#desiredLinks.has(node)) {
+        this.#desiredLinks.add(node)
+        this.#outputs.push({ kind: 'connect', node })
+      }
+    }
   }
 
   #chooseFor(view: OverlayView, desired: Set<NodeId>): void {
@@ -327,7 +360,8 @@ export class Broadcast {
     if (view === undefined) return
     this.#views.delete(space)
     this.#busy.delete(view)
-    this.#chooseNeighbours()
+    this.#setDesiredLinks(view, [])
+    this.#updateLinks()
   }
 
   #linked(node: NodeId): void {

@@ -46,10 +46,8 @@ export type PresenceInput =
   | { readonly kind: 'message'; readonly from: NodeId; readonly frame: PresenceFrame }
   /** A link to the node is up. A changed `epoch` means that the node has restarted. */
   | { readonly kind: 'linked'; readonly node: NodeId; readonly epoch: string }
-  /** The linked node announced the spaces that it replicates. */
+  /** The linked node announced these spaces for the first time on its link. */
   | { readonly kind: 'holds'; readonly node: NodeId; readonly spaces: ReadonlySet<SpaceId> }
-  /** The link is down; the node may still be alive. */
-  | { readonly kind: 'unlinked'; readonly node: NodeId }
   /** The node is dead, has left or was forgotten. */
   | { readonly kind: 'departed'; readonly node: NodeId }
   /** This node no longer replicates the space. */
@@ -121,8 +119,6 @@ const maxVersion = 2 ** 52
 export class Presence {
   readonly #config: PresenceConfig
   readonly #spaces = new Map<SpaceId, SpaceState>()
-  /** Spaces that each linked peer announced. */
-  readonly #announced = new Map<NodeId, ReadonlySet<SpaceId>>()
   readonly #epochs = new Map<NodeId, string>()
   /**
    * Pairs of a peer and a publishing node that seem to have no link to each other. This node relays the publisher's
@@ -186,11 +182,7 @@ export class Presence {
       case 'holds':
         this.#sendInitialState(input.node, input.spaces, nowMs)
         break
-      case 'unlinked':
-        this.#announced.delete(input.node)
-        break
       case 'departed':
-        this.#announced.delete(input.node)
         this.#epochs.delete(input.node)
         this.#forget(({ node }) => node === input.node)
         break
@@ -363,10 +355,8 @@ export class Presence {
    * updates are sent. If this node lacks a link to some replica of the space, it sends the updates of other nodes too.
    */
   #sendInitialState(node: NodeId, spaces: ReadonlySet<SpaceId>, nowMs: number): void {
-    const before = this.#announced.get(node)
-    this.#announced.set(node, new Set(spaces))
     for (const { space, updates: stored, fresh } of this.#spaces.values()) {
-      if (!spaces.has(space) || before?.has(space) === true) continue
+      if (!spaces.has(space)) continue
       const isMesh = this.#isMesh(space)
       const updates: StoredUpdate[] = []
       for (const [name, update] of stored) {

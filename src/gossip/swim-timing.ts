@@ -51,6 +51,11 @@ export const lanTiming = {
    * seed nodes reconnect the two sides.
    */
   forgetMs: 86_400_000,
+  /**
+   * A diskless member is dropped once it has been dead for this long. Untuned: it outlasts a brief partition, during
+   * which `synced` should still name the member.
+   */
+  dropDisklessMs: 30_000,
   /** A timer later than this indicates an event loop stall. Untuned: longer than a garbage collection pause. */
   stallMs: 100,
 }

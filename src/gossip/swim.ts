@@ -21,6 +21,9 @@
  *   alive.
  *
  * A member with neither an address nor a link is probed indirectly.
+ *
+ * A member that is not expected to return is *dropped*: a diskless one that has left or has been dead for a while, and
+ * a retired one that is not active. It is then no longer reported as a member, unless it proves to be alive after all.
  */
 import { limits } from '../base/limits.ts'
 import type { Prng } from '../base/prng.ts'
@@ -28,6 +31,7 @@ import type { Ack, Members, MemberState, MemberUpdate, Nack, NodeId, Ping, PingR
 import { LocalHealth } from './local-health.ts'
 import {
   isActive,
+  isDiskless,
   MemberTable,
   decodeMemberMeta,
   encodeMemberMeta,
@@ -48,6 +52,8 @@ interface MembershipConfig {
   readonly timing?: Partial<MembershipTiming>
   /** Reports whether a member is expected to return. Such a member is not forgotten, however long it has been dead. */
   readonly isAwaited?: (node: NodeId) => boolean
+  /** Reports whether a member has left the fleet or was forgotten. Send the input `retired` when that becomes true. */
+  readonly isRetired?: (node: NodeId) => boolean
 }
 
 export type MembershipFrame = Ping | Ack | PingRequest | Nack | Members
@@ -55,8 +61,10 @@ export type MembershipFrame = Ping | Ack | PingRequest | Nack | Members
 export type MembershipInput =
   | { readonly kind: 'timer' }
   | { readonly kind: 'message'; readonly from: NodeId; readonly frame: MembershipFrame }
-  /** The first link to the node is up, and its hello has arrived. */
-  | { readonly kind: 'linked'; readonly node: NodeId; readonly address: string }
+  /** The first link to the node is up, and its hello has arrived. `version` applies until the node states its own. */
+  | { readonly kind: 'linked'; readonly node: NodeId; readonly address: string; readonly version?: number }
+  /** A member has been retired. */
+  | { readonly kind: 'retired' }
   /** The last link to the node is down. */
   | { readonly kind: 'unlinked'; readonly node: NodeId }
   /** The event loop was late by this much. */
@@ -81,7 +89,7 @@ export type MembershipOutput =
   | { readonly kind: 'changed'; readonly member: Member; readonly before: MemberState | undefined }
   /** The member's zone, address or version changed, but not its state. */
   | { readonly kind: 'described'; readonly member: Member }
-  /** The member was dead for long, or was evicted from a full table. */
+  /** The member was dropped, was dead for long, or was evicted from a full table. */
   | { readonly kind: 'forgotten'; readonly node: NodeId }
   /** A probe's target acked directly, with this round-trip time. */
   | { readonly kind: 'probed'; readonly node: NodeId; readonly tookMs: number }
@@ -116,12 +124,13 @@ export class Membership {
   readonly #random: Prng
   readonly #timing: MembershipTiming
   readonly #isAwaited: (node: NodeId) => boolean
+  readonly #isRetired: (node: NodeId) => boolean
   readonly #members: MemberTable
   readonly #pings = new PendingPings()
   readonly #health: LocalHealth
   readonly #piggyback = new PiggybackQueue()
   /** When each regular task is next due. */
-  readonly #due = { probeMs: 0, gossipMs: Infinity, exchangeMs: 0, reconnectMs: 0, forgetMs: 0 }
+  readonly #due = { probeMs: 0, gossipMs: Infinity, exchangeMs: 0, reconnectMs: 0, forgetMs: 0, dropMs: Infinity }
   #lastGossipMs = -Infinity
   #hasExchanged = false
   /** A token bucket: how many unknown nodes may still be asked for their member list. */
@@ -134,11 +143,12 @@ export class Membership {
   /** When the next timer input is due. */
   wakeAt = 0
 
-  constructor({ self, random, timing, isAwaited = () => false }: MembershipConfig) {
+  constructor({ self, random, timing, isAwaited = () => false, isRetired = () => false }: MembershipConfig) {
     this.#self = self
     this.#random = random
     this.#timing = { ...lanTiming, ...timing }
     this.#isAwaited = isAwaited
+    this.#isRetired = isRetired
     this.#members = new MemberTable(random)
     this.#health = new LocalHealth(this.#timing)
   }
@@ -152,13 +162,14 @@ export class Membership {
     return this.#incarnation
   }
 
-  /** All known members, dead ones included, without this node. */
-  members(): IterableIterator<Member> {
-    return this.#members.all()
+  /** All known members, dead ones included, without this node and without dropped members. */
+  *members(): IterableIterator<Member> {
+    for (const member of this.#members.all()) if (!member.isDropped) yield member
   }
 
   member(node: NodeId): Member | undefined {
-    return this.#members.get(node)
+    const member = this.#members.get(node)
+    return member?.isDropped === true ? undefined : member
   }
 
   /** Alive and suspect members, without this node. */
@@ -185,7 +196,10 @@ export class Membership {
         this.#receive(input.from, input.frame)
         break
       case 'linked':
-        this.#linked(input.node, input.address)
+        this.#linked(input.node, input.address, input.version ?? 0)
+        break
+      case 'retired':
+        this.#due.dropMs = this.#now
         break
       case 'unlinked':
         this.#unlinked(input.node)
@@ -250,6 +264,7 @@ export class Membership {
     if (now >= due.probeMs) this.#beginPeriod()
     if (now >= due.exchangeMs) this.#exchange()
     if (now >= due.reconnectMs) this.#revisit()
+    if (now >= due.dropMs) this.#dropDeparted()
     if (now >= due.forgetMs) this.#forgetDead()
     if (!this.#piggyback.empty && due.gossipMs === Infinity) {
       due.gossipMs = Math.max(now + this.#timing.coalesceMs, this.#lastGossipMs + this.#timing.gossipMs)
@@ -258,8 +273,8 @@ export class Membership {
   }
 
   #nextMs(): number {
-    const { probeMs, gossipMs, exchangeMs, reconnectMs, forgetMs } = this.#due
-    let next = Math.min(probeMs, gossipMs, exchangeMs, reconnectMs, forgetMs, this.#pings.dueMs())
+    const { probeMs, gossipMs, exchangeMs, reconnectMs, forgetMs, dropMs } = this.#due
+    let next = Math.min(probeMs, gossipMs, exchangeMs, reconnectMs, forgetMs, dropMs, this.#pings.dueMs())
     for (const { suspicion } of this.#members.suspects) {
       if (suspicion !== undefined) next = Math.min(next, suspicion.dueMs(this.#timing))
     }
@@ -404,12 +419,12 @@ export class Membership {
     this.#ping(member, seq)
   }
 
-  #linked(node: NodeId, address: string): void {
+  #linked(node: NodeId, address: string, version: number): void {
     if (node === this.#self.node) return
     const existing = this.#members.get(node)
     const isNew = existing === undefined || !isActive(existing) || existing.incarnation < 0
     const usable = address.length <= limits.memberTextLength ? address : ''
-    const member = existing ?? this.#add({ node, address: usable, zone: '', version: 0, incarnation: -1 })
+    const member = existing ?? this.#add({ node, address: usable, zone: '', version, incarnation: -1 })
     if (member === undefined) return
     this.#members.link(member)
     if (!isNew) return
@@ -496,6 +511,15 @@ export class Membership {
       return
     }
     if (incarnation < member.incarnation) return
+    const isPresumedDown = (state === 'suspect' || state === 'dead') && incarnation === member.incarnation
+    if (isPresumedDown && member.state === 'left' && isDiskless(member)) {
+      // The sender has missed the departure, and member lists would not tell it either.
+      return this.#send(from, {
+        kind: 'members',
+        members: [this.#memberUpdate(member, 'left', node)],
+        wantsReply: false,
+      })
+    }
     switch (state) {
       case 'alive':
         if (incarnation > member.incarnation) this.#confirmAlive(member, update, from)
@@ -568,6 +592,8 @@ export class Membership {
     const before = member.state
     this.#members.setState(member, state, this.#now)
     if (this.#pings.probe?.target === member && !isActive(member)) this.#pings.probe = undefined
+    if (member.isDropped) return
+    if (!isActive(member)) this.#due.dropMs = Math.min(this.#due.dropMs, this.#dropAt(member))
     if (before !== state) this.#outputs.push({ kind: 'changed', member: snapshot(member), before })
   }
 
@@ -587,10 +613,31 @@ export class Membership {
     return true
   }
 
+  /** Returns when a member that is dead or has left is due to be dropped, or Infinity if it is expected to return. */
+  #dropAt(member: KnownMember): number {
+    if (this.#isRetired(member.node)) return this.#now
+    if (!isDiskless(member)) return Infinity
+    return member.state === 'left' ? this.#now : member.sinceMs + this.#timing.dropDisklessMs
+  }
+
+  #dropDeparted(): void {
+    this.#due.dropMs = Infinity
+    for (const member of this.#members.all()) {
+      if (isActive(member) || member.isDropped) continue
+      const dropMs = this.#dropAt(member)
+      member.isDropped = dropMs <= this.#now
+      if (member.isDropped) this.#outputs.push({ kind: 'forgotten', node: member.node })
+      else this.#due.dropMs = Math.min(this.#due.dropMs, dropMs)
+    }
+  }
+
   #forgetDead(): void {
     this.#due.forgetMs = this.#now + forgetIntervalMs
+    const { forgetMs, departedListedMs } = this.#timing
     for (const member of this.#members.all()) {
-      const isOld = !isActive(member) && this.#now - member.sinceMs >= this.#timing.forgetMs
+      // Keep a dropped member until no member list can mention it any more.
+      const keepMs = member.isDropped ? 2 * departedListedMs : forgetMs
+      const isOld = !isActive(member) && this.#now - member.sinceMs >= keepMs
       if (isOld && !this.#isAwaited(member.node)) this.#forget(member)
     }
   }
@@ -598,7 +645,7 @@ export class Membership {
   #forget(member: KnownMember): void {
     this.#members.delete(member)
     this.#piggyback.forget(member.node)
-    this.#outputs.push({ kind: 'forgotten', node: member.node })
+    if (!member.isDropped) this.#outputs.push({ kind: 'forgotten', node: member.node })
   }
 
   #describe(member: KnownMember, { incarnation, address, zone, version }: MemberUpdate): void {
@@ -646,9 +693,9 @@ export class Membership {
     this.#due.reconnectMs = this.#now + this.#timing.reconnectMs
     if (this.#isLeaving) return
     // Pick one member from each state separately. If there were a single pick, thousands of members that have left
-    // could crowd out the few dead members, which are more likely to come back.
+    // could crowd out the few dead members, which are more likely to come back. Dropped members count as having left.
     for (const state of ['dead', 'left']) {
-      const departed = [...this.#members.all()].filter((member) => member.state === state)
+      const departed = [...this.#members.all()].filter((member) => (member.isDropped ? 'left' : member.state) === state)
       if (departed.length > 0) this.#ping(this.#random.pick(departed), this.#pings.nextSeq())
     }
   }
@@ -668,7 +715,9 @@ export class Membership {
     const isComplete = isReunion || !isActive(recipient)
     for (const member of this.#members.all()) {
       const isListed = isComplete || isActive(member) || this.#now - member.sinceMs < this.#timing.departedListedMs
-      if (member.incarnation >= 0 && isListed) {
+      // Departed diskless members can be very many. The list of a node that joins must not grow with their number.
+      const isOmitted = member !== recipient && !isActive(member) && isDiskless(member)
+      if (member.incarnation >= 0 && isListed && !isOmitted) {
         list.push(this.#memberUpdate(member, member.state, member.suspicion?.reporters[0] ?? this.#self.node))
       }
     }

@@ -19,7 +19,7 @@ export interface NodeCore {
   readonly store: Store
   readonly scheduler: FairScheduler
   readonly isOpen: boolean
-  /** Whether the node has join addresses other than its own. */
+  /** Whether the node has join addresses other than its own, and expects to find peers there. */
   readonly hasSeeds: boolean
   /** The host's wall clock, in milliseconds. */
   now(): number

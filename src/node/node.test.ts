@@ -628,6 +628,7 @@ describe('spaces', () => {
     expect(await node.deleteSpace('s')).toBe(true)
     expect(await node.deleteSpace('s')).toBe(false)
     expect(() => space.record('k1').get()).toThrow(errorWithCode('space_deleted'))
+    await node.reclaimer.run()
     let rows = 0
     for await (const page of store.range({ gte: Uint8Array.of(5), lt: Uint8Array.of(0x0c) })) rows += page.length
     expect(rows).toBe(0)
@@ -648,6 +649,7 @@ describe('spaces', () => {
       await node.deleteSpace(name)
     })
     await Promise.all(deleting)
+    await node.reclaimer.run()
     expect(ranges).toBe(tablesOfSpace.length)
   })
 

@@ -25,6 +25,7 @@ export const nodeStatus = {
   },
   join: listOf(string),
   unreachableSeeds,
+  'lastMember?': { ...boolean, description: 'All other members have left or were forgotten.' },
   opening: { type: 'object', additionalProperties: true } as Schema<OpeningReport>,
   'lastScrub?': object({ atMs: integer, damages: integer }, 'The most recent scrub of the store.'),
   'verified?': object(

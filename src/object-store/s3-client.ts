@@ -15,7 +15,7 @@ export interface Bucket {
   keys(): Promise<BucketCredentials> | BucketCredentials
 }
 
-interface BucketCredentials {
+export interface BucketCredentials {
   readonly id: string
   readonly secret: string
   /** Set for temporary credentials. */

@@ -1,10 +1,10 @@
 /**
- * Parses a bucket's address, and reads its endpoint and credentials from the standard AWS environment variables. The
- * git remote of a clone can also serve as the bucket.
+ * Parses a bucket's address, and finds its endpoint and credentials where AWS's own tools do. The git remote of a clone
+ * can also serve as the bucket.
  */
 import { GitStorage } from './git-storage.ts'
 import { S3Storage } from './s3-storage.ts'
-import type { Bucket } from './s3-client.ts'
+import type { Bucket, BucketCredentials } from './s3-client.ts'
 import type { ConditionalStorage } from './conditional-storage-interface.ts'
 
 export interface BucketLocation {
@@ -41,7 +41,7 @@ interface BucketKeySource {
   readonly environment: Variables
   /** Returns the variables that hold the credentials. Called for each request. */
   readonly keysIn: () => Promise<Variables> | Variables
-  /** Creates the error to throw if the variables contain no credentials. */
+  /** Creates the error to throw if no source has credentials. */
   readonly missing: (message: string) => Error
 }
 
@@ -54,16 +54,22 @@ export function bucketAt({ bucket }: BucketLocation, { environment, keysIn, miss
   const region = environment['AWS_REGION'] ?? environment['AWS_DEFAULT_REGION'] ?? 'us-east-1'
   const server =
     environment['AWS_ENDPOINT_URL_S3'] ?? environment['AWS_ENDPOINT_URL'] ?? `https://s3.${region}.amazonaws.com`
+  let provider: Promise<() => Promise<BucketCredentials>> | undefined
   return {
     url: `${server.replace(/\/+$/, '')}/${bucket}`,
     region,
     async keys() {
       const variables = await keysIn()
       const [id, secret] = [variables['AWS_ACCESS_KEY_ID'], variables['AWS_SECRET_ACCESS_KEY']]
-      if (id === undefined || secret === undefined) {
-        throw missing('no credentials for the bucket: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY')
-      }
-      return { id, secret, sessionToken: variables['AWS_SESSION_TOKEN'] }
+      if (id && secret) return { id, secret, sessionToken: variables['AWS_SESSION_TOKEN'] }
+      provider ??= import('./aws-credentials.ts').then(({ awsCredentialProvider }) => awsCredentialProvider())
+      const credentials = await provider
+      return credentials().catch((error: Error) => {
+        // The provider remembers which sources were missing, and a role may be attached later.
+        provider = undefined
+        const remedy = 'Attach a role, or set AWS_PROFILE, or AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY'
+        throw missing(`no credentials for the bucket (${error.message}). ${remedy}`)
+      })
     },
   }
 }

@@ -56,6 +56,11 @@ export class CausalBuffer {
     return this.#byOrigin.get(origin)?.has(seq) === true
   }
 
+  /** Reports whether any delta of the origin is buffered. */
+  hasOrigin(origin: OriginId): boolean {
+    return (this.#byOrigin.get(origin)?.size ?? 0) > 0
+  }
+
   /** Buffers a delta. Returns false if the buffer is full. */
   hold(buffered: BufferedDelta, vector: Seen): boolean {
     const { delta, body } = buffered

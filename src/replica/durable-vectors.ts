@@ -36,8 +36,9 @@ export class DurableVectors {
     this.#members.delete(node)
   }
 
-  get nodes(): Iterable<NodeId> {
-    return this.#members.keys()
+  /** Reports whether some member has stored more than `seq` deltas of the origin. */
+  exceeds(origin: OriginId, seq: number): boolean {
+    return [...this.#members.keys()].some((node) => this.storedBy(node, origin) > seq)
   }
 
   storedBy(node: NodeId, origin: OriginId): number {

@@ -21,11 +21,6 @@ export interface Retention {
 export interface PruneFrontier {
   /** Reports whether every roster member has stored the log up to this sequence number. */
   isStable(space: Space, log: OriginLog, seq: number): boolean
-  /**
-   * Returns the highest sequence number that may be pruned when the logs exceed `maxBytes`. A delta that this node
-   * wrote may be pruned only once another node has stored it too. Any other delta may be pruned once it is stored here.
-   */
-  elsewhere(space: Space, log: OriginLog): number
 }
 
 interface PruneResult {
@@ -47,8 +42,8 @@ const contextWeight = 1024
  *    context lists all earlier origins, so this frees space without dropping a delta.
  * 2. It drops old segments that every roster member has stored.
  *
- * If the logs exceed `retention.maxBytes`, step 2 also drops segments that some members lack. It never drops a segment
- * that no other node has stored.
+ * If the logs exceed `retention.maxBytes`, step 2 drops every segment that is stored here, even if no other node has
+ * it yet. Its values stay in the cells, from which other nodes get them by a Merkle tree sync.
  */
 export function pruneLogs(
   space: Space,
@@ -77,9 +72,9 @@ export function pruneLogs(
   logs.sort((a, b) => b.segment.time - a.segment.time)
   for (let next = logs.pop(); next !== undefined && deltas < maxDeltas && isDue(next.segment); next = logs.pop()) {
     const { log, segment } = next
-    if (isPinned(space, log, segment.last)) continue
     const isStable = frontier.isStable(space, log, segment.last)
-    if (!isStable && (space.history.logBytes <= maxBytes || segment.last > frontier.elsewhere(space, log))) continue
+    const isNeeded = !isStable || isPinned(space, log, segment.last)
+    if (isNeeded && (space.history.logBytes <= maxBytes || segment.last > log.storedSeq)) continue
     const dropped = segment.last - log.floor + 1
     deltas += dropped
     if (!isStable) aboveFrontier += dropped

@@ -4,7 +4,7 @@
  * is sure in two cases:
  *
  * - The store has not been restored from a copy since that epoch.
- * - Every roster member has stored exactly as many of the epoch's deltas as this node.
+ * - Every member that may have them has stored exactly as many of the epoch's deltas as this node.
  */
 import { equalBytes } from '../base/encoding/bytes.ts'
 import { nodeOf, type OriginId } from '../crdt/version-vector.ts'
@@ -27,7 +27,9 @@ export class Retirement {
     if (origin === current || nodeOf(origin) !== this.#config.node) return false
     const log = space.logs.get(origin)
     const seq = log?.seq ?? 0
-    return (log?.storedSeq ?? 0) === seq && (this.#isComplete(origin) || frontier.endsAt(space.id, origin, seq))
+    // Dropping a space removed the epoch's deltas from the store, so only the members can vouch for them.
+    const isComplete = !this.#replica.dropped.has(space.name) && this.#isComplete(origin)
+    return (log?.storedSeq ?? 0) === seq && (isComplete || frontier.endsAt(space.id, origin, seq))
   }
 
   /** Reports whether the store is certain to have everything that this earlier epoch wrote. */

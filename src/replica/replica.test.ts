@@ -273,7 +273,9 @@ describe('one replica', () => {
 
   test('[R7] a log that must stay above its size limit is not examined at every commit', () => {
     const rows = new MapRows()
-    const replica = openReplica(rows, undefined, { retention: { retentionMs: 1e12, retentionBytes: 10_000 } })
+    const replica = openReplica(rows, undefined, {
+      retention: { retentionMs: 1e12, retentionBytes: 10_000, maxBytes: 1e9 },
+    })
     const space = replica.open('s')
     replica.frontier.roster = ['0'.repeat(16) as NodeId]
     const checks: number[] = []
@@ -287,6 +289,21 @@ describe('one replica', () => {
     expect([space.history.logBytes > 20_000, space.logs.get(replica.origin)?.floor]).toEqual([true, 1])
     expect(checks.length).toBeLessThan(500)
     expect(checks.length).toBeGreaterThan(50)
+  })
+
+  test('[FL21] a log stays within its hard limit, even if no peer has its deltas and a snapshot transfer pins it', () => {
+    const rows = new MapRows()
+    const replica = openReplica(rows, undefined, { retention: { retentionMs: 1e12, retentionBytes: 10_000 } })
+    const space = replica.open('s')
+    replica.frontier.roster = ['0'.repeat(16) as NodeId]
+    space.history.pins.add(new Map())
+    for (let i = 0; i < 2000; i++) write(replica, space, 'k', register, 'set', { value: i })
+    // Deltas that are not stored yet must stay.
+    expect(replica.prune(nowMs).aboveFrontier).toBe(0)
+    commit(replica, rows)
+    replica.prune(nowMs)
+    expect(space.history.logBytes).toBeLessThanOrEqual(40_000)
+    expect(space.history.logBytes).toBeGreaterThan(20_000)
   })
 
   test('[R8] an expiry deletes exactly the expired dot, once', () => {

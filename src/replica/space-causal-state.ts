@@ -2,6 +2,7 @@
  * The delta history of a space: one log per origin, the version vector over all of them, and the causal context for the
  * next local delta.
  */
+import { bigEndianBytes } from '../base/encoding/bytes.ts'
 import { limits } from '../base/limits.ts'
 import type { RowReader, RowSink } from '../base/row-interfaces.ts'
 import { none } from '../base/collections/short-lists.ts'
@@ -157,11 +158,7 @@ export class History implements Omit<SpaceBase, 'agents'> {
   contextDigest(): Uint8Array {
     const sum = new Uint32Array(2)
     for (const log of this.logs.values()) if (log.seq > 0) log.addDigest(sum)
-    const bytes = new Uint8Array(8)
-    const view = new DataView(bytes.buffer)
-    view.setUint32(0, sum[0] as number)
-    view.setUint32(4, sum[1] as number)
-    return bytes
+    return bigEndianBytes(sum, 8)
   }
 
   durableVector(): Vector {

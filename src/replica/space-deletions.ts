@@ -10,6 +10,12 @@ import type { SpaceId } from '../wire/frame-types.ts'
 import { spaceIdOf } from '../wire/short-ids.ts'
 import type { SpaceIdentity } from './space-base.ts'
 
+/**
+ * The name in the row of a space that was dropped from this node only. The row marks the space as deleted, so that its
+ * other rows are removed. Under the real name, that would be a tombstone, and would delete the space on all nodes.
+ */
+export const droppedSpaceName = '\0dropped'
+
 export interface SpaceDeletion {
   /** The version vector of the node that deleted the space, at that moment. */
   readonly seen: ReadonlyVector
@@ -46,6 +52,7 @@ export class Deletions<Space extends DeletedSpace> {
    * its rows are removed.
    */
   add({ number, name, generation }: SpaceIdentity, deletion: SpaceDeletion | undefined, space: () => Space): void {
+    if (name === droppedSpaceName) return void this.reclaimable.push(number)
     this.tombstones.delete(name)
     this.tombstones.set(name, generation)
     if (deletion !== undefined) this.#seen.set(spaceIdOf(name, generation), deletion.seen)

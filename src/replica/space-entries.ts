@@ -7,6 +7,7 @@ import type { OriginId } from '../crdt/version-vector.ts'
 import type { EntryCache } from './entry-cache.ts'
 import { StoredEntry, type EntryOwner } from './entry.ts'
 import { EntryTable } from './entry-hash-table.ts'
+import { KeyInitials } from './key-initials.ts'
 import { BloomFilter } from './bloom-filter.ts'
 import type { InternTable } from './intern-table.ts'
 import type { SpaceBase } from './space-base.ts'
@@ -20,6 +21,7 @@ export class Entries implements EntryOwner {
   readonly agents: InternTable<string>
   /** The number of entries that have a live cell, whether they are in memory or only on disk. */
   count = 0
+  readonly initials: KeyInitials = new KeyInitials()
   readonly #cache: EntryCache
   readonly #tree: MerkleTree
   #table = new EntryTable()
@@ -145,6 +147,7 @@ export class Entries implements EntryOwner {
       if (wasEmpty) this.#keys.add(entry.hash)
     }
     if (entry.dirtyIn === batch) return
+    this.initials.add(entry.key)
     entry.dirtyIn = batch
     this.#dirty.push(entry)
   }
@@ -171,6 +174,7 @@ export class Entries implements EntryOwner {
     this.#table = new EntryTable()
     this.#latest = undefined
     this.#knowsSystem = false
+    this.initials.distrust()
   }
 
   /** Removes all entries of a deleted space from the cache. A single cached entry would keep the whole space in memory. */

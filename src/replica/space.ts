@@ -13,7 +13,7 @@ import { covers, type OriginId, type ReadonlyVector, type Seen, type Vector } fr
 import { SnapshotMerge, SnapshotStaging, snapshotMergePart } from './snapshot-merge.ts'
 import type { EntryCells, PendingCheckpoint, MergeRule, SpaceState, SnapshotCommit } from './snapshot-merge.ts'
 import type { EntryCache } from './entry-cache.ts'
-import { writeDeletion, type SpaceDeletion } from './space-deletions.ts'
+import { droppedSpaceName, writeDeletion, type SpaceDeletion } from './space-deletions.ts'
 import { Entries } from './space-entries.ts'
 import type { StoredEntry } from './entry.ts'
 import { Expiries } from './expiry-index.ts'
@@ -79,7 +79,12 @@ export class Space implements SpaceBase {
    * allowed to delete it.
    */
   readonly replicaSet: Set<string> = new Set()
+  /** Whether the space is gone from this node, because it was deleted or dropped. */
   deleted = false
+  /** Whether the space was removed from this node only. Other nodes still hold it. */
+  isDropped = false
+  /** Set while this node is handing the space over in order to drop it. It then accepts no deltas from peers. */
+  isDropping = false
   deletion: SpaceDeletion | undefined = undefined
   observer: SpaceObserver = {}
   /**
@@ -416,7 +421,7 @@ export class Space implements SpaceBase {
 
   #encode(): Uint8Array {
     row.rewind()
-    row.string(this.name)
+    row.string(this.isDropped ? droppedSpaceName : this.name)
     row.number(this.generation)
     row.number(this.deleted ? 1 : 0)
     if (this.deletion !== undefined) {
@@ -442,6 +447,7 @@ export class Space implements SpaceBase {
     reader.uint()
     this.history.lastLocalSeq = reader.uint()
     this.entries.count = reader.uint()
+    this.entries.initials.distrust()
     this.tree.load(reader)
     if (!reader.done) {
       const nodes = reader.bin()

@@ -31,6 +31,11 @@ interface LaggingMembers {
 export class StableFrontier {
   #roster: readonly NodeId[] = []
   /**
+   * The diskless members of this node's previous run, until they are dropped. They hold back no log, but after a restore
+   * they may be the only ones that have the last deltas of an earlier epoch.
+   */
+  readonly formerDiskless: Set<NodeId> = new Set()
+  /**
    * The spaces that each member reports replicating. Until a member has reported, the frontier waits for it in every
    * space.
    */
@@ -52,13 +57,14 @@ export class StableFrontier {
 
   /**
    * Records which spaces a roster member replicates. In all other spaces, deltas become stable without waiting for that
-   * member.
+   * member. The set is not copied. After changing it, call this method again with the ids that have `changed`.
    */
-  holds(node: NodeId, spaces: ReadonlySet<SpaceId>): void {
-    if (!this.#roster.includes(node)) return
+  holds(node: NodeId, spaces: ReadonlySet<SpaceId>, changed: Iterable<SpaceId> = []): void {
+    if (!this.#roster.includes(node) && !this.formerDiskless.has(node)) return
     const before = this.#spacesByMember.get(node)
     this.#spacesByMember.set(node, spaces)
-    if (before?.size !== spaces.size || ![...spaces].every((space) => before.has(space))) this.#lagging.clear()
+    if (before !== spaces) this.#lagging.clear()
+    for (const space of changed) this.#lagging.delete(space)
   }
 
   /** Returns the roster members that replicate the space. A member that has not reported its spaces yet is included. */
@@ -102,19 +108,16 @@ export class StableFrontier {
   }
 
   /**
-   * Reports whether every member has stored exactly `seq` deltas of an origin. A member that has not reported yet never
-   * qualifies, even if `seq` is 0.
+   * Reports whether every roster member, and every member of `formerDiskless`, has stored exactly `seq` deltas of an
+   * origin. A member that has not reported yet never qualifies, even if `seq` is 0. Other members, such as diskless
+   * ones that joined after a backup, are not waited for, but must not have reported more.
    */
   endsAt(space: SpaceId, origin: OriginId, seq: number): boolean {
-    return this.waitedFor(space).every((node) => {
+    if (this.#disks.get(space)?.exceeds(origin, seq) === true) return false
+    const members = [...this.#roster, ...this.formerDiskless].filter((node) => this.#waitsFor(node, space))
+    return members.every((node) => {
       return this.storedBy(space, node, origin) === seq && (seq > 0 || this.vectorOf(space, node) !== undefined)
     })
-  }
-
-  elsewhere(space: SpaceId, origin: OriginId): number {
-    let max = 0
-    for (const node of this.#disks.get(space)?.nodes ?? []) max = Math.max(max, this.storedBy(space, node, origin))
-    return max
   }
 
   /**

@@ -107,6 +107,8 @@ export function withPointInTime(operation: Operation, prefix: string): Operation
     codes: [...operation.codes, 'history_pruned'],
     run(service: Service, caller: Caller, { at, ...args }: Arguments, signal?: AbortSignal) {
       if (typeof at !== 'number' || at >= service.node.now()) return run(service, caller, args, signal)
+      // The view has no peers, so it would report the entries that have not arrived as absent.
+      if (typeof args['space'] === 'string' && args['local'] !== true) service.node.firstCatchUp.check(args['space'])
       return service.pointInTimeViews.use(at, caller, async (past) => {
         const { omittedEntries: unknown, omittedSpaces: pruned } = past.node
         const [keyPrefix, spaceName] = [args['prefix'], args['space']].map((arg) =>

@@ -29,6 +29,14 @@ export const afterVersion = {
   'timeoutMs?': timeoutMs,
 }
 
+/** The argument of a request that accepts the local state during a first catch-up. */
+export const localState = {
+  'local?': {
+    ...boolean,
+    description: "Use the local state even during the node's first catch-up, instead of failing with `catching_up`.",
+  },
+}
+
 /** Which changes a watch reports, and how. */
 export const watchParameters = {
   'prefix?': { ...string, description: 'Only entries whose key begins with this prefix.' },
@@ -65,6 +73,7 @@ export const writeConcernParameters: FieldsOf<Pick<WriteRequest, 'durability' | 
 export const writeParameters: FieldsOf<WriteRequest> = {
   ...authorship,
   ...writeConcernParameters,
+  ...localState,
   'ttlMs?': {
     type: 'integer',
     minimum: 1,

@@ -82,6 +82,7 @@ export class ConflictService {
     if (space !== undefined) {
       requirePermission(caller, 'read', space, prefix, true)
       this.#checkSpace(space)
+      this.#node.firstCatchUp.check(space)
     }
     if (filter.sort !== undefined) return this.#byDueTime(caller, filter, id, { limit, cursor })
     const listing = ['c1', space ?? null]
@@ -338,12 +339,15 @@ export class ConflictService {
     this.#checkSpace(space)
     const conflict = this.#node.conflicts.get(id, space === undefined ? {} : { space })
     if (conflict !== undefined && isSpaceVisible(caller, conflict.space)) return conflict
+    if (space !== undefined) this.#node.firstCatchUp.check(space)
     throw new SkeinError('unknown_conflict', `conflict ${id} does not exist`, { id })
   }
 
   #checkSpace(name: string | undefined): void {
     this.#node.checkReadable()
-    if (name !== undefined && this.#node.replica.find(name) === undefined) throw spaceNotFound(name)
+    if (name === undefined || this.#node.replica.find(name) !== undefined) return
+    this.#node.firstCatchUp.check(name)
+    throw spaceNotFound(name)
   }
 }
 

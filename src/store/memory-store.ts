@@ -176,6 +176,15 @@ export class MemoryStore implements Store {
     return Promise.resolve()
   }
 
+  sizeOf(): Promise<number> {
+    this.#assertOpen()
+    return Promise.resolve(0)
+  }
+
+  reclaim(): Promise<void> {
+    return this.compact()
+  }
+
   async close(): Promise<void> {
     this.status = 'closed'
   }

@@ -204,6 +204,15 @@ export interface Store extends RowReader, RowScanner, AsyncDisposable {
    */
   compact(): Promise<void>
 
+  /** Returns the approximate number of bytes that a range takes in the store's files. Recent writes may not count. */
+  sizeOf(range: RowRange): Promise<number>
+
+  /**
+   * Frees the disk space of a range whose rows have all been removed, unless a snapshot or a scan still reads them.
+   * Unlike `compact`, it does not rewrite the whole store. Reads and writes may continue.
+   */
+  reclaim(range: RowRange): Promise<void>
+
   /**
    * Waits for the write in flight, ends scans with `closed`, and marks the store as closed properly. May be called
    * twice.

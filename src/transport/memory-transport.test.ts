@@ -9,6 +9,7 @@ transportSuite('memory', async () => {
       const address = at ?? `memory:${count++}`
       return network.transport(address === 'none' ? options : { ...options, address })
     },
+    ignoresUrgency: true,
     unusedAddress: 'memory:nobody',
     freezable: async (address) => ({ address, freeze: () => network.freeze(address) }),
   }

@@ -20,6 +20,13 @@ export abstract class SocketConnection<Parts extends SocketParts> implements Con
   protected readonly keepalive: Keepalive
   protected handlers: ConnectionHandlers | undefined
   protected state: 'open' | 'closing' | 'closed' = 'open'
+  /**
+   * The messages that wait for room in the socket, from `#backlogAt` on. They wait here so that urgent messages can
+   * overtake them. Encryption numbers the messages, so it happens only when they are written.
+   */
+  #backlog: Uint8Array[] = []
+  #backlogAt = 0
+  #backlogBytes = 0
 
   constructor(parts: Parts) {
     this.parts = parts
@@ -29,10 +36,11 @@ export abstract class SocketConnection<Parts extends SocketParts> implements Con
 
   /** Call this once, as soon as the handlers are known. */
   abstract start(handlers: ConnectionHandlers): void
-  abstract get waitingBytes(): number
+  /** The number of bytes that were passed to `write` and have not been sent yet. */
+  protected abstract get bufferedBytes(): number
   protected abstract get totals(): LinkTotals
   protected abstract write(bytes: Uint8Array): void
-  /** Whether more may be sent before `drained` is called. */
+  /** Whether more may be written. After it has returned false, the subclass must call `drained` once there is room. */
   protected abstract hasRoom(): boolean
   protected abstract ping(): void
   /** Closes the connection after everything has been sent. */
@@ -40,19 +48,46 @@ export abstract class SocketConnection<Parts extends SocketParts> implements Con
   /** Ends the connection at once and drops unsent data. */
   protected abstract abort(reason: string, cause?: unknown): void
 
-  send(bytes: Uint8Array): boolean {
+  get waitingBytes(): number {
+    return this.bufferedBytes + this.#backlogBytes
+  }
+
+  send(bytes: Uint8Array, isUrgent: boolean = false): boolean {
     if (this.state !== 'open') return false
     const { messageBytes, waitingBytes } = this.parts.limits
     assert(bytes.length <= messageBytes, `a message of ${bytes.length} bytes is within the limit`)
-    this.write(bytes)
-    if (this.waitingBytes <= waitingBytes) return this.hasRoom()
+    if (isUrgent || (this.#backlog.length === 0 && this.hasRoom())) this.write(bytes)
+    else {
+      this.#backlog.push(bytes)
+      this.#backlogBytes += bytes.length
+    }
+    if (this.waitingBytes <= waitingBytes) return this.#backlog.length === 0 && this.hasRoom()
     this.fail('peer_slow', `${this.waitingBytes} bytes are queued for the peer`)
     return false
+  }
+
+  /** Continues with the backlog after the socket has drained, and notifies the handlers once that is empty too. */
+  protected drained(): void {
+    if (this.state !== 'open') return
+    this.#writeBacklog(() => this.hasRoom())
+    if (this.#backlog.length === 0 && this.hasRoom()) this.handlers?.drained()
+  }
+
+  #writeBacklog(mayWrite: () => boolean): void {
+    while (this.#backlogAt < this.#backlog.length && mayWrite()) {
+      const bytes = this.#backlog[this.#backlogAt++] as Uint8Array
+      this.#backlogBytes -= bytes.length
+      this.write(bytes)
+    }
+    if (2 * this.#backlogAt < this.#backlog.length) return
+    this.#backlog = this.#backlog.slice(this.#backlogAt)
+    this.#backlogAt = 0
   }
 
   close(): void {
     this.handlers = undefined
     if (this.state !== 'open') return
+    this.#writeBacklog(() => true)
     this.state = 'closing'
     this.finish()
   }

@@ -3,7 +3,8 @@
  * until the connection ends. The adapters are ws.ts and libp2p.ts. Every adapter must pass transport.suite.ts.
  *
  * Every adapter guarantees:
- * - A message arrives complete, exactly once and after all earlier ones, unless the connection ends.
+ * - A message arrives complete, exactly once and after all earlier ones, unless the connection ends. Only an urgent
+ *   message may arrive sooner.
  * - `dial` makes one attempt. machine/links.ts decides when to retry.
  * - The send buffer of each peer is bounded. A peer that does not read loses its connection, without affecting others.
  * - A peer that disappears, or never completes its handshake, is detected within a bounded time.
@@ -22,8 +23,10 @@ export interface Connection {
    * Queues one message. Messages queued in one turn of the event loop are sent together at its end, although the first
    * may be sent at once. Returns false to signal backpressure; `drained` is called once the queue is empty. The caller
    * must not modify the bytes afterwards. Does nothing after the connection has ended.
+   *
+   * An urgent message may overtake earlier ones that are queued because of backpressure, but never the first.
    */
-  send(bytes: Uint8Array): boolean
+  send(bytes: Uint8Array, isUrgent?: boolean): boolean
   /** The number of bytes queued and not yet sent. */
   readonly waitingBytes: number
   /** Ends the connection. Earlier messages are still sent if possible, for a limited time. No handler is called afterwards. */

@@ -69,12 +69,10 @@ export class WsConnection extends SocketConnection<WsParts> {
       else this.fail('peer_lost', `connection failed: ${error.message}`, error)
     })
     web.on('close', (code) => this.#closed(code))
-    socket.on('drain', () => {
-      if (this.state === 'open') handlers.drained()
-    })
+    socket.on('drain', () => this.drained())
   }
 
-  get waitingBytes(): number {
+  protected get bufferedBytes(): number {
     return this.parts.socket.writableLength
   }
 

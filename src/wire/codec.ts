@@ -14,10 +14,18 @@ import { deltaFrames } from './broadcast-frames.ts'
 import { compressPacket, compressedCode, decompressPacket } from './compression.ts'
 import { bounded, type FrameCodec, type FrameCodecs } from './frame-fields.ts'
 import type { Frame } from './frame-types.ts'
-import { compactEncodingMinor, deletionMinor, memberFrames, protocol } from './hello-and-membership-frames.ts'
+import {
+  compactEncodingMinor,
+  deletionMinor,
+  memberFrames,
+  protocol,
+  retiredMinor,
+  spaceChangesMinor,
+} from './hello-and-membership-frames.ts'
 import { arbiterFrames } from './arbiter-frames.ts'
 import { presenceFrames } from './presence-frames.ts'
 import { syncFrames } from './sync-frames.ts'
+import { writerNameFrames } from './writer-name-frames.ts'
 
 /** Describes why the rest of a packet could not be decoded. The error counts as the sending peer's fault. */
 interface WireFault {
@@ -36,7 +44,7 @@ interface DecodedPacket {
   readonly fault: WireFault | undefined
 }
 
-export { compactEncodingMinor, deletionMinor, protocol }
+export { compactEncodingMinor, deletionMinor, protocol, retiredMinor, spaceChangesMinor }
 
 export const frameCodecs: FrameCodecs<Frame['kind']> = {
   ...memberFrames,
@@ -44,6 +52,7 @@ export const frameCodecs: FrameCodecs<Frame['kind']> = {
   ...syncFrames,
   ...presenceFrames,
   ...arbiterFrames,
+  ...writerNameFrames,
 }
 
 const byCode: readonly (FrameCodec<Frame> | undefined)[] = tableOf(Object.values(frameCodecs) as FrameCodec<Frame>[])

@@ -34,6 +34,8 @@ export interface Hello {
   readonly nowMs: number
   /** The address at which the sender can be dialled, or empty. */
   readonly address: string
+  /** Set if the sender keeps its data only in memory. Senders before protocol 1.3 never set it. */
+  readonly isDiskless?: true
 }
 
 /** The last frame on a link, with the reason for closing it. */
@@ -55,10 +57,26 @@ export interface ReplicatedSpace extends Generation {
   readonly id: SpaceId
 }
 
-/** All spaces that the sender replicates. Sent after hello and after each change. */
+/** All spaces that the sender replicates, together with those of any preceding `spaces-part` frames. */
 export interface Spaces {
   readonly kind: 'spaces'
   readonly spaces: readonly ReplicatedSpace[]
+}
+
+/** A leading part of a list that is too long for one `spaces` frame. Since protocol version 1.3. */
+export interface SpacesPart {
+  readonly kind: 'spaces-part'
+  readonly spaces: readonly ReplicatedSpace[]
+}
+
+/**
+ * Changes to the sender's list of spaces. A removal says only that the sender no longer replicates the space, not that
+ * the space was deleted. Since protocol version 1.3.
+ */
+export interface SpaceChanges {
+  readonly kind: 'space-changes'
+  readonly added: readonly ReplicatedSpace[]
+  readonly removed: readonly ReplicatedSpace[]
 }
 
 /**
@@ -88,6 +106,25 @@ export interface DeletionFrame {
   readonly isHeld: boolean
 }
 
+/** Whether a member has been retired from the roster. Of two records about one member, the higher version wins. */
+export interface MemberStanding {
+  readonly node: NodeId
+  /** The wall-clock time of the retirement in milliseconds, or one more than the version that this record overrides. */
+  readonly version: number
+  /** False if the member has returned since it was retired. */
+  readonly isRetired: boolean
+  /** The member's display name, or empty. */
+  readonly name: string
+}
+
+/** Members that have left or were forgotten: all known ones on a new link, and later the changes. */
+export interface Retired {
+  readonly kind: 'retired'
+  readonly members: readonly MemberStanding[]
+  /** The sender's name, if the sender replaces every other member of that name. Otherwise empty. */
+  readonly uniqueName: string
+}
+
 export type MemberState = 'alive' | 'suspect' | 'dead' | 'left'
 
 /**
@@ -103,7 +140,7 @@ export interface MemberUpdate {
   readonly zone: string
   /**
    * The member's protocol version, as major * 1000 + minor. Higher decimal digits of the same number may encode the
-   * member's Skein release; see `versionNumber`.
+   * member's Skein release, and that it is diskless; see `versionNumber`.
    */
   readonly version: number
   /**
@@ -446,10 +483,62 @@ export interface ArbiterResponseFrame {
   readonly rejection: string
 }
 
+/** The messages of a writer name's lease, in the order of their codes. docs/internals/protocol.md describes them. */
+export const nameSteps = [
+  'request',
+  'grant',
+  'uses',
+  'release',
+  'witness',
+  'keep',
+  'revoke',
+  'kept',
+  'revoked',
+  'unknown',
+  'confirm',
+  'confirmed',
+] as const
+
+export type NameStep = (typeof nameSteps)[number]
+
+/** The last sequence number that was written under a writer name in a space. */
+export interface NameHead {
+  readonly space: SpaceId
+  readonly seq: number
+}
+
+/** The running totals of a writer name in one budget. */
+export interface NameRights {
+  readonly space: SpaceId
+  readonly key: string
+  /** The transfers to the name. */
+  readonly received: number
+  /** In `grant`: what the name must have transferred to the pool before its new holder uses it. */
+  readonly pooled: number
+}
+
+/** A message about the lease of a writer name, under which a diskless node writes. */
+export interface NameFrame {
+  readonly kind: 'name'
+  readonly step: NameStep
+  readonly name: NodeId
+  /** The number of the lease. Each new holder of the name gets the next one. */
+  readonly lease: number
+  readonly holder: NodeId
+  /** In `grant` and `uses`: the hosts that must all agree to revoke the lease. Empty if it is not revocable. */
+  readonly witnesses: readonly NodeId[]
+  /** In `grant` and `release`: where the name's history ends. */
+  readonly heads: readonly NameHead[]
+  /** In `grant` and `confirmed`: the rights that the holder may spend. In `confirm`: those that it asks about. */
+  readonly rights: readonly NameRights[]
+}
+
 export type Frame =
   | Hello
   | RejectFrame
   | Spaces
+  | SpacesPart
+  | SpaceChanges
   | DeletedSpaces
   | DeletionFrame
   | Ping
@@ -457,6 +546,7 @@ export type Frame =
   | PingRequest
   | Nack
   | Members
+  | Retired
   | Deltas
   | IHave
   | Pull
@@ -474,3 +564,4 @@ export type Frame =
   | PresenceFrame
   | ArbiterRequestFrame
   | ArbiterResponseFrame
+  | NameFrame

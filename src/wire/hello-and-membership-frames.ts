@@ -21,18 +21,30 @@ import {
   writeId,
 } from './frame-fields.ts'
 import type { FrameCodecs, Part } from './frame-fields.ts'
-import type { Generation, Hello, MemberState, MemberUpdate, NodeId } from './frame-types.ts'
+import type {
+  Generation,
+  Hello,
+  MemberStanding,
+  MemberState,
+  MemberUpdate,
+  NodeId,
+  ReplicatedSpace,
+} from './frame-types.ts'
 import { spaceIdOf } from './short-ids.ts'
 
 /**
  * The protocol version of this code. Nodes of different major versions reject each other. Between minor versions, the
  * newer node sends only what both understand.
  */
-export const protocol = { major: 1, minor: 2 } as const
+export const protocol = { major: 1, minor: 3 } as const
 /** The first minor version that reads the compact encoding of deltas; see compact-delta.ts. */
 export const compactEncodingMinor = 1
 /** The first minor version that sends and reads the frame `deletion`. */
 export const deletionMinor = 2
+/** The first minor version that sends and reads the frame `retired`. */
+export const retiredMinor = 3
+/** The first minor version that sends and reads the frames `spaces-part` and `space-changes`. */
+export const spaceChangesMinor = 3
 
 /** The member states. Each is encoded on the wire as its index in this list. */
 export const memberStates: readonly MemberState[] = ['alive', 'suspect', 'dead', 'left']
@@ -87,16 +99,49 @@ const updateList = listPart(update, limits.frameMembers, 'updates')
 
 const generations = listPart<Generation>(
   recordPart({ name: textPart(limits.spaceNameBytes, 'bytes of a space name'), generation: uint }),
-  limits.spaces,
+  limits.frameSpaces,
   'spaces',
 )
 
+/** Space ids are not sent, because the receiver derives them from name and generation. */
+const replicatedSpaces: Part<readonly ReplicatedSpace[]> = {
+  items: 1,
+  write(writer, spaces) {
+    for (const { id, name, generation } of spaces) {
+      assert(id === spaceIdOf(name, generation), 'a space id follows from name and generation')
+    }
+    generations.write(writer, spaces)
+  },
+  read: (reader) =>
+    generations.read(reader).map((space) => ({ id: spaceIdOf(space.name, space.generation), ...space })),
+}
+
+const nodeName = textPart(limits.zoneBytes, 'bytes of a node name')
+
+const standings = listPart<MemberStanding>(
+  recordPart({ node: nodeId, version: uint, isRetired: bool, name: nodeName }),
+  limits.retiredMembers,
+  'retired members',
+)
+
 export const memberFrames: FrameCodecs<
-  'hello' | 'reject' | 'spaces' | 'tombstones' | 'deletion' | 'ping' | 'ack' | 'ping-request' | 'nack' | 'members'
+  | 'hello'
+  | 'reject'
+  | 'spaces'
+  | 'spaces-part'
+  | 'space-changes'
+  | 'tombstones'
+  | 'deletion'
+  | 'retired'
+  | 'ping'
+  | 'ack'
+  | 'ping-request'
+  | 'nack'
+  | 'members'
 > = {
   hello: {
     code: 0x00,
-    fields: 7,
+    fields: 8,
     write(writer, frame) {
       writer.number(frame.major)
       writer.number(frame.minor)
@@ -105,6 +150,7 @@ export const memberFrames: FrameCodecs<
       writeId(writer, frame.epoch)
       writer.number(frame.nowMs)
       address.write(writer, frame.address)
+      writeFlags(writer, frame.isDiskless === true)
     },
     read(reader) {
       const major = reader.uint()
@@ -119,6 +165,8 @@ export const memberFrames: FrameCodecs<
         epoch: readId(reader),
         nowMs: readInteger(reader),
         address: address.read(reader),
+        // Before protocol 1.3, the frame ends here.
+        ...(!reader.done && (readFlags(reader) & 1) !== 0 && { isDiskless: true }),
       }
     },
   },
@@ -126,21 +174,7 @@ export const memberFrames: FrameCodecs<
     code: textPart(codeBytes, 'bytes of a code'),
     reason: textPart(limits.rejectReasonBytes, 'bytes of a reason'),
   }),
-  // Space ids are not sent, because the receiver derives them from name and generation.
-  spaces: {
-    code: 0x02,
-    fields: 1,
-    write(writer, { spaces }) {
-      for (const { id, name, generation } of spaces) {
-        assert(id === spaceIdOf(name, generation), 'a space id follows from name and generation')
-      }
-      generations.write(writer, spaces)
-    },
-    read: (reader) => ({
-      kind: 'spaces',
-      spaces: generations.read(reader).map((space) => ({ id: spaceIdOf(space.name, space.generation), ...space })),
-    }),
-  },
+  spaces: frameOf('spaces', 0x02, { spaces: replicatedSpaces }),
   tombstones: frameOf('tombstones', 0x03, { spaces: generations }),
   deletion: {
     code: 0x04,
@@ -163,6 +197,9 @@ export const memberFrames: FrameCodecs<
       }
     },
   },
+  retired: frameOf('retired', 0x05, { members: standings, uniqueName: nodeName }),
+  'spaces-part': frameOf('spaces-part', 0x06, { spaces: replicatedSpaces }),
+  'space-changes': frameOf('space-changes', 0x07, { added: replicatedSpaces, removed: replicatedSpaces }),
   ping: frameOf('ping', 0x08, { seq: uint, updates: updateList }),
   ack: frameOf('ack', 0x09, { seq: uint, updates: updateList }),
   'ping-request': frameOf('ping-request', 0x0a, { seq: uint, target: nodeId, address, updates: updateList }),

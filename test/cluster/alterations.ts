@@ -16,11 +16,11 @@ export const alterations: Readonly<Record<string, Alteration>> = {
   'later-version': {
     description: 'speaks a later minor version: every packet has an additional frame that other nodes do not know',
     edits: [
-      { file: 'src/wire/hello-and-membership-frames.ts', from: 'major: 1, minor: 2 }', to: 'major: 1, minor: 3 }' },
+      { file: 'src/wire/hello-and-membership-frames.ts', from: 'major: 1, minor: 3 }', to: 'major: 1, minor: 4 }' },
       {
         file: 'src/node/machine/links.ts',
-        from: "this.outputs.push({ kind: 'send', link, bytes })",
-        to: "this.outputs.push({ kind: 'send', link, bytes: withUnknownFrame(bytes) })",
+        from: "else this.outputs.push({ kind: 'send', link, bytes })",
+        to: "else this.outputs.push({ kind: 'send', link, bytes: withUnknownFrame(bytes) })",
       },
       {
         file: 'src/node/machine/links.ts',
@@ -89,7 +89,7 @@ export const alterations: Readonly<Record<string, Alteration>> = {
     edits: [
       {
         file: 'src/crdt/types/budget.ts',
-        from: 'edit.requireRights(amount)\n      edit.account = { ...edit.account, spent:',
+        from: 'edit.requireConfirmedRights(amount)\n      edit.account = { ...edit.account, spent:',
         to: 'edit.account = { ...edit.account, spent:',
       },
     ],

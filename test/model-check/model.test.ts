@@ -51,6 +51,15 @@ describe('the exploration finds the injected bug that', () => {
   })
 })
 
+test.each([
+  'values that are present on either side are kept',
+  'a snapshot is merged as if nothing were known here',
+  'the log forgets where its floor is',
+] as const)('[FL20] a forgotten member that wakes up exposes the injected bug that %s', (fault) => {
+  const scope = scopes.find(({ title }) => title === 'a forgotten member wakes up below the log') as Scope
+  expect(explore({ ...scope, fault }, { ...shallow, settleEvery: 1 }).violation).toBeDefined()
+})
+
 /** The content of every node after each step, and at the end when all are equal. */
 function runScript(scope: Omit<Scope, 'title'>, steps: readonly string[]): string {
   const model = new Model({ title: 'a story', ...scope })

@@ -121,6 +121,12 @@ export class Protocol {
     return { ...node, live: { ...live, floor } }
   }
 
+  /** Prunes at the hard limit of the log, where no member is waited for. */
+  overflow(node: Node): Node {
+    const { live } = this.prune({ ...node, live: { ...node.live, roster: new Set() } })
+    return { ...node, live: { ...live, roster: node.live.roster } }
+  }
+
   // --- deltas -----------------------------------------------------------------------------------------------------
 
   /** Every delta of another node enters here. */

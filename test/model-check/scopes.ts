@@ -98,4 +98,10 @@ export const scopes: readonly Scope[] = [
     stored: true,
     newcomers: true,
   },
+  {
+    title: 'a forgotten member wakes up below the log',
+    programs: { a: ['add s x', 'remove s x'], b: ['add t y', 'remove s x'] },
+    mishaps: { forget: 1, prune: 1, overflow: 1, target: 2 },
+    stored: true,
+  },
 ]

@@ -8,7 +8,18 @@ import { byKey, emptyImage, keyOf, corrupted, type Entry, type Image, type Opera
 import { dotName, nodeName, originName, Protocol, type Fault, type Node } from './model.ts'
 
 /** Failures, and actions of an operator, each with the number that is left. */
-export type Failure = 'crash' | 'restore' | 'clone disk' | 'clone memory' | 'rot' | 'part' | 'prune' | 'target' | 'tell'
+export type Failure =
+  | 'crash'
+  | 'restore'
+  | 'clone disk'
+  | 'clone memory'
+  | 'rot'
+  | 'part'
+  | 'prune'
+  | 'target'
+  | 'tell'
+  | 'forget'
+  | 'overflow'
 
 export interface Scope {
   readonly title: string
@@ -76,6 +87,7 @@ export class Model {
     for (const node of world.nodes.values()) {
       const { name, live } = node
       const others = [...world.nodes.values()].filter((other) => other !== node)
+      this.#addForgetting(world, node, others, add)
       const line = scope.programs[name]?.[world.written[name] ?? 0]
       const made =
         line === undefined ? undefined : protocol.write(node, this.#operation(world, line), fresh(world, node))
@@ -127,6 +139,30 @@ export class Model {
       this.#addMishaps(world, node, others, add)
     }
     return steps
+  }
+
+  /**
+   * Forgetting a host, or dropping a diskless node, after which no log is retained for it. A frozen node needs no step
+   * of its own: it takes no step for a while, and its next one may come at any time after it was forgotten. Leaving has
+   * its own model, in leaving.ts.
+   */
+  #addForgetting(
+    world: ModelState,
+    node: Node,
+    others: readonly Node[],
+    add: (name: string, take: () => ModelState) => void,
+  ): void {
+    const { live, name } = node
+    const left = (mishap: Failure): boolean => (world.left[mishap] ?? 0) > 0
+    if (left('forget')) {
+      for (const other of others.filter((member) => live.roster.has(nodeName(member)))) {
+        add(`${name} forgets ${other.name}`, () => this.#put(spend(world, ['forget']), without(node, other)))
+      }
+    }
+    const overflowed = left('overflow') ? this.protocol.overflow(node) : node
+    if (overflowed.live.log.length < live.log.length) {
+      add(`${name} prunes at its hard limit`, () => this.#put(spend(world, ['overflow']), overflowed))
+    }
   }
 
   #addTarget(world: ModelState, node: Node, add: (name: string, take: () => ModelState) => void): void {

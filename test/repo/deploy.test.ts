@@ -7,140 +7,23 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { describe, expect, onTestFinished, test } from 'vitest'
-import { parse, parseAllDocuments } from 'yaml'
-import { variableOf, resolveConfig, settingNames } from '../../packages/cli/config.ts'
+import { parse } from 'yaml'
+import { variableOf, settingNames } from '../../packages/cli/config.ts'
 import { temporaryDir } from '../support/service/http/server.test-kit.ts'
 import { notesOf, shippedOf } from '../../scripts/release/texts.ts'
 import { openOrConnect } from '../../packages/client/local/open-or-connect.ts'
-import { routes } from '../support/daemon-routes.ts'
 
 const root = join(import.meta.dirname, '../..')
 const read = (path: string): string => readFileSync(join(root, path), 'utf8')
 
-interface Probe {
-  readonly exec: { readonly command: readonly string[] }
-}
-
-interface Container {
-  readonly image: string
-  readonly env: readonly { readonly name: string; readonly value?: string }[]
-  readonly ports: readonly { readonly name: string; readonly containerPort: number }[]
-  readonly startupProbe: Probe
-  readonly livenessProbe: Probe
-  readonly readinessProbe: Probe
-  readonly volumeMounts: readonly { readonly name: string; readonly mountPath: string }[]
-}
-
-interface Manifest {
-  readonly kind: string
-  readonly metadata: { readonly name: string; readonly labels?: Readonly<Record<string, string>> }
-  readonly spec: {
-    readonly selector?: unknown
-    readonly serviceName?: string
-    readonly ports?: readonly unknown[]
-    readonly template?: {
-      readonly metadata: {
-        readonly labels: Readonly<Record<string, string>>
-        readonly annotations?: Readonly<Record<string, string>>
-      }
-      readonly spec: {
-        readonly terminationGracePeriodSeconds: number
-        readonly containers: readonly Container[]
-        readonly volumes: readonly { readonly name: string }[]
-      }
-    }
-    readonly volumeClaimTemplates?: readonly { readonly metadata: { readonly name: string } }[]
-  }
-}
-
-describe('Kubernetes', () => {
-  const manifests = parseAllDocuments(read('deploy/kubernetes/skein.yaml')).map((document) => {
-    expect(document.errors).toEqual([])
-    return document.toJS() as Manifest
+test('the command in the reference turns the alerts into a valid Kubernetes object', () => {
+  const block = /^```sh\n([^`]*PrometheusRule[^`]*)```$/m.exec(read('docs/reference/metrics.md'))?.[1] ?? ''
+  const output = execFileSync('bash', ['-c', `kubectl() { [ "$3" != - ] || cat; }\n${block}`], {
+    cwd: root,
+    encoding: 'utf8',
   })
-  const manifestOf = (kind: string): Manifest => manifests.find((manifest) => manifest.kind === kind) as Manifest
-  const stateful = manifestOf('StatefulSet')
-  const pod = stateful.spec.template?.spec
-  const [container] = pod?.containers ?? []
-  const variables = Object.fromEntries(
-    (container?.env ?? []).map(({ name, value = 'x' }) => [
-      name,
-      value.replace('$(POD_NAME)', 'skein-0').replace('$(POD_NAMESPACE)', 'default'),
-    ]),
-  )
-
-  test('selectors, the service, its port and the volumes match', () => {
-    const labels = stateful.spec.template?.metadata.labels
-    expect(manifestOf('Service').spec.selector).toEqual(labels)
-    expect(stateful.spec.selector).toEqual({ matchLabels: labels })
-    expect(manifestOf('PodDisruptionBudget').spec.selector).toEqual({ matchLabels: labels })
-    expect(stateful.spec.serviceName).toBe(manifestOf('Service').metadata.name)
-    const volumes = [
-      ...(pod?.volumes ?? []).map(({ name }) => name),
-      ...(stateful.spec.volumeClaimTemplates ?? []).map(({ metadata }) => metadata.name),
-    ]
-    expect(container?.volumeMounts.map(({ name }) => name).sort()).toEqual(volumes.sort())
-    expect(pod?.terminationGracePeriodSeconds).toBeGreaterThan(15)
-  })
-
-  test('every variable is a setting, and together they are a valid configuration', () => {
-    const settingVariables = settingNames.map(variableOf)
-    const own = Object.keys(variables).filter((name) => name.startsWith('SKEIN_'))
-    expect(own.filter((name) => !settingVariables.includes(name))).toEqual([])
-    const { config, errors, warnings } = resolveConfig({
-      environment: variables,
-      readKeyFile: () => ({ text: 'skf1_'.padEnd(64, 'a'), isPrivate: true }),
-    })
-    expect([...errors, ...warnings].filter(({ setting }) => setting !== 'fleetKeyFile')).toEqual([])
-    expect(config.listen).toEqual({ host: '0.0.0.0', port: container?.ports[0]?.containerPort })
-    expect(config.join).toEqual(['dns:skein.default.svc:7400'])
-  })
-
-  test('other pods reach HTTP only after the command in the reference, and then at the port of the Service', () => {
-    expect(resolveConfig({ environment: variables }).config.http?.host).toBe('127.0.0.1')
-    const [, opened] =
-      /^kubectl set env statefulset\/skein SKEIN_HTTP=(.+)$/m.exec(read('docs/reference/metrics.md')) ?? []
-    const { config } = resolveConfig({ environment: { ...variables, SKEIN_HTTP: opened } })
-    const port = container?.ports.find(({ name }) => name === 'http')?.containerPort
-    expect(config.http).toEqual({ host: '0.0.0.0', port })
-    expect(manifestOf('Service').spec.ports).toContainEqual({ name: 'http', port, targetPort: 'http' })
-  })
-
-  test('the Prometheus operator finds the Service, and its job has the name that the alerts expect', () => {
-    const monitor = parse(read('deploy/kubernetes/service-monitor.yaml')) as {
-      readonly spec: { readonly selector: unknown; readonly endpoints: readonly { readonly port: string }[] }
-    }
-    const { name, labels } = manifestOf('Service').metadata
-    expect(name).toBe('skein')
-    expect(monitor.spec.selector).toEqual({ matchLabels: labels })
-    expect(manifestOf('Service').spec.ports).toContainEqual(
-      expect.objectContaining({ name: monitor.spec.endpoints[0]?.port }),
-    )
-  })
-
-  test('the command in the reference turns the alerts into a valid Kubernetes object', () => {
-    const block = /^```sh\n([^`]*PrometheusRule[^`]*)```$/m.exec(read('docs/reference/metrics.md'))?.[1] ?? ''
-    const output = execFileSync('bash', ['-c', `kubectl() { [ "$3" != - ] || cat; }\n${block}`], {
-      cwd: root,
-      encoding: 'utf8',
-    })
-    const alerts = parse(read('deploy/monitoring/alerts.yaml')) as object
-    expect(parse(output)).toMatchObject({ kind: 'PrometheusRule', metadata: { name: 'skein' }, spec: alerts })
-  })
-
-  test('the probes use routes that require no token', () => {
-    const open = routes.filter((route) => route.open === true)
-    for (const probe of [container?.startupProbe, container?.livenessProbe, container?.readinessProbe]) {
-      const [node, script = '', path = ''] = probe?.exec.command ?? []
-      expect(node).toBe('node')
-      expect(existsSync(join(root, script.replace('/app/', '')))).toBe(true)
-      const url = new URL(path, 'http://localhost')
-      const route = open.find(({ http }) => http === `GET ${url.pathname}`)
-      expect(route, path).toBeDefined()
-      for (const name of url.searchParams.keys())
-        expect(Object.keys(route?.parameters['properties'] ?? {})).toContain(name)
-    }
-  })
+  const alerts = parse(read('deploy/monitoring/alerts.yaml')) as object
+  expect(parse(output)).toMatchObject({ kind: 'PrometheusRule', metadata: { name: 'skein' }, spec: alerts })
 })
 
 test('the exit code of the probe follows the response status of the node', async () => {
@@ -248,6 +131,14 @@ describe('Dockerfile', () => {
     expect(lines).toContain('CMD ["up"]')
   })
 
+  test('has the same last stage as the image that is built from source', () => {
+    const lastStage = (path: string): string | undefined =>
+      read(path)
+        .split(/^FROM /m)
+        .at(-1)
+    expect(lastStage('deploy/source.Dockerfile')).toBe(lastStage('deploy/Dockerfile'))
+  })
+
   test('sets only variables that are settings', () => {
     const names = lines.flatMap((line) => /^ENV (\w+)=/.exec(line)?.[1] ?? [])
     for (const name of names) expect(settingNames.map(variableOf)).toContain(name)
@@ -258,7 +149,6 @@ test('the data directory is a subdirectory of the mount point, so that it can be
   const dockerfile = read('deploy/Dockerfile')
   const volume = /^VOLUME (.+)$/m.exec(dockerfile)?.[1]
   expect(/^ENV SKEIN_DIR=(.+)$/m.exec(dockerfile)?.[1]).toBe(`${volume}/node`)
-  expect(read('deploy/kubernetes/skein.yaml')).toContain(`mountPath: ${volume} }`)
   const unit = read('deploy/skein.service')
   const state = /^StateDirectory=(.+)$/m.exec(unit)?.[1]
   expect(/^Environment=SKEIN_DIR=(.+)$/m.exec(unit)?.[1]).toBe(`/var/lib/${state}/node`)

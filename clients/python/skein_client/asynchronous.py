@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import wraps
 from typing import Any, Concatenate, ParamSpec, TypeVar
@@ -82,10 +82,15 @@ def iterated(method: Callable[Concatenate[S, P], Iterator[T]]) -> Callable[Conca
 
 
 def connect_async(
-    url: str | None = None, *, token: str | None = None, agent: str | None = None, retry_ms: int = 10_000
+    url: str | None = None,
+    *,
+    token: str | None = None,
+    agent: str | None = None,
+    retry_ms: int = 10_000,
+    other_nodes: Mapping[str, str | None] = {},
 ) -> AsyncClient:
     """Like `connect`, for asyncio."""
-    return AsyncClient(connect(url, token=token, agent=agent, retry_ms=retry_ms))
+    return AsyncClient(connect(url, token=token, agent=agent, retry_ms=retry_ms, other_nodes=other_nodes))
 
 
 class AsyncClient:

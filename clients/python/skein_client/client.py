@@ -69,16 +69,30 @@ Operation = Mapping[str, JSON]
 
 
 def connect(
-    url: str | None = None, *, token: str | None = None, agent: str | None = None, retry_ms: int = 10_000
+    url: str | None = None,
+    *,
+    token: str | None = None,
+    agent: str | None = None,
+    retry_ms: int = 10_000,
+    other_nodes: Mapping[str, str | None] = {},
 ) -> Client:
     """
     Returns a client for the node at `url`, which defaults to SKEIN_NODE, or else to the node that the `skein` command
     uses in this directory (and starts if necessary). `token` defaults to SKEIN_TOKEN. Without a token, `agent` names
     the writer. Requests that get no response are retried for `retry_ms`.
+
+    `other_nodes` maps the URLs of further nodes to their tokens (None: the same token). A request that fails with
+    `not_held` is repeated on one of them that holds the space.
     """
     url = url or os.environ.get("SKEIN_NODE") or _discover_url()
     agent = agent or os.environ.get("SKEIN_AGENT")
-    return Client(Http(url, token or os.environ.get("SKEIN_TOKEN") or None, agent, retry_ms))
+    token = token or os.environ.get("SKEIN_TOKEN") or None
+    others = [Http(other, other_token or token, agent, retry_ms) for other, other_token in other_nodes.items()]
+    return Client(Http(url, token, agent, retry_ms, others))
+
+
+def _local_query(local: bool) -> dict[str, str]:
+    return {"local": "true"} if local else {}
 
 
 def _discover_url() -> str:
@@ -122,9 +136,12 @@ class Space:
     def budget(self, key: str) -> Budget:
         return Budget(self, key)
 
-    def get(self, key: str) -> Entry | None:
-        """Returns an entry, or None if it does not exist."""
-        entry: Entry | None = self._http.find(path("spaces", self.name, "entries", key))
+    def get(self, key: str, *, local: bool = False) -> Entry | None:
+        """
+        Returns an entry, or None if it does not exist. With `local`, a node in its first catch-up answers from what it
+        has so far, instead of failing with `catching_up`.
+        """
+        entry: Entry | None = self._http.find(path("spaces", self.name, "entries", key), _local_query(local))
         return entry
 
     def list(
@@ -133,6 +150,7 @@ class Space:
         *,
         where: Mapping[str, str | int | bool | None] | None = None,
         page_size: int | None = None,
+        local: bool = False,
     ) -> Iterator[Entry]:
         """
         Yields entries in key order. `where={"status": "todo"}` filters records by their fields. Pages of `page_size`
@@ -142,7 +160,7 @@ class Space:
             f"{field}:{value if isinstance(value, str) else json.dumps(value)}"
             for field, value in (where or {}).items()
         ]
-        query = {"prefix": prefix, "where": filters, **omit_none(limit=page_size)}
+        query = {"prefix": prefix, "where": filters, **omit_none(limit=page_size), **_local_query(local)}
         return self._http.pages(path("spaces", self.name, "entries"), "entries", query)
 
     def history(self, key: str) -> Iterator[dict[str, Any]]:
@@ -272,7 +290,7 @@ class Budget:
         self.key = key
 
     def get(self) -> dict[str, Any] | None:
-        """Returns `available`, `spent` and the other amounts, or None before the first grant."""
+        """Returns `available`, `spendable`, `spent` and the other amounts, or None before the first grant."""
         entry = self._space.get(self.key)
         return entry and entry.get("value")
 

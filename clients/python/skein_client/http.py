@@ -8,7 +8,7 @@ import random
 import selectors
 import threading
 import time
-from collections.abc import Generator, Iterator, Mapping
+from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
@@ -31,7 +31,7 @@ MAX_IDLE_CONNECTIONS = 8
 IDLE_S = 50.0
 """Idle connections expire after this time, because proxies close them after 60 seconds, sometimes silently."""
 
-TRANSIENT_CODES = frozenset({"busy", "closed", "rate_limited"})
+TRANSIENT_CODES = frozenset({"busy", "catching_up", "closed", "rate_limited"})
 """Codes of transient errors. The request changed nothing."""
 
 
@@ -127,8 +127,12 @@ class Request(NamedTuple):
 class Http:
     """A connection pool for one node. Thread-safe."""
 
-    def __init__(self, url: str, token: str | None, agent: str | None, retry_ms: int) -> None:
+    def __init__(
+        self, url: str, token: str | None, agent: str | None, retry_ms: int, others: Sequence[Http] = ()
+    ) -> None:
         self._idle: list[tuple[int, float, HTTPConnection]] = []
+        self._others = others
+        self._node_id: str | None = None
         parts = urlsplit(url)
         if parts.scheme not in ("http", "https") or parts.hostname is None:
             raise ValueError(f"invalid node URL {url}: expected an address such as http://127.0.0.1:7401")
@@ -180,16 +184,19 @@ class Http:
                 with self._send(request) as response:
                     return json.loads(response.read() or b"null")
             except (SkeinError, OSError, HTTPException) as failure:
+                if holder := self._holder(failure):
+                    return holder.execute(request)
                 self._check(failure, end)
             pause(pause_s * random.uniform(0.5, 1))
             pause_s = min(2 * pause_s, MAX_BACKOFF_S)
 
-    def events(self, target: str, query: Mapping[str, Any], options: Mapping[str, str] = {}) -> Iterator[Any]:
+    def events(
+        self, target: str, query: Mapping[str, Any], options: Mapping[str, str] = {}, since: Mapping[str, str] = {}
+    ) -> Iterator[Any]:
         """
         Yields server-sent events. After a lost connection, reconnects and resumes after the last event. If an older
-        node rejects `options`, the request is repeated without them.
+        node rejects `options`, the request is repeated without them. `since` holds the header that resumes a stream.
         """
-        since: dict[str, str] = {}
         end = time.monotonic() + self._retry_s
         while True:
             try:
@@ -208,8 +215,25 @@ class Http:
                 if isinstance(failure, SkeinError) and failure.details.get("argument") in options:
                     options = {}
                     continue
+                if holder := self._holder(failure):
+                    # The holder cannot resume from this node's token, and reports that as a gap.
+                    yield from holder.events(target, query, options, since)
+                    return
                 self._check(failure, end)
             pause(random.uniform(0.1, 0.5))
+
+    def _holder(self, failure: Exception) -> Http | None:
+        """If the failure is `not_held`, returns a reachable other node that it names as a holder."""
+        if not isinstance(failure, SkeinError) or failure.code != "not_held":
+            return None
+        holders = {holder["node"] for holder in failure.details.get("holders", ())}
+        for other in self._others:
+            with suppress(ConnectionError):
+                if other._node_id not in holders:
+                    other._node_id = other.execute(Request("GET", path("status"), is_retryable=False))["node"]
+                if other._node_id in holders:
+                    return other
+        return None
 
     def _check(self, failure: Exception, end: float) -> None:
         """Raises unless the request should be retried."""

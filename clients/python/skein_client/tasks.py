@@ -17,6 +17,8 @@ log = logging.getLogger("skein_client")
 
 # Delay before a task retries after finding its budget exhausted, in case more has been granted. Untuned.
 EMPTY_BUDGET_MS = 60_000
+# The same delay if the budget has enough, and the node has requested the rights from its peers.
+MISSING_RIGHTS_MS = 5_000
 
 
 class RejectedError(Exception):
@@ -127,7 +129,8 @@ class Task(Attempt):
             self._end(error=message, isRejected=True, **omit_none(isNonRetryable=error.non_retryable or None))
         elif isinstance(error, SkeinError) and error.code == "budget_exceeded" and "effect" not in self.settings:
             # The task is not at fault, so it waits without using up an attempt.
-            self._end(error=message, laterMs=EMPTY_BUDGET_MS)
+            is_enough = error.details.get("inFleet", 0) >= error.details.get("asked", 1)
+            self._end(error=message, laterMs=MISSING_RIGHTS_MS if is_enough else EMPTY_BUDGET_MS)
         else:
             self._end(error=message)
 

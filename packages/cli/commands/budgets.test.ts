@@ -1,4 +1,5 @@
 import { afterAll, beforeAll, expect, test } from 'vitest'
+import { openNode } from '../../../src/index.ts'
 import { temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import { daemon, skein, type Daemon, type CliResult } from '../../../test/support/cli/cli.test-kit.ts'
 
@@ -39,11 +40,12 @@ test('an operator grants a budget, inspects its rights holders, and releases the
   }
   const id = await reserve(500)
   const { out } = await run('shop', 'refunds')
-  expect(out.split('\n').slice(1, 7)).toEqual([
+  expect(out.split('\n').slice(1, 8)).toEqual([
     'granted    500',
     'spent        0',
     'reserved   500',
     'available    0',
+    'spendable    0',
     'Reservations:',
     `  ${id}  500  at ${node.ready.node}`,
   ])
@@ -60,4 +62,26 @@ test('an operator grants a budget, inspects its rights holders, and releases the
     err: expect.stringContaining('900 requested, 400 available on this node') as string,
   })
   expect(await run('grant', 'shop', 'refunds', 'many')).toMatchObject({ code: 2 })
+})
+
+test('an operator sees the rights of a lost host in the health report, and reclaims them as `forget` offers', async () => {
+  const cli = (...args: string[]): Promise<CliResult> => skein(args, { environment: { SKEIN_NODE: node.ready.http } })
+  const lost = await openNode({ dir: folder.path('lost'), join: node.ready.advertise, listen: [], synced: 60_000 })
+  await lost.space('shop').budget('ads').grant(300).reached({ timeoutMs: 60_000 })
+  // Without its transports, the node cannot hand over its rights.
+  await Promise.all(lost.driver.transports.map((transport) => transport.close()))
+  await lost.close()
+  expect((await run('reclaim')).out).toBe('No rights are stranded.\n')
+
+  await expect.poll(async () => (await cli('peers', 'forget', lost.id)).code).toBe(0)
+  const { err: offer } = await cli('peers', 'forget', lost.id)
+  expect(offer).toContain(`skein budget reclaim --from ${lost.id} --yes`)
+  expect(offer).toContain('still running')
+  await expect.poll(async () => (await cli('health')).out).toContain('skein budget reclaim shop ads')
+  expect((await run('shop', 'ads')).out).toMatch(/available +300\nspendable +0\nstranded +300\n/)
+
+  expect((await run('reclaim', 'shop', 'ads')).out).toBe(`shop ads: --yes would reclaim 300 from ${lost.id}\n`)
+  const reclaimed = await run('reclaim', '--from', lost.id, '--yes', '--reason', 'disk lost')
+  expect(reclaimed.out).toBe(`shop ads: reclaimed 300 from ${lost.id}\n`)
+  expect((await cli('log', '--audit')).out).toContain(`reclaimed 300 of budget ads from ${lost.id}`)
 })

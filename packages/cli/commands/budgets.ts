@@ -1,8 +1,8 @@
 /** Commands that show and change budgets: the remaining amount, the nodes that may spend it, and open reservations. */
 import { countText, didYouMean, oneLine } from '@skein/core/common'
-import type { BudgetState } from '@skein/core'
+import type { BudgetValue, ReclaimReport } from '@skein/core'
 import { budgetPage, budgetsPage, createBudgetAction } from '@skein/core/views'
-import { ifFound, type Client } from '../http-client.ts'
+import { ifFound, longRequestTimeoutMs, type Client } from '../http-client.ts'
 import {
   CommandRejectedError,
   UsageError,
@@ -19,12 +19,15 @@ const space = { name: 'SPACE' } as const
 const budget = { name: 'BUDGET' } as const
 const amount = { name: 'AMOUNT' } as const
 
+const reclaimRisk =
+  'If a holder is still running, or spent without telling a peer, the budget can be overspent by the reclaimed amount. That shows as `overspent` only if its spending ever arrives.'
+
 export const budgetCommands: readonly Command[] = [
   {
     name: 'budget',
     summary: 'show remaining budgets and the nodes that hold their escrow rights',
     description:
-      'With BUDGET, also shows the nodes that hold spending rights, and the open reservations. Nodes transfer rights to each other on demand; the rights of an unreachable node are unavailable until it returns.',
+      'With BUDGET, also shows the nodes that hold spending rights, and the open reservations. Nodes transfer rights to each other on demand; the rights of an unreachable node are unavailable until it returns. AVAILABLE is the unspent amount, and SPENDABLE is the part of it on nodes that are up.',
     args: [
       { name: 'SPACE', optional: true },
       { name: 'BUDGET', optional: true },
@@ -98,10 +101,71 @@ export const budgetCommands: readonly Command[] = [
       return applyAndReport(call, { op: 'refund', id }, `released ${id}`)
     },
   },
+  {
+    name: 'budget reclaim',
+    summary: 'take back the rights of nodes that are gone',
+    description: `Moves to this host the rights and reservations of nodes that have left or were forgotten, and of diskless nodes that were killed. Without --yes, only shows them. Every host of the space must be up, or forgotten. The audit log records the reclaim. ${reclaimRisk} Another reclaim then covers the overdraft from what the budget has left.`,
+    args: [
+      { name: 'SPACE', optional: true },
+      { name: 'BUDGET', optional: true },
+    ],
+    options: {
+      from: { placeholder: 'IDS', help: 'Only the rights of these nodes, separated by commas.' },
+      yes: { help: 'Confirm that these nodes have stopped, and reclaim.' },
+      ...reasonOption,
+    },
+    examples: [
+      'skein budget reclaim',
+      'skein budget reclaim shop refunds --from 6dedb4efc6684685 --yes --reason "disk lost"',
+    ],
+    async run(call) {
+      const [inSpace, key] = call.args
+      const selection = { space: inSpace, key, from: call.text('from')?.split(',') }
+      const args = { ...selection, dryRun: !call.has('yes'), reason: call.text('reason') }
+      const data = await call.client().call('reclaimBudgets', args, { timeoutMs: longRequestTimeoutMs })
+      if (data.budgets.length === 0) {
+        const note = 'A node that is down keeps its rights until it is forgotten: see `skein peers forget`.'
+        const text =
+          selection.from === undefined
+            ? 'No rights are stranded.'
+            : 'No rights are stranded on these nodes. Omit --from to include what killed jobs have left.'
+        return { data, text, note }
+      }
+      const text = data.budgets.flatMap((entry) => reclaimLines(entry, data.dryRun)).join('\n')
+      return { data, text, ...(data.dryRun && { note: reclaimRisk }) }
+    },
+  },
 ]
 
-async function read(client: Client, inSpace: string, key: string): Promise<BudgetState> {
-  return (await client.call('get', { space: inSpace, key, type: 'budget' })).value as BudgetState
+function reclaimLines(entry: ReclaimReport['budgets'][number], isDryRun: boolean): string[] {
+  const [reclaimed, covered] = isDryRun ? ['--yes would reclaim', '--yes would cover'] : ['reclaimed', 'covered']
+  const holders = entry.from.length > 3 ? countText(entry.from.length, 'node') : entry.from.join(', ')
+  const outcomes = [
+    ...(entry.amount > 0 ? [`${reclaimed} ${entry.amount}${holders && ` from ${holders}`}`] : []),
+    ...(entry.covered > 0 ? [`${covered} an overdraft of ${entry.covered}`] : []),
+    ...(entry.keptReserved > 0 ? [`${entry.keptReserved} stay reserved until no peer runs Skein 0.3`] : []),
+  ]
+  const lines = outcomes.length > 0 ? outcomes : ['nothing was reclaimed or covered']
+  return lines.map((outcome) => oneLine(`${entry.space} ${entry.key}: ${outcome}`))
+}
+
+/** Offers to reclaim the budget rights of nodes that were just forgotten. Returns undefined if they hold none. */
+export async function reclaimOffer(client: Client, nodes: readonly string[]): Promise<string | undefined> {
+  // The nodes are forgotten even if this fails, for example on a node of an earlier version.
+  const report = await client.call('reclaimBudgets', { from: nodes, dryRun: true }).catch(() => undefined)
+  const stranded = (report?.budgets ?? []).filter(({ amount, keptReserved }) => amount + keptReserved > 0)
+  if (stranded.length === 0) return undefined
+  return [
+    ...stranded.map((entry) =>
+      oneLine(`It holds ${entry.amount + entry.keptReserved} of budget ${entry.space} ${entry.key}.`),
+    ),
+    `To take that back: skein budget reclaim --from ${nodes.join(',')} --yes`,
+    reclaimRisk,
+  ].join('\n')
+}
+
+async function read(client: Client, inSpace: string, key: string): Promise<BudgetValue> {
+  return (await client.call('get', { space: inSpace, key, type: 'budget' })).value as BudgetValue
 }
 
 async function budgetNotFound(client: Client, inSpace: string, key: string): Promise<CommandRejectedError> {
@@ -135,5 +199,7 @@ async function applyAndReport(
   const [inSpace = '', key = ''] = call.args
   await applyEntryOperation(call, { type: 'budget', ...operation })
   const value = await read(call.client(), inSpace, key)
-  return { data: { space: inSpace, key, ...value }, text: oneLine(`${done}: ${key} has ${value.available} available`) }
+  const spendable = value.spendable < value.available ? `, ${value.spendable} of it spendable` : ''
+  const text = oneLine(`${done}: ${key} has ${value.available} available${spendable}`)
+  return { data: { space: inSpace, key, ...value }, text }
 }

@@ -29,6 +29,10 @@ export const waitOption: Options = {
   },
 }
 
+const localOption: Options = {
+  local: { help: "Answer from this node's state even while it fetches the space for the first time." },
+}
+
 const writeOptions: Options = {
   reason: { placeholder: 'TEXT', help: 'The reason, which is shown in the history.' },
   ...waitOption,
@@ -53,6 +57,11 @@ const basedOnOption: Options = {
 /** Maximum number of entries that a node returns in one response. */
 const pageSize = 1000
 
+/** Returns the argument for `--local`. It is omitted by default, because older nodes reject it. */
+function localOf(call: Call): { readonly local?: true } {
+  return call.has('local') ? { local: true } : {}
+}
+
 function valuesCommand(op: string, type: string, summary: string, example: string): Command {
   return {
     name: op,
@@ -74,10 +83,11 @@ export const entryCommands: readonly Command[] = [
       siblings: { help: 'Include all siblings (with --json).' },
       newest: { placeholder: 'COUNT', help: 'Read only the newest items of a log.' },
       after: { placeholder: 'VERSION', help: 'Wait until this node has that version.' },
+      ...localOption,
     },
     examples: ['skein get tasks t-42', 'skein get tasks t-42 --json', 'skein get runs notes --newest 20'],
     async run(call) {
-      const query = { ...entryOf(call), type: call.text('type'), after: call.text('after') }
+      const query = { ...entryOf(call), type: call.text('type'), after: call.text('after'), ...localOf(call) }
       const [siblings, newest] = [call.has('siblings'), integerOption(call, 'newest')]
       const request = call.client().call('get', { ...query, siblings, newest })
       const entry = await ifFound(
@@ -210,6 +220,7 @@ export const entryCommands: readonly Command[] = [
       },
       limit: { placeholder: 'N', help: 'List at most N entries.' },
       after: { placeholder: 'VERSION', help: 'Wait until this node has that version.' },
+      ...localOption,
     },
     examples: ['skein ls tasks', 'skein ls tasks t- --where status:todo --limit 10'],
     async run(call) {
@@ -227,6 +238,7 @@ export const entryCommands: readonly Command[] = [
         where: call.texts('where'),
         after: call.text('after'),
         maxEntries,
+        ...localOf(call),
       })) {
         // Print a table page by page, so that the first entries appear at once. This is not done for `--json`, whose
         // output must be a single value.
@@ -311,15 +323,17 @@ export async function* listEntriesPaged(
     where = [],
     after,
     maxEntries = Infinity,
+    local,
   }: {
     readonly prefix?: string | undefined
     readonly where?: readonly string[]
     readonly after?: string | undefined
     readonly maxEntries?: number
+    readonly local?: true
   },
 ): AsyncGenerator<Entry, void, void> {
   let remaining = maxEntries
-  const query = { space: inSpace, prefix, where, after, limit: Math.min(pageSize, maxEntries) }
+  const query = { space: inSpace, prefix, where, after, local, limit: Math.min(pageSize, maxEntries) }
   for await (const { entries } of pagesOf(client, 'list', query)) {
     for (const entry of entries) {
       const { key, type, isLarge } = entry

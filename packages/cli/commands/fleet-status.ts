@@ -16,7 +16,9 @@ import {
 } from '../command.ts'
 import { dirOf, explicitNodeOf, toDialableUrl } from '@skein/client/discovery'
 import { agoText, sizeText } from '../terminal.ts'
+import { parseDurationArgument } from './entries.ts'
 import { verifyNodeAudit, verifyAuditFile } from './audit.ts'
+import { reclaimOffer } from './budgets.ts'
 import { clock } from './health.ts'
 import { showClocks } from './version-vectors.ts'
 
@@ -34,6 +36,9 @@ function processLine({ pid, since, startedBy, starter = 'skein', stays }: Owner)
   const end = stays === undefined ? '' : `. Exits ${durationText(stays.ms)} after its last client disconnects`
   return `${started} by \`${starter}\`${end}${stays?.why === undefined ? '' : `, as ${stays.why}`}`
 }
+
+/** `skein status` lists at most this many spaces, so that the rest of its output stays on the screen. */
+const maxListedSpaces = 20
 
 export const fleetCommands: readonly Command[] = [
   {
@@ -74,6 +79,23 @@ export const fleetCommands: readonly Command[] = [
     },
   },
   {
+    name: 'spaces drop',
+    summary: 'remove a space from this node only',
+    description:
+      'Waits until another host has all writes of the space on disk, and hands over the budget rights of this node. Refuses to drop the last copy. Afterwards this node rejects requests for the space with `not_held`. To hold it again, start the node with the exact name in --spaces.',
+    args: [{ name: 'SPACE' }],
+    examples: ['skein spaces drop run-17'],
+    async run(call) {
+      const [space = ''] = call.args
+      const { dropped, holder } = await call.client().call('dropSpace', { space }, { timeoutMs: longRequestTimeoutMs })
+      const text =
+        holder === undefined
+          ? `this node does not have ${oneLine(space)}`
+          : `dropped ${oneLine(space)} from this node; ${oneLine(holder.name)} keeps a copy`
+      return { data: { space, dropped, holder }, text, ok: dropped }
+    },
+  },
+  {
     name: 'status',
     summary: 'show the state of this node and the most severe problem of the fleet',
     description:
@@ -89,10 +111,14 @@ export const fleetCommands: readonly Command[] = [
       const processInfo = owner && { ...owner, options: undefined, http: owner.http && toDialableUrl(owner.http) }
       const { line, tone } = describeSyncStatus(status, isFlowing)
       const { screen } = call
-      const rows = status.spaces.map(({ name, entries, logBytes, root }) => [
-        '',
-        `${oneLine(name)}: ${countText(entries, 'entry', 'entries')}, ${sizeText(logBytes)} of log, root ${root.slice(0, 16)}`,
-      ])
+      const rows = status.spaces
+        .slice(0, maxListedSpaces)
+        .map(({ name, entries, logBytes, root }) => [
+          '',
+          `${oneLine(name)}: ${countText(entries, 'entry', 'entries')}, ${sizeText(logBytes)} of log, root ${root.slice(0, 16)}`,
+        ])
+      const unlisted = status.spaces.length - rows.length
+      if (unlisted > 0) rows.push(['', `and ${unlisted} more; \`skein spaces\` lists all`])
       const facts = [
         ['node', status.node],
         ['version', versionsLine(status)],
@@ -140,15 +166,46 @@ export const fleetCommands: readonly Command[] = [
   },
   {
     name: 'peers forget',
-    summary: 'stop retaining history for a node that is permanently gone',
+    summary: 'remove a node that is permanently gone, on all nodes',
     description:
-      'Stop the node first: a connected node cannot be forgotten, and one that is still running rejoins within seconds. To lock out a node that you cannot stop, change the fleet key with `skein key rotate`. A forgotten node that returns catches up by a full comparison.',
+      'NODE is an id, or a name for all nodes of that name that are not connected. Run it once, on any node: nodes that are down learn of it when they return. A node that still runs should `skein leave` instead. A connected node cannot be forgotten, and one that returns rejoins and catches up without losing data. To lock out a node that you cannot stop, change the fleet key with `skein key rotate`.',
     args: [{ name: 'NODE' }],
-    examples: ['skein peers forget 6dedb4efc6684685'],
+    examples: ['skein peers forget 6dedb4efc6684685', 'skein peers forget host-c'],
     async run(call) {
       const [node = ''] = call.args
       const data = await call.client().call('forget', { node })
-      return { data, text: `Forgot ${node}. If it is still running, it will rejoin: stop it, or rotate the fleet key.` }
+      const isId = /^[0-9a-f]{16}$/.test(node)
+      const who = isId ? node : `${oneLine(node)} (${data.nodes.join(', ')})`
+      const text = `Forgot ${who}. If it is still running, it will rejoin: stop it, or rotate the fleet key.`
+      const note = await reclaimOffer(call.client(), data.nodes)
+      return { data, text, ...(note !== undefined && { note }) }
+    },
+  },
+  {
+    name: 'leave',
+    summary: 'take this node out of its fleet for good, and stop it',
+    description:
+      'The node hands over its budget rights, waits until another host has stored all its data, and is removed from the roster of every node. Its data directory may then be deleted. If it is started again, it rejoins. If no host confirms, the command fails, and the node keeps running as a member. For a restart or an upgrade, just stop the node.',
+    options: { timeout: { placeholder: 'TIME', help: 'How long to wait for another host (10s).' } },
+    examples: ['skein leave', 'skein leave --timeout 30s'],
+    async run(call) {
+      const timeoutMs = parseDurationArgument(call.text('timeout') ?? '10s', 's')
+      call.screen.progress('handing over …')
+      const data = await call.client().call('leave', { timeoutMs }, { timeoutMs: longRequestTimeoutMs })
+      const { node, confirmedBy, outdatedPeers, keptBudgets } = data
+      const notes = [
+        ...outdatedPeers.map((peer) => `${peer} runs Skein 0.3: run \`skein peers forget ${node}\` there.`),
+        ...keptBudgets.map(({ space, key }) =>
+          oneLine(
+            `${node} still has rights or reservations in ${space} ${key}: run \`skein budget reclaim\` on another host.`,
+          ),
+        ),
+      ]
+      return {
+        data,
+        text: `${node} has left the fleet. Its data is on ${confirmedBy.join(', ')}.`,
+        ...(notes.length > 0 && { note: notes.join('\n') }),
+      }
     },
   },
   {
@@ -338,7 +395,7 @@ function peerRow(peer: PeerView): Cell[] {
     lagText(peer, 'onPeer'),
     lagText(peer, 'locally'),
     queueBytes === 0 ? '' : sizeText(queueBytes),
-    onRoster ? 'yes' : '',
+    onRoster ? 'yes' : peer.diskless === true ? 'diskless' : '',
     pruning,
     address,
   ]
@@ -429,11 +486,17 @@ export function describeSyncStatus(
  * Describes the sync status of a node that reaches no peer. Such a node cannot know which changes it is missing, so it
  * counts as in sync only if it expects no peers.
  */
-function describeIsolated({ peers: all, join, addresses }: NodeView): ReturnType<typeof describeSyncStatus> {
+function describeIsolated({
+  peers: all,
+  join,
+  addresses,
+  lastMember,
+}: NodeView): ReturnType<typeof describeSyncStatus> {
   const expected = all.filter(({ onRoster }) => onRoster)
   if (expected.length > 0) {
     return { line: `no: ${describeOutage(all) ?? `0 of ${countText(expected.length, 'peer')} reachable`}`, tone: 'bad' }
   }
+  if (lastMember === true) return { line: 'no peers expected: all others have left', tone: 'dim' }
   const seeds = join.filter((address) => !addresses.includes(address))
   if (seeds.length > 0) return { line: `no: no peer reached yet via ${seeds.join(', ')}`, tone: 'bad' }
   return { line: `no peers ${all.length === 0 ? 'known' : 'expected'}`, tone: 'dim' }

@@ -124,6 +124,7 @@ async function run(request: NodeToStart, starter: string | undefined): Promise<b
     if (!existsSync(dir)) process.exit()
     if (existsSync(stopRequestPath(dir))) return 'a stop was requested'
     if (!existsSync(clone)) return 'its git clone was removed'
+    if (node.hasLeft) return 'it has left its fleet'
     if (node.failure !== undefined) return node.failure.message
     if (repository !== undefined && readFleetKey(dir) !== fleetKey) return keyChangedReason
     if (performance.now() > nextCountMs) {

@@ -71,7 +71,18 @@ export async function resolveSettings(call: Call): Promise<ResolvedSettings> {
       extraErrors.push(problem((error as Error).message))
     }
   }
-  const { arbiterKeyFile } = config
+  const { arbiterKeyFile, tokenFile } = config
+  if (tokenFile !== undefined) {
+    const { ProvisionedTokens } = await import('@skein/core/auth')
+    const problem = (message: string): ConfigProblem => ({ setting: 'tokenFile', source: sources.tokenFile, message })
+    try {
+      void new ProvisionedTokens(tokenFile)
+      if (!hasSecretPermissions(tokenFile))
+        extraWarnings.push(problem(`other users can read ${tokenFile}: chmod 600 it`))
+    } catch (error) {
+      extraErrors.push(problem((error as Error).message))
+    }
+  }
   if (arbiterKeyFile !== undefined && !hasSecretPermissions(arbiterKeyFile)) {
     const message = `other users can read ${arbiterKeyFile}: chmod 600 it`
     extraWarnings.push({ setting: 'arbiterKeyFile', source: sources.arbiterKeyFile, message })

@@ -31,7 +31,7 @@ import {
 } from './http-metrics.ts'
 import { registerNodeGauges, createObserver, transportEventReporter } from '../telemetry/log-and-metrics-observer.ts'
 import { allPermissions } from '@skein/core/permissions'
-import { metricsToken, TokenStore } from '@skein/core/auth'
+import { metricsToken, ProvisionedTokens, TokenStore } from '@skein/core/auth'
 import { bindNodeId, openLog, type Loggers } from '../telemetry/log.ts'
 import { openMetrics, type Metrics } from '../telemetry/metrics.ts'
 import { openTracing } from '../telemetry/trace.ts'
@@ -150,12 +150,17 @@ export async function up(call: Call): Promise<CommandResult | undefined> {
       : new ControllerProcess({ config: agentsFile, dir: config.dir, node: address, log })
   if (repository !== undefined) runFleetMember(node, config.dir, repository, signal)
   let failed: SkeinError | undefined
-  const failure = await pollUntilStop(signal, failureCheckMs, () => {
+  let hasLeft = false
+  const reason = await pollUntilStop(signal, failureCheckMs, () => {
+    // Stop one interval after the node has left, so that `skein leave` can exit before its container does.
+    if (hasLeft) return 'left'
+    hasLeft = node.hasLeft
     const hasKeyChanged = isRepositoryNode && readFleetKey(config.dir) !== fleetKey
     const before = failed
     failed = node.failure
     return hasKeyChanged ? new SkeinError('closed', 'the fleet key has changed') : before
   })
+  const failure = reason === 'left' ? undefined : reason
   await controller?.stop()
   if (failure !== undefined) log.node.fatal({ err: failure }, 'this process cannot continue: restarting the node')
   await stop(running)
@@ -165,7 +170,8 @@ export async function up(call: Call): Promise<CommandResult | undefined> {
     const text = `stopped, but ${sizeText(waitingBytes)} could not be written to disk; see the log`
     return { data: { stopped: true, waitingBytes }, text, ok: false }
   }
-  if (!call.json) screen.line('stopped: all writes are on disk')
+  if (!call.json)
+    screen.line(node.hasLeft ? 'stopped: this node has left its fleet' : 'stopped: all writes are on disk')
   return undefined
 }
 
@@ -196,6 +202,7 @@ export async function start(
     fleetKey: [config.fleetKey, ...config.oldFleetKeys].filter((key) => key !== undefined),
     ...(tls !== undefined && { tls }),
     ...(config.name !== undefined && { name: config.name }),
+    uniqueName: config.uniqueName === 'on',
     zone: config.zone,
     spaces: config.spaces,
     conflicts: conflictOptionsOf(config, log),
@@ -336,19 +343,21 @@ async function openHttp(
 }
 
 /**
- * Opens the token store. A node that serves other hosts must require tokens. If such a node has never had a token, this
- * function creates one for the operator, and writes it to a file that only the current user can read.
+ * Opens the token store. A node that serves other hosts, or has a token file, must require tokens. If such a node has
+ * never created a token, this function creates one for the operator, and writes it to a file that only the current user
+ * can read.
  */
-function openTokens({ dir, http, fleetKey, oldFleetKeys }: ConfigValues, log: Loggers): TokenStore {
+function openTokens({ dir, http, fleetKey, oldFleetKeys, tokenFile }: ConfigValues, log: Loggers): TokenStore {
   const keys = fleetKey === undefined ? [] : [fleetKey, ...oldFleetKeys]
-  const tokens = new TokenStore(tokensPath(dir), Date.now, keys.map(parseFleetKey).map(metricsToken))
-  if (http === undefined || isLoopback(http.host) || tokens.isEnforced) return tokens
+  const warn = ({ message }: SkeinError): void => log.http.warn(`${message}; the previous tokens remain valid`)
+  const provisioned = tokenFile === undefined ? undefined : new ProvisionedTokens(tokenFile, warn)
+  const tokens = new TokenStore(tokensPath(dir), Date.now, keys.map(parseFleetKey).map(metricsToken), provisioned)
+  if (http === undefined || (isLoopback(http.host) && tokenFile === undefined) || tokens.isEnforced) return tokens
   const { token } = tokens.create({ agent: 'operator', grants: [{ permissions: allPermissions }] })
   const file = operatorTokenPath(dir)
   writeFileSync(file, `${token}\n`, { mode: 0o600 })
-  log.http.warn(
-    `${http.host} is reachable from other hosts, so requests now require a token; the operator's token is in ${file}`,
-  )
+  const reason = tokenFile === undefined ? `${http.host} is reachable from other hosts` : 'a token file is set'
+  log.http.warn(`${reason}, so requests now require a token; the operator's token is in ${file}`)
   return tokens
 }
 

@@ -295,6 +295,13 @@ function reportEvent(event: MachineEvent, log: Loggers, metrics: Metrics): void 
     case 'failed':
       if (event.code === 'space_mismatch') integrity('space_mismatch')
       return log.node.error({ code: event.code }, event.reason)
+    case 'retired':
+      return log.node.info({ peer: event.node }, 'a member has left the fleet or was forgotten')
+    case 'rejoined':
+      return log.node.info({ peer: event.node }, 'a retired member has rejoined the fleet')
+    case 'member-described':
+    case 'member-dropped':
+    case 'name-claimed':
     case 'arbiter':
     case 'rejected':
     case 'rescued':

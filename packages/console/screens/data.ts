@@ -13,6 +13,7 @@ import { EntryScreen } from './data-entry.ts'
 
 interface Spaces {
   readonly spaces: readonly SpaceStatus[]
+  readonly cursor?: string
 }
 
 const maxSpaces = 1_000
@@ -24,14 +25,16 @@ export function DataScreen(): VNode {
   const [space] = route.value.path
   const spaces = useQuery('spaces', { limit: maxSpaces }, { everyMs: countEveryMs })
   return html`<${QueryResult} from=${spaces}>
-    ${({ spaces: all }: Spaces) =>
-      space === undefined ? html`<${AllSpaces} all=${all} />` : html`<${SpaceBrowser} all=${all} space=${space} />`}
+    ${({ spaces: all, cursor }: Spaces) =>
+      space === undefined
+        ? html`<${AllSpaces} all=${all} hasMore=${cursor !== undefined} />`
+        : html`<${SpaceBrowser} all=${all} space=${space} />`}
   <//>`
 }
 
-function AllSpaces({ all }: { readonly all: readonly SpaceStatus[] }): VNode {
+function AllSpaces({ all, hasMore }: { readonly all: readonly SpaceStatus[]; readonly hasMore: boolean }): VNode {
   const entries = all.reduce((sum, status) => sum + status.entries, 0)
-  const title = `${count(all.length, 'space')} ${all.length === 1 ? 'holds' : 'hold'} ${entriesText(entries)}`
+  const title = `${hasMore ? 'The first ' : ''}${count(all.length, 'space')} ${all.length === 1 ? 'holds' : 'hold'} ${entriesText(entries)}`
   return html`<${Heading}
       title=${all.length === 0 ? 'There is no data yet' : title}
       subtitle=${all.length > 0 && 'The counts include system entries, such as tasks and conflicts.'}

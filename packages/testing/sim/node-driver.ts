@@ -70,7 +70,8 @@ const nodeKey = metaKey('node')
 
 export type DrivenMachine = Pick<Machine, 'replica' | 'wakeAt' | 'handle' | 'written'> &
   Partial<Pick<Machine, 'requestRights' | 'membership' | 'conflicts' | 'present' | 'rights' | 'handOverRights'>> &
-  Partial<Pick<Machine, 'replicaSets' | 'requestStored' | 'compare' | 'announcements' | 'links' | 'sendToMember'>>
+  Partial<Pick<Machine, 'replicaSets' | 'requestStored' | 'compare' | 'announcements' | 'links' | 'sendToMember'>> &
+  Partial<Pick<Machine, 'retired' | 'successors' | 'departure' | 'ping'>>
 
 export interface NodeRun {
   readonly number: number
@@ -142,6 +143,10 @@ export class Host implements NetworkHost {
     return this.current?.number ?? 0
   }
 
+  get isDiskless(): boolean {
+    return this.#context.options.diskless.includes(this.index)
+  }
+
   get up(): boolean {
     return this.current !== undefined
   }
@@ -211,6 +216,7 @@ export class Host implements NetworkHost {
       join: seedAddresses(this.index, options),
       zone: `zone-${this.index % 2}`,
       roster: context.rosterOf(this),
+      isDiskless: this.isDiskless,
       random: prng(this.#chance.uint32()),
       holds: (name) => this.#holds(name),
       capabilities: options.rules && options.notifies ? notifierCapabilities : undefined,
@@ -282,6 +288,10 @@ export class Host implements NetworkHost {
     this.silent ||= how === 'power'
     this.frozenUntil = 0
     this.#context.network.processEnded(this)
+    if (!this.isDiskless) return
+    const before = this.disk.reach
+    this.disk.wipe()
+    this.#context.diskLost(this, before, 'the end of a diskless node')
   }
 
   /** Leaves the fleet gracefully, and stops once everything is on disk or after a timeout. */

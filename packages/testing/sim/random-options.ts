@@ -71,6 +71,8 @@ export interface SimOptions {
   readonly pipelines: boolean
   /** Agents publish their presence. */
   readonly presence: boolean
+  /** The nodes that lose all data when their process ends, and start again as new nodes. */
+  readonly diskless: readonly number[]
 }
 
 const documents = types.filter((type) => type.isDocument === true).map(({ name }) => name)
@@ -161,6 +163,7 @@ export function randomOptions(seed: number, corruptionRate: number = 0): SimOpti
     // Draw from a separate random stream, so that this option does not change the scenarios of the seeds in regression
     // tests.
     presence: prng(seed).fork(27).chance(0.15),
+    diskless: [],
   }
   // Give a crash many chances to hit a snapshot transfer. These limits make nodes always use snapshots, stage them as
   // rows, split them into many chunks, and apply them one entry at a time.

@@ -10,6 +10,7 @@ const actionDefaults = {
   show: { space: 0 },
   'delete-space': { space: 0 },
   crash: { how: 'kill' },
+  leave: { wipes: false },
   partition: { how: 'blackhole', oneWay: false, flapMs: 0 },
   netem: { from: undefined, to: undefined, loss: 0, duplicate: 0, reorder: 0, garble: 0, delayMs: 1 },
 } as const satisfies { readonly [Kind in Action['kind']]?: Partial<ActionOf<Kind>> }
@@ -17,6 +18,7 @@ const actionDefaults = {
 const lastingKinds: readonly Action['kind'][] = [
   'crash',
   'freeze',
+  'leave',
   'partition',
   'netem',
   'slow-link',
@@ -75,6 +77,7 @@ function defaultOptions(nodes: number, faultsMs: number): SimOptions {
     notifies: false,
     pipelines: false,
     presence: false,
+    diskless: [],
   }
 }
 

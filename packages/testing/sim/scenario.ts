@@ -70,6 +70,13 @@ interface Actions {
   restore: NodeTarget
   /** The directory is lost. */
   wipe: NodeTarget
+  /** An operator of the first node forgets the second, whether or not it is running. */
+  forget: Pair
+  /**
+   * The node tries to leave its fleet. If it succeeds, it starts again after `forMs`, from its old directory or, with
+   * `wipes`, from an empty one. None of its writes may be lost either way.
+   */
+  leave: NodeTarget & Duration & { readonly wipes: boolean }
   /** A row is lost silently. */
   vanish: NodeTarget
   /** A row can no longer be read. */

@@ -32,6 +32,7 @@ import type { StoredVectors } from './disk.ts'
 import { Host, type DrivenMachine, type NodeRun } from './node-driver.ts'
 import { Ledger } from './acknowledged-writes.ts'
 import { eventLabels } from './event-coverage-labels.ts'
+import { forgetMember, leaveFleet } from './departures.ts'
 import { SimNetwork } from './network.ts'
 import type { SimOptions } from './random-options.ts'
 import type { Program } from './program-interface.ts'
@@ -324,6 +325,8 @@ export class Simulation implements CheckerContext {
       for (const other of this.#survivors) {
         const members = host.current?.machine.membership
         if (host === other || members === undefined) continue
+        if (host.current?.machine.retired?.has(other.node as NodeId) === true)
+          return `node ${host.index} considers node ${other.index} retired`
         const state = members.member(other.node as NodeId)?.state
         if (state === 'alive' || state === 'suspect') continue
         return `node ${host.index} considers node ${other.index} ${state ?? 'unknown'}`
@@ -410,6 +413,10 @@ export class Simulation implements CheckerContext {
         return
       case 'delete-space':
         return this.#deleteSpace(host, action.space)
+      case 'forget':
+        return forgetMember(this.hosts[action.from] as Host, this.hosts[action.to] as Host)
+      case 'leave':
+        return leaveFleet(this, host, action)
       case 'backup':
         return host.disk.backUp()
       case 'restore':
@@ -431,6 +438,7 @@ export class Simulation implements CheckerContext {
   #write(action: ActionOf<'write'>, host: Host): void {
     if (!host.up || this.now < host.frozenUntil) return this.count('write: nobody there')
     if (this.now < host.disk.fullUntil) return this.count('write: refused, the disk is full')
+    if ((host.current?.machine.departure ?? 'none') !== 'none') return this.count('write: refused, the node is leaving')
     const attempt = makeWrite(action, host, this.spaceName(action.space), this.options, this.#settings.program)
     if (attempt === undefined) return
     if ('refused' in attempt) {
@@ -574,10 +582,12 @@ export class Simulation implements CheckerContext {
     if (!own) this.log(() => `node ${host.index} applies ${delta.origin.slice(16)}-${delta.seq} in ${space.name}`)
   }
 
-  /** Returns the roster that the simulated operator configures on `host`: the ids of all other nodes. */
+  /** Returns the roster that the simulated operator configures on `host`: all other hosts that are not retired. */
   rosterOf(host: Host): readonly NodeId[] {
-    const nodes = this.hosts.flatMap(({ node }) => (node === undefined ? [] : [node as NodeId]))
-    return [...new Set(nodes)].filter((node) => node !== host.node)
+    const nodes = this.hosts.flatMap(({ node, isDiskless }) =>
+      node === undefined || isDiskless ? [] : [node as NodeId],
+    )
+    return [...new Set(nodes)].filter((node) => node !== host.node && host.current?.machine.retired?.has(node) !== true)
   }
 
   opened(host: Host, run: NodeRun): void {
@@ -602,6 +612,7 @@ export class Simulation implements CheckerContext {
     )
     for (const label of eventLabels(event)) this.count(label)
     for (const checker of this.#checkers) checker.event?.(host, event)
+    if (event.kind === 'rejoined' && host.replica !== undefined) host.replica.frontier.roster = this.rosterOf(host)
     if (event.kind === 'sync' && event.event.kind === 'integrity' && event.event.peer === undefined) host.unsound()
     if (event.kind === 'failed' && event.code === 'store_corrupt' && host.disk.corrupt) host.quarantine()
     if (event.kind === 'failed' && event.code === 'space_mismatch')

@@ -241,3 +241,13 @@ export function fromHex(text: string): Uint8Array {
   for (let i = 0; i < bytes.length; i++) bytes[i] = Number.parseInt(text.slice(2 * i, 2 * i + 2), 16)
   return bytes
 }
+
+/**
+ * Returns the first `length` bytes of the words, each with its most significant byte first. It avoids a `DataView`,
+ * which would make V8 move the small array off the heap.
+ */
+export function bigEndianBytes(words: Uint32Array, length: number): Uint8Array {
+  const bytes = new Uint8Array(length)
+  for (let at = 0; at < length; at++) bytes[at] = (words[at >> 2] as number) >>> (24 - 8 * (at & 3))
+  return bytes
+}

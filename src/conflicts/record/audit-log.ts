@@ -26,7 +26,7 @@ export const auditFields = {
   what: {
     ...string,
     description:
-      'The kind of event. For conflicts: `found`, `opened`, `grown`, `reopened`, `settled` (closed), a triage event, or `rules-apart` (concurrent rule declarations). For external resources and tasks: `wanted` and `unwanted` (desired state set or deleted), `drifted`, `repaired`, `effect`, `decided`.',
+      'The kind of event. For conflicts: `found`, `opened`, `grown`, `reopened`, `settled` (closed), a triage event, or `rules-apart` (concurrent rule declarations). For external resources and tasks: `wanted` and `unwanted` (desired state set or deleted), `drifted`, `repaired`, `effect`, `decided`. For budgets: `reclaimed`.',
   },
   space: string,
   id: { ...string, description: 'The id of the conflict or task, or the kind and id of the resource.' },

@@ -1,6 +1,7 @@
 /**
  * Extracts audit facts about external resources from a delta: changes of desired state, detected drift, effects and
- * repairs, and decisions on tasks. Any member may write these records, so everything is parsed as untrusted input.
+ * repairs, decisions on tasks, and reclaims of budget rights. Any member may write these records, so everything is parsed
+ * as untrusted input.
  */
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import { limits } from '../../base/limits.ts'
@@ -9,6 +10,8 @@ import { asFields, type Value } from '../../base/encoding/value.ts'
 import type { Delta } from '../../crdt/delta.ts'
 import { pathOf, type Path } from '../../crdt/cell-model-and-merge.ts'
 import type { Cells } from '../../crdt/crdt-type-interface.ts'
+import { budget } from '../../crdt/types/budget.ts'
+import { reclaimPath } from '../../crdt/types/budget-ledger.ts'
 import { valueOfPath } from '../../crdt/types/cell-helpers.ts'
 import { record } from '../../crdt/types/record.ts'
 import {
@@ -47,6 +50,11 @@ export function resourceAuditFacts(delta: Delta, cells: (key: string) => Cells):
     if (key.startsWith(desiredStatePrefix)) add('unwanted', key.slice(desiredStatePrefix.length), null)
   let lastDesiredKey = ''
   for (const { key, type, path, value } of writes) {
+    if (type === budget.id && path === reclaimPath && value !== undefined) {
+      // The claim that precedes a reclaim is null, and one that took nothing is false.
+      const reclaimed = tryDecodeValue(value) ?? null
+      if (reclaimed !== null && reclaimed !== false) add('reclaimed', key, reclaimed)
+    }
     if (type !== record.id || value === undefined) continue
     if (key.startsWith(desiredStatePrefix) && key !== lastDesiredKey) {
       lastDesiredKey = key

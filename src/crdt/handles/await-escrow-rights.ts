@@ -42,7 +42,7 @@ export async function withRights<T>(write: () => Promise<T>, waitMs: number): Pr
 
 function withAdvice(error: SkeinError, isEnough: boolean): SkeinError {
   const next = isEnough
-    ? 'the nodes that hold the remaining rights did not transfer them in time: wait longer, or check `skein peers` for unreachable nodes'
+    ? 'the nodes that hold the remaining rights did not transfer them in time: wait longer, or check `skein peers` for unreachable nodes and `skein budget` for stranded rights'
     : 'grant more, or wait until reservations are settled'
   const { inFleet } = error.details
   const all = inFleet === undefined ? '' : `, ${Number(inFleet)} in the whole fleet`

@@ -9,7 +9,7 @@
 import type { Arguments } from '../types/argument-validators.ts'
 import { checkOptions } from '../../base/check-options.ts'
 import type { Value } from '../../base/encoding/value.ts'
-import type { BudgetState } from '../types/budget.ts'
+import type { BudgetState, BudgetValue } from '../types/budget.ts'
 import type { ClaimState } from '../types/claim.ts'
 import type { TypeName } from '../types/all-types.ts'
 import { hold, type Held, type HoldOptions, type Work } from './with-claim.ts'
@@ -26,7 +26,7 @@ import type {
 import { checkKey } from './write-settings.ts'
 import type { FieldName, FieldPath, SchemasByType, SchemaValue, SpaceSchemas } from './space-schema-types.ts'
 
-abstract class AnyHandle<Kind extends HandleResults, T, Other = unknown> {
+abstract class AnyHandle<Kind extends HandleResults, T, Other = unknown, Watched = T> {
   readonly key: string
   protected readonly access: Access<Kind>
   protected abstract readonly type: TypeName
@@ -50,8 +50,8 @@ abstract class AnyHandle<Kind extends HandleResults, T, Other = unknown> {
     return this.access.history(this.key, ...options)
   }
 
-  watch(options: WatchOptions = {}): HandleResult<Kind, 'watch', { readonly value?: T }> {
-    return this.access.watchKey(this.key, options) as HandleResult<Kind, 'watch', { readonly value?: T }>
+  watch(options: WatchOptions = {}): HandleResult<Kind, 'watch', { readonly value?: Watched }> {
+    return this.access.watchKey(this.key, options) as HandleResult<Kind, 'watch', { readonly value?: Watched }>
   }
 
   /** Deletes the entry, with the values of all types under its key. */
@@ -251,7 +251,7 @@ interface ReserveOptions {
   readonly ttlMs?: number
 }
 
-export class AnyBudget<Kind extends HandleResults> extends AnyHandle<Kind, BudgetState> {
+export class AnyBudget<Kind extends HandleResults> extends AnyHandle<Kind, BudgetValue, unknown, BudgetState> {
   protected readonly type = 'budget'
 
   grant(amount: number): HandleResult<Kind, 'receipt'> {

@@ -20,28 +20,35 @@ export interface WriteSettings {
    * overwritten, and conflict rules apply.
    */
   readonly basedOn?: BasedOn
+  /**
+   * Trust the node's local state even during its first catch-up. An entry that has not arrived yet then reads as
+   * absent, instead of failing with `catching_up`.
+   */
+  readonly local?: boolean
 }
 
-const settingNames = ['agent', 'reason', 'durability', 'ttlMs', 'basedOn'] as const
+const settingNames = ['agent', 'reason', 'durability', 'ttlMs', 'basedOn', 'local'] as const
 
 /**
  * Validates the settings and returns a copy. Callers must use the copy, because a getter on the original could return a
  * different value after validation.
  */
 export function checkSettings(settings: WriteSettings): WriteSettings {
-  const { agent, reason, durability, ttlMs, basedOn } = checkOptions(settings, settingNames)
+  const { agent, reason, durability, ttlMs, basedOn, local } = checkOptions(settings, settingNames)
   if (agent !== undefined) checkName(agent, 'agent name', limits.agentBytes)
   if (reason !== undefined) checkName(reason, 'reason', limits.reasonBytes)
   if (durability !== undefined) checkDurability(durability)
   if (ttlMs !== undefined && !(Number.isSafeInteger(ttlMs) && ttlMs > 0 && ttlMs <= limits.ttlMs)) {
     throw invalidOption(`ttlMs must be an integer from 1 to ${limits.ttlMs}, not ${String(ttlMs)}`)
   }
+  if (local !== undefined && typeof local !== 'boolean') throw invalidOption('local must be a boolean')
   return {
     ...(agent !== undefined && { agent }),
     ...(reason !== undefined && { reason }),
     ...(durability !== undefined && { durability }),
     ...(ttlMs !== undefined && { ttlMs }),
     ...(basedOn !== undefined && { basedOn: checkBasedOn(basedOn) }),
+    ...(local !== undefined && { local }),
   }
 }
 

@@ -2,12 +2,14 @@
  * The ledger of a budget: decodes its cells and derives each origin's escrow rights from them. budget.ts describes the
  * CRDT.
  *
- * The cells, by path. Each has a single writing origin.
+ * The cells, by path. Each has a single writing origin, except for those that a reclaim writes (budget-reclaim.ts).
  * - `['s', origin]`: the origin's account, with its running totals, open reservations and next reservation number.
  * - `['t', from, to]`: the running total transferred from `from` to `to`, written by `from`.
  * - `['x', origin]`: a takeover, which records that a later epoch of the same node has inherited the origin's account.
  * - `['p']`: the refill schedule. Each period then has its own entry (node/api/budget-periods.ts).
  * - `['r', origin]`: the running total that the origin has reimbursed. Its account also counts this amount as granted.
+ * - `['v', origin]`: the ids of the origin's reservations that a reclaim has released.
+ * - `['c']`: null while a node is about to reclaim. Afterwards the record of what it reclaimed, or false if nothing.
  */
 import { toHex } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
@@ -104,7 +106,15 @@ export interface BudgetLedger {
   readonly takeovers: Map<OriginId, Takeover>
   /** The amount that each origin has reimbursed. */
   readonly reimbursed: Map<OriginId, number>
+  /** The released reservations that an account cell still lists. They are omitted from `accounts`. */
+  readonly released: Map<OriginId, readonly string[]>
 }
+
+/**
+ * The origin through which reclaimed rights pass. It also holds what killed jobs left under writer names that were lent
+ * again. No node writes under it.
+ */
+export const poolOrigin = 'f'.repeat(2 * originBytes) as OriginId
 
 const zeroTotals: Totals = { granted: 0, revoked: 0, spent: 0 }
 export const emptyAccount = { ...zeroTotals, born: 0, next: 1, seq: 0 }
@@ -115,8 +125,10 @@ export const transferPath = (from: OriginId, to: OriginId): Path =>
   pathOf(['t', originToBytes(from), originToBytes(to)])
 export const reimbursedPath = (origin: OriginId): Path => pathOf(['r', originToBytes(origin)])
 export const takeoverPath = (origin: OriginId): Path => pathOf(['x', originToBytes(origin)])
+export const releasedPath = (origin: OriginId): Path => pathOf(['v', originToBytes(origin)])
 
 export const refillPath = pathOf(['p'])
+export const reclaimPath = pathOf(['c'])
 
 export interface Refill {
   readonly amount: number
@@ -219,6 +231,7 @@ export function decodeLedger(cells: Cells): BudgetLedger {
     transfers: new Map(),
     takeovers: new Map(),
     reimbursed: new Map(),
+    released: new Map(),
   }
   for (const [path, siblings] of cells.all()) {
     const parts = valueOfPath(path)
@@ -234,11 +247,52 @@ export function decodeLedger(cells: Cells): BudgetLedger {
       const account = kind === 's' ? accountOf(siblings) : undefined
       const takeover = kind === 'x' ? takeoverOf(siblings, origin) : undefined
       if (kind === 'r') ledger.reimbursed.set(origin, totalOf(siblings))
+      if (kind === 'v') ledger.released.set(origin, idsOf(siblings))
       if (account !== undefined) ledger.accounts.set(origin, account)
       if (takeover !== undefined) ledger.takeovers.set(origin, takeover)
     }
   }
+  if (ledger.released.size > 0) omitReleased(ledger)
   return ledger
+}
+
+function idsOf(siblings: Siblings): string[] {
+  return [...new Set(siblings.flatMap((sibling) => asList(valueOf(sibling))))].filter((id) => typeof id === 'string')
+}
+
+/** Removes released reservations from all accounts, since a takeover may have moved them to another account. */
+function omitReleased({ accounts, released }: BudgetLedger): void {
+  const ids = new Set([...released.values()].flat())
+  const omitted = new Set<string>()
+  for (const { held } of accounts.values()) {
+    for (const id of held.keys()) {
+      if (!ids.has(id)) continue
+      held.release(id)
+      omitted.add(id)
+    }
+  }
+  for (const [origin, own] of released) {
+    const stillListed = own.filter((id) => omitted.has(id))
+    released.set(origin, stillListed)
+  }
+}
+
+/** Returns the recipient if the cell at this path is a transfer. */
+export function recipientAt(path: Path): OriginId | undefined {
+  const parts = valueOfPath(path)
+  return Array.isArray(parts) && parts[0] === 't' ? decodeOrigin(parts[2]) : undefined
+}
+
+/** Returns the total of all transfers to an origin. It never decreases. */
+export function receivedBy({ transfers }: BudgetLedger, origin: OriginId): number {
+  let received = 0
+  for (const outgoing of transfers.values()) received += outgoing.get(origin) ?? 0
+  return received
+}
+
+/** Returns the total that an origin has lost to the pool. */
+export function pooledBy({ transfers }: BudgetLedger, origin: OriginId): number {
+  return transfers.get(origin)?.get(poolOrigin) ?? 0
 }
 
 export function setTransfer({ transfers }: BudgetLedger, from: OriginId, to: OriginId, total: number): void {

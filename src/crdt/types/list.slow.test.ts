@@ -530,6 +530,7 @@ class Bench implements Cells {
       expires: 0,
       nextIndex: () => index++,
       retired: () => false,
+      unconfirmedRights: () => 0,
       unchangedMs: () => 0,
       put: () => undefined,
       putBytes: (path, bytes) => this.set(path, [sibling(bytes)]),

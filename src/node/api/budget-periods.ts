@@ -6,7 +6,7 @@
  */
 import type { Value } from '../../base/encoding/value.ts'
 import type { Cells } from '../../crdt/crdt-type-interface.ts'
-import { budget, type BudgetState } from '../../crdt/types/budget.ts'
+import { budget, withSpendable, type BudgetState, type BudgetValue, type HolderState } from '../../crdt/types/budget.ts'
 import { decodeRefill } from '../../crdt/types/budget-ledger.ts'
 import type { Arguments } from '../../crdt/types/argument-validators.ts'
 import { checkSchedule, lastTimes, nextTime, timeName } from '../tasks/cron.ts'
@@ -104,16 +104,26 @@ export function runInPeriod({ key, name, args, nowMs, cells, run }: Call): Value
  * Returns the state of a refilling budget as readers see it: the state of the current period, plus the open
  * reservations of earlier periods.
  */
-export function currentPeriodState(state: BudgetState, key: string, cells: CellsAt, nowMs: number): BudgetState {
+export function currentPeriodState(
+  state: BudgetState,
+  key: string,
+  cells: CellsAt,
+  nowMs: number,
+  stateOf: (origin: string) => HolderState,
+): BudgetValue {
   const { refill } = state
   const states = periodsOf(cells(key), nowMs)?.keys.map(
     (periodKey) => [periodKey, budget.read(cells(periodKey)).value] as const,
   )
-  if (refill === undefined || states?.[0] === undefined) return state
+  if (refill === undefined || states?.[0] === undefined) return withSpendable(state, stateOf)
   const reservations = states.flatMap(([periodKey, period]) =>
     Object.entries(period.reservations).map(
       ([id, reservation]) => [id + periodKey.slice(key.length), reservation] as const,
     ),
   )
-  return { ...states[0][1], refill, reservations: { ...state.reservations, ...Object.fromEntries(reservations) } }
+  return {
+    ...withSpendable(states[0][1], stateOf),
+    refill,
+    reservations: { ...state.reservations, ...Object.fromEntries(reservations) },
+  }
 }

@@ -107,14 +107,15 @@ export class BudgetRefills implements NodeHooks {
     const refill = decodeRefill(cells)
     const { keys = [], next = '' } = periodsOf(cells, this.#handle(space).nowMs()) ?? {}
     if (refill === undefined) return
+    const isOwn = (writer: string): boolean => writer === this.#node.id || writer === nodeOf(this.#node.replica.origin)
     for (const period of [keys[0] ?? '', next]) {
       if (period === '') continue
       const { granted, available, rights } = budget.read(space.entry(period).cells(budget.id)).value
       if (granted === 0 && this.#node.exclusive.arbiter !== undefined)
         await this.#grantOnce(space, period, refill.amount)
-      else if (granted === 0 && refill.node === this.#node.id) {
+      else if (granted === 0 && isOwn(refill.node)) {
         await this.#handle(space).budget(period).grant(refill.amount).durable
-      } else if (available > 0 && !Object.keys(rights).some((origin) => nodeOf(origin as OriginId) === this.#node.id)) {
+      } else if (available > 0 && !Object.keys(rights).some((origin) => isOwn(nodeOf(origin as OriginId)))) {
         this.#node.requestRights(space, period, 0)
       }
     }

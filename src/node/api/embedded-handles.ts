@@ -2,7 +2,7 @@
 import type { Arguments } from '../../crdt/types/argument-validators.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import { written, type Cells, type CrdtType } from '../../crdt/crdt-type-interface.ts'
-import { budget, type BudgetState } from '../../crdt/types/budget.ts'
+import { budget, type BudgetState, type BudgetValue, type HolderState } from '../../crdt/types/budget.ts'
 import { automergeDoc, doc } from '../../crdt/types/doc.ts'
 import { log } from '../../crdt/types/log.ts'
 import { requireType, type TypeName } from '../../crdt/types/all-types.ts'
@@ -102,9 +102,15 @@ export abstract class EntryAccess implements Access<Embedded> {
     }
   }
 
-  /** Returns the current period's state of a refilling budget. */
-  currentBudget(state: BudgetState, key: string): BudgetState {
-    return currentPeriodState(state, key, (at) => this.cells(at, budget), this.nowMs())
+  /** Returns a budget as readers see it: with its spendable amount and, if it refills, in its current period. */
+  currentBudget(state: BudgetState, key: string): BudgetValue {
+    const stateOf = (origin: string): HolderState => this.holderState(origin)
+    return currentPeriodState(state, key, (at) => this.cells(at, budget), this.nowMs(), stateOf)
+  }
+
+  /** Classifies the node that holds an origin's budget rights. Without a view of the members, all are reachable. */
+  holderState(_origin: string): HolderState {
+    return 'reachable'
   }
 
   newest(key: string, count: number): readonly unknown[] {

@@ -19,6 +19,11 @@ const exchangeKey = 'exchange'
  * version 0.2 peer does not know tickets, and responds that there is no such object.
  */
 const ticketKey = 'ticket'
+/**
+ * A special request key, which does not refer to a stored object. A node that wants to drop a space sends a read
+ * request for this key to ask whether the peer keeps its copy (see `held-spaces.ts`).
+ */
+const keepKey = 'keep'
 
 /**
  * Maximum number of outstanding requests. At the limit, the oldest request is forgotten, since its caller times out and
@@ -28,6 +33,7 @@ const maxPendingRequests = 1_000
 
 export interface ArbiterRpcHost extends Pick<NodeCore, 'id' | 'machine' | 'now'> {
   readonly driver: Pick<Driver, 'step'>
+  readonly held: { respond(space: string): string }
 }
 
 export class ArbiterRpc {
@@ -92,6 +98,12 @@ export class ArbiterRpc {
     return ok ? value : undefined
   }
 
+  /** Asks a peer whether it keeps its copy of a space. Returns undefined if the peer does not know this request. */
+  async keep(peer: NodeId, space: string): Promise<string | undefined> {
+    const { ok, value } = await this.#request(peer, { isWrite: false, key: keepKey, value: space, version: '' })
+    return ok ? value : undefined
+  }
+
   async #request(node: NodeId, frame: Omit<ArbiterRequestFrame, 'kind' | 'seq'>): Promise<ArbiterResponseFrame> {
     const { links, membership } = this.#node.machine
     // A request needs a link to the node, or an address to dial.
@@ -137,6 +149,7 @@ export class ArbiterRpc {
       const late = (await this.#exchange()).join(' ')
       return late.length > limits.arbiterValueBytes ? response : { ...response, ok: true, value: late }
     }
+    if (key === keepKey) return { ...response, ok: true, value: this.#node.held.respond(value) }
     if (key === ticketKey) {
       const result = this.#tickets.respond(from, value)
       return result === undefined ? response : { ...response, ok: true, value: result }

@@ -52,6 +52,4 @@ test('the credentials of a bucket are reread for each request', async () => {
     ['first', 'of-first'],
     ['second', 'of-second'],
   ])
-  await writeFile(keyFile, '')
-  await expect(arbiter.read('claim/1')).rejects.toThrow('no credentials for the bucket')
 })

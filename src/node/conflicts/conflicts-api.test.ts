@@ -60,9 +60,10 @@ test('[M9] spaces with equal deltas have different conflicts', async () => {
     left.space(name, tasks).record('t-1').set({ status: 'todo' })
     right.space(name).record('t-1').set({ status: 'done' })
   }
+  const events = left.conflicts.watch()
   await open('agent-c', [...left.status().addresses, ...right.status().addresses])
   const idsBySpace = new Map<string, string>()
-  for await (const event of left.conflicts.watch()) {
+  for await (const event of events) {
     if (event.change === 'opened') idsBySpace.set(event.space, event.id)
     if (idsBySpace.size === 2) break
   }

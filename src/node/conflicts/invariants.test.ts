@@ -8,6 +8,7 @@ import { table, tableRange } from '../../replica/row-keys.ts'
 import { defineSpace } from '../api/define-space.ts'
 import type { SkeinNode } from '../node.ts'
 import { openNode } from '../open/open.ts'
+import type { NodeId } from '../../wire/frame-types.ts'
 
 const listen = ['ws://127.0.0.1:0']
 const rules = [
@@ -40,9 +41,11 @@ test('[M31] a new node that writes before its first sync with a pruned fleet rai
   }
   await old.prune({ retentionMs: 0 })
   expect([...(old.replica.find('shop')?.logs.values() ?? [])].map(({ floor }) => floor > 3)).toEqual([true])
-  await using fresh = await openNode({ memory: true, join: old.status().addresses, listen: [], agent: 'bob' })
+  // With `join`, opening the node would wait for its first catch-up.
+  await using fresh = await openNode({ memory: true, listen, agent: 'bob' })
   fresh.space('shop', shop).record('pay-2').set({ order: 9, receipt: 're_2' })
   fresh.space('shop').record('user-2').set({ mail: 'a@b.c' })
+  fresh.driver.feed({ kind: 'discovered', node: old.id as NodeId, address: old.status().addresses[0] ?? '' })
   const expected = [expect.stringMatching(/^effect pay-1,pay-2 /), expect.stringMatching(/^unique user-1,user-2 /)]
   for (const node of [old, fresh]) await expect.poll(() => cases(node), { timeout: 60_000 }).toEqual(expected)
   expect(await cases(fresh)).toEqual(await cases(old))

@@ -6,7 +6,8 @@ import { spaceRange, table } from '../../replica/row-keys.ts'
 import type { StoreSnapshot } from '../../store/store-interface.ts'
 import type { Connection, ConnectionHandlers, Transport } from '../../transport/transport-interface.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
-import type { LinkId, LinkOutput } from '../machine/links.ts'
+import { isProbePacket, type LinkId, type LinkOutput } from '../machine/links.ts'
+import { Inbox } from './inbox.ts'
 import type { Machine } from '../machine/machine.ts'
 import { maxTimerMs } from '../../base/async/await-durable.ts'
 import type { NodeCore } from '../node-core-interface.ts'
@@ -69,6 +70,7 @@ export class Driver {
    * appended here.
    */
   readonly #queue: Output[] = []
+  readonly #inbox = new Inbox()
   #nextIncoming = 1
   #isExecuting = false
   #willReportDrained = false
@@ -194,7 +196,7 @@ export class Driver {
   #execute(output: Output): void {
     switch (output.kind) {
       case 'send':
-        return this.#send(output.link, output.bytes)
+        return this.#send(output)
       case 'persist':
         this.#persists = true
         return
@@ -232,34 +234,43 @@ export class Driver {
     }
   }
 
-  #send(link: LinkId, bytes: Uint8Array): void {
+  #send({ link, bytes, isUrgent }: Output & { readonly kind: 'send' }): void {
     const connection = this.#connections.get(link)
     if (connection === undefined) return
     this.traffic.sentBytes += bytes.length
     this.traffic.sentMessages++
-    if (connection.send(bytes)) this.#drained.add(link)
+    if (connection.send(bytes, isUrgent)) this.#drained.add(link)
     else this.#drained.delete(link)
   }
 
   #opened(link: LinkId, connection: Connection, outgoing: boolean): ConnectionHandlers {
     this.#connections.set(link, connection)
     this.feed({ kind: 'opened', link, outgoing, node: connection.node as NodeId | undefined })
+    const isOpen = (): boolean => this.#connections.get(link) === connection
+    let hasHandledHello = false
+    const handle = (bytes: Uint8Array): void => {
+      hasHandledHello = true
+      if (isOpen()) this.feed({ kind: 'message', link, bytes })
+    }
+    const closed = (error: SkeinError | undefined): void => {
+      if (!isOpen()) return
+      this.#connections.delete(link)
+      if (error !== undefined) this.#linkFailed('', error)
+      this.feed({ kind: 'closed', link })
+    }
     return {
       message: (bytes) => {
-        if (this.#connections.get(link) !== connection) return
+        if (!isOpen()) return
         this.traffic.receivedBytes += bytes.length
         this.traffic.receivedMessages++
-        this.feed({ kind: 'message', link, bytes })
+        if (hasHandledHello && this.#inbox.isBusy && isProbePacket(bytes)) handle(bytes)
+        else this.#inbox.add(bytes.length, () => handle(bytes))
       },
       drained: () => {
-        if (this.#connections.get(link) === connection) this.feed({ kind: 'drained', link })
+        if (isOpen()) this.feed({ kind: 'drained', link })
       },
-      closed: (error) => {
-        if (this.#connections.get(link) !== connection) return
-        this.#connections.delete(link)
-        if (error !== undefined) this.#linkFailed('', error)
-        this.feed({ kind: 'closed', link })
-      },
+      // The messages that arrived before the link closed must be handled first.
+      closed: (error) => this.#inbox.add(0, () => closed(error)),
     }
   }
 

@@ -156,6 +156,8 @@ export class GroupCommit {
   #syncTimer: NodeJS.Timeout | undefined
   #idleTimer: NodeJS.Timeout | undefined
   #idleFor = 0
+  /** Whether `close` has stored every write that preceded it. */
+  #isClosedCleanly = false
 
   constructor(host: GroupCommitHost) {
     this.#host = host
@@ -186,10 +188,11 @@ export class GroupCommit {
 
   /**
    * The number of bytes that are not stored yet. The replica's own count is updated slightly after a batch has been
-   * stored, so it is overridden with zero when the store already has everything.
+   * stored, so it is overridden with zero when the store already has everything. It is also zero after a clean close:
+   * deltas that peers sent meanwhile were never acknowledged, so the node will fetch them again.
    */
   get waitingBytes(): number {
-    return this.isWaiting ? this.#replica.waitingBytes : 0
+    return this.isWaiting && !this.#isClosedCleanly ? this.#replica.waitingBytes : 0
   }
 
   /**
@@ -345,6 +348,7 @@ export class GroupCommit {
       // Do not wait for deltas that peers send later.
       do await this.#committing
       while (this.#committing !== undefined && this.#stored < last)
+      this.#isClosedCleanly = this.#stored >= last
     } finally {
       this.#state = 'closed'
       this.#fail(new SkeinError('closed', 'the node was closed before this write was stored', {}, this.rejection))

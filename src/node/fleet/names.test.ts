@@ -1,6 +1,12 @@
 /** Node names and versions, as spread by gossip. */
 import { expect, test } from 'vitest'
-import { decodeMemberMeta, encodeMemberMeta, decodeRelease, versionNumber } from '../../gossip/member-table.ts'
+import {
+  decodeMemberMeta,
+  encodeMemberMeta,
+  decodeRelease,
+  isDiskless,
+  versionNumber,
+} from '../../gossip/member-table.ts'
 import { openNode } from '../open/open.ts'
 
 test("nodes learn each other's names and zones, and an id prefix disambiguates duplicate names", async () => {
@@ -34,4 +40,13 @@ test('the version number encodes both the Skein release and the protocol version
   expect(versions.map((version) => decodeRelease(versionNumber(protocol, version)))).toEqual(versions)
   expect(Number.isSafeInteger(versionNumber(protocol, '999.999.999'))).toBe(true)
   expect([versionNumber(protocol, ''), decodeRelease(0)]).toEqual([1001, ''])
+})
+
+test('the version number tells whether a member is diskless, and keeps its release readable', () => {
+  const [host, job] = [false, true].map((flag) => versionNumber({ major: 1, minor: 3 }, '0.4.0', flag)) as [
+    number,
+    number,
+  ]
+  expect([isDiskless({ version: host }), isDiskless({ version: job })]).toEqual([false, true])
+  expect(decodeRelease(job)).toBe('0.4.0')
 })

@@ -13,6 +13,7 @@ import type { Space } from '../../replica/space.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
 import { isBucket } from '../../wire/short-ids.ts'
 import type { Journal } from '../history/journal.ts'
+import type { MachineEvent } from '../machine/input-output.ts'
 import type { NodeCore } from '../node-core-interface.ts'
 import type { SpaceLag, Fleet } from './replication-progress.ts'
 
@@ -21,7 +22,7 @@ export const peerFields = {
   node: string,
   'name?': {
     ...string,
-    description: "The peer's `--name`, or its host name. Absent if this node has not heard of it since starting.",
+    description: "The peer's `--name`, or its host name. Absent if this node has never learned it.",
   },
   state: oneOf(
     ['alive', 'suspect', 'dead', 'left', 'unknown'],
@@ -46,8 +47,11 @@ export const peerFields = {
   },
   version: { ...string, description: 'The Skein version that the peer runs.' },
   linked: boolean,
+  'diskless?': {
+    ...boolean,
+    description: 'The peer keeps its data only in memory. It is dropped once it has closed or is unreachable.',
+  },
   onRoster: { ...boolean, description: 'Whether log pruning waits for the peer.' },
-  'forgotten?': { ...boolean, description: 'An operator has forgotten the peer, so it is not expected to return.' },
   'unreachableForMs?': {
     ...number,
     description:
@@ -78,6 +82,17 @@ interface PeerRecord {
   address: string
   lastMs: number
   onRoster: boolean
+  /** The member's name, so that it can be forgotten by name after a restart. */
+  name?: string
+  /** A diskless member is remembered until it is dropped, for its address and for `StableFrontier.formerDiskless`. */
+  isDiskless?: boolean
+}
+
+/** What a node knows of its fleet when it starts. */
+export interface KnownPeers {
+  readonly addresses: readonly string[]
+  readonly roster: readonly string[]
+  readonly diskless: readonly string[]
 }
 
 const rowKey = localKey('peers')
@@ -100,7 +115,7 @@ const discoveryMs = 600_000
 
 interface PeersHost extends Pick<
   NodeCore,
-  'id' | 'settings' | 'replica' | 'machine' | 'now' | 'checkReadable' | 'requestCommit'
+  'id' | 'settings' | 'replica' | 'machine' | 'now' | 'checkReadable' | 'requestCommit' | 'flush'
 > {
   readonly fleet: Pick<Fleet, 'lag' | 'nameCollisions'>
   readonly journal: Pick<Journal, 'get'>
@@ -109,17 +124,17 @@ interface PeersHost extends Pick<
 export class Peers {
   readonly #node: PeersHost
   /**
-   * Whether every linked member is added to the roster automatically. If so, a member cannot be removed from the roster
+   * Whether every linked host is added to the roster automatically. If so, a member cannot be removed from the roster
    * while it is linked.
    */
   readonly #isEnrolling: boolean
   readonly #records = new Map<string, PeerRecord>()
-  /** The members that an operator has forgotten. The membership protocol lists them as dead for another day. */
-  readonly #forgotten = new Set<string>()
   /** When each member that is now suspect or dead stopped responding. */
   readonly #suspectedMs = new Map<NodeId, number>()
   readonly #startedMs: number
   #savedMs = 0
+  /** @internal Whether any peer has been linked since the start. */
+  hasConnected = false
   /** Whether a last-seen time has changed since the last save. */
   #isDirty = false
 
@@ -143,7 +158,7 @@ export class Peers {
         // Leave out remembered bucket addresses. A node must use a bucket only while its current configuration names
         // that bucket.
         .filter(({ address }) => address !== '' && !isBucket(address))
-        .sort((a, b) => b.lastMs - a.lastMs)
+        .sort((a, b) => Number(a.isDiskless === true) - Number(b.isDiskless === true) || b.lastMs - a.lastMs)
         .slice(0, triedAddresses)
         .map(({ address }) => address)
     )
@@ -153,8 +168,22 @@ export class Peers {
     return records.filter(({ onRoster, node }) => onRoster && node !== own).map(({ node }) => node)
   }
 
+  static diskless(records: readonly PeerRecord[]): string[] {
+    return records.filter(({ isDiskless }) => isDiskless === true).map(({ node }) => node)
+  }
+
   load(records: readonly PeerRecord[]): void {
-    for (const record of records) this.#records.set(record.node, { ...record })
+    const { retired } = this.#node.machine
+    for (const record of records) if (!retired.has(record.node as NodeId)) this.#records.set(record.node, { ...record })
+  }
+
+  /** @internal Whether this node knows another host that has not been retired, whether or not it is on the roster. */
+  get hasKnownHosts(): boolean {
+    return this.#hosts().length > 0
+  }
+
+  #hosts(): string[] {
+    return [...this.#records.values()].filter(({ isDiskless }) => isDiskless !== true).map(({ node }) => node)
   }
 
   /** All members that this node knows of, except itself. */
@@ -167,10 +196,10 @@ export class Peers {
       // The last known version vectors of absent members show which spaces they replicated.
       const isKnown = (space: Space): boolean => machine.replica.frontier.vectorOf(space.id, node) !== undefined
       const spaces = machine.replica.spaces.filter((space) => machine.replicaSets.holds(space, node) ?? isKnown(space))
-      const name = names.get(node)
+      const name = names.get(node) ?? this.#advertisedName(node)
       return {
         ...member,
-        ...(name !== undefined && { name }),
+        ...(name !== '' && { name }),
         spaces: spaces.map((space) => fleet.lag(space, node)),
         nameCollisions: machine.replica.spaces
           .filter((space) => fleet.nameCollisions(space).includes(node))
@@ -191,7 +220,7 @@ export class Peers {
       ...clocks.keys(),
       ...machine.replicaSets.buckets.keys(),
       ...members.keys(),
-      ...this.#records.keys(),
+      ...this.#hosts(),
     ])
     return [...nodes].sort().map((node) => {
       const member = members.get(node)
@@ -211,9 +240,9 @@ export class Peers {
         ...(problem !== '' && { problem }),
         ...(aheadMs !== undefined && { aheadMs }),
         linked: link !== undefined,
+        ...(machine.isDiskless(node as NodeId) && { diskless: true }),
         version: decodeRelease(member?.version ?? 0),
         onRoster: roster.has(node),
-        ...(this.#forgotten.has(node) && { forgotten: true }),
         ...(lostMs !== undefined && { unreachableForMs: Math.max(0, nowMs - lostMs) }),
         blocksMs: blockers.get(node as NodeId),
         lastSeenMs: link === undefined ? record?.lastMs : nowMs,
@@ -260,27 +289,77 @@ export class Peers {
 
   /** Adds a member to the roster, so that log pruning waits for it. */
   async add(node: string): Promise<void> {
-    this.#enrol(checkNode(node), true)
+    const { machine } = this.#node
+    if (machine.isDiskless(checkNode(node) as NodeId)) {
+      throw new SkeinError('invalid_argument', `member ${node} is diskless, so no log is retained for it`, { node })
+    }
+    machine.retired.reinstate(node as NodeId)
+    this.#enrol(node, true)
   }
 
   /**
-   * Removes a member from the roster and forgets it, so that log pruning no longer waits for it. If the member is still
-   * running and has the fleet key, it rejoins within seconds and catches up through a full comparison.
+   * Retires a member that is permanently gone, on all nodes of the fleet. Nodes that are down learn of it when they
+   * return. `member` is a node id, or a name, which stands for all members of that name that are not connected. Resolves
+   * with their ids. Forgetting a member twice is not an error.
    *
-   * If the roster is automatic, this method throws for a member that is currently linked, because that member would be
-   * added again as soon as it reconnects.
+   * If the member is still running and has the fleet key, it rejoins within seconds, and loses nothing. For that reason
+   * this method throws for a member that is connected, unless the roster is manual.
    */
-  async forget(node: string): Promise<void> {
+  async forget(member: string): Promise<readonly string[]> {
+    const { id, machine, settings } = this.#node
     this.#node.checkReadable()
-    const isKnown = this.#records.has(checkNode(node)) || this.isMember(node)
-    if (!isKnown) throw new SkeinError('invalid_argument', `unknown member ${node}`, { node })
-    if (this.#isEnrolling && this.#node.machine.links.peer(node as NodeId) !== undefined) {
-      const message = `member ${node} is still connected: stop it, or rotate the fleet key to exclude it. If it has already stopped, retry in a few seconds`
-      throw new SkeinError('invalid_argument', message, { node })
+    if (typeof member !== 'string' || member === '') {
+      throw new SkeinError('invalid_argument', 'a member must be a node id or a name')
     }
-    this.#remove([node])
-    this.#forgotten.add(node)
-    this.#save()
+    const matches = isNodeId(member) ? [member].filter((node) => node !== id) : this.#named(member)
+    if (matches.length === 0) {
+      if (member !== id && member !== settings.name)
+        throw new SkeinError('not_found', `no member has the name or id ${member}`, { node: member })
+      throw new SkeinError(
+        'invalid_argument',
+        `${member} is this node, which cannot forget itself: make it leave instead`,
+      )
+    }
+    const isConnected = (node: string): boolean =>
+      machine.links.peer(node as NodeId) !== undefined && !machine.retired.has(node as NodeId)
+    const nodes = matches.filter((node) => !isConnected(node))
+    if (nodes.length === 0 && this.#isEnrolling) {
+      const message = `member ${member} is still connected: make it leave, or stop it, or rotate the fleet key to exclude it. If it has already stopped, retry in a few seconds`
+      throw new SkeinError('invalid_argument', message, { node: member })
+    }
+    const forgotten = nodes.length === 0 ? matches : nodes
+    this.#retire(forgotten)
+    await this.#node.flush().catch((error: unknown) => {
+      // Forgetting is a remedy for a full disk. It has taken effect, and is stored once there is space.
+      if (!(error instanceof SkeinError) || error.code !== 'store_full') throw error
+    })
+    return forgotten
+  }
+
+  #retire(nodes: readonly string[]): void {
+    const { machine, replica } = this.#node
+    if (nodes.length === 0) return
+    const wallMs = replica.wall.now(this.#node.now())
+    for (const node of nodes) machine.retired.retire(node as NodeId, this.#advertisedName(node), wallMs)
+    this.#node.requestCommit(replica.batch, 'disk')
+  }
+
+  /** Returns the other nodes that have this name, including retired ones. */
+  #named(name: string): string[] {
+    const { id, machine } = this.#node
+    const known = [...this.#records.keys(), ...[...machine.membership.members()].map(({ node }) => node)]
+    const retired = machine.retired.all.filter((standing) => standing.isRetired && standing.name === name)
+    const nodes = new Set([
+      ...known.filter((node) => this.#advertisedName(node) === name),
+      ...retired.map(({ node }) => node),
+    ])
+    return [...nodes].filter((node) => node !== id).sort()
+  }
+
+  /** Returns the name that a member has advertised, in this run of the node or an earlier one. Empty if unknown. */
+  #advertisedName(node: string): string {
+    const { name } = decodeMemberMeta(this.#node.machine.membership.member(node as NodeId)?.zone ?? '')
+    return name || (this.#records.get(node)?.name ?? '')
   }
 
   #remove(nodes: readonly string[]): void {
@@ -292,11 +371,53 @@ export class Peers {
     }
   }
 
+  /** @internal Handles an event of the state machine. */
+  event(event: MachineEvent): void {
+    switch (event.kind) {
+      case 'peer':
+        return event.state === 'up' ? this.linked(event.node) : this.unlinked(event.node)
+      case 'member-described':
+        return this.#updateName(event.member.node)
+      case 'member-dropped':
+        if (this.#records.get(event.node)?.isDiskless !== true) return
+        this.#records.delete(event.node)
+        // A stale record only delays the takeover of budget rights after a restore, so it is saved with the next change.
+        this.#isDirty = true
+        return
+      case 'retired':
+        if (this.#records.delete(event.node)) this.#save()
+        return
+      case 'rejoined':
+        if (this.#node.machine.links.peer(event.node) !== undefined) this.linked(event.node)
+        return
+      case 'name-claimed':
+        return this.#retireNamesakes(event.node, event.name)
+      default:
+    }
+  }
+
+  /** Retires the hosts that had a name before `successor` claimed it. One that is still running rejoins. */
+  #retireNamesakes(successor: string, name: string): void {
+    this.#retire(this.#hosts().filter((node) => node !== successor && this.#advertisedName(node) === name))
+  }
+
+  #updateName(node: string): void {
+    const record = this.#records.get(node)
+    const name = this.#advertisedName(node)
+    if (record === undefined || name === (record.name ?? '')) return
+    record.name = name
+    if (record.isDiskless !== true) this.#save()
+  }
+
   /** Called when a link to the member comes up. */
   linked(node: string): void {
-    this.#forgotten.delete(node)
+    this.hasConnected = true
     if (!this.#records.has(node)) this.#evictAbsent()
-    this.#enrol(node, this.#isEnrolling || this.#records.get(node)?.onRoster === true)
+    const { machine } = this.#node
+    // A retired member that has returned is enrolled once it has overridden its retirement.
+    if (machine.retired.has(node as NodeId)) return
+    const isWanted = this.#isEnrolling || this.#records.get(node)?.onRoster === true
+    this.#enrol(node, isWanted && !machine.isDiskless(node as NodeId))
   }
 
   /**
@@ -349,8 +470,21 @@ export class Peers {
     const before = this.#records.get(node)
     if (before === undefined && this.#records.size >= limits.frameMembers) return
     const lastMs = this.#node.now()
-    this.#records.set(node, { node, address, lastMs, onRoster })
-    if (onRoster && !frontier.roster.includes(node as NodeId)) frontier.roster = [...frontier.roster, node as NodeId]
+    const name = this.#advertisedName(node)
+    const isDiskless = machine.isDiskless(node as NodeId)
+    this.#records.set(node, {
+      node,
+      address,
+      lastMs,
+      onRoster,
+      ...(name && { name }),
+      ...(isDiskless && { isDiskless }),
+    })
+    if (onRoster && !frontier.roster.includes(node as NodeId)) {
+      frontier.roster = [...frontier.roster, node as NodeId]
+      const spaces = machine.links.peer(node as NodeId)?.spaces
+      if (spaces !== undefined) frontier.holds(node as NodeId, spaces)
+    }
     const isChanged = before?.address !== address || before.onRoster !== onRoster
     if (isChanged || lastMs - this.#savedMs >= saveEveryMs) this.#save()
     else this.#isDirty = true
@@ -366,17 +500,22 @@ export class Peers {
 
 function isPeerRecord(value: unknown): value is PeerRecord {
   if (typeof value !== 'object' || value === null) return false
-  const { node, address, lastMs, onRoster } = value as Record<string, unknown>
+  const { node, address, lastMs, onRoster, name = '' } = value as Record<string, unknown>
   return (
     typeof node === 'string' &&
-    /^[0-9a-f]{16}$/.test(node) &&
+    isNodeId(node) &&
+    typeof name === 'string' &&
     typeof address === 'string' &&
     typeof lastMs === 'number' &&
     typeof onRoster === 'boolean'
   )
 }
 
+function isNodeId(text: string): boolean {
+  return /^[0-9a-f]{16}$/.test(text)
+}
+
 function checkNode(node: unknown): string {
-  if (typeof node === 'string' && /^[0-9a-f]{16}$/.test(node)) return node
+  if (typeof node === 'string' && isNodeId(node)) return node
   throw new SkeinError('invalid_argument', 'a node id must be 16 hexadecimal digits')
 }

@@ -7,7 +7,7 @@ interface MemberSummary {
   readonly state: string
   readonly linked: boolean
   readonly onRoster: boolean
-  readonly forgotten?: boolean | undefined
+  readonly diskless?: boolean | undefined
   readonly unreachableForMs?: number | undefined
 }
 
@@ -23,10 +23,10 @@ export function isReachable({ linked, state }: MemberSummary): boolean {
   return linked || state === 'alive' || state === 'suspect'
 }
 
-/** Reports whether the fleet is incomplete without the member: it has neither left nor been forgotten. */
+/** Reports whether the fleet is incomplete without the member. A diskless member that is dead will not return. */
 export function isExpected(member: MemberSummary): boolean {
-  const { state, onRoster, forgotten = false } = member
-  return state !== 'left' && (isReachable(member) || onRoster || (state === 'dead' && !forgotten))
+  const { state, onRoster, diskless = false } = member
+  return state !== 'left' && (isReachable(member) || onRoster || (state === 'dead' && !diskless))
 }
 
 /** Returns the expected members that are unreachable, or undefined if there are none. */

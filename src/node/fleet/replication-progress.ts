@@ -6,6 +6,7 @@
 import type { MachineEvent } from '../machine/input-output.ts'
 import type { ReplicaMember } from '../machine/replica-sets.ts'
 import { SkeinError } from '../../base/errors.ts'
+import { listText } from '../../base/text/format.ts'
 import type { Comparison, AntiEntropyReport, SessionReport, SyncEvent } from '../../anti-entropy/outputs-and-limits.ts'
 import type { Dot, ReadonlyVector, Seen } from '../../crdt/version-vector.ts'
 import { maxTimerMs } from '../../base/async/await-durable.ts'
@@ -14,8 +15,8 @@ import type { Space } from '../../replica/space.ts'
 import type { NodeId } from '../../wire/frame-types.ts'
 import { GapAges } from './missing-delta-ages.ts'
 import { RollCall } from './roll-call.ts'
+import { SpaceRequests } from './space-requests.ts'
 import { decodeMemberMeta, isActive } from '../../gossip/member-table.ts'
-import type { Peer } from '../machine/links.ts'
 import type { NodeCore } from '../node-core-interface.ts'
 import type { Driver } from '../driver/driver.ts'
 
@@ -97,9 +98,10 @@ const reachTimeoutMs = 10_000
 /** The interval for retrying a request without a response: a few round trips. */
 const retryIntervalMs = 300
 
-interface FleetHost extends Pick<NodeCore, 'machine' | 'now'> {
+interface FleetHost extends Pick<NodeCore, 'id' | 'machine' | 'now'> {
   readonly hasSeeds: boolean
   readonly driver: Pick<Driver, 'step' | 'lastConnectError'>
+  readonly firstCatchUp: { joined(): void; completed(space: Space): void }
 }
 
 export class Fleet {
@@ -107,8 +109,6 @@ export class Fleet {
   readonly #listeners = new Set<(event: MachineEvent) => void>()
   readonly #rollCall: RollCall
   readonly #gaps = new GapAges()
-  /** For each link, the spaces whose state the peer has reported since the link was opened. */
-  readonly #reported = new WeakMap<Peer, WeakSet<Space>>()
   /**
    * For each space and peer, the keys of the entries that were found to differ between the peer and this node. A peer's
    * keys are cleared when the two replicas are equal again.
@@ -162,12 +162,6 @@ export class Fleet {
 
   #onPeerReport(report: Exclude<AntiEntropyReport, SessionReport>): void {
     const { space, peer } = report
-    const link = this.#node.machine.links.peer(peer)
-    if (link !== undefined && (report.kind === 'stored' || report.found === 'equal')) {
-      const reported = this.#reported.get(link)
-      if (reported === undefined) this.#reported.set(link, new WeakSet([space]))
-      else reported.add(space)
-    }
     if (report.kind === 'stored') {
       const nowMs = this.#node.now()
       for (const dot of report.updates) this.#gaps.since(space, dot, nowMs)
@@ -218,7 +212,10 @@ export class Fleet {
       this.#progress(space, dots, peers === 'all' ? this.#possibleReplicas(space) : this.#liveReplicas(space))
     const isEnough = (): boolean => {
       if (space.deleted) return true
-      if (peers === 'all') return progress().missing.length === 0
+      if (peers === 'all') {
+        const { reached, missing } = progress()
+        return missing.length === 0 && (reached.length > 0 || !this.#needsCopy(dots))
+      }
       if (peers === 'alive')
         return this.#reachableReplicas(space).every(({ node }) => this.#hasStored(space, node, dots))
       return progress().reached.length >= peers
@@ -238,11 +235,22 @@ export class Fleet {
     const reason =
       typeof peers === 'number' && liveCount < peers
         ? `${peers} ${peers === 1 ? 'acknowledgement' : 'acknowledgements'} required, but only ${liveCount} live ${liveCount === 1 ? 'peer replicates' : 'peers replicate'} this space`
-        : `no acknowledgement from ${this.#describe(missing)}`
+        : liveCount === 0
+          ? 'this node is diskless, and no other member replicates this space'
+          : `no acknowledgement from ${this.#describe(missing)}`
     throw new SkeinError('replication_timeout', `replication timed out after ${timeoutMs} ms: ${reason}`, {
       reached,
       missing,
     })
+  }
+
+  /**
+   * Reports whether a wait for all replicas needs at least one. That is so on a diskless node that has joined a fleet:
+   * if the other replicas have left, the dots would otherwise count as replicated without being on any disk.
+   */
+  #needsCopy(dots: readonly Dot[]): boolean {
+    const { id, machine, hasSeeds } = this.#node
+    return dots.length > 0 && hasSeeds && machine.isDiskless(id as NodeId)
   }
 
   /** Lists unconfirmed members for an error message. If some of them cannot respond, says why, and what to do. */
@@ -286,6 +294,50 @@ export class Fleet {
     await this.#wait(isOver, timeoutMs, undefined, () => this.#requestStored(space, dots))
   }
 
+  /**
+   * Waits until this node could disappear without a loss, and resolves with the peers that confirmed it. That takes a
+   * successor for each space, and a witness of the retirement (see `Successors`).
+   */
+  async awaitSuccessors(options: Pick<ReachOptions, 'timeoutMs' | 'signal'>): Promise<string[]> {
+    const { timeoutMs = reachTimeoutMs, signal } = options
+    const { machine, driver } = this.#node
+    const { replica, successors } = machine
+    const round = this.#rollCall.begin()
+    const witnesses = (): NodeId[] => successors.witnesses(round)
+    // Until the node is sealed, writes continue, and its successors can only be expected to have the present ones.
+    const initialDots = new Map(replica.spaces.map((space) => [space, dotsOf(space)]))
+    const required = (space: Space): Dot[] =>
+      machine.departure === 'sealed' ? dotsOf(space) : (initialDots.get(space) ?? [])
+    const keepers = (space: Space): NodeId[] => successors.of(space, required(space), round)
+    const isKept = (space: Space): boolean => space.deleted || required(space).length === 0 || keepers(space).length > 0
+    const unconfirmed = (): Space[] => replica.spaces.filter((space) => !isKept(space))
+    const areInitialSpacesKept = incrementalEvery(replica.spaces, isKept)
+    using requests = new SpaceRequests<Space>(machine.links)
+    const ask = (space: Space): void => {
+      this.#requestStored(space, [])
+      this.#requestStored(space, required(space))
+      driver.step(() => machine.compare(space, this.#node.now()))
+    }
+    const request = (): void => {
+      driver.step(() => machine.ping(this.#reachableMembers(), round, this.#node.now()))
+      requests.send({ open: unconfirmed, ask })
+    }
+    const isDone = (): boolean => witnesses().length > 0 && areInitialSpacesKept() && unconfirmed().length === 0
+    if (await this.#wait(isDone, timeoutMs, signal, request)) {
+      const confirmed = replica.spaces.flatMap(keepers)
+      return [...new Set(confirmed.length > 0 ? confirmed : witnesses())].sort()
+    }
+    const spaces = unconfirmed().map(({ name }) => name)
+    const reason =
+      witnesses().length === 0
+        ? 'no host that stays in the fleet responded'
+        : `no other host confirmed that it has all of ${listText(spaces)}`
+    const hasOutdatedPeers = machine.outdatedPeers.length > 0
+    const hint = hasOutdatedPeers ? ' (nodes of version 0.3 cannot take over: upgrade one first)' : ''
+    const message = `could not leave within ${timeoutMs} ms: ${reason}${hint}. This node is still a member: keep its data`
+    throw new SkeinError('replication_timeout', message, { spaces })
+  }
+
   #requestStored(space: Space, dots: readonly Dot[]): void {
     this.#node.driver.step(() => this.#node.machine.requestStored(space, dots, this.#node.now()))
   }
@@ -298,7 +350,7 @@ export class Fleet {
    * linked. A member that does not respond in time counts as lagging.
    */
   async confirm(timeoutMs: number): Promise<void> {
-    const { machine, driver } = this.#node
+    const { machine } = this.#node
     const haveAnnounced = (): boolean => [...machine.links.peers].every(({ spaces }) => spaces !== undefined)
     if (!haveAnnounced()) await this.#wait(haveAnnounced, timeoutMs, undefined, () => undefined)
     const open = machine.replica.spaces
@@ -322,16 +374,16 @@ export class Fleet {
       isDirty = false
       return areConfirmed()
     }
+    using requests = new SpaceRequests<(typeof open)[number]>(machine.links)
+    const ask = ({ space, dots }: (typeof open)[number]): void => {
+      // First ask the peers for their full version vectors, by sending an empty list of dots. A response about
+      // specific dots would say nothing about other origins.
+      if (this.#awaitsReport(space)) this.#requestStored(space, [])
+      if (dots.length > 0) this.#requestStored(space, dots)
+    }
     this.#listeners.add(listener)
     try {
-      await this.#wait(isDone, timeoutMs, undefined, () => {
-        for (const { space, dots } of open) {
-          // First ask the peers for their full version vectors, by sending an empty list of dots. A response about
-          // specific dots would say nothing about other origins.
-          if (this.#awaitsReport(space)) driver.step(() => machine.requestStored(space, [], this.#node.now()))
-          if (dots.length > 0) driver.step(() => machine.requestStored(space, dots, this.#node.now()))
-        }
-      })
+      await this.#wait(isDone, timeoutMs, undefined, () => requests.send({ open: () => open, ask }))
     } finally {
       this.#listeners.delete(listener)
     }
@@ -353,7 +405,7 @@ export class Fleet {
   #awaitsReport(space: Space): boolean {
     return this.#confirmedReplicas(space).some((node) => {
       const link = this.#node.machine.links.peer(node)
-      return link !== undefined && this.#reported.get(link)?.has(space) !== true
+      return link !== undefined && !link.reportedSpaces.has(space)
     })
   }
 
@@ -434,7 +486,11 @@ export class Fleet {
     const leftMs = (): number => Math.max(0, endMs - performance.now())
     const explain = ({ nodes, shortfall }: Unconfirmed): SkeinError => {
       const waitingFor = nodes.length === 0 ? [] : [`waiting for ${this.#describe(nodes)}`]
-      const tooFew = shortfall === 0 ? [] : [`too few live peers (${Number(peers) - shortfall} of ${peers})`]
+      const shortage =
+        typeof peers === 'number'
+          ? `too few live peers (${peers - shortfall} of ${peers})`
+          : 'this node is diskless, and no other member replicates one of its spaces'
+      const tooFew = shortfall === 0 ? [] : [shortage]
       const reason = [...tooFew, ...waitingFor].join('; ')
       return new SkeinError('replication_timeout', `sync timed out after ${timeoutMs} ms: ${reason}`, { nodes })
     }
@@ -446,8 +502,11 @@ export class Fleet {
     if (this.#node.hasSeeds && !hasMembers) await this.awaitFirstPeer(options)
 
     const round = this.#rollCall.begin()
-    const silent = await this.#callRoll(round, peers, leftMs(), signal)
+    const members = (): NodeId[] => (peers === 'all' ? this.#allMembers() : this.#reachableMembers())
+    const silent = await this.#callRoll(round, members, peers, leftMs(), signal)
     if (!isEmpty(silent)) throw explain(silent)
+    const hasAnswered = (node: NodeId): boolean => this.#rollCall.hasAnswered(node, round)
+    if (typeof peers !== 'number' || members().every(hasAnswered)) this.#node.firstCatchUp.joined()
 
     const replicasOf = (space: Space): readonly NodeId[] =>
       peers === 'all' ? this.#possibleReplicas(space, round) : this.#reachableReplicas(space).map(({ node }) => node)
@@ -455,14 +514,35 @@ export class Fleet {
     if (!isEmpty(lagging)) throw explain(lagging)
   }
 
+  /**
+   * Waits until the reachable members have announced their spaces, or the timeout expires. Diskless members are not
+   * dialled for this, because many of them may have been killed.
+   */
+  async discover(timeoutMs: number): Promise<void> {
+    const { machine } = this.#node
+    const members = (): NodeId[] =>
+      this.#reachableMembers().filter((node) => !machine.isDiskless(node) || machine.links.peer(node) !== undefined)
+    await this.#callRoll(this.#rollCall.begin(), members, 'alive', timeoutMs, undefined)
+  }
+
+  /** Waits until this node has everything that the linked holders of these spaces have, or none is linked any more. */
+  async fetch(spaces: readonly Space[]): Promise<void> {
+    await this.#exchange(spaces, (space) => this.linkedHolders(space), 'alive', Infinity, undefined, 'receive')
+  }
+
+  /** Returns the linked members and buckets that list the space. */
+  linkedHolders({ id }: Space): NodeId[] {
+    return [...this.#node.machine.links.peers].flatMap(({ node, spaces }) => (spaces?.has(id) === true ? [node] : []))
+  }
+
   /** Waits until the members have answered a roll call. Returns those that had not when the timeout expired. */
   async #callRoll(
     round: number,
+    members: () => readonly NodeId[],
     peers: Peers,
     timeoutMs: number,
     signal: AbortSignal | undefined,
   ): Promise<Unconfirmed> {
-    const members = (): NodeId[] => (peers === 'all' ? this.#allMembers() : this.#reachableMembers())
     const silent = (): Unconfirmed => unconfirmedOf(members(), peers, (node) => this.#rollCall.hasAnswered(node, round))
     // A member without a link is only dialled at first. Ping it as soon as the link is up, after the current step.
     const onLinkUp = (event: MachineEvent): void => {
@@ -480,7 +560,7 @@ export class Fleet {
 
   /**
    * Waits until this node and the replicas of each space have each other's deltas. Returns the replicas that had not
-   * confirmed this when the timeout expired.
+   * confirmed this when the timeout expired. With `receive`, the replicas need not have this node's deltas.
    */
   async #exchange(
     spaces: readonly Space[],
@@ -488,18 +568,21 @@ export class Fleet {
     peers: Peers,
     timeoutMs: number,
     signal: AbortSignal | undefined,
+    direction: 'both' | 'receive' = 'both',
   ): Promise<Unconfirmed> {
     const { machine, driver } = this.#node
     const stages = spaces.map((space) => ({
       space,
-      dots: [...space.vector].map(([origin, seq]) => ({ origin, seq })),
+      dots: direction === 'both' ? dotsOf(space) : [],
       /** What members have reported as stored since this call began. */
       reported: new Map<string, ReadonlyVector>(),
     }))
     // A report may cover only some origins, for example if it answers a request about specific dots. The reports of a
     // member add up to its whole version vector once it has answered a ping that followed the request for that vector.
-    const round = this.#rollCall.begin()
-    const bySpace = new Map(stages.map((stage) => [stage.space, stage]))
+    // The round therefore begins only after the first request for every space.
+    let round: number | undefined
+    /** The stages for which requests have been sent. */
+    const bySpace = new Map<Space, (typeof stages)[number]>()
     const listener = (event: MachineEvent): void => {
       if (event.kind !== 'peer-report') return
       const { report } = event
@@ -514,37 +597,48 @@ export class Fleet {
       // so the vector alone does not prove that this node is in sync.
       return (
         theirs !== undefined &&
+        round !== undefined &&
         this.#rollCall.hasAnswered(node, round) &&
         !space.catchingUp &&
         countMissing(theirs, space.vector) === 0 &&
         this.#hasStored(space, node, dots)
       )
     }
-    const lagging = (stage: (typeof stages)[number]): Unconfirmed =>
-      stage.space.deleted
-        ? allConfirmed
-        : unconfirmedOf(replicasOf(stage.space), peers, (node) => isInSync(stage, node))
+    const lagging = (stage: (typeof stages)[number]): Unconfirmed => {
+      if (stage.space.deleted) return allConfirmed
+      const replicas = replicasOf(stage.space)
+      const isOnlyCopy = peers === 'all' && replicas.length === 0 && this.#needsCopy(stage.dots)
+      const unconfirmed = unconfirmedOf(replicas, isOnlyCopy ? 1 : peers, (node) => isInSync(stage, node))
+      // An exchange with all replicas ends the first catch-up, so that a read after `synced` does not fail. A number of
+      // them is not enough, because those may have just joined too.
+      const isComplete =
+        typeof peers === 'number' ? replicas.every((node) => isInSync(stage, node)) : isEmpty(unconfirmed)
+      if (isComplete && replicas.length > 0) this.#node.firstCatchUp.completed(stage.space)
+      return unconfirmed
+    }
+    using requests = new SpaceRequests<(typeof stages)[number]>(machine.links)
+    const asked = new Set<NodeId>()
+    const ask = (stage: (typeof stages)[number]): void => {
+      const { space, dots } = stage
+      bySpace.set(space, stage)
+      const replicas = this.#reachableReplicas(space)
+      const open = dots.filter((dot) => replicas.some(({ node }) => !this.#hasStored(space, node, [dot])))
+      // A bucket answers no pings, so its first report must be the complete one.
+      this.#requestStored(space, [])
+      if (open.length > 0) this.#requestStored(space, open)
+      driver.step(() => machine.compare(space, this.#node.now()))
+      for (const { node } of replicas) asked.add(node)
+    }
+    const end = (): void => {
+      round ??= this.#rollCall.begin()
+      this.#rollCall.ping([...asked], round)
+      asked.clear()
+    }
+    const isSynced = (stage: (typeof stages)[number]): boolean => isEmpty(lagging(stage))
     this.#listeners.add(listener)
     try {
-      const isDone = await this.#wait(
-        incrementalEvery(stages, (stage) => isEmpty(lagging(stage))),
-        timeoutMs,
-        signal,
-        () => {
-          const asked = new Set<NodeId>()
-          for (const stage of stages) {
-            if (isEmpty(lagging(stage))) continue
-            const { space, dots } = stage
-            const replicas = this.#reachableReplicas(space)
-            const open = dots.filter((dot) => replicas.some(({ node }) => !this.#hasStored(space, node, [dot])))
-            // A bucket answers no pings, so its first report must be the complete one.
-            driver.step(() => machine.requestStored(space, [], this.#node.now()))
-            if (open.length > 0) driver.step(() => machine.requestStored(space, open, this.#node.now()))
-            driver.step(() => machine.compare(space, this.#node.now()))
-            for (const { node } of replicas) asked.add(node)
-          }
-          this.#rollCall.ping([...asked], round)
-        },
+      const isDone = await this.#wait(incrementalEvery(stages, isSynced), timeoutMs, signal, () =>
+        requests.send({ open: () => stages.filter((stage) => !isSynced(stage)), ask, end }),
       )
       const open = isDone ? [] : stages.map(lagging)
       return {
@@ -576,13 +670,15 @@ export class Fleet {
     }
     const isCompared = (space: Space): boolean =>
       this.#reachableReplicas(space).every(({ node }) => comparisons.get(space)?.get(node) === 'equal')
+    using requests = new SpaceRequests<Space>(machine.links)
     this.#listeners.add(listener)
     try {
-      await this.#wait(incrementalEvery(spaces, isCompared), timeoutMs, signal, () => {
-        for (const space of spaces) {
-          if (!isCompared(space)) driver.step(() => machine.compare(space, this.#node.now()))
-        }
-      })
+      await this.#wait(incrementalEvery(spaces, isCompared), timeoutMs, signal, () =>
+        requests.send({
+          open: () => spaces.filter((space) => !isCompared(space)),
+          ask: (space) => driver.step(() => machine.compare(space, this.#node.now())),
+        }),
+      )
     } finally {
       this.#listeners.delete(listener)
     }
@@ -652,6 +748,13 @@ export class Fleet {
     return this.#node.machine.announcements.nameCollisions(space).filter((node) => this.#isAlive(node))
   }
 
+  /** Returns the roster members and the diskless members that may replicate the space, whether or not they are alive. */
+  #expectedReplicas(space: Space): NodeId[] {
+    const { replica, replicaSets, disklessMembers } = this.#node.machine
+    const diskless = disklessMembers.filter((node) => replicaSets.holds(space, node) !== false)
+    return [...replica.frontier.waitedFor(space.id), ...diskless]
+  }
+
   /** Returns the roster members that are known to replicate the space and appear to be down. */
   #downMembers(space: Space): NodeId[] {
     return this.#node.machine.replica.frontier.waitedFor(space.id).filter((node) => !this.#isAlive(node))
@@ -668,12 +771,12 @@ export class Fleet {
     return this.#node.machine.replicaSets.withBuckets(space).sort((a, b) => (a.node < b.node ? -1 : 1))
   }
 
-  /** Returns the roster, the live members and the buckets. */
+  /** Returns the roster, the live members, the diskless members that have not been dropped, and the buckets. */
   #allMembers(): NodeId[] {
     if (this.#closed) throw new SkeinError('closed', 'the node is closed')
-    const { membership, replica, replicaSets } = this.#node.machine
+    const { membership, replica, replicaSets, disklessMembers } = this.#node.machine
     const live = [...membership.members()].filter(isActive).map(({ node }) => node)
-    return [...new Set([...replica.frontier.roster, ...live, ...replicaSets.buckets.keys()])].sort()
+    return [...new Set([...replica.frontier.roster, ...live, ...disklessMembers, ...replicaSets.buckets.keys()])].sort()
   }
 
   /** Returns the buckets, and the live members that have a link to this node or can be dialled. */
@@ -690,8 +793,8 @@ export class Fleet {
    * member has answered a roll call that began after this node had the space, and still does not list the space.
    */
   #possibleReplicas(space: Space, round: number = this.#rollCall.roundOf(space)): NodeId[] {
-    const { replica, replicaSets } = this.#node.machine
-    const awaited = new Set(replica.frontier.waitedFor(space.id))
+    const { replicaSets } = this.#node.machine
+    const awaited = new Set(this.#expectedReplicas(space))
     return this.#allMembers().filter(
       (node) =>
         replicaSets.buckets.has(node) ||
@@ -707,8 +810,7 @@ export class Fleet {
   }
 
   #hasStored(space: Space, node: NodeId, dots: readonly Dot[]): boolean {
-    const { frontier } = this.#node.machine.replica
-    return dots.every(({ origin, seq }) => frontier.storedBy(space.id, node, origin) >= seq)
+    return dots.every((dot) => this.#node.machine.hasConfirmed(space, node, dot))
   }
 
   /** Reports whether every member that may replicate the space, reachable or not, has stored this dot. */
@@ -722,20 +824,23 @@ export class Fleet {
    * to that point.
    *
    * Returns the members that prevented completion, so an empty list means success. Unlike `synced`, it does not wait
-   * for absent members, but returns them at once.
+   * for absent members, but returns them at once. `isAwaited` selects the members that take part.
    */
-  async barrier(space: Space, options: Pick<ReachOptions, 'timeoutMs' | 'signal'>): Promise<readonly string[]> {
+  async barrier(
+    space: Space,
+    options: Pick<ReachOptions, 'timeoutMs' | 'signal'>,
+    isAwaited: (node: NodeId) => boolean = () => true,
+  ): Promise<readonly string[]> {
     const { timeoutMs = reachTimeoutMs, signal } = options
-    const { replicaSets, membership, replica } = this.#node.machine
-    const members = [
-      ...new Set([...replica.frontier.waitedFor(space.id), ...replicaSets.of(space).map(({ node }) => node)]),
-    ]
+    const { replicaSets, membership } = this.#node.machine
+    const replicas = new Set([...this.#expectedReplicas(space), ...replicaSets.of(space).map(({ node }) => node)])
+    const members = [...replicas].filter(isAwaited)
     const present = this.#reachableReplicas(space).filter(
       ({ node }) => members.includes(node) && membership.member(node)?.state === 'alive',
     )
     const absent = members.filter((member) => !present.some(({ node }) => node === member))
     if (absent.length > 0 || members.length === 0) return absent
-    const dots = [...space.vector].map(([origin, seq]) => ({ origin, seq }))
+    const dots = dotsOf(space)
     const unconfirmed = (): NodeId[] => members.filter((node) => !this.#hasStored(space, node, dots))
     const endMs = this.#node.now() + timeoutMs
     // The order of the two waits matters. First wait until every member has confirmed this node's deltas. Only then
@@ -765,7 +870,7 @@ export class Fleet {
   async missing(spaces: readonly Space[]): Promise<Readonly<Record<'late' | 'beyond', readonly NodeId[]>>> {
     const { machine } = this.#node
     const stages = spaces.map((space) => {
-      return { space, dots: [...space.vector].map(([origin, seq]): Dot => ({ origin, seq })) }
+      return { space, dots: dotsOf(space) }
     })
     const unconfirmed = (isBeyond: boolean): NodeId[] => {
       const nodes = stages.flatMap(({ space, dots }) =>
@@ -797,7 +902,9 @@ export class Fleet {
     if (signal?.aborted === true) throw abortError()
     const { promise, resolve, reject } = Promise.withResolvers<boolean>()
     const check = (): void => {
+      const { broken } = this.#node.machine.replica
       if (this.#closed) reject(new SkeinError('closed', 'the node was closed during the wait'))
+      else if (broken !== undefined) reject(broken)
       else if (isDone()) resolve(true)
       else return
       // Unsubscribe now: hundreds of reports may arrive in this tick before the waiting caller resumes.
@@ -826,6 +933,10 @@ export class Fleet {
 
 function checkTimeout(timeoutMs: number): void {
   if (!(timeoutMs >= 0)) throw new SkeinError('invalid_argument', 'timeoutMs must be a non-negative number')
+}
+
+function dotsOf({ vector }: Space): Dot[] {
+  return [...vector].map(([origin, seq]) => ({ origin, seq }))
 }
 
 type Peers = NonNullable<ReachOptions['peers']>

@@ -63,6 +63,8 @@ export function snapshotStore(rows: StoreSnapshot): Store {
     write: rejectWrite,
     scrub: rejectWrite,
     compact: rejectWrite,
+    sizeOf: rejectWrite,
+    reclaim: rejectWrite,
     close,
     [Symbol.asyncDispose]: close,
   }

@@ -268,7 +268,8 @@ export class JournalWriter implements NodeHooks {
     for (const [name] of journal.all('node')) if (!peers.some((peer) => peer.node === name[1])) journal.set(name, null)
     for (const { node: peer, state, spaces, ...more } of peers) {
       const { name } = more as { readonly name?: string }
-      if (name !== undefined) journal.set(['name', peer], name)
+      // The names of diskless members would accumulate, since each start of one has a new id.
+      if (name !== undefined && more.diskless !== true) journal.set(['name', peer], name)
       if (state !== 'alive' && state !== 'suspect') continue
       const missing = spaces.reduce((sum, { missingOnPeer }) => sum + missingOnPeer, 0)
       journal.set(['node', peer], missing > inFlightDeltas ? missing : 0)

@@ -1,11 +1,22 @@
 /**
  * Moves the escrow rights of budgets between nodes: requests rights when this node runs low, and serves the requests of
  * peers. This file decides the timing; src/replica/escrow-transfer.ts decides the amounts.
+ *
+ * The rights of a diskless node are stranded if it is killed. So wherever a host can keep them instead, a diskless node
+ * takes rights *on demand*: it requests only what it is about to spend, and returns what it has not spent.
  */
 import { fromUtf8 } from '../../base/encoding/bytes.ts'
 import type { RowRange } from '../../base/row-interfaces.ts'
+import { budget } from '../../crdt/types/budget.ts'
+import { decodeLedger } from '../../crdt/types/budget-ledger.ts'
 import { nodeOf, type OriginId } from '../../crdt/version-vector.ts'
-import { transferRights, refundExpired, rightsToRequest } from '../../replica/escrow-transfer.ts'
+import {
+  transferRights,
+  refundExpired,
+  rightsToRequest,
+  usedBy,
+  type RebalancePlan,
+} from '../../replica/escrow-transfer.ts'
 import type { Replica } from '../../replica/replica.ts'
 import { localKey, prefixRange } from '../../replica/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
@@ -18,6 +29,18 @@ const requestIntervalMs = 250
  * that the peer's next request is served even if it arrives slightly early.
  */
 const transferIntervalMs = requestIntervalMs / 2
+/**
+ * How long a node that takes rights on demand waits for an answer before it asks again. If both requests are served, it
+ * holds more than it needs. Untuned: a commit on a busy host.
+ */
+const unansweredMs = 1_000
+/** How long a node that takes rights on demand keeps them after its request. Untuned. */
+const keepMs = 5_000
+/**
+ * How long it keeps the amount of a rejected spend that has not been retried. A caller whose retries are further apart
+ * never succeeds, so this exceeds the delays of tasks and the pace of an agent that asks a model what to do next.
+ */
+const awaitRetryMs = 120_000
 /** Maximum budgets whose last request or transfer is remembered. */
 const maxTrackedBudgets = 1_000
 
@@ -35,10 +58,22 @@ interface OwnBudget {
   endsMs: number
   /** True if this node has neither written to the budget nor requested rights in it since the node started. */
   isUnused: boolean
+  lastRequest?: RebalancePlan
+}
+
+/** What this node knows about the other members. A writer is a node id or a writer name. */
+interface RightsPeers {
+  /** Reports whether this node may request rights in the space from the writer. */
+  mayAsk(writer: NodeId, space: Space): boolean
+  isDiskless(writer: NodeId): boolean
+  /** Lists the other members that replicate the space. */
+  replicas(space: Space): readonly { readonly node: NodeId }[]
 }
 
 export class BudgetRights {
   readonly #replica: Replica
+  readonly #isDiskless: boolean
+  readonly #peers: RightsPeers
   readonly #own = new Map<string, OwnBudget>()
   #isLeaving = false
   readonly #low = new Map<string, { readonly space: Space; readonly key: string; readonly needed: number }>()
@@ -49,8 +84,10 @@ export class BudgetRights {
   readonly #requests = new Map<string, { readonly againMs: number; readonly times: number; readonly level: number }>()
   readonly #nextTransferAt = new Map<string, number>()
 
-  constructor(replica: Replica) {
+  constructor(replica: Replica, isDiskless: boolean, peers: RightsPeers) {
     this.#replica = replica
+    this.#isDiskless = isDiskless
+    this.#peers = peers
   }
 
   /** Loads one of the `budgetRows`. Call it at startup, after the spaces were loaded. */
@@ -115,6 +152,28 @@ export class BudgetRights {
   }
 
   /**
+   * Returns the rights that a diskless node is not about to spend to the host that `hostOf` selects. Call it every few
+   * seconds.
+   */
+  returnSurplus(hostOf: (space: Space) => OriginId | undefined, nowMs: number, wallMs: number): void {
+    if (!this.#isDiskless) return
+    for (const own of this.#own.values()) {
+      const { space, key } = own
+      const to = space.deleted ? undefined : hostOf(space)
+      if (to === undefined) continue
+      const keep = this.#amountToKeep(own, nowMs)
+      transferRights(this.#replica, space, { key, to, amount: Number.MAX_SAFE_INTEGER }, keep, wallMs)
+    }
+  }
+
+  #amountToKeep({ space, key, lastRequest }: OwnBudget, nowMs: number): number {
+    if (lastRequest === undefined || nowMs >= lastRequest.atMs + awaitRetryMs) return 0
+    if (nowMs < lastRequest.atMs + keepMs) return lastRequest.level
+    const used = usedBy(decodeLedger(space.entry(key).cells(budget.id)), this.#replica.origin)
+    return used === lastRequest.used ? lastRequest.needed : 0
+  }
+
+  /**
    * Transfers all of this node's rights to other nodes before it closes, and stops requesting any. `heirOf` selects the
    * recipient for a space. Returns the spaces in which rights were transferred.
    */
@@ -129,6 +188,20 @@ export class BudgetRights {
     return transferred
   }
 
+  /** Undoes `leave` if the node stays after all, so that it requests rights again. */
+  stay(): void {
+    this.#isLeaving = false
+  }
+
+  /**
+   * Transfers this node's rights in the given budgets of a space, before it drops the space. Returns whether it
+   * transferred any.
+   */
+  handOver(space: Space, keys: readonly string[], to: OriginId, wallMs: number): boolean {
+    const amount = Number.MAX_SAFE_INTEGER
+    return keys.filter((key) => transferRights(this.#replica, space, { key, to, amount }, 0, wallMs) > 0).length > 0
+  }
+
   /**
    * Notes that this node may be running low on rights for a budget. `needed` is the amount that a failed `spend`
    * requires, or 0 if none failed.
@@ -137,28 +210,34 @@ export class BudgetRights {
     this.#low.set(`${space.id} ${key}`, { space, key, needed })
   }
 
-  /**
-   * Returns the requests to send now. `isLinked` reports whether a node can be queried about a space, and `replicas`
-   * lists the members that replicate it.
-   */
-  step(
-    nowMs: number,
-    isLinked: (node: NodeId, space: Space) => boolean,
-    replicas: (space: Space) => readonly unknown[],
-  ): { to: NodeId; request: RightsRequest }[] {
+  /** Returns the requests to send now. */
+  step(nowMs: number): { to: NodeId; request: RightsRequest }[] {
     if (this.#low.size === 0 || this.#isLeaving) return none
     const requests: { to: NodeId; request: RightsRequest }[] = []
     for (const [id, { space, key, needed }] of this.#low) {
       const { againMs = 0, times = 0 } = this.#requests.get(id) ?? {}
-      if (space.deleted || nowMs < againMs) continue
+      if (space.deleted || space.isDropping || nowMs < againMs) continue
       const { origin } = this.#replica
-      const mayAsk = (node: NodeId): boolean => isLinked(node, space)
-      const plan = rightsToRequest(space, key, origin, needed, { count: replicas(space).length, mayAsk })
+      const peers = this.#peers
+      const replicas = peers.replicas(space)
+      const isOnDemand = this.#isDiskless && replicas.some(({ node }) => !peers.isDiskless(node))
+      const lastRequest = this.#own.get(id)?.lastRequest
+      const plan = rightsToRequest(space, key, {
+        me: origin,
+        needed,
+        nowMs,
+        isOnDemand,
+        lastRequest,
+        peerCount: replicas.length,
+        mayAsk: (writer) => peers.mayAsk(writer, space),
+        isDiskless: (writer) => peers.isDiskless(writer),
+      })
       if (plan === undefined) {
         this.#requests.delete(id)
         continue
       }
-      this.#track(space, key)
+      if (isOnDemand && lastRequest !== undefined && isAwaitingAnswer(lastRequest, plan)) continue
+      this.#track(space, key).lastRequest = plan
       if (this.#requests.size >= maxTrackedBudgets) this.#requests.clear()
       this.#requests.set(id, { againMs: nowMs + requestIntervalMs, times: times + 1, level: plan.level })
       // Ask the peer with the most rights first. That peer may be unable to transfer any, so each retry starts one peer
@@ -196,6 +275,11 @@ export class BudgetRights {
     for (const [id, atMs] of this.#nextTransferAt) if (atMs <= nowMs) this.#nextTransferAt.delete(id)
     return this.#nextTransferAt.size < maxTrackedBudgets
   }
+}
+
+/** Reports whether a recent request has brought no rights yet. */
+function isAwaitingAnswer(last: RebalancePlan, now: RebalancePlan): boolean {
+  return now.atMs < last.atMs + unansweredMs && now.mine + now.used === last.mine + last.used
 }
 
 const none: never[] = []

@@ -49,6 +49,8 @@ export class Expiry {
    */
   #lastScanMs = -Infinity
   #scan: ExpiryScan | undefined
+  /** The spaces that were found due and have not been scanned yet. The next one is last. */
+  #due: Space[] = []
 
   constructor(host: ExpiryHost) {
     this.#host = host
@@ -77,7 +79,9 @@ export class Expiry {
     const { replica } = this.#host
     const correctedMs = replica.wall.now(nowMs)
     if (correctedMs < replica.shared.nextExpiry) return undefined
-    const space = replica.spaces.find(({ expiries }) => expiries.nextMs <= correctedMs)
+    if (this.#due.length === 0)
+      this.#due = replica.spaces.filter(({ expiries }) => expiries.nextMs <= correctedMs).reverse()
+    const space = this.#due.pop()
     if (space === undefined) {
       const next = Math.min(...replica.spaces.map(({ expiries }) => expiries.nextMs))
       replica.shared.nextExpiry = Math.max(next, Math.min(this.#lastScanMs, correctedMs) + gatherMs)

@@ -10,11 +10,21 @@ import type { ConflictEvent } from '../../conflicts/record/case-events.ts'
 import type { ConflictWorkEvent, ConflictsConfig } from '../../conflicts/replica-conflict-manager.ts'
 import type { Blocker } from '../../replica/stable-frontier.ts'
 import type { ReplicaChange, ReplicaConfig } from '../../replica/replica.ts'
-import type { ArbiterResponseFrame, ArbiterRequestFrame, MemberState, NodeId, Run } from '../../wire/frame-types.ts'
+import type {
+  ArbiterResponseFrame,
+  ArbiterRequestFrame,
+  Generation,
+  MemberState,
+  NodeId,
+  Run,
+} from '../../wire/frame-types.ts'
 import type { LinkId, LinkOutput } from './links.ts'
+import type { LendingRules } from './name-lender.ts'
 
 export interface MachineConfig
-  extends Omit<ReplicaConfig, 'changed'>, Pick<ConflictsConfig, 'capabilities' | 'custom' | 'auditMs'> {
+  extends
+    Omit<ReplicaConfig, 'changed' | 'beforeWrite' | 'beforeCreate'>,
+    Pick<ConflictsConfig, 'capabilities' | 'custom' | 'auditMs'> {
   /** 16 hexadecimal digits. Nodes of other fleets are rejected. */
   readonly fleet: string
   /** Where other nodes can dial this one; empty if they cannot. */
@@ -24,15 +34,23 @@ export interface MachineConfig
   readonly zone: string
   /** The node's display name. */
   readonly name?: string
+  /** Whether this node replaces every other member that has its name, as after the loss of a host's disk. */
+  readonly hasUniqueName?: boolean
+  /** Whether this node keeps its data only in memory, and therefore never returns once its process has ended. */
+  readonly isDiskless?: boolean
   /** The Skein version, advertised to the other members. */
   readonly release?: string
   /**
    * The other members for which this node retains its delta log until they have caught up. Empty if the node is alone.
    */
   readonly roster: readonly string[]
+  /** The diskless members that were linked to this node in its previous run, and had not been dropped. */
+  readonly formerDiskless?: readonly string[]
   readonly random: Prng
   /** Overrides for the default sizes and times of anti-entropy. */
   readonly syncLimits?: Partial<SyncLimits>
+  /** Overrides for when this host revokes the writer names that it lends. */
+  readonly lending?: Partial<LendingRules>
   readonly metrics?: MetricsHooks
   /**
    * Whether to compress traffic to other zones. Leave it off if packet sizes must be reproducible, because compressed
@@ -41,6 +59,17 @@ export interface MachineConfig
   readonly compress?: boolean
   /** Reports whether this node should replicate a space that its peers have. */
   holds(name: string): boolean
+  readonly announcements?: AnnouncementObserver | undefined
+}
+
+/** Follows the spaces that peers announce. The calls are made during a step, so they must not feed the machine. */
+export interface AnnouncementObserver {
+  /** A peer holds a space that this node holds too. See `FirstCatchUp.listed`. */
+  listed(space: Space, isNew: boolean, isFirst: boolean): void
+  /** A peer has reported a space that this node does not hold. */
+  ignored(space: Generation): void
+  /** A peer's announcement has been processed. */
+  announced(): void
 }
 
 /** Metrics hooks for hot paths, in addition to events. An absent callback costs nothing. */
@@ -105,8 +134,17 @@ export type Input =
    * The health problem that this node advertises, such as `full`, or empty if there is none. See `encodeMemberMeta`.
    */
   | { readonly kind: 'problem'; readonly code: string }
-  /** Tell all peers that this node leaves. */
+  /** Tell all peers that this node is stopping. It stays on their rosters. */
   | { readonly kind: 'leave' }
+  | { readonly kind: 'departure'; readonly stage: DepartureStage }
+
+/**
+ * How far this node is in leaving its fleet for good:
+ * - `none`: it is an ordinary member.
+ * - `announced`: it has told its peers that it is retired.
+ * - `sealed`: it also ignores incoming deltas and snapshots, so it cannot confirm a write that it would not pass on.
+ */
+export type DepartureStage = 'none' | 'announced' | 'sealed'
 
 /**
  * The actions that the machine requests. The driver must execute a step's outputs in order, and before the next input:
@@ -134,6 +172,14 @@ export type Output =
 export type MachineEvent =
   | { readonly kind: 'peer'; readonly node: NodeId; readonly state: 'up' | 'down' }
   | { readonly kind: 'member'; readonly member: Member; readonly before: MemberState | undefined }
+  /** A member's name, zone, address or version changed. */
+  | { readonly kind: 'member-described'; readonly member: Member }
+  /** The membership protocol no longer lists the node. */
+  | { readonly kind: 'member-dropped'; readonly node: NodeId }
+  /** Another node has left or was forgotten, and is no longer on the roster. With `rejoined`, it has since returned. */
+  | { readonly kind: 'retired' | 'rejoined'; readonly node: NodeId }
+  /** A peer replaces every other member that has this name. */
+  | { readonly kind: 'name-claimed'; readonly node: NodeId; readonly name: string }
   /**
    * The delta with this dot is invalid, because it refers to something that its writer cannot have seen. The version
    * vector advances past the delta, but its writes are ignored.

@@ -5,11 +5,13 @@
 import { limits } from '../../base/limits.ts'
 import { maxAheadMs } from '../../crdt/hybrid-clock.ts'
 import { PeerQueue } from '../../gossip/delta-send-queue.ts'
+import type { Space } from '../../replica/space.ts'
 import type { WallClock } from '../../replica/wall-clock.ts'
-import { compactEncodingMinor, encodePackets, protocol } from '../../wire/codec.ts'
+import { compactEncodingMinor, decodePacket, encodePackets, frameCodecs, protocol } from '../../wire/codec.ts'
 import type { Frame, Hello, NodeId, SpaceId } from '../../wire/frame-types.ts'
+import { isGated, OutputGate } from './output-gate.ts'
 import type { FreshDelta } from './push-frames.ts'
-import type { MachineConfig } from './input-output.ts'
+import { firstRollCallSeq, type MachineConfig } from './input-output.ts'
 
 /** A connection to another node. Links that this machine dials have even numbers, incoming ones odd numbers. */
 export type LinkId = number
@@ -18,7 +20,8 @@ export type LinkOutput =
   | { readonly kind: 'dial'; readonly link: LinkId; readonly address: string }
   /** Close the link. The driver reports nothing more about it. */
   | { readonly kind: 'close'; readonly link: LinkId }
-  | { readonly kind: 'send'; readonly link: LinkId; readonly bytes: Uint8Array }
+  /** An urgent packet may overtake those that are queued on the link. */
+  | { readonly kind: 'send'; readonly link: LinkId; readonly bytes: Uint8Array; readonly isUrgent?: true }
   /** A peer violated the protocol or was rejected. Faults are counted, and the link is closed. */
   | {
       readonly kind: 'fault'
@@ -54,22 +57,30 @@ export interface Peer {
    */
   readonly skewMs: number
   readonly minor: number
+  /** Whether the peer keeps its data only in memory. */
+  readonly isDiskless: boolean
+  /** Whether the peer itself has announced, on this link, that it is leaving the fleet. */
+  isLeaving: boolean
+  /** The latest roll call that the peer has answered on this link, or 0. */
+  answeredRound: number
+  /** The spaces whose state the peer has reported on this link. Earlier reports may predate a restore from a backup. */
+  readonly reportedSpaces: WeakSet<Space>
   /**
    * How many more deltas to send to this peer in the full encoding instead of the compact one. The count is set when
    * the peer pulls a delta, which suggests that it does not know all the origins that the compact encoding refers to.
    */
   pendingFullDeltas: number
   /** The spaces that the peer replicates; undefined until its first announcement. */
-  spaces: ReadonlySet<SpaceId> | undefined
+  spaces: Set<SpaceId> | undefined
   /** Names of spaces that this node wants from the peer but could not create. */
-  unreplicatedSpaces: ReadonlySet<string>
+  unreplicatedSpaces: Set<string>
   readonly queue: PeerQueue
   usedMs: number
   /** The round-trip time of the last membership probe that the peer acked directly. */
   roundTripMs?: number
 }
 
-interface LinksConfig extends Pick<MachineConfig, 'fleet' | 'address' | 'join' | 'random'> {
+interface LinksConfig extends Pick<MachineConfig, 'fleet' | 'address' | 'join' | 'random' | 'isDiskless'> {
   readonly node: NodeId
   epoch(): string
   /**
@@ -145,9 +156,14 @@ const searchEveryMs = 30_000
 /** A link is closed after this long with no traffic in either direction. */
 const stuckMs = 60_000
 
+const probeCodes: ReadonlySet<unknown> = new Set(
+  (['ping', 'ack', 'ping-request', 'nack'] as const).map((kind) => frameCodecs[kind].code),
+)
+
 export class Links {
   /** Pending outputs in order. The caller takes them and leaves the list empty. */
   readonly outputs: (LinkOutput | LinkChange)[] = []
+  readonly gate: OutputGate = new OutputGate()
   readonly #config: LinksConfig
   readonly #opened = new Map<LinkId, OpenLink>()
   readonly #byLink = new Map<LinkId, Peer>()
@@ -178,6 +194,13 @@ export class Links {
   /** Whether any linked peer has announced its spaces. */
   get hasPeerAnnouncement(): boolean {
     return [...this.#peers.values()].some(({ spaces }) => spaces !== undefined)
+  }
+
+  /** Whether some join address has neither led to a member nor failed yet. */
+  get isDiallingSeeds(): boolean {
+    return [...this.#targets.values()].some(
+      ({ join, node, downMs }) => join && downMs === undefined && (node === undefined || !this.#peers.has(node)),
+    )
   }
 
   /** Join addresses without a link to a member. */
@@ -254,7 +277,22 @@ export class Links {
     if (peer.pendingFullDeltas > 0) peer.pendingFullDeltas--
     const bytes = fresh.packet(this.#config.compress(peer.node), isBrief)
     peer.queue.sent(bytes.length)
-    this.outputs.push({ kind: 'send', link: peer.link, bytes })
+    if (this.gate.isClosedTo(peer)) this.gate.hold(peer, bytes)
+    else this.outputs.push({ kind: 'send', link: peer.link, bytes })
+  }
+
+  /** Sends a frame over the node's link, if there is one, ahead of the packets that wait in the gate. */
+  sendUngated(node: NodeId, frame: Frame): void {
+    const peer = this.#peers.get(node)
+    if (peer !== undefined) this.#send(peer.link, [frame], false)
+  }
+
+  /** Sends the packets that need not wait in the gate any longer. */
+  flushGate(nowMs: number): void {
+    this.gate.flush(
+      ({ link }, bytes) => this.outputs.push({ kind: 'send', link, bytes }),
+      ({ link }) => this.drop(link, nowMs),
+    )
   }
 
   connect(node: NodeId, address: string): void {
@@ -272,11 +310,12 @@ export class Links {
   }
 
   #sendHello(link: LinkId, nowMs: number): void {
-    const { node, fleet, address } = this.#config
+    const { node, fleet, address, isDiskless } = this.#config
     const epoch = this.#config.epoch()
     const wallMs = this.#config.wall(nowMs)
     this.#helloTimes.add(wallMs)
-    this.#send(link, [{ kind: 'hello', ...protocol, fleet, node, epoch, nowMs: wallMs, address }])
+    const hello: Hello = { kind: 'hello', ...protocol, fleet, node, epoch, nowMs: wallMs, address }
+    this.#send(link, [isDiskless === true ? { ...hello, isDiskless } : hello])
   }
 
   /** Handles a link that has closed or could not be dialled. */
@@ -301,6 +340,7 @@ export class Links {
     if (peer === undefined) return
     this.#byLink.delete(link)
     this.#peers.delete(peer.node)
+    this.gate.forget(peer)
     this.outputs.push({ kind: 'down', peer })
   }
 
@@ -378,6 +418,10 @@ export class Links {
       outgoing,
       skewMs,
       minor: hello.minor,
+      isDiskless: hello.isDiskless === true,
+      isLeaving: false,
+      answeredRound: 0,
+      reportedSpaces: new WeakSet(),
       pendingFullDeltas: 0,
       spaces: undefined,
       unreplicatedSpaces: new Set(),
@@ -493,6 +537,12 @@ export class Links {
     }
   }
 
+  /** Restarts the wait for the peer's first list of spaces. */
+  extendListTimeout({ link }: Peer, nowMs: number): void {
+    const opened = this.#opened.get(link)
+    if (opened !== undefined) this.#opened.set(link, { ...opened, sinceMs: nowMs })
+  }
+
   #sweep(nowMs: number): void {
     this.#sweepAt = nowMs + helloTimeoutMs
     this.#config.clock.expirePeers((node) => this.#peers.has(node))
@@ -565,14 +615,36 @@ export class Links {
     }
   }
 
-  #send(link: LinkId, frames: readonly Frame[]): void {
+  #send(link: LinkId, frames: readonly Frame[], mayWait: boolean = true): void {
+    if (frames.length === 0) return
     const peer = this.#byLink.get(link)
+    const mustWait = mayWait && peer !== undefined && this.gate.isClosedTo(peer) && frames.some(isGated)
     const compressed = peer !== undefined && this.#config.compress(peer.node)
     for (const bytes of encodePackets(frames, { compressed })) {
       peer?.queue.sent(bytes.length)
-      this.outputs.push({ kind: 'send', link, bytes })
+      if (mustWait) this.gate.hold(peer, bytes)
+      else if (frames.every(isProbe)) this.outputs.push({ kind: 'send', link, bytes, isUrgent: true })
+      else this.outputs.push({ kind: 'send', link, bytes })
     }
   }
+}
+
+/**
+ * Reports whether a frame belongs to a probe of the failure detector, and may therefore overtake others. A roll call is
+ * not a probe: its ack must prove that the earlier frames have arrived.
+ */
+function isProbe(frame: Frame): boolean {
+  const { kind } = frame
+  if (kind === 'ping' || kind === 'ack') return frame.seq < firstRollCallSeq
+  return kind === 'ping-request' || kind === 'nack'
+}
+
+/** Reports whether a received packet is a single probe frame. Other packets are not decoded. */
+export function isProbePacket(packet: Uint8Array): boolean {
+  // A frame starts with a short array header and its code, of one byte each.
+  if (!probeCodes.has(packet[1])) return false
+  const { frames, fault } = decodePacket(packet)
+  return fault === undefined && frames.length === 1 && frames.every(isProbe)
 }
 
 function formatSkew(skewMs: number): string {

@@ -208,7 +208,7 @@ test('a node that missed more deletions than are announced still learns of those
   expect(valueAt(cluster, 1, 'k')).toBe(1)
   cluster.partition(1)
   first.replica.deleteSpace('s')
-  for (let i = 0; i <= limits.spaces; i++) {
+  for (let i = 0; i <= limits.frameSpaces; i++) {
     first.replica.open(`job ${i}`)
     first.replica.deleteSpace(`job ${i}`)
   }
@@ -370,35 +370,6 @@ test('a node that dials itself through its join address reports no fault, but re
   cluster.resolveAddress = (_, from) => 2 - from
   cluster.advanceMs(10_000)
   expect(new Set(cluster.faults())).toContain('2 self')
-})
-
-test('nodes whose combined spaces exceed the limit still connect, and replicate as many as they can', () => {
-  const cluster = new TestCluster()
-  const [first, second] = [cluster.add(), cluster.add({ join: [] })]
-  for (const { replica } of [first, second]) {
-    replica.open('s')
-    for (let i = 0; i < 600; i++) replica.open(`${replica.origin.slice(0, 16)}-${i}`)
-  }
-  cluster.feed(0, { kind: 'discovered', node: second.replica.origin.slice(0, 16) as NodeId, address: 'node-1' })
-  expect([first, second].map(({ replica }) => replica.spaces.length)).toEqual([limits.spaces, limits.spaces])
-  expect(() => first.replica.open('one more')).toThrow(expect.objectContaining({ code: 'too_large' }))
-  set(cluster, 0, 'k', 1)
-  expect(valueAt(cluster, 1, 'k')).toBe(1)
-  // Both report it once, because writes to an unreplicated space may exist on only one disk.
-  cluster.advanceMs(30_000)
-  const failures = cluster.outputs.flatMap(({ at, output }) =>
-    output.kind === 'event' && output.event.kind === 'failed' ? [`${at} ${output.event.reason}`] : [],
-  )
-  expect(failures).toHaveLength(2)
-  for (const [at, { replica, links }] of [first, second].entries()) {
-    const [other] = links.peers
-    expect(other?.unreplicatedSpaces.size).toBe(1201 - limits.spaces)
-    const [name] = other?.unreplicatedSpaces ?? []
-    expect(failures).toContainEqual(
-      expect.stringMatching(`${at} cannot replicate 201 spaces of node ${other?.node}, including ${name}:`),
-    )
-    expect(replica.find(name ?? '')).toBeUndefined()
-  }
 })
 
 test('escrow rights are requested by the node that needs them, and transferred only by one that has them', () => {

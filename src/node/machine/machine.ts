@@ -7,6 +7,7 @@ import { AntiEntropy } from '../../anti-entropy/anti-entropy.ts'
 import { showsFork } from '../../anti-entropy/delta-exchange.ts'
 import type { AntiEntropyReport, SyncOutput } from '../../anti-entropy/outputs-and-limits.ts'
 import { SkeinError } from '../../base/errors.ts'
+import { limits } from '../../base/limits.ts'
 import { appended, none } from '../../base/collections/short-lists.ts'
 import { nodeOf, originId, type Dot, type OriginId } from '../../crdt/version-vector.ts'
 import { budget } from '../../crdt/types/budget.ts'
@@ -16,18 +17,21 @@ import { Replica, type AppliedDelta, type ReplicaChange } from '../../replica/re
 import type { Space } from '../../replica/space.ts'
 import { Broadcast, type BroadcastInput } from '../../gossip/plumtree.ts'
 import { Membership, type MembershipInput } from '../../gossip/swim.ts'
+import { lanTiming } from '../../gossip/swim-timing.ts'
 import {
   decodeMemberMeta,
   decodeRelease,
   encodeMemberMeta,
   isActive,
+  isDiskless,
   isReleaseTooOld,
+  protocolMinor,
   versionNumber,
   type Member,
 } from '../../gossip/member-table.ts'
 import { Presence, type Present, type PresenceInput } from '../../gossip/presence.ts'
 import { NeighbourRings } from '../../gossip/neighbour-rings.ts'
-import { decodePacket, protocol } from '../../wire/codec.ts'
+import { decodePacket, protocol, retiredMinor, spaceChangesMinor } from '../../wire/codec.ts'
 import type {
   ArbiterResponseFrame,
   ArbiterRequestFrame,
@@ -35,19 +39,34 @@ import type {
   Frame,
   Members,
   NodeId,
+  Retired,
   RightsRequest,
+  SpaceChanges,
   Spaces,
+  SpacesPart,
   StoredRequest,
+  SyncDigest,
 } from '../../wire/frame-types.ts'
 import { Expiry, expiryScan } from './expiry.ts'
 import { DeltaSender } from './delta-sender.ts'
 import { FreshDelta } from './push-frames.ts'
-import { firstRollCallSeq, type Input, type MachineEvent, type Output, type MachineConfig } from './input-output.ts'
+import {
+  firstRollCallSeq,
+  type DepartureStage,
+  type Input,
+  type MachineEvent,
+  type Output,
+  type MachineConfig,
+} from './input-output.ts'
 import { UnpersistedDeltas } from './unpersisted-deltas.ts'
 import { Links, type LinkId, type Peer } from './links.ts'
 import { BudgetRights } from './escrow-transfer-scheduler.ts'
 import { DeletedSpaceRescue, rescueScan } from './deleted-space-rescue.ts'
+import { RetiredMembers } from './retired-members.ts'
 import { SpaceAnnouncements, readableBy } from './space-announcements.ts'
+import { Successors } from './successors.ts'
+import { SpaceLists } from './space-lists.ts'
+import { WriterNames } from './writer-names.ts'
 
 /** Interval of the periodic checks in `#checkRound`. */
 const checkEveryMs = 5_000
@@ -55,6 +74,8 @@ const checkEveryMs = 5_000
  * Average number of spaces that are re-announced per periodic check. That many spaces take a few kilobytes. Untuned.
  */
 const spacesPerCheck = 50
+/** The retired members are resent to one peer in every this many periodic checks, which is once a minute. */
+const checksPerRetiredList = 12
 /**
  * A machine that has not been called for this long is assumed to have been suspended. Untuned: by then its peers are
  * about to declare it dead.
@@ -62,6 +83,15 @@ const spacesPerCheck = 50
 const suspendedMs = 10_000
 /** How long a delta stays in the causal buffer before it is dropped. Untuned: many anti-entropy rounds. */
 const maxWaitMs = 120_000
+
+/** Maximum number of digests in one packet. The receiver handles a packet in one step. Untuned. */
+const digestsPerPacket = 256
+
+const framesWithData: ReadonlySet<Frame['kind']> = new Set(['deltas', 'snapshot-begin', 'snapshot-chunk'])
+
+function isDigest(output: SyncOutput | undefined): output is SyncOutput & { kind: 'send'; frame: SyncDigest } {
+  return output?.kind === 'send' && output.frame.kind === 'digest'
+}
 
 export class Machine {
   readonly replica: Replica
@@ -73,7 +103,11 @@ export class Machine {
   readonly #rings = new NeighbourRings()
   readonly replicaSets: ReplicaSets
   readonly rights: BudgetRights
+  readonly names: WriterNames
   readonly announcements: SpaceAnnouncements
+  readonly retired: RetiredMembers
+  readonly successors: Successors
+  readonly #lists: SpaceLists
   readonly #broadcast: Broadcast
   readonly #sender: DeltaSender
   readonly #sync: AntiEntropy
@@ -86,6 +120,8 @@ export class Machine {
   #aheadMs = 0
   #checkAt = 0
   #checks = 0
+  #checkRounds = 0
+  #departure: DepartureStage = 'none'
   #isHalted = false
   /**
    * Whether the replica has changed since anti-entropy was last notified. The notification is delayed until this step's
@@ -98,7 +134,13 @@ export class Machine {
     const { address, zone, random } = config
     const node = config.node as NodeId
     this.#config = config
-    const replica = new Replica({ ...config, changed: (change) => this.#changed(change) })
+    const replica = new Replica({
+      ...config,
+      changed: (change) => this.#changed(change),
+      beforeWrite: (wallMs) => this.#beforeWrite(wallMs),
+      unconfirmedRights: (space, key, received) => this.names.borrower?.unconfirmedRights(space, key, received) ?? 0,
+      beforeCreate: () => this.#beforeCreate(),
+    })
     const holders = (space: Space): NodeId[] => this.replicaSets.of(space).map((member) => member.node)
     this.replica = replica
     this.#expiry = new Expiry({ node, replica, holders })
@@ -106,10 +148,33 @@ export class Machine {
     this.announcements = new SpaceAnnouncements({
       replica,
       holds: (name) => config.holds(name),
+      expectedMembers: () => [...replica.frontier.roster, ...this.disklessMembers],
+      observer: config.announcements,
       failed: (error) => this.#failed(error),
     })
-    this.rights = new BudgetRights(replica)
-    replica.frontier.roster = config.roster as readonly NodeId[]
+    this.rights = new BudgetRights(replica, config.isDiskless === true, {
+      mayAsk: (writer, { id }) => {
+        const peer = this.#links.peer(this.names.memberOf(writer))
+        return peer?.spaces?.has(id) === true && this.names.borrower?.mayAskForRights(peer) !== false
+      },
+      isDiskless: (writer) => this.isDiskless(this.names.memberOf(writer)),
+      replicas: (space) => this.replicaSets.of(space),
+    })
+    this.retired = new RetiredMembers({
+      self: node,
+      rows: config.rows,
+      putLocal: (key, value) => replica.putLocal(key, value),
+      changed: (other, isRetired) => this.#standingChanged(other, isRetired),
+    })
+    replica.frontier.roster = (config.roster as readonly NodeId[]).filter((other) => !this.retired.has(other))
+    for (const other of config.formerDiskless ?? []) replica.frontier.formerDiskless.add(other as NodeId)
+    this.successors = new Successors({
+      isDiskless: config.isDiskless === true,
+      peers: () => this.#links.peers,
+      roster: () => replica.frontier.roster,
+      isBucket: (other) => this.replicaSets.buckets.has(other),
+      hasConfirmed: (space, other, dot) => this.hasConfirmed(space, other, dot),
+    })
     this.conflicts = new Conflicts({
       ...config,
       replica,
@@ -124,6 +189,7 @@ export class Machine {
       replica,
       random: random.fork(1),
       limits: config.syncLimits ?? {},
+      isHostOf: (peer) => config.isDiskless !== true && this.isDiskless(peer),
       wall: (nowMs) => this.#wall(nowMs),
     })
     this.membership = new Membership({
@@ -131,10 +197,11 @@ export class Machine {
         node,
         address,
         zone: encodeMemberMeta(zone, config.name ?? ''),
-        version: versionNumber(protocol, config.release ?? ''),
+        version: versionNumber(protocol, config.release ?? '', config.isDiskless),
       },
       random: random.fork(2),
       isAwaited: (other) => this.replica.frontier.roster.includes(other),
+      isRetired: (other) => this.retired.has(other),
     })
     this.replicaSets = new ReplicaSets({
       ...config,
@@ -159,11 +226,22 @@ export class Machine {
       fleet: config.fleet,
       address,
       join: config.join,
+      isDiskless: config.isDiskless === true,
       random: random.fork(3),
-      epoch: () => this.replica.origin.slice(16),
+      epoch: () => this.replica.ownOrigin.slice(16),
       wall: (nowMs) => this.#wall(nowMs),
       clock: replica.wall,
       compress: (other) => config.compress === true && this.#isInOtherZone(other),
+    })
+    this.#lists = new SpaceLists({ replica, links: this.#links, failed: (error) => this.#failed(error) })
+    this.names = new WriterNames({
+      node,
+      isDiskless: config.isDiskless === true,
+      replica,
+      links: this.#links,
+      rules: config.lending ?? {},
+      peers: () => [...this.#links.peers].filter((peer) => !this.replicaSets.buckets.has(peer.node)),
+      ownBudgets: () => this.rights.own,
     })
     this.#sender = new DeltaSender({ ...config, replica, links: this.#links, broadcast: this.#broadcast })
   }
@@ -173,7 +251,7 @@ export class Machine {
     if (this.#isHalted) return Infinity
     const ours = Math.min(this.#checkAt, this.#links.wakeAt, this.conflicts.wakeAt, this.presence.wakeAt)
     const next = Math.min(ours, this.membership.wakeAt, this.#broadcast.wakeAt, this.#sync.wakeAt, this.#rescue.wakeAt)
-    return Math.min(next - this.#aheadMs, this.#expiry.wakeAt)
+    return Math.min(Math.min(next, this.#lists.wakeAt, this.names.wakeAt) - this.#aheadMs, this.#expiry.wakeAt)
   }
 
   /**
@@ -191,8 +269,36 @@ export class Machine {
     return this.#lastMs
   }
 
+  /**
+   * After a suspension, the application may write before the next step has dropped the links. The write must not use a
+   * name whose lease may have been revoked meanwhile.
+   */
+  #beforeWrite(wallMs: number): void {
+    if (wallMs + this.#aheadMs - this.#lastMs >= suspendedMs) this.names.borrower?.lostLender()
+  }
+
+  /** Rejects a new space that a bucket, or a member of release 0.3, would have no room for. */
+  #beforeCreate(): void {
+    const limit = limits.frameSpaces
+    if (this.replica.spaceCount < limit) return
+    const outdated = [...this.membership.members()].find(
+      (member) => (this.#links.peer(member.node)?.minor ?? protocolMinor(member) ?? Infinity) < spaceChangesMinor,
+    )
+    if (outdated === undefined && this.replicaSets.buckets.size === 0) return
+    const reason =
+      outdated === undefined
+        ? 'it joins a bucket'
+        : `member ${outdated.node} runs Skein 0.3: upgrade or forget that member`
+    throw new SkeinError('too_large', `a node can have at most ${limit} spaces while ${reason}`, { limit })
+  }
+
   #wall(nowMs: number): number {
     return nowMs - this.#aheadMs
+  }
+
+  /** The wall-clock time, corrected by the clocks of the peers. */
+  #fleetTime(nowMs: number): number {
+    return this.replica.wall.now(this.#wall(nowMs))
   }
 
   handle(input: Input, wallMs: number): readonly Output[] {
@@ -241,12 +347,17 @@ export class Machine {
         else this.#sync.scanFailed(input.scan, input.reason, nowMs)
         break
       case 'epoch':
+        this.names.renew()
         this.replica.renew(input.epoch)
         return this.#sync.renewed(nowMs)
       case 'lag':
       case 'problem':
-      case 'leave':
         return this.#stepMembership(input, nowMs)
+      case 'leave':
+        this.names.leave()
+        return this.#stepMembership(input, nowMs)
+      case 'departure':
+        return this.#depart(input.stage, nowMs)
       case 'presence':
         return this.#stepPresence(input.update, nowMs)
       case 'discovered':
@@ -274,12 +385,31 @@ export class Machine {
    * transferred.
    */
   handOverRights(wallMs: number): ReadonlySet<Space> {
-    const isAlive = (peer: Peer): boolean => this.membership.member(peer.node)?.state === 'alive'
-    const heirOf = ({ id }: Space): OriginId | undefined => {
-      const heir = [...this.#links.peers].find((peer) => peer.spaces?.has(id) === true && isAlive(peer))
-      return heir && originId(heir.node + heir.epoch)
-    }
+    // A host's rights are safer on its disk than with a diskless peer.
+    const heirOf = (space: Space): OriginId | undefined =>
+      this.#heirOf(space, 'host') ?? (this.#config.isDiskless === true ? this.#heirOf(space, 'any') : undefined)
     return this.rights.leave(heirOf, wallMs)
+  }
+
+  /** Selects the origin of a live peer that can take this node's escrow rights in a space. */
+  #heirOf({ id }: Space, kind: 'host' | 'any'): OriginId | undefined {
+    const candidates = [...this.#links.peers].filter(
+      (peer) =>
+        (kind === 'any' || !peer.isDiskless) &&
+        peer.spaces?.has(id) === true &&
+        this.membership.member(peer.node)?.state === 'alive' &&
+        !peer.isLeaving &&
+        !this.names.isBorrower(peer),
+    )
+    // A peer of release 0.3 may be diskless without saying so.
+    const heir = candidates.find(({ minor }) => minor >= retiredMinor) ?? candidates[0]
+    return heir && originId(heir.node + heir.epoch)
+  }
+
+  /** Reports whether a member has confirmed that it has stored the delta that this node has under the dot. */
+  hasConfirmed(space: Space, node: NodeId, dot: Dot): boolean {
+    const isStored = this.replica.frontier.storedBy(space.id, node, dot.origin) >= dot.seq
+    return isStored && this.names.borrower?.isTentative(space, dot) !== true
   }
 
   /** Asks the live replicas to report when they have stored these dots. Responses arrive as events, and may be lost. */
@@ -300,8 +430,12 @@ export class Machine {
     for (const node of nodes) {
       const member = this.membership.member(node)
       if (member === undefined || !isActive(member)) continue
-      if (this.#links.peer(node) === undefined) this.#links.connect(node, member.address)
-      else this.#links.send(node, { kind: 'ping', seq, updates: [] })
+      const peer = this.#links.peer(node)
+      if (peer === undefined) this.#links.connect(node, member.address)
+      else {
+        this.#lists.flush(peer, nowMs)
+        this.#links.send(node, { kind: 'ping', seq, updates: [] })
+      }
     }
     return this.#finishStep(nowMs)
   }
@@ -324,11 +458,40 @@ export class Machine {
     return this.#finishStep(this.#monotonic(wallMs))
   }
 
+  /**
+   * Reports whether a node keeps its data only in memory. The node may be this one. False for an unknown node, and for
+   * a node of release 0.3, which does not say.
+   */
+  isDiskless(node: NodeId): boolean {
+    if (node === this.#config.node) return this.#config.isDiskless === true
+    const member = this.membership.member(node)
+    return this.#links.peer(node)?.isDiskless ?? (member !== undefined && isDiskless(member))
+  }
+
+  /** The diskless members that have not been dropped yet, including those that are dead. */
+  get disklessMembers(): NodeId[] {
+    return [...this.membership.members()].filter(isDiskless).map(({ node }) => node)
+  }
+
+  get departure(): DepartureStage {
+    return this.#departure
+  }
+
+  /** The linked nodes of release 0.3, which neither store retirements nor say whether they have a disk. */
+  get outdatedPeers(): NodeId[] {
+    return [...this.#links.peers]
+      .filter(({ node, minor }) => minor < retiredMinor && !this.replicaSets.buckets.has(node))
+      .map(({ node }) => node)
+  }
+
   get blockers(): Blocker[] {
     return this.replica.frontier.blockers(this.#lastMs)
   }
 
-  get links(): Pick<Links, 'count' | 'hasPeerAnnouncement' | 'peer' | 'peers' | 'unreachableSeeds'> {
+  get links(): Pick<
+    Links,
+    'count' | 'hasPeerAnnouncement' | 'isDiallingSeeds' | 'peer' | 'peers' | 'unreachableSeeds'
+  > {
     return this.#links
   }
 
@@ -353,8 +516,11 @@ export class Machine {
     const rescuing = this.#rescue.step(nowMs, this.#wall(nowMs))
     this.#out.push(...rescuing)
     this.#announce(nowMs)
+    this.#spreadRetirements(nowMs)
     if (this.#hasChanged) this.#sync.changed(nowMs)
     this.#hasChanged = false
+    this.#guarded(() => this.names.step(nowMs, this.#wall(nowMs)))
+    this.#links.flushGate(nowMs)
     this.#requestRights(nowMs)
     this.#out.push(...this.#expiry.step(this.#wall(nowMs)))
     this.#links.timer(nowMs)
@@ -383,6 +549,7 @@ export class Machine {
     if (nowMs >= this.#sync.wakeAt) this.#sync.timer(nowMs)
     if (nowMs >= this.presence.wakeAt) this.#stepPresence({ kind: 'timer' }, nowMs)
     if (nowMs >= this.#checkAt) this.#checkRound(nowMs)
+    this.#lists.timer(nowMs)
     this.replicaSets.timer(nowMs)
   }
 
@@ -405,9 +572,16 @@ export class Machine {
 
   #up(peer: Peer, nowMs: number): void {
     const { node, address } = peer
-    this.#links.sendAll(peer, this.announcements.initialFrames)
+    const list = this.#lists.wholeList(peer, nowMs)
+    // Each leading part gets its own packet, because the peer handles a packet in one step.
+    for (const part of list.slice(0, -1)) this.#links.sendAll(peer, [part])
+    this.#links.sendAll(peer, [...list.slice(-1), ...this.announcements.recentTombstones])
+    if (peer.minor < retiredMinor) this.retired.reinstate(node)
+    this.#sendRetired(peer, this.#config.hasUniqueName === true ? (this.#config.name ?? '') : '')
     this.#event({ kind: 'peer', node, state: 'up' })
-    if (!this.replicaSets.buckets.has(node)) this.#stepMembership({ kind: 'linked', node, address }, nowMs)
+    const version = peer.isDiskless ? versionNumber({ ...protocol, minor: peer.minor }, '', true) : 0
+    if (!this.replicaSets.buckets.has(node)) this.#stepMembership({ kind: 'linked', node, address, version }, nowMs)
+    if (!this.replicaSets.buckets.has(node)) this.names.linkUp(peer)
     this.#sync.linkUp(node, nowMs)
     this.#stepPresence({ kind: 'linked', node, epoch: peer.epoch }, nowMs)
   }
@@ -415,13 +589,64 @@ export class Machine {
   #down(peer: Peer, nowMs: number): void {
     const { node } = peer
     this.#sender.forget(peer)
+    this.#lists.forget(peer)
     this.#event({ kind: 'peer', node, state: 'down' })
     const member = this.membership.member(node)
     if (member !== undefined) this.#updateRings(member)
+    // A member that was dropped while it was still linked may have sent further reports.
+    else if (peer.isDiskless || this.retired.has(node)) this.replica.frontier.forget(node)
+    this.#guarded(() => this.names.linkDown(peer, member?.state === 'alive' || member?.state === 'left', nowMs))
     this.#stepMembership({ kind: 'unlinked', node }, nowMs)
     this.#sync.linkDown(node, nowMs)
-    this.#stepPresence({ kind: 'unlinked', node }, nowMs)
     this.#stepBroadcast({ kind: 'unlinked', node, failed: false }, nowMs)
+  }
+
+  #depart(stage: DepartureStage, nowMs: number): void {
+    const self = this.#config.node as NodeId
+    this.#departure = stage
+    if (stage === 'none') {
+      this.retired.reinstate(self)
+      this.rights.stay()
+    } else if (!this.retired.has(self)) this.retired.retire(self, this.#config.name ?? '', this.#fleetTime(nowMs))
+    // A peer that is leaving too must learn of this before it gets another durability report from this node.
+    this.#spreadRetirements(nowMs)
+  }
+
+  #standingChanged(node: NodeId, isRetired: boolean): void {
+    if (node === this.#config.node) return
+    const { frontier } = this.replica
+    if (isRetired) {
+      frontier.roster = frontier.roster.filter((other) => other !== node)
+      frontier.formerDiskless.delete(node)
+      if (this.membership.member(node) === undefined) frontier.forget(node)
+    }
+    this.#event({ kind: isRetired ? 'retired' : 'rejoined', node })
+  }
+
+  #onRetired(peer: Peer, { members, uniqueName }: Retired, nowMs: number): void {
+    // The table of retirements may reject or evict the peer's record, so the link keeps what the peer said itself.
+    peer.isLeaving = members.find(({ node }) => node === peer.node)?.isRetired ?? peer.isLeaving
+    this.retired.merge(members, peer.node, this.#fleetTime(nowMs))
+    if (uniqueName !== '') this.#event({ kind: 'name-claimed', node: peer.node, name: uniqueName })
+  }
+
+  /** Sends all records of retirements to a peer, unless there is nothing to send. */
+  #sendRetired(peer: Peer, uniqueName: string = ''): void {
+    const members = this.retired.all
+    if (peer.minor < retiredMinor || (members.length === 0 && uniqueName === '')) return
+    this.#links.sendAll(peer, [{ kind: 'retired', members, uniqueName }])
+  }
+
+  /** Passes on the latest retirements, to the peers and to the membership protocol. */
+  #spreadRetirements(nowMs: number): void {
+    if (!this.retired.hasUnsent) return
+    // A peer of an earlier version cannot override its retirement itself, but its link shows that it is running.
+    for (const { node, minor } of this.#links.peers) if (minor < retiredMinor) this.retired.reinstate(node)
+    const members = this.retired.takeUnsent()
+    for (const peer of this.#links.peers) {
+      if (peer.minor >= retiredMinor) this.#links.sendAll(peer, [{ kind: 'retired', members, uniqueName: '' }])
+    }
+    if (members.some(({ isRetired }) => isRetired)) this.#stepMembership({ kind: 'retired' }, nowMs)
   }
 
   #isInOtherZone(node: NodeId): boolean {
@@ -434,7 +659,7 @@ export class Machine {
     if (!this.#links.isOpen(link)) return
     const { frames, fault } = decodePacket(bytes)
     for (const frame of frames) {
-      if (!this.#links.isOpen(link)) return
+      if (!this.#links.isOpen(link) || this.replica.broken !== undefined) return
       const peer = this.#links.used(link, nowMs)
       if (frame.kind === 'hello') this.#links.hello(link, frame, nowMs)
       else if (frame.kind === 'reject') {
@@ -451,8 +676,13 @@ export class Machine {
 
   #frame(peer: Peer, frame: Frame, nowMs: number): void {
     const from = peer.node
+    if (this.#departure === 'sealed' && framesWithData.has(frame.kind)) return
     switch (frame.kind) {
+      case 'retired':
+        return this.#onRetired(peer, frame, nowMs)
       case 'spaces':
+      case 'spaces-part':
+      case 'space-changes':
         return this.#spaces(peer, frame, nowMs)
       case 'tombstones':
         return this.announcements.end(peer, frame, this.#wall(nowMs))
@@ -460,10 +690,16 @@ export class Machine {
         return this.announcements.deleted(from, frame, this.#wall(nowMs))
       case 'ping':
         // The sender of a roll call relies on receiving this node's new spaces before the ack.
-        if (frame.seq >= firstRollCallSeq) this.#announce(nowMs)
+        if (frame.seq >= firstRollCallSeq) {
+          this.#announce(nowMs)
+          this.#lists.flush(peer, nowMs)
+        }
         return this.#stepMembership({ kind: 'message', from, frame }, nowMs)
       case 'ack':
-        if (frame.seq >= firstRollCallSeq) this.#event({ kind: 'pong', node: from, seq: frame.seq })
+        if (frame.seq >= firstRollCallSeq) {
+          peer.answeredRound = Math.max(peer.answeredRound, frame.seq)
+          this.#event({ kind: 'pong', node: from, seq: frame.seq })
+        }
         return this.#stepMembership({ kind: 'message', from, frame }, nowMs)
       case 'ping-request':
       case 'nack':
@@ -478,6 +714,11 @@ export class Machine {
         return this.#sender.pulled(peer, frame)
       case 'rights-request':
         return this.#onRightsRequest(peer, frame, nowMs)
+      case 'name':
+        return this.#guarded(() => this.names.handle(peer, frame))
+      case 'stored':
+        this.names.borrower?.stored(peer, frame.space, frame.vector, nowMs)
+        break
       case 'arbiter-request':
       case 'arbiter-response':
         return this.#event({ kind: 'arbiter', from, frame })
@@ -531,13 +772,12 @@ export class Machine {
         case 'described':
           this.#links.updateAddress(output.member.node, output.member.address)
           this.#updateRings(output.member)
+          this.#event({ kind: 'member-described', member: output.member })
           break
         case 'forgotten':
           this.#rings.delete(output.node)
-          // Forget the member's version vector unless it is on the roster. Log pruning waits for absent roster members,
-          // so it needs their last known vectors.
-          if (!this.replica.frontier.roster.includes(output.node)) this.replica.frontier.forget(output.node)
           this.#stepPresence({ kind: 'departed', node: output.node }, nowMs)
+          this.#dropped(output.node)
           break
         case 'probed': {
           const peer = this.#links.peer(output.node)
@@ -570,45 +810,53 @@ export class Machine {
 
   /** Announces to all peers when a space was added or removed. */
   #announce(nowMs: number): void {
-    const frames = this.announcements.step(this.#wall(nowMs))
-    if (frames.length === 0) return
-    const current = new Set(this.replica.spaces.map(({ id }) => id))
-    for (const id of current) {
-      if (this.replicaSets.ownSpaces.has(id)) continue
+    const announcement = this.announcements.step(this.#wall(nowMs))
+    if (announcement === undefined) return
+    const { deletions, spaces, tombstones } = announcement
+    const changes = this.#lists.update(spaces)
+    for (const { id } of changes.added) {
       this.replicaSets.announced(id, nowMs)
       this.#stepBroadcast({ kind: 'hold', space: id }, nowMs)
     }
-    for (const id of this.replicaSets.ownSpaces) {
-      if (current.has(id)) continue
+    for (const { id } of changes.removed) {
       this.replicaSets.ownSpaces.delete(id)
       this.#stepBroadcast({ kind: 'drop', space: id }, nowMs)
       this.#stepPresence({ kind: 'drop', space: id }, nowMs)
       this.#sync.drop(id)
     }
-    for (const peer of this.#links.peers) this.#links.sendAll(peer, readableBy(peer, frames))
+    for (const peer of this.#links.peers) {
+      const frames = [...deletions, ...this.#lists.changes(peer, changes, nowMs), ...tombstones]
+      this.#links.sendAll(peer, readableBy(peer, frames))
+    }
   }
 
-  #spaces(peer: Peer, frame: Spaces, nowMs: number): void {
-    const { spaces: before } = peer
-    const isFirst = before === undefined
-    const spaceIds = new Set(frame.spaces.map(({ id }) => id))
-    const hasChanged = isFirst || spaceIds.size !== before.size || frame.spaces.some(({ id }) => !before.has(id))
-    peer.spaces = spaceIds
-    this.announcements.follow(peer, frame, isFirst, this.#wall(nowMs))
-    const ended = readableBy(peer, this.announcements.deletionsAmong(frame, isFirst))
-    if (ended.length > 0) this.#links.sendAll(peer, ended)
-    if (isFirst) this.rights.peerAnnounced(spaceIds)
+  #spaces(peer: Peer, frame: Spaces | SpacesPart | SpaceChanges, nowMs: number): void {
+    const update = this.#lists.receive(peer, frame)
+    if (update === 'too_large') return this.#links.fault(peer.link, update, 'the peer lists too many spaces', nowMs)
+    const { node, spaces } = peer
+    if (frame.kind === 'spaces-part' && spaces === undefined) {
+      this.announcements.createMissing(peer, frame.spaces)
+      // Only a full part counts as progress, so a peer cannot postpone the end of its list forever.
+      if (frame.spaces.length === limits.frameSpaces) this.#links.extendListTimeout(peer, nowMs)
+    }
+    if (update === undefined || spaces === undefined) return
+    const { added, removed, isFirst } = update
+    const changed = [...added, ...removed]
+    this.announcements.follow(peer, update, this.#wall(nowMs))
+    this.#links.sendAll(peer, readableBy(peer, this.announcements.deletionsAmong(update)))
+    if (isFirst) this.rights.peerAnnounced(spaces)
     this.#announce(nowMs)
-    const member = this.membership.member(peer.node)
+    const member = this.membership.member(node)
     if (member !== undefined) {
       this.#updateRings(member)
       this.#stepBroadcast({ kind: 'roster' }, nowMs)
+      if (!isFirst) this.#stepBroadcast({ kind: 'holders', spaces: changed }, nowMs)
     }
-    if (isFirst) this.#stepBroadcast({ kind: 'linked', node: peer.node }, nowMs)
-    this.replica.frontier.holds(peer.node, spaceIds)
-    this.#sync.holds(peer.node, spaceIds)
-    if (hasChanged) this.#sync.sendDigests(peer.node)
-    this.#stepPresence({ kind: 'holds', node: peer.node, spaces: spaceIds }, nowMs)
+    if (isFirst) this.#stepBroadcast({ kind: 'linked', node }, nowMs)
+    this.replica.frontier.holds(node, spaces, changed)
+    this.#sync.holds(node, spaces)
+    this.#sync.sendDigests(node, added)
+    this.#stepPresence({ kind: 'holds', node, spaces: added }, nowMs)
   }
 
   #deltas(peer: Peer, frame: Deltas, nowMs: number): void {
@@ -642,9 +890,14 @@ export class Machine {
   #changed(change: ReplicaChange): void {
     this.#out = appended(this.#out, change)
     if (change.kind === 'renew') return
-    if (change.kind === 'deleted') return this.announcements.ended(change.space, change.isOwn)
+    this.names.changed(change, this.#lastMs)
+    if (change.kind === 'deleted') {
+      if (!change.space.isDropped) this.announcements.ended(change.space, change.isOwn)
+      return
+    }
     const nowMs = Math.max(this.#lastMs, change.nowMs + this.#aheadMs)
     this.#hasChanged = true
+    this.#sync.unsettle(change.space)
     if (change.kind === 'merged') return this.conflicts.merged(change.space, change.nowMs)
     const { space, delta, own, fault } = change
     if (own) this.#unpersisted.add(change)
@@ -671,7 +924,17 @@ export class Machine {
     const { space, delta, body, source = { cause: 'local' as const } } = change
     const dot = { origin: delta.origin, seq: delta.seq }
     const fresh = shouldBatch ? undefined : new FreshDelta(change, this.#broadcast)
-    this.#stepBroadcast({ kind: 'applied', space: space.id, dot, sizeBytes: body.length, ...source }, nowMs, fresh)
+    // The lender of this node's name must get the delta first, even if it is not a broadcast neighbour.
+    const lender = change.own ? this.names.borrower?.gateway : undefined
+    if (lender !== undefined) {
+      this.#sender.push({ kind: 'push', to: lender, space: space.id, dot, sizeBytes: body.length }, fresh)
+    }
+    this.#stepBroadcast(
+      { kind: 'applied', space: space.id, dot, sizeBytes: body.length, ...source },
+      nowMs,
+      fresh,
+      lender,
+    )
     for (const to of this.replicaSets.buckets.keys()) {
       const shouldPush =
         !('from' in source && source.from === to) && this.#links.peer(to)?.spaces?.has(space.id) === true
@@ -679,10 +942,12 @@ export class Machine {
     }
   }
 
-  #stepBroadcast(input: BroadcastInput, nowMs: number, fresh?: FreshDelta): void {
+  /** `informed` is a peer that already has the delta of an `applied` input. */
+  #stepBroadcast(input: BroadcastInput, nowMs: number, fresh?: FreshDelta, informed?: NodeId): void {
     for (const output of this.#broadcast.handle(input, nowMs)) {
-      if (output.kind === 'push') this.#sender.push(output, fresh)
-      else if (output.kind === 'send') this.#links.send(output.to, output.frame)
+      if (output.kind === 'push') {
+        if (output.to !== informed) this.#sender.push(output, fresh)
+      } else if (output.kind === 'send') this.#links.send(output.to, output.frame)
       else {
         const address = this.membership.member(output.node)?.address ?? ''
         this.#links.maintain(output.node, address, output.kind === 'connect')
@@ -693,7 +958,7 @@ export class Machine {
   /** Drains the outputs of anti-entropy and the links, until they produce no more. */
   #collect(nowMs: number): void {
     while (this.#sync.outputs.length > 0 || this.#links.outputs.length > 0) {
-      for (const output of this.#sync.outputs.splice(0)) this.#onSyncOutput(output, nowMs)
+      this.#collectSync(nowMs)
       for (const output of this.#links.outputs.splice(0)) {
         if (output.kind === 'up') this.#up(output.peer, nowMs)
         else if (output.kind === 'down') this.#down(output.peer, nowMs)
@@ -701,6 +966,24 @@ export class Machine {
           this.#stepBroadcast({ kind: 'unlinked', node: output.node, failed: true }, nowMs)
         else this.#out.push(output)
       }
+    }
+  }
+
+  /** Handles the outputs of anti-entropy in order. Consecutive digests for one peer share packets. */
+  #collectSync(nowMs: number): void {
+    const outputs = this.#sync.outputs.splice(0)
+    let digests: Frame[] = []
+    for (const [at, output] of outputs.entries()) {
+      if (!isDigest(output)) {
+        this.#onSyncOutput(output, nowMs)
+        continue
+      }
+      digests.push(output.frame)
+      const next = outputs[at + 1]
+      if (isDigest(next) && next.to === output.to && digests.length < digestsPerPacket) continue
+      const peer = this.#links.peer(output.to)
+      if (peer !== undefined) this.#links.sendAll(peer, digests)
+      digests = []
     }
   }
 
@@ -725,23 +1008,28 @@ export class Machine {
 
   #report(report: AntiEntropyReport): void {
     const { frontier } = this.replica
-    if (report.kind === 'stored') frontier.note(report.space.id, report.peer, report.vector)
-    else if (report.kind === 'session') this.#event({ kind: 'session', report })
-    else if (report.durable && report.found === 'equal')
-      frontier.note(report.space.id, report.peer, report.space.vector)
-    if (report.kind !== 'session') this.#event({ kind: 'peer-report', report })
+    if (report.kind === 'session') return this.#event({ kind: 'session', report })
+    const { space, peer } = report
+    if (report.kind === 'stored') frontier.note(space.id, peer, report.vector)
+    else if (report.durable && report.found === 'equal') frontier.note(space.id, peer, space.vector)
+    if (report.kind === 'stored' || report.found === 'equal') this.#links.peer(peer)?.reportedSpaces.add(space)
+    this.#event({ kind: 'peer-report', report })
   }
 
   #requestRights(nowMs: number): void {
-    const isLinked = (node: NodeId, { id }: Space): boolean => this.#links.peer(node)?.spaces?.has(id) === true
-    const requests = this.rights.step(nowMs, isLinked, (space) => this.replicaSets.of(space))
-    for (const { to, request } of requests) this.#links.send(to, request)
+    const { names } = this
+    const requests = this.rights.step(nowMs)
+    // Rights that are requested for this node's own origin could not be spent under a name that it adopts later.
+    if (requests.length > 0 && this.replica.origin === this.replica.ownOrigin) names.borrower?.release()
+    for (const { to, request } of requests) this.#links.send(names.memberOf(to), request)
   }
 
   #onRightsRequest(peer: Peer, request: RightsRequest, nowMs: number): void {
     const space = this.replica.byId(request.space)
     if (space === undefined) return
-    if (nodeOf(request.to) !== peer.node) {
+    if (nodeOf(request.to) !== peer.node && !this.names.mayReceiveRights(peer, request.to)) {
+      // The peer's announcement of its name may have been lost.
+      if (peer.isDiskless) return
       return this.#links.fault(
         peer.link,
         'protocol',
@@ -769,11 +1057,14 @@ export class Machine {
    */
   #checkRound(nowMs: number): void {
     this.#checkAt = nowMs + checkEveryMs
+    if (this.#checkRounds++ * checkEveryMs >= lanTiming.dropDisklessMs) this.#dropAbsentDiskless()
+    this.retired.correctVersions(this.#fleetTime(nowMs))
     for (const space of this.replica.spaces) {
       const dots = space.causalBuffer.drop(this.#wall(nowMs) - maxWaitMs)
       if (dots.length > 0) this.#event({ kind: 'dropped', space: space.name, dots })
     }
     this.#guarded(() => this.rights.refundExpired(this.#wall(nowMs)))
+    this.#guarded(() => this.rights.returnSurplus((space) => this.#heirOf(space, 'host'), nowMs, this.#wall(nowMs)))
     this.replica.frontier.checkLag(this.replica.spaces, nowMs)
     const { aboveFrontier } = this.replica.prune(this.#wall(nowMs))
     if (aboveFrontier > 0) this.#event({ kind: 'pruned', aboveFrontier, blockers: this.blockers })
@@ -781,7 +1072,29 @@ export class Machine {
     // stayed up. A long list is resent only every few checks.
     const every = Math.ceil((this.replica.spaces.length + 1) / spacesPerCheck)
     const peer = [...this.#links.peers][Math.floor(this.#checks / every) % this.#links.count]
-    if (peer !== undefined && this.#checks++ % every === 0) this.#links.sendAll(peer, [this.announcements.spacesFrame])
+    if (peer !== undefined && this.#checks++ % every === 0)
+      this.#links.sendAll(peer, this.#lists.wholeList(peer, nowMs))
+    // Do the same with the retired members.
+    const turn = this.#checkRounds / checksPerRetiredList
+    const next = Number.isInteger(turn) ? [...this.#links.peers][turn % this.#links.count] : undefined
+    if (next !== undefined) this.#sendRetired(next)
+  }
+
+  /** Stops waiting for the diskless members of the previous run that have not returned. */
+  #dropAbsentDiskless(): void {
+    const { frontier } = this.replica
+    for (const node of frontier.formerDiskless) {
+      if (this.membership.member(node) === undefined) this.#dropped(node)
+    }
+  }
+
+  #dropped(node: NodeId): void {
+    const { frontier } = this.replica
+    frontier.formerDiskless.delete(node)
+    // Forget the member's version vector unless it is on the roster. Log pruning waits for absent roster members, so it
+    // needs their last known vectors.
+    if (!frontier.roster.includes(node)) frontier.forget(node)
+    this.#event({ kind: 'member-dropped', node })
   }
 
   /** Reports a local error, such as unreadable data or a full store, for which no peer is at fault. */

@@ -81,7 +81,7 @@ export class ReplicaSets {
   }
 
   /** Reports whether a member replicates the space, or undefined if it has not announced its spaces. */
-  holds(space: Space, node: NodeId): boolean | undefined {
+  holds(space: Pick<Space, 'id'>, node: NodeId): boolean | undefined {
     return (this.#host.peer(node)?.spaces ?? this.#host.roster.get(node)?.spaces)?.has(space.id)
   }
 }

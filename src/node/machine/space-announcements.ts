@@ -2,14 +2,14 @@
  * Tells peers which spaces this node replicates and which were deleted, and creates or deletes local spaces when peers
  * report the same.
  *
- * There are three frames:
- * - `spaces` lists the spaces that a node replicates. A newer generation in the list implies that the older one was
- *   deleted.
+ * There are three kinds of announcements:
+ * - A node lists the spaces that it replicates (space-lists.ts). A newer generation in the list implies that the older
+ *   one was deleted.
  * - `tombstones` lists deleted spaces whose names have not been reused. It goes to all peers at the time of the
  *   deletion, and later to each new peer.
- * - `deletion` (protocol version 1.2) answers a `spaces` frame that lists a deleted space. It carries the version
+ * - `deletion` (protocol version 1.2) answers a list that includes a deleted space. It carries the version
  *   vector that the deleting node had seen. A node waits for this frame before it deletes a space that it shared with
- *   the peer, so that it can rescue the writes beyond that vector (deleted-space-rescue.ts). `spaces` is resent
+ *   the peer, so that it can rescue the writes beyond that vector (deleted-space-rescue.ts). The list is resent
  *   periodically, so a lost `deletion` is sent again too.
  *
  * Each node counts generations independently, so a reported deletion may concern an unrelated space of the same name.
@@ -19,7 +19,6 @@
  */
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import { none } from '../../base/collections/short-lists.ts'
 import { rescuedPrefix, rulesKey } from '../../conflicts/system-keys.ts'
 import { nodeOf } from '../../crdt/version-vector.ts'
 import { migrateToGeneration, maxMigrationAgeMs, type SystemKeys } from '../../replica/generation-migration.ts'
@@ -34,8 +33,9 @@ import type {
   ReplicatedSpace,
   NodeId,
   SpaceId,
-  Spaces,
 } from '../../wire/frame-types.ts'
+import type { AnnouncementObserver } from './input-output.ts'
+import { splitForFrames, type ListUpdate } from './space-lists.ts'
 
 /**
  * How system entries are treated when a space's content moves to its next generation. The rules move with it, because
@@ -66,12 +66,23 @@ interface PeerInfo {
   readonly node: NodeId
   readonly minor: number
   /** Names of the peer's spaces that this node wants to replicate but could not create. */
-  unreplicatedSpaces: ReadonlySet<string>
+  unreplicatedSpaces: Set<string>
+}
+
+/** What all peers must be told, in the order of these fields. */
+interface Announcement {
+  readonly deletions: readonly Frame[]
+  /** The spaces that were created or removed. */
+  readonly spaces: readonly Space[]
+  readonly tombstones: readonly Frame[]
 }
 
 interface SpaceAnnouncementsConfig {
   readonly replica: Replica
   holds(name: string): boolean
+  /** The roster and the diskless members. */
+  expectedMembers(): readonly NodeId[]
+  readonly observer?: AnnouncementObserver | undefined
   /**
    * Called when a space of a peer could not be created here, or when this node has a different space of the same name.
    */
@@ -98,33 +109,25 @@ export class SpaceAnnouncements {
    */
   #deletionBatch = 0
   readonly #collisions = new Map<string, NameCollision>()
-  /** The replica's `spacesVersion` at the last announcement. */
-  #announced = 0
+  /** The spaces that were created or removed since the last announcement. */
+  readonly #unannounced: Set<Space>
 
   constructor(config: SpaceAnnouncementsConfig) {
     this.#config = config
+    this.#unannounced = config.replica.trackSpaces()
   }
 
-  get spacesFrame(): Spaces {
-    const { spaces } = this.#config.replica
-    return { kind: 'spaces', spaces: spaces.map(({ id, name, generation }) => ({ id, name, generation })) }
-  }
-
-  /**
-   * The frames for a new peer. They include deleted spaces, so that the peer does not create a space in a deleted
-   * generation.
-   */
-  get initialFrames(): readonly Frame[] {
-    const names = [...this.#config.replica.tombstones.keys()]
-    return [this.spacesFrame, ...this.#endedOf(names.slice(-limits.spaces))]
+  /** The latest tombstones. A new peer gets them, so that it does not create a space in a deleted generation. */
+  get recentTombstones(): readonly Frame[] {
+    return this.#endedOf([...this.#config.replica.tombstones.keys()].slice(-limits.frameSpaces))
   }
 
   /**
    * Returns the frames that tell a peer which of its announced spaces have been deleted. The reply to the peer's first
-   * announcement also includes tombstones. `initialFrames` has sent only the most recent tombstones, and a peer that
+   * announcement also includes tombstones. The peer has got only `recentTombstones` so far, and a peer that
    * was absent for a long time may need older ones.
    */
-  deletionsAmong({ spaces }: Spaces, isFirst: boolean): readonly Frame[] {
+  deletionsAmong({ listed: spaces, isFirst }: ListUpdate): readonly Frame[] {
     const { tombstones: ended, storedBatch } = this.#config.replica
     const deletions = storedBatch < this.#deletionBatch ? [] : this.#deletionsOf(spaces)
     if (!isFirst) return deletions
@@ -132,26 +135,34 @@ export class SpaceAnnouncements {
     return [...deletions, ...this.#endedOf(names)]
   }
 
-  /** The frames for all peers, if a space was added or removed. */
-  step(nowMs: number): readonly Frame[] {
-    const { spacesVersion, storedBatch } = this.#config.replica
+  /** Returns what to tell all peers, if a space was created or removed. */
+  step(nowMs: number): Announcement | undefined {
+    const { origin, storedBatch } = this.#config.replica
     // Announce a deletion only after it is stored. If it were announced earlier, a crash could undo it on this node
     // while peers create the space's next generation. Repeating the deletion would then delete that new generation.
-    if (this.#announced === spacesVersion || storedBatch < this.#deletionBatch) return none
-    this.#announced = spacesVersion
-    const { spaces, frontier, origin } = this.#config.replica
+    if (this.#unannounced.size === 0) return undefined
+    if (storedBatch < this.#deletionBatch) return this.#takeDropped()
+    const spaces = [...this.#unannounced]
+    this.#unannounced.clear()
     for (const space of spaces) {
       const isNew = space.replicaSet.size === 0 && space.vector.size === (space.vector.has(origin) ? 1 : 0)
-      if (isNew && !this.#created.has(space)) this.#created.set(space, { atMs: nowMs, roster: frontier.roster })
+      if (isNew && !this.#created.has(space))
+        this.#created.set(space, { atMs: nowMs, roster: this.#config.expectedMembers() })
     }
     const ended = [...this.#deleted]
-    const frames = [
-      ...this.#deletionsOf(ended),
-      this.spacesFrame,
-      ...this.#endedOf(new Set(ended.map(({ name }) => name))),
-    ]
     this.#deleted.clear()
-    return frames
+    return {
+      deletions: this.#deletionsOf(ended),
+      spaces,
+      tombstones: this.#endedOf(new Set(ended.map(({ name }) => name))),
+    }
+  }
+
+  /** Announces only the dropped spaces. They must not wait, or a peer that leaves could rely on this node's copy. */
+  #takeDropped(): Announcement | undefined {
+    const spaces = [...this.#unannounced].filter(({ isDropped }) => isDropped)
+    for (const space of spaces) this.#unannounced.delete(space)
+    return spaces.length === 0 ? undefined : { deletions: [], spaces, tombstones: [] }
   }
 
   ended(space: ReplicatedSpace, isOwn: boolean): void {
@@ -159,8 +170,22 @@ export class SpaceAnnouncements {
     if (isOwn) this.#deletionBatch = this.#config.replica.batch
   }
 
+  /**
+   * Creates the spaces in one part of a peer's first list that do not exist here. Creating all of a long list in one step
+   * would block the node for too long. `follow` does everything else once the list has ended, and reports any failures.
+   */
+  createMissing(peer: PeerInfo, spaces: readonly ReplicatedSpace[]): void {
+    const { replica, observer } = this.#config
+    this.#forEachSpace(spaces, peer, ({ name, generation }) => {
+      const space = replica.find(name) === undefined ? replica.openGeneration(name, generation) : undefined
+      if (space === undefined) return
+      observer?.listed(space, true, true)
+      space.addReplica(peer.node, true)
+    })
+  }
+
   /** Creates the spaces that a peer replicates, in the same generation. */
-  follow(peer: PeerInfo, { spaces }: Spaces, isFirst: boolean, nowMs: number): void {
+  follow(peer: PeerInfo, { listed: spaces, unlisted, isFirst }: ListUpdate, nowMs: number): void {
     const { replica } = this.#config
     const { node } = peer
     const failures = this.#forEachSpace(spaces, peer, ({ name, generation }) => {
@@ -177,14 +202,20 @@ export class SpaceAnnouncements {
         this.#noteDifference(local, node, generation, nowMs, peer.minor >= deletionMinor ? followMs : 0)
       } else {
         this.#collisions.delete(`${node} ${name}`)
-        replica.openGeneration(name, generation)?.addReplica(node, isFirst)
+        const space = replica.openGeneration(name, generation)
+        if (space !== undefined) this.#config.observer?.listed(space, space !== local, isFirst)
+        space?.addReplica(node, isFirst)
       }
     })
+    this.#config.observer?.announced()
     const newFailure = [...failures].find(([name]) => !peer.unreplicatedSpaces.has(name))
-    peer.unreplicatedSpaces = new Set(failures.keys())
+    if (unlisted === undefined) peer.unreplicatedSpaces.clear()
+    for (const { name } of unlisted ?? []) peer.unreplicatedSpaces.delete(name)
+    for (const name of failures.keys())
+      if (peer.unreplicatedSpaces.size < limits.spaces) peer.unreplicatedSpaces.add(name)
     if (newFailure === undefined) return
     const [name, { code, message }] = newFailure
-    const summary = `cannot replicate ${failures.size} spaces of node ${node}, including ${name}: ${message}`
+    const summary = `cannot replicate ${peer.unreplicatedSpaces.size} spaces of node ${node}, including ${name}: ${message}`
     this.#config.failed(new SkeinError(code, summary, { node }))
   }
 
@@ -299,7 +330,10 @@ export class SpaceAnnouncements {
     for (const space of reported) {
       // Skip spaces that this node neither wants nor has. A space that exists here is still processed if this node no
       // longer wants it, so that deletions reach it.
-      if (!this.#config.holds(space.name) && replica.find(space.name) === undefined) continue
+      if (!this.#config.holds(space.name) && replica.find(space.name) === undefined) {
+        this.#config.observer?.ignored(space)
+        continue
+      }
       // No fleet deletes and recreates a space often enough to reach this generation, so the report is a bug or an
       // attack.
       if (space.generation > limits.generation) continue
@@ -324,7 +358,7 @@ export class SpaceAnnouncements {
       const generation = replica.tombstones.get(name)
       if (generation !== undefined && replica.find(name) === undefined) spaces.push({ name, generation })
     }
-    return spaces.length === 0 ? [] : [{ kind: 'tombstones', spaces: spaces.slice(-limits.spaces) }]
+    return splitForFrames(spaces).map((part) => ({ kind: 'tombstones', spaces: part }))
   }
 }
 

@@ -82,6 +82,9 @@ test('every node reports the drift gauges, and only one counts detections and re
     const recorded = (): unknown => space.record('seen/access/t-1').get().value?.['drift']
     await expect.poll(recorded).toEqual([[]])
   }
+  // The gauges show the last full sweep, and a debounced one may have run while the resource was drifting.
+  await space.tasks.add('access:look/all', { input: { request: 'all' } })
+  await space.tasks.get('access:look/all', { waitMs: 10_000 })
   stop.abort()
   await working
   expect(await driftLines(metrics)).toEqual([
@@ -97,6 +100,6 @@ test('every node reports the drift gauges, and only one counts detections and re
     gauges[2],
     gauges[3],
   ])
-  expect(await driftLines(others)).toEqual(gauges)
+  await expect.poll(() => driftLines(others)).toEqual(gauges)
   expect(await others.text()).toMatch(/^skein_drift_age_seconds\{kind="access"\} \d+(\.\d+)?$/m)
 })

@@ -4,6 +4,7 @@ import type { Observer } from '../metrics/observer-interface.ts'
 import type { Durability } from '../../base/row-interfaces.ts'
 import { createHash, randomBytes } from 'node:crypto'
 import { resolve } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { utf8Length } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { anything, check, listOf as arrayOf, number, object, oneOf, string, boolean } from '../../base/schema.ts'
@@ -83,8 +84,8 @@ export interface OpenOptions {
    */
   readonly bucket?: string
   /**
-   * Returns the bucket's credentials, for roles whose keys rotate. By default they are read from `AWS_ACCESS_KEY_ID`
-   * and related environment variables.
+   * Returns the bucket's credentials. By default they are found as the AWS SDK finds them: in environment variables, a
+   * profile, or the role of the pod, task or instance.
    */
   readonly credentials?: () => Promise<Credentials> | Credentials
   /** Nodes to contact first. This node learns of the other members from them, and remembers their addresses. */
@@ -117,17 +118,22 @@ export interface OpenOptions {
   /** The node's display name: its host name by default. */
   readonly name?: string
   /**
+   * Declares that no other node of the fleet has this `name`. Peers then forget any earlier member of that name, such
+   * as the node that ran here before the disk was replaced. Requires `dir`.
+   */
+  readonly uniqueName?: boolean
+  /**
    * The location of the node, such as a rack or a data centre. Nodes keep fewer links across zones than within a zone.
    */
   readonly zone?: string
   /**
-   * Which spaces of other nodes this one replicates: all, or those with these names. `runs-*` matches all names with
-   * that prefix.
+   * Which spaces this node holds: all, or those with these names. `runs-*` matches all names with that prefix. Any
+   * other space fails with `not_held`, unless it is already on the node's disk.
    */
   readonly spaces?: 'all' | readonly string[]
   /**
-   * The members for which logs are retained until they have caught up: `auto` for every member ever connected, `manual`
-   * for those that an operator adds.
+   * The members for which logs are retained until they have caught up: `auto` for every member with a disk that has
+   * connected, `manual` for those that an operator adds.
    */
   readonly roster?: 'auto' | 'manual'
   /**
@@ -150,7 +156,7 @@ export interface OpenOptions {
   readonly arbiter?: string | Arbiter
   /**
    * A file with the arbiter's credentials, as lines such as `AWS_ACCESS_KEY_ID=…` or `PGPASSWORD=…`. By default they
-   * are read from the environment.
+   * come from the environment, or for a bucket from an AWS profile or role.
    */
   readonly arbiterKeyFile?: string
   /**
@@ -204,6 +210,7 @@ export const openOptionsSchema = object({
   'transport?': oneOf(['ws', 'libp2p']),
   'libp2p?': object({ 'relay?': boolean, 'discover?': boolean }),
   'name?': string,
+  'uniqueName?': boolean,
   'zone?': string,
   'spaces?': anything,
   'roster?': oneOf(['auto', 'manual']),
@@ -264,7 +271,7 @@ function warnIfIsolated(node: SkeinNode): void {
   if (node.status().unreachableSeeds.length === 0) return
   const warn = (): void => {
     const { state, unreachableSeeds } = node.status()
-    if (state === 'closed' || node.peers.list().some((peer) => peer.state !== 'unknown')) return
+    if (state === 'closed' || node.peers.hasConnected) return
     for (const { address, reason } of unreachableSeeds) {
       const message = `this node has not connected to any peer yet, and keeps retrying. ${address}: ${reason}`
       process.emitWarning(message, 'SkeinWarning', 'replication_timeout')
@@ -289,6 +296,7 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
   // Resolve the path now, because the application may change its working directory while the node is open.
   const dir = named && resolve(named)
   if (agent !== undefined) checkName(agent, 'agent name', limits.agentBytes)
+  if (memory && options.uniqueName === true) throw invalid('uniqueName requires a dir')
   const { durability = memory ? 'memory' : 'disk' } = options
   if (memory && durability !== 'memory')
     throw invalid(`durability ${durability} requires a dir, and cannot be used with memory: true`)
@@ -346,6 +354,7 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
       ...(observer && { observer: isolateObserver(typeof observer === 'function' ? observer(id) : observer) }),
     })
     if (network?.name !== undefined) await resumeInheritedOrigin(opened, network.name)
+    else if (dir === undefined && opened.hasSeeds) await awaitWriterName(opened)
     if (dir !== undefined) writeOwner(dir, { pid: process.pid, since: new Date().toISOString() })
     return opened
   } catch (error) {
@@ -371,6 +380,27 @@ async function resumeInheritedOrigin(node: SkeinNode, name: string): Promise<voi
     () => false,
   )
   if (isSynced) node.driver.feed({ kind: 'epoch', epoch: name })
+}
+
+/** How long a diskless node waits for its first peer, and then for a writer name and its history. Untuned. */
+const firstPeerWaitMs = 1_000
+const nameWaitMs = 3_000
+const pollIntervalMs = 5
+
+/**
+ * Gives a diskless node the time to lease a writer name from a host. If the application writes before the node has one,
+ * the node adds an origin of its own to the space. The wait ends early if no join address responds.
+ */
+async function awaitWriterName({ machine, driver }: SkeinNode): Promise<void> {
+  const waitWhile = async (isWaiting: () => boolean, maxMs: number): Promise<void> => {
+    for (let pollsLeft = maxMs / pollIntervalMs; pollsLeft > 0 && isWaiting(); pollsLeft--) await sleep(pollIntervalMs)
+  }
+  const { links, names } = machine
+  await waitWhile(
+    () => !links.hasPeerAnnouncement && (driver.lastConnectError === undefined || links.count > 0),
+    firstPeerWaitMs,
+  )
+  await waitWhile(() => names.borrower?.isPending === true, nameWaitMs)
 }
 
 /**
@@ -500,7 +530,15 @@ function networkingOf(
     return undefined
   }
   const holds = (space: string): boolean => matchesSpacePattern(names, space)
-  const base = { zone, fleet: fleetIdOf(fleet), roster, holds }
+  const base = {
+    zone,
+    fleet: fleetIdOf(fleet),
+    roster,
+    holds,
+    spaces: names,
+    isDiskless: options.dir === undefined,
+    hasUniqueName: options.uniqueName === true,
+  }
   const { dir, onTransportEvent: onEvent } = options
   const common = { fleet: base.fleet, fleetKeys, holds, isHost: dir !== undefined, ...(onEvent && { onEvent }) }
   const hasOnlyBucket = dir === undefined && transports === undefined && listen.length + join.length === 0 && !discovers

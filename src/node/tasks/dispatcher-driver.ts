@@ -150,7 +150,7 @@ export class SpaceTasks {
       clocks: () => this.#clocks(),
       read: (key) => this.#read(key),
       rank: (key) => this.#rank(key),
-      isMember: (member) => node.peers.isMember(member),
+      isMember: (member) => node.peers.isMember(node.machine.names.memberOf(member)),
       locks: () => node.exclusive.locks(of),
       isStoredEverywhere: (dot) => node.fleet.isStoredEverywhere(of, dot),
       pauseOf: (name) => pauseOf(space, name),

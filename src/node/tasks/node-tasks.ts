@@ -38,7 +38,7 @@ export class NodeTasks {
     this.#store = store
     this.retentionMs = retentionMs
     this.#node = node
-    this.run = node.replica.origin
+    this.run = node.replica.ownOrigin
     this.#observer = observer
   }
 

@@ -92,7 +92,7 @@ test('[TA28] a node that was killed still respects the limit after its restart',
 
 test('[TA28] a node that restarts alone does not grant itself rights that other nodes hold', async () => {
   await using folder = await temporaryDir()
-  const bob = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
+  const bob = await openNode({ dir: folder.path('bob'), listen: 'ws://127.0.0.1:0' })
   const open = (join: readonly string[]) => openNode({ dir: folder.path('data'), agent: 'ann', join })
   const before = await open(bob.status().addresses)
   // No reservation expires during the test.

@@ -27,7 +27,7 @@ interface NewToken {
 
 const version = 1
 const reloadIntervalMs = 1000
-const tokenPattern = /^skt1_[A-Za-z0-9_-]{43}$/
+export const tokenPattern = /^skt1_[A-Za-z0-9_-]{43}$/
 
 /**
  * The name of the only space that the metrics token may read. The space need not exist: `/metrics` merely checks that
@@ -55,15 +55,22 @@ export class TokenStore {
   readonly #now: () => number
   /** Hashes of the metrics tokens, which are not in the file. */
   readonly #metrics: ReadonlySet<string>
+  readonly #provisioned: Pick<TokenStore, 'find'> | undefined
   #byHash = new Map<string, { readonly stored: StoredToken; readonly caller: Caller }>()
   #stamp = ''
   #lastCheckMs = -Infinity
 
   /**
    * `path` is the token file in the data directory, which need not exist yet. `metrics` are additional tokens that can
-   * read metrics.
+   * read metrics. `provisioned` are the tokens of the `tokenFile` setting.
    */
-  constructor(path: string, now: () => number = Date.now, metrics: readonly string[] = []) {
+  constructor(
+    path: string,
+    now: () => number = Date.now,
+    metrics: readonly string[] = [],
+    provisioned?: Pick<TokenStore, 'find'>,
+  ) {
+    this.#provisioned = provisioned
     this.#path = path
     this.#now = now
     this.#metrics = new Set(metrics.map((token) => hashOf(token).toString('hex')))
@@ -121,6 +128,8 @@ export class TokenStore {
   /** The caller that owns this token, if it is valid. */
   find(token: string): Caller | undefined {
     if (!tokenPattern.test(token)) return undefined
+    const provisioned = this.#provisioned?.find(token)
+    if (provisioned !== undefined) return provisioned
     this.#refresh()
     const hash = hashOf(token)
     // The map is searched by the token's hash, so the timing of the lookup reveals nothing useful about valid tokens.
@@ -180,7 +189,7 @@ function hashOf(token: string): Buffer {
   return createHash('sha256').update(token).digest()
 }
 
-function validateGrants(grants: NonNullable<NewToken['grants']>): Grant[] {
+export function validateGrants(grants: NonNullable<NewToken['grants']>): Grant[] {
   if (grants.length === 0 || grants.length > limits.tokenGrants) {
     throw new SkeinError('invalid_argument', `a token must have 1 to ${limits.tokenGrants} grants`, {
       argument: 'grants',

@@ -16,6 +16,7 @@ import { limits } from '../../base/limits.ts'
 import { encodeValue, tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { localKey } from '../../replica/row-keys.ts'
 import type { SkeinNode } from '../../node/node.ts'
+import { DeferredWrites } from './deferred-writes.ts'
 import type { ReplayedResponse } from './idempotency.ts'
 import { FairQuota, type QuotaItem } from '../fair-quota.ts'
 import { roughSize, type Value } from '../../base/encoding/value.ts'
@@ -66,6 +67,7 @@ type StoredResponse = readonly [number: number, response?: Value]
 export class StreamSession {
   readonly name: string
   readonly caller: string
+  readonly deferred: DeferredWrites = new DeferredWrites()
   atMs: number
   readonly #node: SkeinNode
   readonly #sessions: Sessions
@@ -166,6 +168,7 @@ export class StreamSession {
   confirm(upTo: number): void {
     if (upTo <= this.#confirmed) return
     this.#confirmed = upTo
+    this.deferred.confirm(upTo)
     if (upTo >= this.#firstRejected) this.#firstRejected = Infinity
     for (const [row, responses] of this.#rows) {
       if ((row + 1) * responsesPerRow - 1 <= upTo) this.#drop(row, responses)

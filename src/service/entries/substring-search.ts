@@ -58,7 +58,7 @@ export async function find(
         ? undefined
         : { space, key, excerpt: value.slice(Math.max(0, at - contextChars), at + text.length + contextChars) }
     }
-    for await (const match of service.requireSpace(space).scan('', '', read, caller.id)) {
+    for await (const match of service.requireSpace(space, { local: true }).scan('', '', read, caller.id)) {
       if (match !== undefined) (match.excerpt === undefined ? byKey : byValue).push(match)
       isComplete = performance.now() < endMs && byKey.length < maxKeyMatches && signal?.aborted !== true
       if (!isComplete) break

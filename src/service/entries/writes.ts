@@ -12,6 +12,7 @@ import type { Transaction } from '../../node/api/transaction.ts'
 import type { SkeinNode } from '../../node/node.ts'
 import { agentOf, requireWritePermission, redactError, type Caller } from '../auth/authorize.ts'
 import type { FleetView } from '../fleet-view.ts'
+import type { DeferredWrites } from '../dedup/deferred-writes.ts'
 import { fingerprintOf, type Idempotency, type ReplayedResponse } from '../dedup/idempotency.ts'
 import { decodeBinaryArguments, jsonOf } from '../../base/encoding/json.ts'
 import { newTask } from '../../tasks/task-spec.ts'
@@ -31,6 +32,7 @@ const newTaskSchema = object(newTask)
 
 /** The responses that a session retains, by write number. */
 export interface SessionResponses {
+  readonly deferred: Pick<DeferredWrites, 'add'>
   replay(number: number): ReplayedResponse | undefined
   retained(number: number): ReplayedResponse | undefined
   retain(number: number, response: Value): void
@@ -43,7 +45,7 @@ export interface WriteRequest extends Omit<WriteSettings, 'basedOn'> {
    * Deduplicates the writes of a stream client, in place of an idempotency key: the client's session, and the number of
    * this write in that session. The client sends only the number, and the server adds the session.
    */
-  readonly once?: { readonly session: SessionResponses; readonly number: number }
+  readonly once?: { readonly session: SessionResponses; readonly number: number; readonly requestId: number }
   readonly wait?: string
   readonly timeoutMs?: number
 }
@@ -127,10 +129,10 @@ export class Writes {
     rows: readonly GroupRow[],
     request: WriteRequest,
   ): Promise<GroupResponse> {
-    const { once, reason, durability, ttlMs } = request
+    const { once, reason, durability, ttlMs, local } = request
     const { timeoutMs } = parseWriteConcern(undefined, request.timeoutMs)
     checkName(space, 'space name', limits.spaceNameBytes)
-    const settings = { agent: agentOf(caller, request.agent), reason, durability, ttlMs } as WriteSettings
+    const settings = { agent: agentOf(caller, request.agent), reason, durability, ttlMs, local } as WriteSettings
     // Check once for the whole group that the session has room to retain responses: `replay` throws if it has none. If
     // there is room for the first write, all writes of the group are accepted.
     const first = once?.session.replay(once.number)
@@ -223,7 +225,7 @@ export class Writes {
     request: BasedWriteRequest & VersionConditions,
     write: (handle: SpaceHandle) => readonly [Receipt<unknown>, Result],
   ): Promise<WriteOutcome<Result>> {
-    const { idempotencyKey, once, reason, durability, ttlMs, basedOn } = request
+    const { idempotencyKey, once, reason, durability, ttlMs, basedOn, local } = request
     const wait = parseWriteConcern(request.wait, request.timeoutMs)
     checkName(space, 'space name', limits.spaceNameBytes)
     for (const key of keys) checkKey(key)
@@ -240,8 +242,8 @@ export class Writes {
     }
     const replay = once?.session.replay(once.number)
     if (replay !== undefined) return this.#replayResponse(space, replay, wait)
-    const settings = { agent, reason, durability, ttlMs, basedOn } as WriteSettings
-    const [receipt, applied] = this.#inSpace(space, (handle) => write(handle.as(settings)))
+    const settings = { agent, reason, durability, ttlMs, basedOn, local } as WriteSettings
+    const [receipt, applied] = this.#inSpace(space, once, (handle) => write(handle.as(settings)))
     if (idempotencyKey !== undefined) {
       // Choose whose quota the cached response counts against. With a token, the caller id already identifies one
       // agent. Without tokens, all requests have the same caller id, so append the agent name from the request to give
@@ -263,13 +265,15 @@ export class Writes {
    * again. If the error is retryable, the space is kept, because the node needs it to request budget rights from peers
    * for the retry.
    */
-  #inSpace<T>(name: string, write: (handle: SpaceHandle) => T): T {
+  #inSpace<T>(name: string, once: WriteRequest['once'], write: (handle: SpaceHandle) => T): T {
     const existed = this.#node.replica.find(name) !== undefined
     const handle = this.#node.space(name)
     try {
       return write(handle)
     } catch (error) {
       if (!existed && !mayRetry(error)) this.#removeSpace(name)
+      if (error instanceof SkeinError && error.code === 'catching_up')
+        once?.session.deferred.add(name, once.requestId, once.number)
       throw error
     }
   }

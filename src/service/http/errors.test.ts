@@ -429,6 +429,17 @@ test('an entry cannot be read at a time that the log no longer covers', async ()
   check(await request('GET', `/v1/spaces/s/entries/k?at=${atMs}`), 'history_pruned')
 })
 
+test('a partial replica has its own error codes', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true, listen: [], spaces: ['s*'] }))
+  await it.request('POST', op('k'), set(1))
+  check(await it.request('GET', '/v1/spaces/other/entries/k'), 'not_held')
+  check(await it.request('POST', '/v1/spaces/s/drop'), 'last_copy')
+  it.node.firstCatchUp.isUnderWay = () => true
+  const response = await it.request('GET', '/v1/spaces/s/entries/missing')
+  check(response, 'catching_up')
+  expect(response.headers.get('retry-after')).toBe('1')
+})
+
 // This must be the last test with documents: none can be used in this process afterwards.
 test('after Automerge has run out of memory, the node is not ready, but other types still work', async () => {
   await using it = await serveNode(await memory())

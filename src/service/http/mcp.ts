@@ -129,12 +129,17 @@ export class McpRoute {
       async call(name, args, signal) {
         const operation = service.operations.get(name)
         if (operation === undefined) throw new SkeinError('not_found', `there is no operation ${name}`)
-        return executeOperation(
-          operation,
-          { service, caller: admit(), recheck },
-          args,
-          AbortSignal.any([service.closing, signal]),
-        )
+        const stop = AbortSignal.any([service.closing, signal])
+        const execute = (): Promise<unknown> =>
+          executeOperation(operation, { service, caller: admit(), recheck }, args, stop)
+        try {
+          return await execute()
+        } catch (error) {
+          if (!(error instanceof SkeinError && error.code === 'catching_up')) throw error
+          // The model has no client library that would retry, so wait for the first catch-up here.
+          await service.node.firstCatchUp.wait(String(error.details['space']), undefined, stop)
+          return execute()
+        }
       },
       watch(resource, signal) {
         const { space } = resource

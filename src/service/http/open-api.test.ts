@@ -35,6 +35,7 @@ const examples: Readonly<Record<string, { readonly path: string; readonly init?:
   'GET /v1/spaces': { path: '/v1/spaces' },
   'GET /v1/find': { path: '/v1/find?text=r' },
   'GET /v1/budgets': { path: '/v1/budgets?space=s' },
+  'POST /v1/budgets/reclaim': { path: '/v1/budgets/reclaim', init: { body: { space: 's', dryRun: true } } },
   'GET /v1/budgets/{space}/{key}': { path: '/v1/budgets/s/eur' },
   'PUT /v1/spaces/{space}': {
     path: '/v1/spaces/fresh',
@@ -42,6 +43,7 @@ const examples: Readonly<Record<string, { readonly path: string; readonly init?:
   },
   'GET /v1/spaces/{space}': { path: '/v1/spaces/s' },
   'DELETE /v1/spaces/{space}': { path: '/v1/spaces/fresh' },
+  'POST /v1/spaces/{space}/drop': { path: '/v1/spaces/elsewhere/drop' },
   'GET /v1/spaces/{space}/entries': { path: '/v1/spaces/s/entries?limit=2&prefix=r' },
   'GET /v1/spaces/{space}/prefixes': { path: '/v1/spaces/s/prefixes?prefix=r' },
   'GET /v1/spaces/{space}/entries/{key}': { path: '/v1/spaces/s/entries/r?siblings=true' },
@@ -187,6 +189,7 @@ const examples: Readonly<Record<string, { readonly path: string; readonly init?:
   'GET /v1/roster': { path: '/v1/roster' },
   'PUT /v1/roster/{node}': { path: '/v1/roster/00000000000000bb' },
   'DELETE /v1/peers/{node}': { path: '/v1/peers/00000000000000bb' },
+  'POST /v1/leave': { path: '/v1/leave' },
   'POST /v1/arbiter/check': { path: '/v1/arbiter/check' },
   'POST /v1/arbiter/accept': { path: '/v1/arbiter/accept', init: { body: { force: true } } },
   'GET /v1/backup': { path: '/v1/backup' },
@@ -246,6 +249,8 @@ test('every route in the OpenAPI document responds according to its schema', asy
   expect(described.map(([name]) => name).sort()).toEqual(Object.keys(examples).sort())
   expect(described).toHaveLength(routes.length)
   for (const [name, route] of described) {
+    // This route would close the node. The tests of the command line call it.
+    if (name === 'POST /v1/leave') continue
     const [method = ''] = name.split(' ')
     const { path, init: given = {} } = filled(examples[name] as (typeof examples)[string])
     const init = { ...given, headers }

@@ -19,12 +19,19 @@ const commonCodes: readonly ErrorCode[] = [
 ]
 
 const openCodes: readonly ErrorCode[] = ['invalid_argument', 'origin_rejected', 'host_rejected', 'too_large']
+const spaceCodes: readonly ErrorCode[] = ['not_held', 'catching_up']
 const bodyCodes: readonly ErrorCode[] = ['too_large', 'unsupported_media']
 
 /** The error codes of a route, grouped by HTTP status. */
 export function codesOf(route: Route): Map<number, ErrorCode[]> {
   const common = route.open === true ? openCodes : commonCodes
-  const codes = new Set([...common, ...(route.body === undefined ? [] : bodyCodes), ...route.codes])
+  const hasSpace = 'space' in Object(route.parameters['properties'])
+  const codes = new Set([
+    ...common,
+    ...(hasSpace ? spaceCodes : []),
+    ...(route.body === undefined ? [] : bodyCodes),
+    ...route.codes,
+  ])
   return Map.groupBy(codes, (code) => statusOf[code] ?? 500)
 }
 

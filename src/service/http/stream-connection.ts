@@ -268,7 +268,7 @@ export class StreamConnection {
 
   #requestOf(id: number, operation: Operation, args: Arguments): Request {
     const { service } = this.#host
-    const call = { service, caller: this.#caller, recheck: () => this.#admit(0), session: this.#session }
+    const call = { service, caller: this.#caller, recheck: () => this.#admit(0), session: this.#session, requestId: id }
     const { ready, run } = admit(operation, call, args, (make) => this.#whenWritable(make))
     const isLongPoll = operation.waits !== undefined
     const begin = (): unknown => (isLongPoll ? this.#untilCancelled(id, run) : run(this.#disconnected.signal))

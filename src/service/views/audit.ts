@@ -60,6 +60,12 @@ export function auditText({ what, details, at }: Pick<AuditLine, 'what' | 'detai
       return `performed an effect for ${about}: ${[fields['end'], fields['receipt']].filter(Boolean).map(valueText).join(', ')}`
     case 'decided':
       return `decided on ${about}: ${valueText(fields['answer'])}`
+    case 'reclaimed': {
+      const { amount, covered = 0, from } = fields
+      const holders = Array.isArray(from) && from.length > 0 ? ` from ${from.map(valueText).join(', ')}` : ''
+      const overdraft = covered === 0 ? '' : `, and covered an overdraft of ${valueText(covered)}`
+      return `reclaimed ${valueText(amount)} of budget ${about}${holders}${overdraft}`
+    }
     case 'rules-apart':
       return 'declared rules that lost to a concurrent declaration'
     default:

@@ -34,6 +34,10 @@ export function createBudgetAction(space: string, key: string): NextAction {
   return { label: 'create it', command: 'budget grant --new', args: [space, key, 'AMOUNT'] }
 }
 
+export function reclaimBudgetAction(space: string, key: string): NextAction {
+  return { label: 'reclaim', command: 'budget reclaim', args: [space, key] }
+}
+
 export function budgetsPage({ budgets }: ResponseOf<'budgets'>): ResultPage {
   const empty = budgets.filter(({ value }) => value.available <= 0).length
   const next = budgets.find(({ emptyAt }) => emptyAt !== undefined)
@@ -47,6 +51,7 @@ export function budgetsPage({ budgets }: ResponseOf<'budgets'>): ResultPage {
     spent: budget.value.spent,
     reserved: budget.value.held,
     available: availableDetail(budget),
+    spendable: budget.value.spendable,
     'per hour': budget.hourly,
     exhausted: emptyText(budget),
   }))
@@ -68,11 +73,10 @@ const newBudget = {
 
 export function budgetPage(budget: Budget): ResultPage {
   const { space, key, value, hourly, baseline, emptyAt, emptySince, spenders, waiting, holders } = budget
-  const { granted, revoked, spent, held, available, overspent, refill, reservations } = value
-  const rightsOf = (matches: (state: string) => boolean): number =>
-    holders.reduce((sum, { state, rights }) => sum + (matches(state) ? rights : 0), 0)
-  const forgotten = rightsOf((state) => state === 'forgotten')
-  const unreachable = rightsOf((state) => isUnreachable(state) && state !== 'forgotten')
+  const { granted, revoked, spent, held, available, spendable, stranded, overspent, refill, reservations } = value
+  const unreachable = holders
+    .filter(({ state, rights }) => rights > 0 && isUnreachable(state) && state !== 'gone')
+    .reduce((sum, { rights }) => sum + rights, 0)
   const next = (change: string, label: string, argument: string): NextAction => {
     return { label, command: `budget ${change}`, args: [space, key, argument] }
   }
@@ -96,9 +100,8 @@ export function budgetPage(budget: Budget): ResultPage {
         sentence`The burn rate is ${hourly} per hour${baseline === undefined ? '' : sentence`, against a baseline of ${baseline}`}.`,
       refill && sentence`It refills to ${refill.amount} on the schedule ${refill.every} (${refill.timeZone}).`,
       unreachable > 0 && sentence`${unreachable} cannot be spent until the nodes that hold the rights are reachable.`,
-      forgotten > 0 &&
-        sentence`${forgotten} are held by forgotten nodes, and are unavailable unless those nodes return.`,
-      overspent > 0 && sentence`A node wrote under a retired origin and overspent: see ${'`skein doctor`'}.`,
+      stranded > 0 && sentence`${stranded} are stranded on nodes that are gone.`,
+      overspent > 0 && sentence`It is overspent by ${overspent}: see ${'`skein health`'}.`,
     ),
     facts: {
       granted,
@@ -106,6 +109,8 @@ export function budgetPage(budget: Budget): ResultPage {
       spent,
       reserved: held,
       available: availableDetail(budget),
+      spendable,
+      stranded: stranded || undefined,
       overspent: overspent || undefined,
     },
     lists: [
@@ -146,10 +151,14 @@ export function budgetPage(budget: Budget): ResultPage {
       },
     ],
     next: [
-      ...(available - forgotten > 0 ? [] : [next('grant', 'grant more', 'AMOUNT')]),
+      ...(stranded > 0 ? [reclaimBudgetAction(space, key)] : []),
+      ...(available > 0 ? [] : [next('grant', 'grant more', 'AMOUNT')]),
       // If reservations are open, suggest a refund. The suggestion is meant for reservations made outside tasks,
       // because a task's reservation is released automatically when the task ends.
-      ...(open.length === 0 ? [] : [next('refund', 'release a reservation whose process has died', 'ID')]),
+      // It does not help with a reservation of a node that is gone, so a reclaim comes first.
+      ...(open.length === 0 || stranded > 0
+        ? []
+        : [next('refund', 'release a reservation whose process has died', 'ID')]),
     ],
   }
 }

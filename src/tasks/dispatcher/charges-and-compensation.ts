@@ -29,7 +29,7 @@ export class Settlement {
 
   constructor(host: DispatcherHost<EntryHandles>) {
     this.#host = host
-    this.#node = nodeOf(host.origin)
+    this.#node = nodeOf(host.run)
   }
 
   /**

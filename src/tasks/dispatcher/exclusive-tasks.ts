@@ -37,7 +37,7 @@ export class ExclusiveTasks {
 
   constructor(host: DispatcherHost<EntryHandles>) {
     this.#host = host
-    this.#node = nodeOf(host.origin)
+    this.#node = nodeOf(host.run)
   }
 
   /** The number of tasks that are waiting for the arbiter. Each is retried every few seconds. */

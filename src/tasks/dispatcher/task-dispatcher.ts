@@ -144,7 +144,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
 
   constructor(host: DispatcherHost<Tx>) {
     this.#host = host
-    this.#node = nodeOf(host.origin)
+    this.#node = nodeOf(host.run)
     this.#lastMs = host.clocks().monotonicMs
     this.exclusive = new ExclusiveTasks(host)
     this.#settlement = new Settlement(host)
@@ -652,6 +652,8 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     const shortfall = this.#shortfalls.get(budget)
     if (shortfall === undefined || shortfall.amount > amount || shortfall.untilMs <= this.#clocks.monotonicMs)
       return false
+    // The failure made this node request rights, which may have arrived since.
+    if ((this.#host.space.budget(budget).get().value.rights[this.#host.origin] ?? 0) >= amount) return false
     this.index.postpone(key, this.#clocks, shortfall.reason)
     return true
   }

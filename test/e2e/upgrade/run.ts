@@ -135,6 +135,12 @@ class Upgrade {
     this.log(`nodes ${first} and ${second} continue each other's tasks`)
   }
 
+  /** Checks that a node cannot leave while all its peers run 0.3, because any of them may be diskless. */
+  async checkCannotLeave(index: number): Promise<void> {
+    const { code, output } = await this.#skein(index, 'leave', '--timeout', '2s')
+    if (code !== 1 || !output.includes('version 0.3')) this.problems.push(`skein leave on node ${index}:\n${output}`)
+  }
+
   async #checkCommands(index: number): Promise<void> {
     for (const args of [
       ['set', 'commands', 'entry', `node${index}=cli`, '--agent', 'ada'],
@@ -214,6 +220,7 @@ async function upgrade(before: Version, home: string): Promise<readonly string[]
     await sleep(stepPauseMs)
     await run.restart(0, current)
     await run.checkMixed(0, 1, 'upgraded')
+    if (before.number.startsWith('0.3.')) await run.checkCannotLeave(0)
     await run.restart(1, current)
     await run.restart(1, before)
     // The rolled-back node now reads a directory that the current version has written.

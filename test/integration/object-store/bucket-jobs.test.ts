@@ -223,12 +223,19 @@ test('[BU9] a member that was frozen for a day stores nothing under its name if 
   // All spare names are taken by other members, and none of them leaves.
   for (let at = 2; at <= 100; at++) write(opened(member(at), startMs + 60_000), at, startMs + 60_000)
   const taker = member(101)
-  opened(taker, startMs + dayMs)
+  const takerLink = opened(taker, startMs + dayMs)
   expect(taker.name).toBe(frozen.name)
   const objects = bucket.objects.size
   const ends = [...write(link, 1, startMs + dayMs), ...linkTo(bucket, frozen)({ kind: 'open' }, startMs + dayMs)]
   expect(ends).toContainEqual({ kind: 'ended', error: expect.objectContaining({ code: 'name_taken' }) as unknown })
   expect(bucket.objects.size).toBe(objects)
+  // The name's history has moved on, so its release does not return it to the frozen member.
+  taker.isLeaving = true
+  write(takerLink, 101, startMs + dayMs)
+  expect(linkTo(bucket, frozen)({ kind: 'open' }, startMs + dayMs + 2_000)).toContainEqual({
+    kind: 'ended',
+    error: expect.objectContaining({ code: 'name_taken' }) as unknown,
+  })
 })
 
 test('[BU2] a member that was suspended while the log was truncated acknowledges nothing, although its clock did not advance', () => {

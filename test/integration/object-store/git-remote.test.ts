@@ -118,7 +118,7 @@ test('a node whose only peer is a git remote begins a task without waiting for i
     return [node, asked.mock.calls.length]
   }
   const [node, before] = await begin('issue/1')
-  const other = await openNode({ memory: true, fleetKey, listen: 'ws://127.0.0.1:0' })
+  const other = await openNode({ dir: join(lab, 'other'), fleetKey, listen: 'ws://127.0.0.1:0' })
   node.driver.feed({ kind: 'discovered', node: other.id as NodeId, address: other.status().listening[0] ?? '' })
   await expect.poll(() => node.peers.list().some(({ linked }) => linked)).toBe(true)
   await node.close()

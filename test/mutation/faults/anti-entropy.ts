@@ -54,9 +54,8 @@ export const antiEntropyFaults: readonly Fault[] = [
   {
     name: 'sim anti-entropy: a snapshot that was sealed before a restart is not merged',
     file: 'src/anti-entropy/anti-entropy.ts',
-    find: 'for (const space of this.#context.replica.spaces) this.#startApplier(space)\n    // Also advance sessions that are waiting for the store, in case a batch was stored without a notification.',
-    replace:
-      '// Also advance sessions that are waiting for the store, in case a batch was stored without a notification.',
+    find: '      this.#startApplier(space)\n      if (peers.length === 0) continue',
+    replace: '      if (peers.length === 0) continue',
     sim: { seeds: 300 },
   },
   {

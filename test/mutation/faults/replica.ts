@@ -281,7 +281,7 @@ export const replicaFaults: readonly Fault[] = [
   {
     name: 'store: compaction skips a table that no other table overlaps',
     file: 'src/store/level.ts',
-    find: '      await ends.write()\n',
+    find: '  await ends.write()\n',
     replace: '',
     tests: ['src/store/level'],
   },

@@ -146,7 +146,11 @@ export const layers: readonly Layer[] = [
     packages: [{ name: 'level', reason: 'the default store' }],
     purpose: 'The storage engine: the store interface, and its adapters for LevelDB and for memory.',
   },
-  { path: 'src/object-store/', purpose: 'Object storage with conditional writes: S3 buckets and git remotes.' },
+  {
+    path: 'src/object-store/',
+    packages: [{ name: '@aws-sdk/credential-provider-node', reason: 'finds AWS profiles and roles, loaded on demand' }],
+    purpose: 'Object storage with conditional writes: S3 buckets and git remotes.',
+  },
   { path: 'src/transport/transport-interface.ts', purpose: 'The transport interface.' },
   {
     path: 'src/transport/bucket/peer/',

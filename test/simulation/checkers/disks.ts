@@ -91,7 +91,10 @@ export function disks(context: CheckerContext): Checker {
     applied: (host, _, { space, delta, own }) => {
       // After a fork, a node takes its own writes in again. They have never left it.
       if (own || nodeOf(delta.origin) === host.node) return
-      if (had(nodeOf(delta.origin), space.id, delta)) return
+      // A leased writer name does not identify the node that wrote under it.
+      const writer = nodeOf(delta.origin)
+      const candidates = everByNode.has(writer) ? [writer] : [...everByNode.keys()]
+      if (candidates.some((node) => had(node, space.id, delta))) return
       const what = `node ${host.index}, ${space.name}: ${delta.origin.slice(16)}-${delta.seq} came here`
       context.violate('disks', `${what} before the store of its writer had it`)
     },

@@ -185,10 +185,7 @@ export class Fleet {
       [b, a],
     ] as const) {
       one.sync.linkUp(other.node, this.nowMs)
-      one.sync.holds(
-        other.node,
-        other.replica.spaces.map(({ id }) => id),
-      )
+      one.sync.holds(other.node, new Set(other.replica.spaces.map(({ id }) => id)))
       this.collect(one)
     }
   }

@@ -31,6 +31,9 @@ export class TestCluster {
   readonly stopped: Map<number, Input[]> = new Map<number, Input[]>()
   /** If set, a batch is stored only in the next time step. */
   isSlow = false
+  /** How many frames a node can handle in one time step. Further messages wait, as in a socket's receive buffer. */
+  framesPerTick: number = Infinity
+  readonly #inboxes = new Map<number, { handledFrames: number; readonly waiting: (Input & { kind: 'message' })[] }>()
   /** Resolves an address, as dialled by `from`, to a node index. */
   resolveAddress: (address: string, from: number) => number = (address) => Number(address.slice(5))
   readonly #later: { at: number; input: Input }[] = []
@@ -79,13 +82,22 @@ export class TestCluster {
 
   /** Partitions a node: closes all its links, and rejects new ones. */
   partition(at: number): void {
+    this.#cut.add(at)
+    this.#closeLinks((from, to) => from === at || to === at)
+  }
+
+  /** Closes the link between two nodes. They may reconnect. */
+  closeLink(a: number, b: number): void {
+    this.#closeLinks((from, to) => (from === a && to === b) || (from === b && to === a))
+  }
+
+  #closeLinks(isAffected: (from: number, to: number) => boolean): void {
     for (const [name, end] of this.#ends) {
       const [from, link] = name.split('/').map(Number) as [number, number]
-      if (from !== at && end.at !== at) continue
+      if (!isAffected(from, end.at)) continue
       this.#ends.delete(name)
       this.#queue.push({ at: from, input: { kind: 'closed', link } })
     }
-    this.#cut.add(at)
     this.#run()
   }
 
@@ -105,6 +117,10 @@ export class TestCluster {
     for (const until = this.nowMs + ms; this.nowMs < until;) {
       this.nowMs += 100
       this.#queue.push(...this.#later.splice(0))
+      for (const [at, inbox] of this.#inboxes) {
+        inbox.handledFrames = Math.max(0, inbox.handledFrames - this.framesPerTick)
+        this.#deliver(at)
+      }
       for (const [at, machine] of this.machines.entries()) {
         if (machine.wakeAt <= this.nowMs + (this.skews[at] ?? 0)) this.#queue.push({ at, input: { kind: 'timer' } })
       }
@@ -134,6 +150,25 @@ export class TestCluster {
   #step(at: number, input: Input): void {
     const waits = this.stopped.get(at)
     if (waits !== undefined) return void waits.push(input)
+    if (input.kind !== 'message' || this.framesPerTick === Infinity) return this.#handle(at, input)
+    const inbox = this.#inboxes.get(at) ?? { handledFrames: 0, waiting: [] }
+    this.#inboxes.set(at, inbox)
+    inbox.waiting.push(input)
+    this.#deliver(at)
+  }
+
+  #deliver(at: number): void {
+    const inbox = this.#inboxes.get(at)
+    if (inbox === undefined) return
+    while (inbox.handledFrames < this.framesPerTick) {
+      const message = inbox.waiting.shift()
+      if (message === undefined) return
+      inbox.handledFrames += decodePacket(message.bytes).frames.length
+      this.#handle(at, message)
+    }
+  }
+
+  #handle(at: number, input: Input): void {
     const machine = this.machines[at] as Machine
     if (input.kind === 'stored') this.#storing.delete(at)
     this.execute(at, machine.handle(input, this.nowMs + (this.skews[at] ?? 0)))
@@ -219,12 +254,12 @@ export function write(
   type: CrdtType,
   name: string,
   args: object,
-  more: { readonly agent?: string; readonly ttlMs?: number } = {},
+  more: { readonly agent?: string; readonly ttlMs?: number; readonly space?: string } = {},
 ): void {
   const { replica } = cluster.machines[at] as Machine
   const operation = type.operations[name]
   if (operation === undefined) throw new Error(`no ${name}`)
-  const space = replica.open('s')
+  const space = replica.open(more.space ?? 's')
   const nowMs = cluster.nowMs + (cluster.skews[at] ?? 0)
   replica.transact(space, { nowMs, agent: more.agent ?? 'a', reason: undefined }, (change) =>
     change.run(space.entry(key), type, operation, args as Readonly<Record<string, unknown>>, more.ttlMs),

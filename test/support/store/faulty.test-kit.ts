@@ -111,6 +111,14 @@ export class FaultyStore implements Store {
     return this.#inner.scrub(options)
   }
 
+  sizeOf(range: RowRange): Promise<number> {
+    return this.#inner.sizeOf(range)
+  }
+
+  reclaim(range: RowRange): Promise<void> {
+    return this.#inner.reclaim(range)
+  }
+
   compact(): Promise<void> {
     return this.#inner.compact()
   }

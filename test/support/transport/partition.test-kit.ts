@@ -12,8 +12,11 @@ export interface PartitionedFleet {
 }
 
 /** The nodes are closed when the test ends. */
-export async function partitionedFleet(count: number): Promise<PartitionedFleet> {
-  const fleet = await cluster(count, { node: { memory: true } })
+export async function partitionedFleet(
+  count: number,
+  { memory = true }: { memory?: boolean } = {},
+): Promise<PartitionedFleet> {
+  const fleet = await cluster(count, { node: { memory } })
   onTestFinished(() => fleet.close())
   const { nodes } = fleet
   return {

@@ -39,6 +39,8 @@ export interface TransportsUnderTest {
   readonly frozenFoundMs?: number
   /** Connects to that address, and then sends these bytes below the message layer. */
   readonly garbage?: readonly { readonly title: string; send(address: string): Promise<{ done(): void }> }[]
+  /** Set if the transport never lets an urgent message overtake others. */
+  readonly ignoresUrgency?: true
   readonly cleanUp?: () => Promise<void>
 }
 
@@ -345,6 +347,19 @@ export function transportSuite(name: string, prepare: () => Promise<TransportsUn
       expect(mine.connection.waitingBytes).toBe(0)
       await theirs.until(() => theirs.received.length === sent)
       expect(mine.drains).toBe(1)
+    })
+
+    test('[K15] an urgent message overtakes the queued ones, which keep their order', async ({ skip }) => {
+      const { under, mine, theirs } = await pair()
+      if (under.ignoresUrgency === true) skip()
+      const lengths = Array.from({ length: 100 }, (_, at) => 10_000 + at)
+      for (const length of lengths) mine.connection.send(patterned(length, 0))
+      mine.connection.send(patterned(1, 0), true)
+      await theirs.until(() => theirs.received.length === lengths.length + 1)
+      const received = theirs.received.map(({ length }) => length)
+      expect(received.indexOf(1)).toBeGreaterThan(0)
+      expect(received.indexOf(1)).toBeLessThan(10)
+      expect(received.filter((length) => length !== 1)).toEqual(lengths)
     })
 
     test('[K3] a peer that does not read uses limited memory, and then loses its connection', async ({ skip }) => {

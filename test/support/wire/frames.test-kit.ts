@@ -12,6 +12,7 @@ import type {
   Run,
   SpaceId,
 } from '../../../src/wire/frame-types.ts'
+import { nameSteps } from '../../../src/wire/frame-types.ts'
 import { spaceIdOf } from '../../../src/wire/short-ids.ts'
 import { fc } from '../fast-check.ts'
 
@@ -106,6 +107,12 @@ export const framesOfKind: Kinds = {
   }),
   reject: fc.record({ kind: fc.constant('reject'), code: text(16), reason: text(200) }),
   spaces: fc.record({ kind: fc.constant('spaces'), spaces: fc.array(held, { maxLength: 5 }) }),
+  'spaces-part': fc.record({ kind: fc.constant('spaces-part'), spaces: fc.array(held, { maxLength: 5 }) }),
+  'space-changes': fc.record({
+    kind: fc.constant('space-changes'),
+    added: fc.array(held, { maxLength: 5 }),
+    removed: fc.array(held, { maxLength: 5 }),
+  }),
   tombstones: fc.record({
     kind: fc.constant('tombstones'),
     spaces: fc.array(fc.record({ name: text(20), generation: count }), { maxLength: 5 }),
@@ -117,6 +124,11 @@ export const framesOfKind: Kinds = {
     isKnown: fc.boolean(),
     isHeld: fc.boolean(),
     next: count,
+  }),
+  retired: fc.record({
+    kind: fc.constant('retired'),
+    members: fc.array(fc.record({ node, version: count, isRetired: fc.boolean(), name: text(10) }), { maxLength: 3 }),
+    uniqueName: text(10),
   }),
   ping: fc.record({ kind: fc.constant('ping'), seq: count, updates: updates }),
   ack: fc.record({ kind: fc.constant('ack'), seq: count, updates: updates }),
@@ -259,6 +271,16 @@ export const framesOfKind: Kinds = {
     value: text(30),
     version: text(30),
     rejection: text(30),
+  }),
+  name: fc.record({
+    kind: fc.constant('name'),
+    step: fc.constantFrom(...nameSteps),
+    name: node,
+    lease: count,
+    holder: node,
+    witnesses: fc.array(node, { maxLength: 5 }),
+    heads: fc.array(fc.record({ space, seq: count }), { maxLength: 5 }),
+    rights: fc.array(fc.record({ space, key: text(30), received: count, pooled: count }), { maxLength: 5 }),
   }),
   'rights-request': fc.record({ kind: fc.constant('rights-request'), space, key: text(30), to: origin, amount: count }),
 }

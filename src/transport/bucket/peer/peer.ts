@@ -50,7 +50,8 @@ import { announcementOf, Snapshots, type FoundSnapshot, type Snapshot } from './
 import { SpaceList } from './space-list.ts'
 import { defaultBucketTiming, type BucketTiming } from './timing.ts'
 import { WriteSchedule } from './write-schedule.ts'
-import { originOfWriterName, WriterNames, writesBudget, type ShortLivedMember } from './writer-name-leases.ts'
+import { originOfWriterName } from '../../../crdt/writer-names.ts'
+import { BucketLeases, writesBudget, type ShortLivedMember } from './writer-name-leases.ts'
 
 /**
  * The maximum number of log objects to read back for a node that needs deltas from before the latest snapshot. A node
@@ -80,7 +81,7 @@ export class BucketPeer {
   readonly #snapshots: Snapshots
   readonly #list = new SpaceList()
   readonly #spaces = this.#list.all
-  readonly #names: WriterNames
+  readonly #names: BucketLeases
   /** The frames that announce a newly stored snapshot and are still waiting to be written to the log. */
   #announcement: readonly SnapshotBegin[] = []
   /** A snapshot whose parts are uploaded, but which is not yet committed by its `end` object. */
@@ -129,7 +130,7 @@ export class BucketPeer {
     this.#config = config
     this.#timing = { ...defaultBucketTiming, ...config.timing }
     this.#id = bucketIdOf(address)
-    this.#names = new WriterNames(config.member)
+    this.#names = new BucketLeases(config.member)
     this.#writes = new WriteSchedule(this.#timing, random, () => this.#nowMs)
     this.#pollMs = this.#timing.pollMs
     this.#planSnapshot()
@@ -490,7 +491,7 @@ export class BucketPeer {
         ({ held, vector }) => this.#config.holds(held.name) || !vector.has(originOfWriterName(name)),
       )
     while (member.name === undefined) {
-      const name = this.#names.choose(this.#storeMs, this.#config.random, fits)
+      const name = this.#names.choose(this.#storeMs, fits)
       if (name === undefined) member.name = member.id
       else {
         const isCreated = yield* this.#log.create(this.#names.statement(this.#storeMs, false, name))

@@ -1,4 +1,5 @@
 /** The spaces in a bucket, each in its latest generation. A deleted generation never reappears. */
+import { limits } from '../../../base/limits.ts'
 import { nodeOf } from '../../../crdt/version-vector.ts'
 import type { Frame, Generation, ReplicatedSpace, NodeId, SpaceId } from '../../../wire/frame-types.ts'
 import { createBucketSpace, type BucketSpace } from './stored-space.ts'
@@ -28,6 +29,8 @@ export class SpaceList {
     if (same !== undefined) same.isShared ||= !isLogged
     const current = this.#named.get(name)
     if (generation <= Math.max(this.#tombstones.get(name) ?? 0, current?.held.generation ?? 0)) return false
+    // A snapshot lists all spaces in one frame.
+    if (current === undefined && !isLogged && this.#all.size >= limits.frameSpaces) return false
     if (current !== undefined) {
       const before = { name, generation: generation - 1 }
       if (isLogged) this.forget(before)

@@ -1,11 +1,12 @@
 import { expect, test } from 'vitest'
-import { prng, type Prng } from '../../../base/prng.ts'
+import { prng } from '../../../base/prng.ts'
 import type { OriginId } from '../../../crdt/version-vector.ts'
 import { counter } from '../../../crdt/types/counter.ts'
 import type { Replica } from '../../../replica/replica.ts'
 import { faults, MapRows, commit, openReplica } from '../../../../test/support/replica/rows.test-kit.ts'
 import type { Members, NodeId } from '../../../wire/frame-types.ts'
-import { originOfWriterName, WriterNames, type ShortLivedMember } from './writer-name-leases.ts'
+import { originOfWriterName } from '../../../crdt/writer-names.ts'
+import { BucketLeases, type ShortLivedMember } from './writer-name-leases.ts'
 
 const startMs = 1_800_000_000_000
 const minuteMs = 60_000
@@ -29,7 +30,7 @@ const rules = { spareNames: 5, silentMs: 10 * minuteMs }
 class Job {
   readonly #log: Stored[]
   readonly #member: ShortLivedMember
-  readonly #names: WriterNames
+  readonly #names: BucketLeases
   readonly #rows = new MapRows()
   #replica: Replica
   #read = 0
@@ -37,7 +38,7 @@ class Job {
   constructor(log: Stored[], id: NodeId) {
     this.#log = log
     this.#member = { id }
-    this.#names = new WriterNames(this.#member, rules)
+    this.#names = new BucketLeases(this.#member, rules)
     this.#replica = openReplica(this.#rows, id)
   }
 
@@ -67,9 +68,9 @@ class Job {
   }
 
   /** Takes a name, and continues its history. */
-  begin(random: Prng, nowMs: number): void {
+  begin(nowMs: number): void {
     this.read()
-    const name = this.#names.choose(nowMs, random, () => true) ?? this.#member.id
+    const name = this.#names.choose(nowMs, () => true) ?? this.#member.id
     this.#replica = openReplica(this.#rows, name)
     this.#read = 0
     this.read()
@@ -115,7 +116,7 @@ test('a hundred jobs leave few writers and an exact count, although half are kil
   for (let by = 1; by <= 100; by++) {
     const nowMs = startMs + by * minuteMs
     const job = new Job(log, idOf(by))
-    job.begin(random, nowMs)
+    job.begin(nowMs)
     // Most exit after two minutes. Some are paused for up to an hour.
     running.push({ job, by, endMs: nowMs + (random.chance(0.3) ? random.below(60) : 2) * minuteMs })
     const ended = running.filter(({ endMs }) => endMs <= nowMs)
@@ -142,11 +143,11 @@ test('a hundred jobs leave few writers and an exact count, although half are kil
 })
 
 test('a name is taken from an unresponsive member only if there are many names, and from the one that was unresponsive longest', () => {
-  const names = new WriterNames(undefined, { spareNames: 3, silentMs: 10 * minuteMs })
-  const choose = (afterMinutes: number): unknown => names.choose(startMs + afterMinutes * minuteMs, prng(1), () => true)
+  const names = new BucketLeases(undefined, { spareNames: 3, silentMs: 10 * minuteMs })
+  const choose = (afterMinutes: number): unknown => names.choose(startMs + afterMinutes * minuteMs, () => true)
   const announce = (name: number, state: 'alive' | 'left', afterMinutes: number, hasBudgets = false): void => {
     const member = { id: idOf(name + 10), name: idOf(name), isLeaving: state === 'left' }
-    const its = new WriterNames(member)
+    const its = new BucketLeases(member)
     its.hasBudgets = hasBudgets
     names.read(its.statement(startMs + afterMinutes * minuteMs, true)[0] as Members)
   }
@@ -169,21 +170,21 @@ test('a name is taken from an unresponsive member only if there are many names, 
 })
 
 test('a million jobs a year leave some hundred names, even if all of them are killed', () => {
-  const names = new WriterNames(undefined)
+  const names = new BucketLeases(undefined)
   const known = new Set<NodeId>()
   for (let at = 0; at < 10_000; at++) {
     const nowMs = startMs + at * 31_536
     const id = idOf(at)
-    const name = names.choose(nowMs, prng(at), () => true) ?? id
+    const name = names.choose(nowMs, () => true) ?? id
     known.add(name)
-    names.read(new WriterNames({ id, name }).statement(nowMs, true)[0] as Members)
+    names.read(new BucketLeases({ id, name }).statement(nowMs, true)[0] as Members)
   }
   expect(known.size).toBe(100)
 })
 
 test('a member sends a heartbeat before others may take its name', () => {
   const member: ShortLivedMember = { id: idOf(1), name: idOf(1) }
-  const names = new WriterNames(member, { spareNames: 1, silentMs: 10 * minuteMs })
+  const names = new BucketLeases(member, { spareNames: 1, silentMs: 10 * minuteMs })
   expect(names.isDue(startMs)).toBe(false)
   names.read(names.statement(startMs, true)[0] as Members)
   expect([names.isDue(startMs + 5 * minuteMs), names.isDue(startMs + 6 * minuteMs)]).toEqual([false, true])

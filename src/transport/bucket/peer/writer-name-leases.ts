@@ -1,22 +1,20 @@
 /**
- * Lets short-lived members reuse the node ids of earlier members. A space remembers every origin permanently, so
- * members that live for minutes should not each add a new origin. Instead, such a member leases a node id from the
- * bucket, called a writer name, and continues the history of the name's previous holder.
+ * Stores the leases of writer names (see src/crdt/writer-names.ts) in a bucket's log, for members that have no other
+ * storage and no links. Such a member uses its name as its node id. All its writes pass through the bucket, so its
+ * lease is always revocable.
  *
  * Every log object that such a member creates declares its writer name, in the format of a membership update. `by` is
  * the member and `node` is the name. The state `left` means that the name is free and that everything written under it
- * is in the log.
+ * is in the log. `incarnation` is the time of the object, and `version` is 1 if the name may hold budget rights.
  *
  * If two members want the same name, the order of their objects in the log decides. A member always reads the log to
  * its end before it writes, so it notices that its name was taken before it writes under that name again.
  *
  * See docs/internals/decisions/writer-names.md for the rationale.
  */
-import { SkeinError } from '../../../base/errors.ts'
 import { limits } from '../../../base/limits.ts'
-import type { Prng } from '../../../base/prng.ts'
 import { decodeDelta } from '../../../crdt/delta.ts'
-import { originId, type OriginId } from '../../../crdt/version-vector.ts'
+import { LeaseTable, nameSilenceMs, nameTaken, type Lease } from '../../../crdt/writer-names.ts'
 import { budget } from '../../../crdt/types/budget.ts'
 import type { Frame, Members, MemberUpdate, NodeId, Run } from '../../../wire/frame-types.ts'
 
@@ -39,22 +37,21 @@ interface NameRules {
   readonly silentMs: number
 }
 
-const nameRules: NameRules = { spareNames: 100, silentMs: 10 * 60_000 }
-
-/**
- * Returns the origin for a writer name, the node id that short-lived members lease. The epoch is fixed rather than
- * random, so that each holder of the name continues the same history.
- */
-export function originOfWriterName(name: NodeId): OriginId {
-  return originId(name + name)
-}
+const nameRules: NameRules = { spareNames: 100, silentMs: nameSilenceMs }
 
 /** Reports whether any delta of the run writes to a budget. */
 export function writesBudget({ origin, seq, bodies }: Run): boolean {
   return bodies.some((body, at) => decodeDelta(origin, seq + at, body).writes.some(({ type }) => type === budget.id))
 }
 
-export class WriterNames {
+interface BucketLease extends Lease {
+  readonly name: NodeId
+  readonly holder: NodeId
+  /** The lease as it is stored in the log. */
+  readonly update: MemberUpdate
+}
+
+export class BucketLeases {
   /**
    * Whether this member may hold budget rights under its writer name (its leased node id). Such a name is reused only
    * after its holder has released it explicitly. It is never taken from an unresponsive holder, because that holder
@@ -63,7 +60,7 @@ export class WriterNames {
   hasBudgets = false
   readonly #member: ShortLivedMember | undefined
   readonly #rules: NameRules
-  readonly #names = new Map<NodeId, MemberUpdate>()
+  readonly #leases = new LeaseTable<BucketLease>()
 
   constructor(member: ShortLivedMember | undefined, rules: NameRules = nameRules) {
     this.#member = member
@@ -72,12 +69,21 @@ export class WriterNames {
 
   /** Applies the name updates of one log object. Call it for each object, in log order. */
   read({ members }: Members): void {
-    for (const update of members) this.#names.set(update.node, update)
+    for (const update of members) {
+      this.#leases.record({
+        name: update.node,
+        holder: update.by,
+        state: update.state === 'left' ? 'released' : 'revocable',
+        expiresMs: update.incarnation + this.#rules.silentMs,
+        hasRights: update.version === 1,
+        update,
+      })
+    }
   }
 
   /** The current state of all names, as frames for a snapshot. */
   get frames(): readonly Frame[] {
-    const all = [...this.#names.values()]
+    const all = this.#leases.all.map(({ update }) => update)
     const frames: Members[] = []
     while (all.length > 0)
       frames.push({ kind: 'members', members: all.splice(0, limits.frameMembers), wantsReply: false })
@@ -86,40 +92,30 @@ export class WriterNames {
 
   /**
    * Throws `name_taken` if another member has taken over this member's writer name, which can happen after a long
-   * silence. The error stops this member before it writes under the name again.
+   * silence. The error stops this member before it writes under the name again, even if the other member has released
+   * the name since.
    */
   check(): void {
     const by = this.#member?.name && this.holderOf(this.#member.name)
     if (by === undefined || by === this.#member?.id) return
-    const message =
-      'this member was unresponsive for too long, and another member now writes under its name. Its writes that had not reached the bucket are lost'
-    throw new SkeinError('name_taken', message, { by })
+    throw nameTaken({ by })
   }
 
-  /** Returns the member that writes under the name, if any. */
+  /** Returns the member that leased the name last, if any. */
   holderOf(name: NodeId): NodeId | undefined {
-    const last = this.#names.get(name)
-    return last?.state === 'left' ? undefined : last?.by
+    return this.#leases.get(name)?.holder
   }
 
   /**
    * Chooses an existing writer name for a new member to reuse, or returns undefined if the member should create a new
    * name. `isUsable` reports whether the member replicates everything that was written under a name.
    */
-  choose(storeMs: number, random: Prng, isUsable: (name: NodeId) => boolean): NodeId | undefined {
-    const names = [...this.#names.values()].filter(({ node }) => isUsable(node))
-    const free = names.filter(({ state }) => state === 'left')
-    const withRights = free.filter(({ version }) => version === 1)
-    // Prefer a free name that holds budget rights, so that the rights are used. Choose at random, so that members that
-    // start together pick different names.
-    if (free.length > 0) return random.pick(withRights.length > 0 ? withRights : free).node
-    const [first] = names.filter(({ version }) => version === 0).toSorted((a, b) => a.incarnation - b.incarnation)
-    const isSilent = first !== undefined && storeMs - first.incarnation >= this.#rules.silentMs
-    return this.#areScarce && isSilent ? first.node : undefined
+  choose(storeMs: number, isUsable: (name: NodeId) => boolean): NodeId | undefined {
+    return this.#leases.choose(({ name }) => isUsable(name), this.#areScarce ? storeMs : undefined)?.name
   }
 
   get #areScarce(): boolean {
-    return this.#names.size >= this.#rules.spareNames
+    return this.#leases.size >= this.#rules.spareNames
   }
 
   /**
@@ -127,9 +123,9 @@ export class WriterNames {
    * name when it leaves, or to renew its lease on the name before another member takes the name over.
    */
   isDue(storeMs: number): boolean {
-    const last = this.#member?.name && this.#names.get(this.#member.name)
-    if (last === undefined || last.state === 'left') return false
-    const isAtRisk = this.#areScarce && storeMs - last.incarnation > this.#rules.silentMs / 2
+    const last = this.#member?.name && this.#leases.get(this.#member.name)
+    if (last === undefined || last.state === 'released') return false
+    const isAtRisk = this.#areScarce && last.expiresMs - storeMs < this.#rules.silentMs / 2
     return this.#member?.isLeaving === true || isAtRisk
   }
 
@@ -140,7 +136,7 @@ export class WriterNames {
   statement(storeMs: number, isLast: boolean, name: NodeId | undefined = this.#member?.name): readonly Frame[] {
     if (this.#member === undefined || name === undefined) return []
     const { id: by, isLeaving = false } = this.#member
-    const version = this.hasBudgets || this.#names.get(name)?.version === 1 ? 1 : 0
+    const version = this.hasBudgets || this.#leases.get(name)?.hasRights === true ? 1 : 0
     const state = isLast && isLeaving ? 'left' : 'alive'
     const own: MemberUpdate = { node: name, by, state, incarnation: storeMs, address: '', zone: '', version }
     return [{ kind: 'members', members: [own], wantsReply: false }]

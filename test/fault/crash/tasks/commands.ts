@@ -1,4 +1,5 @@
 /** The commands that a test sends to a child process, and their responses. */
+import { setTimeout as sleep } from 'node:timers/promises'
 
 export interface Request {
   readonly number: number
@@ -19,11 +20,25 @@ export function serveCommands(commands: Promise<object>): void {
     const respond = (response: Omit<CommandResponse, 'number'>): void => void process.send?.({ number, ...response })
     commands
       .then((it) =>
-        (it as Readonly<Record<string, (...args: readonly unknown[]) => Promise<unknown>>>)[command]?.(...args),
+        onceCaughtUp(() =>
+          (it as Readonly<Record<string, (...args: readonly unknown[]) => Promise<unknown>>>)[command]?.(...args),
+        ),
       )
       .then(
         (result) => respond({ result }),
         (error: unknown) => respond({ error: error instanceof Error ? (error.stack ?? error.message) : String(error) }),
       )
   })
+}
+
+/** Retries for up to a minute while the node is in its first catch-up, as an application must. */
+async function onceCaughtUp(run: () => unknown): Promise<unknown> {
+  for (let attemptsLeft = 600; ; attemptsLeft--) {
+    try {
+      return await run()
+    } catch (error) {
+      if ((error as { readonly code?: unknown }).code !== 'catching_up' || attemptsLeft === 0) throw error
+      await sleep(100)
+    }
+  }
 }

@@ -1,0 +1,10 @@
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ include "skein.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "skein.labels" . | nindent 4 }}
+data:
+  skein.json: {{ .Values.settings | default dict | toJson | quote }}
+  membership.mjs: |
+    {{- .Files.Get "files/membership.mjs" | nindent 4 }}

@@ -1,0 +1,25 @@
+{{- if not .Values.existingSecret }}
+{{- /* An upgrade keeps the fleet key, and the token of every agent that is still listed. */}}
+{{- $current := (lookup "v1" "Secret" .Release.Namespace (include "skein.name" .)).data | default dict }}
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ include "skein.name" . }}
+  namespace: {{ .Release.Namespace | quote }}
+  labels: {{- include "skein.labels" . | nindent 4 }}
+  annotations:
+    # Like the volumes, it outlives `helm uninstall`, so that a new installation resumes with the same tokens.
+    helm.sh/resource-policy: keep
+data:
+  fleet.key: {{ get $current "fleet.key" | default (include "skein.newFleetKey" . | b64enc) | quote }}
+  {{- $lines := list "# AGENT TOKEN GRANT..." }}
+  {{- range $agent, $grants := .Values.tokens }}
+  {{- if $grants }}
+  {{- $key := printf "%s.token" $agent }}
+  {{- $token := get $current $key | b64dec | default (printf "skt1_%s" (randAlphaNum 43)) }}
+  {{- $lines = append $lines (printf "%s %s %s" $agent $token (join " " $grants)) }}
+  {{ $key }}: {{ $token | b64enc | quote }}
+  {{- end }}
+  {{- end }}
+  tokens: {{ join "\n" $lines | b64enc | quote }}
+{{- end }}

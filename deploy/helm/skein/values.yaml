@@ -1,0 +1,89 @@
+# docs/guide/kubernetes.md explains how to install, connect and scale.
+
+# The number of nodes. Each holds a full replica. There is no quorum, so the number need not be odd. With 0, the fleet is
+# stopped and keeps its members.
+replicas: 3
+
+image:
+  repository: skein
+  # The default is the chart's appVersion.
+  tag: ''
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# The agents that get a token, each with its grants: PERMISSIONS[:SPACE[/PREFIX]]. Every node accepts these tokens. The
+# Secret holds each one under the key `NAME.token`. Set an agent to null to revoke its token.
+tokens:
+  agent: ['read,write,work,spend']
+  # Reads metrics, but no entries. The ServiceMonitor uses it.
+  prometheus: ['read:prometheus']
+
+# A Secret of your own, with the keys `fleet.key`, `tokens` and `NAME.token`; `tokens` above is then ignored. Required
+# with Argo CD or `helm template`, which cannot read the generated Secret and would replace its keys on every run.
+existingSecret: ''
+
+# Further settings of `skein up`, such as `retentionMs: 2d` (docs/reference/config.md). A change restarts the nodes.
+settings: {}
+# Further environment variables of the nodes, for settings that are secret.
+extraEnv: []
+# Host names by which clients reach HTTP, such as that of an Ingress, in addition to those of the Service and the pods.
+httpNames: []
+
+persistence:
+  size: 8Gi
+  # The default is the cluster's default class. Use block storage or a local disk, not NFS.
+  storageClass: ''
+
+# Measured resident memory: 140 MB when empty, 310 MB with 100,000 entries, and 470 MB with a million.
+resources:
+  requests: { cpu: 100m, memory: 512Mi }
+  limits: { memory: 1Gi }
+
+# The container that forgets pods which a scale-down removed before they could leave the fleet.
+janitor:
+  resources:
+    requests: { cpu: 5m, memory: 64Mi }
+    limits: { memory: 128Mi }
+
+# A write is on only one disk until it has replicated, so evict one node at a time.
+podDisruptionBudget:
+  enabled: true
+  maxUnavailable: 1
+
+# How strictly pods are spread over zones and over machines: ScheduleAnyway or DoNotSchedule.
+spread:
+  zones: ScheduleAnyway
+  machines: ScheduleAnyway
+
+networkPolicy:
+  enabled: true
+  # Who may reach HTTP, as NetworkPolicy peers. The default is every pod in the namespace; each still needs a token.
+  httpFrom:
+    - podSelector: {}
+
+# Requires the Prometheus operator.
+serviceMonitor:
+  enabled: false
+  interval: 30s
+  # The labels by which your Prometheus selects monitors, such as `release: kube-prometheus-stack`.
+  labels: {}
+  # The NetworkPolicy admits the pods of this namespace to HTTP.
+  prometheusNamespace: monitoring
+
+# Example agents, which write a record every second with the token `agent`.
+examples:
+  # Stateless agents that connect to the Service.
+  client: { replicas: 0 }
+  # Agents that each have a diskless node in their pod.
+  sidecar: { replicas: 0 }
+
+serviceAccount:
+  # For example, the IAM role with which nodes reach a bucket.
+  annotations: {}
+podAnnotations: {}
+podLabels: {}
+nodeSelector: {}
+tolerations: []
+affinity: {}
+priorityClassName: ''
+clusterDomain: cluster.local

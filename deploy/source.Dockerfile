@@ -1,0 +1,32 @@
+# The container image, built from this checkout with nothing but Docker:
+#
+#   docker build -f deploy/source.Dockerfile -t skein .
+#
+# Releases use deploy/Dockerfile instead, which starts from the Debian package. The last stage of both files is the same.
+
+FROM node:24-bookworm-slim AS package
+WORKDIR /source
+COPY . .
+RUN mkdir /build /usr/lib/skein \
+  && node --eval "import('./scripts/release/npm.ts').then((npm) => npm.projectWithSkein('/build'))" \
+  && mv /build/project/node_modules /usr/lib/skein/ \
+  && cp --dereference node_modules/node/bin/node /usr/lib/skein/ \
+  && install deploy/debian/usr/bin/skein /usr/bin/ \
+  && rm -rf /build node_modules dist ~/.npm
+
+FROM debian:bookworm-slim
+COPY --from=package /usr/lib/skein /usr/lib/skein
+COPY --from=package /usr/bin/skein /usr/bin/skein
+# Probes run `node /app/bin/probe.js`.
+RUN ln -s /usr/lib/skein/node /usr/local/bin/node \
+  && ln -s /usr/lib/skein/node_modules/skein /app \
+  && mkdir /data && chown 10001:10001 /data
+USER 10001:10001
+VOLUME /data
+# A subdirectory, because a mount point cannot be renamed for quarantine or replaced by a restore.
+ENV SKEIN_DIR=/data/node
+EXPOSE 7400
+HEALTHCHECK --interval=10s --timeout=10s --start-period=2m CMD ["node", "/app/bin/probe.js", "/healthz"]
+STOPSIGNAL SIGTERM
+ENTRYPOINT ["skein"]
+CMD ["up"]

@@ -1,0 +1,143 @@
+/**
+ * Follows `not_held` errors to the other nodes that the client is configured for. It never dials an address that it
+ * learned from a node.
+ *
+ * Each node has its own session, which is opened when it is first needed. A rejected request is repeated on the session
+ * of a holder, in the order of the rejections. Once no earlier request can still be rejected, handles send the requests
+ * for that space to the holder directly.
+ */
+import { asFields, asList, SkeinError } from '@skein/core/common'
+import type { Session } from './reconnecting-session.ts'
+import type { NewRequest, Request, RequestOutcome } from './request-queue.ts'
+
+/** How long a rejected request waits for the connections to the other nodes. Untuned. */
+const connectTimeoutMs = 5_000
+
+interface Route {
+  readonly session: Session
+  /** Whether new requests may skip the client's main node. */
+  isDirect: boolean
+}
+
+export class HolderRouter {
+  readonly #main: Session
+  readonly #openOthers: () => readonly Session[]
+  #others: readonly Session[] | undefined
+  readonly #routes = new Map<string, Route>()
+  /** The end of the queue of rejected requests that wait for a holder to be chosen. */
+  #queue: Promise<void> = Promise.resolve()
+  #queued = 0
+
+  constructor(main: Session, openOthers: () => readonly Session[]) {
+    this.#main = main
+    this.#openOthers = openOthers
+  }
+
+  /** Returns the session for a new request about a space. */
+  sessionFor(space: string): Session {
+    const route = this.#routes.get(space)
+    if (route === undefined || this.#main.state === 'closed') return this.#main
+    // A direct request could otherwise overtake an earlier one that the main node has yet to reject.
+    route.isDirect ||= this.#main.pending === 0 && this.#queued === 0
+    return route.isDirect ? route.session : this.#main
+  }
+
+  /** Returns the session of the holder that serves a space, or undefined if that is the main node. */
+  holderOf(space: string): Session | undefined {
+    return this.#routes.get(space)?.session
+  }
+
+  /** Resolves with the sessions that serve some space, once the requests rejected so far have been passed to them. */
+  async holders(): Promise<readonly Session[]> {
+    await this.#queue
+    return [...new Set([...this.#routes.values()].map(({ session }) => session))]
+  }
+
+  /** Calls `use` with the session of a holder, or with undefined if none is configured and reachable. */
+  follow(from: Session, error: SkeinError, use: (holder: Session | undefined) => void): void {
+    this.#queued++
+    this.#queue = this.#queue.then(async () => {
+      const holder = await this.#choose(from, error)
+      this.#queued--
+      use(holder)
+    })
+  }
+
+  async #choose(from: Session, { details }: SkeinError): Promise<Session | undefined> {
+    const space = String(details['space'])
+    const known = this.#routes.get(space)?.session
+    if (known !== undefined && known !== from) return known
+    this.#routes.delete(space)
+    const holders = asList(details['holders']).map((holder) => asFields(holder)['node'])
+    const others = (this.#others ??= this.#openOthers()).filter((session) => session !== from)
+    const find = (): Session | undefined =>
+      others.find(({ state, node }) => state === 'connected' && holders.includes(node))
+    // Wait for each node's first response only. Otherwise a node that is down would delay every rejected request.
+    let waiting = others.filter((session) => !session.hasDialled)
+    const timeout = Promise.withResolvers<void>()
+    const timer = setTimeout(timeout.resolve, connectTimeoutMs)
+    while (find() === undefined && waiting.length > 0) {
+      const isLate = await Promise.race([
+        ...waiting.map((session) => session.firstDial.then(() => false)),
+        timeout.promise.then(() => true),
+      ])
+      waiting = isLate ? [] : waiting.filter((session) => !session.hasDialled)
+    }
+    clearTimeout(timer)
+    const session = find()
+    if (session !== undefined) this.#routes.set(space, { session, isDirect: false })
+    return session
+  }
+
+  /** Repeats a request that `from` has rejected on a holder, and settles it with the holder's response. */
+  forward(from: Session, request: Request, error: SkeinError): void {
+    this.follow(from, error, (holder) => {
+      if (holder === undefined) return request.settle({ kind: 'failed', error })
+      try {
+        repeat(holder, request, () => this.#routes.delete(String(error.details['space'])))
+      } catch (failure) {
+        request.settle({ kind: 'failed', error: failure as SkeinError })
+      }
+    })
+  }
+
+  /** Closes the sessions of the other nodes, after the requests that are still being forwarded. */
+  async close(timeoutMs: number): Promise<void> {
+    await this.#queue
+    await Promise.all((this.#others ?? []).map((session) => session.close(timeoutMs)))
+  }
+}
+
+/**
+ * Sends a request on another session. Writes get sequence numbers of that session. The original session cannot resend
+ * them under those numbers, so they are resent here until they are durable.
+ */
+function repeat(holder: Session, { text, kind, write, weight, settle }: Request, onNotHeld: () => void): void {
+  const { id: _id, ...message } = JSON.parse(text) as Record<string, unknown>
+  if (write !== undefined) {
+    holder.check()
+    message['once'] = holder.nextWrite()
+    for (let count = 1; count < weight.requests; count++) holder.nextWrite()
+  }
+  const onOutcome = (outcome: RequestOutcome): void => {
+    const isDurable = outcome.kind === 'failed' || write === undefined || asFields(outcome.ok)['durable'] !== false
+    // The chosen node has dropped the space since. The next request looks for another holder.
+    if (outcome.kind === 'failed' && outcome.error.code === 'not_held') onNotHeld()
+    if (isDurable) return settle(outcome)
+    holder.resend(attempt)
+  }
+  const attempt = (id: number): NewRequest => {
+    const once = message['once'] as number | undefined
+    return {
+      id,
+      text: JSON.stringify({ id, ...message }),
+      kind,
+      write: once,
+      weight,
+      settle: onOutcome,
+      isForwarded: true,
+    }
+  }
+  if (holder.state === 'closed') throw new SkeinError('closed', 'the client is closed')
+  holder.resend(attempt)
+}

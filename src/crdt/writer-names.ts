@@ -1,0 +1,131 @@
+/**
+ * Writer names keep version vectors small. A space remembers every origin permanently, so a diskless node does not add
+ * an origin of its own. It leases a name, and continues the history of the name's previous holder.
+ *
+ * This file has the state machine of a lease and the rules for choosing a name. Each name has one *lender*, which
+ * stores its leases in a `LeaseTable`: a host keeps the table in memory, and a bucket's members rebuild it from the
+ * bucket's log. See docs/internals/decisions/writer-names.md.
+ */
+import { SkeinError } from '../base/errors.ts'
+import { originId, type OriginId } from './version-vector.ts'
+
+/** A holder that has been silent for this long may lose its name. Untuned: longer than most partitions and pauses. */
+export const nameSilenceMs: number = 10 * 60_000
+
+/**
+ * - `held`: the name returns only if its holder releases it.
+ * - `revocable`: every write of the holder passes through the lender, so the lender may also take the name back.
+ * - `released`, `revoked`: the name may be lent again.
+ */
+export type LeaseState = 'held' | 'revocable' | 'released' | 'revoked'
+
+/**
+ * Of `keep` and `revoke`, the first one wins. Only the lender may `reinstate` a revoked lease, because only it knows
+ * that the name has not been lent again.
+ */
+export type LeaseEvent = 'keep' | 'revoke' | 'reinstate' | 'release'
+
+const transitions: Readonly<Record<LeaseState, Partial<Record<LeaseEvent, LeaseState>>>> = {
+  held: { release: 'released' },
+  revocable: { keep: 'held', revoke: 'revoked', reinstate: 'held', release: 'released' },
+  revoked: { reinstate: 'held', release: 'released' },
+  released: {},
+}
+
+/** Returns the state of a lease after an event. An event that does not apply leaves the state unchanged. */
+export function nextLeaseState(state: LeaseState, event: LeaseEvent): LeaseState {
+  return transitions[state][event] ?? state
+}
+
+export interface Lease {
+  readonly name: string
+  readonly holder: string
+  state: LeaseState
+  /** When a revocable lease expires, on the lender's clock. */
+  expiresMs: number
+  /**
+   * Whether the name may hold budget rights that its next holder could spend. A paused holder may have spent them
+   * already, so such a lease does not expire.
+   */
+  hasRights: boolean
+}
+
+/** Reports whether the lender may revoke the lease. */
+export function isExpired({ state, expiresMs, hasRights }: Lease, nowMs: number): boolean {
+  return state === 'revocable' && expiresMs <= nowMs && !hasRights
+}
+
+/** The latest lease of each name. */
+export class LeaseTable<Entry extends Lease> {
+  readonly #leases = new Map<string, Entry>()
+  readonly #maxNames: number
+
+  /** Beyond `maxNames`, the oldest lease is forgotten, and its name is never lent again. */
+  constructor(maxNames: number = Infinity) {
+    this.#maxNames = maxNames
+  }
+
+  get size(): number {
+    return this.#leases.size
+  }
+
+  /** The leases in the order in which they were recorded. */
+  get all(): Entry[] {
+    return [...this.#leases.values()]
+  }
+
+  get(name: string): Entry | undefined {
+    return this.#leases.get(name)
+  }
+
+  /** Records a lease, which replaces the name's previous one. */
+  record(lease: Entry): void {
+    this.#leases.delete(lease.name)
+    const [oldest] = this.#leases.keys()
+    if (oldest !== undefined && this.#leases.size >= this.#maxNames) this.#leases.delete(oldest)
+    this.#leases.set(lease.name, lease)
+  }
+
+  /** Applies an event to a lease, and returns the new state. */
+  apply(lease: Entry, event: LeaseEvent): LeaseState {
+    return (lease.state = nextLeaseState(lease.state, event))
+  }
+
+  clear(): void {
+    this.#leases.clear()
+  }
+
+  /**
+   * Chooses the name to lend next, or returns undefined if the lender must create one. `canContinue` reports whether the
+   * new holder can get a name's whole history. A lender whose grant also revokes the previous lease passes its time as
+   * `nowMs`, so that expired leases qualify. The order of preference is:
+   *
+   * 1. A released name with budget rights, so that the rights are used.
+   * 2. The released name that was recorded last, because its next delta has the shortest causal context.
+   * 3. The lease that expired first, because a holder can get its name back until the name is lent again.
+   */
+  choose(canContinue: (lease: Entry) => boolean, nowMs: number = -Infinity): Entry | undefined {
+    const { all } = this
+    const released = all.filter(({ state }) => state === 'released').reverse()
+    const expired = all.filter((lease) => lease.state === 'revoked' || isExpired(lease, nowMs))
+    return [
+      ...released.sort((a, b) => Number(b.hasRights) - Number(a.hasRights)),
+      ...expired.sort((a, b) => a.expiresMs - b.expiresMs),
+    ].find(canContinue)
+  }
+}
+
+/**
+ * Returns the origin for a writer name, which has the form of a node id. The epoch is fixed rather than random, so that
+ * each holder of the name continues the same history.
+ */
+export function originOfWriterName(name: string): OriginId {
+  return originId(name + name)
+}
+
+/** Creates the error that stops a node whose writer name was taken while it had writes that its lender lacked. */
+export function nameTaken(details: { readonly by?: string } = {}): SkeinError {
+  const message =
+    'this node lost contact with the fleet, and another node may now write under its name. Its writes that no peer had confirmed are lost: open the node again'
+  return new SkeinError('name_taken', message, details)
+}

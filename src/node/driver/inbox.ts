@@ -1,0 +1,72 @@
+/**
+ * Handles incoming messages in order, in slices of time. While messages wait here, the event loop keeps reading the
+ * sockets, so the driver sees a probe that arrives behind them and can answer it at once. Otherwise a node that is some
+ * seconds behind its peer would look dead.
+ */
+
+/** How long messages are handled before the event loop may continue. Untuned: far below a probe's timeout. */
+const sliceMs = 20
+/**
+ * Beyond this, the oldest messages are handled at once, which stops the reading and so slows the senders down. That
+ * also blocks probes, so the bound has room for what a node receives at once when it joins a fleet with 10,000 spaces.
+ */
+const maxWaitingBytes = 16_777_216
+/** The memory that a waiting message takes besides its bytes. An estimate. */
+const overheadBytes = 100
+
+interface WaitingMessage {
+  readonly sizeBytes: number
+  handle(): void
+}
+
+export class Inbox {
+  readonly #now: () => number
+  /** The messages that wait, from `#next` on. */
+  #waiting: WaitingMessage[] = []
+  #next = 0
+  #waitingBytes = 0
+  /** When the current slice ends. Undefined if no message has been handled in this event loop iteration. */
+  #sliceEndMs: number | undefined
+
+  constructor(now: () => number = () => performance.now()) {
+    this.#now = now
+  }
+
+  /** Whether a message that is added now would not be handled at once. */
+  get isBusy(): boolean {
+    return this.#waiting.length > 0 || (this.#sliceEndMs !== undefined && this.#now() >= this.#sliceEndMs)
+  }
+
+  /** Calls `handle` now, or after the messages that were added earlier. */
+  add(sizeBytes: number, handle: () => void): void {
+    if (!this.isBusy) {
+      this.#beginSlice()
+      return handle()
+    }
+    this.#waiting.push({ sizeBytes: sizeBytes + overheadBytes, handle })
+    this.#waitingBytes += sizeBytes + overheadBytes
+    this.#handleWhile(() => this.#waitingBytes > maxWaitingBytes)
+  }
+
+  #beginSlice(): void {
+    if (this.#sliceEndMs !== undefined) return
+    this.#sliceEndMs = this.#now() + sliceMs
+    setImmediate(() => {
+      this.#sliceEndMs = undefined
+      if (this.#waiting.length === 0) return
+      this.#beginSlice()
+      this.#handleWhile(() => this.#now() < (this.#sliceEndMs ?? 0))
+    })
+  }
+
+  #handleWhile(mayContinue: () => boolean): void {
+    while (this.#next < this.#waiting.length && mayContinue()) {
+      const message = this.#waiting[this.#next++] as WaitingMessage
+      this.#waitingBytes -= message.sizeBytes
+      message.handle()
+    }
+    if (2 * this.#next < this.#waiting.length) return
+    this.#waiting = this.#waiting.slice(this.#next)
+    this.#next = 0
+  }
+}

@@ -1,0 +1,252 @@
+/**
+ * Decides which spaces this node holds, names the holders of the others, and drops a space from this node. See
+ * docs/internals/decisions/partial-replicas.md.
+ */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { asFields, tryParseJson } from '../../base/encoding/value.ts'
+import { SkeinError } from '../../base/errors.ts'
+import { limits } from '../../base/limits.ts'
+import { covers, originId, type Dot, type ReadonlyVector } from '../../crdt/version-vector.ts'
+import { budget } from '../../crdt/types/budget.ts'
+import { localKey } from '../../replica/row-keys.ts'
+import type { Space } from '../../replica/space.ts'
+import type { Generation, NodeId, SpaceId } from '../../wire/frame-types.ts'
+import { spaceIdOf } from '../../wire/short-ids.ts'
+import type { EntryScans } from '../api/entry-scans.ts'
+import type { Driver } from '../driver/driver.ts'
+import type { MachineEvent } from '../machine/input-output.ts'
+import type { Peer } from '../machine/links.ts'
+import type { NodeCore } from '../node-core-interface.ts'
+
+export interface DropOptions {
+  /** How long to wait for another holder to confirm. The default is 10 s. */
+  readonly timeoutMs?: number
+  readonly signal?: AbortSignal
+}
+
+const rowKey = localKey('dropped-spaces')
+const dropTimeoutMs = 10_000
+/** How long a drop waits for one holder's response before it asks the next. Untuned: a few round trips. */
+const responseTimeoutMs = 1_000
+const retryIntervalMs = 50
+/** Maximum number of other nodes' spaces whose names are remembered. Beyond it, an error names no holders. */
+const maxForeignSpaces = 2 * limits.spaces
+/** The response of a holder that keeps its copy. Any other response is the reason why it cannot be relied on. */
+const keeps = 'yes'
+
+interface SpacesSetting {
+  /** The names and patterns of the setting. */
+  readonly spaces?: readonly string[]
+  holds(name: string): boolean
+}
+
+interface HeldSpacesHost extends Pick<
+  NodeCore,
+  'replica' | 'machine' | 'store' | 'now' | 'isOpen' | 'checkWritable' | 'requestCommit' | 'whenStored'
+> {
+  readonly driver: Pick<Driver, 'step'>
+  readonly scans: Pick<EntryScans, 'entries'>
+  readonly peers: { names(): ReadonlyMap<string, string> }
+  /** The channel for requests to holders, which reuse the frames of the arbiter RPC. */
+  readonly exclusive: { readonly links: { keep(peer: NodeId, space: SpaceId): Promise<string | undefined> } }
+}
+
+export class HeldSpaces {
+  readonly #node: HeldSpacesHost
+  readonly #network: SpacesSetting
+  /** The latest known generation of each space that peers hold and this node does not. */
+  readonly #foreign = new Map<string, number>()
+  /** For each space that is being dropped, what the peer of each link has reported as stored since the drop began. */
+  readonly #reports = new Map<Space, WeakMap<Peer, ReadonlyVector>>()
+
+  constructor(node: HeldSpacesHost, network: SpacesSetting) {
+    this.#node = node
+    this.#network = network
+  }
+
+  /** Restores the list of dropped spaces. */
+  load(): void {
+    const { store, replica } = this.#node
+    const row = asFields(tryParseJson(new TextDecoder().decode(store.get(rowKey))))
+    for (const [name, generation] of Object.entries(row)) {
+      if (typeof generation !== 'number') continue
+      replica.dropped.set(name, generation)
+      if (replica.find(name) === undefined) replica.beginAfter(name, generation - 1)
+    }
+  }
+
+  /** Reports whether the node may create the space, for a local write or because a peer has it. */
+  wants(name: string): boolean {
+    return this.#node.replica.dropped.has(name) ? this.#isNamed(name) : this.#network.holds(name)
+  }
+
+  /** Reports whether the `spaces` setting lists this exact name, as opposed to a pattern that matches it. */
+  #isNamed(name: string): boolean {
+    return this.#network.spaces?.includes(name) === true
+  }
+
+  /** Throws `not_held` unless the node has the space or may create it. */
+  check(name: string): void {
+    if (this.#node.replica.find(name) === undefined && !this.wants(name)) throw this.notHeld(name)
+  }
+
+  notHeld(name: string): SkeinError {
+    const { machine, peers, replica } = this.#node
+    const generation = this.#foreign.get(name) ?? replica.dropped.get(name) ?? 1
+    const space = { id: spaceIdOf(name, generation) }
+    const names = peers.names()
+    const holders = [...machine.membership.members()]
+      .filter(({ node }) => machine.replicaSets.holds(space, node) === true)
+      .map(({ node }) => ({ node, name: names.get(node) ?? node }))
+    const reason = replica.dropped.has(name) ? 'it was dropped here' : 'the `spaces` setting excludes it'
+    const where =
+      holders.length === 0 ? 'no live holder is known' : `it is held by ${holders.map(({ name }) => name).join(', ')}`
+    return new SkeinError('not_held', `this node does not hold space ${name} (${reason}); ${where}`, {
+      space: name,
+      holders,
+    })
+  }
+
+  /** Called when a peer reports a space that this node does not hold. */
+  ignored({ name, generation }: Generation): void {
+    const [oldest] = this.#foreign.keys()
+    if (oldest !== undefined && this.#foreign.size >= maxForeignSpaces) this.#foreign.delete(oldest)
+    this.#foreign.set(name, Math.max(generation, this.#foreign.get(name) ?? 0))
+  }
+
+  event(event: MachineEvent): void {
+    if (event.kind !== 'peer-report' || event.report.kind !== 'stored') return
+    const { space, peer, vector } = event.report
+    const link = this.#node.machine.links.peer(peer)
+    if (link !== undefined) this.#reports.get(space)?.set(link, new Map(vector))
+  }
+
+  /** Answers a peer that wants to drop a space and asks whether this node keeps its copy. */
+  respond(id: string): string {
+    const { replica, machine, store, isOpen } = this.#node
+    const space = replica.byId(id as SpaceId)
+    if (space === undefined) return 'does not hold it'
+    if (!store.supports.persistent) return 'has no disk'
+    if (space.isDropping) return 'is dropping it too'
+    if (machine.departure !== 'none') return 'is leaving the fleet'
+    return isOpen ? keeps : 'is stopping'
+  }
+
+  /**
+   * Removes a space from this node once a holder with a disk has confirmed two things, in this order: it has stored
+   * every delta that this node has, and it is not dropping the space itself. If that holder drops the space later, it
+   * must therefore pass these deltas on in turn. Returns the holder's id.
+   */
+  async drop(space: Space, { timeoutMs = dropTimeoutMs, signal }: DropOptions): Promise<string> {
+    const { name } = space
+    if (!(timeoutMs >= 0)) throw new SkeinError('invalid_argument', 'timeoutMs must be a non-negative number')
+    if (this.#isNamed(name)) {
+      const message = `the \`spaces\` setting of this node names ${name}, so the next start would fetch it again: remove the name and restart first`
+      throw new SkeinError('invalid_argument', message, { space: name })
+    }
+    // Search before writes are blocked, because a large space takes a while.
+    const budgets = await this.#findBudgets(space)
+    if (space.isDropping) throw new SkeinError('busy', `space ${name} is already being dropped`, { space: name })
+    space.isDropping = true
+    this.#reports.set(space, new WeakMap())
+    try {
+      const heir = await this.#dropOnceConfirmed(space, budgets, timeoutMs, signal)
+      const { batch } = this.#node.replica
+      this.#node.requestCommit(batch, 'disk')
+      await this.#node.whenStored(batch)
+      return heir
+    } finally {
+      space.isDropping = false
+      this.#reports.delete(space)
+    }
+  }
+
+  /** Lists the keys of all budgets. The node does not track those in which it has only received rights. */
+  async #findBudgets(space: Space): Promise<Set<string>> {
+    const keys = new Set<string>()
+    const scan = this.#node.scans.entries(space, '', '', (entry) => entry.types().includes(budget.id) && entry.key)
+    for await (const key of scan) if (key !== false) keys.add(key)
+    return keys
+  }
+
+  async #dropOnceConfirmed(
+    space: Space,
+    budgets: Set<string>,
+    timeoutMs: number,
+    signal: AbortSignal | undefined,
+  ): Promise<NodeId> {
+    const { machine, driver } = this.#node
+    // Add the budgets that this node first wrote during the search.
+    for (const own of machine.rights.own) if (own.space === space) budgets.add(own.key)
+    const endMs = performance.now() + timeoutMs
+    for (;;) {
+      const refusals = new Map<NodeId, string>()
+      const candidates = machine.replicaSets.of(space).map(({ node }) => node)
+      this.#checkDroppable(space, signal)
+      // The first request asks for the peers' whole version vectors. The second makes them sync their disks.
+      for (const dots of [[], dotsOf(space)]) driver.step(() => machine.requestStored(space, dots, this.#node.now()))
+      for (const node of candidates) {
+        const link = machine.links.peer(node)
+        if (link === undefined) continue
+        const stored = this.#reports.get(space)?.get(link)
+        const response = await this.#ask(node, space)
+        this.#checkDroppable(space, signal)
+        if (response === undefined || machine.links.peer(node) !== link) continue
+        if (response !== keeps) refusals.set(node, response)
+        else if (this.#handOver(space, [...budgets], link, stored)) return node
+      }
+      if (refusals.size === candidates.length) throw this.#lastCopy(space, refusals)
+      if (performance.now() >= endMs) {
+        const nodes = candidates.filter((node) => !refusals.has(node))
+        const message = `space ${space.name} was not dropped: ${this.#namesOf(nodes)} did not confirm all of its writes within ${timeoutMs} ms`
+        throw new SkeinError('replication_timeout', message, { space: space.name, nodes })
+      }
+      await sleep(retryIntervalMs)
+    }
+  }
+
+  #checkDroppable(space: Space, signal: AbortSignal | undefined): void {
+    this.#node.checkWritable()
+    if (signal?.aborted === true) throw new SkeinError('aborted', 'the drop was aborted', {}, signal.reason)
+    if (space.deleted) throw new SkeinError('space_deleted', `space ${space.name} was deleted`)
+  }
+
+  /** Asks a peer whether it keeps its copy. Returns undefined if it does not respond in time. */
+  #ask(node: NodeId, space: Space): Promise<string | undefined> {
+    const response = this.#node.exclusive.links.keep(node, space.id).then(
+      (answer) => answer ?? 'runs a version that cannot confirm a drop',
+      () => undefined,
+    )
+    return Promise.race([response, sleep(responseTimeoutMs, undefined, { ref: false })])
+  }
+
+  /**
+   * Transfers this node's budget rights in the space to a holder that keeps its copy. Then drops the space if `stored`,
+   * which that holder reported before it was asked, covers every local delta. Returns whether the space was dropped.
+   */
+  #handOver(space: Space, budgets: readonly string[], heir: Peer, stored: ReadonlyVector | undefined): boolean {
+    const { replica, machine } = this.#node
+    if (machine.rights.handOver(space, budgets, originId(heir.node + heir.epoch), this.#node.now()))
+      this.#node.requestCommit(replica.batch, 'disk')
+    if (stored === undefined || !dotsOf(space).every((dot) => covers(stored, dot))) return false
+    replica.dropSpace(space)
+    replica.putLocal(rowKey, new TextEncoder().encode(JSON.stringify(Object.fromEntries(replica.dropped))))
+    return true
+  }
+
+  #lastCopy({ name }: Space, refusals: ReadonlyMap<NodeId, string>): SkeinError {
+    const reasons = [...refusals].map(([node, reason]) => `${this.#namesOf([node])} ${reason}`)
+    const detail = reasons.length === 0 ? 'no other live member holds it' : reasons.join('; ')
+    const message = `space ${name} was not dropped, because this node may have its last copy: ${detail}`
+    return new SkeinError('last_copy', message, { space: name })
+  }
+
+  #namesOf(nodes: readonly NodeId[]): string {
+    const names = this.#node.peers.names()
+    return nodes.map((node) => names.get(node) ?? node).join(', ')
+  }
+}
+
+function dotsOf({ vector }: Space): Dot[] {
+  return [...vector].flatMap(([origin, seq]) => (seq > 0 ? [{ origin, seq }] : []))
+}

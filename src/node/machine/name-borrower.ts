@@ -1,0 +1,341 @@
+/**
+ * A diskless node's side of writer names (see src/crdt/writer-names.ts). The node asks one host for a name, and
+ * writes under that name once it has the name's whole history. If it writes before that, or gets no name, it uses an
+ * origin of its own.
+ *
+ * Under a revocable lease, a write is *tentative* until the lender has confirmed it, because the lender might give its
+ * dot to another node. While there are tentative writes, frames that could reveal them go only to the lender, on the
+ * link that carried the grant. All others wait in the `OutputGate`. The node also spends only the budget rights that
+ * the lender has confirmed on that link. If the lender does not confirm a write, the node asks the lease's witnesses to
+ * let it keep the name, which ends these restrictions.
+ */
+import { limits } from '../../base/limits.ts'
+import { nameTaken, originOfWriterName } from '../../crdt/writer-names.ts'
+import type { Dot, OriginId } from '../../crdt/version-vector.ts'
+import { budget } from '../../crdt/types/budget.ts'
+import { decodeLedger, pooledBy, poolOrigin, receivedBy, rightsOf } from '../../crdt/types/budget-ledger.ts'
+import { transferRights } from '../../replica/escrow-transfer.ts'
+import type { AppliedDelta, Replica } from '../../replica/replica.ts'
+import type { Space } from '../../replica/space.ts'
+import type { NameFrame, NameRights, NodeId, SpaceId, StoredRequest } from '../../wire/frame-types.ts'
+import { nameFrame, writerNamesMinor } from '../../wire/writer-name-frames.ts'
+import type { Peer } from './links.ts'
+import type { OutputGate } from './output-gate.ts'
+
+/** The interval for retrying a request without a response: a few round trips. */
+const retryMs = 300
+/** If the lender confirms nothing for this long, the node asks to keep its name. Untuned: many commits of a busy host. */
+const confirmTimeoutMs = 2_000
+/** How long the node waits for further hosts to answer before it chooses its lender. Untuned. */
+const chooseWithinMs = 250
+
+interface BorrowerConfig {
+  readonly node: NodeId
+  readonly replica: Replica
+  readonly gate: OutputGate
+  /** The linked peers, without buckets. */
+  peers(): readonly Peer[]
+  /** Whether some join address has neither led to a member nor failed yet. */
+  isDiallingSeeds(): boolean
+  /** Sends a frame, which does not wait in the gate. */
+  readonly send: (to: NodeId, frame: NameFrame | StoredRequest) => void
+  holdsRights(origin: OriginId): boolean
+}
+
+interface Lease extends Pick<NameFrame, 'name' | 'lease' | 'holder' | 'rights'> {
+  readonly origin: OriginId
+  readonly lender: NodeId
+  /** The last sequence number written under the name in each space. */
+  readonly heads: Map<SpaceId, number>
+  /** The lender and the other witnesses. Empty if the lease is not revocable. */
+  witnesses: readonly NodeId[]
+}
+
+interface TentativeWrite {
+  readonly space: Space
+  readonly seq: number
+}
+
+export class NameBorrower {
+  readonly #config: BorrowerConfig
+  #state: 'searching' | 'requesting' | 'catching-up' | 'writing' | 'done' = 'searching'
+  #lease: Lease | undefined
+  /** The link on which the name was requested, while it is up. */
+  #link: Peer | undefined
+  /** The tentative writes, oldest first. */
+  #tentative: TentativeWrite[] = []
+  /** The highest sequence number in each space that the lender has confirmed. */
+  readonly #confirmed = new Map<SpaceId, number>()
+  /** For each budget, the total of the transfers to the name that the lender has confirmed. */
+  readonly #confirmedRights = new Map<string, number>()
+  /** The budgets about which the next step asks the lender. */
+  readonly #unconfirmedRights = new Map<string, NameRights>()
+  /** When the lender last confirmed a write, or the first of the tentative writes was made. */
+  #progressMs = 0
+  /** The witnesses that cannot let this node keep its name. */
+  readonly #refusals = new Set<NodeId>()
+  /** When `step` next sends its requests. */
+  #requestAt = 0
+  /** When to choose a lender at the latest. Infinity while there is no host to choose. */
+  #chooseAt = Infinity
+
+  constructor(config: BorrowerConfig) {
+    this.#config = config
+  }
+
+  /** Whether this node has found a host to ask for a name, and cannot write under the name yet. */
+  get isPending(): boolean {
+    if (this.#state === 'searching') return this.#chooseAt < Infinity
+    return this.#state === 'requesting' || this.#state === 'catching-up'
+  }
+
+  /** The lender, if new deltas must be pushed to it. */
+  get gateway(): NodeId | undefined {
+    return this.#tentative.length > 0 ? this.#link?.node : undefined
+  }
+
+  get wakeAt(): number {
+    if (this.#state === 'searching') return this.#chooseAt
+    return this.#state === 'requesting' || this.#tentative.length > 0 || this.#isCutOff ? this.#requestAt : Infinity
+  }
+
+  get #isRevocable(): boolean {
+    return this.#lease !== undefined && this.#lease.witnesses.length > 0
+  }
+
+  /** Whether this node still writes under a revocable lease although it has lost the link to its lender. */
+  get #isCutOff(): boolean {
+    return this.#state === 'writing' && this.#isRevocable && this.#link === undefined
+  }
+
+  /** The frame that tells a peer under which name this node writes. */
+  get announcement(): NameFrame | undefined {
+    const lease = this.#state === 'writing' ? this.#lease : undefined
+    return lease && nameFrame('uses', lease, { witnesses: lease.witnesses })
+  }
+
+  /** Reports whether a peer's confirmation of this dot could be about another holder's write. */
+  isTentative(space: Space, { origin, seq }: Dot): boolean {
+    return this.#tentative.length > 0 && origin === this.#lease?.origin && seq > (this.#confirmed.get(space.id) ?? 0)
+  }
+
+  /** Reports whether this node may request budget rights from a peer. An earlier version rejects requests for a name. */
+  mayAskForRights({ minor }: Peer): boolean {
+    return this.#state !== 'writing' || minor >= writerNamesMinor
+  }
+
+  /** Implements `Change.unconfirmedRights`. The next step asks the lender to confirm such rights. */
+  unconfirmedRights({ id: space }: Space, key: string, receivedTotal: () => number): number {
+    if (this.#state !== 'writing' || !this.#isRevocable) return 0
+    const id = `${space} ${key}`
+    const received = receivedTotal()
+    const unconfirmed = Math.max(0, received - (this.#confirmedRights.get(id) ?? 0))
+    if (unconfirmed > 0) this.#unconfirmedRights.set(id, { space, key, received, pooled: 0 })
+    return unconfirmed
+  }
+
+  /** Handles the lender's confirmation of budget rights. */
+  rightsConfirmed(peer: Peer, rights: readonly NameRights[]): void {
+    if (peer !== this.#link) return
+    for (const { space, key, received } of rights) {
+      const id = `${space} ${key}`
+      this.#confirmedRights.set(id, Math.max(received, this.#confirmedRights.get(id) ?? 0))
+    }
+  }
+
+  granted(peer: Peer, { name, lease, holder, witnesses, heads, rights }: NameFrame): void {
+    if (this.#lease !== undefined || peer !== this.#link) return
+    for (const { space, seq } of heads) this.#confirmed.set(space, seq)
+    this.rightsConfirmed(peer, rights)
+    const origin = originOfWriterName(name)
+    this.#lease = { name, lease, holder, origin, lender: peer.node, heads: new Map(this.#confirmed), witnesses, rights }
+    // This node may have given up on the name while its request was in transit.
+    if (this.#state === 'done') this.#sendRelease(this.#lease)
+    else this.#state = 'catching-up'
+  }
+
+  /** Handles the answer to a request for a name, or to a request to keep it. */
+  answered(from: NodeId, frame: NameFrame): void {
+    if (this.#state === 'requesting' && from === this.#link?.node) this.#state = 'done'
+    const lease = this.#lease
+    if (lease?.name !== frame.name || lease.lease !== frame.lease || !lease.witnesses.includes(from)) return
+    if (frame.step === 'kept') {
+      lease.witnesses = []
+      this.#settle(this.#tentative.length)
+      return this.#announce()
+    }
+    this.#refusals.add(from)
+    const isLentAgain = from === lease.lender && frame.step === 'revoked'
+    if (!isLentAgain && this.#refusals.size < lease.witnesses.length) return
+    if (this.#tentative.length > 0) this.#config.replica.fail(nameTaken())
+    else this.release()
+  }
+
+  /** Handles a report of the deltas that a peer has stored. */
+  stored(peer: Peer, space: SpaceId, dots: readonly Dot[], nowMs: number): void {
+    // On a later link, the lender may be reporting the writes of the name's next holder.
+    if (peer !== this.#link || this.#tentative.length === 0) return
+    const seq = dots.find(({ origin }) => origin === this.#lease?.origin)?.seq ?? 0
+    if (seq <= (this.#confirmed.get(space) ?? 0)) return
+    this.#confirmed.set(space, seq)
+    if (!this.#settleConfirmed()) return
+    this.#progressMs = nowMs
+    this.#requestAt = nowMs
+  }
+
+  /** Settles the oldest tentative writes that are confirmed or deleted. Returns whether there were any. */
+  #settleConfirmed(): boolean {
+    const isOpen = ({ space, seq }: TentativeWrite): boolean =>
+      this.#lease?.heads.has(space.id) === true && seq > (this.#confirmed.get(space.id) ?? 0)
+    const firstOpen = this.#tentative.findIndex(isOpen)
+    const count = firstOpen === -1 ? this.#tentative.length : firstOpen
+    this.#settle(count)
+    return count > 0
+  }
+
+  #settle(count: number): void {
+    this.#tentative.splice(0, count)
+    this.#config.gate.settle(count)
+  }
+
+  /** Records a local write. */
+  wrote({ space, delta: { origin, seq } }: AppliedDelta, nowMs: number): void {
+    const lease = this.#lease
+    if (this.#state !== 'writing' || lease?.origin !== origin) return this.release()
+    lease.heads.set(space.id, seq)
+    if (!this.#isRevocable) return
+    if (this.#tentative.length === 0) {
+      this.#progressMs = nowMs
+      this.#requestAt = nowMs
+    }
+    this.#tentative.push({ space, seq })
+    this.#config.gate.add()
+  }
+
+  /** Forgets a space that was deleted in the whole fleet. */
+  deleted({ id }: Space): void {
+    this.#lease?.heads.delete(id)
+    this.#settleConfirmed()
+  }
+
+  linkDown(peer: Peer): void {
+    if (peer === this.#link) this.lostLender()
+  }
+
+  /** Called when the link to the lender has ended, or must be assumed to have ended. */
+  lostLender(): void {
+    if (this.#link === undefined) return
+    this.#link = undefined
+    this.#config.gate.exempt = undefined
+    this.#requestAt = 0
+    if (this.#state === 'requesting') this.#state = 'done'
+    const lease = this.#lease
+    if (lease === undefined || !this.#isRevocable) return
+    // With nothing at stake, an origin of its own is safer than a name that may be revoked.
+    if (this.#tentative.length === 0 && !this.#config.holdsRights(lease.origin)) this.release()
+  }
+
+  /** Stops writing under the name for good, and returns it to the lender. */
+  release(): void {
+    if (this.#state === 'done') return
+    this.#state = 'done'
+    const lease = this.#lease
+    if (lease === undefined) return
+    const { replica, gate } = this.#config
+    if (replica.origin === lease.origin) replica.writeAs(replica.ownOrigin)
+    // Later deltas depend on the tentative ones, but are not in their hash chain. Even the lender must not get them
+    // early, or it might apply them after another holder's deltas.
+    gate.exempt = undefined
+    this.#sendRelease(lease)
+  }
+
+  #sendRelease(lease: Lease): void {
+    if (lease.heads.size > limits.nameSpaces) return
+    const heads = Array.from(lease.heads, ([space, seq]) => ({ space, seq }))
+    this.#config.send(lease.lender, nameFrame('release', lease, { heads }))
+  }
+
+  linkUp({ node }: Peer): void {
+    const { announcement } = this
+    if (announcement !== undefined) this.#config.send(node, announcement)
+    if (this.#state === 'done' && this.#lease?.lender === node) this.#sendRelease(this.#lease)
+    if (this.#link === undefined) this.#requestAt = 0
+  }
+
+  #announce(): void {
+    const { announcement } = this
+    if (announcement !== undefined) for (const { node } of this.#config.peers()) this.#config.send(node, announcement)
+  }
+
+  /** Sends the requests that are due. Call it at the end of each step, after this node has announced its spaces. */
+  step(nowMs: number, wallMs: number): void {
+    if (this.#state === 'searching') this.#search(nowMs)
+    if (this.#state === 'catching-up') this.#adopt(this.#lease as Lease, wallMs)
+    if (this.#unconfirmedRights.size > 0) this.#requestRightsConfirmation(this.#lease as Lease)
+    if (nowMs < this.wakeAt) return
+    this.#requestAt = nowMs + retryMs
+    const { node, send } = this.#config
+    const [lease, link] = [this.#lease, this.#link]
+    if (lease === undefined)
+      return link && send(link.node, nameFrame('request', { name: node, lease: 0, holder: node }))
+    if (link !== undefined) this.#requestConfirmation(link, lease)
+    if (link !== undefined && nowMs - this.#progressMs < confirmTimeoutMs) return
+    for (const witness of lease.witnesses) send(witness, nameFrame('keep', lease))
+  }
+
+  /**
+   * Chooses the lender. It can lend a name again only if it holds all spaces that the name was used in, so the host
+   * with the most spaces is best. Ties go to the lowest id, so that the jobs of a fleet share one pool of names.
+   */
+  #search(nowMs: number): void {
+    const { replica } = this.#config
+    const hosts = this.#config.peers().filter(({ isDiskless, minor }) => !isDiskless && minor >= writerNamesMinor)
+    const announced = hosts.filter(({ spaces }) => spaces !== undefined)
+    this.#chooseAt = announced.length === 0 ? Infinity : Math.min(this.#chooseAt, nowMs + chooseWithinMs)
+    const hasAll = announced.length === hosts.length && !this.#config.isDiallingSeeds()
+    if (announced.length === 0 || (!hasAll && nowMs < this.#chooseAt)) return
+    const shared = ({ spaces }: Peer): number => replica.spaces.filter(({ id }) => spaces?.has(id)).length
+    this.#link = announced.sort((a, b) => shared(b) - shared(a) || (a.node < b.node ? -1 : 1))[0]
+    this.#state = 'requesting'
+  }
+
+  /** Starts to write under the name, if this node has its whole history and the rights that it was sent. */
+  #adopt({ origin, heads, rights }: Lease, wallMs: number): void {
+    const { replica, gate } = this.#config
+    for (const [id, seq] of heads) {
+      const space = replica.byId(id)
+      if (space === undefined || space.catchingUp || space.vector.get(origin) !== seq) return
+    }
+    const stranded: { space: Space; key: string; amount: number }[] = []
+    for (const { space: id, key, received, pooled } of rights.filter((totals) => totals.pooled > 0)) {
+      const space = replica.byId(id)
+      if (space === undefined || space.catchingUp) return
+      const ledger = decodeLedger(space.entry(key).cells(budget.id))
+      if (receivedBy(ledger, origin) < received) return
+      const amount = pooled - pooledBy(ledger, origin)
+      if (amount > 0) stranded.push({ space, key, amount })
+    }
+    this.#state = 'writing'
+    replica.writeAs(origin)
+    gate.exempt = this.#link
+    // The name's previous holder may have spent these rights without telling any peer.
+    for (const { space, key, amount } of stranded) {
+      const moved = transferRights(replica, space, { key, to: poolOrigin, amount }, 0, wallMs)
+      if (moved < amount && rightsOf(space.entry(key).cells(budget.id), origin) > 0) return this.release()
+    }
+    this.#announce()
+  }
+
+  #requestRightsConfirmation(lease: Lease): void {
+    const rights = [...this.#unconfirmedRights.values()].slice(0, limits.nameBudgets)
+    this.#unconfirmedRights.clear()
+    this.#config.send(lease.lender, nameFrame('confirm', lease, { rights }))
+  }
+
+  #requestConfirmation(link: Peer, { origin }: Lease): void {
+    const last = new Map(this.#tentative.map(({ space, seq }) => [space.id, seq]))
+    for (const [space, seq] of last) {
+      this.#config.send(link.node, { kind: 'stored-request', space, vector: [{ origin, seq }] })
+    }
+  }
+}

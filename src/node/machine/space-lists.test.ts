@@ -1,0 +1,220 @@
+import { expect, test, vi } from 'vitest'
+import { limits } from '../../base/limits.ts'
+import { register } from '../../crdt/types/register.ts'
+import { decodePacket } from '../../wire/codec.ts'
+import type { Frame, NodeId, ReplicatedSpace } from '../../wire/frame-types.ts'
+import { spaceIdOf } from '../../wire/short-ids.ts'
+import { firstRollCallSeq } from './input-output.ts'
+import type { Machine } from './machine.ts'
+import { TestCluster, set, valueAt, write } from '../../../test/support/machine/machine.test-kit.ts'
+
+const nodeAt = (at: number): NodeId => (at + 1).toString(16).padStart(16, '0') as NodeId
+
+function create(cluster: TestCluster, at: number, count: number, prefix: string = 'job'): void {
+  const { replica } = cluster.machines[at] as Machine
+  for (let i = 0; i < count; i++) replica.open(`${prefix}-${replica.spaceCount}`)
+  cluster.feed(at, { kind: 'local' })
+}
+
+function sent(cluster: TestCluster, from: number): (Frame & { readonly isUrgent: boolean })[] {
+  return cluster.outputs.flatMap(({ at, output }) =>
+    at === from && output.kind === 'send'
+      ? decodePacket(output.bytes).frames.map((frame) => ({ ...frame, isUrgent: output.isUrgent === true }))
+      : [],
+  )
+}
+
+/** A node, and a peer that it takes for one of an earlier release. */
+function mixedPair(): { cluster: TestCluster; current: Machine; old: Machine } {
+  const cluster = new TestCluster()
+  cluster.legacyNodes.add(1)
+  return { cluster, current: cluster.add(), old: cluster.add() }
+}
+
+test('[S9] a burst of 1,000 new spaces does not make a slow peer look dead', () => {
+  const cluster = new TestCluster()
+  const [, second] = [cluster.add(), cluster.add()]
+  cluster.advanceMs(3000)
+  cluster.outputs.length = 0
+  // Each node handles 2,000 frames a second, and 100 spaces are created in that time.
+  cluster.framesPerTick = 200
+  for (let job = 0; job < 1000; job++) {
+    write(cluster, 0, 'k', register, 'set', { value: job }, { space: `job-${job}` })
+    cluster.feed(0, { kind: 'local' })
+    if (job % 10 === 9) cluster.advanceMs(100)
+  }
+  cluster.advanceMs(20_000)
+  const states = cluster.outputs.flatMap(({ output }) =>
+    output.kind === 'event' && output.event.kind === 'member' ? [output.event.member.state] : [],
+  )
+  expect(states).toEqual([])
+  expect(second.replica.spaces.filter(({ vector }) => vector.size === 1)).toHaveLength(1000)
+})
+
+test('[S9] the traffic for a new space does not depend on the number of spaces', () => {
+  const cluster = new TestCluster()
+  cluster.add()
+  cluster.add()
+  const bytesOfNext = (name: string): number => {
+    cluster.outputs.length = 0
+    cluster.machines[0]?.replica.open(name)
+    cluster.feed(0, { kind: 'local' })
+    return cluster.outputs.reduce((sum, { output }) => sum + (output.kind === 'send' ? output.bytes.length : 0), 0)
+  }
+  const first = bytesOfNext('a')
+  create(cluster, 0, 1500)
+  expect(bytesOfNext('b')).toBe(first)
+})
+
+test('[S9] a peer learns that a space was dropped, and keeps its own copy', () => {
+  const cluster = new TestCluster()
+  const [first, second] = [cluster.add(), cluster.add()]
+  set(cluster, 0, 'k', 1)
+  const space = first.replica.open('s')
+  expect(second.replicaSets.holds(space, nodeAt(0))).toBe(true)
+  first.replica.dropSpace(space)
+  cluster.feed(0, { kind: 'local' })
+  expect(second.replicaSets.holds(space, nodeAt(0))).toBe(false)
+  expect(valueAt(cluster, 1, 'k')).toBe(1)
+})
+
+test('[S9] a list that exceeds a frame takes effect at once, as the first list of the link', () => {
+  const cluster = new TestCluster()
+  cluster.add()
+  create(cluster, 0, limits.frameSpaces + 1)
+  const sizes: (number | undefined)[] = []
+  const announced = (): void => void sizes.push(cluster.machines[1]?.links.peer(nodeAt(0))?.spaces?.size)
+  cluster.add({ holds: () => false, announcements: { listed: () => undefined, ignored: () => undefined, announced } })
+  expect(sizes).toEqual([limits.frameSpaces + 1])
+  expect(cluster.faults()).toEqual([])
+})
+
+test('[S9] a joining node creates the spaces of a long list over several steps, and treats all as fetched for the first time', () => {
+  const cluster = new TestCluster()
+  cluster.add()
+  const count = 2 * limits.frameSpaces + 1
+  create(cluster, 0, count)
+  let unfetched = 0
+  const listed = (_: unknown, isNew: boolean, isFirst: boolean): void => void (unfetched += Number(isNew && isFirst))
+  cluster.add({ announcements: { listed, ignored: () => undefined, announced: () => undefined } })
+  // Each step announces the spaces that it has created.
+  const steps = sent(cluster, 1).flatMap((frame) => (frame.kind === 'space-changes' ? [frame.added.length] : []))
+  expect(steps).toEqual([limits.frameSpaces, limits.frameSpaces, 1])
+  expect(unfetched).toBe(count)
+})
+
+test.each(['spaces-part', 'space-changes'] as const)('a peer that lists ever more spaces in %s is cut off', (kind) => {
+  const cluster = new TestCluster()
+  cluster.add({ holds: () => false })
+  cluster.add()
+  const part = (number: number): ReplicatedSpace[] =>
+    Array.from({ length: limits.frameSpaces }, (_, at) => {
+      const name = `${number}-${at}`
+      return { id: spaceIdOf(name, 1), name, generation: 1 }
+    })
+  const frames = Array.from({ length: 21 }, (_, number): Frame =>
+    kind === 'spaces-part' ? { kind, spaces: part(number) } : { kind, added: part(number), removed: [] },
+  )
+  cluster.send(1, 0, frames)
+  expect(cluster.faults()).toEqual(['0 too_large'])
+})
+
+test('[S10] a peer of an earlier release gets whole lists, and few of them during a burst', () => {
+  const { cluster, old } = mixedPair()
+  create(cluster, 0, 200)
+  cluster.outputs.length = 0
+  for (let job = 0; job < 300; job++) create(cluster, 0, 1)
+  cluster.advanceMs(500)
+  const lists = sent(cluster, 0).filter(({ kind }) => kind.startsWith('space'))
+  expect(lists.map(({ kind }) => kind)).toEqual(['spaces'])
+  expect(old.replica.spaceCount).toBe(500)
+})
+
+test.each([0, 1])('[S10] a delayed list precedes the frames of a roll call by node %i', (caller) => {
+  const { cluster, old } = mixedPair()
+  create(cluster, 0, 200)
+  create(cluster, 0, 1)
+  expect(old.replica.spaceCount).toBe(200)
+  cluster.outputs.length = 0
+  const machine = cluster.machines[caller] as Machine
+  cluster.execute(caller, machine.ping([nodeAt(1 - caller)], firstRollCallSeq, cluster.nowMs))
+  cluster.feed(caller, { kind: 'local' })
+  expect(sent(cluster, 0).slice(0, 2)).toMatchObject([{ kind: 'spaces' }, { seq: firstRollCallSeq }])
+})
+
+test('[S10] no space beyond the limit of an earlier release is created while a member runs it', () => {
+  const { cluster, current } = mixedPair()
+  create(cluster, 0, limits.frameSpaces)
+  expect(() => current.replica.open('one more')).toThrow(`while member ${nodeAt(1)} runs Skein 0.3`)
+  cluster.legacyNodes.clear()
+  cluster.partition(1)
+  cluster.heal(1)
+  cluster.advanceMs(1000)
+  expect(current.replica.open('one more').name).toBe('one more')
+})
+
+test('[S10] a peer of an earlier release that joins a larger fleet still shares its own spaces', () => {
+  const cluster = new TestCluster()
+  const current = cluster.add()
+  create(cluster, 0, limits.frameSpaces + 1)
+  set(cluster, 0, 'k', 1)
+  cluster.legacyNodes.add(1)
+  const old = cluster.add({ join: [], holds: (name) => name === 's' })
+  set(cluster, 1, 'l', 2)
+  cluster.feed(1, { kind: 'discovered', node: nodeAt(0), address: 'node-0' })
+  cluster.advanceMs(3000)
+  expect(old.replicaSets.holds(current.replica.open('s'), nodeAt(0))).toBe(true)
+  expect([valueAt(cluster, 1, 'k'), valueAt(cluster, 0, 'l')]).toEqual([1, 2])
+  const failures = cluster.outputs.flatMap(({ output }) =>
+    output.kind === 'event' && output.event.kind === 'failed' ? [output.event.reason] : [],
+  )
+  expect(failures).toEqual([expect.stringContaining("can replicate only 1000 of this node's 1002 spaces")])
+})
+
+test('a lost write reaches its peer in the next round, however many idle spaces there are', () => {
+  const cluster = new TestCluster()
+  const [first] = [cluster.add(), cluster.add()]
+  create(cluster, 0, 2000)
+  set(cluster, 0, 'k', 1)
+  cluster.advanceMs(15_000)
+  cluster.stopped.set(1, [])
+  set(cluster, 0, 'k', 2)
+  cluster.advanceMs(500)
+  cluster.stopped.clear()
+  cluster.feed(0, { kind: 'drained', link: first.links.peer(nodeAt(1))?.link ?? 0 })
+  expect(valueAt(cluster, 1, 'k')).toBe(1)
+  cluster.advanceMs(1500)
+  expect(valueAt(cluster, 1, 'k')).toBe(2)
+})
+
+test('[K15] only probes are urgent: a roll call and its ack are not', () => {
+  const cluster = new TestCluster()
+  const [first] = [cluster.add(), cluster.add()]
+  set(cluster, 0, 'k', 1)
+  cluster.execute(0, first.ping([nodeAt(1)], firstRollCallSeq, cluster.nowMs))
+  cluster.advanceMs(3000)
+  const frames = [...sent(cluster, 0), ...sent(cluster, 1)]
+  const urgent = frames.filter(({ isUrgent }) => isUrgent).map(({ kind }) => kind)
+  expect(new Set(urgent)).toEqual(new Set(['ping', 'ack']))
+  expect(frames.filter((frame) => 'seq' in frame && frame.seq >= firstRollCallSeq)).toMatchObject([
+    { kind: 'ping', isUrgent: false },
+    { kind: 'ack', isUrgent: false },
+  ])
+})
+
+test('[S8] a dropped space is unlisted before the next roll call is answered, even while a deletion waits for the disk', () => {
+  const cluster = new TestCluster()
+  const [dropper, leaver] = [cluster.add(), cluster.add()]
+  const { replica } = dropper
+  const [dropped, deleted] = [replica.open('dropped'), replica.open('deleted')]
+  cluster.feed(0, { kind: 'local' })
+  cluster.advanceMs(3000)
+  vi.spyOn(replica, 'storedBatch', 'get').mockReturnValue(replica.storedBatch)
+  replica.deleteSpace('deleted')
+  replica.dropSpace(dropped)
+  cluster.execute(1, leaver.ping([nodeAt(0)], firstRollCallSeq, cluster.nowMs))
+  cluster.advanceMs(100)
+  const peer = leaver.links.peer(nodeAt(0))
+  expect(peer?.answeredRound).toBe(firstRollCallSeq)
+  expect([peer?.spaces?.has(dropped.id), peer?.spaces?.has(deleted.id)]).toEqual([false, true])
+})

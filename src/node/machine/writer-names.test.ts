@@ -1,0 +1,324 @@
+import { expect, test } from 'vitest'
+import { set, TestCluster, valueAt, write } from '../../../test/support/machine/machine.test-kit.ts'
+import { budget } from '../../crdt/types/budget.ts'
+import { poolOrigin, rightsOf } from '../../crdt/types/budget-ledger.ts'
+import { abandonReclaim, claimReclaim } from '../../crdt/types/budget-reclaim.ts'
+import type { Space } from '../../replica/space.ts'
+import type { NodeId } from '../../wire/frame-types.ts'
+import type { Machine } from './machine.ts'
+
+/** Two hosts, whose leases are revocable from the start. Host 0 is the lender of every job. */
+class Jobs extends TestCluster {
+  constructor(maxAbandoned: number = 0) {
+    super()
+    for (let count = 0; count < 2; count++) this.add({ lending: { maxAbandoned } })
+    set(this, 0, 'first', true)
+    this.advanceMs(1_000)
+  }
+
+  start(): number {
+    const at = this.machines.length
+    this.add({ isDiskless: true, address: '', join: ['node-0', 'node-1'] })
+    this.advanceMs(500)
+    return at
+  }
+
+  /** Stops the job's process, and closes its sockets. `resume` wakes it up. */
+  freeze(job: number): void {
+    this.stopped.set(job, [])
+    this.partition(job)
+  }
+
+  /** Makes a write that the job has no time to send. */
+  writeAndFreeze(job: number, key: string): void {
+    this.stopped.set(job, [])
+    set(this, job, key, true)
+    this.partition(job)
+  }
+
+  wake(job: number): void {
+    this.heal(job)
+    this.resume(job)
+    this.advanceMs(8_000)
+  }
+
+  machine(at: number): Machine {
+    return this.machines[at] as Machine
+  }
+
+  originOf(at: number): string {
+    return this.machine(at).replica.origin
+  }
+
+  rightsSeenBy(job: number): number {
+    return rightsOf(
+      this.machine(job).replica.open('s').entry('tokens').cells(budget.id),
+      this.machine(job).replica.origin,
+    )
+  }
+
+  get space(): Space {
+    return this.machine(0).replica.find('s') as Space
+  }
+
+  valuesAtHosts(key: string): unknown[] {
+    return [0, 1].map((host) => valueAt(this, host, key))
+  }
+}
+
+test('[R23] jobs that close share one origin', () => {
+  const jobs = new Jobs(4)
+  for (let count = 0; count < 5; count++) {
+    const job = jobs.start()
+    set(jobs, job, `job-${count}`, true)
+    jobs.feed(job, { kind: 'leave' })
+    jobs.freeze(job)
+  }
+  expect(jobs.space.vector.size).toBe(2)
+  expect(jobs.valuesAtHosts('job-4')).toEqual([true, true])
+})
+
+test('[R23] killed jobs stop adding origins once names are scarce, even while a host is down', () => {
+  const jobs = new Jobs(2)
+  jobs.partition(1)
+  for (let count = 0; count < 6; count++) {
+    const job = jobs.start()
+    set(jobs, job, `job-${count}`, true)
+    jobs.freeze(job)
+    jobs.advanceMs(1_500)
+  }
+  // The host, two abandoned names, and the name of the other four jobs.
+  expect(jobs.space.vector.size).toBe(4)
+  jobs.heal(1)
+  jobs.advanceMs(10_000)
+  expect(jobs.valuesAtHosts('job-5')).toEqual([true, true])
+})
+
+test('[R25] a frozen job whose name was lent again continues under its own origin', () => {
+  const jobs = new Jobs()
+  const frozen = jobs.start()
+  set(jobs, frozen, 'before', true)
+  jobs.freeze(frozen)
+  jobs.advanceMs(15_000)
+  const next = jobs.start()
+  expect(jobs.originOf(next)).toBe(jobs.originOf(frozen))
+  set(jobs, next, 'next', true)
+  // The application writes before the node has noticed anything.
+  set(jobs, frozen, 'after', true)
+  jobs.wake(frozen)
+  for (const key of ['before', 'next', 'after']) expect(jobs.valuesAtHosts(key)).toEqual([true, true])
+})
+
+test('[R25] a frozen job fails if the dot of its unsent write was used again, and no peer confirms that write', () => {
+  const jobs = new Jobs()
+  const frozen = jobs.start()
+  jobs.writeAndFreeze(frozen, 'unsent')
+  const { replica } = jobs.machine(frozen)
+  const dot = { origin: replica.origin, seq: 1 }
+  jobs.advanceMs(2_000)
+  set(jobs, jobs.start(), 'next', true)
+  expect(jobs.space.vector.get(dot.origin)).toBe(1)
+  jobs.wake(frozen)
+  expect(replica.broken).toMatchObject({ code: 'name_taken' })
+  const [space, host] = [replica.find('s') as Space, '0000000000000002' as NodeId]
+  replica.frontier.note(space.id, host, jobs.space.vector)
+  expect(jobs.machine(frozen).hasConfirmed(space, host, dot)).toBe(false)
+  expect(jobs.valuesAtHosts('unsent')).toEqual([undefined, undefined])
+  expect(jobs.valuesAtHosts('next')).toEqual([true, true])
+})
+
+test('[R26] a job gets a revoked name back if it has not been lent again', () => {
+  const jobs = new Jobs()
+  const job = jobs.start()
+  jobs.writeAndFreeze(job, 'unsent')
+  jobs.advanceMs(3_000)
+  jobs.wake(job)
+  expect(jobs.valuesAtHosts('unsent')).toEqual([true, true])
+})
+
+test('[R26] a job that loses its lender publishes its writes through a witness, and its name is not lent again', () => {
+  const jobs = new Jobs()
+  const job = jobs.start()
+  jobs.stopped.set(0, [])
+  set(jobs, job, 'tentative', true)
+  expect(valueAt(jobs, 1, 'tentative')).toBeUndefined()
+  jobs.stopped.set(0, [])
+  jobs.partition(0)
+  jobs.advanceMs(500)
+  expect(valueAt(jobs, 1, 'tentative')).toBe(true)
+  jobs.wake(0)
+  expect(jobs.originOf(jobs.start())).not.toBe(jobs.originOf(job))
+  expect(jobs.valuesAtHosts('tentative')).toEqual([true, true])
+})
+
+test('[R26] a name that holds a reservation is not taken from a frozen job', () => {
+  const jobs = new Jobs()
+  write(jobs, 0, 'tokens', budget, 'grant', { amount: 90 })
+  const job = jobs.start()
+  jobs.requestRights(job, 'tokens', 1)
+  write(jobs, job, 'tokens', budget, 'reserve', { amount: 1 })
+  jobs.feed(job, { kind: 'local' })
+  jobs.freeze(job)
+  jobs.advanceMs(3_000)
+  expect(jobs.originOf(jobs.start())).not.toBe(jobs.originOf(job))
+})
+
+test('[R41] a name is lent again without the rights that its frozen holder may have spent', () => {
+  const jobs = new Jobs()
+  write(jobs, 0, 'tokens', budget, 'grant', { amount: 90 })
+  const frozen = jobs.start()
+  jobs.requestRights(frozen, 'tokens', 3)
+  jobs.freeze(frozen)
+  write(jobs, frozen, 'tokens', budget, 'spend', { amount: 3 })
+  for (let count = 0; count < 2; count++) {
+    jobs.advanceMs(2_000)
+    const next = jobs.start()
+    expect(jobs.originOf(next)).toBe(jobs.originOf(frozen))
+    expect(jobs.rightsSeenBy(next)).toBe(0)
+    jobs.requestRights(next, 'tokens', 1)
+    write(jobs, next, 'tokens', budget, 'spend', { amount: 1 })
+    jobs.feed(next, { kind: 'local' })
+    jobs.freeze(next)
+  }
+  jobs.wake(frozen)
+  const state = budget.read(jobs.space.entry('tokens').cells(budget.id)).value
+  expect(state).toMatchObject({ spent: 2, overspent: 0, rights: { [poolOrigin]: 3, [jobs.originOf(0)]: 85 } })
+})
+
+test('[R40] a frozen job that wakes up does not spend the rights of the next holder of its name', () => {
+  const jobs = new Jobs()
+  write(jobs, 1, 'tokens', budget, 'grant', { amount: 1 })
+  const frozen = jobs.start()
+  jobs.stopped.set(frozen, [])
+  set(jobs, frozen, 'unsent', true)
+  jobs.closeLink(frozen, 0)
+  jobs.advanceMs(1_500)
+  const next = jobs.start()
+  expect(jobs.originOf(next)).toBe(jobs.originOf(frozen))
+  jobs.requestRights(next, 'tokens', 1)
+  write(jobs, next, 'tokens', budget, 'spend', { amount: 1 })
+  // The job reads the transfer from host 1, and has not heard from its lender yet.
+  jobs.stopped.set(0, [])
+  jobs.stopped.set(1, [])
+  jobs.resume(frozen)
+  expect(jobs.rightsSeenBy(frozen)).toBe(1)
+  expect(() => write(jobs, frozen, 'tokens', budget, 'spend', { amount: 1 })).toThrow('has yet to confirm')
+})
+
+test('[R40] a job spends rights from another host only once its lender has seen them', () => {
+  const jobs = new Jobs()
+  write(jobs, 1, 'tokens', budget, 'grant', { amount: 1 })
+  const job = jobs.start()
+  const spend = (): void => write(jobs, job, 'tokens', budget, 'spend', { amount: 1 })
+  jobs.stopped.set(0, [])
+  jobs.requestRights(job, 'tokens', 1)
+  expect(spend).toThrow('has yet to confirm')
+  jobs.resume(0)
+  expect(spend).not.toThrow()
+})
+
+test('[R23] a name is lent again if rights reach it only after its holder was killed, and its next holder spends them', () => {
+  const jobs = new Jobs()
+  const killed = jobs.start()
+  jobs.freeze(killed)
+  write(jobs, 1, 'tokens', budget, 'grant', { amount: 1 })
+  write(jobs, 1, 'tokens', budget, 'transfer', { amount: 1, to: jobs.originOf(killed) })
+  jobs.advanceMs(2_000)
+  const next = jobs.start()
+  expect(jobs.originOf(next)).toBe(jobs.originOf(killed))
+  write(jobs, next, 'tokens', budget, 'spend', { amount: 1 })
+})
+
+test('[FL32] a name is not lent while a reclaim may take the rights that its next holder could spend', () => {
+  const jobs = new Jobs()
+  const killed = jobs.start()
+  jobs.freeze(killed)
+  write(jobs, 1, 'tokens', budget, 'grant', { amount: 1 })
+  write(jobs, 1, 'tokens', budget, 'transfer', { amount: 1, to: jobs.originOf(killed) })
+  const reclaiming = { ...budget, operations: { claimReclaim, abandonReclaim } }
+  write(jobs, 1, 'tokens', reclaiming, 'claimReclaim', {})
+  jobs.advanceMs(2_000)
+  expect(jobs.originOf(jobs.start())).not.toBe(jobs.originOf(killed))
+  write(jobs, 1, 'tokens', reclaiming, 'abandonReclaim', {})
+  jobs.advanceMs(500)
+  expect(jobs.originOf(jobs.start())).toBe(jobs.originOf(killed))
+})
+
+test('[FL32] a host without a link to a job learns that it holds a name, before the job has spent anything', () => {
+  const jobs = new Jobs()
+  write(jobs, 0, 'tokens', budget, 'grant', { amount: 9 })
+  const job = jobs.machines.length
+  jobs.stopped.set(1, [])
+  jobs.add({ isDiskless: true, address: '', join: ['node-0'] })
+  jobs.advanceMs(500)
+  jobs.requestRights(job, 'tokens', 1)
+  jobs.stopped.set(job, [])
+  jobs.closeLink(job, 1)
+  jobs.resume(1)
+  const name = jobs.originOf(job).slice(0, 16)
+  expect(jobs.machine(1).names.memberOf(name)).toBe(jobs.machine(job).replica.ownOrigin.slice(0, 16))
+})
+
+test('[R23] jobs that use a new budget each, and are killed, share one origin', () => {
+  const jobs = new Jobs()
+  for (let count = 0; count < 3; count++) {
+    const job = jobs.start()
+    for (let at = 0; at < 30; at++) {
+      for (const name of ['grant', 'spend']) write(jobs, job, `tokens-${count}-${at}`, budget, name, { amount: 1 })
+    }
+    jobs.feed(job, { kind: 'local' })
+    jobs.freeze(job)
+    jobs.advanceMs(1_500)
+  }
+  expect(jobs.originOf(jobs.start())).toBe(jobs.originOf(2))
+})
+
+test('[R23] a job borrows its name from a host that holds its spaces', () => {
+  const fleet = new TestCluster()
+  fleet.add({ holds: () => false })
+  fleet.add()
+  set(fleet, 1, 'first', true)
+  for (let job = 2; job < 5; job++) {
+    fleet.add({ isDiskless: true, address: '', join: ['node-0', 'node-1'] })
+    fleet.advanceMs(500)
+    set(fleet, job, `job-${job}`, true)
+    fleet.feed(job, { kind: 'leave' })
+    fleet.partition(job)
+  }
+  expect(fleet.machines[1]?.replica.find('s')?.vector.size).toBe(2)
+})
+
+test('a job does not request rights for its name from a node of an earlier version, which would close the link', () => {
+  const jobs = new Jobs(4)
+  const job = jobs.start()
+  jobs.legacyNodes.add(3)
+  jobs.add({ join: ['node-0', `node-${job}`] })
+  write(jobs, 3, 'tokens', budget, 'grant', { amount: 10 })
+  jobs.advanceMs(2_000)
+  jobs.requestRights(job, 'tokens', 1)
+  expect(jobs.machine(job).links.count).toBe(3)
+  expect(jobs.rightsSeenBy(job)).toBe(0)
+})
+
+test('a job that joins after many others gets a snapshot instead of their deltas, and continues their origin', () => {
+  const jobs = new Jobs()
+  const first = jobs.start()
+  for (let count = 0; count < 10; count++) set(jobs, first, 'result', String(count).repeat(10_000))
+  const origin = jobs.originOf(first)
+  jobs.feed(first, { kind: 'leave' })
+  jobs.freeze(first)
+  const next = jobs.start()
+  expect(jobs.machine(next).replica.find('s')?.history.logBytes).toBe(0)
+  expect(jobs.originOf(next)).toBe(origin)
+  set(jobs, next, 'result', 'last')
+  expect(jobs.valuesAtHosts('result')).toEqual(['last', 'last'])
+})
+
+test('a host lends no name while it is linked to a node of an earlier version', () => {
+  const jobs = new Jobs()
+  jobs.legacyNodes.add(2)
+  jobs.add()
+  jobs.advanceMs(500)
+  const { replica } = jobs.machine(jobs.start())
+  expect(replica.origin).toBe(replica.ownOrigin)
+})

@@ -1,0 +1,166 @@
+/**
+ * Composes a node's roles in lending writer names over links (see src/crdt/writer-names.ts). A host is a lender and a
+ * witness, and a diskless node is a borrower. Every node also tracks which member writes under which name.
+ */
+import { limits } from '../../base/limits.ts'
+import { LeaseTable, originOfWriterName, type Lease } from '../../crdt/writer-names.ts'
+import type { OriginId } from '../../crdt/version-vector.ts'
+import type { ContentChange, Replica } from '../../replica/replica.ts'
+import type { NameFrame, NodeId } from '../../wire/frame-types.ts'
+import { nameFrame } from '../../wire/writer-name-frames.ts'
+import type { Links, Peer } from './links.ts'
+import { NameBorrower } from './name-borrower.ts'
+import { defaultLendingRules, holdsRights, NameLender, type BudgetKey, type LendingRules } from './name-lender.ts'
+
+/** Maximum number of leases that a host witnesses. Forgetting the oldest has the same effect as a restart. */
+const maxWitnessed = 4_096
+
+/** A lease of another host, as a frame described it. */
+type KnownLease = Lease & Pick<NameFrame, 'name' | 'lease' | 'holder'>
+
+interface WriterNamesConfig {
+  readonly node: NodeId
+  readonly isDiskless: boolean
+  readonly replica: Replica
+  readonly links: Pick<Links, 'gate' | 'sendUngated' | 'isDiallingSeeds'>
+  readonly rules: Partial<LendingRules>
+  /** The linked peers, without buckets. */
+  readonly peers: () => readonly Peer[]
+  /** The budgets that this node has written to. */
+  ownBudgets(): Iterable<BudgetKey>
+}
+
+export class WriterNames {
+  /** Undefined on a host. */
+  readonly borrower: NameBorrower | undefined
+  readonly #config: WriterNamesConfig
+  /**
+   * The revocable leases that this host witnesses. A holder that has lost its lender may keep its name, and a lender
+   * that has lost its holder may revoke the lease. The holder needs one witness and the lender needs all of them, so
+   * they cannot both succeed. A restarted witness knows no lease, and agrees to neither.
+   */
+  readonly #witnessed = new LeaseTable<KnownLease>(maxWitnessed)
+  /** Undefined on a diskless node. */
+  readonly #lender: NameLender | undefined
+  /** The latest lease of each name that a holder or lender has announced. */
+  readonly #used = new LeaseTable<KnownLease>(limits.members)
+  /** The lease that each linked peer has announced for itself. */
+  readonly #announced = new WeakMap<Peer, NameFrame>()
+
+  constructor(config: WriterNamesConfig) {
+    this.#config = config
+    const { node, replica, links, peers } = config
+    const common = { node, replica, peers, send: links.sendUngated.bind(links) }
+    if (config.isDiskless) {
+      this.borrower = new NameBorrower({
+        ...common,
+        gate: links.gate,
+        isDiallingSeeds: () => links.isDiallingSeeds,
+        holdsRights: (origin) => [...config.ownBudgets()].some((own) => holdsRights(origin, own)),
+      })
+    } else this.#lender = new NameLender({ ...common, rules: { ...defaultLendingRules, ...config.rules } })
+  }
+
+  get wakeAt(): number {
+    return (this.borrower ?? this.#lender)?.wakeAt ?? Infinity
+  }
+
+  /** Returns the member that holds, or last held, a writer name. Any other id is returned unchanged. */
+  memberOf(writer: string): NodeId {
+    return this.#lender?.holderOf(writer) ?? this.#used.get(writer)?.holder ?? (writer as NodeId)
+  }
+
+  /** Reports whether the peer has announced a name, and therefore does not write under the origin in its hello. */
+  isBorrower(peer: Peer): boolean {
+    return this.#announced.has(peer)
+  }
+
+  /** Reports whether the peer holds this origin as a name, and may receive budget rights for it. */
+  mayReceiveRights(peer: Peer, origin: OriginId): boolean {
+    const lease = this.#announced.get(peer)
+    return lease !== undefined && originOfWriterName(lease.name) === origin
+  }
+
+  handle(peer: Peer, frame: NameFrame): void {
+    const from = peer.node
+    const reply = (step: NameFrame['step']): void => this.#config.links.sendUngated(from, nameFrame(step, frame))
+    switch (frame.step) {
+      case 'request':
+        return peer.isDiskless ? this.#lender?.lend(peer, frame) : undefined
+      case 'grant':
+        return this.borrower?.granted(peer, frame)
+      case 'uses':
+        if (frame.holder === from) this.#announced.set(peer, frame)
+        return recordIfNewer(this.#used, frame)
+      case 'release':
+        return this.#lender?.release(from, frame)
+      case 'witness':
+        // The lender announces a lease only once, so a forgotten verdict is never decided again.
+        return recordIfNewer(this.#witnessed, frame)
+      case 'keep':
+        return reply(this.#lender?.keep(frame) ?? this.#decide(frame, 'keep'))
+      case 'revoke':
+        return reply(this.#decide(frame, 'revoke'))
+      case 'confirm':
+        return this.#lender?.confirm(peer, frame)
+      case 'confirmed':
+        return this.borrower?.rightsConfirmed(peer, frame.rights)
+      case 'kept':
+      case 'revoked':
+      case 'unknown':
+        return (this.borrower ?? this.#lender)?.answered(from, frame)
+    }
+  }
+
+  /** Returns this host's verdict as a witness. */
+  #decide({ name, lease }: NameFrame, event: 'keep' | 'revoke'): 'kept' | 'revoked' | 'unknown' {
+    const witnessed = this.#witnessed.get(name)
+    if (witnessed?.lease !== lease) return 'unknown'
+    return this.#witnessed.apply(witnessed, event) === 'held' ? 'kept' : 'revoked'
+  }
+
+  changed(change: ContentChange, nowMs: number): void {
+    const { space } = change
+    if (change.kind === 'merged') return this.#lender?.merged(space)
+    if (change.kind === 'deleted') {
+      // A space that was removed without a tombstone lives on at other nodes, and so does the history of its names.
+      const isGone = (this.#config.replica.tombstones.get(space.name) ?? 0) >= space.generation
+      return isGone ? (this.borrower ?? this.#lender)?.deleted(space) : undefined
+    }
+    if (change.own) this.borrower?.wrote(change, nowMs)
+    this.#lender?.applied(change)
+  }
+
+  linkUp(peer: Peer): void {
+    this.borrower?.linkUp(peer)
+    this.#lender?.linkUp(peer)
+  }
+
+  /** Handles the end of a link. `wasResponsive` means that the failure detector did not suspect the peer. */
+  linkDown(peer: Peer, wasResponsive: boolean, nowMs: number): void {
+    this.borrower?.linkDown(peer)
+    this.#lender?.linkDown(peer, wasResponsive, nowMs)
+  }
+
+  /** Called before this node starts a new epoch, which may mean that a clone of its process is running. */
+  renew(): void {
+    this.borrower?.release()
+    this.#lender?.forgetAll()
+  }
+
+  /** Called before this node stops. */
+  leave(): void {
+    this.borrower?.release()
+    this.#lender?.leave()
+  }
+
+  step(nowMs: number, wallMs: number): void {
+    this.borrower?.step(nowMs, wallMs)
+    if (this.#lender !== undefined && nowMs >= this.#lender.wakeAt) this.#lender.timer(nowMs)
+  }
+}
+
+function recordIfNewer(table: LeaseTable<KnownLease>, { name, lease, holder }: NameFrame): void {
+  if ((table.get(name)?.lease ?? 0) >= lease) return
+  table.record({ name, lease, holder, state: 'revocable', expiresMs: Infinity, hasRights: false })
+}

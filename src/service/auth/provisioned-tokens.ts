@@ -1,0 +1,96 @@
+/**
+ * Tokens that an operator provides in a read-only file, such as a Kubernetes Secret. All nodes that are given the same
+ * file accept the same tokens. Each line is `AGENT TOKEN GRANT...`; blank lines and lines that start with `#` are
+ * ignored.
+ */
+import { createHash } from 'node:crypto'
+import { readFileSync } from 'node:fs'
+import { SkeinError } from '../../base/errors.ts'
+import { limits } from '../../base/limits.ts'
+import { checkName } from '../../crdt/handles/write-settings.ts'
+import type { Caller } from './authorize.ts'
+import { parseGrant } from './permissions.ts'
+import { tokenPattern, validateGrants } from './tokens.ts'
+
+const reloadIntervalMs = 1000
+
+export class ProvisionedTokens {
+  readonly #path: string
+  readonly #onError: (error: SkeinError) => void
+  /** Keyed by hash, so that the timing of a lookup reveals nothing about valid tokens. */
+  #byHash: ReadonlyMap<string, Caller>
+  #lastReadMs = performance.now()
+  #lastText: string
+  #lastError = ''
+
+  /**
+   * Throws if the file is missing or invalid. If it becomes so later, the previous tokens stay valid, so that a typo
+   * does not lock out every agent, and `onError` is called once.
+   */
+  constructor(path: string, onError: (error: SkeinError) => void = () => undefined) {
+    this.#path = path
+    this.#onError = onError
+    this.#lastText = readText(path)
+    this.#byHash = parseTokens(this.#lastText, path)
+  }
+
+  /** The caller that owns this token. A change to the file takes effect within a second. */
+  find(token: string): Caller | undefined {
+    if (performance.now() - this.#lastReadMs >= reloadIntervalMs) this.#reload()
+    return this.#byHash.get(hashOf(token))
+  }
+
+  #reload(): void {
+    this.#lastReadMs = performance.now()
+    try {
+      const text = readText(this.#path)
+      if (text !== this.#lastText) this.#byHash = parseTokens(text, this.#path)
+      this.#lastText = text
+      this.#lastError = ''
+    } catch (error) {
+      if (!(error instanceof SkeinError)) throw error
+      if (error.message !== this.#lastError) this.#onError(error)
+      this.#lastError = error.message
+    }
+  }
+}
+
+function hashOf(token: string): string {
+  return createHash('sha256').update(token).digest('hex')
+}
+
+function readText(path: string): string {
+  try {
+    return readFileSync(path, 'utf8')
+  } catch (error) {
+    const { code = '' } = error as NodeJS.ErrnoException
+    throw new SkeinError('file_failed', `cannot read the token file ${path} (${code})`, {}, error)
+  }
+}
+
+/** An error names the line but never quotes it, because any of its fields could be a misplaced token. */
+function parseTokens(text: string, path: string): Map<string, Caller> {
+  const byHash = new Map<string, Caller>()
+  for (const [index, line] of text.split('\n').entries()) {
+    const [agent = '', token = '', ...grantTexts] = line.trim().split(/\s+/)
+    if (agent === '' || agent.startsWith('#')) continue
+    const invalid = (reason: string): SkeinError => new SkeinError('malformed', `${path}, line ${index + 1}: ${reason}`)
+    if (!tokenPattern.test(token)) {
+      throw invalid('must be AGENT TOKEN GRANT..., where TOKEN is skt1_ followed by 43 base64url characters')
+    }
+    const grants = grantTexts.map(parseGrant).filter((grant) => grant !== undefined)
+    if (grants.length === 0 || grants.length < grantTexts.length) {
+      throw invalid('the token must be followed by grants of the form PERMISSIONS[:SPACE[/PREFIX]]')
+    }
+    const hash = hashOf(token)
+    if (byHash.has(hash)) throw invalid('an earlier line has the same token')
+    if (byHash.size === limits.agentTokens) throw invalid(`the file must have at most ${limits.agentTokens} tokens`)
+    try {
+      checkName(agent, 'agent name', limits.agentBytes)
+      byHash.set(hash, { id: `token:${agent}-${hash.slice(0, 12)}`, agent, grants: validateGrants(grants) })
+    } catch {
+      throw invalid('the agent name or a space name is invalid, or there are too many grants')
+    }
+  }
+  return byHash
+}

@@ -1,0 +1,45 @@
+/** The frame with which hosts lend writer names to diskless nodes. */
+import { limits } from '../base/limits.ts'
+import { frameOf, listPart, nodeId, nodeIds, recordPart, spaceId, uint } from './frame-fields.ts'
+import type { FrameCodecs, Part } from './frame-fields.ts'
+import { nameSteps, type NameFrame, type NameHead, type NameRights, type NameStep } from './frame-types.ts'
+
+/** The first minor version of the protocol that has this frame. */
+export const writerNamesMinor = 3
+
+const step: Part<NameStep> = {
+  items: 1,
+  write: (writer, value) => uint.write(writer, nameSteps.indexOf(value)),
+  read: (reader) => nameSteps[reader.uint(nameSteps.length - 1)] as NameStep,
+}
+
+const key: Part<string> = {
+  items: 1,
+  write: (writer, value) => writer.string(value),
+  read: (reader) => reader.string(),
+}
+
+export const writerNameFrames: FrameCodecs<'name'> = {
+  name: frameOf('name', 0x2d, {
+    step,
+    name: nodeId,
+    lease: uint,
+    holder: nodeId,
+    witnesses: nodeIds,
+    heads: listPart(recordPart<NameHead>({ space: spaceId, seq: uint }), limits.nameSpaces, 'heads'),
+    rights: listPart(
+      recordPart<NameRights>({ space: spaceId, key, received: uint, pooled: uint }),
+      limits.nameBudgets,
+      'rights',
+    ),
+  }),
+}
+
+/** Builds a `name` frame about a lease. */
+export function nameFrame(
+  frameStep: NameStep,
+  { name, lease, holder }: Pick<NameFrame, 'name' | 'lease' | 'holder'>,
+  { witnesses = [], heads = [], rights = [] }: Partial<Pick<NameFrame, 'witnesses' | 'heads' | 'rights'>> = {},
+): NameFrame {
+  return { kind: 'name', step: frameStep, name, lease, holder, witnesses, heads, rights }
+}

@@ -1,0 +1,76 @@
+/** `npm run test:suite -- compose`: compose.yaml on a real Docker engine. */
+import assert from 'node:assert/strict'
+import { imagePrograms, parseImageOptions, prepareImage } from '../../support/containers/image.ts'
+import { enterPrivateHost, run, step, until } from '../../support/containers/private-host.ts'
+import { checkReplicas, keysInAgentLog, type SkeinOn } from '../../support/containers/replicas.ts'
+
+const options = parseImageOptions(
+  'compose',
+  `Starts a Docker engine in private namespaces, and runs the commands of docs/guide/compose.md. After each step, no write
+that the agent saw acknowledged may be missing, and \`skein verify\` must exit with 0.`,
+)
+const work = await enterPrivateHost([...imagePrograms, 'docker-compose'])
+
+const nodes = ['node-1', 'node-2', 'node-3']
+const compose = (...args: string[]): Promise<string> => run('docker-compose', args)
+const skein: SkeinOn = (node, ...args) => compose('exec', node, 'skein', ...args)
+const acknowledged = new Set<string>()
+
+async function readAgentLog(): Promise<number> {
+  for (const key of keysInAgentLog(await compose('logs', '--no-log-prefix', 'agent'))) acknowledged.add(key)
+  return acknowledged.size
+}
+
+async function agentWrites(): Promise<void> {
+  const before = await readAgentLog()
+  await until('the agent writes', async () => (await readAgentLog()) > before + 1)
+}
+
+async function upAndCheck(): Promise<string> {
+  await compose('up', '--detach', '--wait')
+  await agentWrites()
+  return checkReplicas(skein, nodes, [...acknowledged])
+}
+
+const readToken = (): Promise<string> => compose('exec', 'agent', 'cat', '/secrets/agent/token')
+
+await step('prepare the image', () => prepareImage(work, options))
+await step('up', upAndCheck)
+const token = await readToken()
+
+await step('the published port requires the token, and serves the console', async () => {
+  const url = 'http://127.0.0.1:7401/v1/spaces'
+  assert.equal((await fetch(url)).status, 401)
+  assert.equal((await fetch(url, { headers: { authorization: `Bearer ${token}` } })).status, 200)
+  assert.match(await skein('node-1', 'ui'), /^http:\/\/127\.0\.0\.1:7401\/#code=/)
+})
+
+await step('kill each node in turn: the agent carries on', async () => {
+  for (const node of nodes) {
+    await compose('kill', node)
+    await agentWrites()
+    await compose('up', '--detach', '--wait', node)
+  }
+  return upAndCheck()
+})
+
+await step('replace a volume', async () => {
+  await compose('rm', '--stop', '--force', 'node-3')
+  await run('docker', ['volume', 'rm', 'skein_node-3'])
+  return upAndCheck()
+})
+
+await step('down and up: the data and the token remain', async () => {
+  await compose('down')
+  const result = await upAndCheck()
+  assert.equal(await readToken(), token)
+  return result
+})
+
+await step('down with volumes, and up: the token is new', async () => {
+  await compose('down', '--volumes')
+  acknowledged.clear()
+  const result = await upAndCheck()
+  assert.notEqual(await readToken(), token)
+  return result
+})

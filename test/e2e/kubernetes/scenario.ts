@@ -1,0 +1,269 @@
+/** Installs the Helm chart, and operates the fleet while agents write to it. Every step ends with `checkFleet`. */
+import assert from 'node:assert/strict'
+import { readFile, readdir } from 'node:fs/promises'
+import { run, step, until } from '../../support/containers/private-host.ts'
+import { checkReplicas, keysInAgentLog, type Peers, type SkeinOn } from '../../support/containers/replicas.ts'
+import { create, kubectl, zone } from './cluster.ts'
+import { Writers } from './writers.ts'
+
+const namespace = 'fleet'
+const serviceUrl = `http://skein.${namespace}.svc.cluster.local:7401`
+const podUrl = (pod: string): string => `http://${pod}.skein-peers.${namespace}.svc.cluster.local:7401`
+const podsOf = (replicas: number): string[] => Array.from({ length: replicas }, (_, ordinal) => `skein-${ordinal}`)
+const skein: SkeinOn = (pod, ...args) => kubectl('exec', pod, '--', 'skein', ...args)
+
+/** The last line that a node prints, depending on how it stopped. */
+const hasLeft = /stopped: this node has left its fleet/
+const isStillMember = /stopped: all writes are on disk/
+
+const writers = new Writers()
+const exampleKeys = new Set<string>()
+
+export async function runScenario(): Promise<void> {
+  await step('install', async () => {
+    await prepareNamespace()
+    await helmUpgrade(3, '--set=tokens.intern={read}')
+    const token = await tokenOf('agent')
+    void writers.run('service', serviceUrl, token)
+    for (const pod of podsOf(5)) void writers.run(pod, podUrl(pod), token)
+    return checkFleet(3)
+  })
+
+  const internToken = await tokenOf('intern')
+  await step('tokens, metrics, zones and the disruption budget', async () => {
+    assert.equal(await statusOf(`${serviceUrl}/v1/spaces`), 401)
+    assert.equal(await statusOf(`${serviceUrl}/v1/spaces`, internToken), 200)
+    assert.equal(await statusOf(`${serviceUrl}/v1/leave`, await tokenOf('agent'), 'POST'), 403)
+    await scrapeAsServiceMonitor()
+    const peers = JSON.parse(await skein('skein-0', 'peers', '--json')) as Peers
+    assert.deepEqual(new Set(peers.map((peer) => peer.zone)), new Set([zone]))
+    await evict('skein-1')
+    await assert.rejects(evict('skein-2'), /disruption budget/)
+    return checkFleet(3)
+  })
+
+  await step('scale from 3 to 5, and revoke a token', async () => {
+    const podIds = (): Promise<string> => kubectl('get', 'pods', ...podsOf(3), '--output=jsonpath={..metadata.uid}')
+    const before = await podIds()
+    await helmUpgrade(5)
+    const result = await checkFleet(5)
+    assert.equal(await podIds(), before, 'scaling restarted pods')
+    for (const pod of podsOf(5)) {
+      await until(
+        `${pod} rejects the token`,
+        async () => (await statusOf(`${podUrl(pod)}/v1/spaces`, internToken)) === 401,
+      )
+    }
+    return result
+  })
+
+  await step('scale from 5 to 3: both nodes leave', async () => {
+    for (const log of await logsUntilExit(['skein-3', 'skein-4'], () => helmUpgrade(3))) assert.match(log, hasLeft)
+    return checkFleet(3)
+  })
+
+  await step('rolling restart: no node leaves', async () => {
+    const before = await nodeIds()
+    const logs = await logsUntilExit(podsOf(3), () => kubectl('rollout', 'restart', 'statefulset/skein'))
+    for (const log of logs) assert.match(log, isStillMember)
+    const result = await checkFleet(3)
+    assert.deepEqual(await nodeIds(), before)
+    return result
+  })
+
+  await step('replace a volume: its node leaves first', async () => {
+    const [, before] = await nodeIds()
+    await kubectl('delete', 'pvc', 'data-skein-1', '--wait=false')
+    const [log = ''] = await logsUntilExit(['skein-1'], () => kubectl('delete', 'pod', 'skein-1'))
+    assert.match(log, hasLeft)
+    const result = await checkFleet(3)
+    assert.notEqual((await nodeIds())[1], before)
+    return result
+  })
+
+  await step('uninstall, and install again: the same fleet resumes', async () => {
+    const before = await nodeIds()
+    const logs = await logsUntilExit(podsOf(3), () => run('helm', ['uninstall', 'skein']))
+    for (const log of logs) assert.match(log, isStillMember)
+    await kubectl('wait', '--for=delete', 'pods', '--all', '--timeout=5m')
+    await helmUpgrade(3)
+    const result = await checkFleet(3)
+    assert.deepEqual(await nodeIds(), before)
+    return result
+  })
+
+  // The remaining steps lose a disk without warning, which only replicated writes are promised to survive.
+  writers.waitsForPeer = true
+
+  await step('scale to 4: a node that has left rejoins from its old volume', async () => {
+    await kubectl('scale', 'statefulset/skein', '--replicas=4')
+    return checkFleet(4)
+  })
+
+  await step('scale to 3 while a node is frozen, so that its hook fails: the janitor forgets it', async () => {
+    await killDuring('skein-3', () => kubectl('scale', 'statefulset/skein', '--replicas=3'))
+    const result = await checkFleet(3)
+    const janitors = await Promise.all(podsOf(3).map((pod) => kubectl('logs', pod, '--container=janitor')))
+    assert.match(janitors.join('\n'), /forgot skein-3/)
+    return result
+  })
+
+  await step('lose a node together with its volume', async () => {
+    const [before] = await nodeIds()
+    await killDuring('skein-0', async () => {
+      await kubectl('delete', 'pvc', 'data-skein-0', '--wait=false')
+      await kubectl('delete', 'pod', 'skein-0', '--force', '--grace-period=0')
+    })
+    const result = await checkFleet(3)
+    assert.notEqual((await nodeIds())[0], before)
+    return result
+  })
+
+  await step('status exits with 0 on every node', async () => {
+    for (const pod of podsOf(3)) await until(`status exits with 0 on ${pod}`, () => skein(pod, 'status'))
+    const peaks = await Promise.all(podsOf(3).map((pod) => peakMegabytes(pod)))
+    return `peak memory ${peaks.join(', ')} MB; failed writes ${JSON.stringify(writers.failures)}`
+  })
+}
+
+/** Waits until the pods are ready and every agent has written again, and then checks the replicas. */
+async function checkFleet(replicas: number): Promise<string> {
+  await until('the pods are ready', async () => {
+    const counts = '{.status.replicas} {.status.readyReplicas} {.status.updatedReplicas}'
+    const status = await kubectl('get', 'statefulset/skein', `--output=jsonpath=${counts}`)
+    assert.equal(status, `${replicas} ${replicas} ${replicas}`)
+  })
+  const earlier = new Set(await acknowledgedKeys())
+  const agents = [
+    'skein-client-',
+    'skein-sidecar-',
+    ...['service', ...podsOf(replicas)].map((name) => `writer-${name}/`),
+  ]
+  await until('every agent has written', async () => {
+    const recent = (await acknowledgedKeys()).filter((key) => !earlier.has(key))
+    const stalled = agents.filter((agent) => !recent.some((key) => key.startsWith(agent)))
+    assert.deepEqual(stalled, [], 'agents without a new write')
+  })
+  return checkReplicas(skein, podsOf(replicas), await acknowledgedKeys())
+}
+
+async function acknowledgedKeys(): Promise<string[]> {
+  const examples = '--selector=app.kubernetes.io/name in (skein-client, skein-sidecar)'
+  // This fails while an agent has not started.
+  const log = await kubectl('logs', examples, '--container=agent', '--tail=-1').catch(() => '')
+  for (const key of keysInAgentLog(log)) exampleKeys.add(key)
+  return [...exampleKeys, ...writers.acknowledged]
+}
+
+async function prepareNamespace(): Promise<void> {
+  const labels = { 'pod-security.kubernetes.io/enforce': 'restricted' }
+  // The Prometheus operator does not run here, so its resource is declared without a schema.
+  const anything = { openAPIV3Schema: { type: 'object', 'x-kubernetes-preserve-unknown-fields': true } }
+  await create(
+    { apiVersion: 'v1', kind: 'Namespace', metadata: { name: namespace, labels } },
+    {
+      apiVersion: 'apiextensions.k8s.io/v1',
+      kind: 'CustomResourceDefinition',
+      metadata: { name: 'servicemonitors.monitoring.coreos.com' },
+      spec: {
+        group: 'monitoring.coreos.com',
+        scope: 'Namespaced',
+        names: { kind: 'ServiceMonitor', plural: 'servicemonitors' },
+        versions: [{ name: 'v1', served: true, storage: true, schema: anything }],
+      },
+    },
+  )
+  await kubectl('wait', '--for=condition=Established', 'crd', '--all')
+  await kubectl('config', 'set-context', '--current', `--namespace=${namespace}`)
+}
+
+function helmUpgrade(replicas: number, ...options: string[]): Promise<string> {
+  const values = `replicas=${replicas},examples.client.replicas=1,examples.sidecar.replicas=1,serviceMonitor.enabled=true`
+  return run('helm', ['upgrade', '--install', 'skein', 'deploy/helm/skein', `--set=${values}`, ...options])
+}
+
+async function secretValue(secret: string, key: string): Promise<string> {
+  return kubectl('get', 'secret', secret, `--output=go-template={{ index .data "${key}" | base64decode }}`)
+}
+
+function tokenOf(agent: string): Promise<string> {
+  return secretValue('skein', `${agent}.token`)
+}
+
+async function statusOf(url: string, token?: string, method = 'GET'): Promise<number> {
+  const response = await fetch(url, {
+    method,
+    headers: token === undefined ? {} : { authorization: `Bearer ${token}` },
+  })
+  await response.body?.cancel()
+  return response.status
+}
+
+/** Follows the ServiceMonitor's selector, port and credentials, as the Prometheus operator would. */
+async function scrapeAsServiceMonitor(): Promise<void> {
+  const monitor = async (path: string): Promise<string> =>
+    kubectl('get', 'servicemonitor/skein', `--output=jsonpath={.spec.${path}}`)
+  const labels = Object.entries(JSON.parse(await monitor('selector.matchLabels')) as Record<string, string>)
+  const selector = `--selector=${labels.map((label) => label.join('=')).join()}`
+  const slices = (path: string): Promise<string> =>
+    kubectl('get', 'endpointslices', selector, `--output=jsonpath={.items[*].${path}}`)
+  const port = await slices(`ports[?(@.name=="${await monitor('endpoints[0].port')}")].port`)
+  const addresses = (await slices('endpoints[*].addresses[0]')).split(' ')
+  const credentials = 'endpoints[0].authorization.credentials'
+  const token = await secretValue(await monitor(`${credentials}.name`), await monitor(`${credentials}.key`))
+  const statuses = await Promise.all(addresses.map((address) => statusOf(`http://${address}:${port}/metrics`, token)))
+  assert.deepEqual(statuses, [200, 200, 200])
+}
+
+function evict(name: string): Promise<string> {
+  const eviction = JSON.stringify({ apiVersion: 'policy/v1', kind: 'Eviction', metadata: { name } })
+  return run(
+    'kubectl',
+    ['create', `--raw=/api/v1/namespaces/${namespace}/pods/${name}/eviction`, '--filename=-'],
+    eviction,
+  )
+}
+
+function nodeIds(): Promise<string[]> {
+  const idOf = async (pod: string): Promise<string> =>
+    (JSON.parse(await skein(pod, 'status', '--json').catch(jsonOfError)) as { readonly node: string }).node
+  return Promise.all(podsOf(3).map(idOf))
+}
+
+/** `skein status` exits with 1 while a node is behind, but still prints its status. */
+function jsonOfError(error: unknown): string {
+  return /^\{.*\}$/ms.exec(String(error))?.[0] ?? ''
+}
+
+/** Runs `action`, which must stop the nodes of these pods, and returns what each has printed. */
+async function logsUntilExit(pods: readonly string[], action: () => Promise<unknown>): Promise<string[]> {
+  const logs = Promise.all(pods.map((pod) => kubectl('logs', '--follow', '--tail=1', pod)))
+  // A later request ends after the earlier ones have attached to their containers.
+  await skein(pods[0] ?? '', '--version')
+  await action()
+  return logs
+}
+
+/** Freezes the node of a pod, runs `action`, and kills the node. It can neither leave nor shut down. */
+async function killDuring(pod: string, action: () => Promise<unknown>): Promise<void> {
+  const pid = await pidOf(pod)
+  process.kill(pid, 'SIGSTOP')
+  await action()
+  process.kill(pid, 'SIGKILL')
+}
+
+/** Only the processes of this private host are visible in /proc. */
+async function pidOf(pod: string): Promise<number> {
+  for (const pid of (await readdir('/proc')).filter((name) => /^\d+$/.test(name))) {
+    const words = async (file: string): Promise<string[]> =>
+      (await readFile(`/proc/${pid}/${file}`, 'utf8').catch(() => '')).split('\0')
+    if ((await words('cmdline')).includes('up') && (await words('environ')).includes(`SKEIN_NAME=${pod}`))
+      return Number(pid)
+  }
+  throw new Error(`${pod} runs no node`)
+}
+
+async function peakMegabytes(pod: string): Promise<number> {
+  const [, kibibytes] = /^VmHWM:\s+(\d+)/m.exec(await readFile(`/proc/${await pidOf(pod)}/status`, 'utf8')) ?? []
+  return Math.round((Number(kibibytes) * 1024) / 1e6)
+}

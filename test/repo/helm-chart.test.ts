@@ -1,0 +1,136 @@
+/** `helm lint` and `helm template` of deploy/helm/skein. The `kubernetes` suite runs the chart on a cluster. */
+import { execFileSync, spawnSync } from 'node:child_process'
+import { readFileSync } from 'node:fs'
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { describe, expect, test } from 'vitest'
+import { parse, parseAllDocuments } from 'yaml'
+import { resolveConfig } from '../../packages/cli/config.ts'
+import { parseFleetKey } from '../../src/node/security/fleet-key.ts'
+import { ProvisionedTokens } from '../../src/service/auth/provisioned-tokens.ts'
+import { routes } from '../support/daemon-routes.ts'
+import { temporaryDir } from '../support/service/http/server.test-kit.ts'
+
+const root = join(import.meta.dirname, '../..')
+const chart = join(root, 'deploy/helm/skein')
+const everything = ['serviceMonitor.enabled=true', 'examples.client.replicas=1', 'examples.sidecar.replicas=1']
+
+interface Container extends Partial<Record<`${'startup' | 'liveness' | 'readiness'}Probe`, Probe>> {
+  readonly env: readonly { readonly name: string; readonly value?: string }[]
+  readonly volumeMounts: readonly { readonly name: string; readonly mountPath: string }[]
+}
+
+interface Probe {
+  readonly httpGet: { readonly path: string }
+}
+
+interface Manifest {
+  readonly kind: string
+  readonly data: Readonly<Record<string, string>>
+  readonly spec: {
+    readonly ingress: readonly { readonly ports: readonly { readonly port: number }[] }[]
+    readonly template: { readonly spec: { readonly containers: readonly [Container] } }
+  }
+}
+
+function helm(words: readonly string[], values: readonly string[]): string {
+  const args = [...words, chart, ...values.map((value) => `--set=${value}`)]
+  return execFileSync('helm', args, { encoding: 'utf8', stdio: 'pipe' })
+}
+
+function render(...values: string[]): Manifest[] {
+  return parseAllDocuments(helm(['template', 'skein'], values)).map((document) => {
+    expect(document.errors).toEqual([])
+    return document.toJS() as Manifest
+  })
+}
+
+function manifestOf(kind: string, ...values: string[]): Manifest {
+  return render(...values).find((manifest) => manifest.kind === kind) as Manifest
+}
+
+test('the chart and compose.yaml name this version', () => {
+  const read = (path: string): unknown => parse(readFileSync(join(root, path), 'utf8'), { merge: true })
+  const { version } = read('package.json') as { readonly version: string }
+  expect(read('deploy/helm/skein/Chart.yaml')).toMatchObject({ version, appVersion: version })
+  expect(read('compose.yaml')).toMatchObject({ services: { 'node-1': { image: `skein:${version}` } } })
+})
+
+describe.skipIf(spawnSync('helm', ['version']).status !== 0)('the Helm chart, if helm is installed', () => {
+  test('helm lint passes with the defaults, and with every part enabled', () => {
+    for (const values of [[], everything]) expect(helm(['lint', '--strict'], values)).toContain('0 chart(s) failed')
+    const kinds = render(...everything).map(({ kind }) => kind)
+    expect(kinds).toEqual(
+      expect.arrayContaining(['PodDisruptionBudget', 'NetworkPolicy', 'ServiceMonitor', 'Deployment']),
+    )
+  })
+
+  test('the variables of a node are a valid configuration, with the volume where the image expects it', () => {
+    const [{ env, volumeMounts }] = manifestOf('StatefulSet').spec.template.spec.containers
+    const environment = Object.fromEntries(
+      env.map(({ name, value = 'skein-0' }) => [name, value.replaceAll('$(SKEIN_NAME)', 'skein-0')]),
+    )
+    // A pod without the zone label gets an empty variable.
+    environment['SKEIN_ZONE'] = ''
+    const { config, errors, warnings } = resolveConfig({
+      environment,
+      readKeyFile: () => ({ text: secretOf()['fleet.key'] ?? '', isPrivate: true }),
+    })
+    expect(errors).toEqual([])
+    expect(warnings.map(({ message }) => message)).toEqual([expect.stringContaining('tokens travel in the clear')])
+    expect(config.httpNames).toEqual(expect.arrayContaining(['skein', 'skein-0.skein-peers.default.svc']))
+    expect(volumeMounts).toContainEqual({ name: 'data', mountPath: '/data' })
+  })
+
+  test('the probes use routes that require no token', () => {
+    const [{ startupProbe, livenessProbe, readinessProbe }] = manifestOf('StatefulSet').spec.template.spec.containers
+    for (const probe of [startupProbe, livenessProbe, readinessProbe]) {
+      const url = new URL(probe?.httpGet.path ?? '', 'http://localhost')
+      const route = routes.find(({ http, open }) => open === true && http === `GET ${url.pathname}`)
+      expect(route, url.pathname).toBeDefined()
+      expect(Object.keys(route?.parameters['properties'] ?? {})).toEqual(
+        expect.arrayContaining([...url.searchParams.keys()]),
+      )
+    }
+  })
+
+  function secretOf(...values: string[]): Record<string, string> {
+    const { data } = manifestOf('Secret', ...values)
+    return Object.fromEntries(Object.entries(data).map(([key, value]) => [key, atob(value)]))
+  }
+
+  test('every installation gets its own valid fleet key and tokens', async () => {
+    const secret = secretOf('tokens.bot={read,write:tasks/t-}', 'tokens.prometheus=null')
+    const other = secretOf()
+    expect(Object.keys(secret)).toEqual(['fleet.key', 'agent.token', 'bot.token', 'tokens'])
+    expect(parseFleetKey(secret['fleet.key'] ?? '')).not.toEqual(parseFleetKey(other['fleet.key'] ?? ''))
+    await using folder = await temporaryDir()
+    await writeFile(join(folder.dir, 'tokens'), secret['tokens'] ?? '')
+    const tokens = new ProvisionedTokens(join(folder.dir, 'tokens'))
+    expect(tokens.find(other['agent.token'] ?? '')).toBeUndefined()
+    expect(tokens.find(secret['bot.token'] ?? '')).toMatchObject({
+      agent: 'bot',
+      grants: [
+        { space: '*', prefix: '', permissions: ['read'] },
+        { space: 'tasks', prefix: 't-', permissions: ['write'] },
+      ],
+    })
+    expect(manifestOf('Secret', 'existingSecret=mine')).toBeUndefined()
+  })
+
+  test('scaling and changing tokens restart no pod, but changing a setting does', () => {
+    const podOf = (...values: string[]): unknown => manifestOf('StatefulSet', ...values).spec.template
+    expect(podOf('replicas=5', 'tokens.bot={read}')).toEqual(podOf())
+    expect(podOf('settings.retentionMs=2d')).not.toEqual(podOf())
+  })
+
+  test('an empty list of HTTP sources admits no pod', () => {
+    const { ingress } = manifestOf('NetworkPolicy', 'networkPolicy.httpFrom=null').spec
+    expect(ingress.flatMap(({ ports }) => ports)).toEqual([{ port: 7400 }])
+  })
+
+  test.each(['replica=5', 'replicas=-1', 'tokens.bot={wrte}', 'settings.fleetKey=x', 'spread.zones=always'])(
+    'the schema rejects %s',
+    (value) => expect(() => render(value)).toThrow("values don't meet the specifications"),
+  )
+})
