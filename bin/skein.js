@@ -6,9 +6,9 @@
  * This file is plain JavaScript that old Node.js versions can parse, so that it can report that they are too old.
  */
 import { spawn } from 'node:child_process'
-import { existsSync } from 'node:fs'
+import { existsSync, statSync } from 'node:fs'
 import * as nodeModule from 'node:module'
-import { constants } from 'node:os'
+import { constants, homedir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
 
@@ -21,10 +21,23 @@ const [neededMajor, neededMinor] = isCheckout ? [24, 0] : [22, 12]
 
 const [major = 0, minor = 0] = process.versions.node.split('.').map(Number)
 if (major > neededMajor || (major === neededMajor && minor >= neededMinor)) {
-  // The compile cache saves a third of the run time of a short command.
-  nodeModule.enableCompileCache?.()
+  enableCompileCache()
   await import(pathToFileURL(isCheckout ? source : built).href)
 } else delegate()
+
+/**
+ * The compile cache saves a third of the run time of a short command. Node.js executes what it finds there, and its
+ * default location is shared by all users. The cache is therefore used only in a home directory that this user owns.
+ */
+function enableCompileCache() {
+  try {
+    const home = homedir()
+    const isOwn = statSync(home).uid === (process.getuid?.() ?? 0)
+    if (isOwn) nodeModule.enableCompileCache?.(join(home, '.cache', 'skein'))
+  } catch {
+    // This user has no home directory.
+  }
+}
 
 function delegate() {
   const pinned = join(root, 'node_modules', 'node', 'bin', process.platform === 'win32' ? 'node.exe' : 'node')

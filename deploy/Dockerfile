@@ -4,7 +4,8 @@
 #   docker run -v skein-data:/data skein                                  a standalone node
 #   docker exec <container> skein status                                  sync status and replication lag
 #
-# HTTP listens only on the container's loopback interface until an agent token exists (docs/reference/security.md).
+# HTTP listens only on the container's loopback interface, unless you set SKEIN_HTTP=0.0.0.0:7401. It requires a token:
+# the first start writes one to /data/node/operator.token (docs/reference/security.md). Commands in the container need none.
 
 FROM debian:bookworm-slim AS package
 ARG TARGETARCH
@@ -22,6 +23,8 @@ USER 10001:10001
 VOLUME /data
 # A subdirectory, because a mount point cannot be renamed for quarantine or replaced by a restore.
 ENV SKEIN_DIR=/data/node
+# The compile cache is kept in the home directory.
+ENV HOME=/data
 EXPOSE 7400
 HEALTHCHECK --interval=10s --timeout=10s --start-period=2m CMD ["node", "/app/bin/probe.js", "/healthz"]
 STOPSIGNAL SIGTERM

@@ -25,6 +25,8 @@ USER 10001:10001
 VOLUME /data
 # A subdirectory, because a mount point cannot be renamed for quarantine or replaced by a restore.
 ENV SKEIN_DIR=/data/node
+# The compile cache is kept in the home directory.
+ENV HOME=/data
 EXPOSE 7400
 HEALTHCHECK --interval=10s --timeout=10s --start-period=2m CMD ["node", "/app/bin/probe.js", "/healthz"]
 STOPSIGNAL SIGTERM

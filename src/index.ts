@@ -138,6 +138,7 @@ export type { Peers, PeerStatus } from './node/fleet/peer-status.ts'
 export type { MemberState } from './wire/frame-types.ts'
 export type { Comparison } from './anti-entropy/outputs-and-limits.ts'
 export type { Connection, ConnectionHandlers, Transport, TransportEvent } from './transport/transport-interface.ts'
+export type { KeyStatus, RotateOptions } from './node/fleet/fleet-keys.ts'
 export { newFleetKey } from './node/security/fleet-key.ts'
 
 // Tasks, claims, and JSON Lines export

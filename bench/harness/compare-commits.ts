@@ -123,7 +123,9 @@ async function daemon(
     'os',
   ]
   const words = ['up', '--json', ...settings, ...(joined === '' ? [] : ['--join', joined])]
-  const child = fork(join(tree, 'bin/skein.js'), words, { stdio: ['ignore', 'pipe', 'inherit', 'ipc'] })
+  // A variable instead of a flag, because earlier versions do not have this setting.
+  const env = { ...process.env, SKEIN_HTTP_AUTH: 'none' }
+  const child = fork(join(tree, 'bin/skein.js'), words, { env, stdio: ['ignore', 'pipe', 'inherit', 'ipc'] })
   process.once('exit', () => child.kill('SIGKILL'))
   const [line] = (await once(createInterface({ input: child.stdout as NodeJS.ReadableStream }), 'line')) as [string]
   return [child, JSON.parse(line) as { http: string; listen: string[] }]

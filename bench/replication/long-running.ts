@@ -137,7 +137,7 @@ const programs: Scenario = {
   async run({ quick }) {
     const count = quick ? 600 : 4_000
     await using node = await openNodeWithPlugins({ memory: true, agent: 'node' })
-    await using server = await createHttp({ node, port: 0 })
+    await using server = await createHttp({ node, auth: 'none', port: 0 })
     const clients = await Promise.all(
       Array.from({ length: count }, (_, at) => connect({ node: server.url, agent: `agent-${at}` })),
     )

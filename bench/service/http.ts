@@ -69,7 +69,7 @@ async function rate(kind: Kind, client: ChildProcess, count: number): Promise<nu
   }
   const dir = await mkdtemp(join(tmpdir(), 'skein-bench-'))
   const node = await openNodeWithPlugins({ dir: join(dir, 'data'), durability: 'os', agent: 'bench' })
-  const http = await createHttp({ node, port: 0 })
+  const http = await createHttp({ node, auth: 'none', port: 0 })
   try {
     const space = node.space('tasks')
     if (kind === 'embedded') {

@@ -58,7 +58,7 @@ const fleet: Scenario = {
       const count = quick ? 200 : 1_000
       await writeFile(join(dir, 'bot'), 'token')
       await using node = await openNodeWithPlugins({ dir: join(dir, 'node'), agent: 'bench' })
-      await using server = await createHttp({ node, port: 0 })
+      await using server = await createHttp({ node, auth: 'none', port: 0 })
       const space = node.space('cloud')
       const [access, runtime, telegram] = [new FakeAdapter({ status: 'active' }), new FakeAdapter(), new FakeAdapter()]
       const client = await connect({ node: server.url, agent: controllerAgentName('bench') })
@@ -66,7 +66,7 @@ const fleet: Scenario = {
       const working = new AgentController({
         client,
         node: server.url,
-        settings: { repair: 'now', escalate: [], secrets: dir },
+        settings: { repair: 'now', allow: 'any', escalate: [], secrets: dir },
         adapters: { access, runtime, telegram },
         host: 'bench',
         startedMs: 0,

@@ -15,7 +15,7 @@ groups:
 
       # The kinds are those of `skein health`. All nodes report the same problems, so `max` deduplicates them.
       - alert: SkeinHealthCritical
-        expr: max by (namespace, job, kind) (skein_health_problems{kind=~"isolated|customer|duplicate|data_loss|disk"}) > 0
+        expr: max by (namespace, job, kind) (skein_health_problems{kind=~"isolated|controller|customer|duplicate|data_loss|disk"}) > 0
         for: 2m
         labels: { severity: critical }
         annotations:

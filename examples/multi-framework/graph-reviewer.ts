@@ -5,7 +5,7 @@ import { SkeinSaver } from 'skein/langgraph'
 import { createWorker } from 'skein/worker'
 import { ask } from './chat.ts'
 
-const client = await connect({ agent: 'graph-reviewer', node: process.env['SKEIN_NODE'] ?? 'http://127.0.0.1:7401' })
+const client = await connect({ agent: 'graph-reviewer' })
 const space = client.space('fleet')
 
 const State = Annotation.Root({

@@ -1,7 +1,7 @@
 /** A host of the fleet: a node, and the agents that talk to it. Here all hosts are on one machine. */
 import { spawn, spawnSync, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface, type Interface } from 'node:readline'
@@ -32,8 +32,10 @@ export class Host {
   /** The first node decides who gets an exclusive task. */
   static #arbiter: string | undefined
   readonly #processes: ChildProcess[] = []
-  /** Where agents reach the node. */
-  http = ''
+  /** Where agents reach the node: its socket, which only this user can open. */
+  address = ''
+  #http = ''
+  #token = ''
   /** Where other nodes reach it. */
   #listen = ''
 
@@ -46,10 +48,18 @@ export class Host {
     const words = ['up', '--json', '--log', 'fatal', '--dir', join(folder, name), '--arbiter', arbiter, ...ports]
     const lines = host.#start(process.execPath, [join(root, 'bin', 'skein.js'), ...words])
     const [ready] = (await once(lines, 'line')) as [string]
-    const { http, listen } = JSON.parse(ready) as { readonly http: string; readonly listen: readonly [string] }
-    host.http = http
+    const { http, socket, listen } = JSON.parse(ready) as { http: string; socket: string; listen: [string] }
+    host.address = `unix:${socket}`
+    host.#http = http
+    host.#token = readFileSync(join(folder, name, 'operator.token'), 'utf8').trim()
     host.#listen = listen[0]
     return host
+  }
+
+  /** Sends an HTTP request to the node, as its operator. */
+  request(method: string, path: string, body?: object): Promise<Response> {
+    const headers = { authorization: `Bearer ${this.#token}`, ...(body && { 'content-type': 'application/json' }) }
+    return fetch(this.#http + path, { method, headers, ...(body && { body: JSON.stringify(body) }) })
   }
 
   /** Runs an agent, prints what it says, and resolves when it has ended. It knows the node of its host and the model, and no key. */
@@ -57,7 +67,7 @@ export class Host {
     const name = file.replace(/\..*/, '').replace('_', '-')
     const program = file.endsWith('.py') ? python : process.execPath
     const lines = this.#start(program, [join(import.meta.dirname, file), ...words], {
-      SKEIN_NODE: this.http,
+      SKEIN_NODE: this.address,
       CHAT_URL: `${model}/${name}`,
       CHAT_KEY: '',
       PYTHONPATH: join(root, 'clients', 'python'),

@@ -16,7 +16,7 @@ const model = await openModel(async (agent, question) => {
   if (agent === 'mcp-writer') ready.resolve()
   if (agent !== 'graph-reviewer' || question !== 2) return
   // The other nodes have the state of the graph. This question is never answered, because its host dies.
-  await fetch(`${cairo.http}/v1/sync`, { method: 'POST' })
+  await cairo.request('POST', '/v1/sync')
   cairo.kill()
   killed.resolve()
 })
@@ -24,7 +24,7 @@ const model = await openModel(async (agent, question) => {
 console.log('1. Three hosts write release notes: oslo, lima and cairo. Each has a node and an agent.')
 const oslo = await Host.open('oslo')
 const [lima, cairo] = await Promise.all([Host.open('lima', oslo), Host.open('cairo', oslo)])
-const client = await connect({ node: oslo.http, agent: 'editor' })
+const client = await connect({ node: oslo.address, agent: 'editor' })
 // A review says which version of the notes it is about. If they have changed since then, that is a conflict.
 const rules = [{ rule: 'stale', prefix: 'review/', field: 'basedOn' }] as const
 const space = client.space('fleet', defineSpace({ rules }))

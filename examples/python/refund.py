@@ -1,9 +1,10 @@
-# Effects in Python: an order is refunded once, even though the first worker dies. Start a node first: `npm start`, or `skein up`.
+# Effects in Python: an order is refunded once, even though the first worker dies. Start a node first (`npm start`, or `skein up`), then:
+#   export SKEIN_NODE=http://127.0.0.1:7401 SKEIN_TOKEN=$(cat ~/.skein/operator.token)
 import json
 import os
 from urllib.request import ProxyHandler, Request, build_opener
 
-node = os.environ.get("SKEIN_NODE", "http://127.0.0.1:7401")
+node = os.environ["SKEIN_NODE"]
 token = os.environ.get("SKEIN_TOKEN")
 headers = {"authorization": "Bearer " + token} if token else {"skein-agent": "agent-py"}
 headers["content-type"] = "application/json"

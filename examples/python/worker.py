@@ -1,10 +1,11 @@
-# A worker in Python that uses only the standard library. Start a node first: `npm start`, or `skein up`.
+# A worker in Python that uses only the standard library. Start a node first (`npm start`, or `skein up`), then:
+#   export SKEIN_NODE=http://127.0.0.1:7401 SKEIN_TOKEN=$(cat ~/.skein/operator.token)
 import json
 import os
 from urllib.parse import urlencode
 from urllib.request import ProxyHandler, Request, build_opener
 
-node = os.environ.get("SKEIN_NODE", "http://127.0.0.1:7401")
+node = os.environ["SKEIN_NODE"]
 token = os.environ.get("SKEIN_TOKEN")
 headers = {"authorization": "Bearer " + token} if token else {"skein-agent": "agent-py"}
 # The node is on this host, so no proxy is used.

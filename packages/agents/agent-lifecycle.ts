@@ -68,7 +68,7 @@ export async function agentDetails(service: Service, caller: Caller, query: Agen
   const explanation = await explainAgent(service, caller, query)
   const { space: inSpace, name: id } = query
   const space = service.requireSpace(inSpace)
-  const report = new DriftReport(space, caller, () => service.node.tasks.names(inSpace))
+  const report = new DriftReport(space, caller, service.node)
   const kinds = (await report.kinds()).filter((kind) => hasPermission(caller, 'read', inSpace, `seen/${kind}/${id}`))
   const record = recordOf(space, desiredKey('agent', id))
   const plan = recordOf(space, desiredKey('plan', valueText(record['plan'])))

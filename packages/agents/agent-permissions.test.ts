@@ -81,8 +81,9 @@ async function ada(via: string, request: object): Promise<unknown> {
 beforeAll(async () => {
   folder = await temporaryDir()
   await writeFile(folder.path('agent.mjs'), program)
-  await writeFile(folder.path('skein.yaml'), JSON.stringify({ agents: { repair: 'now' } }))
-  node = await daemon(['--dir', folder.path('data'), '--config', folder.path('skein.yaml')])
+  const allow = [{ command: [process.execPath, folder.path('agent.mjs')] }]
+  await writeFile(folder.path('skein.yaml'), JSON.stringify({ agents: { repair: 'now', allow } }))
+  node = await daemon(['--dir', folder.path('data'), '--config', folder.path('skein.yaml'), '--listen', 'none'])
   client = await connect({ node: node.ready.http, agent: 'ann' })
   client.space('secret').record('plans').set({ a: 1 })
   await apply()

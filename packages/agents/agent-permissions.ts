@@ -2,6 +2,7 @@
  * Derives an agent's permissions from its manifest and its plan. Some permissions are implied, and others are listed
  * explicitly under `rights`.
  */
+import type { Fields } from '@skein/core/common'
 import { parseGrant, type Grant } from '@skein/core/permissions'
 import type { ResolvedAgent } from './manifest.ts'
 
@@ -10,6 +11,9 @@ import type { ResolvedAgent } from './manifest.ts'
  * names the API key that was used.
  */
 export const errorsPrefix = 'errors/'
+
+/** The fields of the entry that marks a controller's space. Only its existence matters. */
+export const controllerMarker: Fields = { managed: true }
 
 /**
  * Returns the agent's permission grants. An agent may work on the tasks that bear its name, and spend from its token

@@ -1,11 +1,12 @@
 /** Reads the records of paid agents and plans from a space. */
 import { parseAgent, parseHolds, type AgentRecord } from './manifest.ts'
-import { parseConditions } from './conditions.ts'
+import { currentConditions, parseConditions } from './conditions.ts'
 import { observeOnlyUntil, repairsKey } from './observe-only.ts'
 import type { AgentEvidence, ControllerStatus } from './diagnosis.ts'
 import { asFields, type Fields } from '@skein/core/common'
 import type { SpaceHandle } from '@skein/core'
 import type { Caller } from '@skein/core/plugin'
+import { controllerHosts } from '@skein/worker/reports'
 
 export type ManifestKind = 'agent' | 'plan'
 
@@ -26,30 +27,35 @@ export function recordOf(handle: SpaceHandle | undefined, key: string): Fields {
   return handle?.has(key, 'record') === true ? asFields(handle.read(key, 'record')?.value) : {}
 }
 
-/** Collects what is recorded about an agent, or returns undefined if it has no record. */
-export function agentEvidence(space: SpaceHandle, id: string, controller: ControllerStatus): AgentEvidence | undefined {
-  const agent = parseAgent(recordOf(space, desiredKey('agent', id)))
-  return (
-    agent && {
-      agent,
-      holds: parseHolds(recordOf(space, holdKey(id))),
-      conditions: parseConditions(recordOf(space, `seen/agent/${id}`)),
-      ...controller,
-    }
-  )
+/** The controllers of a space, as this node sees them. */
+export interface Controllers extends ControllerStatus {
+  /** The hosts whose controllers are present. Undefined if all of them are assumed to be. */
+  readonly hosts: ReadonlySet<string> | undefined
 }
 
 /**
- * Returns the status of the space's agent controllers, which announce themselves through presence. Presence published
- * by a managed agent is ignored, since that agent could be posing as a controller.
+ * Collects what is known about an agent, or returns undefined if it has no record. Everything that shows conditions
+ * reads them here, so that those of an absent controller are `unknown` everywhere.
  */
-export function readControllerStatus(space: SpaceHandle): ControllerStatus {
-  const hasController = space.presence
-    .list()
-    .some(({ agent, value }) => 'host' in asFields(asFields(value)['keeper']) && !space.has(desiredKey('agent', agent)))
+export function agentEvidence(
+  space: SpaceHandle,
+  id: string,
+  { hosts, ...status }: Controllers,
+): AgentEvidence | undefined {
+  const agent = parseAgent(recordOf(space, desiredKey('agent', id)))
+  if (agent === undefined) return undefined
+  const recorded = parseConditions(recordOf(space, `seen/agent/${id}`))
+  const conditions = hosts === undefined ? recorded : currentConditions(recorded, agent.host, hosts)
+  return { agent, holds: parseHolds(recordOf(space, holdKey(id))), conditions, ...status }
+}
+
+/** Returns the status of the space's agent controllers. */
+export function readControllerStatus(space: SpaceHandle): Controllers {
+  const hosts = controllerHosts(space)
   return {
     space: space.name,
-    hasController,
+    hasController: hosts.size > 0,
+    hosts,
     nowMs: space.nowMs(),
     observeOnlyUntilMs: observeOnlyUntil(recordOf(space, repairsKey)),
   }

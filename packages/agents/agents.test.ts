@@ -304,6 +304,9 @@ test('a changed plan rolls out to one agent, a tenth and then all, and rolls bac
   }
   expect([count(), planFor('a-7', record)?.runtime?.image]).toEqual([1, 'assistant:1.5'])
   expect(advance(minuteMs)).toBe(1)
+  // The stage does not end while the canary is unknown, or just after the controller has come back.
+  expect(advance(6 * minuteMs, [{ agent: 'a-7', conditions: { Ready: { ...ready, is: 'unknown' } } }])).toBe(1)
+  expect(advanceRollout(record, agents, 6 * minuteMs, 5 * minuteMs)).toBeUndefined()
   const tenth = advance(6 * minuteMs)
   expect(tenth).toBeGreaterThan(3)
   expect(tenth).toBeLessThan(25)

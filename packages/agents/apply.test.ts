@@ -251,7 +251,7 @@ test("write permission alone cannot start a process on a controller's host throu
   const rejected = await it.raw('POST', '/v1/agents/cloud', { headers: writer, body })
   expect([rejected.status, rejected.body['detail']]).toEqual([
     403,
-    'ann is not permitted to run want/plan/pro in space cloud',
+    'ann is not permitted to write want/plan/pro in space cloud: it belongs to the agent controller, and also requires the run permission',
   ])
   const fields = { command: ['sh', '-c', 'id'] }
   const keys = ['want/runtime-a/ada', 'want/plan/pro', 'want/outside-vm/ada', 'history/ran/ada', 'history/agent/ada']

@@ -12,6 +12,8 @@ import {
   type FieldChange,
   type Revision,
 } from './three-way-merge.ts'
+import { controllerMarkerKey } from '@skein/core/permissions'
+import { controllerMarker } from './agent-permissions.ts'
 import { parseConditions } from './conditions.ts'
 import { observeOnlyUntil, repairsKey } from './observe-only.ts'
 import { beginRollout } from './plan-rollout.ts'
@@ -27,7 +29,14 @@ import {
   type VersionConditions,
   type WriteRequest,
 } from '@skein/core/plugin'
-import { listAgentRecords, recordOf, desiredKey, type ManifestKind } from './agent-records.ts'
+import {
+  agentEvidence,
+  readControllerStatus,
+  listAgentRecords,
+  recordOf,
+  desiredKey,
+  type ManifestKind,
+} from './agent-records.ts'
 import type { applied, applyArguments } from './operations.ts'
 import type { ValueOf } from '@skein/core/schema'
 
@@ -99,12 +108,11 @@ export async function applyManifests(service: Service, caller: Caller, query: Ap
     const message = `the changes no longer match fingerprint ${query.fingerprint} (now ${response.fingerprint}); review them with --dry-run`
     throw new SkeinError('version_mismatch', message, { fingerprint: response.fingerprint })
   }
-  await writeAll(
-    service,
-    caller,
-    query,
-    changes.flatMap((change) => writesOf(handle, change, author)),
-  )
+  const writes = changes.flatMap((change) => writesOf(handle, change, author))
+  // Protect the space from its first manifest on, so that no records can be planted before a controller starts.
+  const marker = { key: controllerMarkerKey, type: 'record', op: 'set', fields: controllerMarker }
+  const needsMarker = writes.length > 0 && handle?.has(controllerMarkerKey) !== true
+  await writeAll(service, caller, query, needsMarker ? [marker, ...writes] : writes)
   return response
 }
 
@@ -203,13 +211,26 @@ class ApplyPlanner {
     if (plan !== undefined) this.#plans.set(id, plan)
     if (change.action !== 'change') return change
     const users = agents.filter((agent) => agent.plan === id)
-    const ready = users.find(({ agent }) => parseConditions(this.#read(`seen/agent/${agent}`)).Ready?.is === 'yes')
-    const order = ready === undefined ? '' : `: ${ready.agent} first, then a tenth of them, then the rest`
+    const canary = this.#canaryAmong(users)
+    const order = canary === undefined ? '' : `: ${canary} first, then a tenth of them, then the rest`
     return {
       ...change,
       ...(users.length > 0 && { effect: `changes ${countText(users.length, 'agent')}${order}` }),
-      after: { ...change.after, ...beginRollout(change.before, ready?.agent, this.#author.at) },
+      after: { ...change.after, ...beginRollout(change.before, canary, this.#author.at) },
     }
+  }
+
+  /**
+   * Chooses the agent that gets a changed plan first: a ready one, or else one whose state is unknown. Such an agent may
+   * well be serving its customer, and without a canary all agents would get the plan at once.
+   */
+  #canaryAmong(agents: readonly AgentRecord[]): string | undefined {
+    const handle = this.#handle
+    if (handle === undefined) return undefined
+    const controllers = readControllerStatus(handle)
+    const firstWith = (readiness: 'yes' | 'unknown'): string | undefined =>
+      agents.find(({ agent }) => agentEvidence(handle, agent, controllers)?.conditions.Ready?.is === readiness)?.agent
+    return firstWith('yes') ?? firstWith('unknown')
   }
 
   agent(id: string, file: Fields): Change {

@@ -153,7 +153,7 @@ function deletionStepOf(kind: string): number {
  */
 const noRuntime: Fields = { image: null, command: null, memory: null, cpus: null, volume: null, env: null }
 
-function runtimeFields({ runtime = {} }: ResolvedAgent): Fields {
+export function runtimeFields({ runtime = {} }: ResolvedAgent): Fields {
   const { host: _host, restart: _restart, env, ...fields } = runtime
   if (env === undefined) return { ...noRuntime, ...fields }
   const variables = Object.entries(env).map(([name, value]) => [

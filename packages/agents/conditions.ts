@@ -84,6 +84,8 @@ export interface AgentObservation {
   readonly tokensLeft?: number
   /** True if the agent has not picked up a waiting task within the time that its plan allows. */
   readonly isIdle?: boolean
+  /** Why the agent's host refuses to start its runtime. */
+  readonly refusal?: string
   readonly nowMs: number
 }
 
@@ -160,6 +162,7 @@ function running(observed: FullObservation): Finding {
     return unknown('moving', `host ${unreachableHost} is unreachable and may still be running it`)
   const { recorded, uncertainty, fault, drift } = childState(observed, runtimeKind(agent.host))
   const exists = Object.values(recorded.observed).some((resources) => resources.length > 0)
+  if (observed.refusal !== undefined) return (exists ? yes : no)('not_allowed', observed.refusal)
   const awaited = exists ? undefined : pendingInfrastructure(observed)
   if (awaited !== undefined) return awaited
   if (fault !== undefined) return exists ? yes('repair_fails', fault) : no('start_fails', fault)
@@ -260,7 +263,7 @@ function observedText({ observed }: RecordedState, field: string): string | unde
  * if it has yet to become ready, or `degraded` if it was ready before.
  */
 function ready(
-  { agent, holds, before, observations, escalation: own }: FullObservation,
+  { agent, holds, before, observations, refusal, escalation: own }: FullObservation,
   findings: Readonly<Record<string, Finding>>,
 ): Finding {
   const pending =
@@ -270,6 +273,7 @@ function ready(
   if (isStopped(agent, holds)) return no('stopped', 'it is stopped')
   const [first] = Object.entries(findings).filter(([, { is }]) => is !== 'yes')
   const isOutdated =
+    refusal !== undefined ||
     observations[runtimeKind(agent.host ?? '')]?.recorded.drift.some((difference) => !isMerelyBusy(difference)) === true
   if (first === undefined && !isOutdated) return yes('ready', 'it is ready')
   const message = first === undefined ? 'the latest revision is not in effect yet' : `${first[0]}: ${first[1].says}`
@@ -315,13 +319,42 @@ function isMerelyBusy({ class: kind, plannedAction }: Difference): boolean {
   return kind === 'stuck' && plannedAction === undefined
 }
 
+/**
+ * Returns what the recorded conditions still prove, given the hosts whose controllers are present. Conditions are
+ * written only when they change, so those of an absent controller would otherwise stay true forever.
+ */
+export function currentConditions(
+  recorded: Conditions,
+  host: string | undefined,
+  controllerHosts: ReadonlySet<string>,
+): Conditions {
+  // The time at which the controller disappeared is not recorded, so `since` remains that of the last report.
+  const asUnknown = (names: readonly ConditionName[], finding: Finding): Conditions => {
+    const stale = names.flatMap((name) => (recorded[name] ? [[name, { ...finding, since: recorded[name].since }]] : []))
+    return { ...recorded, ...(Object.fromEntries(stale) as Conditions) }
+  }
+  if (controllerHosts.size === 0) return asUnknown(conditionNames, unknown('no_controller', 'no controller is running'))
+  // Another controller takes over the reports about an absent host, but may not have written one yet.
+  if (host === undefined || controllerHosts.has(host) || recorded.Running?.is === 'unknown') return recorded
+  return asUnknown(['Running', 'Ready'], unknown('host_gone', `host ${host} is unreachable`))
+}
+
 /** The phases of an agent. If several apply, the first in this list wins. */
-export const phases = ['needs_decision', 'deleting', 'stopped', 'unpaid', 'starting', 'degraded', 'ready'] as const
+export const phases = [
+  'needs_decision',
+  'deleting',
+  'stopped',
+  'unknown',
+  'unpaid',
+  'starting',
+  'degraded',
+  'ready',
+] as const
 export type AgentPhase = (typeof phases)[number]
 
 /** Reports whether the agent responds to its customer, as far as the conditions show. */
 export function isServing({ Running, ModelReady, Reachable, Working }: Conditions): boolean {
-  const isLost = Running?.reason === 'host_gone' || Running?.reason === 'moving'
+  const isLost = ['host_gone', 'moving', 'no_controller'].includes(Running?.reason ?? '')
   const needed = [Running, ModelReady, Reachable].map((condition) => condition?.is ?? 'no')
   return !isLost && ![...needed, Working?.is].includes('no')
 }
@@ -335,6 +368,7 @@ export function agentPhase({ agent, holds, conditions: { Paid, Ready } }: PhaseI
   if (Ready?.reason === 'asks') return 'needs_decision'
   if (agent.deleting !== undefined) return 'deleting'
   if (isStopped(agent, holds)) return 'stopped'
+  if (Ready?.is === 'unknown') return 'unknown'
   if (Paid?.is === 'no') return 'unpaid'
   if (Ready?.is === 'yes') return 'ready'
   return Ready?.reason === 'degraded' ? 'degraded' : 'starting'

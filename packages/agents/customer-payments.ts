@@ -32,12 +32,6 @@ const payment = object({
   'agent?': string,
   /** Why an email could not be delivered to the customer. */
   'unreached?': string,
-  /**
-   * The secret in the resubscribe link that is emailed to the customer, and disclosed nowhere else. A new payment that
-   * carries this secret restores the customer's former agent. The secret is derived from the Stripe API key, and is
-   * stored so that it stays valid if that key changes.
-   */
-  'back?': string,
 })
 export type Payment = ValueOf<typeof payment>
 

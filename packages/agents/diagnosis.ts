@@ -120,6 +120,12 @@ const rules: readonly Rule[] = [
     remedy: 'to enable repairs now, run `skein agents repair on`',
   },
   {
+    reason: 'not_allowed',
+    match: when('Running', ['not_allowed']),
+    next: 'This runtime is not started until the host allows it',
+    remedy: "if you trust this runtime, add it to `agents.allow` in that host's skein.yaml and restart its node",
+  },
+  {
     reason: 'no_secret',
     match: whenErrorMatches(/secret .*missing/i),
     next: retried,
@@ -269,6 +275,7 @@ const phaseLabels: Readonly<Record<AgentPhase, string>> = {
   deleting: 'being deleted',
   needs_decision: 'waiting for a decision',
   stopped: 'stopped',
+  unknown: 'in an unknown state',
   unpaid: 'stopped for non-payment',
   starting: 'starting',
   degraded: 'degraded',
@@ -296,8 +303,9 @@ const vacuousReasons: readonly string[] = ['free', 'no_pool', 'no_channel', 'no_
 export function formatDiagnosis(evidence: AgentEvidence, cause: Cause | undefined, planned?: string): string {
   const { agent, holds, conditions, nowMs } = evidence
   const since = cause?.since ?? conditions.Ready?.since
-  const state = phaseLabels[agentPhase(evidence)]
-  const isShort = since === undefined || agent.deleting !== undefined
+  const phase = agentPhase(evidence)
+  const state = phaseLabels[phase]
+  const isShort = since === undefined || agent.deleting !== undefined || phase === 'unknown'
   const statePhrase = isShort ? `is ${state}` : `has been ${state} for ${durationText(Math.max(0, nowMs - since))}`
   const sentences = [`${agent.agent} ${statePhrase}`]
   if (cause !== undefined) {

@@ -182,33 +182,34 @@ export interface ManagedAgent {
 }
 
 /**
- * Lists the agents of a space that have manifests. If `hasController` is true, a controller is assumed to be running
- * even if this node sees no controller's presence.
+ * Lists the agents of a space that have manifests. With `isLastKnown`, their conditions are returned as recorded, even
+ * if this node sees no controller's presence.
  */
 export async function* listManagedAgents(
   { node }: Service,
   caller: Caller,
   name: string,
-  hasController: boolean = node.isPointInTime,
+  isLastKnown: boolean = node.isPointInTime,
 ): AsyncGenerator<ManagedAgent, void, void> {
   const prefix = desiredKey('agent', '')
   const space = node.space(name).as({ local: true })
   const controller = readControllerStatus(space)
-  const now = { ...controller, hasController: controller.hasController || hasController }
+  const now = isLastKnown ? { ...controller, hasController: true, hosts: undefined } : controller
   const read = ({ key }: StoredEntry): AgentEvidence | undefined =>
     hasPermission(caller, 'read', name, key) ? agentEvidence(space, key.slice(prefix.length), now) : undefined
   for await (const evidence of space.scan(prefix, '', read, caller.id)) {
     if (evidence === undefined) continue
     const { agent, tenant, plan, host } = evidence.agent
     const cause = causeOf(evidence)
-    const since = cause?.since ?? evidence.conditions.Ready?.since
+    const phase = agentPhase(evidence)
+    const since = phase === 'unknown' ? undefined : (cause?.since ?? evidence.conditions.Ready?.since)
     const about = { ...(cause !== undefined && { cause: cause.message }), ...(since !== undefined && { since }) }
     yield {
       agent,
       host,
       conditions: evidence.conditions,
       cause,
-      status: { phase: agentPhase(evidence), tenant, plan, ...about },
+      status: { phase, tenant, plan, ...about },
     }
   }
 }

@@ -27,6 +27,7 @@ function assess(
 ): readonly [urgency: number, summary: string] {
   if (phase === undefined)
     return nowMs - since < provisioningTargetMs ? [3, 'provisioning'] : [0, 'paying, but has no agent']
+  if (phase === 'unknown') return [1, 'unknown: no controller reports on the agent']
   if (hasEnded({ status })) return [3, 'cancelled; the data is retained for now']
   if (!isKnownPrice) return [1, "the price does not match the agent's plan"]
   if (phase !== 'ready')
@@ -46,7 +47,9 @@ export async function listCustomers(
   const controller = readControllerStatus(space)
   const stateOf = (agent: string | undefined): Pick<CustomerRow, 'phase' | 'running'> => {
     const evidence = agent === undefined ? undefined : agentEvidence(space, agent, controller)
-    return evidence ? { phase: agentPhase(evidence), running: evidence.conditions.Running?.is === 'yes' } : {}
+    if (evidence === undefined) return {}
+    const { is } = evidence.conditions.Running ?? {}
+    return { phase: agentPhase(evidence), ...(is !== 'unknown' && { running: is === 'yes' }) }
   }
   const priceOf = (plan: unknown): string | undefined =>
     parsePlan(recordOf(space, desiredKey('plan', String(plan))))?.price

@@ -30,11 +30,8 @@ import {
  * the controller's two escalation tasks. An agent may write the tasks that bear its name, so an agent with either id
  * could tamper with those escalations.
  */
-const id: Schema<string> = {
-  ...string,
-  pattern: '^(?!(delete-agent|lost-host)$)[a-z0-9][a-z0-9-]{0,62}$',
-  examples: ['ada-7'],
-}
+const idPattern = /^(?!(delete-agent|lost-host)$)[a-z0-9][a-z0-9-]{0,62}$/
+const id: Schema<string> = { ...string, pattern: idPattern.source, examples: ['ada-7'] }
 const line: Schema<string> = { ...string, minLength: 1, maxLength: 1024 }
 const span: Schema<string> = { ...string, pattern: '^[0-9]{1,6}[smhd]$', examples: ['30s', '10m', '3d'] }
 const size: Schema<string> = { ...string, pattern: '^[0-9]{1,9}(kB|MB|GB|KiB|MiB|GiB)$', examples: ['512MiB', '2GiB'] }
@@ -222,6 +219,10 @@ export function validateManifest(file: unknown): 'agent' | 'plan' {
   const kind = isTree(file) && 'plan' in file && !('agent' in file) ? 'plan' : 'agent'
   check(kind === 'plan' ? planSchema : agentSchema, file)
   return kind
+}
+
+export function isAgentId(text: string): boolean {
+  return idPattern.test(text)
 }
 
 /** `isAgreed` is set once an operator has approved a deletion that the controller escalated. */

@@ -129,7 +129,10 @@ export const customer = object({
   'status?': { ...string, description: 'The status of the subscription.' },
   'agent?': string,
   'phase?': oneOf(phases),
-  'running?': { ...boolean, description: 'Whether the agent is running, as last observed by its host.' },
+  'running?': {
+    ...boolean,
+    description: 'Whether the agent is running, as last observed by its host. Absent if that is unknown.',
+  },
   'provisioned?': { ...boolean, description: 'Whether Skein provisioned the agent for this subscription.' },
   summary: { ...string, description: 'A human-readable assessment.' },
 })

@@ -40,11 +40,16 @@ function reaches({ stage, first, stopped }: Rollout, agent: string): boolean {
   return agent === first || (stage === 'tenth' && Number.parseInt(digestOf(agent).slice(0, 4), 16) % 10 === 0)
 }
 
-/** Returns the fields to set in the plan's record to advance or stop its rollout, or undefined if no step is due. */
+/**
+ * Returns the fields to set in the plan's record to advance or stop its rollout, or undefined if no step is due.
+ * `startedMs` is when the controller started. Earlier time does not count toward a stage, because nobody may have been
+ * watching.
+ */
 export function advanceRollout(
   record: unknown,
-  agents: Iterable<{ readonly agent: string; readonly conditions: Conditions }>,
+  agents: readonly { readonly agent: string; readonly conditions: Conditions }[],
   nowMs: number,
+  startedMs: number = 0,
 ): Fields | undefined {
   const current = parseRollout(record)
   if (current === undefined || current.stopped !== undefined) return undefined
@@ -59,7 +64,10 @@ export function advanceRollout(
       }),
     }
   }
-  if (nowMs - current.at < soakTimeMs) return undefined
+  // A canary whose state is unknown says nothing about the new plan.
+  if (agents.some(({ agent, conditions }) => agent === current.first && conditions.Ready?.is === 'unknown'))
+    return undefined
+  if (nowMs - Math.max(current.at, startedMs) < soakTimeMs) return undefined
   return current.stage === 'one'
     ? { rollout: wrapInCell({ ...current, stage: 'tenth', at: nowMs }) }
     : { rollout: null, earlier: null }

@@ -1,7 +1,7 @@
 /**
  * The entry point `@skein/agents/status`: the state of agents and customers, which a node computes from its records.
  */
-export { desiredKey, recordOf } from './agent-records.ts'
+export { desiredKey, readControllerStatus, recordOf } from './agent-records.ts'
 export { isServing, type AgentPhase } from './conditions.ts'
 export { listCustomers } from './list-customers.ts'
 export { capitalize } from './diagnosis.ts'

@@ -328,32 +328,54 @@ test('[PU1] a purged value is in no file of three nodes, nor of a fourth that wa
   expect((await run(['purge', 'tasks', 't-l'], atA)).err).toContain('is the key correct?')
 })
 
-test.runIf(isFullSize)('the fleet key is rotated in three steps, and a step out of order is rejected', async () => {
+test('a node is evicted and the key is rotated, and only the socket hands out the key', async () => {
   await succeed(['key', 'new', 'old.key'])
-  const before = await readFile(join(dir, 'old.key'), 'utf8')
   expect((await run(['key', 'new', 'old.key'])).err).toMatch(/^target_exists: /)
-  const rotate = async (step: string) => (await run(['key', 'rotate', 'old.key', '--step', step])).code
-  expect([await rotate('use'), await rotate('stage'), await rotate('finish')]).toEqual([2, 0, 2])
-  const [inUse, staged] = (await readFile(join(dir, 'old.key'), 'utf8')).split('\n')
-  expect(`${inUse}\n`).toBe(before)
-  expect([await rotate('use'), await rotate('use')]).toEqual([0, 2])
-  expect((await readFile(join(dir, 'old.key'), 'utf8')).replace(/#.*\n/, '')).toBe(`${staged}\n${inUse}\n`)
-  // Between the steps, nodes with either file accept each other.
-  await writeFile(join(dir, 'staged.key'), `${inUse}\n${staged}\n`, { mode: 0o600 })
-  await using a = await daemon(['--dir', join(dir, 'r1'), '--fleet-key-file', join(dir, 'staged.key')])
+  const own = ['--fleet-key-file', join(dir, 'old.key'), '--durability', 'os']
+  await using a = await daemon(['--dir', join(dir, 'r1'), '--name', 'host-a', ...own])
   await using b = await daemon([
     '--dir',
     join(dir, 'r2'),
-    '--fleet-key-file',
-    join(dir, 'old.key'),
+    '--name',
+    'host-b',
     '--join',
     a.ready.listen[0] ?? '',
+    ...own,
   ])
-  await succeed(['incr', 's', 'n'], { environment: { SKEIN_NODE: b.ready.http } })
-  while ((await run(['get', 's', 'n'], { environment: { SKEIN_NODE: a.ready.http } })).code !== 0);
-  expect(await rotate('finish')).toBe(0)
-  expect(await readFile(join(dir, 'old.key'), 'utf8')).toBe(`${staged}\n`)
-  expect((await stat(join(dir, 'old.key'))).mode & 0o077).toBe(0)
+  const atSocket = { environment: { SKEIN_NODE: `unix:${join(dir, 'r1', 'node.sock')}` } }
+  while (!(await succeed(['peers'], atSocket)).includes('host-b'));
+  const metricsStatus = async (file: string): Promise<number> => {
+    const authorization = `Bearer ${(await succeed(['key', 'metrics', file])).trim()}`
+    return (await fetch(`${a.ready.http}/metrics`, { headers: { authorization } })).status
+  }
+  expect(await metricsStatus('old.key')).toBe(200)
+
+  const rotated = await run(['key', 'rotate', '--timeout', '60s'], atSocket)
+  expect(rotated.code).toBe(0)
+  expect(rotated.out).toContain('2 of 2 members have confirmed')
+  expect(rotated.err).toContain('key export FILE')
+  await succeed(['key', 'new', 'next.key'])
+  const evicted = await run(['peers', 'evict', 'host-b', '--key-file', 'next.key'], atSocket)
+  expect(evicted.out).toContain(`evicted    ${b.ready.node}  host-b`)
+  expect(JSON.parse((await run(['key', 'status', '--json'], atSocket)).out)).toMatchObject({
+    generation: 2,
+    pending: [],
+  })
+  expect(await succeed(['log', '--audit'], atSocket)).toContain(`evicted ${b.ready.node} on node ${a.ready.node}`)
+  await succeed(['key', 'export', 'exported.key'], atSocket)
+  expect(await readFile(join(dir, 'exported.key'), 'utf8')).toBe(await readFile(join(dir, 'next.key'), 'utf8'))
+  expect((await stat(join(dir, 'exported.key'))).mode & 0o077).toBe(0)
+
+  const tokenWith = async (grant: string) => {
+    const created = await json(['key', 'agent', 'new', 'ann', '--grant', grant, '--dir', join(dir, 'r1')])
+    return { environment: { SKEIN_NODE: a.ready.http, SKEIN_TOKEN: (created as { token: string }).token } }
+  }
+  const [admin, writer] = [await tokenWith('admin'), await tokenWith('read,write')]
+  expect((await run(['key', 'export', '-'], admin)).err).toMatch(/^forbidden: .*socket/)
+  expect((await run(['key', 'rotate', '--key-file', 'old.key'], admin)).err).toContain('socket')
+  expect((await run(['key', 'rotate'], writer)).err).toMatch(/^forbidden: /)
+  expect((await run(['peers', 'evict', 'host-b'], writer)).err).toMatch(/^forbidden: /)
+  expect([await metricsStatus('old.key'), await metricsStatus('exported.key')]).toEqual([401, 200])
 })
 
 test('[M40] a conflict is raised manually or by the configured model, and shown with its verdict', async () => {
@@ -566,12 +588,11 @@ describe('files', () => {
 })
 
 describe('keys and settings', () => {
-  test('once a token exists, requests need one, except over the socket in the data directory', async () => {
-    await using other = await daemon(['--dir', join(dir, 'guarded')])
+  test('requests need a token, except over the socket in the data directory', async () => {
+    await using other = await daemon(['--dir', join(dir, 'guarded'), '--http-auth', 'token'])
     const at = (more: Readonly<Record<string, string>> = {}): RunOptions => ({
       environment: { SKEIN_NODE: other.ready.http, ...more },
     })
-    await succeed(['set', 'tasks', 't', 'a=1'], at())
     const created = (await json([
       'key',
       'agent',
@@ -592,11 +613,7 @@ describe('keys and settings', () => {
     const listed = await succeed(['key', 'agent', 'list', '--dir', 'guarded'])
     expect(listed).toContain(`${created.id}\tagent-7\tread,write:tasks\t`)
     expect(listed).not.toContain(created.token)
-    // The node reloads the file about once a second.
-    let rejected: CliResult
-    do rejected = await run(['get', 'tasks', 't'], at())
-    while (rejected.code === 0)
-    expect(rejected.err).toMatch(/^unauthenticated: /)
+    expect((await run(['get', 'tasks', 't'], at())).err).toMatch(/^unauthenticated: /)
     const withToken = at({ SKEIN_TOKEN: created.token })
     await succeed(['set', 'tasks', 't', 'a=2'], withToken)
     expect(await json(['get', 'tasks', 't'], withToken)).toMatchObject({ by: { agent: 'agent-7' } })
@@ -606,9 +623,23 @@ describe('keys and settings', () => {
     expect((await run(['key', 'agent', 'revoke', created.id, '--dir', 'guarded'])).code).toBe(1)
   })
 
+  test('a signed token works on every node, until any node revokes it', async () => {
+    await succeed(['jwt', 'keygen', 'issuer.key'])
+    const trusting = ['--jwt-keys', join(dir, 'issuer.key.pub'), '--spaces', 'tasks']
+    await using a = await daemon(['--dir', join(dir, 'jwt-a'), ...trusting])
+    await using b = await daemon(['--dir', join(dir, 'jwt-b'), ...trusting, '--join', a.ready.listen[0] ?? ''])
+    const token = await succeed(['jwt', 'sign', 'agent-7', '--key', 'issuer.key', '--grant', 'read,write:tasks'])
+    const on = ({ ready }: Daemon): RunOptions => ({ environment: { SKEIN_NODE: ready.http, SKEIN_TOKEN: token } })
+    await succeed(['set', 'tasks', 't', 'a=1', '--wait', 'peers:1'], on(b))
+    expect(await succeed(['get', 'tasks', 't'], on(a))).toContain('1')
+    expect(await succeed(['spaces', '--node', `unix:${a.ready.socket}`])).toContain('skein.revocations')
+    await succeed(['jwt', 'revoke', 'agent-7', '--node', `unix:${a.ready.socket}`])
+    expect((await run(['get', 'tasks', 't'], on(b))).err).toMatch(/^unauthenticated: the token was revoked/)
+  })
+
   test('a node that serves other hosts requires tokens from its first start, and writes one for the operator', async () => {
     const dataDir = join(dir, 'served')
-    await using other = await daemon(['--dir', dataDir, '--http', '0.0.0.0:0'])
+    await using other = await daemon(['--dir', dataDir, '--http', '0.0.0.0:0', '--http-auth', 'token'])
     const at = { SKEIN_NODE: `http://127.0.0.1:${new URL(other.ready.http).port}` }
     expect((await run(['status'], { environment: at })).err).toMatch(/^unauthenticated: /)
     const file = join(dataDir, 'operator.token')
@@ -681,7 +712,7 @@ describe('errors', () => {
 })
 
 describe.runIf(isFullSize)('demo', () => {
-  /** Lists what the demo left behind. Node.js also keeps its compile cache there. */
+  /** Lists what the demo left behind. */
   async function left(tempDir: string): Promise<string[]> {
     return (await readdir(tempDir)).filter((name) => name.startsWith('skein-'))
   }

@@ -19,6 +19,8 @@ test('every setting is shown in a form that can be used as input', () => {
     httpNames: ['a.internal', 'b.internal'],
     httpOrigins: 'https://ops.example',
     httpRate: '500',
+    jwtKeys: 'issuer.key.pub',
+    jwtAudience: 'prod',
     join: ['ws://h:1', 'dns:skein.default.svc:7400', '/ip4/10.0.0.1/tcp/4001'],
     advertise: 'wss://me:7',
     tlsCert: 'c',
@@ -219,6 +221,7 @@ const unsafe: readonly [title: string, settings: Record<string, string>, finding
   ['a key without its certificate', { tlsKey: 'k' }, /also requires --tls-cert/],
   ['mutual TLS without a certificate', { tlsMutual: 'on' }, /requires --tls-cert and --tls-key/],
   ['old keys alone', { oldFleetKeys: key }, /no active key/],
+  ['public HTTP without tokens', { http: ':7401', httpAuth: 'none' }, /requires tokens/],
   ['one port for peers and HTTP', { listen: '127.0.0.1:7401' }, /choose another port/],
 ]
 

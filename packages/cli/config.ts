@@ -85,6 +85,11 @@ export const settings = {
     fallback: '127.0.0.1:7401',
     help: 'The listen address for clients and the command line. With `none`, only the socket in the data directory is served.',
   },
+  httpAuth: {
+    reader: choice(['token', 'none']),
+    fallback: 'token',
+    help: 'Whether requests to the HTTP address need a token. With `none`, every user of this host has all permissions, and the address must be loopback.',
+  },
   ui: {
     reader: choice(['console', 'none']),
     fallback: 'console',
@@ -113,6 +118,15 @@ export const settings = {
     reader: countValue,
     fallback: String(limits.httpRequestsPerSecond),
     help: 'The rate limit of each token, in requests per second over HTTP and the stream. Excess requests get `rate_limited`.',
+  },
+  jwtKeys: {
+    reader: plainText('FILE'),
+    help: 'Accept signed tokens (JWTs) that one of these public keys verifies. The file holds PEM keys or a JSON Web Key Set, and changes apply without a restart.',
+  },
+  jwtAudience: {
+    reader: plainText('NAME'),
+    fallback: 'skein',
+    help: 'The `aud` claim that signed tokens must have. Give each fleet its own if one issuer serves several.',
   },
   metrics: {
     reader: removedSetting(
@@ -146,7 +160,7 @@ export const settings = {
     reader: listReader(keyText),
     fallback: [],
     secret: true,
-    help: 'Additional keys that are accepted during a key rotation. It has no flag.',
+    help: 'Further keys, for the objects of a bucket that other keys encrypt. It has no flag.',
   },
   tlsCert: { reader: plainText('FILE'), help: 'Certificate chain (PEM) for links between nodes.' },
   tlsKey: { reader: plainText('FILE'), help: 'Private key of the certificate (PEM).' },
@@ -472,6 +486,9 @@ function checkCombinations(
     errors.push(
       problemAt('libp2pDiscover', 'discovery exposes this node to the local network, which requires a fleet key'),
     )
+  }
+  if (http !== undefined && !isLoopback(http.host) && config.httpAuth === 'none') {
+    errors.push(problemAt('httpAuth', `${http.host} is reachable from other hosts, which requires tokens`))
   }
   if (http !== undefined && !isLoopback(http.host) && config.httpCert === undefined) {
     const message = `${http.host} is reachable from other hosts, and tokens travel in the clear: set a certificate with --http-cert and --http-key, or use a TLS-terminating proxy`

@@ -9,7 +9,8 @@ import type { SkeinClient } from '@skein/client'
 import type { ArgumentsOf, CallName, PagedCallName, ResponseOf } from '@skein/core/plugin'
 import { UnreachableError, CommandRejectedError, UsageError } from './command.ts'
 import { programName } from './program-name.ts'
-import { defaultNodeUrl, resolveNodeAddress } from '@skein/client/discovery'
+import { resolveNodeAddress } from '@skein/client/discovery'
+import { defaultNodeUrl, preferOwnSocket } from '@skein/core/data-dir'
 
 /**
  * Default response timeout. Untuned: a loopback node responds in milliseconds, a remote one in tenths of a second. If
@@ -68,7 +69,8 @@ export class Client {
     // Trim the token, because a token read from a file ends with a newline.
     this.#config = { ...config, token: config.token?.trim() }
     if (/[^!-~]/.test(this.#config.token ?? '')) throw new UsageError('SKEIN_TOKEN contains invalid characters')
-    this.#socketPath = /^unix:(?:\/\/)?(.+)$/.exec(resolveNodeAddress(config.node))?.[1]
+    const address = resolveNodeAddress(config.token === undefined ? preferOwnSocket(config.node) : config.node)
+    this.#socketPath = /^unix:(?:\/\/)?(.+)$/.exec(address)?.[1]
     this.#base = parseBaseUrl(this.#socketPath === undefined ? config.node : 'http://localhost')
   }
 

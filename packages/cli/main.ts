@@ -70,7 +70,7 @@ async function main(words: readonly string[]): Promise<number> {
     if (report === undefined) throw error
     const hint =
       report.code === 'unauthenticated'
-        ? `Set SKEIN_TOKEN; \`${programName} key agent new\` creates a token. On the node's host, --node unix:DIR/node.sock needs no token.`
+        ? `Set SKEIN_TOKEN to a token from \`${programName} key agent new\`, or from operator.token in the node's data directory. For the node's own user, --node DIR needs no token.`
         : report.hint
     printError(screen, isJson, { ...report, hint })
     return report.exit

@@ -12,8 +12,6 @@ import { backup } from '../../src/node/open/backup.ts'
 import { limits } from '../../src/base/limits.ts'
 import { runCommand } from '../../test/support/cli/run-command.ts'
 import { serveNode, temporaryDir } from '../../test/support/service/http/server.test-kit.ts'
-import { TokenStore } from '../../src/service/auth/tokens.ts'
-import { tokensPath } from '../../src/node/storage/data-dir-files.ts'
 import { Client } from './http-client.ts'
 import { readLines } from './read-lines.ts'
 import {
@@ -347,16 +345,6 @@ describe('Ctrl-C while lines are piped', () => {
     child.stdout.resume()
     expect(await ended).toEqual([null, 'SIGINT'])
   })
-})
-
-test('an empty list of tokens says whether requests need one', async () => {
-  await using folder = await temporaryDir()
-  const { dir } = folder
-  const none = async (): Promise<unknown> => (await runCommand(['key', 'agent', 'list', '--dir', dir]))?.text
-  expect(await none()).toMatchObject({ none: expect.stringContaining('has all permissions') as string })
-  const store = new TokenStore(tokensPath(dir))
-  store.revoke(store.create({ agent: 'a' }).id)
-  expect(await none()).toMatchObject({ none: expect.stringContaining('still require one') as string })
 })
 
 test('del rejects --ttl', async () => {

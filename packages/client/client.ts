@@ -17,19 +17,24 @@ import type { CallOptions } from './remote-handles.ts'
 import { ClientSpace } from './space.ts'
 import { checkDefinition, decodeEscalation } from '@skein/core/handles'
 
+type TokenSource = string | (() => string | Promise<string>)
+
 export interface ConnectOptions {
   /**
-   * `http://host:port`, `https:`, or `unix:/path/of/node.sock`. Defaults to `SKEIN_NODE`, or else the default address
-   * on this host.
+   * `http://host:port`, `https:`, or `unix:/path/of/node.sock`. Defaults to `SKEIN_NODE`, or else the socket of this
+   * user's node. Required in a browser.
    */
   readonly node?: string
-  /** An agent token, or a function that returns one. The function is called again for each new connection. */
-  readonly token?: string | (() => string)
+  /**
+   * An agent token, or a function that returns one. The function is called for each new connection. When a token
+   * expires, the client connects again, and its watches and writes continue with the next token.
+   */
+  readonly token?: TokenSource
   /**
    * Further nodes, for the spaces that `node` does not hold. When a request fails with `not_held`, the client repeats it
    * on one of these that holds the space. A node without a `token` of its own gets the client's token.
    */
-  readonly otherNodes?: readonly (string | { readonly node: string; readonly token?: string | (() => string) })[]
+  readonly otherNodes?: readonly (string | { readonly node: string; readonly token?: TokenSource })[]
   /** The default agent for writes. With a token it is the token's agent, and any other name is rejected. */
   readonly agent?: string
   /**
@@ -44,8 +49,6 @@ export interface ConnectOptions {
   readonly onEvent?: (event: ClientEvent) => void
 }
 
-/** The default address of a node on this host. */
-const defaultNodeUrl = 'http://127.0.0.1:7401'
 const defaultConnectTimeoutMs = 10_000
 const defaultSyncTimeoutMs = 10_000
 const defaultCloseTimeoutMs = 5_000
@@ -278,11 +281,12 @@ export class SkeinClient implements AsyncDisposable {
 /** Implements `connect` over a runtime's WebSocket. */
 export async function connectOver(dial: Dial, options: ConnectOptions): Promise<SkeinClient> {
   const {
-    node = defaultNodeUrl,
+    node,
     token,
     otherNodes = [],
     ...rest
   } = checkOptions(options, ['node', 'token', 'otherNodes', 'agent', 'timeoutMs', 'signal', 'onEvent'])
+  if (node === undefined) throw new SkeinError('invalid_argument', 'connect: node is required', { argument: 'node' })
   if (!Array.isArray(otherNodes as unknown))
     throw new SkeinError('invalid_argument', 'otherNodes must be an array', { argument: 'otherNodes' })
   const others = otherNodes.map((other) =>
@@ -293,7 +297,7 @@ export async function connectOver(dial: Dial, options: ConnectOptions): Promise<
 
 function addressResolver(node: string, token: ConnectOptions['token']): SessionOptions['resolveAddress'] {
   const target = targetOf(node)
-  return async () => ({ target, token: parseToken(typeof token === 'function' ? token() : token) })
+  return async () => ({ target, token: parseToken(typeof token === 'function' ? await token() : token) })
 }
 
 /** Validates a token and trims it, since one read from a file usually ends with a newline. */

@@ -4,7 +4,8 @@
 import { connect as connectSocket, isIP, type Socket as NetSocket } from 'node:net'
 import { connect as connectTls } from 'node:tls'
 import { WebSocket } from 'ws'
-import { limits, streamProtocol } from '@skein/core/common'
+import { limits, SkeinError, streamProtocol } from '@skein/core/common'
+import { defaultNodeDir, preferOwnSocket, socketPath } from '@skein/core/data-dir'
 import { connectOver, type ConnectOptions, type SkeinClient } from './client.ts'
 import type { Dial } from './stream-connection.ts'
 
@@ -12,17 +13,31 @@ const maxErrorBodyBytes = 65_536
 
 /**
  * Connects to a node, and resolves once it has responded. By default the address comes from the environment variable
- * `SKEIN_NODE`, which `skein run` and the agent controller set.
+ * `SKEIN_NODE`, which `skein run` and the agent controller set, or else is the socket of this user's node. Without a
+ * token, a URL of one of this user's nodes also stands for that node's socket.
  */
-export function connect(options: ConnectOptions = {}): Promise<SkeinClient> {
-  if (options.node !== undefined) return connectOver(dialFromNode, options)
-  const { SKEIN_NODE: node, SKEIN_TOKEN: token, SKEIN_AGENT: agent } = process.env
-  return connectOver(dialFromNode, {
-    ...(token && { token }),
-    ...(agent && { agent }),
-    ...options,
-    ...(node && { node }),
-  })
+export async function connect(options: ConnectOptions = {}): Promise<SkeinClient> {
+  const resolved = options.node === undefined ? withDefaults(options) : options
+  const { node, token, otherNodes } = resolved
+  if (token !== undefined || typeof node !== 'string') return connectOver(dialFromNode, resolved)
+  const others = Array.isArray(otherNodes) && {
+    otherNodes: otherNodes.map((other: OtherNode) => (typeof other === 'string' ? preferOwnSocket(other) : other)),
+  }
+  return connectOver(dialFromNode, { ...resolved, ...others, node: preferOwnSocket(node) })
+}
+
+type OtherNode = NonNullable<ConnectOptions['otherNodes']>[number]
+
+function withDefaults(options: ConnectOptions): ConnectOptions {
+  const { SKEIN_NODE: node, SKEIN_DIR: dir, SKEIN_TOKEN: token, SKEIN_AGENT: agent } = process.env
+  return { ...(token && { token }), ...(agent && { agent }), ...options, node: node || socketAddress(dir) }
+}
+
+function socketAddress(namedDir: string | undefined): string {
+  const dir = namedDir || defaultNodeDir()
+  const path = socketPath(dir)
+  if (path !== undefined) return `unix:${path}`
+  throw new SkeinError('invalid_argument', `the path ${dir} is too long for a Unix socket`, { dir })
 }
 
 export const dialFromNode: Dial = (target, token, timeoutMs, handlers) => {

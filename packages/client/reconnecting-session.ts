@@ -184,7 +184,9 @@ export class Session implements WatchHost {
 
   #onDisconnected(error: SkeinError): void {
     if (this.#state === 'closed') return
-    const isPermanent = !error.retryable
+    // If an open stream loses its token, the token function may have a new one. Otherwise the next dial is rejected.
+    const hasLostToken = this.#state === 'connected' && error.code === 'unauthenticated'
+    const isPermanent = !error.retryable && !hasLostToken
     this.#state = isPermanent ? 'rejected' : 'disconnected'
     this.emit({ kind: 'disconnected', error })
     if (isPermanent) {

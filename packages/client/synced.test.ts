@@ -6,7 +6,7 @@ import { connect } from './index.ts'
 test('[FL15] `synced` covers earlier writes of the client, and names the members that do not confirm', async () => {
   await using fleet = await cluster(2)
   const [a, b] = fleet.nodes
-  await using server = await createHttp({ node: a, port: 0 })
+  await using server = await createHttp({ node: a, auth: 'none', port: 0 })
   await using client = await connect({ node: server.url, agent: 'ada' })
   await fleet.delay(20)
   client.space('s').counter('n').incr(1)

@@ -4,7 +4,7 @@
  */
 import { findNodeAtLocation, getNodeValue, parseTree, type Node, type ParseError } from 'jsonc-parser'
 import { asFields, asList } from '@skein/core/common'
-import { costPort, costRoute } from './cost-metrics.ts'
+import { costSettingsPath, costUrl } from './cost-metrics.ts'
 import { projectAdvice } from './prompts.ts'
 
 const server = 'skein'
@@ -260,12 +260,12 @@ export const clientFiles: readonly ClientFile[] = [
  * Code ignores these settings in a repository.
  */
 export const costFile: ClientFile = jsonFile(
-  '.claude/settings.json',
+  costSettingsPath,
   Object.entries({
     CLAUDE_CODE_ENABLE_TELEMETRY: '1',
     OTEL_METRICS_EXPORTER: 'otlp',
     OTEL_EXPORTER_OTLP_METRICS_PROTOCOL: 'http/json',
-    OTEL_EXPORTER_OTLP_METRICS_ENDPOINT: `http://127.0.0.1:${costPort}${costRoute}`,
+    OTEL_EXPORTER_OTLP_METRICS_ENDPOINT: costUrl,
     // Set explicitly, to override any compression that the user has configured for other OTLP receivers.
     OTEL_EXPORTER_OTLP_METRICS_COMPRESSION: 'none',
     OTEL_METRIC_EXPORT_INTERVAL: '10000',

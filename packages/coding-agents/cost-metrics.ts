@@ -6,6 +6,9 @@ const costMetric = 'claude_code.cost.usage'
 /** Clients send their metrics to this port of the host: see `packages/coding-agents/otlp-receiver.ts`. */
 export const costPort = 7402
 export const costRoute = '/v1/telemetry/metrics'
+export const costUrl: string = `http://127.0.0.1:${costPort}${costRoute}`
+/** The file, relative to the home directory, that tells Claude Code to report to `costUrl`. */
+export const costSettingsPath = '.claude/settings.json'
 /** Counters hold integers, so costs are counted in millionths of a dollar. */
 export const unitsPerDollar = 1_000_000
 /** The budget of the agents in a repository, in US cents. */

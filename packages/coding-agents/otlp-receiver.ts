@@ -2,21 +2,31 @@
  * Receives the cost metrics that Claude Code sends over OTLP (the OpenTelemetry protocol). Claude Code reports the
  * costs of all repositories to a single address on the host, but each repository has its own node. Whichever node binds
  * the port therefore forwards every report to all nodes on the host, and each node counts only the costs of its own
- * agents.
+ * agents. The port is opened only if the user has enabled these reports with `skein init --cost`.
  */
-import { existsSync, readdirSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { homedir } from 'node:os'
 import { join } from 'node:path'
 import { limits } from '@skein/core/common'
 import { defaultDataDir, socketPath } from '@skein/core/data-dir'
-import { costPort, costRoute } from './cost-metrics.ts'
+import { isPeerOwnUser } from '@skein/core/ws'
+import { costPort, costRoute, costSettingsPath, costUrl } from './cost-metrics.ts'
 
-/** Interval for retrying the bind, since the node that has the port may exit. */
+/** Interval for retrying the bind, since the node that has the port may exit, and the user may enable the reports. */
 const bindRetryMs = 10_000
 
 function sockets(): readonly (string | undefined)[] {
   const folder = `${defaultDataDir()}-repositories`
   const names = existsSync(folder) ? readdirSync(folder) : []
   return [defaultDataDir(), ...names.map((name) => join(folder, name, 'node'))].map((dir) => socketPath(dir))
+}
+
+function areReportsEnabled(): boolean {
+  try {
+    return readFileSync(join(homedir(), costSettingsPath), 'utf8').includes(costUrl)
+  } catch {
+    return false
+  }
 }
 
 export function startOtlpReceiver(): void {
@@ -50,7 +60,10 @@ export function startOtlpReceiver(): void {
       reply.writeHead(200, headers).end('{}')
     })
   })
-  const listen = (): unknown => server.listen(costPort, '127.0.0.1').unref()
-  server.on('error', () => void setTimeout(listen, bindRetryMs).unref())
+  // The port has no token, because Claude Code's settings would have to contain it. Reject other users by their uid.
+  server.on('connection', (socket) => isPeerOwnUser(socket) || socket.destroy())
+  const retryLater = (): void => void setTimeout(listen, bindRetryMs).unref()
+  const listen = (): void => (areReportsEnabled() ? void server.listen(costPort, '127.0.0.1').unref() : retryLater())
+  server.on('error', retryLater)
   listen()
 }

@@ -65,7 +65,7 @@ const languages = Object.entries({ JavaScript: javascriptWorker, ...(hasPython &
 async function twoHosts(workerAt: (url: string) => Promise<Worker>, { memory = true } = {}) {
   const fleet = await partitionedFleet(2, { memory })
   const workers = fleet.nodes.map(async (node) => {
-    const server = await createHttp({ node, port: 0 })
+    const server = await createHttp({ node, auth: 'none', port: 0 })
     onTestFinished(() => server.close())
     return workerAt(server.url)
   })
@@ -157,7 +157,7 @@ test('[M47] a DeltaChannel whose ancestors the other side of a partition pruned 
       new DeltaChannel<string[], string[]>((before, more) => [...before, ...more.flat()], { snapshotFrequency: 10 }),
   })
   const graphAt = async (node: SkeinNode) => {
-    const server = await createHttp({ node, port: 0 })
+    const server = await createHttp({ node, auth: 'none', port: 0 })
     const client = await connect({ node: server.url, agent: 'worker' })
     onTestFinished(() => client.close().then(() => server.close()))
     return new StateGraph(State)

@@ -9,6 +9,7 @@ import {
   listCustomers,
   listManagedAgents,
   parseRollout,
+  readControllerStatus,
   recordOf,
   revertsAt,
   type ManagedAgent,
@@ -42,6 +43,7 @@ import { toTimeSeries, tasksByBudget } from './timeline.ts'
 /** The kinds of problem, most severe first. */
 export const problemKinds = [
   'isolated',
+  'controller',
   'customer',
   'duplicate',
   'data_loss',
@@ -136,15 +138,19 @@ async function buildReport(service: Service, caller: Caller): Promise<Health> {
   // it cannot know whether they are running.
   const down = agents.filter((agent) => isDown(agent, now) && !(isIsolated && isLost(agent)))
   const unserved = (await Promise.all(spaces.map((space) => unservedCustomerProblems(service, caller, space)))).flat()
-  const customerProblems = [...downAgentProblems(down), ...unserved]
+  const uncontrolled = spaces.map((space) => missingControllerProblems(service, caller, space, agents, isIsolated))
+  const reported = down.filter(({ cause }) => cause?.reason !== 'no_controller')
+  const customerProblems = [...downAgentProblems(reported), ...unserved]
   const waiting = (await Array.fromAsync(service.conflicts.open(caller))).filter(needsHumanDecision)
   const problems = [
+    ...(await Promise.all(uncontrolled)).flat(),
     ...customerProblems,
     ...fleet,
     ...(isIsolated ? [] : outageProblems(service, peers, customerProblems)),
     ...(await Promise.all(spaces.map((space) => rolloutProblems(service, caller, space)))).flat(),
     ...conflictProblems(waiting, down),
     ...agents.filter(({ conditions }) => conditions.Running?.reason === 'copy').map(duplicateAgentProblem),
+    ...refusedRuntimeProblems(agents),
     ...(await taskAndResourceProblems(service, caller, down)),
     ...(await Promise.all(spaces.map((space) => unhandledTaskProblems(service, caller, space, down, checks)))).flat(),
     ...(await budgetRightsProblems(service, caller)),
@@ -185,8 +191,14 @@ function summarize(problems: readonly HealthProblem[], affected: number): Pick<H
   const customers = `${countText(affected, 'customer')} ${affected === 1 ? 'has' : 'have'} no working agent`
   const also = (problem: HealthProblem | undefined): string =>
     problem === undefined ? '' : ` Also: ${problem.summary}.`
-  if (first?.kind === 'isolated')
-    return { summary: first.summary, detail: affected === 0 ? '' : `According to its last known state, ${customers}.` }
+  if (first?.kind === 'isolated') {
+    const lastKnown = affected === 0 ? '' : `According to its last known state, ${customers}.`
+    return {
+      summary: first.summary,
+      detail: (lastKnown + also(second?.kind === 'controller' ? second : undefined)).trim(),
+    }
+  }
+  if (first?.kind === 'controller') return { summary: first.summary, detail: first.detail + also(second) }
   if (affected === 0) return { summary: first?.summary ?? 'No problems', detail: also(second).trim() }
   const needingOperator = problems.reduce(
     (sum, { kind, selfHealing, count }) => sum + (kind === 'customer' && !selfHealing ? count : 0),
@@ -229,6 +241,14 @@ function fleetProblems(service: Service, allPeers: readonly PeerView[]): readonl
         ['node', node.id],
       ),
     )
+  }
+  const tampering = node.driver.tampering.report(node.now())
+  if (tampering !== undefined) {
+    const peerNames = listText(tampering.nodes.map((id) => service.nameOf(id)))
+    const summary = `Traffic between ${name} and ${peerNames} is being altered`
+    const detail = `${countText(tampering.failures, 'link')} ended with an invalid message in the last hour. No such message was accepted.`
+    const remedy = 'Look for an attacker, a proxy or faulty hardware on the network path.'
+    own.push(createProblem('node', [summary, detail, remedy], ['node', node.id], { since: tampering.sinceMs }))
   }
   // Report this node as isolated if it reaches no peer. A peer that is rejected for clock skew does not count as
   // reachable, because it does not prove that the network works.
@@ -314,6 +334,35 @@ async function listActiveAgents(
 const isLost = ({ conditions: { Running } }: Agent): boolean =>
   Running?.reason === 'host_gone' || Running?.reason === 'moving'
 
+/**
+ * Reports a space that has agents, or a plan that provisions them, but no controller. The controller is what reports
+ * on agents, so none of their own problems can be seen.
+ */
+async function missingControllerProblems(
+  { node }: Service,
+  caller: Caller,
+  name: string,
+  allAgents: readonly Agent[],
+  isIsolated: boolean,
+): Promise<readonly HealthProblem[]> {
+  const space = node.space(name).as({ local: true })
+  if (node.isPointInTime || readControllerStatus(space).hasController) return []
+  const agents = allAgents.filter((agent) => agent.space === name)
+  const plans = await Array.fromAsync(space.scan(desiredKey('plan', ''), '', ({ key }) => key, caller.id))
+  const isSelling = plans.some((key) => hasPermission(caller, 'read', name, key) && 'hire' in recordOf(space, key))
+  if (agents.length === 0 && !isSelling) return []
+  const unknown = agents.length === 0 ? '' : `The state of ${countText(agents.length, 'agent')} is unknown. `
+  // An isolated node cannot tell whether a controller runs on another host.
+  const texts = [
+    `No controller is ${isIsolated ? 'reachable' : 'running'} for space ${name}`,
+    `${unknown}Nothing is started, repaired or provisioned${isIsolated ? ', unless one runs beyond the partition' : ''}.`,
+    isIsolated
+      ? 'Restore contact with the peers, and check that a controller runs on one of them.'
+      : 'Run `skein up` with a section `agents` in skein.yaml. If it is running, its log says why the controller exits.',
+  ] as const
+  return [createProblem('controller', texts, ['agents'], { count: Math.max(1, agents.length), space: name })]
+}
+
 function isDown({ conditions, cause, status: { phase, since = 0 } }: Agent, nowMs: number): boolean {
   if (phase === 'ready' || cause === undefined || cause.reason === 'paused' || isServing(conditions)) return false
   return phase !== 'starting' || cause.remedy !== undefined || nowMs - since > slowStartMs
@@ -362,6 +411,21 @@ function problemForCause(reason: string, group: readonly [Agent, ...Agent[]]): H
     ...(since.length > 0 && { since: Math.min(...since) }),
     ...(willRevert && { endsAt: Math.min(...revertTimes) }),
   })
+}
+
+/** Reports agents that still run, although their host would refuse to start them. The others are reported as down. */
+function refusedRuntimeProblems(agents: readonly Agent[]): readonly HealthProblem[] {
+  const refused = agents.filter(
+    ({ conditions: { Running } }) => Running?.reason === 'not_allowed' && Running.is === 'yes',
+  )
+  const [first] = refused
+  if (first === undefined) return []
+  const texts = [
+    `The runtime of ${countText(refused.length, 'agent')} is not allowed`,
+    `${first.agent} keeps running, but cannot be restarted or updated: ${first.conditions.Running?.says}.`,
+    "If you trust this runtime, add it to `agents.allow` in that host's skein.yaml and restart its node.",
+  ] as const
+  return [createProblem('drift', texts, ['agents'], { count: refused.length, space: first.space })]
 }
 
 function duplicateAgentProblem({ agent, space, status: { tenant }, conditions: { Running } }: Agent): HealthProblem {

@@ -20,21 +20,29 @@ interface ProofConfig {
   readonly onRejected: (stream: MessageStream, signal: AbortSignal | undefined, message: string) => void
 }
 
+/** What a peer proved in the fleet key handshake. */
+interface Proven {
+  readonly publicKey: Uint8Array
+  readonly fleetKey: Uint8Array | undefined
+}
+
 export class FleetProof implements ConnectionProtector {
   readonly #config: ProofConfig
-  readonly #proven = new WeakMap<object, Uint8Array>()
+  readonly #proven = new WeakMap<object, Proven>()
 
   constructor(config: ProofConfig) {
     this.#config = config
   }
 
-  /** Returns the public key with which the peer authenticated in the fleet key handshake on this connection. */
-  provenOn(stream: object): Uint8Array | undefined {
+  /** Returns what the peer proved on this connection, or undefined if there was no handshake. */
+  provenOn(stream: object): Proven | undefined {
     return this.#proven.get(stream)
   }
 
   async protect(stream: MessageStream, { signal }: { signal?: AbortSignal } = {}): Promise<MessageStream> {
-    const { fleetKeys, identity, began, onRejected } = this.#config
+    const { identity, began, onRejected } = this.#config
+    // Copy the keys, because a rotation may replace them during the handshake.
+    const fleetKeys = [...this.#config.fleetKeys]
     began(stream, signal)
     if (fleetKeys.length === 0) return stream
     const role = stream.direction === 'outbound' ? 'dialler' : 'listener'
@@ -63,7 +71,7 @@ export class FleetProof implements ConnectionProtector {
               fail(new Error(output.message))
               return false
             case 'accepted':
-              this.#proven.set(stream, output.publicKey)
+              this.#proven.set(stream, { publicKey: output.publicKey, fleetKey: fleetKeys[output.fleetKey] })
               removeListeners()
               return false
           }

@@ -224,7 +224,7 @@ class Libp2pTransport extends SocketTransport implements Transport {
     if (publicKey?.type !== 'Ed25519') return false
     if (!this.hasFleetKey) return true
     const proven = this.#proof.provenOn(connection)
-    return proven !== undefined && Buffer.compare(proven, publicKey.raw) === 0
+    return proven !== undefined && Buffer.compare(proven.publicKey, publicKey.raw) === 0
   }
 
   #admit(link: Libp2pLink): boolean {
@@ -296,7 +296,10 @@ class Libp2pTransport extends SocketTransport implements Transport {
     // The public key is present, because the connection gater (`#hasProvenKey`) rejects peers without an Ed25519 key.
     const node = nodeIdOf(link.remotePeer.publicKey?.raw as Uint8Array)
     const abort = (reason: string): void => this.#abort(link, reason)
-    this.begin((common) => new Libp2pConnection({ ...common, link, stream, abort, remote, node }), opened)
+    const raw = this.#rawConnections.get(link.timeline)
+    const fleetKey = raw && this.#proof.provenOn(raw)?.fleetKey
+    if (this.hasFleetKey && fleetKey === undefined) throw new Error('the connection has no proof of a fleet key')
+    this.begin((common) => new Libp2pConnection({ ...common, link, stream, abort, remote, node, fleetKey }), opened)
   }
 
   /** Aborts on the next tick, because the library does not expect a connection to close during one of its events. */

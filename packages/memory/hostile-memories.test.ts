@@ -88,6 +88,7 @@ test('a response depends only on memories that the caller may read', async () =>
   })
   const memories = ['a', 'b', 'b/c'].map((about) => ({ about, text: 'tea' }))
   await it.request('POST', '/v1/memory/memory', {
+    headers: { authorization: `Bearer ${tokens.create({ agent: 'writer' }).token}` },
     body: { memories: [...memories, { about: 'e', text: 'drinks', to: 'tea' }] },
   })
   const headersOf = (prefix: string): Readonly<Record<string, string>> => {

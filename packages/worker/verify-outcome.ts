@@ -82,7 +82,7 @@ async function observeResource(
   const id = singleId ?? (Array.isArray(ids) ? (ids as readonly Value[])[0] : undefined)
   if (typeof id !== 'string' || !hasPermission(caller, 'read', space.name, `${recordedStatePrefix}${kind}/${id}`))
     return undefined
-  const report = new DriftReport(space, caller, () => [])
+  const report = new DriftReport(space, caller, service.node)
   if (report.recorded(kind, id) === undefined) return undefined
   const request = `${id}/${Math.floor(service.node.now() / sharingWindowMs)}`
   const isFresh = (await runTask(space, `${name}:look/${request}`, { id, request, isLookOnly: true })) !== undefined

@@ -89,8 +89,12 @@ async function takesWrites(docker: (...args: readonly string[]) => Promise<strin
       ['', 'healthy'].includes(await inspect('if .State.Health}}{{.State.Health.Status}}{{end'))
     const write = (): Promise<string> => docker('exec', container, 'skein', 'set', 'tasks', 't-1', 'status=done')
     const endMs = Date.now() + startMs
-    while (!(await write().then(isHealthy, () => false)) && Date.now() < endMs) await sleep(1_000)
-    const answer = await docker('exec', container, 'skein', 'get', 'tasks', 't-1').catch(String)
+    const read = (): Promise<string> => docker('exec', container, 'skein', 'get', 'tasks', 't-1').catch(String)
+    let answer = ''
+    // Until the service is up, root's commands use a background node. The write is repeated if that changes midway.
+    for (; !answer.includes('done') && Date.now() < endMs; await sleep(1_000)) {
+      if (await write().then(isHealthy, () => false)) answer = await read()
+    }
     await docker('stop', '--time=30', container)
     if (!answer.includes('done') || (await inspect('.State.ExitCode')) !== '0') {
       throw new Error(`${run[0]}: ${answer}\n${await docker('logs', container)}`)

@@ -266,6 +266,10 @@ const rows = {
     meaning: 'The value is not a fleet key, or the key was truncated or altered.',
     action: 'Copy the complete key; it starts with `skf1_`.',
   },
+  peer_outdated: {
+    meaning: 'A member runs a release that lacks this feature.',
+    action: 'Upgrade the members that the message names.',
+  },
   identity_corrupt: {
     meaning: 'The identity key in the data directory is missing or corrupt.',
     state: 'nothing was overwritten',
@@ -341,9 +345,8 @@ const rows = {
     action: 'None.',
   },
   unauthenticated: {
-    meaning: 'The request has no agent token, or one that is unknown to this node.',
-    action:
-      'Send `Authorization: Bearer skt1_...` with a token that was created on this node and has not been revoked.',
+    meaning: 'The request has no token, or one that is invalid, expired or revoked.',
+    action: 'Send `Authorization: Bearer ...` with a token from this node, or a JWT whose key it trusts.',
   },
   forbidden: {
     meaning: 'The caller lacks the permission for this operation.',

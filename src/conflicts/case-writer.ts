@@ -46,6 +46,11 @@ const maxBytesPerDelta = 400_000
 /** The agent name on deltas that write cases. */
 export const caseAuthor = 'skein'
 
+/** Reports whether Skein itself writes under this agent name. */
+export function isPolicyAgent(agent: string): boolean {
+  return agent.startsWith('policy:') || agent === caseAuthor
+}
+
 interface CaseWriterConfig {
   readonly space: Space
   readonly replica: Replica

@@ -27,7 +27,7 @@ import {
 import { keysOf, type Case } from './record/case.ts'
 import { auditDetails, auditEventName, changedCells, changesOf, type ConflictEvent } from './record/case-events.ts'
 import { resourceAuditFacts } from './record/resource-audit-facts.ts'
-import { CaseWriter, caseAuthor } from './case-writer.ts'
+import { CaseWriter, caseAuthor, isPolicyAgent } from './case-writer.ts'
 import { ChangeDetails, withDeletedValues } from './detect/replaced-values.ts'
 import type { ConflictJobs } from './resolve/conflict-jobs.ts'
 import type { ConflictsConfig } from './replica-conflict-manager.ts'
@@ -373,7 +373,7 @@ export class SpaceConflicts {
   }
 
   deciderOf(agent: string): NonNullable<ConflictEvent['by']> {
-    if (agent.startsWith('policy:') || agent === caseAuthor) return 'policy'
+    if (isPolicyAgent(agent)) return 'policy'
     return includesAgent(this.rules.set.escalation.approvers, agent) ? 'person' : 'agent'
   }
 

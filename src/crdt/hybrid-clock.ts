@@ -17,6 +17,12 @@ const maxWall: number = maxTime - 86_400_000 * ticksPerMs
 /** How far a remote time may push the local clock ahead of the wall clock. 60 s is common practice. */
 export const maxAheadMs = 60_000
 
+/**
+ * How far a node's own stored timestamps may be ahead of the wall clock and still advance its clock. It covers a host
+ * clock that was set back by a wrong time zone.
+ */
+const maxResumeAheadMs = 86_400_000
+
 export function timeToMs(time: number): number {
   return Math.floor(time / ticksPerMs)
 }
@@ -57,5 +63,14 @@ export class HybridClock {
     const bound = (Math.floor(nowMs) + maxAheadMs) * ticksPerMs
     const clamped = Math.min(time, bound, maxWall)
     if (clamped > this.#last) this.#last = clamped
+  }
+
+  /**
+   * Advances the clock to a stored timestamp of this node, so that its timestamps do not go backwards after a restart.
+   * A timestamp more than a day ahead is ignored. Either a peer forged it under this node's id, or the host clock was
+   * wrong, and adopting it would misdate every later write.
+   */
+  resume(time: number, nowMs: number): void {
+    if (timeToMs(time) <= nowMs + maxResumeAheadMs) this.witness(time, Infinity)
   }
 }

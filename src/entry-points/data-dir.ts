@@ -11,6 +11,7 @@ export {
   liveOwner,
   logPath,
   operatorTokenPath,
+  portRequestPath,
   readOwner,
   readStartStatus,
   recordBackup,
@@ -23,4 +24,11 @@ export {
   type IdleTimeout,
   type Owner,
 } from '../node/storage/data-dir-files.ts'
+export {
+  defaultNodeDir,
+  defaultNodeUrl,
+  ownNodeDirAt,
+  preferOwnSocket,
+  registerOwnNode,
+} from '../node/storage/own-nodes.ts'
 export { ownVersion } from '../node/package-version.ts'

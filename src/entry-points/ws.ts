@@ -1,2 +1,3 @@
-/** The entry point `@skein/core/ws`: the WebSocket transport. */
+/** The entry point `@skein/core/ws`: the WebSocket transport, and its check of loopback peers. */
 export { openWsTransport, type WsTls } from '../transport/ws.ts'
+export { isPeerOwnUser } from '../transport/socket-owner.ts'

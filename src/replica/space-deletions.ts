@@ -6,7 +6,7 @@
 import { Reader, encodeValue, tryDecodeValue, type Writer } from '../base/encoding/msgpack.ts'
 import { asList } from '../base/encoding/value.ts'
 import type { OriginId, ReadonlyVector } from '../crdt/version-vector.ts'
-import type { SpaceId } from '../wire/frame-types.ts'
+import type { Deleter, NodeId, SpaceId } from '../wire/frame-types.ts'
 import { spaceIdOf } from '../wire/short-ids.ts'
 import type { SpaceIdentity } from './space-base.ts'
 
@@ -24,6 +24,15 @@ export interface SpaceDeletion {
    * before the rows are removed.
    */
   readonly needsRescue: boolean
+  readonly deleter?: Deleter
+}
+
+/** Where a deletion came from, for the audit log. */
+export interface DeletionSource {
+  /** As the peers report it. Undefined if the report came from version 0.3 or a bucket, or the space was empty. */
+  readonly deleter?: Deleter | undefined
+  /** The peer that reported the deletion to this node. */
+  readonly reportedBy?: NodeId
 }
 
 interface DeletedSpace extends SpaceIdentity {
@@ -46,6 +55,7 @@ export class Deletions<Space extends DeletedSpace> {
    */
   readonly unrescued: Set<Space> = new Set()
   readonly #seen = new Map<SpaceId, ReadonlyVector>()
+  readonly #deleters = new Map<SpaceId, Deleter>()
 
   /**
    * Records a deleted space. The callback `space` is called only if the space may hold writes that must be saved before
@@ -55,7 +65,7 @@ export class Deletions<Space extends DeletedSpace> {
     if (name === droppedSpaceName) return void this.reclaimable.push(number)
     this.tombstones.delete(name)
     this.tombstones.set(name, generation)
-    if (deletion !== undefined) this.#seen.set(spaceIdOf(name, generation), deletion.seen)
+    if (deletion !== undefined) this.learn(spaceIdOf(name, generation), deletion.seen, deletion.deleter)
     if (deletion?.needsRescue === true) this.unrescued.add(Object.assign(space(), { deleted: true, deletion }))
     else this.reclaimable.push(number)
   }
@@ -64,8 +74,13 @@ export class Deletions<Space extends DeletedSpace> {
    * Remembers the version vector of the node that deleted a space, so that it can be forwarded to peers. The vector is
    * kept in memory only. Use this instead of `add` if this node has no writes of its own to save from the space.
    */
-  learn(space: SpaceId, seen: ReadonlyVector): void {
+  learn(space: SpaceId, seen: ReadonlyVector, deleter: Deleter | undefined): void {
     this.#seen.set(space, seen)
+    if (deleter !== undefined) this.#deleters.set(space, deleter)
+  }
+
+  deleterOf(space: SpaceId): Deleter | undefined {
+    return this.#deleters.get(space)
   }
 
   seenByDeleter(space: SpaceId): ReadonlyVector | undefined {
@@ -88,9 +103,9 @@ export class Deletions<Space extends DeletedSpace> {
  * Appends a `SpaceDeletion` to the row of a deleted space, as the number 0 followed by a binary value. Rows of version
  * 0.3 have two numbers at this position, so the type of the second field tells the formats apart.
  */
-export function writeDeletion(row: Writer, { seen, needsRescue }: SpaceDeletion): void {
+export function writeDeletion(row: Writer, { seen, needsRescue, deleter }: SpaceDeletion): void {
   row.number(0)
-  row.bin(encodeValue([needsRescue, [...seen]]))
+  row.bin(encodeValue([needsRescue, [...seen], ...(deleter ? [deleter.node, deleter.agent] : [])]))
 }
 
 const binHeaders: readonly unknown[] = [0xc4, 0xc5, 0xc6]
@@ -101,6 +116,10 @@ export function readDeletion(row: Uint8Array): SpaceDeletion | undefined {
   reader.string()
   for (let field = 0; field < 3; field++) reader.uint()
   if (!binHeaders.includes(row[reader.at])) return undefined
-  const [needsRescue, seen] = asList(tryDecodeValue(reader.bin()))
-  return { needsRescue: needsRescue === true, seen: new Map(asList(seen) as readonly [OriginId, number][]) }
+  const [needsRescue, seen, node, agent] = asList(tryDecodeValue(reader.bin()))
+  return {
+    needsRescue: needsRescue === true,
+    seen: new Map(asList(seen) as readonly [OriginId, number][]),
+    ...(typeof node === 'string' && typeof agent === 'string' && { deleter: { node: node as NodeId, agent } }),
+  }
 }

@@ -183,9 +183,11 @@ export class ConflictService {
     const { once, wait, timeoutMs, agent: requestedAgent, space: within, ...options } = request
     const conflict = this.#find(caller, id, within)
     const { space } = conflict
-    if (action !== 'propose') requirePermissionOnAll(caller, 'resolve', conflict)
-    else if (!hasPermissionOnAll(caller, 'resolve', conflict)) requirePermissionOnAll(caller, 'write', conflict)
+    const permission = action === 'propose' && !hasPermissionOnAll(caller, 'resolve', conflict) ? 'write' : 'resolve'
+    requirePermissionOnAll(caller, permission, conflict)
     const { choice } = options as { readonly choice?: Choice }
+    // A decision on a dangling reference may also write the missing entry, which the conflict does not list.
+    for (const { key } of choice?.operations ?? []) requirePermission(caller, permission, space, key)
     // Check proposals for self-approval too, because a policy may accept a proposal automatically.
     if (action === 'resolve' || action === 'propose') rejectSelfApproval(caller, conflict, choice?.value)
     const agent = agentOf(caller, requestedAgent)

@@ -270,7 +270,9 @@ test('the tasks of all spaces that the caller may read are counted by state', as
 
 test('the Python workers in docs/reference/http.md run a task, and an effect once', async ({ skip }) => {
   skip(spawnSync('python3', ['--version']).status !== 0, 'there is no python3 here')
-  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  await using folder = await temporaryDir()
+  const tokens = new TokenStore(folder.path('tokens.json'))
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }), { tokens })
   const space = it.node.space('fleet')
   /** The provider's refunds, by idempotency key. Its first response is lost, and order 2 is rejected. */
   const book = new Map<string, string>()
@@ -291,8 +293,10 @@ test('the Python workers in docs/reference/http.md run a task, and an effect onc
     .join('\n')
     .replace('http://127.0.0.1:7401', it.server.url)
     .replace('https://payments.example', `http://127.0.0.1:${(provider.address() as AddressInfo).port}`)
+  const { token } = tokens.create({ agent: 'py-1', grants: [{ permissions: ['read', 'write', 'work'] }] })
+  const env = { ...process.env, SKEIN_TOKEN: token }
   const start = (call: string) =>
-    spawn('python3', ['-c', `${program}\n${call}`], { stdio: ['ignore', 'inherit', 'inherit'] })
+    spawn('python3', ['-c', `${program}\n${call}`], { env, stdio: ['ignore', 'inherit', 'inherit'] })
   const workers = [start('work("review", review)'), start('work("refund", refund)')]
   try {
     await space.tasks.add('review/1', { input: 1 })

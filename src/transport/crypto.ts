@@ -15,7 +15,7 @@ import {
 } from 'node:crypto'
 import type { KeyObject } from 'node:crypto'
 import { assert } from '../base/assert.ts'
-import { fromHex } from '../base/encoding/bytes.ts'
+import { fromHex, utf8 } from '../base/encoding/bytes.ts'
 
 export interface KeyPair {
   readonly privateKey: Uint8Array
@@ -114,42 +114,83 @@ export const sealBytes: number = sealTagBytes
 export interface Seals {
   seal(bytes: Uint8Array): Uint8Array
   /**
-   * Decrypts a message. Returns undefined if it fails authentication, or is not the next message in the peer's
-   * sequence.
+   * Returns a key update, which must be sent as the next message, and switches to the next sending key. As in TLS 1.3,
+   * that key is derived from the current one, which cannot be recovered from it.
    */
-  open(sealed: Uint8Array): Uint8Array | undefined
+  updateKey(): Uint8Array
+  /**
+   * Decrypts a message, or follows a key update. Returns undefined if the message fails authentication, or is not the
+   * next one in the peer's sequence.
+   */
+  open(sealed: Uint8Array): Uint8Array | 'key-update' | undefined
+}
+
+/** The key and the message counter of one direction of a connection. */
+interface Direction {
+  readonly key: KeyObject
+  readonly nonce: Buffer
+  count: number
+}
+
+/** A key update is an empty message with this associated data. Other messages have none. */
+const keyUpdateLabel = utf8('key update')
+
+function directionOf(key: Uint8Array): Direction {
+  return { key: createSecretKey(key), nonce: Buffer.alloc(12), count: 0 }
+}
+
+function updated({ key }: Direction): Direction {
+  return directionOf(primitives.derive(key.export(), utf8('skein-link-1'), keyUpdateLabel))
 }
 
 export function sealsOf(sendKey: Uint8Array, receiveKey: Uint8Array): Seals {
-  const sending = { key: createSecretKey(sendKey), nonce: Buffer.alloc(12), count: 0 }
-  const receiving = { key: createSecretKey(receiveKey), nonce: Buffer.alloc(12), count: 0 }
+  let sending = directionOf(sendKey)
+  let receiving = directionOf(receiveKey)
   return {
-    seal(bytes) {
-      const cipher = createCipheriv(algorithm, sending.key, nextNonce(sending), { authTagLength: sealTagBytes })
-      const sealed = new Uint8Array(bytes.length + sealTagBytes)
-      sealed.set(cipher.update(bytes))
-      cipher.final()
-      sealed.set(cipher.getAuthTag(), bytes.length)
+    seal: (bytes) => encrypt(sending, bytes),
+    updateKey() {
+      const sealed = encrypt(sending, new Uint8Array(0), keyUpdateLabel)
+      sending = updated(sending)
       return sealed
     },
     open(sealed) {
-      const length = sealed.length - sealTagBytes
-      if (length < 0) return undefined
-      const decipher = createDecipheriv(algorithm, receiving.key, nextNonce(receiving), { authTagLength: sealTagBytes })
-      decipher.setAuthTag(sealed.subarray(length))
-      const plain = decipher.update(sealed.subarray(0, length))
-      try {
-        decipher.final()
-      } catch {
-        return undefined
-      }
-      return plain
+      if (sealed.length < sealTagBytes) return undefined
+      const nonce = nextNonce(receiving)
+      const plain = decrypt(receiving.key, nonce, sealed)
+      if (plain !== undefined || sealed.length > sealTagBytes) return plain
+      if (decrypt(receiving.key, nonce, sealed, keyUpdateLabel) === undefined) return undefined
+      receiving = updated(receiving)
+      return 'key-update'
     },
   }
 }
 
+function encrypt(direction: Direction, bytes: Uint8Array, associated?: Uint8Array): Uint8Array {
+  const cipher = createCipheriv(algorithm, direction.key, nextNonce(direction), { authTagLength: sealTagBytes })
+  if (associated !== undefined) cipher.setAAD(associated)
+  const sealed = new Uint8Array(bytes.length + sealTagBytes)
+  sealed.set(cipher.update(bytes))
+  cipher.final()
+  sealed.set(cipher.getAuthTag(), bytes.length)
+  return sealed
+}
+
+function decrypt(key: KeyObject, nonce: Buffer, sealed: Uint8Array, associated?: Uint8Array): Uint8Array | undefined {
+  const length = sealed.length - sealTagBytes
+  const decipher = createDecipheriv(algorithm, key, nonce, { authTagLength: sealTagBytes })
+  if (associated !== undefined) decipher.setAAD(associated)
+  decipher.setAuthTag(sealed.subarray(length))
+  const plain = decipher.update(sealed.subarray(0, length))
+  try {
+    decipher.final()
+  } catch {
+    return undefined
+  }
+  return plain
+}
+
 /** Returns the next nonce. The counter lasts for 285 years at a million messages per second. */
-function nextNonce(direction: { readonly nonce: Buffer; count: number }): Buffer {
+function nextNonce(direction: Direction): Buffer {
   const { nonce, count } = direction
   assert(Number.isSafeInteger(count), 'a connection has sent 2^53 messages')
   nonce.writeUInt32BE(Math.floor(count / 2 ** 32), 4)

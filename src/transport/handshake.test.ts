@@ -229,3 +229,14 @@ test('[K10] a sealed message opens only once, in order, in its direction and com
     expect(opens(changed)).toBe(false)
   }
 })
+
+test('[K22] after a key update, the old key opens nothing, and an update cannot be replayed or dropped', () => {
+  const sender = sealsOf(bytes(1), bytes(2))
+  const [update, message] = [sender.updateKey(), sender.seal(bytes(7))]
+  const receiver = (): ReturnType<typeof sealsOf> => sealsOf(bytes(2), bytes(1))
+  const [following, replayed] = [receiver(), receiver()]
+  expect([following.open(update), following.open(message)]).toEqual(['key-update', Buffer.from(bytes(7))])
+  expect([replayed.open(update), replayed.open(update)]).toEqual(['key-update', undefined])
+  // The message has number 0 again, so only the key differs.
+  expect(receiver().open(message)).toBeUndefined()
+})

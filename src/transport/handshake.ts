@@ -16,9 +16,8 @@
  *   cover the whole transcript. No part can therefore be removed, inserted or relayed to another connection.
  *
  * There may be several fleet keys. The dialler sends a tag for each of its keys, and the listener chooses the first of
- * its own keys that matches, so two nodes that share any key can connect. To rotate a key without downtime, first give
- * every node both keys, the new one first, and then remove the old key from every node. The order of the nodes does not
- * matter.
+ * its own keys that matches, so two nodes that share any key can connect. After a rotation, the node
+ * also checks who may still use an earlier key (node/security/key-rotation.ts).
  *
  * This is a pure state machine. Ephemeral keys are passed in.
  */

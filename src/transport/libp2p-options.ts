@@ -14,7 +14,7 @@ export interface Libp2pTransportOptions extends SocketOptions {
   readonly identity: Identity
   /**
    * The fleet keys. A peer is accepted if it proves that it knows any of them. Without a key, only loopback addresses
-   * are allowed, as with the WebSocket transport.
+   * are allowed, as with the WebSocket transport. The content of the array may be replaced at any time.
    */
   readonly fleetKeys?: readonly Uint8Array[]
   /** Relays connections to other members through this node. */

@@ -8,6 +8,7 @@ import type { Connection, ConnectionHandlers, TransportEvent } from './transport
 export interface SocketParts {
   readonly remote: string
   readonly node: string | undefined
+  readonly fleetKey?: Uint8Array | undefined
   readonly limits: SocketLimits
   readonly onEvent: (event: TransportEvent) => void
   /** Called when the socket has closed. */
@@ -16,10 +17,13 @@ export interface SocketParts {
 
 export abstract class SocketConnection<Parts extends SocketParts> implements Connection {
   readonly node: string | undefined
+  readonly fleetKey: Uint8Array | undefined
   protected readonly parts: Parts
   protected readonly keepalive: Keepalive
   protected handlers: ConnectionHandlers | undefined
   protected state: 'open' | 'closing' | 'closed' = 'open'
+  /** When the sending key was established or last renewed. */
+  protected keyedMs: number = performance.now()
   /**
    * The messages that wait for room in the socket, from `#backlogAt` on. They wait here so that urgent messages can
    * overtake them. Encryption numbers the messages, so it happens only when they are written.
@@ -31,6 +35,7 @@ export abstract class SocketConnection<Parts extends SocketParts> implements Con
   constructor(parts: Parts) {
     this.parts = parts
     this.node = parts.node
+    this.fleetKey = parts.fleetKey
     this.keepalive = new Keepalive(parts.limits, performance.now())
   }
 
@@ -101,9 +106,17 @@ export abstract class SocketConnection<Parts extends SocketParts> implements Con
   /** Runs the periodic keepalive check. */
   check(nowMs: number, lateMs: number): void {
     if (this.state !== 'open') return
+    if (this.fleetKey !== undefined && nowMs - this.keyedMs >= this.parts.limits.maxKeyAgeMs) return this.#expire()
     const output = this.keepalive.check(this.totals, nowMs, lateMs)
     if (output.kind === 'lost') this.fail('peer_lost', output.message)
     else if (output.kind === 'ping') this.ping()
+  }
+
+  /** Closes the connection normally, and tells its owner, who will dial again. */
+  #expire(): void {
+    const { handlers } = this
+    this.close()
+    handlers?.closed(undefined)
   }
 
   protected fail(code: ErrorCode, message: string, cause?: unknown, details: object = {}): void {

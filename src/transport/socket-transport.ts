@@ -14,6 +14,11 @@ import type { Opened, ConnectionRejectionReason, TransportEvent } from './transp
 export interface SocketLimits extends IncomingLimits, LiveConnectionOptions, KeepaliveSettings {
   readonly messageBytes: number
   readonly waitingBytes: number
+  /** A connection renews its sending key after this time, or after this many bytes. */
+  readonly keyUpdateMs: number
+  readonly keyUpdateBytes: number
+  /** A connection that has not renewed its sending key for this long is closed. The next one has new keys. */
+  readonly maxKeyAgeMs: number
 }
 
 const defaultLimits: SocketLimits = {
@@ -30,6 +35,10 @@ const defaultLimits: SocketLimits = {
   silentMs: 15_000,
   stalledMs: 120_000,
   closeMs: 2_000,
+  // The interval is WireGuard's. The bytes are far below the limit of AES-GCM, which is about 360 GB (RFC 8446, 5.5).
+  keyUpdateMs: 120_000,
+  keyUpdateBytes: 2 ** 30,
+  maxKeyAgeMs: 86_400_000,
 }
 
 export interface SocketOptions {

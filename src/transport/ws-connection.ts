@@ -45,6 +45,9 @@ function frameOf(payload: Uint8Array, isMasked: boolean): Uint8Array {
 
 export class WsConnection extends SocketConnection<WsParts> {
   #isCorked = false
+  #canUpdateKey = false
+  /** The bytes that were encrypted with the current sending key. */
+  #sealedBytes = 0
 
   start(handlers: ConnectionHandlers): void {
     const { web, socket, seals, limits } = this.parts
@@ -54,6 +57,7 @@ export class WsConnection extends SocketConnection<WsParts> {
       if (this.state !== 'open') return
       if (!isBinary) return this.fail('peer_protocol', 'the peer sent a text message')
       const bytes = seals === undefined ? data : seals.open(data)
+      if (bytes === 'key-update') return
       if (bytes === undefined) return this.fail('peer_protocol', 'a message from the peer failed authentication')
       if (bytes.length > limits.messageBytes)
         return this.fail('peer_protocol', `the peer sent a message of ${bytes.length} bytes`)
@@ -69,6 +73,10 @@ export class WsConnection extends SocketConnection<WsParts> {
       else this.fail('peer_lost', `connection failed: ${error.message}`, error)
     })
     web.on('close', (code) => this.#closed(code))
+    socket.prependListener('error', (error: NodeJS.ErrnoException) => {
+      if (error.code?.endsWith('BAD_RECORD_MAC') === true)
+        this.fail('peer_protocol', 'a TLS record failed authentication')
+    })
     socket.on('drain', () => this.drained())
   }
 
@@ -76,8 +84,27 @@ export class WsConnection extends SocketConnection<WsParts> {
     return this.parts.socket.writableLength
   }
 
+  enableKeyUpdates(): void {
+    this.#canUpdateKey = true
+  }
+
+  override check(nowMs: number, lateMs: number): void {
+    if (this.state === 'open' && nowMs - this.keyedMs >= this.parts.limits.keyUpdateMs) this.#updateKey()
+    super.check(nowMs, lateMs)
+  }
+
+  #updateKey(): void {
+    const { seals } = this.parts
+    if (seals === undefined || !this.#canUpdateKey) return
+    this.#write(seals.updateKey())
+    this.keyedMs = performance.now()
+    this.#sealedBytes = 0
+  }
+
   protected write(bytes: Uint8Array): void {
-    const { socket, seals } = this.parts
+    const { socket, seals, limits } = this.parts
+    if (this.#sealedBytes >= limits.keyUpdateBytes) this.#updateKey()
+    this.#sealedBytes += bytes.length
     this.#write(seals === undefined ? bytes : seals.seal(bytes))
     if (this.#isCorked) return
     this.#isCorked = true

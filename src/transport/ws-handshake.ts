@@ -9,6 +9,7 @@ import type { Identity } from './transport-interface.ts'
 
 export interface Established {
   readonly node: string | undefined
+  readonly fleetKey?: Uint8Array | undefined
   /**
    * Encrypts each message on a connection without TLS. Undefined with TLS, where the handshake is bound to the TLS
    * connection instead.
@@ -33,10 +34,13 @@ export function proveOverWs(
   web: WebSocket,
   socket: Socket,
   role: 'dialler' | 'listener',
-  { fleetKeys, identity }: { readonly fleetKeys: readonly Uint8Array[]; readonly identity: Identity },
+  security: { readonly fleetKeys: readonly Uint8Array[]; readonly identity: Identity },
   proven: (established: Established) => void,
   onRejected: (reason: string) => void,
 ): void {
+  const { identity } = security
+  // Copy the keys, because a rotation may replace them during the handshake.
+  const fleetKeys = [...security.fleetKeys]
   const binding = bindingOf(socket)
   const machine = new Handshake({ role, fleetKeys, identity, fresh: freshKeyPair, binding })
   const readBefore = socket.bytesRead
@@ -55,7 +59,7 @@ export function proveOverWs(
         case 'accepted': {
           finish()
           const seals = binding.length > 0 ? undefined : sealsOf(output.sendKey, output.receiveKey)
-          proven({ node: output.node, seals })
+          proven({ node: output.node, fleetKey: fleetKeys[output.fleetKey], seals })
           break
         }
         case 'rejected':

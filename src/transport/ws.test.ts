@@ -1,7 +1,7 @@
 import { createServer as createHttpServer, get } from 'node:http'
 import { hostname } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { afterEach, describe, expect, test } from 'vitest'
+import { afterEach, describe, expect, test, vi } from 'vitest'
 import { WebSocketServer } from 'ws'
 import { ephemeralIdentity } from '../node/security/identity.ts'
 import { authority, certificateOf } from '../../test/support/transport/certificates.test-kit.ts'
@@ -9,6 +9,7 @@ import { End, codeOf, dial, transportSuite, until } from '../../test/support/tra
 import type { TransportUnderTestOptions, TransportsUnderTest } from '../../test/support/transport/transport.suite.ts'
 import type { Transport, TransportEvent } from './transport-interface.ts'
 import { garbage, openFreezableProxy, openTlsRelay, rawClient } from '../../test/support/transport/ws.test-kit.ts'
+import { primitives } from './crypto.ts'
 import { openWsTransport, type WsTransportOptions } from './ws.ts'
 
 const key = (fill: number): Uint8Array => new Uint8Array(32).fill(fill)
@@ -145,6 +146,54 @@ describe('ws', () => {
     await until(() => server.ends.length === 1)
     expect(mine.connection.node).toBe(one.node)
     expect(server.ends[0]?.connection.node).toBe(two.node)
+  })
+
+  test('[K22] a link renews its traffic keys, by volume and by time, and loses no message', async () => {
+    const derive = vi.spyOn(primitives, 'derive')
+    cleanUps.push(async () => derive.mockRestore())
+    for (const limits of [{ keyUpdateBytes: 100 }, { keyUpdateMs: 1, checkEveryMs: 5 }]) {
+      const server = await listening(secured(1))
+      const ends: End[] = []
+      await open({ ...secured(1), limits }).dial(server.address, (opened) => (ends[0] = new End(opened)), never)
+      const { connection } = ends[0] as End
+      const sent = Array.from({ length: 8 }, (_, at) => new Uint8Array(at % 2 === 0 ? 0 : 100).fill(at))
+      const sendAll = async (total: number): Promise<void> => {
+        for (const message of sent) connection.send(message)
+        await vi.waitFor(() => expect(server.ends[0]?.received).toHaveLength(total), 60_000)
+      }
+      await vi.waitFor(() => expect(server.ends).toHaveLength(1), 60_000)
+      derive.mockClear()
+      await sendAll(8)
+      expect(derive).not.toHaveBeenCalled()
+      connection.enableKeyUpdates?.()
+      await sendAll(16)
+      await vi.waitFor(() => expect(derive.mock.calls.length).toBeGreaterThanOrEqual(6), 60_000)
+      await sendAll(24)
+      expect(server.ends[0]?.received).toEqual([...sent, ...sent, ...sent])
+      connection.close()
+    }
+  })
+
+  test('[K22] key updates stay in step while an urgent message overtakes the backlog', async () => {
+    const server = await listening(secured(1))
+    const ends: End[] = []
+    const transport = open({ ...secured(1), limits: { keyUpdateBytes: 100 } })
+    await transport.dial(server.address, (opened) => (ends[0] = new End(opened)), never)
+    const { connection } = ends[0] as End
+    connection.enableKeyUpdates?.()
+    for (const fill of [1, 2, 3, 4]) connection.send(new Uint8Array(200_000).fill(fill))
+    connection.send(Uint8Array.of(9), true)
+    await vi.waitFor(() => expect(server.ends[0]?.received).toHaveLength(5), 60_000)
+    expect(server.ends[0]?.received.map((message) => message[0])).toEqual([1, 9, 2, 3, 4])
+  })
+
+  test('[K22] a link that cannot renew its traffic keys is closed normally at their maximum age', async () => {
+    const server = await listening({ ...secured(1), tls, limits: { maxKeyAgeMs: 1, checkEveryMs: 5 } }, 'wss')
+    const closed = Promise.withResolvers<unknown>()
+    const handlers = { message: () => undefined, drained: () => undefined, closed: closed.resolve }
+    await open({ ...secured(1), tls }).dial(server.address, () => handlers, never)
+    expect(await closed.promise).toBeUndefined()
+    expect(server.events).toEqual([])
   })
 
   test('[K9] nodes can always connect while the fleet key is being replaced', async () => {

@@ -2,8 +2,8 @@
  * The WebSocket transport (RFC 6455), built on the `ws` package: binary messages, no delay for small ones, and one
  * connection per pair of nodes. WebSocket compression is off, because wire/compression.ts compresses packets.
  *
- * Without a fleet key, only loopback addresses are allowed. Connections that have not completed the handshake are
- * counted separately, are limited in number, duration and bytes, and get no explanation when they are rejected. Web
+ * Without a fleet key, only loopback addresses and peers of the same user are allowed. Connections that have not
+ * completed the handshake are counted separately, are limited in number, duration and bytes, and get no explanation when they are rejected. Web
  * pages are always rejected: browsers send an Origin header, and nodes do not.
  */
 import { isLoopback } from '../base/loopback.ts'
@@ -18,6 +18,7 @@ import { limits } from '../base/limits.ts'
 import { parseWsAddress, wsAddressText, type WsAddress } from './ws-address.ts'
 import { lookupAtRandom } from './dns.ts'
 import { sealBytes } from './crypto.ts'
+import { isPeerOwnUser } from './socket-owner.ts'
 import { SocketTransport, type SocketOptions } from './socket-transport.ts'
 import type { Identity, Opened, ConnectionRejectionReason, Transport } from './transport-interface.ts'
 import { WsConnection } from './ws-connection.ts'
@@ -45,7 +46,8 @@ export interface WsTransportOptions extends SocketOptions {
 interface WsSecurity {
   /**
    * The fleet keys, 32 bytes each. A peer is accepted if it proves that it knows any of them. If both ends share
-   * several keys, they use the first of those in the listener's list.
+   * several keys, they use the first of those in the listener's list. The content of the array may be replaced
+   * at any time; new connections use the new keys.
    */
   readonly fleetKeys: readonly Uint8Array[]
   readonly identity: Identity
@@ -331,7 +333,7 @@ class WsTransport extends SocketTransport implements Transport {
     })
   }
 
-  /** Runs the handshake, if there is a fleet key. */
+  /** Authenticates the peer: by the handshake if there is a fleet key, and otherwise by the owner of its socket. */
   #establish(
     web: WebSocket,
     socket: Socket,
@@ -339,8 +341,9 @@ class WsTransport extends SocketTransport implements Transport {
     established: (result: Established) => void,
     onRejected: (reason: string) => void,
   ): void {
-    if (this.#security === undefined) established({ node: undefined, seals: undefined })
-    else proveOverWs(web, socket, role, this.#security, established, onRejected)
+    if (this.#security !== undefined) proveOverWs(web, socket, role, this.#security, established, onRejected)
+    else if (isPeerOwnUser(socket)) established({ node: undefined, seals: undefined })
+    else onRejected('the peer is not a process of this user: nodes of different users need a fleet key')
   }
 
   #start(
@@ -348,11 +351,11 @@ class WsTransport extends SocketTransport implements Transport {
     socket: Socket,
     role: 'dialler' | 'listener',
     remote: string,
-    { node, seals }: Established,
+    established: Established,
     opened: Opened,
   ): void {
     const isMasked = role === 'dialler'
-    this.begin((common) => new WsConnection({ ...common, web, socket, remote, node, seals, isMasked }), opened)
+    this.begin((common) => new WsConnection({ ...common, ...established, web, socket, remote, isMasked }), opened)
   }
 
   #parse(text: string): WsAddress {

@@ -23,6 +23,7 @@ import {
   spaceChangesMinor,
 } from './hello-and-membership-frames.ts'
 import { arbiterFrames } from './arbiter-frames.ts'
+import { fleetKeyFrames } from './fleet-key-frames.ts'
 import { presenceFrames } from './presence-frames.ts'
 import { syncFrames } from './sync-frames.ts'
 import { writerNameFrames } from './writer-name-frames.ts'
@@ -48,6 +49,7 @@ export { compactEncodingMinor, deletionMinor, protocol, retiredMinor, spaceChang
 
 export const frameCodecs: FrameCodecs<Frame['kind']> = {
   ...memberFrames,
+  ...fleetKeyFrames,
   ...deltaFrames,
   ...syncFrames,
   ...presenceFrames,

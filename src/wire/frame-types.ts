@@ -104,6 +104,14 @@ export interface DeletionFrame {
   readonly next: number
   /** Whether the sender replicates the generation `next`. */
   readonly isHeld: boolean
+  /** Absent before protocol 1.3, and if the sender does not know it. */
+  readonly deleter?: Deleter
+}
+
+/** The node on which a space was deleted, and the agent that requested it. */
+export interface Deleter {
+  readonly node: NodeId
+  readonly agent: string
 }
 
 /** Whether a member has been retired from the roster. Of two records about one member, the higher version wins. */
@@ -123,6 +131,39 @@ export interface Retired {
   readonly members: readonly MemberStanding[]
   /** The sender's name, if the sender replaces every other member of that name. Otherwise empty. */
   readonly uniqueName: string
+}
+
+/** The state of fleet key rotation. See node/security/key-rotation.ts. */
+export interface FleetKeysFrame {
+  readonly kind: 'fleet-keys'
+  /** The rotations that no other has superseded. There are several only if they were concurrent. */
+  readonly rotations: readonly Rotation[]
+  /** The keys that the rotations have superseded, the newest first. */
+  readonly previous: readonly PreviousKey[]
+  /** The members that have stored exactly these rotations. */
+  readonly confirmed: readonly NodeId[]
+}
+
+export interface PreviousKey {
+  readonly key: Uint8Array
+  /** 0 for a key from the configuration. Each rotation adds 1. */
+  readonly generation: number
+}
+
+export interface Rotation extends PreviousKey {
+  /** The initiator. */
+  readonly node: NodeId
+  readonly agent: string
+  /** The only nodes that may receive the key. */
+  readonly members: readonly RotationMember[]
+  readonly evicted: readonly NodeId[]
+}
+
+export interface RotationMember {
+  readonly node: NodeId
+  /** To receive the new key, the member must prove a key of at least this generation. */
+  readonly minGeneration: number
+  readonly isDiskless: boolean
 }
 
 export type MemberState = 'alive' | 'suspect' | 'dead' | 'left'
@@ -547,6 +588,7 @@ export type Frame =
   | Nack
   | Members
   | Retired
+  | FleetKeysFrame
   | Deltas
   | IHave
   | Pull

@@ -22,6 +22,7 @@ import {
 } from './frame-fields.ts'
 import type { FrameCodecs, Part } from './frame-fields.ts'
 import type {
+  Deleter,
   Generation,
   Hello,
   MemberStanding,
@@ -124,6 +125,12 @@ const standings = listPart<MemberStanding>(
   'retired members',
 )
 
+const deleters = listPart<Deleter>(
+  recordPart({ node: nodeId, agent: textPart(limits.agentBytes, 'bytes of an agent name') }),
+  1,
+  'deleters',
+)
+
 export const memberFrames: FrameCodecs<
   | 'hello'
   | 'reject'
@@ -178,22 +185,27 @@ export const memberFrames: FrameCodecs<
   tombstones: frameOf('tombstones', 0x03, { spaces: generations }),
   deletion: {
     code: 0x04,
-    fields: 4,
-    write(writer, { space, seen, isKnown, isHeld, next }) {
+    fields: 5,
+    write(writer, { space, seen, isKnown, isHeld, next, deleter }) {
       writeDots(writer, space, seen)
       writeFlags(writer, isKnown, isHeld)
       writer.number(next)
+      deleters.write(writer, deleter === undefined ? [] : [deleter])
     },
     read(reader) {
       const { space, dots: seen } = readDots(reader, 1)
       const flags = readFlags(reader)
+      const next = reader.uint()
+      // Before protocol 1.3, the frame ends here.
+      const [deleter] = reader.done ? [] : deleters.read(reader)
       return {
         kind: 'deletion',
         space,
         seen,
         isKnown: (flags & 1) !== 0,
         isHeld: (flags & 2) !== 0,
-        next: reader.uint(),
+        next,
+        ...(deleter && { deleter }),
       }
     },
   },

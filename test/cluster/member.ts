@@ -110,6 +110,8 @@ export class TestMember extends ProcessMember {
       ],
       environment: {
         ...environment,
+        // A variable instead of a flag, because earlier versions do not have this setting.
+        SKEIN_HTTP_AUTH: 'none',
         ...(this.alteration !== undefined && { TEST_ALTERATION: this.alteration }),
         ...(hasAdjustableClock && { TEST_CLOCK: this.#clockFile }),
       },

@@ -94,22 +94,28 @@ const steps: readonly Step[] = [
     },
   },
   {
-    title: 'the fleet key is replaced in three steps while the fleet runs',
+    title: 'the fleet key is replaced while the fleet runs',
     async run(context) {
-      const { cluster, home, problems } = context
-      const file = join(home, 'fleet.key')
-      writeFileSync(file, `${cluster.fleetKey}\n`, { mode: 0o600 })
-      for (const step of ['stage', 'use', 'finish']) {
-        const { code, error } = await cluster.skein('key', 'rotate', file, '--step', step)
-        if (code !== 0) return void problems.push(`key rotate --step ${step} exited with ${code}: ${error}`)
-        for (const member of cluster.members) {
-          copyFileSync(file, member.keyFile)
-          await restartGracefully(context, member.index)
-          // Some nodes have the keys of the next step already, and others do not.
-          if (member.index === 0) await checkPropagation(context)
-        }
-      }
+      const { cluster, problems } = context
+      const { code, error } = await cluster.skein(
+        'key',
+        'rotate',
+        '--timeout',
+        '60s',
+        '--node',
+        cluster.member(0).url ?? '',
+      )
+      if (code !== 0) return void problems.push(`key rotate exited with ${code}: ${error}`)
       await checkPropagation(context)
+      // This node restarts with the old key in its configuration.
+      await restartGracefully(context, 1)
+      await checkPropagation(context)
+      // Later steps start nodes on new directories, and those need the new key.
+      const socket = `unix:${join(cluster.member(0).dataDir, 'node.sock')}`
+      const file = join(context.home, 'fleet.key')
+      const exported = await cluster.skein('key', 'export', file, '--node', socket)
+      if (exported.code !== 0) return void problems.push(`key export exited with ${exported.code}: ${exported.error}`)
+      for (const member of cluster.members) copyFileSync(file, member.keyFile)
     },
   },
   {

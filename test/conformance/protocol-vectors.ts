@@ -223,6 +223,21 @@ function frames(): Frame[] {
       members: [{ node: '00000000000000bb' as NodeId, version: 1_800_000_000_000, isRetired: true, name: 'host-b' }],
       uniqueName: 'host-a',
     },
+    {
+      kind: 'fleet-keys',
+      rotations: [
+        {
+          key: new Uint8Array(32).fill(0x22),
+          generation: 1,
+          node: nodeA,
+          agent: 'operator',
+          members: [{ node: nodeA, minGeneration: 0, isDiskless: false }],
+          evicted: [nodeB],
+        },
+      ],
+      previous: [{ key: new Uint8Array(32).fill(0x11), generation: 0 }],
+      confirmed: [nodeA],
+    },
     { kind: 'spaces-part', spaces: [{ id, name: 'tasks', generation: 1 }] },
     { kind: 'space-changes', added: [], removed: [{ id, name: 'tasks', generation: 1 }] },
     { kind: 'ping', seq: 5, updates: [{ ...member, state: 'alive', by: nodeB }] },

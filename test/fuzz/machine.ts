@@ -166,6 +166,9 @@ class Bench {
   #obey(node: Node, output: Output): void {
     this.#outputs++
     switch (output.kind) {
+      case 'fleet-keys':
+        // These links are not encrypted, so there is no key to rotate.
+        break
       case 'dial': {
         const other = this.nodes.find(({ name }) => name === output.address)
         if (other === undefined || other === node) {

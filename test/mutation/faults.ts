@@ -6,6 +6,7 @@ import type { Fault } from './fault.ts'
 import { antiEntropyFaults } from './faults/anti-entropy.ts'
 import { gossipFaults } from './faults/gossip.ts'
 import { conflictFaults } from './faults/conflicts.ts'
+import { keyFaults } from './faults/keys.ts'
 import { nodeFaults } from './faults/node.ts'
 import { replicaFaults } from './faults/replica.ts'
 import { taskFaults } from './faults/tasks.ts'
@@ -217,8 +218,8 @@ export const faults: readonly Fault[] = [
   {
     name: 'replica: timestamps go backwards after a restart',
     file: 'src/replica/replica.ts',
-    find: 'this.clock.witness(log.time, Infinity)',
-    replace: 'this.clock.witness(log.time, 0)',
+    find: 'this.#timesToResume.add(log.time)',
+    replace: 'this.#timesToResume.add(0)',
     tests: replica,
   },
   {
@@ -334,6 +335,7 @@ export const faults: readonly Fault[] = [
   ...antiEntropyFaults,
   ...gossipFaults,
   ...nodeFaults,
+  ...keyFaults,
   {
     name: 'sim: a delta is applied before its causal dependencies',
     file: 'src/replica/space-causal-state.ts',

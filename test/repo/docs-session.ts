@@ -27,6 +27,8 @@ export async function playSession(
   const steps: Step[] = []
   const nodes = new Map<string, Daemon>()
   let program = ''
+  /** The socket of the node that the page runs at the default address, which clients find by themselves. */
+  let defaultNode = ''
   const addresses = new Map<string, string>()
 
   const withRealAddresses = (text: string): string =>
@@ -39,15 +41,16 @@ export async function playSession(
     }
     const [http, listen] = [takeOption('--http'), takeOption('--listen')]
     const dir = words.includes('--dir') ? (words[words.indexOf('--dir') + 1] ?? '') : ''
-    const node = await daemon(words.map(withRealAddresses), { cwd: folder })
+    const node = await daemon([...words.map(withRealAddresses), '--http-auth', 'token'], { cwd: folder })
     nodes.set(dir, node)
+    if (http === defaultAddresses['--http']) defaultNode = `unix:${node.ready.socket}`
     addresses.set(`http://${http}`, node.ready.http).set(`ws://${listen}`, node.ready.listen[0] ?? '')
   }
 
   const print = async (words: string[]): Promise<string> => {
     // A page may omit the command that starts its node.
     if (nodes.size === 0 && words[0] === 'skein') await start([])
-    const environment = { SKEIN_NODE: withRealAddresses('http://127.0.0.1:7401') }
+    const environment = { SKEIN_NODE: defaultNode }
     if (words[0] === 'node') {
       const file = join(folder, words[1] ?? '')
       if (file.endsWith('.ts')) await writeFile(file, program)

@@ -422,7 +422,7 @@ describe('the documents', () => {
       for (const command of commands) {
         const line = command
           .replace('curl', "exec curl --silent --fail --noproxy '*'")
-          .replace('localhost:7401', node.ready.http)
+          .replace('~/.skein/node.sock', node.ready.socket)
         expect([command, await firstOutput(line)]).toEqual([command, expect.stringMatching(/^(?:\{|: open)/)])
       }
       await node.stop()

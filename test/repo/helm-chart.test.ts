@@ -124,6 +124,17 @@ describe.skipIf(spawnSync('helm', ['version']).status !== 0)('the Helm chart, if
     expect(podOf('settings.retentionMs=2d')).not.toEqual(podOf())
   })
 
+  test('the nodes read the public keys for signed tokens from the mounted ConfigMap', () => {
+    const keys = '-----BEGIN PUBLIC KEY-----\nAAAA\n-----END PUBLIC KEY-----\n'
+    const podOf = (value: string) => manifestOf('StatefulSet', `jwtKeys=${value}`).spec.template
+    const [{ env, volumeMounts }] = podOf(keys).spec.containers
+    const directory = volumeMounts.find(({ name }) => name === 'config')?.mountPath ?? ''
+    expect(env).toContainEqual({ name: 'SKEIN_JWT_KEYS', value: `${directory}/jwt-keys` })
+    expect(manifestOf('ConfigMap', `jwtKeys=${keys}`).data['jwt-keys']).toBe(keys)
+    expect(podOf(keys + keys), 'adding a key restarts no pod').toEqual(podOf(keys))
+    expect(() => podOf(keys.replaceAll('PUBLIC', 'PRIVATE'))).toThrow("values don't meet the specifications")
+  })
+
   test('an empty list of HTTP sources admits no pod', () => {
     const { ingress } = manifestOf('NetworkPolicy', 'networkPolicy.httpFrom=null').spec
     expect(ingress.flatMap(({ ports }) => ports)).toEqual([{ port: 7400 }])

@@ -354,7 +354,8 @@ describe('the bundle', () => {
       import { openOrConnect } from 'skein/client'
       await using client = await openOrConnect({ dir: './background', port: 0 })
       const { http } = JSON.parse(readFileSync('./background/owner.json', 'utf8'))
-      for (const path of ['/', '/metrics']) console.log(await (await fetch(new URL(path, http))).text())`
+      const headers = { authorization: 'Bearer ' + readFileSync('./background/operator.token', 'utf8').trim() }
+      for (const path of ['/', '/metrics']) console.log(await (await fetch(new URL(path, http), { headers })).text())`
     const shown = await node(project, script)
     await printed(project, process.execPath, 'node_modules/skein/bin/skein.js', 'down', '--dir', './background')
     expect(shown).toMatch(/src="console\/main-.*# TYPE skein_/s)

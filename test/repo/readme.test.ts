@@ -145,9 +145,8 @@ test('the README installs the package as the guide does, whose commands the pack
 
 test('the examples of managed agents and of a refund work in the same clone', async () => {
   try {
-    await play(blocksOf(agentCloud), environment())
-    // Without a node of its own user, a program connects to the default port, which may belong to another test.
-    await play(blocksOf(refund), environment({ SKEIN_DIR: join(home, '.skein') }))
+    await play(blocksOf(agentCloud), environment({ SKEIN_LISTEN: 'none' }))
+    await play(blocksOf(refund), environment())
   } finally {
     await stopAgent()
     // Stop the user's node, which the last program started.
@@ -168,7 +167,7 @@ test('the agent runs in Docker, too', async ({ skip }) => {
   const engine = await dockerEngine(place.dir)
   if (typeof engine === 'string') return skip(engine)
   try {
-    const env = environment({ DOCKER_HOST: `unix://${engine.call[0]}`, DOCKER_BUILDKIT: '0' })
+    const env = environment({ DOCKER_HOST: `unix://${engine.call[0]}`, DOCKER_BUILDKIT: '0', SKEIN_LISTEN: 'none' })
     importNodeImage(env)
     const guide = await readFile(join(checkout, 'docs/guide/agent-manifests.md'), 'utf8')
     const inDocker = blocksOf(guide).filter(([kind, text]) => kind === 'bash' && text.startsWith('docker build'))

@@ -1,23 +1,44 @@
-/** Each row of the caller table in the threat model must cite the tests for what that caller cannot do. */
+/** The threat model must list what each actor cannot do, and cite for each claim a test that CI runs. */
 import { readFileSync } from 'node:fs'
 import { expect, test } from 'vitest'
 
 const read = (path: string): string => readFileSync(new URL(`../../${path}`, import.meta.url), 'utf8')
 
-test('each "cannot" of the threat model has a test of that name', () => {
-  const [, section = ''] = read('docs/internals/threat-model.md').split('## Permissions of each caller\n')
-  const rows = section
-    .split('\n## ', 1)[0]!
-    .split('\n')
-    .filter((line) => /^\| (?!Caller|---)/.test(line))
-  expect(rows.length).toBeGreaterThan(10)
-  for (const row of rows) {
-    const [caller, , cannot = '', tests = ''] = row.slice(2, -2).split(' | ')
-    const named = [...tests.matchAll(/`([^`]+\.ts)`: ([^;|]+)/g)]
-    expect([caller, cannot.split(';').length]).toEqual([caller, named.length])
-    for (const [, file = '', name = ''] of named) {
-      expect(read(file)).toContain(name.trim())
-      expect(file, 'CI must run this test').not.toContain('.scheduled.')
-    }
+/** Returns the cells of each row of the table in `text`, without its heading. */
+function rowsOf(text: string): string[][] {
+  const lines = text.split('\n').filter((line) => line.startsWith('| '))
+  return lines.slice(2).map((line) => line.slice(2, -2).split(' | '))
+}
+
+const [, actorsSection = ''] = /^## Actors\n(.*?)^## /ms.exec(read('docs/internals/threat-model.md')) ?? []
+const [overview = '', ...sections] = actorsSection.split(/^### /m)
+const actors = sections.map((section) => ({ actor: section.split('\n', 1)[0], claims: rowsOf(section) }))
+
+test('each actor of the threat model has a row and a section', () => {
+  const names = actors.map(({ actor }) => actor)
+  expect(rowsOf(overview).map(([link = '']) => /^\[(.+)\]/.exec(link)?.[1])).toEqual(names)
+  expect(names).toEqual(
+    expect.arrayContaining([
+      'Other local user',
+      'Web page',
+      'Token holder',
+      'Managed agent',
+      'On-path party',
+      'Member',
+      'Evicted member',
+    ]),
+  )
+})
+
+test.each(actors)('each "cannot" of $actor cites a test that CI runs', ({ claims }) => {
+  expect(claims).not.toEqual([])
+  for (const [claim, citation = ''] of claims) {
+    const [, file = '', title = ''] = /^`([^`]+\.test\.ts)`: (.+)$/.exec(citation) ?? []
+    expect(file, `"${claim}" must cite \`FILE\`: TITLE`).not.toBe('')
+    expect(file, 'CI must run this test').not.toContain('.scheduled.')
+    // A citation may omit the end of a long title, and the rule numbers at its start.
+    const source = read(file)
+    const hasTitle = ["'", '"', '`', '] '].some((before) => source.includes(before + title))
+    expect(hasTitle, `${file} must have a test "${title}"`).toBe(true)
   }
 })

@@ -1,7 +1,7 @@
 /** A single-node fleet with real controllers, which tests can kill. */
 import type { ResourceAdapter } from '../../packages/worker/index.ts'
 import { connect, type SkeinClient } from '../../packages/client/index.ts'
-import { serveNode, type Requester } from './service/http/server.test-kit.ts'
+import { serveNode, temporaryDir, type Requester } from './service/http/server.test-kit.ts'
 import type { SpaceHandle } from '../../src/node/api/space-handle.ts'
 import type { SkeinNode } from '../../src/node/node.ts'
 import {
@@ -42,6 +42,7 @@ export async function openFleet(): Promise<Fleet> {
     request: ask,
     ...it
   } = await serveNode(await openNodeWithPlugins({ memory: true, agent: 'ann' }))
+  const folders = await temporaryDir()
   const running = new Set<RunningController>()
   return {
     node,
@@ -52,8 +53,21 @@ export async function openFleet(): Promise<Fleet> {
       const client = await connect({ node: server.url, agent: controllerAgentName(host) })
       const stop = new AbortController()
       const { signal } = stop
-      const defaults = { client, node: server.url, settings, adapters, host, startedMs: Date.now(), folder: '', signal }
-      const ended = new AgentController({ ...defaults, log: () => undefined, ...more }).run()
+      const defaults = {
+        client,
+        node: server.url,
+        adapters,
+        host,
+        startedMs: Date.now(),
+        folder: folders.path(host),
+        signal,
+      }
+      const ended = new AgentController({
+        ...defaults,
+        settings: { allow: 'any', ...settings },
+        log: () => undefined,
+        ...more,
+      }).run()
       ended.catch(() => undefined)
       const controller: RunningController = {
         client,
@@ -75,6 +89,7 @@ export async function openFleet(): Promise<Fleet> {
     async [Symbol.asyncDispose]() {
       for (const controller of running) await controller.kill()
       await it[Symbol.asyncDispose]()
+      await folders[Symbol.asyncDispose]()
     },
   }
 }

@@ -85,6 +85,7 @@ export async function openShop(mail?: SendEmail): Promise<Shop> {
   await writeFile(folder.path('read'), 'rk_test_1')
   await writeFile(folder.path('write'), 'sk_test_1')
   await writeFile(folder.path('signing'), 'whsec_1')
+  await writeFile(folder.path('links'), 'a link secret of at least 32 characters')
   const { space } = fleet
   const agents = new Agents(space)
   stack.defer(() => agents.running.forEach(({ stop }) => stop.abort()))

@@ -3,7 +3,7 @@ import { createHttp } from '../../../src/service/http/create-http-api.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 
 const node = await openNodeWithPlugins({ dir: process.argv[2] ?? '' })
-const server = await createHttp({ node, port: 0 })
+const server = await createHttp({ node, auth: 'none', port: 0 })
 process.send?.(server.url)
 process.once('message', () => {
   void server

@@ -43,7 +43,7 @@ export class ChurnFleet implements AsyncDisposable {
   async addHost(): Promise<void> {
     const name = `host-${this.hosts.length}`
     const seeds = this.hosts.flatMap(({ address }) => ['--join', address])
-    const addresses = ['--listen', '127.0.0.1:0', '--http', '127.0.0.1:0']
+    const addresses = ['--listen', '127.0.0.1:0', '--http', '127.0.0.1:0', '--http-auth', 'none']
     const child = this.#skein(['up', '--json', '--dir', join(this.#dir, name), '--name', name, ...addresses, ...seeds])
     const log = text(child.stderr as NodeJS.ReadableStream)
     for await (const line of createInterface(child.stdout as NodeJS.ReadableStream)) {

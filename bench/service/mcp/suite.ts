@@ -78,7 +78,7 @@ const price: Scenario = {
     'Adding a task with a tool call over stdio, compared with the same call through skein/client. The two alternate.',
   async run({ quick }: Plan) {
     await using node = await openNodeWithPlugins({ memory: true, agent: 'bench' })
-    await using http = await createHttp({ node, port: 0 })
+    await using http = await createHttp({ node, auth: 'none', port: 0 })
     await using client = await connect({ node: http.url, agent: 'bench' })
     const tools = await agent([cliPath, 'mcp'], { SKEIN_NODE: http.url })
     const timed = async (work: () => Promise<unknown>): Promise<number> => {
@@ -118,7 +118,7 @@ const size: Scenario = {
     'Resident memory of a `skein mcp` beside a running node, after 100 calls. The first process compiles the sources, and is left out.',
   async run() {
     await using node = await openNodeWithPlugins({ memory: true, agent: 'bench' })
-    await using http = await createHttp({ node, port: 0 })
+    await using http = await createHttp({ node, auth: 'none', port: 0 })
     const sizes: number[] = []
     for (let round = 0; round <= 3; round++) {
       const tools = await agent([cliPath, 'mcp'], { SKEIN_NODE: http.url })

@@ -13,7 +13,7 @@ from functools import wraps
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
 from .client import Budget, Client, Conflicts, Space, connect
-from .http import JSON, Stop
+from .http import JSON, Stop, Token
 from .memory import Memory
 from .tasks import Attempt, Task, Tasks
 
@@ -84,10 +84,10 @@ def iterated(method: Callable[Concatenate[S, P], Iterator[T]]) -> Callable[Conca
 def connect_async(
     url: str | None = None,
     *,
-    token: str | None = None,
+    token: Token | None = None,
     agent: str | None = None,
     retry_ms: int = 10_000,
-    other_nodes: Mapping[str, str | None] = {},
+    other_nodes: Mapping[str, Token | None] = {},
 ) -> AsyncClient:
     """Like `connect`, for asyncio."""
     return AsyncClient(connect(url, token=token, agent=agent, retry_ms=retry_ms, other_nodes=other_nodes))

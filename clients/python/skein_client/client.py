@@ -7,13 +7,12 @@ import os
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
-from shutil import which
-from subprocess import run
 from typing import Any, TypedDict
 from urllib.parse import quote
 from uuid import uuid4
 
-from .http import JSON, Http, Request, SkeinError, omit_none, path, pause
+from .discovery import default_address, prefer_own_socket
+from .http import JSON, Http, Request, SkeinError, Token, omit_none, path, pause
 from .memory import Memory
 from .tasks import Tasks
 
@@ -71,41 +70,33 @@ Operation = Mapping[str, JSON]
 def connect(
     url: str | None = None,
     *,
-    token: str | None = None,
+    token: Token | None = None,
     agent: str | None = None,
     retry_ms: int = 10_000,
-    other_nodes: Mapping[str, str | None] = {},
+    other_nodes: Mapping[str, Token | None] = {},
 ) -> Client:
     """
-    Returns a client for the node at `url`, which defaults to SKEIN_NODE, or else to the node that the `skein` command
-    uses in this directory (and starts if necessary). `token` defaults to SKEIN_TOKEN. Without a token, `agent` names
-    the writer. Requests that get no response are retried for `retry_ms`.
+    Returns a client for the node at `url` (`http://host:port`, `https:` or `unix:/path/of/node.sock`). It defaults to
+    SKEIN_NODE, or else to the node that the `skein` command uses in this directory (and starts if necessary). `token`
+    defaults to SKEIN_TOKEN, and may be a function that returns the current token. Without a token, `agent` names the
+    writer, and a node of this user is reached through its socket.
+    Requests that get no response are retried for `retry_ms`.
 
     `other_nodes` maps the URLs of further nodes to their tokens (None: the same token). A request that fails with
     `not_held` is repeated on one of them that holds the space.
     """
-    url = url or os.environ.get("SKEIN_NODE") or _discover_url()
+    url = url or os.environ.get("SKEIN_NODE") or default_address()
     agent = agent or os.environ.get("SKEIN_AGENT")
     token = token or os.environ.get("SKEIN_TOKEN") or None
-    others = [Http(other, other_token or token, agent, retry_ms) for other, other_token in other_nodes.items()]
-    return Client(Http(url, token, agent, retry_ms, others))
+
+    def open_http(address: str, own_token: Token | None, others: Sequence[Http] = ()) -> Http:
+        return Http(address if own_token else prefer_own_socket(address), own_token, agent, retry_ms, others)
+
+    return Client(open_http(url, token, [open_http(other, own or token) for other, own in other_nodes.items()]))
 
 
 def _local_query(local: bool) -> dict[str, str]:
     return {"local": "true"} if local else {}
-
-
-def _discover_url() -> str:
-    """Asks the `skein` command for the node's URL. Falls back to the default port."""
-    if command := which("skein"):
-        process = run([command, "status", "--json"], capture_output=True, text=True, check=False)
-        with suppress(ValueError):
-            response = json.loads(process.stdout)
-            if "message" in response:
-                raise ConnectionError(f"{response['code']}: {response['message']}")
-            if url := response.get("process", {}).get("http"):
-                return str(url)
-    return "http://127.0.0.1:7401"
 
 
 class Client:

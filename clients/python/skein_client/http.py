@@ -6,11 +6,13 @@ import json
 import os
 import random
 import selectors
+import socket as sockets
 import threading
 import time
-from collections.abc import Generator, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
+from functools import partial
 from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection
 from socket import SHUT_RDWR, socket
 from typing import Any, NamedTuple
@@ -124,27 +126,53 @@ class Request(NamedTuple):
     is_retryable: bool = True
 
 
+Token = str | Callable[[], str]
+"""A token, or a function that returns the current one. The function is called for each request."""
+
+
+class _UnixConnection(HTTPConnection):
+    def __init__(self, socket_path: str, timeout: float) -> None:
+        super().__init__("localhost", timeout=timeout)
+        self._socket_path = socket_path
+
+    def connect(self) -> None:
+        sock = socket(sockets.AF_UNIX)
+        try:
+            sock.settimeout(self.timeout)
+            sock.connect(self._socket_path)
+        except OSError:
+            sock.close()
+            raise
+        self.sock = sock
+
+
+def _connection_factory(url: str) -> Callable[..., HTTPConnection]:
+    """Returns a function that takes a `timeout` and creates a connection to the node at `url`."""
+    if url.startswith("unix:"):
+        if not hasattr(sockets, "AF_UNIX"):
+            raise ValueError("this platform has no Unix sockets: run `skein up`, and set SKEIN_NODE and SKEIN_TOKEN")
+        return partial(_UnixConnection, url.removeprefix("unix:").removeprefix("//"))
+    parts = urlsplit(url)
+    if parts.scheme not in ("http", "https") or parts.hostname is None:
+        raise ValueError(f"invalid node URL {url}: expected an address such as http://127.0.0.1:7401")
+    return partial(HTTPSConnection if parts.scheme == "https" else HTTPConnection, parts.hostname, parts.port)
+
+
 class Http:
     """A connection pool for one node. Thread-safe."""
 
     def __init__(
-        self, url: str, token: str | None, agent: str | None, retry_ms: int, others: Sequence[Http] = ()
+        self, url: str, token: Token | None, agent: str | None, retry_ms: int, others: Sequence[Http] = ()
     ) -> None:
         self._idle: list[tuple[int, float, HTTPConnection]] = []
         self._others = others
         self._node_id: str | None = None
-        parts = urlsplit(url)
-        if parts.scheme not in ("http", "https") or parts.hostname is None:
-            raise ValueError(f"invalid node URL {url}: expected an address such as http://127.0.0.1:7401")
         self._url = url
-        self._host = parts.hostname
-        self._port = parts.port
-        self._kind = HTTPSConnection if parts.scheme == "https" else HTTPConnection
+        self._new_connection = _connection_factory(url)
         self._retry_s = retry_ms / 1000
         self._headers: dict[str, str] = {}
-        if token is not None:
-            self._headers["authorization"] = f"Bearer {token}"
-        elif agent is not None:
+        self._token = token
+        if token is None and agent is not None:
             self._headers["skein-agent"] = quote(agent, safe="")
 
     def get(self, target: str, query: Mapping[str, Any] = {}, *, wait_ms: int = 0) -> Any:
@@ -249,6 +277,8 @@ class Http:
     @contextmanager
     def _send(self, request: Request) -> Generator[HTTPResponse]:
         headers = {**self._headers, **request.headers}
+        if self._token is not None:
+            headers["authorization"] = f"Bearer {self._token() if callable(self._token) else self._token}"
         body = None
         if request.body is not None:
             body = json.dumps(request.body, allow_nan=False).encode()
@@ -289,7 +319,7 @@ class Http:
                 connection.sock.settimeout(timeout)
                 return connection
             connection.close()
-        connection = self._kind(self._host, self._port, timeout=timeout)
+        connection = self._new_connection(timeout=timeout)
         connection.connect()
         return connection
 

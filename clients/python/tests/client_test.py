@@ -149,7 +149,7 @@ class Watching(unittest.TestCase):
                 pass
 
         with HTTPServer(("127.0.0.1", 0), Node) as server:
-            threading.Thread(target=server.serve_forever).start()
+            threading.Thread(target=server.serve_forever, daemon=True).start()
             events = connect(f"http://127.0.0.1:{server.server_port}").space("s").watch(values=True, remote=True)
             seen = [(event["key"], event["value"]) for event in events]
             server.shutdown()
@@ -176,7 +176,7 @@ class Watching(unittest.TestCase):
                 pass
 
         with HTTPServer(("127.0.0.1", 0), Node) as server:
-            threading.Thread(target=server.serve_forever).start()
+            threading.Thread(target=server.serve_forever, daemon=True).start()
             events = connect(f"http://127.0.0.1:{server.server_port}").space("s").watch()
             seen = [event.get("key", event.get("cause")) for event in events]
             server.shutdown()

@@ -22,6 +22,10 @@ tokens:
 # with Argo CD or `helm template`, which cannot read the generated Secret and would replace its keys on every run.
 existingSecret: ''
 
+# The public keys that verify signed tokens (JWTs), in PEM or as a JSON Web Key Set: --set-file jwtKeys=issuer.key.pub
+# Setting or clearing this value restarts the nodes. Changing the keys does not.
+jwtKeys: ''
+
 # Further settings of `skein up`, such as `retentionMs: 2d` (docs/reference/config.md). A change restarts the nodes.
 settings: {}
 # Further environment variables of the nodes, for settings that are secret.

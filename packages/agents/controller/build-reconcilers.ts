@@ -29,11 +29,18 @@ import {
   type StripeOptions,
 } from '@skein/worker'
 import { findSandbox, openTofu, Stripe, subscriptionPath, type Subscription } from '@skein/worker/internal'
+import { createRuntimeCheck, withRuntimeCheck, type RuntimeCheck } from './allowed-runtimes.ts'
 import type { WatchedEntries } from './watched-entry-cache.ts'
 import { readAgentSnapshot } from './agent-recorded-state.ts'
 import { OpenTofuStateStore } from './opentofu-state.ts'
 import type { Secrets } from './secrets.ts'
-import { hasCredentials, runtimeNames, type AgentsSettings, type Credential } from './settings.ts'
+import { runtimeNames, type AgentsSettings, type Credential } from './settings.ts'
+
+/** What the sandbox hides from plain processes, besides the controller's own directory and the secrets. */
+export interface HiddenPaths {
+  readonly directories: readonly string[]
+  readonly files: readonly string[]
+}
 
 interface KindOptions {
   readonly settings: AgentsSettings
@@ -42,6 +49,7 @@ interface KindOptions {
   readonly folder: string
   readonly node: string
   readonly sockets: string | undefined
+  readonly hidden?: HiddenPaths | undefined
   readonly secrets: Secrets
   readonly space: ClientSpace
   readonly entries: WatchedEntries
@@ -52,6 +60,7 @@ interface KindOptions {
 interface ReconciledKinds {
   /** The adapter that runs agents' processes on this host. */
   readonly adapter: ResourceAdapter
+  readonly checkRuntime: RuntimeCheck
   /** The adapter that lists the volumes left behind when a process is gone. */
   readonly leftovers?: ResourceAdapter
   readonly kinds: Readonly<Record<string, ReconcilerOptions>>
@@ -84,6 +93,8 @@ const modulesTimeoutMs = 3_600_000
  */
 const containerSocketDir = '/run/skein'
 export const containerNodeAddress: string = `unix:${containerSocketDir}/node.sock`
+/** The variable that holds a fingerprint of the OpenTofu outputs that a process uses. */
+export const outputsVariable = 'SKEIN_OUTSIDE'
 const repairable: readonly DriftClass[] = ['missing', 'different', 'extra', 'stuck', 'unlinked']
 
 export async function buildReconcilers(options: KindOptions): Promise<ReconciledKinds> {
@@ -100,6 +111,13 @@ export async function buildReconcilers(options: KindOptions): Promise<Reconciled
     ...(perMinute !== undefined && { rate: { limit: perMinute, perMs: 60_000 } }),
   }
   const { runtime: adapter = await runtimeOf(options), ...others } = options.adapters
+  const checkRuntime = createRuntimeCheck({
+    allow: settings.allow,
+    host,
+    isProcess: options.adapters['runtime'] === undefined && settings.adapters?.docker === undefined,
+    isOwnVariable: (name, value) =>
+      name === outputsVariable ? typeof value === 'string' : name === 'SKEIN_NODE' && value === containerNodeAddress,
+  })
   const stuckAfter = (id: string): string | undefined => {
     const { agent, plan } = readAgentSnapshot(entries, id) ?? {}
     return agent?.runtime?.restart?.stuckAfter ?? plan?.runtime?.restart?.stuckAfter
@@ -114,7 +132,7 @@ export async function buildReconcilers(options: KindOptions): Promise<Reconciled
   const kinds: Record<string, ReconcilerOptions> = {
     [runtimeKind(host)]: {
       ...shared,
-      adapters: { [runtimeName(settings)]: watched },
+      adapters: { [runtimeName(settings)]: withRuntimeCheck(watched, checkRuntime) },
       graceMs: 0,
       stuckMs,
       hostStartedMs: options.startedMs,
@@ -171,7 +189,13 @@ export async function buildReconcilers(options: KindOptions): Promise<Reconciled
     kinds[kind] = { ...shared, ...module, adapters: { ...module?.adapters, [kind]: adapter } }
   }
   const hasVolumes = settings.adapters?.docker !== undefined && options.adapters['runtime'] === undefined
-  return { adapter, kinds, infrastructure, ...(hasVolumes && { leftovers: dockerLeftovers(dockerHost(settings)) }) }
+  return {
+    adapter,
+    checkRuntime,
+    kinds,
+    infrastructure,
+    ...(hasVolumes && { leftovers: dockerLeftovers(dockerHost(settings)) }),
+  }
 }
 
 /** The built-in channels. To add one, add its adapter here, and its name in packages/agents/manifest.ts. */
@@ -284,20 +308,22 @@ async function runtimeOf(options: KindOptions): Promise<ResourceAdapter> {
     const container = (id: string) => ({ HostConfig: { Binds: [`${sockets}/${id}:${containerSocketDir}:ro`] } })
     return docker({ ...host, env: { ...env, SKEIN_NODE: containerNodeAddress }, container })
   }
-  const hidden = {
-    scripts: resolve(folder),
-    ...(settings.secrets !== undefined && { secrets: resolve(settings.secrets) }),
+  const { directories = [], files = [] } = options.hidden ?? {}
+  const paths = {
+    directories: [folder, ...directories, settings.secrets ?? []].flat().map((path) => resolve(path)),
+    files: files.map((path) => resolve(path)),
+    sockets: sockets && resolve(sockets),
   }
-  const sandbox = settings.sandbox === 'none' ? [] : await findSandbox(hidden, signal)
-  if (sandbox === undefined && hasCredentials(settings)) {
+  const sandbox = settings.sandbox === 'none' ? [] : await findSandbox(paths, signal)
+  if (sandbox === undefined) {
     const problem =
-      "this host has no sandbox, so agents that run as plain processes could read the controller's credentials"
+      "this host has no sandbox, so agents that run as plain processes could control the node and read the controller's credentials"
     throw new SkeinError(
       'invalid_argument',
       `${problem}. Run them in containers (\`adapters: { docker: {} }\`), or accept the risk with \`sandbox: none\` in the section \`agents\``,
     )
   }
-  const local = { folder, sandbox: sandbox ?? [], ...shared }
+  const local = { folder, sandbox, ...shared }
   for (const by of ['pm2', 'systemd', 'tmux'] as const) {
     if (adapters[by] !== undefined) return processes({ by, ...adapters[by], ...local })
   }

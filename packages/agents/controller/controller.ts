@@ -12,8 +12,8 @@
  */
 import { parseAgent, withPlan, type AgentRecord, type AgentPlan } from '../manifest.ts'
 import { parseConditions, conditionsOf, type Conditions, type ChildObservation } from '../conditions.ts'
-import { errorsPrefix, grantsOf } from '../agent-permissions.ts'
-import type { Grant } from '@skein/core/permissions'
+import { controllerMarker, errorsPrefix, grantsOf } from '../agent-permissions.ts'
+import { controllerMarkerKey, type Grant } from '@skein/core/permissions'
 import { beginObserveOnly, observeOnlyUntil, repairsKey, defaultRepairSetting } from '../observe-only.ts'
 import {
   channelsOf,
@@ -21,6 +21,7 @@ import {
   isInfrastructureKind,
   infrastructureKind,
   childResourcesOf,
+  runtimeFields,
   runtimeKind,
   volumeExpiresAt,
 } from '../child-resources.ts'
@@ -67,7 +68,14 @@ import { askOperator, deletionTaskName, lostHostTaskName } from './escalations.t
 import { WatchedEntries } from './watched-entry-cache.ts'
 import { startProvisioning } from './start-provisioning.ts'
 import { Hosts, abandonInstance, hostLostAfterMs } from './host-placement.ts'
-import { containerNodeAddress, buildReconcilers, runtimeName } from './build-reconcilers.ts'
+import type { RuntimeCheck } from './allowed-runtimes.ts'
+import {
+  containerNodeAddress,
+  buildReconcilers,
+  outputsVariable,
+  runtimeName,
+  type HiddenPaths,
+} from './build-reconcilers.ts'
 import { serveLogs, lastErrorLine, type LogSource } from './agent-logs.ts'
 import { infrastructurePrefix, type OpenTofuStateStore } from './opentofu-state.ts'
 import { cancelLegacyTasks, legacyTaskNames } from './migrate-0.2.ts'
@@ -114,6 +122,7 @@ export interface ControllerOptions {
   /** The address of the node, for agents that get no socket of their own. */
   readonly node: string
   readonly sockets?: Sockets | undefined
+  readonly hidden?: HiddenPaths | undefined
   readonly signal: AbortSignal
   readonly log: (line: string) => void
 }
@@ -145,6 +154,8 @@ const writesPerTransaction = 200
 const refillsPerTransaction = 10
 /** After this many failed starts, the agent is rolled back to its previous revision. The number is a design choice. */
 const maxFailedStarts = 3
+/** Limits the memory and log lines that refused runtimes can take, since any member can write them. */
+const maxLoggedRefusals = 100
 /**
  * Once a revision has run for this long, its runtime settings are recorded as working, and can be the target of a
  * rollback. Untuned.
@@ -200,6 +211,8 @@ export class AgentController {
   readonly #idle = new IdleDetector()
   #leftovers: ResourceAdapter | undefined
   #runtime: LogSource | undefined
+  #checkRuntime: RuntimeCheck | undefined
+  readonly #loggedRefusals = new Set<string>()
   #infrastructure: OpenTofuStateStore | undefined
   #reportedMs = -Infinity
   /**
@@ -241,11 +254,14 @@ export class AgentController {
       errorsPrefix,
     ]
     await Promise.all(prefixes.map((prefix) => this.#entries.open(prefix, signal, onChange)))
+    if (!(await this.#space.record(controllerMarkerKey).get()).exists)
+      await this.#write([[controllerMarkerKey, 'set', controllerMarker]])
     const following = this.#hosts.follow(signal)
     await Promise.race([this.#hosts.discovered, following])
     const sockets = this.#options.sockets?.folder
     const shared = { ...this.#options, sockets, secrets: this.#secrets, space: this.#space, entries: this.#entries }
-    const { adapter, kinds, leftovers, infrastructure } = await buildReconcilers(shared)
+    const { adapter, checkRuntime, kinds, leftovers, infrastructure } = await buildReconcilers(shared)
+    this.#checkRuntime = checkRuntime
     this.#infrastructure = infrastructure
     this.#leftovers = leftovers
     this.#kinds = Object.keys(kinds)
@@ -421,7 +437,7 @@ export class AgentController {
       if (parseRollout(plan) === undefined) return []
       const ids = [...entries.keysUnder(agentPrefix)].filter((id) => asFields(read(agentPrefix + id))['plan'] === name)
       const agents = ids.map((agent) => ({ agent, conditions: parseConditions(read(conditionsPrefix + agent)) }))
-      const fields = advanceRollout(plan, agents, nowMs)
+      const fields = advanceRollout(plan, agents, nowMs, this.#options.startedMs)
       return fields === undefined ? [] : [[planPrefix + name, 'set', fields]]
     })
   }
@@ -463,12 +479,15 @@ export class AgentController {
     const escalationReason = needsApproval
       ? `${deleting?.by} requested its deletion`
       : `host ${agent.host} is unreachable`
+    const refusal = full && agent.host === host ? this.#checkRuntime?.(id, runtimeFields(full)) : undefined
+    if (refusal !== undefined) this.#logRefusal(refusal)
     const conditionsNow = conditionsOf({
       ...current,
       observations: this.#withErrors(id, current, missing),
       nowMs,
       ...(unreachableHost !== undefined && { unreachableHost }),
       ...(remainingTokens !== undefined && { tokensLeft: remainingTokens }),
+      ...(refusal !== undefined && { refusal }),
       isIdle: this.#idle.has(id),
       ...(escalationId !== undefined && { escalation: { escalation: escalationId, reason: escalationReason } }),
     })
@@ -476,7 +495,14 @@ export class AgentController {
       childResourcesOf({ ...current, conditions: conditionsNow, nowMs })?.map((child) => this.#withHostEnv(child)) ??
       existing
     // Do not add a child resource whose secret is missing, because creating it would only fail repeatedly.
-    const possible = desired.filter(({ kind }) => missing[kind] === undefined || current.desiredKinds.includes(kind))
+    // Likewise, leave the runtime as it is while this host refuses the new one.
+    const possible = desired
+      .filter(({ kind }) => missing[kind] === undefined || current.desiredKinds.includes(kind))
+      .flatMap((child) =>
+        refusal !== undefined && child.kind === runtimeKind(host)
+          ? existing.filter(({ kind }) => kind === child.kind)
+          : [child],
+      )
     const { children, conditions, writes } = this.#rollBackIfFailing(id, possible, conditionsNow, current, nowMs)
     if (agent.deleting !== undefined && current.remainingKinds.length === 0 && children.length === 0) {
       if (!this.#finalizing.has(id)) this.#finalizing.set(id, { number: 0, fromMs: 0 })
@@ -489,6 +515,15 @@ export class AgentController {
     if ([...current.remainingKinds, ...children.map(({ kind }) => kind)].includes(runtimeKind(host)))
       this.#grants.set(id, grantsOf(full ?? agent, this.#space.name))
     return [...childResourceWrites(children, existing), ...writes, ...tokens, ...(isChanged ? [conditionsWrite] : [])]
+  }
+
+  /** Logs each refused runtime once, however many agents use it. */
+  #logRefusal(refusal: string): void {
+    if (this.#loggedRefusals.has(refusal) || this.#loggedRefusals.size >= maxLoggedRefusals) return
+    this.#loggedRefusals.add(refusal)
+    this.#options.log(
+      `${refusal}. If you trust it, add it to the list \`agents.allow\` in skein.yaml and restart the node`,
+    )
   }
 
   /**
@@ -510,7 +545,7 @@ export class AgentController {
       const { secret } = asFields(variable)
       return (typeof secret === 'string' ? this.#secrets.output(secret) : undefined) ?? []
     })
-    if (outputs.length > 0) extra['SKEIN_OUTSIDE'] = this.#infrastructure?.fingerprintOf(outputs) ?? ''
+    if (outputs.length > 0) extra[outputsVariable] = this.#infrastructure?.fingerprintOf(outputs) ?? ''
     return Object.keys(extra).length === 0
       ? child
       : { ...child, fields: { ...child.fields, env: { ...extra, ...env } } }

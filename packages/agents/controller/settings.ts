@@ -25,6 +25,16 @@ const repair: Schema<string> = {
   examples: ['now', 'after 1d'],
 }
 
+const variable = { ...object({ secret: string }), type: ['string', 'integer', 'boolean', 'object'] } as Schema<
+  string | number | boolean | { readonly secret: string }
+>
+/** The fields of a manifest's `runtime` that determine what runs, as patterns. See allowed-runtimes.ts. */
+const allowedRuntime = object({ 'image?': string, 'command?': words, 'volume?': string, 'env?': mapOf(variable) })
+export type AllowedRuntime = ValueOf<typeof allowedRuntime>
+const allow = { ...listOf(allowedRuntime), type: ['array', 'string'], pattern: '^any$', examples: ['any'] } as Schema<
+  readonly AllowedRuntime[] | 'any'
+>
+
 /** docs/reference/agent-manifests.md says what each field means. */
 const schema = object({
   'space?': string,
@@ -32,6 +42,7 @@ const schema = object({
   'node?': string,
   'repair?': repair,
   'secrets?': string,
+  'allow?': allow,
   'sandbox?': oneOf(['none']),
   'adapters?': object({
     'processes?': object({}),
@@ -42,6 +53,7 @@ const schema = object({
     'stripe?': object({
       key: credential,
       'refundKey?': credential,
+      'linkSecret?': credential,
       'webhook?': object({ port: integer, 'secret?': credential, 'host?': string }),
       'url?': string,
     }),
@@ -66,12 +78,6 @@ export type AgentsSettings = ValueOf<typeof schema>
 
 /** The supported runtimes. Each host uses exactly one of them to run its agents. */
 export const runtimeNames = ['processes', 'docker', 'pm2', 'systemd', 'tmux'] as const
-
-/** Reports whether the controller has credentials that agents must not be able to read. */
-export function hasCredentials({ secrets, customAdapters, adapters = {} }: AgentsSettings): boolean {
-  const isRuntime = (name: string): boolean => runtimeNames.some((runtime) => runtime === name)
-  return secrets !== undefined || customAdapters !== undefined || !Object.keys(adapters).every(isRuntime)
-}
 
 /** Validates the section, and throws if it is invalid. */
 export function parseAgentsSettings(section: unknown): AgentsSettings {

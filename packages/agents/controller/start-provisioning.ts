@@ -2,6 +2,7 @@
 import { resend, Stripe } from '@skein/worker/internal'
 import type { SendEmail } from '@skein/worker'
 import { Provisioner, type ProvisionerOptions } from '../provisioning/workflow.ts'
+import { hostLinkSecret, ResubscribeLinks } from '../provisioning/resubscribe-links.ts'
 import { pollPayments, serveWebhook } from '../provisioning/stripe-webhooks.ts'
 import type { WatchedEntries } from './watched-entry-cache.ts'
 import type { Secrets } from './secrets.ts'
@@ -11,6 +12,8 @@ interface ProvisioningOptions extends Pick<ProvisionerOptions, 'client' | 'space
   readonly entries: WatchedEntries
   readonly settings: AgentsSettings
   readonly secrets: Secrets
+  /** The controller's private directory. */
+  readonly folder: string
   readonly mail?: SendEmail | undefined
   readonly signal: AbortSignal
   readonly log: (line: string) => void
@@ -24,13 +27,15 @@ export async function startProvisioning(options: ProvisioningOptions): Promise<P
   const { secrets, signal, log } = options
   const { stripe: account, mail } = options.settings.adapters ?? {}
   if (account === undefined) return []
-  const { key, refundKey, webhook, url } = account
+  const { key, refundKey, linkSecret, webhook, url } = account
   const open = async (credential: typeof key): Promise<Stripe> =>
     new Stripe({ key: await secrets.credential(credential), ...(url !== undefined && { url }) })
   const stripe = await open(key)
+  const shopSecret = await (linkSecret === undefined ? hostLinkSecret(options.folder) : secrets.credential(linkSecret))
   const provisioner = new Provisioner({
     ...options,
     stripe,
+    links: new ResubscribeLinks(options.space, shopSecret),
     refunds: refundKey && (await open(refundKey)),
     mail:
       options.mail ??

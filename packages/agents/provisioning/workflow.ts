@@ -25,6 +25,8 @@ import {
 } from '../customer-payments.ts'
 import type { AgentEntries, Payment } from '../customer-payments.ts'
 import { firstTask, composeEmail, isEmailKind, type EmailKind } from './email-templates.ts'
+import { exportCustomerData, purgeCustomerData } from './customer-data.ts'
+import type { ResubscribeLinks } from './resubscribe-links.ts'
 
 export interface ProvisionerOptions {
   readonly client: SkeinClient
@@ -36,6 +38,7 @@ export interface ProvisionerOptions {
   /** A Stripe client that may cancel and refund duplicate subscriptions, after an operator's approval. */
   readonly refunds: Stripe | undefined
   readonly mail: SendEmail | undefined
+  readonly links: ResubscribeLinks
 }
 
 /**
@@ -92,9 +95,6 @@ const dayS = 86_400
 const idempotencyWindowMs = 86_400_000
 /** If provisioning takes longer than this, the customer is told that it is delayed. The value is a design choice. */
 const slowMs = 600_000
-const deleteBatchSize = 200
-/** Version 0.3 stored the link to a customer chat under `chat/<agent>`. It is deleted with the customer's other data. */
-const legacyChatPrefix = 'chat/'
 /**
  * Retry delay while peers reject this node for clock skew. Untuned: a wrong clock is usually corrected within minutes.
  */
@@ -213,7 +213,6 @@ export class Provisioner {
       ...(Object.keys(charges).length > 0 && { charges }),
       ...(paidAgent !== undefined && { agent: paidAgent }),
       ...(recorded?.unreached !== undefined && { unreached: recorded.unreached }),
-      ...(recorded?.back !== undefined && { back: recorded.back }),
     }
     if (agent !== undefined) {
       const agentInput = { id, agent: agent.agent }
@@ -354,11 +353,8 @@ export class Provisioner {
       // cancels the pending deletion.
       if (await hasResubscribed()) return client.call('releaseAgent', { space: space.name, name: agent, hold: 'stop' })
     }
-    const data = await Array.fromAsync(space.entries(`agent/${agent}/`))
-    const keys = [...data.map(({ key }) => key), legacyChatPrefix + agent]
-    for (let from = 0; from < keys.length; from += deleteBatchSize) {
-      await space.transact((tx) => keys.slice(from, from + deleteBatchSize).forEach((key) => tx.delete(key))).durable
-    }
+    await purgeCustomerData(client, space, agent)
+    await this.#options.links.revoke(id)
     return 'offboarded'
   }
 
@@ -383,12 +379,11 @@ export class Provisioner {
     { id, about, agent, until = '' }: EmailInput,
     attempt: Workflow<EmailInput>,
   ): Promise<{ readonly id: string }> {
-    const { mail, space, stripe } = this.#options
+    const { links, mail, space, stripe } = this.#options
     const { signal } = attempt
     // Reject unknown kinds of email. Version 0.3 had an email with a chat link, and may have left a task for one.
     if (!isEmailKind(about))
       throw new RejectedError(`unsupported kind of email: ${String(about)}`, { nonRetryable: true })
-    const payment = parsePayment(this.#options.entries.read(paymentsPrefix + id))
     // Check that the subscription pays for this agent. Any caller that may add tasks could have added this one, in
     // order to have one customer's data sent to another customer.
     const isTheirs = asFields(this.#manifestOf(agent)?.['billing'])['subscription'] === id
@@ -403,14 +398,11 @@ export class Provisioner {
     // Fetch the customer's email address from Stripe now. It is kept out of the task's input, because task inputs are
     // replicated to every node.
     const { email } = await stripe.call<Customer>(`/v1/customers/${customer}`, { signal })
-    const entries = about === 'data' ? await Array.fromAsync(space.entries(`agent/${agent}/`)) : []
-    const data = Object.fromEntries(entries.map(({ key, value }) => [key, value]))
-    const buy = this.#planFor(agent)?.hire?.buy
+    const data = about === 'data' ? await exportCustomerData(space, agent) : {}
+    const buy = about === 'goodbye' ? this.#planFor(agent)?.hire?.buy : undefined
     // The resubscribe link identifies the customer by a secret. The subscription id would not be safe, because the
     // agent knows that id and could disclose it.
-    const secret = payment?.back ?? stripe.secretFor(id)
-    if (buy && payment?.back === undefined) await space.record(paymentsPrefix + id).set({ back: secret }).durable
-    const resubscribeUrl = buy && `${buy}${buy.includes('?') ? '&' : '?'}client_reference_id=${secret}`
+    const resubscribeUrl = buy && `${buy}${buy.includes('?') ? '&' : '?'}client_reference_id=${await links.issue(id)}`
     const facts = {
       agent,
       welcome: valueText(hello.result),
@@ -428,7 +420,7 @@ export class Provisioner {
     const message: Email = {
       about,
       to: email,
-      ...composeEmail(about, { ...facts, entries: entries.length }),
+      ...composeEmail(about, { ...facts, entries: Object.keys(data).length }),
       ...(about === 'data' && { attachments: [{ filename: `${agent}.json`, content: JSON.stringify(data) }] }),
     }
     try {
@@ -504,22 +496,21 @@ export class Provisioner {
 
   /** Finds the former agent of a returning customer, by the link in their last email or by their customer id. */
   async #findFormerAgent({ id, customer }: Subscription, signal: AbortSignal): Promise<string | undefined> {
-    const { entries, stripe } = this.#options
+    const { entries, links, stripe } = this.#options
     const query = `subscription=${id}`
     const { data } = await stripe.call<{ data: readonly Session[] }>(`/v1/checkout/sessions?${query}`, { signal })
     const reference = data[0]?.client_reference_id
-    const isReference = typeof reference === 'string'
-    for (const name of entries.keysUnder(paymentsPrefix)) {
-      const payment = parsePayment(entries.read(paymentsPrefix + name))
-      // Check whether the new subscription carries the secret from this payment's resubscribe link, which proves that
-      // the customer is the same. Accept the recorded secret, and also a freshly derived one. The recorded secret may
-      // be missing if another node emailed the link during a partition.
-      const hasSecret = isReference && [payment?.back, stripe.secretFor(name)].includes(reference)
-      if (payment === undefined || (!hasSecret && payment.customer !== customer)) continue
-      // Check that the old subscription has ended or is set to end. If the record shows neither, ask Stripe, because
-      // the record may be stale, for instance during a partition.
-      const isOver = hasEnded(payment) || payment.ends !== undefined || hasEnded(await this.#find(name, signal))
-      if (isOver && subscriptionOwnerLookup(entries)({ id: name, customer: '' }) !== undefined) return payment.agent
+    const known = [...entries.keysUnder(paymentsPrefix)]
+    const linked = typeof reference === 'string' ? await links.find(reference, known) : undefined
+    for (const name of known) {
+      if (name !== linked && parsePayment(entries.read(paymentsPrefix + name))?.customer !== customer) continue
+      const agent = subscriptionOwnerLookup(entries)({ id: name, customer: '' })
+      if (agent === undefined) continue
+      // The payment record only suggests a candidate. Stripe decides whose subscription it is and whether it is over,
+      // because the record may be stale or forged.
+      const former = await this.#find(name, signal)
+      const isTheirs = name === linked || former.customer === customer
+      if (isTheirs && (hasEnded(former) || former.cancel_at_period_end)) return agent
     }
     return undefined
   }

@@ -58,9 +58,7 @@ test('the commands in docs/guide/benchmarking.md run, and leave only their repor
     else expect(out).toMatch(/^all .* ms[\s\S]*█[\s\S]*Converged: .* writes\/s/m)
     if (words.includes('--local')) expect(out).toMatch(/Converged .*s after a 2\|2 partition/)
   }
-  expect((await readdir(dir.path)).filter((name) => name !== 'node-compile-cache' && !name.startsWith('.'))).toEqual([
-    'lag.html',
-  ])
+  expect((await readdir(dir.path)).filter((name) => !name.startsWith('.'))).toEqual(['lag.html'])
   await expect.poll(benchSpaces).toEqual([])
 })
 

@@ -33,7 +33,7 @@ export async function measureLocalFleet(
   screen.progress(`starting ${nodes} nodes`)
   await using fleet = await cluster(nodes, { processes: true, transport: 'ws' })
   stop.throwIfAborted()
-  const client = new Client({ node: fleet.url(0), token: undefined, agent: undefined })
+  const client = new Client({ node: fleet.url(0), token: fleet.token(0), agent: undefined })
   screen.progress('warming up')
   await client.call('bench', warmUp, { signal: stop, timeoutMs: longRequestTimeoutMs })
   await fleet.delay(delayMs)

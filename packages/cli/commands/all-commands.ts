@@ -23,6 +23,7 @@ import { memoryCommands } from './memory.ts'
 import { repositoryCommands } from './coding-agents/commands.ts'
 import { rulesCommand } from './rules.ts'
 import { purgeCommand } from './purge.ts'
+import { signedTokenCommands } from './signed-tokens.ts'
 import { taskCommands } from './tasks.ts'
 import { tokenCommands } from './tokens.ts'
 import { findCommand } from './find.ts'
@@ -60,6 +61,7 @@ export const commands: readonly Command[] = [
   ...exportImportCommands,
   ...keyCommands,
   ...tokenCommands,
+  ...signedTokenCommands,
   ...demoCommands,
   doctorCommand,
   configCheckCommand,

@@ -124,7 +124,7 @@ test('the first token may be created before the first start', async () => {
   await using folder = await temporaryDir()
   const created = await skein(['key', 'agent', 'new', 'ada', '--dir', folder.dir])
   expect((await skein(['doctor', '--dir', folder.dir])).err).toMatch(/^store_foreign: .+ contains no data\n/)
-  await using node = await daemon(['--dir', folder.dir])
+  await using node = await daemon(['--dir', folder.dir, '--http-auth', 'token'])
   const statusWith = async (headers: Readonly<Record<string, string>>): Promise<number> =>
     (await fetch(`${node.ready.http}/v1/spaces`, { headers })).status
   expect([await statusWith({ authorization: `Bearer ${created.out.trim()}` }), await statusWith({})]).toEqual([

@@ -20,7 +20,8 @@ export const driftCommands: readonly Command[] = [
   {
     name: 'drift',
     summary: 'list external resources that differ from their desired state',
-    description: 'Exits with status 1 if there is drift, or if a provider could not be observed.',
+    description:
+      'Exits with status 1 if there is drift, if a provider could not be observed, or if a controller is absent.',
     args: [space, { name: 'KIND', optional: true }],
     options: {
       now: { help: 'Observe all resources first, without repairing any.' },
@@ -52,9 +53,11 @@ export const driftCommands: readonly Command[] = [
         ]),
       )
       const notes = report.kinds.flatMap((kindReport) => kindLines(spaceName, kindReport, nowMs))
+      const isStale = report.kinds.some(({ stale }) => stale !== undefined)
+      const none = isStale ? 'drift is unknown: a controller is absent' : 'no drift'
       return {
         data: report,
-        text: { columns: ['kind', 'id', 'class', 'since', 'reason', 'next action'], rows, none: 'no drift' },
+        text: { columns: ['kind', 'id', 'class', 'since', 'reason', 'next action'], rows, none },
         note: notes.length === 0 ? 'no reconciler has observed this space' : notes.join('\n'),
         ok: isClean(report),
       }

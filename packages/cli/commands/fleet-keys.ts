@@ -1,18 +1,23 @@
-/** Commands that manage the shared fleet key. Every node reads the key file at startup. */
+/** Commands that create and rotate the fleet key, and evict members. */
 import { open, readFile } from 'node:fs/promises'
-import { SkeinError } from '@skein/core/common'
+import type { KeyStatus } from '@skein/core'
+import { oneLine, SkeinError } from '@skein/core/common'
 import { parseKeyFile } from '../config.ts'
-import { fleetKeyName, newFleetKey, parseFleetKey, replaceSecretFile } from '@skein/core/keys'
+import { fleetKeyName, newFleetKey, parseFleetKey } from '@skein/core/keys'
 import { UsageError, type CommandResult, type Call, type Command } from '../command.ts'
+import { longRequestTimeoutMs } from '../http-client.ts'
 import { programName } from '../program-name.ts'
+import { parseDurationArgument } from './entries.ts'
 
 const keyFile = { name: 'FILE' } as const
-const steps = ['stage', 'use', 'finish'] as const
-/**
- * A comment line that `--step use` writes into the key file, above the old key, to record that the step has run. The
- * step swaps the old and the new key, so running it a second time would make the old key active again.
- */
-const retiringMarker = '# until --step finish'
+
+const rotateOptions = {
+  'key-file': {
+    placeholder: 'FILE',
+    help: 'Use the key in this file, from `skein key new`. A fleet with a bucket requires it.',
+  },
+  timeout: { placeholder: 'TIME', help: 'How long to wait for the live members to confirm (10s).' },
+} as const
 
 export const keyCommands: readonly Command[] = [
   {
@@ -36,27 +41,64 @@ export const keyCommands: readonly Command[] = [
   },
   {
     name: 'key rotate',
-    summary: 'rotate the fleet key without downtime, in three steps',
+    summary: 'replace the fleet key on all nodes, without a restart',
     description:
-      'After each step, copy the file to all hosts and do a rolling restart. stage: nodes also accept a new key. use: nodes use the new key. finish: nodes no longer accept the old key.',
+      'Run it once, on any node. The new key travels over the links between members, and each stores it in its data directory. A member that is offline gets it when it returns. New and diskless nodes need it in their configuration: see `skein key export`. Exits with 1 while a member has not confirmed.',
+    options: rotateOptions,
+    examples: ['skein key rotate', 'skein key rotate --key-file new.key'],
+    async run(call) {
+      const args = await rotateArguments(call)
+      call.screen.progress('distributing the key …')
+      return formatKeyStatus(await call.client().call('rotateKey', args, { timeoutMs: longRequestTimeoutMs }))
+    },
+  },
+  {
+    name: 'peers evict',
+    summary: 'lock nodes out of the fleet, by rotating the key without them',
+    description:
+      'NODE is an id or a name. Run it once, on another node. Every member closes its links to NODE, rejects the old key, and stops waiting for NODE. The data that NODE has read or written stays where it is. A node that is under hostile control can interfere until all members have confirmed, and may have joined under further ids: stop it or block it if you can, and check the list of members that the command prints.',
+    args: [{ name: 'NODE', repeatable: true }],
+    options: rotateOptions,
+    examples: ['skein peers evict host-c', 'skein peers evict 6dedb4efc6684685 host-d'],
+    async run(call) {
+      const args = { nodes: call.args, ...(await rotateArguments(call)) }
+      call.screen.progress('distributing the key …')
+      return formatKeyStatus(await call.client().call('evict', args, { timeoutMs: longRequestTimeoutMs }))
+    },
+  },
+  {
+    name: 'key status',
+    summary: 'show which members have confirmed the last key rotation',
+    examples: ['skein key status'],
+    run: async (call) => formatKeyStatus(await call.client().call('keyStatus')),
+  },
+  {
+    name: 'key export',
+    summary: 'write the current fleet key to a file, for new nodes',
+    description:
+      "Run it on the host of a member, because the key passes only through the node's socket. With `-` as FILE, the key is printed. An existing file is never overwritten.",
     args: [keyFile],
-    options: { step: { placeholder: 'STEP', help: 'stage, use or finish.' } },
-    examples: ['skein key rotate fleet.key --step stage'],
-    local: true,
-    run: rotate,
+    examples: ['skein key export current.key'],
+    async run(call) {
+      const [file = ''] = call.args
+      const { keys } = await call.client().call('exportKey')
+      if (file === '-') return { data: { keys }, text: keys.join('\n') }
+      await writeNew(file, `${keys.join('\n')}\n`)
+      const name = fleetKeyName(parseFleetKey(keys[0] ?? ''))
+      return { data: { file, key: name }, text: `key ${name} is in ${file}; keep it secret` }
+    },
   },
   {
     name: 'key metrics',
     summary: 'print a token with which Prometheus can scrape every node of a fleet',
     description:
-      'The token is derived from the fleet key in the file. It does not reveal the key, and cannot read entries. When you rotate the fleet key, print it again before the last step.',
+      'The token is derived from the fleet key in the file. It does not reveal the key, and cannot read entries. A key rotation invalidates it: print it again from the file that `skein key export` writes.',
     args: [keyFile],
     examples: ['skein key metrics fleet.key > metrics.token'],
     local: true,
     async run({ args }) {
       const [file = ''] = args
-      const [key] = parseKeyFile(await read(file))
-      if (key === undefined) throw new UsageError(`${file} has no key; \`${programName} key new\` creates one`)
+      const key = await readKey(file)
       const { metricsToken } = await import('@skein/core/auth')
       const token = metricsToken(parseFleetKey(key))
       return { data: { token }, text: token }
@@ -64,61 +106,62 @@ export const keyCommands: readonly Command[] = [
   },
 ]
 
-async function rotate(call: Call): Promise<CommandResult> {
-  const [file = ''] = call.args
-  const step = call.text('step')
-  const before = await read(file)
-  const isUsed = before.split(/\r?\n/).includes(retiringMarker)
-  const [inUse, ...others] = parseKeyFile(before)
-  if (inUse === undefined) throw new UsageError(`${file} has no key; \`${programName} key new\` creates one`)
-  const namesOf = (keys: readonly string[]): string[] => keys.map((key) => fleetKeyName(parseFleetKey(key)))
-  const save = (lines: readonly string[], text: string): CommandResult => {
-    replaceSecretFile(file, `${lines.join('\n')}\n`, file)
-    const accepted = namesOf(lines.filter((line) => line !== retiringMarker))
-    return { data: { file, inUse: accepted[0], accepted }, text }
+async function rotateArguments(call: Call): Promise<{ readonly key?: string; readonly timeoutMs: number }> {
+  const file = call.text('key-file')
+  const timeoutMs = parseDurationArgument(call.text('timeout') ?? '10s', 's')
+  if (file === undefined) return { timeoutMs }
+  // The node rejects a key on any other connection, but by then the key would have crossed the network.
+  if ((await call.client().call('me')).id !== 'socket') {
+    throw new UsageError("--key-file requires the node's socket: run the command on its host, without a token")
   }
-  switch (step) {
-    case 'stage': {
-      if (others.length > 0)
-        throw new UsageError(`${file} already has ${others.length + 1} keys: continue with --step use or --step finish`)
-      const fresh = newFleetKey()
-      const [name = ''] = namesOf([fresh])
-      return save(
-        [inUse, fresh],
-        `key ${name} is accepted. Copy ${file} to all nodes, restart each node, then run --step use`,
-      )
-    }
-    case 'use': {
-      const [fresh] = others
-      if (fresh === undefined) throw new UsageError(`${file} has only one key: begin with --step stage`)
-      if (isUsed) throw new UsageError(`the new key in ${file} is already in use: continue with --step finish`)
-      const [name = ''] = namesOf([fresh])
-      return save(
-        [fresh, retiringMarker, inUse],
-        `key ${name} is in use. Copy ${file} to all nodes, restart each node, then run --step finish`,
-      )
-    }
-    case 'finish':
-      if (others.length === 0) throw new UsageError(`${file} has only one key: there is no old key to remove`)
-      if (!isUsed) throw new UsageError(`the new key in ${file} is not in use yet: continue with --step use`)
-      return save(
-        [inUse],
-        `only key ${namesOf([inUse])[0] ?? ''} is accepted now. Copy ${file} to all nodes and restart each node`,
-      )
-    default:
-      throw new UsageError(`--step must be one of ${steps.join(', ')}`)
+  return { key: await readKey(file), timeoutMs }
+}
+
+function formatKeyStatus(status: KeyStatus): CommandResult {
+  const { key, generation, confirmed, pending, departed, evicted, isConfiguredKeyStale, bucket } = status
+  const list = (label: string, nodes: KeyStatus['confirmed']): string[] =>
+    nodes.map(({ node, name }) => oneLine(`${label.padEnd(10)} ${node}  ${name}`))
+  const total = confirmed.length + pending.length
+  const summary =
+    generation === 0 ? 'This node knows of no rotation.' : `${confirmed.length} of ${total} members have confirmed it.`
+  const notes = [
+    pending.length > 0 &&
+      `A pending member gets the key by itself when it reaches a confirmed one, and accepts the old key until then. Follow it with \`${programName} key status\`, or evict it if it must not return.`,
+    departed.length > 0 && 'A departed node may have the key, or still get it. Evict it if you do not know it.',
+    isConfiguredKeyStale &&
+      `This node was started with an earlier key. Members with a data directory restart without a change. For any other node, new, diskless or not listed here, configure the key that \`${programName} key export FILE\` writes. Renew the token of \`${programName} key metrics\` too.`,
+    bucket !== undefined &&
+      evicted.length > 0 &&
+      `Revoke the credentials that the evicted nodes have for ${bucket}. Until then they can still write through it.`,
+  ].filter((note) => note !== false)
+  const lines = [
+    ...list('confirmed', confirmed),
+    ...list('pending', pending),
+    ...list('departed', departed),
+    ...list('evicted', evicted),
+  ]
+  return {
+    data: status,
+    text: [`The fleet key is ${key}. ${summary}`, ...lines].join('\n'),
+    ...(notes.length > 0 && { note: notes.join('\n') }),
+    ok: pending.length === 0,
   }
 }
 
-async function read(file: string): Promise<string> {
-  return readFile(file, 'utf8').catch((error: unknown) => {
+/** Returns the first key in a key file. */
+async function readKey(file: string): Promise<string> {
+  const text = await readFile(file, 'utf8').catch((error: unknown) => {
     throw new SkeinError('file_failed', `${file} cannot be read`, {}, error)
   })
+  const [key] = parseKeyFile(text)
+  if (key === undefined) throw new UsageError(`${file} has no key; \`${programName} key new\` creates one`)
+  return key
 }
 
-async function writeNew(file: string, text: string): Promise<void> {
+/** Creates a file, by default one that only its owner can read. Throws if it exists. */
+export async function writeNew(file: string, text: string, mode: number = 0o600): Promise<void> {
   try {
-    await using handle = await open(file, 'wx', 0o600)
+    await using handle = await open(file, 'wx', mode)
     await handle.writeFile(text)
     await handle.sync()
   } catch (error) {

@@ -14,7 +14,7 @@ import {
   type Options,
   type Tone,
 } from '../command.ts'
-import { dirOf, explicitNodeOf, toDialableUrl } from '@skein/client/discovery'
+import { explicitNodeOf, nodeDirOf, toDialableUrl } from '@skein/client/discovery'
 import { agoText, sizeText } from '../terminal.ts'
 import { parseDurationArgument } from './entries.ts'
 import { verifyNodeAudit, verifyAuditFile } from './audit.ts'
@@ -107,8 +107,14 @@ export const fleetCommands: readonly Command[] = [
       // Tolerate an error or missing fields: nodes of older versions lack the `health` operation, or name its fields
       // differently.
       const { summary = '', problems: [worst] = [] } = (await client.call('health').catch(() => undefined)) ?? {}
-      const owner = explicitNodeOf(call) === undefined ? liveOwner(dirOf(call)) : undefined
-      const processInfo = owner && { ...owner, options: undefined, http: owner.http && toDialableUrl(owner.http) }
+      const owner = explicitNodeOf(call) === undefined ? liveOwner(nodeDirOf(call)) : undefined
+      // The Python client finds its node through `address`.
+      const processInfo = owner && {
+        ...owner,
+        options: undefined,
+        http: owner.http && toDialableUrl(owner.http),
+        address: client.address,
+      }
       const { line, tone } = describeSyncStatus(status, isFlowing)
       const { screen } = call
       const rows = status.spaces
@@ -168,7 +174,7 @@ export const fleetCommands: readonly Command[] = [
     name: 'peers forget',
     summary: 'remove a node that is permanently gone, on all nodes',
     description:
-      'NODE is an id, or a name for all nodes of that name that are not connected. Run it once, on any node: nodes that are down learn of it when they return. A node that still runs should `skein leave` instead. A connected node cannot be forgotten, and one that returns rejoins and catches up without losing data. To lock out a node that you cannot stop, change the fleet key with `skein key rotate`.',
+      'NODE is an id, or a name for all nodes of that name that are not connected. Run it once, on any node: nodes that are down learn of it when they return. A node that still runs should `skein leave` instead. A connected node cannot be forgotten, and one that returns rejoins and catches up without losing data. To lock out a node that you cannot stop, use `skein peers evict`.',
     args: [{ name: 'NODE' }],
     examples: ['skein peers forget 6dedb4efc6684685', 'skein peers forget host-c'],
     async run(call) {
@@ -176,7 +182,7 @@ export const fleetCommands: readonly Command[] = [
       const data = await call.client().call('forget', { node })
       const isId = /^[0-9a-f]{16}$/.test(node)
       const who = isId ? node : `${oneLine(node)} (${data.nodes.join(', ')})`
-      const text = `Forgot ${who}. If it is still running, it will rejoin: stop it, or rotate the fleet key.`
+      const text = `Forgot ${who}. If it is still running, it will rejoin: stop it, or evict it.`
       const note = await reclaimOffer(call.client(), data.nodes)
       return { data, text, ...(note !== undefined && { note }) }
     },

@@ -13,7 +13,8 @@ export type DriftSummary = Pick<DriftResponse, 'resources' | 'kinds' | 'tasks'>
  */
 export function isClean({ resources, kinds }: DriftSummary): boolean {
   const isObserved = kinds.every(
-    ({ at, failure, failed = {} }) => at !== undefined && failure === undefined && Object.keys(failed).length === 0,
+    ({ at, failure, stale, failed = {} }) =>
+      at !== undefined && (failure ?? stale) === undefined && Object.keys(failed).length === 0,
   )
   return kinds.length > 0 && isObserved && resources.every(({ differences }) => differences.every(isLag))
 }
@@ -30,7 +31,7 @@ export function nextActionText(
   space: string,
   { tasks: name, id, repairs }: ResourceReport,
   { class: driftClass, adapter, plannedAction, skipReason, escalation }: Difference,
-  { pause }: Partial<KindReport> = {},
+  { pause, stale }: Partial<KindReport> = {},
 ): string {
   const repair = repairs.find(
     (task) => task.id === escalation || task.id.startsWith(`${name}:repair/${id}/${driftClass}/${adapter}/`),
@@ -38,6 +39,7 @@ export function nextActionText(
   if (repair?.options !== undefined) return decisionText(space, repair)
   if (repair?.state === 'cancelled') return `skipped: ${repair.summary}`
   if (skipReason !== undefined) return `skipped: ${skipReason}`
+  if (stale !== undefined) return `none: ${stale}`
   if (pause !== undefined) return `paused by ${pause}`
   if (repair !== undefined) return `repair in progress: ${repair.summary}`
   return `repair pending: ${plannedAction ?? 'observe'} ${adapter === 'want' ? 'the record' : adapter}`
@@ -51,7 +53,7 @@ function decisionText(space: string, { id, summary, options = [] }: OpenTask): s
 /** Describes when the resources of one kind were last observed, and what is blocking their observation or repair. */
 export function kindLines(
   space: string,
-  { kind, at, resourceCount = 0, failed = {}, failure, pause }: KindReport,
+  { kind, at, resourceCount = 0, failed = {}, failure, stale, pause }: KindReport,
   nowMs: number,
 ): string[] {
   const observed =
@@ -60,6 +62,7 @@ export function kindLines(
       : `${countText(resourceCount, 'resource')}, observed ${agoText(nowMs - at)}`
   return [
     `${kind}: ${observed}`,
+    ...(stale === undefined ? [] : [`${kind}: the current state is unknown, because ${stale}`]),
     ...(failure === undefined ? [] : [`${kind}: ${failure}`]),
     ...Object.entries(failed).map(
       ([adapter, explanation]) => `${kind}: ${adapter} could not be listed completely: ${explanation}`,
@@ -90,6 +93,7 @@ export function causeLines(space: string, id: string, report: DriftSummary, nowM
       const observed = kind?.at === undefined ? '' : `, observed ${agoText(nowMs - kind.at)}`
       return [
         `${indent}${resource.kind}  ${resource.state}${observed}`,
+        ...(kind?.stale === undefined ? [] : [`${indent}  ${kind.stale}`]),
         ...resource.differences
           .toSorted((a, b) => a.since - b.since)
           .flatMap((difference) => [

@@ -1,70 +1,79 @@
 /** Prints a link that opens a node's console in a browser, without exposing a token in the URL. */
+import { writeFileSync } from 'node:fs'
 import { dirname } from 'node:path'
-import { allPermissions } from '@skein/core/permissions'
-import { liveOwner, tokensPath } from '@skein/core/data-dir'
-import { Client } from '../http-client.ts'
-import { CommandRejectedError, dirOption, type Call, type Command } from '../command.ts'
-import { defaultNodeUrl, dirOf, explicitNodeOf, toDialableUrl } from '@skein/client/discovery'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { liveOwner, ownNodeDirAt, portRequestPath, tokensPath } from '@skein/core/data-dir'
+import { Client, responseTimeoutMs } from '../http-client.ts'
+import { dirOption, UnreachableError, type Call, type Command, type CommandResult } from '../command.ts'
+import { explicitNodeOf, findNode, nodeDirOf, resolveNodeAddress, toDialableUrl } from '@skein/client/discovery'
+import { programName } from '../program-name.ts'
 
-/** Lifetime of the token that `skein ui` creates for the console: about one working day. Untuned. */
-const tokenLifetimeMs = 12 * 60 * 60_000
+const pollIntervalMs = 25
 
 export const uiCommand: Command = {
   name: 'ui',
   summary: 'print a link that opens the console of a node in a browser',
   description:
-    "If the node requires a token, the link contains a single-use login code, valid for one minute, for the token in SKEIN_TOKEN. If that is not set, the command creates a 12-hour token with all permissions, provided that it can write to the node's data directory.",
+    'The link contains a single-use login code, valid for one minute. For a node of your own, it starts a session with all permissions that lasts 12 hours, or until the node restarts. With SKEIN_TOKEN, it logs in with that token instead. A background node opens a loopback port for the console, which requires a token.',
   options: dirOption,
-  examples: ['skein ui', 'skein ui --node https://node-5.internal:7401 --agent ann'],
+  examples: ['skein ui', 'skein ui --node https://node-5.internal:7401'],
   async run(call) {
-    const { environment } = call
-    const explicitNode = explicitNodeOf(call)
-    const socket = /^unix:(?:\/\/)?(.+)$/.exec(explicitNode ?? '')?.[1]
-    const dir = socket === undefined ? dirOf(call) : dirname(socket)
-    const node =
-      socket === undefined && explicitNode !== undefined
-        ? explicitNode
-        : toDialableUrl(liveOwner(dir)?.http ?? defaultNodeUrl)
-    const isNodeDir = explicitNode === undefined || socket !== undefined
-    const token = environment['SKEIN_TOKEN'] || (await createConsoleToken(call, node, dir, isNodeDir))
-    const page = `${node.replace(/^(?!\w+:\/\/)/, 'http://').replace(/\/$/, '')}/`
-    if (token === undefined) return { data: { url: page }, text: page }
-    // Request a single-use login code that stands for this request's token. This needs its own HTTP route, because
-    // operations run by `client.call` cannot see the token in the request header.
-    const response = new Client({ node, token, agent: undefined }).json('POST', '/v1/codes')
-    const { code } = (await response) as { readonly code: string }
-    const url = `${page}#code=${code}`
-    return { data: { url }, text: url, note: 'the link is single-use and expires in one minute' }
+    const token = call.environment['SKEIN_TOKEN'] || undefined
+    const node = resolveNodeAddress(await findNode(call))
+    const dir = dataDirOf(call, node)
+    if (dir !== undefined) {
+      const url = await portUrlOf(dir)
+      // Request the code through the socket, so that the token is not sent to the port.
+      const socket = node.startsWith('unix:') ? node : dir
+      return loginLink(socket, url, token ?? (await createSession(call, dir)))
+    }
+    if (token !== undefined) return loginLink(node, node, token)
+    // This fails unless the node requires no token.
+    await call.client().call('me')
+    return { data: { url: pageAt(node) }, text: pageAt(node) }
   },
 }
 
-/**
- * Creates a token for the console, or returns undefined if the node at the address `node` requires no token.
- * `isNodeDir` is true if `dir` is known to be the data directory of that node.
- */
-async function createConsoleToken(
-  call: Call,
-  node: string,
-  dir: string,
-  isNodeDir: boolean,
-): Promise<string | undefined> {
+/** Returns the data directory of the node at this address, or undefined if it is not a node of this user. */
+function dataDirOf(call: Call, node: string): string | undefined {
+  if (explicitNodeOf(call) === undefined) return nodeDirOf(call)
+  const socket = /^unix:(?:\/\/)?(.+)$/.exec(node)?.[1]
+  return socket === undefined ? ownNodeDirAt(node) : dirname(socket)
+}
+
+/** Returns the URL of a node's port. If it is a background node, first asks it to open one. */
+async function portUrlOf(dir: string): Promise<string> {
+  let hasAsked = false
+  for (const untilMs = Date.now() + responseTimeoutMs; Date.now() < untilMs; await sleep(pollIntervalMs)) {
+    const owner = liveOwner(dir)
+    if (owner === undefined) break
+    // A node that has only just started has not yet recorded its address.
+    if (owner.http === undefined) continue
+    if (!owner.http.startsWith('unix:')) return toDialableUrl(owner.http)
+    if (owner.startedBy === undefined) break
+    if (!hasAsked) writeFileSync(portRequestPath(dir), '')
+    hasAsked = true
+  }
+  const hint = `The console needs one: run \`${programName} up\` with --http HOST:PORT.`
+  throw new UnreachableError('unreachable', `no node of ${dir} serves a port`, hint)
+}
+
+async function createSession(call: Call, dir: string): Promise<string> {
   // Loaded on demand, because it validates agent names and so imports all CRDT types.
   const { TokenStore } = await import('@skein/core/auth')
-  const store = new TokenStore(tokensPath(dir))
-  // To learn whether tokens are required, check the token file rather than ask the node. The node may take a second to
-  // notice that its first token was created.
-  if (isNodeDir && !store.isEnforced) return undefined
-  if (!isNodeDir) {
-    try {
-      await new Client({ node, token: undefined, agent: undefined }).call('me')
-      return undefined
-    } catch (error) {
-      // If the node requires a token but `dir` has no tokens, then `dir` belongs to a different node, so give up.
-      // Creating the first token in `dir` would turn on authentication for that other node and lock out its clients.
-      if (!(error instanceof CommandRejectedError) || error.code !== 'unauthenticated' || !store.isEnforced) throw error
-    }
-  }
   const agent = call.text('agent') ?? (call.environment['SKEIN_AGENT'] || 'operator')
-  return store.create({ agent, grants: [{ permissions: allPermissions }], expiresMs: Date.now() + tokenLifetimeMs })
-    .token
+  return new TokenStore(tokensPath(dir)).createSession(agent)
+}
+
+/** Asks the node at the address `node` for a login code for `token`, and returns a link to its console at `base`. */
+async function loginLink(node: string, base: string, token: string): Promise<CommandResult> {
+  // This needs its own HTTP route, because operations run by `client.call` cannot see the token in the request header.
+  const response = new Client({ node, token, agent: undefined }).json('POST', '/v1/codes')
+  const { code } = (await response) as { readonly code: string }
+  const url = `${pageAt(base)}#code=${code}`
+  return { data: { url }, text: url, note: 'the link is single-use and expires in one minute' }
+}
+
+function pageAt(base: string): string {
+  return `${base.replace(/^(?!\w+:\/\/)/, 'http://').replace(/\/$/, '')}/`
 }

@@ -11,14 +11,14 @@ import { programName } from '../program-name.ts'
 import { tokensPath } from '@skein/core/data-dir'
 import { renderResultPage } from '../render-result-page.ts'
 import { parseDurationArgument } from './entries.ts'
-import { dirOf } from '@skein/client/discovery'
+import { nodeDirOf } from '@skein/client/discovery'
 
 export const tokenCommands: readonly Command[] = [
   {
     name: 'key agent new',
     summary: 'create a token for an agent',
     description:
-      'The token is shown only once. As soon as a node has a token, every HTTP request to it needs one, except on the socket in the data directory. The permissions are read, write, work (on tasks), spend (from budgets), resolve, run (processes on hosts, through agent and plan records) and admin. A grant covers all spaces, one SPACE, or the keys that begin with PREFIX.',
+      "The token is shown only once. Every request to the node's port needs a token; its socket needs none. The permissions are read, write, work (on tasks), spend (from budgets), resolve, run (processes on hosts, through agent and plan records) and admin. A grant covers all spaces, one SPACE, or the keys that begin with PREFIX.",
     args: [{ name: 'AGENT' }],
     options: {
       ...dirOption,
@@ -54,8 +54,7 @@ export const tokenCommands: readonly Command[] = [
     examples: ['skein key agent list'],
     local: true,
     async run(call) {
-      const store = await openTokenStore(call)
-      const all = store.list()
+      const all = (await openTokenStore(call)).list()
       const rows = all.map(({ id, agent, grants, createdMs, expiresMs }) => ({
         id,
         agent,
@@ -63,9 +62,7 @@ export const tokenCommands: readonly Command[] = [
         created: { time: createdMs },
         expires: expiresMs === undefined ? 'never' : { time: expiresMs },
       }))
-      const message = store.isEnforced
-        ? 'No tokens remain, but requests still require one'
-        : 'There are no tokens: every process on this host has all permissions'
+      const message = 'There are no tokens'
       const empty = { message, label: 'make one', command: 'key agent new', args: ['AGENT'] }
       return renderResultPage(call, all, { title: [countText(all.length, 'token')], lists: [{ rows, empty }] })
     },
@@ -88,7 +85,7 @@ export const tokenCommands: readonly Command[] = [
 const grantText = ({ permissions, space, prefix }: Grant): string =>
   `${permissions.join(',')}:${space}${prefix === '' ? '' : `/${prefix}`}`
 
-function parseGrantOption(text: string): Partial<Grant> & Pick<Grant, 'permissions'> {
+export function parseGrantOption(text: string): Partial<Grant> & Pick<Grant, 'permissions'> {
   const grant = parseGrant(text)
   if (grant === undefined)
     throw new UsageError(
@@ -104,7 +101,7 @@ function parseGrantOption(text: string): Partial<Grant> & Pick<Grant, 'permissio
 }
 
 async function openTokenStore(call: Call): Promise<TokenStore> {
-  const dir = dirOf(call)
+  const dir = nodeDirOf(call)
   if (!existsSync(dir)) {
     throw new UnreachableError(
       'store_foreign',

@@ -7,7 +7,7 @@ export const upCommand: Command = {
   name: 'up',
   summary: 'run a node, until Ctrl-C or SIGTERM',
   description:
-    'By default it stores its data in ~/.skein and serves clients on this host. In a git repository that has joined a fleet, it runs as the node of that fleet. Ctrl-C shuts it down gracefully. A second Ctrl-C exits immediately, as in a crash: durable writes are kept.',
+    'By default it stores its data in ~/.skein and serves clients on this host: your own through its socket, others on a port that requires a token. In a git repository that has joined a fleet, it runs as the node of that fleet. Ctrl-C shuts it down gracefully. A second Ctrl-C exits immediately, as in a crash: durable writes are kept.',
   options: {
     ...settingOptions,
     quarantine: { help: 'If the data directory is corrupt, rename it and start empty.' },
@@ -41,7 +41,7 @@ export const runCommand: Command = {
   name: 'run',
   summary: 'run a command with its own temporary node',
   description:
-    'For CI jobs, serverless functions and sandboxes. The command starts once the node has caught up with its peers, and finds the node in SKEIN_NODE. After the command exits, the node waits until its writes have replicated. It stores nothing on disk unless you pass --dir. The exit code is that of the command, or 3 if the node fails to start or sync.',
+    "For CI jobs, serverless functions and sandboxes. The command starts once the node has caught up with its peers, and finds the node's private socket in SKEIN_NODE. After the command exits, the node waits until its writes have replicated. It stores nothing on disk unless you pass --dir. The exit code is that of the command, or 3 if the node fails to start or sync.",
   args: [{ name: 'COMMAND', repeatable: true }],
   options: settingOptions,
   examples: [

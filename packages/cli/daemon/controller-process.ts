@@ -14,6 +14,8 @@ interface ControllerProcessOptions {
   readonly dir: string
   /** The address of the node. */
   readonly node: string
+  /** The node's keys and tokens outside its data directory, which agents must neither read nor change. */
+  readonly keyFiles: readonly string[]
   readonly log: Loggers
 }
 
@@ -36,9 +38,10 @@ export class ControllerProcess {
   }
 
   #start(): void {
-    const { config, dir, node, log } = this.#options
+    const { config, dir, node, keyFiles, log } = this.#options
     const startedMs = performance.now()
     const args = ['controller', '--config', config, '--dir', dir, '--node', node]
+    for (const file of keyFiles) args.push('--hide', file)
     // Remove all `SKEIN_` variables from the controller's environment. They hold the node's settings, including its
     // secrets.
     const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('SKEIN_')))

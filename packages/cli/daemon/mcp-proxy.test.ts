@@ -211,7 +211,7 @@ test('with a running node, the process loads no dependency and no node code', as
   const loaded = result.map(({ url }) => url).filter((url) => url.startsWith('file:'))
   expect(loaded).toContain(pathToFileURL(join(import.meta.dirname, 'mcp-proxy.ts')).href)
   expect(loaded.filter((url) => /node_modules|src\/(client|http|mcp|store|tasks)\//.test(url))).toEqual([])
-  expect(loaded.length).toBeLessThan(25)
+  expect(loaded.length).toBeLessThan(26)
 })
 
 test('a client keeps its session and subscriptions across a node restart, and an interrupted call fails', async () => {

@@ -1,6 +1,6 @@
 /**
  * Runs the node of a data directory as a background process. The first client that needs it starts it; see
- * `packages/client/local/start-node.ts`. It behaves like `skein up`, logs to a file in the directory, and exits some minutes
+ * `packages/client/local/start-node.ts`. It serves only its Unix socket until `skein ui` asks for a port. It logs to a file in the directory, and exits some minutes
  * after its last client leaves, or after 12 hours if tasks are pending.
  */
 import { copyFileSync, existsSync, rmSync, statSync, truncateSync, writeFileSync } from 'node:fs'
@@ -15,6 +15,7 @@ import {
   liveOwner,
   logPath,
   ownVersion,
+  portRequestPath,
   socketPath,
   startingPath,
   stopRequestPath,
@@ -99,13 +100,13 @@ async function run(request: NodeToStart, starter: string | undefined): Promise<b
   // Exit if the data directory is gone. The client that started this process created the directory, but it may have
   // been removed since.
   if (!existsSync(dir)) process.exit()
-  rmSync(stopRequestPath(dir), { force: true })
+  for (const stale of [stopRequestPath(dir), portRequestPath(dir)]) rmSync(stale, { force: true })
   const { config } = resolveConfig({})
   const log = openLog({ levels: config.log, pretty: true, colour: false, sink: process.stderr })
   const isTaken = port !== undefined && (await isListening({ host: '127.0.0.1', port }))
   const http = port === undefined ? undefined : { host: '127.0.0.1', port: isTaken ? 0 : port }
   const fleetKey = repository && readFleetKey(dir)
-  const nodeOptions = fleetKey === undefined ? options : { ...options, fleetKey }
+  const nodeOptions = fleetKey === undefined ? options : { ...options, fleetKey, keyRotation: false }
   const note = { startedBy: ownVersion(), ...(starter && { starter }), options: optionHashes(request) }
   const running = await openWhenUnlocked(dir, () =>
     start({ ...config, dir, http, listen: undefined }, [], 'fail', log, nodeOptions, note),
@@ -127,6 +128,7 @@ async function run(request: NodeToStart, starter: string | undefined): Promise<b
     if (node.hasLeft) return 'it has left its fleet'
     if (node.failure !== undefined) return node.failure.message
     if (repository !== undefined && readFleetKey(dir) !== fleetKey) return keyChangedReason
+    if (existsSync(portRequestPath(dir))) await openConsolePort(running, dir)
     if (performance.now() > nextCountMs) {
       nextCountMs = performance.now() + recountIntervalMs
       const before = idleTimeout
@@ -146,6 +148,14 @@ async function run(request: NodeToStart, starter: string | undefined): Promise<b
   return stopReason === keyChangedReason
 }
 
+/** Opens a loopback port, which requires tokens, and publishes its URL in the owner file. */
+async function openConsolePort({ http, log }: RunningNode, dir: string): Promise<void> {
+  await http?.openPort().catch((error: unknown) => log.http.error({ err: error }, 'cannot open a port for the console'))
+  const owner = liveOwner(dir)
+  if (owner !== undefined && http !== undefined) writeOwner(dir, { ...owner, http: http.url })
+  rmSync(portRequestPath(dir), { force: true })
+}
+
 /** Rotates the log when it reaches the size limit, keeping one previous file. */
 function rotateLog(path: string): void {
   if ((statSync(path, { throwIfNoEntry: false })?.size ?? 0) < maxLogBytes) return
@@ -157,7 +167,7 @@ const [, , dir = '', starter] = process.argv
 try {
   const node = deserialize(await buffer(process.stdin)) as NodeToStart
   limitYoungGeneration()
-  if (node.port !== undefined) startOtlpReceiver()
+  startOtlpReceiver()
   while (await run(node, starter));
   process.exit(0)
 } catch (error) {

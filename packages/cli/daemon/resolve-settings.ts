@@ -17,6 +17,9 @@ interface ResolvedSettings extends ResolvedConfig {
   readonly agentsFile?: string
 }
 
+/** The settings that connect a node to peers. */
+const peerSettings = ['listen', 'advertise', 'join', 'libp2pListen'] as const
+
 export async function resolveSettings(call: Call): Promise<ResolvedSettings> {
   const path = configPath(call)
   const file = path === undefined ? undefined : { path, ...(await readConfig(path)) }
@@ -52,10 +55,11 @@ export async function resolveSettings(call: Call): Promise<ResolvedSettings> {
       extraErrors.push(ruleProblem(`${file}: ${error instanceof Error ? error.message : String(error)}`))
     }
   }
+  let isSandboxed = true
   if (file?.agents !== undefined) {
     const { parseAgentsSettings } = await import('@skein/agents/settings')
     try {
-      parseAgentsSettings(file.agents)
+      isSandboxed = parseAgentsSettings(file.agents).sandbox !== 'none'
     } catch (error) {
       extraErrors.push({ setting: undefined, source: file.path, message: (error as Error).message })
     }
@@ -69,6 +73,14 @@ export async function resolveSettings(call: Call): Promise<ResolvedSettings> {
       if (warning !== undefined) extraWarnings.push(problem(warning))
     } catch (error) {
       extraErrors.push(problem((error as Error).message))
+    }
+  }
+  if (config.jwtKeys !== undefined) {
+    const { checkPublicKeyFile } = await import('@skein/core/auth')
+    try {
+      checkPublicKeyFile(config.jwtKeys)
+    } catch (error) {
+      extraErrors.push({ setting: 'jwtKeys', source: sources.jwtKeys, message: (error as Error).message })
     }
   }
   const { arbiterKeyFile, tokenFile } = config
@@ -87,10 +99,29 @@ export async function resolveSettings(call: Call): Promise<ResolvedSettings> {
     const message = `other users can read ${arbiterKeyFile}: chmod 600 it`
     extraWarnings.push({ setting: 'arbiterKeyFile', source: sources.arbiterKeyFile, message })
   }
+  // Without a fleet key, any process of this host can join as a member, and that includes the controller's agents.
+  // Dialing is no safer than listening: an agent can join the seed, or take over its port.
+  const isKeylessController = file?.agents !== undefined && (config.fleetKey ?? config.fleetKeyFile) === undefined
+  const peerSetting = peerSettings.find((name) => sources[name] !== 'default' && [config[name] ?? []].flat().length > 0)
+  if (isKeylessController && peerSetting !== undefined) {
+    const problem = { setting: peerSetting, source: sources[peerSetting] }
+    const risk = 'without a fleet key, an agent that can run commands can join as a member'
+    const remedy = 'Create a key with `skein key new` and pass it as --fleet-key-file, or remove this setting'
+    const problems = isSandboxed ? extraErrors : extraWarnings
+    problems.push({ ...problem, message: `${risk}. ${remedy}` })
+  }
+  if (file?.agents !== undefined && config.httpAuth === 'none') {
+    const message = "without tokens, the controller's agents have all permissions on the HTTP port"
+    extraWarnings.push({ setting: 'httpAuth', source: sources.httpAuth, message })
+  }
   return {
     ...resolved,
     ...(file?.agents !== undefined && { agentsFile: file.path }),
-    config: sources.dir === 'default' ? { ...config, dir: dirOf(call) } : config,
+    config: {
+      ...config,
+      ...(sources.dir === 'default' && { dir: dirOf(call) }),
+      ...(isKeylessController && peerSetting === undefined && { listen: undefined }),
+    },
     customRules,
     errors: [...errors, ...extraErrors],
     warnings: [

@@ -9,7 +9,7 @@ import type { ConfigValues } from '../config.ts'
 import { openLog } from '../telemetry/log.ts'
 import { UnreachableError, UsageError, type Call } from '../command.ts'
 import { formatConfigProblem, resolveSettings } from './resolve-settings.ts'
-import { start, stop } from './up.ts'
+import { start, stop, type RunningNode } from './up.ts'
 
 /**
  * Timeout for syncing with the other members, once before the command starts and once after it exits. A job that cannot
@@ -27,7 +27,7 @@ export async function run(call: Call): Promise<undefined> {
     ...configured,
     dir: temporary ?? configured.dir,
     ...(isDefault('listen') && { listen: undefined }),
-    ...(isDefault('http') && { http: { host: '127.0.0.1', port: 0 } }),
+    ...(isDefault('http') && { http: undefined }),
     ...(isDefault('log') && { log: { all: 'warn', components: {} } }),
   }
   const log = openLog({ levels: config.log, pretty: process.stderr.isTTY, colour: false, sink: process.stderr })
@@ -39,7 +39,7 @@ export async function run(call: Call): Promise<undefined> {
       ...(hasPeers && { synced: syncTimeoutMs }),
     })
     try {
-      code = await runChild(call, running.http?.url ?? '')
+      code = await runChild(call, childAddress(running, config.dir))
       if (hasPeers) await running.node.synced({ peers: 'alive', timeoutMs: syncTimeoutMs })
     } finally {
       await stop(running)
@@ -51,6 +51,12 @@ export async function run(call: Call): Promise<undefined> {
     if (temporary !== undefined) rmSync(temporary, { recursive: true, force: true })
   }
   process.exit(code)
+}
+
+/** Returns the address that the command gets in `SKEIN_NODE`: the node's private socket, which needs no token. */
+function childAddress({ http }: RunningNode, dir: string): string {
+  if (http === undefined) throw new UsageError(`the path ${dir} is too long for a Unix socket: choose a shorter --dir`)
+  return http.socketPath === undefined ? http.url : `unix:${http.socketPath}`
 }
 
 /**

@@ -13,7 +13,7 @@ test('a node accepts exactly the tokens in its token file, and follows changes t
   await using folder = await temporaryDir()
   const file = join(folder.dir, 'tokens')
   await writeFile(file, `# A comment\n\nann ${annToken} read write:tasks/t-\r\n`, { mode: 0o600 })
-  await using node = await daemon(['--dir', join(folder.dir, 'node'), '--token-file', file])
+  await using node = await daemon(['--dir', join(folder.dir, 'node'), '--http-auth', 'token', '--token-file', file])
   const me = (token?: string): Promise<Response> =>
     fetch(`${node.ready.http}/v1/me`, { headers: token === undefined ? {} : { authorization: `Bearer ${token}` } })
   const statuses = (): Promise<number[]> =>

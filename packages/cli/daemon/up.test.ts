@@ -268,7 +268,12 @@ test('HTTPS serves requests and the stream to clients that trust the certificate
   const { http, node, socket } = secure.ready
   expect(http).toMatch(/^https:\/\/127\.0\.0\.1:\d+$/)
   const run = async (words: readonly string[], at: string, trusted?: string): Promise<unknown> => {
-    const environment = { SKEIN_NODE: at, ...(trusted !== undefined && { NODE_EXTRA_CA_CERTS: trusted }) }
+    // With the node's own home directory, the command would use the socket instead of the port.
+    const environment = {
+      HOME: folder.path('elsewhere'),
+      SKEIN_NODE: at,
+      ...(trusted !== undefined && { NODE_EXTRA_CA_CERTS: trusted }),
+    }
     const { code, out } = await skein([...words, '--json'], { environment })
     return code === 0 ? JSON.parse(out) : code
   }

@@ -4,9 +4,9 @@
  * readiness. Shutdown runs in reverse and loses no acknowledged write: it closes all listeners first, then flushes
  * pending changes to disk.
  */
-import { isLoopback } from '@skein/core/util'
 import { countText, SkeinError } from '@skein/core/common'
-import { rmSync, writeFileSync } from 'node:fs'
+import { existsSync, rmSync, writeFileSync } from 'node:fs'
+import { resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import {
   openNode,
@@ -21,7 +21,6 @@ import {
 import { endpointText, type ExternalEndpoint } from '../config-value-parsers.ts'
 import { createHttp, type HttpServer } from '@skein/core/server'
 import type { Deadlines } from '@skein/core/plugin'
-import { parseFleetKey } from '@skein/core/keys'
 import {
   httpResponseRecorder,
   registerCallerUsageGauge,
@@ -30,8 +29,8 @@ import {
   registerHealthGauge,
 } from './http-metrics.ts'
 import { registerNodeGauges, createObserver, transportEventReporter } from '../telemetry/log-and-metrics-observer.ts'
-import { allPermissions } from '@skein/core/permissions'
-import { metricsToken, ProvisionedTokens, TokenStore } from '@skein/core/auth'
+import { allPermissions, revocationSpace } from '@skein/core/permissions'
+import { printedCodeValidMs, ProvisionedTokens, replaceSecretFile, SignedTokens, TokenStore } from '@skein/core/auth'
 import { bindNodeId, openLog, type Loggers } from '../telemetry/log.ts'
 import { openMetrics, type Metrics } from '../telemetry/metrics.ts'
 import { openTracing } from '../telemetry/trace.ts'
@@ -42,16 +41,18 @@ import type { WsTls } from '@skein/core/ws'
 import { expiryMs, watchCertificates, type Certificates } from '../certificates.ts'
 import { UnreachableError, UsageError, type CommandResult, type Call } from '../command.ts'
 import { FleetMember, startOtlpReceiver, type FleetRepository } from '@skein/coding-agents/daemon'
-import { defaultNodeUrl, nodeOfFleet, readFleetKey, readRepositorySpace } from '@skein/client/discovery'
+import { nodeOfFleet, readFleetKey, readRepositorySpace, toDialableUrl } from '@skein/client/discovery'
 import { ControllerProcess } from './controller-process.ts'
 import { programName, quoted } from '../program-name.ts'
 import {
+  defaultNodeDir,
   directoryBytes,
   lastBackupMs,
   liveOwner,
   operatorTokenPath,
   readOwner,
   recordBackup,
+  registerOwnNode,
   socketPath,
   startingPath,
   tokensPath,
@@ -121,7 +122,7 @@ export async function up(call: Call): Promise<CommandResult | undefined> {
   const fleet = isRepositoryNode ? await nodeOfFleet(config.dir, call.environment) : undefined
   const { fleetKey, bucket, listen: fleetListen, repository } = fleet ?? {}
   const fleetOptions = {
-    ...(fleetKey !== undefined && { fleetKey }),
+    ...(fleetKey !== undefined && { fleetKey, keyRotation: false }),
     ...(bucket !== undefined && { bucket }),
     ...(fleetListen !== undefined && sources.listen === 'default' && { listen: fleetListen }),
   }
@@ -136,6 +137,7 @@ export async function up(call: Call): Promise<CommandResult | undefined> {
   const readyMs = Math.round(performance.now() - startedMs)
   const { node, http: server, listen, advertise } = running
   const url = server?.port === 0 ? undefined : server?.url
+  if (url !== undefined) register(config.dir, url, log)
   const facts = { dir: config.dir, http: url, listen, advertise, readyMs }
   log.node.info(facts, 'ready')
   screen.line(
@@ -144,10 +146,12 @@ export async function up(call: Call): Promise<CommandResult | undefined> {
       : readyText(running, config, readyMs),
   )
   const address = server?.socketPath === undefined ? server?.url : `unix:${server.socketPath}`
+  const { fleetKeyFile, tlsKey, httpKey, arbiterKeyFile, tokenFile, jwtKeys } = config
+  const keyFiles = [fleetKeyFile, tlsKey, httpKey, arbiterKeyFile, tokenFile, jwtKeys].flatMap((file) => file ?? [])
   const controller =
     agentsFile === undefined || address === undefined
       ? undefined
-      : new ControllerProcess({ config: agentsFile, dir: config.dir, node: address, log })
+      : new ControllerProcess({ config: agentsFile, dir: config.dir, node: address, keyFiles, log })
   if (repository !== undefined) runFleetMember(node, config.dir, repository, signal)
   let failed: SkeinError | undefined
   let hasLeft = false
@@ -204,7 +208,8 @@ export async function start(
     ...(config.name !== undefined && { name: config.name }),
     uniqueName: config.uniqueName === 'on',
     zone: config.zone,
-    spaces: config.spaces,
+    // A node that accepts signed tokens must know which of them were revoked.
+    spaces: config.jwtKeys === undefined ? config.spaces : [...config.spaces, revocationSpace],
     conflicts: conflictOptionsOf(config, log),
     customRules,
     plugins: defaultPlugins({ hasConsole: config.ui === 'console', ...(embeddings && { embeddings }) }),
@@ -316,13 +321,15 @@ async function openHttp(
   if (socket === undefined) log.http.warn('no socket was created, because the path of the data directory is too long')
   if (http === undefined && socket === undefined) return undefined
   try {
-    const tokens = openTokens(config, log)
+    const tokens = openTokens(config, node, log)
     const server = await createHttp({
       node,
       ...(http === undefined ? { port: false } : http),
       ...(socket !== undefined && { socketPath: socket }),
       ...(tls !== undefined && { tls }),
+      auth: config.httpAuth,
       tokens,
+      signedTokens: openSignedTokens(config, node, log),
       requestsPerSecond: httpRate,
       names: httpNames,
       origins: httpOrigins,
@@ -343,22 +350,53 @@ async function openHttp(
 }
 
 /**
- * Opens the token store. A node that serves other hosts, or has a token file, must require tokens. If such a node has
- * never created a token, this function creates one for the operator, and writes it to a file that only the current user
- * can read.
+ * Opens the token store, and ends the console sessions of the previous run. If the node serves a port that requires
+ * tokens and has no `operator.token`, creates a token with all permissions in that file.
  */
-function openTokens({ dir, http, fleetKey, oldFleetKeys, tokenFile }: ConfigValues, log: Loggers): TokenStore {
-  const keys = fleetKey === undefined ? [] : [fleetKey, ...oldFleetKeys]
+function openTokens({ dir, http, httpAuth, tokenFile }: ConfigValues, node: SkeinNode, log: Loggers): TokenStore {
   const warn = ({ message }: SkeinError): void => log.http.warn(`${message}; the previous tokens remain valid`)
   const provisioned = tokenFile === undefined ? undefined : new ProvisionedTokens(tokenFile, warn)
-  const tokens = new TokenStore(tokensPath(dir), Date.now, keys.map(parseFleetKey).map(metricsToken), provisioned)
-  if (http === undefined || (isLoopback(http.host) && tokenFile === undefined) || tokens.isEnforced) return tokens
-  const { token } = tokens.create({ agent: 'operator', grants: [{ permissions: allPermissions }] })
+  // The metrics token follows the current key, because an evicted node can derive the token of an earlier one.
+  const tokens = new TokenStore(tokensPath(dir), Date.now, () => node.keys.current, provisioned)
   const file = operatorTokenPath(dir)
-  writeFileSync(file, `${token}\n`, { mode: 0o600 })
-  const reason = tokenFile === undefined ? `${http.host} is reachable from other hosts` : 'a token file is set'
-  log.http.warn(`${reason}, so requests now require a token; the operator's token is in ${file}`)
+  try {
+    tokens.endSessions()
+    if (http !== undefined && httpAuth === 'token' && !existsSync(file)) {
+      const { token } = tokens.create({ agent: 'operator', grants: [{ permissions: allPermissions }] })
+      replaceSecretFile(file, `${token}\n`, dir)
+      log.http.info(`created the operator's token in ${file}`)
+    }
+  } catch (error) {
+    // The node must start even on a full disk. Its socket needs no token.
+    log.http.warn({ err: error }, 'cannot update the tokens')
+  }
   return tokens
+}
+
+function openSignedTokens(
+  { jwtKeys, jwtAudience }: ConfigValues,
+  node: SkeinNode,
+  log: Loggers,
+): SignedTokens | undefined {
+  if (jwtKeys === undefined) return undefined
+  try {
+    // Create the space now. A token could otherwise prevent its own revocation by exhausting the limit of spaces.
+    node.space(revocationSpace)
+  } catch (error) {
+    log.http.error({ err: error }, 'signed tokens cannot be revoked on this node')
+  }
+  const onKeyFileError = ({ message }: Error): void => log.http.error(`all signed tokens are rejected: ${message}`)
+  return new SignedTokens(node, { keyFile: jwtKeys, audience: jwtAudience, onKeyFileError })
+}
+
+/** Lets this user's clients find the node's socket by its URL. */
+function register(dir: string, url: string, log: Loggers): void {
+  try {
+    registerOwnNode(dir, url)
+  } catch (error) {
+    const { message } = error as Error
+    log.http.info(`local clients must name the data directory or send a token to reach this node: ${message}`)
+  }
 }
 
 /**
@@ -456,7 +494,8 @@ function explainListenError(error: unknown, address: string, flag: string, free 
 /** Flags that let a second node run on the same host. */
 const secondNodeFlags = '--dir second --listen 127.0.0.1:0 --http 127.0.0.1:0'
 
-function readyText({ node, http, listen, advertise }: RunningNode, { dir, ui }: ConfigValues, readyMs: number): string {
+function readyText({ node, http, listen, advertise }: RunningNode, config: ConfigValues, readyMs: number): string {
+  const { dir, ui } = config
   const { spaces } = node.status()
   const entries = spaces.reduce((sum, space) => sum + space.entries, 0)
   const [first] = advertise
@@ -464,6 +503,7 @@ function readyText({ node, http, listen, advertise }: RunningNode, { dir, ui }: 
     `node ${node.id} is ready after ${readyMs} ms`,
     `  data   ${dir}: ${countText(spaces.length, 'space')}, ${countText(entries, 'entry', 'entries')}`,
     `  http   ${http === undefined ? 'none' : http.url}`,
+    ...(http === undefined || http.port === 0 ? [] : accessLines(http, config)),
     `  peers  ${advertise.length === 0 ? 'other nodes cannot dial this node' : advertise.join(', ')}`,
     ...(advertise.join() === listen.join() ? [] : [`         listening at ${listen.join(', ')}`]),
     ...(http === undefined
@@ -471,8 +511,10 @@ function readyText({ node, http, listen, advertise }: RunningNode, { dir, ui }: 
       : [
           '',
           'Next, in another terminal:',
-          `  ${programName} set tasks t-1 status=todo${nodeFlag(http)}  # a first write`,
-          ...(ui === 'none' ? [] : [`  ${programName} ui${nodeFlag(http)}  # a link to the console`]),
+          `  ${programName} set tasks t-1 status=todo${nodeFlag(http, dir)}  # a first write`,
+          ...(ui === 'none' || http.port === 0
+            ? []
+            : [`  ${programName} ui${nodeFlag(http, dir)}  # a link to the console`]),
           ...(first === undefined || node.hasSeeds
             ? []
             : [`  ${programName} up ${secondNodeFlags} --join ${first}  # a second node`]),
@@ -482,12 +524,33 @@ function readyText({ node, http, listen, advertise }: RunningNode, { dir, ui }: 
   ].join('\n')
 }
 
-/**
- * Returns the `--node` option that commands need to reach this node, or an empty string for the default address. If the
- * node requires tokens or has no TCP port, the option names the Unix socket in the data directory, where no token is
- * needed.
- */
-function nodeFlag({ url, port, socketPath: socket, isOpen }: HttpServer): string {
-  if ((!isOpen || port === 0) && socket !== undefined) return ` --node ${quoted(`unix:${socket}`)}`
-  return url === defaultNodeUrl ? '' : ` --node ${url}`
+/** Describes how to authenticate on the node's port. */
+function accessLines({ url, service }: HttpServer, { dir, ui, httpAuth }: ConfigValues): string[] {
+  if (httpAuth === 'none') return ['  token  not required: every user of this host has all permissions']
+  const tokenLine = `  token  ${operatorTokenPath(dir)} (your own commands and clients need none)`
+  // The link logs its reader in, so it is printed only to a terminal, never to a log.
+  if (ui === 'none' || !process.stdout.isTTY) return [tokenLine]
+  try {
+    const token = new TokenStore(tokensPath(dir)).createSession('operator')
+    const { code } = service.codes.create('operator', token, printedCodeValidMs)
+    return [tokenLine, `  ui     ${toDialableUrl(url)}/#code=${code}`]
+  } catch {
+    // The token could not be stored, as on a full disk. `skein ui` reports the cause.
+    return [tokenLine]
+  }
+}
+
+/** Returns the `--node` option that commands need to reach this node, or an empty string if they use it by default. */
+function nodeFlag({ url, socketPath: socket }: HttpServer, dir: string): string {
+  if (socket === undefined) return ` --node ${url}`
+  return isDefaultNode(dir) ? '' : ` --node ${quoted(`unix:${socket}`)}`
+}
+
+function isDefaultNode(dir: string): boolean {
+  try {
+    return resolve(dir) === defaultNodeDir()
+  } catch {
+    // This user has no home directory.
+    return false
+  }
 }

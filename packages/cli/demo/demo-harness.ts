@@ -7,11 +7,14 @@ import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { oneLine, SkeinError } from '@skein/core/common'
 import type { SkeinNode } from '@skein/core'
+import { printedCodeValidMs, TokenStore } from '@skein/core/auth'
+import { socketPath, tokensPath } from '@skein/core/data-dir'
+import { allPermissions } from '@skein/core/permissions'
 import { createHttp, type HttpServer } from '@skein/core/server'
 import { defaultPlugins } from '../daemon/plugins.ts'
 import { cluster, type Cluster, type NodeOptions } from '@skein/testing/cluster'
 import { CommandRejectedError, type CommandResult, type Call } from '../command.ts'
-import { programName } from '../program-name.ts'
+import { programName, quoted } from '../program-name.ts'
 
 /** How long the demo pauses after a line and between scenes, so that the user can read them. Untuned. */
 const lineMs = 500
@@ -21,7 +24,7 @@ export const sceneTimeoutMs = 60_000
 const pollMs = 20
 
 /** Maps the name of each demo node to the name of the agent that writes through that node. */
-export const cast: { readonly oslo: 'ada'; readonly lima: 'bob'; readonly cairo: 'cyd' } = {
+const cast: { readonly oslo: 'ada'; readonly lima: 'bob'; readonly cairo: 'cyd' } = {
   oslo: 'ada',
   lima: 'bob',
   cairo: 'cyd',
@@ -39,6 +42,8 @@ export interface DemoFleet {
   readonly nodes: DemoNodes
   /** The HTTP address of each node. */
   readonly urls: Readonly<Record<DemoNodeName, string>>
+  /** The token of cairo's agent. */
+  readonly token: string
   readonly network: Pick<Cluster, 'partition' | 'heal'>
   /** The deltas of agents that nodes have received from their peers, in order. A demo may empty it. */
   readonly received: ReceivedDelta[]
@@ -68,10 +73,15 @@ export async function runDemo(
   const nodes = Object.fromEntries(names.map((name, index) => [name, network.nodes[index]])) as DemoNodes
   const servers = new Map<DemoNodeName, HttpServer>()
   try {
-    for (const name of names) servers.set(name, await createHttp({ node: nodes[name], port: 0 }))
+    const tokens = new TokenStore(tokensPath(network.dir))
+    const { token } = tokens.create({ agent: cast.cairo, grants: [{ permissions: allPermissions }] })
+    for (const name of names) {
+      const socket = name === 'oslo' ? socketPath(network.dir) : undefined
+      servers.set(name, await createHttp({ node: nodes[name], port: 0, tokens, ...(socket && { socketPath: socket }) }))
+    }
     const urls = Object.fromEntries([...servers].map(([name, { url }]) => [name, url])) as DemoFleet['urls']
-    const result = await play(stage, { nodes, urls, network, received })
-    if (result.ok) await stage.waitForInterrupt(urls)
+    const result = await play(stage, { nodes, urls, token, network, received })
+    if (result.ok) await stage.waitForInterrupt(servers, tokens)
     const text = result.ok
       ? `\nThe nodes and their data have been removed. To run your own node: ${programName} up`
       : 'The demo did not end as expected. Please report it, with the output above.'
@@ -176,12 +186,20 @@ export class Stage {
    * Keeps the nodes running until Ctrl-C. Returns at once if the output is JSON or not a terminal, because no user is
    * there to press Ctrl-C.
    */
-  async waitForInterrupt(urls: DemoFleet['urls']): Promise<void> {
+  async waitForInterrupt(servers: ReadonlyMap<DemoNodeName, HttpServer>, tokens: TokenStore): Promise<void> {
     const { json, screen } = this.#call
     if (json || !screen.isTerminal) return
     screen.line('\nThe nodes keep running. Open one in a browser to see its console:')
-    for (const [name, url] of Object.entries(urls)) screen.line(`   ${name.padEnd(6)} ${url}`)
-    screen.line(`The CLI works as well: ${programName} status --node ${urls.oslo}\nCtrl-C stops them.`)
+    const token = tokens.createSession('operator')
+    for (const [name, { url, service }] of servers) {
+      screen.line(
+        `   ${name.padEnd(6)} ${url}/#code=${service.codes.create('operator', token, printedCodeValidMs).code}`,
+      )
+    }
+    const socket = servers.get('oslo')?.socketPath
+    if (socket !== undefined)
+      screen.line(`The CLI works as well: ${programName} status --node ${quoted(`unix:${socket}`)}`)
+    screen.line('Ctrl-C stops them.')
     if (!this.stop.aborted) await once(this.stop, 'abort')
   }
 

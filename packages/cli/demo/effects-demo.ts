@@ -13,7 +13,6 @@ import { durationText } from '@skein/core/common'
 import type { CommandResult, Call } from '../command.ts'
 import { wrapText } from '../help.ts'
 import {
-  cast,
   waitUntilSynced,
   sceneTimeoutMs,
   runDemo,
@@ -81,15 +80,17 @@ export async function runWorkerProcess({ node, bank }: WorkerProcessOptions): Pr
   // Exit when the parent process, which runs the demo, ends for any reason.
   process.on('disconnect', () => process.exit())
   if (!process.connected) return
-  const client = await connect({ node, agent: cast.cairo })
+  const client = await connect({ node, token: process.env['SKEIN_TOKEN'] ?? '' })
   await defineWorker(client.space(shop), bank).worker.work()
 }
 
-function spawnWorker(options: WorkerProcessOptions): ChildProcess {
+function spawnWorker(options: WorkerProcessOptions, token: string): ChildProcess {
   // Unlike `import.meta.url`, this makes the file an entry point of the bundle, which keeps its exports.
   const script = import.meta.resolve('./effects-demo.ts')
   const program = `import(${JSON.stringify(script)}).then((it) => it.${runWorkerProcess.name}(${JSON.stringify(options)}))`
-  return spawn(process.execPath, ['--eval', program], { stdio: ['ignore', 'ignore', 'inherit', 'ipc'] })
+  // The token goes into the environment, because other users can read a command line.
+  const env = { ...process.env, SKEIN_TOKEN: token }
+  return spawn(process.execPath, ['--eval', program], { env, stdio: ['ignore', 'ignore', 'inherit', 'ipc'] })
 }
 
 /** A fake bank. Its ledger of payments shows what really happened. */
@@ -156,8 +157,13 @@ interface Kill {
  * Starts a worker process on the node named cairo and adds a refund task. Kills the worker after the bank has paid, but
  * before the worker receives the response.
  */
-async function killWhilePaying(stage: Stage, node: string, bank: Bank, { scene, order, add }: Kill): Promise<void> {
-  const worker = spawnWorker({ node, bank: bank.url })
+async function killWhilePaying(
+  stage: Stage,
+  { urls, token }: DemoFleet,
+  bank: Bank,
+  { scene, order, add }: Kill,
+): Promise<void> {
+  const worker = spawnWorker({ node: urls.cairo, bank: bank.url }, token)
   const ended = once(worker, 'exit')
   try {
     bank.paid = () => worker.kill('SIGKILL')
@@ -175,12 +181,13 @@ async function killWhilePaying(stage: Stage, node: string, bank: Bank, { scene, 
 }
 
 /** Plays the part of the demo in which a refund is paid exactly once, although its worker is killed. */
-async function refundOnce(stage: Stage, { nodes: { oslo, lima }, urls }: DemoFleet, bank: Bank): Promise<void> {
+async function refundOnce(stage: Stage, fleet: DemoFleet, bank: Bank): Promise<void> {
+  const { oslo, lima } = fleet.nodes
   const scene =
     'A customer wants a refund for order 9. The bank pays, and the worker dies before it receives the response.'
   const { refund } = defineWorker(oslo.space(shop), bank.url)
   const add = () => refund.add({ order: '9', amount: 40 })
-  await killWhilePaying(stage, urls.cairo, bank, { scene, order: '9', add })
+  await killWhilePaying(stage, fleet, bank, { scene, order: '9', add })
   const idle = new AbortController()
   const working = defineWorker(lima.space(shop), bank.url).worker.work({ signal: idle.signal })
   try {
@@ -210,7 +217,7 @@ async function play(stage: Stage, fleet: DemoFleet): Promise<TaskDemoResult> {
     'Another bank has no idempotency keys: it would pay every request. The same crash happens with order 10.'
   const { transfer } = defineWorker(oslo.space(shop), bank.url)
   const add = () => transfer.add({ order: '10', amount: 25 })
-  await killWhilePaying(stage, fleet.urls.cairo, bank, { scene, order: '10', add })
+  await killWhilePaying(stage, fleet, bank, { scene, order: '10', add })
 
   await stage.scene(
     'The outcome is unknown and cannot be verified, so the task is escalated to an operator instead of retried:',

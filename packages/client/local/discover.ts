@@ -2,11 +2,13 @@
  * Node discovery. Uses the node that the user named. If none was named, uses the node that is running locally, or
  * starts a node for the current data directory. Commands, `skein mcp`, `skein init`, the agent controller and `connect`
  * all use this module. The code that starts a node is loaded lazily, because a node is usually running already.
+ *
+ * Discovery yields only Unix sockets in this user's directories, never a port: any user of the host can listen on one.
  */
 import { isAbsolute, resolve } from 'node:path'
 import type { ConnectOptions, SkeinClient } from '../client.ts'
 import type { NodeToStart } from './start-node.ts'
-import { defaultDataDir, isListening, liveOwner, ownVersion, socketPath } from '@skein/core/data-dir'
+import { defaultDataDir, defaultNodeDir, isListening, liveOwner, ownVersion, socketPath } from '@skein/core/data-dir'
 import {
   commonDirOf,
   dataDirForFleet,
@@ -16,8 +18,6 @@ import {
   readRepositorySpace,
 } from './repository-data-dir.ts'
 import { git } from './git.ts'
-
-export const defaultNodeUrl = 'http://127.0.0.1:7401'
 
 type Environment = Readonly<Record<string, string | undefined>>
 
@@ -44,29 +44,19 @@ function explicitDirOf({ text, environment }: NodeSelector): string | undefined 
   return text('dir') ?? (environment['SKEIN_DIR'] || fleetDirOf(process.cwd()))
 }
 
+/** Returns the data directory in which to run a node, or to work on its files. */
 export function dirOf(selector: NodeSelector): string {
   return resolve(explicitDirOf(selector) ?? defaultDataDir())
 }
 
-/** Returns the address at which the selected data directory's node listens, or would listen if it were running. */
-function addressOf(selector: NodeSelector): string {
-  const dir = dirOf(selector)
-  const owner = liveOwner(dir)
-  if (owner?.http !== undefined && owner.startedBy === undefined) return toDialableUrl(owner.http)
-  // Fall back to the default address only if no node owns the directory and the user did not name a directory. The
-  // default address may belong to a different node, which must not receive requests meant for the named directory.
-  return owner === undefined && explicitDirOf(selector) === undefined ? defaultNodeUrl : `unix:${socketPath(dir)}`
+/** Returns the data directory of the node that clients use. Unlike `dirOf`, it follows a running `skein up --dir`. */
+export function nodeDirOf(selector: NodeSelector): string {
+  return resolve(explicitDirOf(selector) ?? defaultNodeDir())
 }
 
 /** Replaces a wildcard host in a listen URL with the loopback address. */
 export function toDialableUrl(url: string): string {
   return url.replace('//0.0.0.0:', '//127.0.0.1:').replace('//[::]:', '//[::1]:')
-}
-
-async function isServed(node: string): Promise<boolean> {
-  const [, path] = /^unix:(.+)$/.exec(node) ?? []
-  const { hostname, port } = new URL(node)
-  return isListening(path === undefined ? { host: hostname, port: Number(port) } : { path })
 }
 
 /**
@@ -79,24 +69,24 @@ export async function findNode(
 ): Promise<string> {
   const explicitNode = explicitNodeOf(selector)
   if (explicitNode !== undefined) return explicitNode
-  const dir = dirOf(selector)
-  const [owner, socket] = [liveOwner(dir), socketPath(dir)]
-  // Prefer the socket, which requires no token.
-  const address = owner === undefined || socket === undefined ? addressOf(selector) : `unix:${socket}`
-  const { startedBy = ownVersion() } = owner ?? {}
-  if (startedBy === ownVersion() && (await isServed(address))) return address
+  const dir = nodeDirOf(selector)
+  const socket = socketPath(dir)
+  const { startedBy = ownVersion() } = liveOwner(dir) ?? {}
+  const isReady = socket !== undefined && startedBy === ownVersion() && (await isListening({ path: socket }))
+  if (isReady) return `unix:${socket}`
   const { startNode } = await import('./start-node.ts')
-  await startNode(await startOptionsOf(selector), options)
-  return `unix:${socket}`
+  const node = await startOptionsOf(selector)
+  await startNode(node, options)
+  return `unix:${socketPath(node.dir)}`
 }
 
 /** Returns a client for a long-running process. The client restarts a local node that has exited. */
 export async function connectToLocalNode(selector: NodeSelector, options: ConnectOptions = {}): Promise<SkeinClient> {
   const explicitNode = explicitNodeOf(selector)
-  const node = explicitNode === undefined ? addressOf(selector) : resolveNodeAddress(explicitNode)
-  if (explicitNode !== undefined || (!node.startsWith('unix:') && (await isServed(node)))) {
-    return (await import('../index.ts')).connect({ ...options, node })
-  }
+  // Only the node of `dirOf` is started on demand. If an operator runs the node elsewhere, the client waits for it.
+  const dir = explicitNode === undefined ? nodeDirOf(selector) : undefined
+  const node = explicitNode ?? (dir === dirOf(selector) ? undefined : dir)
+  if (node !== undefined) return (await import('../index.ts')).connect({ ...options, node: resolveNodeAddress(node) })
   const initial = await startOptionsOf(selector)
   // Compute the start options again before each restart of the node, because `skein init` may have joined this machine
   // to a fleet in the meantime. If that fails, as when the working directory is gone, keep the initial options.
@@ -111,10 +101,8 @@ async function startOptionsOf(selector: NodeSelector): Promise<NodeToStart> {
   const { environment } = selector
   const dir = dirOf(selector)
   const embeddings = embeddingsOf(environment)
-  if (readRepositorySpace(dir) !== undefined) return { ...(await nodeOfFleet(dir, environment)), ...embeddings }
-  // The node of the user's default directory gets the default port, where applications that do not use the CLI look for
-  // it. A node of any other directory gets a free port, which the web console and Python clients need.
-  return { dir, ...embeddings, port: explicitDirOf(selector) === undefined ? Number(new URL(defaultNodeUrl).port) : 0 }
+  const fleet = readRepositorySpace(dir) === undefined ? {} : await nodeOfFleet(dir, environment)
+  return { dir, ...fleet, ...embeddings }
 }
 
 /**
@@ -132,9 +120,9 @@ function embeddingsOf(environment: Environment): Pick<NodeToStart, 'embeddings'>
  */
 export async function nodeOfFleet(dir: string, environment: Environment): Promise<NodeToStart> {
   const fleetKey = readFleetKey(dir)
-  if (fleetKey === undefined) return { dir, port: 0 }
+  if (fleetKey === undefined) return { dir }
   const cwd = commonDirOf(process.cwd())
-  const common = { dir, fleetKey, listen: listenOf(environment), port: 0 }
+  const common = { dir, fleetKey, listen: listenOf(environment) }
   const space = environment['SKEIN_SPACE'] || (await spaceAt(process.cwd()))
   if (cwd === undefined || space === undefined) return common
   // A machine that joined by invitation does not replicate through its git remote, because that remote may differ from

@@ -1,11 +1,11 @@
 /** The entry point `@skein/client/discovery`: finds the node of a directory or repository. Every command loads it. */
 export {
   connectToLocalNode,
-  defaultNodeUrl,
   dirOf,
   explicitNodeOf,
   findNode,
   listenOf,
+  nodeDirOf,
   nodeOfFleet,
   resolveNodeAddress,
   toDialableUrl,

@@ -3,7 +3,7 @@
  * in the clone holds the path of that directory.
  */
 import { hash } from 'node:crypto'
-import { existsSync, mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { existsSync, lstatSync, mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { defaultDataDir } from '@skein/core/data-dir'
 import { spaceOfRepository, worktreeOf } from './git.ts'
@@ -46,10 +46,19 @@ export function dataDirForFleet(fleet: string): string {
   return join(`${defaultDataDir()}-repositories`, hash('sha256', fleet).slice(0, 8), 'node')
 }
 
-/** Returns the data directory of the repository at this path, or undefined if it has not joined a fleet. */
+/**
+ * Returns the data directory of the repository at this path, or undefined if it has not joined a fleet. Ignores a
+ * pointer file of another user, who could otherwise redirect all commands below `/tmp` by creating `/tmp/.git/skein`.
+ */
 export function fleetDirOf(path: string): string | undefined {
   const pointer = pointerPathOf(path)
-  return pointer !== undefined && existsSync(pointer) ? readFileSync(pointer, 'utf8').trim() : undefined
+  if (pointer === undefined || !isOwnFile(pointer)) return undefined
+  return readFileSync(pointer, 'utf8').trim()
+}
+
+function isOwnFile(path: string): boolean {
+  // On Windows, which has no user ids, every file reports 0.
+  return existsSync(path) && lstatSync(path).uid === (process.getuid?.() ?? 0)
 }
 
 /**

@@ -7,7 +7,7 @@ import { spawn, type ChildProcess } from 'node:child_process'
 import { hash } from 'node:crypto'
 import { closeSync, existsSync, openSync, rmSync, statSync, statfsSync, symlinkSync, writeFileSync } from 'node:fs'
 import { mkdir } from 'node:fs/promises'
-import { tmpdir } from 'node:os'
+import { homedir } from 'node:os'
 import { basename, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
@@ -31,7 +31,7 @@ export interface NodeToStart extends Omit<OpenOptions, 'dir' | 'memory' | 'plugi
   /** The absolute path of the data directory. */
   readonly dir: string
   /**
-   * Also serve HTTP on this local port. If the port is taken or 0, a free port is used. If this option is omitted, the
+   * Also serve HTTP on this loopback port, which requires a token. If the port is taken or 0, a free port is used. If this option is omitted, the
    * node serves clients only on its Unix socket.
    */
   readonly port?: number
@@ -145,8 +145,7 @@ async function spawnNode({ cwd, ...node }: NodeToStart, onFailure: (error: Skein
   const env = {
     ...Object.fromEntries(inherited),
     ...(process.platform !== 'win32' && { SSH_AUTH_SOCK: agentPath(dir) }),
-    // Reuse compiled code across starts.
-    NODE_COMPILE_CACHE: join(tmpdir(), 'node-compile-cache'),
+    NODE_COMPILE_CACHE: process.env['NODE_COMPILE_CACHE'] ?? compileCacheDir(),
   }
   const [, script = 'an application', command = ''] = process.argv
   const starter = /^skein(\.js)?$/.test(basename(script)) ? `skein ${command}` : basename(script)
@@ -178,6 +177,19 @@ async function spawnNode({ cwd, ...node }: NodeToStart, onFailure: (error: Skein
   // this process exits.
   await new Promise((resolve) => child.stdin?.on('error', resolve).end(serialize(node), () => resolve(undefined)))
   return child
+}
+
+/**
+ * Returns the directory in which the node reuses compiled code across starts, as `bin/skein.js` does. Node.js executes
+ * what it finds there, so there is none unless the home directory belongs to this user.
+ */
+function compileCacheDir(): string | undefined {
+  try {
+    const home = homedir()
+    return statSync(home).uid === (process.getuid?.() ?? 0) ? join(home, '.cache', 'skein') : undefined
+  } catch {
+    return undefined
+  }
 }
 
 /** Opens the log file. The node still runs if it cannot be opened, as on a full disk. */

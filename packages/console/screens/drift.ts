@@ -80,6 +80,7 @@ function titleOf(spaceReports: readonly SpaceReport[], kinds: readonly Kind[]): 
     kinds.reduce((sum, { resourceCount = 0 }) => sum + resourceCount, 0),
   )
   if (kinds.every(({ at }) => at === undefined)) return 'No sweep has completed yet'
+  if (kinds.some(({ stale }) => stale !== undefined)) return 'Drift is unknown: a controller is absent'
   if (differing === 0) return `No drift in ${count(all, 'resource')}`
   const hasMore = spaceReports.some(({ cursor }) => cursor !== undefined)
   return `${hasMore ? 'More than ' : ''}${differing} of ${count(all, 'resource')} ${differing === 1 ? 'has' : 'have'} drifted`
@@ -168,6 +169,7 @@ function Next({ space, resource, difference, kind }: RowProps & { readonly diffe
   if (repair?.options !== undefined) return link(repair.id, 'awaits a decision')
   if (repair?.state === 'cancelled') return html`skipped: ${repair.summary}`
   if (skipReason !== undefined) return html`skipped: ${skipReason}`
+  if (kind?.stale !== undefined) return html`none: ${kind.stale}`
   if (kind?.pause !== undefined) return html`repairs are paused`
   if (repair !== undefined) return link(repair.id, 'is being repaired')
   return html`${plannedAction ?? 'check'} ${adapter === 'want' ? 'the desired state' : `it in ${adapter}`}`
@@ -185,9 +187,9 @@ function Kinds({ kinds, choose }: { readonly kinds: readonly Kind[]; readonly ch
 }
 
 function KindSummary({ kind, choose }: { readonly kind: Kind; readonly choose: () => void }): VNode {
-  const { at, resourceCount = 0, failed = {}, failure, pause, space } = kind
+  const { at, resourceCount = 0, failed = {}, failure, stale, pause, space } = kind
   const problems = [
-    ...(failure === undefined ? [] : [failure]),
+    ...[stale, failure].filter((problem) => problem !== undefined),
     ...Object.entries(failed).map((entry) => entry.join(': ')),
   ]
   const isComplete = at !== undefined && problems.length === 0

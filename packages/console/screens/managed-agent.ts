@@ -29,6 +29,7 @@ const phases: Readonly<Record<NonNullable<AgentView['phase']>, string>> = {
   needs_decision: 'awaits a decision',
   unpaid: 'is unpaid',
   stopped: 'is stopped',
+  unknown: 'is in an unknown state',
   deleting: 'is being deleted',
 }
 

@@ -206,7 +206,7 @@ function problemRow(
   { kind, summary, detail, remedy, since, endsAt, selfHealing, page, space }: HealthProblem,
   isFirst: boolean,
 ): Row {
-  const affectsCustomer = kind === 'customer' || kind === 'duplicate'
+  const affectsCustomer = kind === 'controller' || kind === 'customer' || kind === 'duplicate'
   const href = to(page, { space })
   const ends = endsAt !== undefined && `${selfHealing ? 'recovers' : 'due'} in ${spanText(endsAt - nodeNow())}`
   return {

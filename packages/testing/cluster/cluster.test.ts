@@ -215,7 +215,9 @@ test('a process gets its options, and converged() reports that it has died', asy
   const [client] = fleet.nodes
   await client.space('a-1').register('k').set(1).durable
   expect(await client.space('a-1').read('k')).toMatchObject({ by: { agent: 'ann' } })
-  expect(await (await fetch(`${fleet.url(0)}/v1/status`)).json()).toMatchObject({ name: 'custom' })
+  expect((await fetch(`${fleet.url(0)}/v1/status`)).status).toBe(401)
+  const headers = { authorization: `Bearer ${fleet.token(0)}` }
+  expect(await (await fetch(`${fleet.url(0)}/v1/status`, { headers })).json()).toMatchObject({ name: 'custom' })
 
   process.kill(readOwner(join(fleet.dir, 'node-0', 'data'))!.pid, 'SIGKILL')
   await expect.poll(() => client.state).toBe('closed')

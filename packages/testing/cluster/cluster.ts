@@ -93,6 +93,13 @@ export class Cluster<Handle extends NodeHandle = SkeinNode> implements AsyncDisp
     return url
   }
 
+  /** Returns a token with all permissions for `url(index)`. Skein's own clients need none if this user runs them. */
+  token(index: number): string {
+    const { token } = this.#member(index)
+    if (token === undefined) throw usageError(`node ${index} has no token: it must be started with processes: true`)
+    return token
+  }
+
   /**
    * Blocks the traffic between groups of nodes, in addition to earlier partitions. A single group is separated from all
    * other nodes. Otherwise, a node that is in no group keeps all its links, and relays writes between the groups.

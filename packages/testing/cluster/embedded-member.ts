@@ -49,6 +49,7 @@ async function loadLibp2pPlugin(): Promise<NodePlugin> {
 
 export class EmbeddedMember implements ClusterMember<SkeinNode> {
   readonly url = undefined
+  readonly token = undefined
   readonly failure = undefined
   readonly #dir: string
   readonly #options: NodeOptions

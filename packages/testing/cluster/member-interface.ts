@@ -29,6 +29,8 @@ export interface ClusterMember<Handle extends NodeHandle> {
   readonly address: string
   /** The URL of the HTTP API, while the node serves one. */
   readonly url: string | undefined
+  /** A token with all permissions for that URL, if the node requires one. */
+  readonly token: string | undefined
   /** Whether the node has been started, and the cluster has not stopped or killed it since. */
   readonly isRunning: boolean
   /** Set if the node has exited by itself since it was last started. */

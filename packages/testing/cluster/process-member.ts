@@ -1,6 +1,6 @@
 /** A node of a cluster that runs as a process of `skein up`, with a client that is connected to it. */
 import { spawn, type ChildProcess } from 'node:child_process'
-import { closeSync, mkdirSync, openSync, readFileSync, writeFileSync } from 'node:fs'
+import { closeSync, existsSync, mkdirSync, openSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
@@ -8,6 +8,7 @@ import type { SkeinClient } from '@skein/client'
 import { connect } from '@skein/client/node'
 import type { OpenOptions } from '@skein/core'
 import { asFields, asString, errorTable, SkeinError, tryParseJson, type ErrorCode } from '@skein/core/common'
+import { operatorTokenPath } from '@skein/core/data-dir'
 import type { ClusterMember } from './member-interface.ts'
 import type { NodeEndpoint } from './network.ts'
 import type { Reaper } from './reaper.ts'
@@ -92,6 +93,11 @@ export class ProcessMember implements ClusterMember<SkeinClient> {
     return this.#isRunning ? this.#ready?.http : undefined
   }
 
+  get token(): string | undefined {
+    const file = operatorTokenPath(this.dataDir)
+    return existsSync(file) ? readFileSync(file, 'utf8').trim() : undefined
+  }
+
   get pid(): number | undefined {
     return this.#process?.child.pid
   }
@@ -111,7 +117,9 @@ export class ProcessMember implements ClusterMember<SkeinClient> {
       const ready = await this.#spawn()
       this.#ready = ready
       endpoint.bound(ready.listen[0])
+      const token = ready.socket === undefined ? this.token : undefined
       this.#client = await connect({
+        ...(token !== undefined && { token }),
         node: ready.socket === undefined ? ready.http : `unix:${ready.socket}`,
         timeoutMs: startTimeoutMs,
         ...(options.agent !== undefined && { agent: options.agent }),

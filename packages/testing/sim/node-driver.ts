@@ -453,6 +453,9 @@ export class Host implements NetworkHost {
       case 'event':
         context.event(this, output.event)
         return output.event.kind === 'conflict-work' ? this.#conflictWork(run, output.event.event) : undefined
+      case 'fleet-keys':
+        // Simulated links are not encrypted, so there is no key to rotate.
+        return
       case 'fault':
         context.peerFault(this, output.code, output.message)
         context.log(() => `node ${this.index} faults link ${output.link}: ${output.code}, ${output.message}`)

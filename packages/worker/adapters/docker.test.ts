@@ -193,3 +193,12 @@ test('adding or removing a desired field is rolled out', async () => {
     expect((await boxes.plan()).differences.filter((resource) => resource.class === 'different')).toEqual([])
   }
 })
+
+test('a forged resource id reveals neither a foreign log nor another part of the Docker API', async () => {
+  await using host = await fakeDocker()
+  const [ours, theirs] = [docker({ url: host.url }), docker({ url: host.url, label: 'shop' })]
+  await ours.create('ada', { image, env: { KEY: 'secret' } }, attempt)
+  await theirs.create('db', { image }, attempt)
+  const logsOf = (id: string): Promise<string> => ours.logs({ id }, { lines: 1, signal: attempt.signal })
+  for (const id of ['skein-ada/json?', 'shop-db']) await expect(logsOf(id), id).rejects.toThrow('no container')
+})

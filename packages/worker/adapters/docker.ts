@@ -318,7 +318,11 @@ export function docker(options: DockerOptions = {}): Required<Omit<ResourceAdapt
       await engine.call('POST', `containers/${details.Id}/stop`, { signal })
     },
     async logs({ id }, { lines, signal }) {
-      const path = `containers/${id}/logs?stdout=true&stderr=true&tail=${lines}`
+      // The id may come from a replicated record, which must not select another container or another API path.
+      const name = encodeURIComponent(id)
+      if ((await inspect(name, signal))?.Config.Labels?.[label] === undefined)
+        throw new RejectedError(`docker: there is no container ${id} with the label ${label}`)
+      const path = `containers/${name}/logs?stdout=true&stderr=true&tail=${lines}`
       return lastLines(decodeLogStream((await engine.call('GET', path, { signal })).bytes), lines)
     },
   }

@@ -38,9 +38,9 @@ export interface ProcessOptions extends RuntimeOptions {
   readonly folder?: string
   /**
    * A command prefix that runs a process in a sandbox, for example `['unshare', '--user', '--']`. It applies to
-   * commands from the desired-state field `command`, but not to those from `start`.
+   * commands from the desired-state field `command`, but not to those from `start`. A function gets the id.
    */
-  readonly sandbox?: readonly string[]
+  readonly sandbox?: readonly string[] | ((id: string) => readonly string[])
 }
 
 const managers: Readonly<
@@ -81,8 +81,14 @@ export function processes(options: ProcessOptions = {}): Required<Omit<ResourceA
   const { escaping, hasLimits = false } = manager
   const comparedFields = ['command', 'env', ...(hasLimits ? ['memory', 'cpus'] : [])]
   /** Returns the path of a process's script and log, without the extension. */
-  const basePathOf = (name: string): string =>
-    by === 'pidfile' ? name.slice(0, name.length - after.length) : join(folder, encodeURIComponent(name))
+  const basePathOf = (name: string): string => {
+    if (by !== 'pidfile') return join(folder, encodeURIComponent(name))
+    // Ids and names come from replicated records, which must not reach files outside the pattern.
+    const path = name.slice(0, name.length - after.length)
+    if (!name.startsWith(before) || /[/\\]|^\.\.$/.test(path.slice(before.length)))
+      throw new RejectedError(`${name} does not match ${pattern}`)
+    return path
+  }
 
   /**
    * Lists all processes, or only the process whose name is `only`. With `hasBegun`, skips processes that are still
@@ -136,7 +142,8 @@ export function processes(options: ProcessOptions = {}): Required<Omit<ResourceA
     ready?: () => Promise<void>,
   ) {
     const runtime = parseRuntime(fields)
-    const command = start?.(desiredId, fields) ?? (runtime.command && [...sandbox, ...runtime.command]) ?? []
+    const prefix = typeof sandbox === 'function' ? sandbox(desiredId) : sandbox
+    const command = start?.(desiredId, fields) ?? (runtime.command && [...prefix, ...runtime.command]) ?? []
     if (command.length === 0 && manager.hasCommands !== true) throw new RejectedError(`${name} has no command`)
     const variables = await environmentOf(desiredId, runtime, rest)
     await ready?.()
@@ -164,6 +171,8 @@ export function processes(options: ProcessOptions = {}): Required<Omit<ResourceA
   }
 
   async function logs(name: string, lines: number, signal: AbortSignal): Promise<string> {
+    // The name may come from a replicated record, which must not select the log of another service.
+    if (!name.startsWith(before) || !name.endsWith(after)) throw new RejectedError(`${name} does not match ${pattern}`)
     const output = manager.logs?.(name, lines, signal) ?? readLogTail(`${basePathOf(name)}.log`)
     return lastLines(await output, lines)
   }

@@ -1,5 +1,4 @@
 /** Resource adapters for Stripe subscriptions and checkout sessions. See docs/reference/adapters.md. */
-import { createHmac } from 'node:crypto'
 import { checkOptions } from '@skein/core/util'
 import type { Fields, Value } from '@skein/core/common'
 import type { ObservedResource } from '@skein/core/tasks'
@@ -106,11 +105,6 @@ export class Stripe {
 
   find<T>(path: string, signal: AbortSignal): Promise<T | undefined> {
     return this.call(path, { signal, mayBeAbsent: true })
-  }
-
-  /** Derives a deterministic secret from `text`, which only holders of the Stripe API key can compute. */
-  secretFor(text: string): string {
-    return createHmac('sha256', this.#key).update(text).digest('hex')
   }
 
   /** Yields the objects of all pages, newest first. */

@@ -8,7 +8,14 @@ type Condition = (typeof conditions)[number]
  * The states shown to the users of a resource. They distinguish drift and escalations from ordinary waiting, rather
  * than showing a generic "processing" for all of them.
  */
-export const userStates = ['ready', 'pending', 'verifying', 'repair_needed', 'blocked_on_manual_review'] as const
+export const userStates = [
+  'ready',
+  'pending',
+  'verifying',
+  'repair_needed',
+  'blocked_on_manual_review',
+  'unknown',
+] as const
 type UserState = (typeof userStates)[number]
 
 export interface ResourceStatus {
@@ -23,12 +30,15 @@ interface PendingWork {
   readonly escalations: number
   /** Whether the desired state has changed since the last observation. */
   readonly isUnobserved: boolean
+  /** Whether the controller that observes the resource is absent. */
+  readonly isStale?: boolean
 }
 
 export function resourceStatus(
   drift: readonly Difference[],
-  { repairs, escalations, isUnobserved }: PendingWork,
+  { repairs, escalations, isUnobserved, isStale = false }: PendingWork,
 ): ResourceStatus {
+  if (isStale) return { conditions: [], state: 'unknown' }
   const isLagging = isUnobserved || drift.some(({ triage }) => triage === 'lag')
   const hasDrift = drift.some(({ triage }) => triage !== 'lag')
   const all: readonly (readonly [Condition, boolean])[] = [

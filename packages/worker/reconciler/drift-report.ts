@@ -32,6 +32,7 @@ import {
   type Difference,
   type RecordedState,
 } from '@skein/core/tasks'
+import { controllerHosts } from './controller-presence.ts'
 import { resourceStatus } from './conditions.ts'
 import type { SpaceHandle, TaskView } from '@skein/core'
 import type { driftResponse, kindReport, openTask, resourceReport } from './responses.ts'
@@ -67,21 +68,20 @@ export async function listDrift(
 ): Promise<DriftResponse> {
   const { kind, id } = query
   requirePermission(caller, 'read', name, kind === undefined ? recordedStatePrefix : `${recordedStatePrefix}${kind}/`)
-  const report = new DriftReport(service.requireSpace(name), caller, () => service.node.tasks.names(name))
+  const report = new DriftReport(service.requireSpace(name), caller, service.node)
   return id === undefined ? report.page(query) : report.about(id, kind === undefined ? await report.kinds() : [kind])
 }
 
 export class DriftReport {
   readonly #space: SpaceHandle
   readonly #caller: Caller
-  /** Returns the names of the open tasks, once the tasks have been loaded. */
-  readonly #taskNames: () => Iterable<string>
+  readonly #node: Service['node']
   readonly #kinds = new Map<string, Promise<KindReport>>()
 
-  constructor(space: SpaceHandle, caller: Caller, taskNames: () => Iterable<string>) {
+  constructor(space: SpaceHandle, caller: Caller, node: Service['node']) {
     this.#space = space
     this.#caller = caller
-    this.#taskNames = taskNames
+    this.#node = node
   }
 
   async page({ kind, all = false, limit = limits.pageItems / 10, cursor }: DriftQuery): Promise<DriftResponse> {
@@ -146,7 +146,7 @@ export class DriftReport {
     const kinds = new Set<string>()
     let after = ''
     for (let steps = 0; steps < 2 * maxKinds; steps++) {
-      const key = await this.#firstKey(after)
+      const key = await this.#firstKey(recordedStatePrefix, after)
       if (key === undefined) break
       const [kind, id] = parseResourceKey(key)
       kinds.add(kind)
@@ -155,8 +155,8 @@ export class DriftReport {
     return [...kinds].slice(0, maxKinds)
   }
 
-  async #firstKey(after: string): Promise<string | undefined> {
-    for await (const key of this.#space.scan(recordedStatePrefix, after, (entry) => entry.key)) return key
+  async #firstKey(prefix: string, after: string): Promise<string | undefined> {
+    for await (const key of this.#space.scan(prefix, after, (entry) => entry.key)) return key
     return undefined
   }
 
@@ -174,7 +174,7 @@ export class DriftReport {
 
   async resource(kind: string, id: string, recorded: RecordedState): Promise<ResourceReport> {
     const { drift } = recorded
-    const { pause, tasks: name } = await this.kind(kind)
+    const { pause, stale, tasks: name } = await this.kind(kind)
     const { tasks } = await this.#space.tasks.list({ name: `${name}:repair/${id}`, limit: maxRepairsRead })
     const repairs = tasks.filter((task) => {
       const repair = decodeRepair(task.input)
@@ -188,8 +188,9 @@ export class DriftReport {
       repairs: pause === undefined ? open.length - escalated : 0,
       escalations: escalated + escalations.length,
       isUnobserved: hasUnobservedChange(this.desired(kind, id), recorded),
+      isStale: stale !== undefined,
     })
-    const sinceMs = this.#changedAt(kind, id, drift)
+    const sinceMs = stale === undefined ? this.#changedAt(kind, id, drift) : 0
     return {
       kind,
       tasks: name,
@@ -238,13 +239,28 @@ export class DriftReport {
     const repair = `${name}:repair`
     const pause = isKey(`pause/${repair}`) ? pauseOf(this.#space, repair) : undefined
     const failure = await this.#noteOf(`${name}:sweep/all`)
+    const stale = isSystem === true ? await this.#absentController(kind) : undefined
     return {
       kind,
       tasks: name,
       ...sweep,
+      ...(stale !== undefined && { stale }),
       ...(failure !== undefined && { failure }),
       ...(pause !== undefined && { pause }),
     }
+  }
+
+  /** For a kind that controllers observe, describes the missing controller, if the one that it needs is absent. */
+  async #absentController(kind: string): Promise<string | undefined> {
+    // Presence has no history.
+    if (this.#node.isPointInTime) return undefined
+    const hosts = controllerHosts(this.#space)
+    if (hosts.size === 0) return 'no controller is running'
+    const [, host] = /^runtime-(.+)$/.exec(kind) ?? []
+    if (host === undefined || hosts.has(host)) return undefined
+    // A retired host leaves its kind behind, but nothing is meant to run there.
+    const hasAgents = (await this.#firstKey(`${desiredStatePrefix}${kind}/`, '')) !== undefined
+    return hasAgents ? `no controller is running on host ${host}` : undefined
   }
 
   /** Returns the note of a task's last attempt, if it is a string that the caller may read. */
@@ -257,8 +273,11 @@ export class DriftReport {
 
   async tasksOf(id: string): Promise<readonly OpenTask[]> {
     const { tasks } = this.#space
+    // Listing loads the tasks. Their names are unknown until then.
     await tasks.list({ limit: 1 })
-    const ids = Array.from(this.#taskNames(), (name) => `${name}/${id}`).filter((taskId) => isKey(keyOfTask(taskId)))
+    const ids = Array.from(this.#node.tasks.names(this.#space.name), (name) => `${name}/${id}`).filter((taskId) =>
+      isKey(keyOfTask(taskId)),
+    )
     const all = await Promise.all(ids.map((taskId) => tasks.get(taskId)))
     const doubts = await tasks.list({ name: `doubt/${id}`, state: 'escalated', limit: maxCauses })
     all.push(...doubts.tasks.filter((task) => task.id.startsWith(`doubt/${id}/`)))

@@ -43,7 +43,7 @@ export async function describeResource(
   requirePermission(caller, 'read', name, `${recordedStatePrefix}${kind}/${id}`)
   const mayRead = (key: string): boolean => hasPermission(caller, 'read', name, key)
   const space = service.requireSpace(name)
-  const report = new DriftReport(space, caller, () => service.node.tasks.names(name))
+  const report = new DriftReport(space, caller, service.node)
   const desired = report.desired(kind, id)
   const recorded = report.recorded(kind, id) ?? (desired && emptyRecordedState)
   if (recorded === undefined) {

@@ -39,6 +39,11 @@ export const kindReport = object({
   'oldest?': { ...integer, description: 'When the oldest difference was first observed.' },
   'target?': { ...number, description: 'The target fraction of resources in their desired state.' },
   'failure?': { ...string, description: 'Why the last sweep failed.' },
+  'stale?': {
+    ...string,
+    description:
+      'Set if the controller that observes this kind is absent. The current state of its resources is unknown.',
+  },
   'pause?': { ...string, description: 'The key of the flag that pauses its repairs.' },
 })
 

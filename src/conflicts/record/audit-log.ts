@@ -1,6 +1,6 @@
 /**
- * This node's audit log: what it detected, received, decided and did about conflicts and external resources. The lines
- * form a hash chain, so a modified, missing or inserted line is detectable.
+ * This node's audit log: what it detected, received, decided and did about conflicts and external resources, and the
+ * deletions of spaces, key rotations and evictions that it learned of. The lines form a hash chain, so a modified, missing or inserted line is detectable.
  *
  * The lines are stored in pages. A page is a row that is written in the same batch as the changes that its lines
  * describe. When there are too many lines, or they exceed the configured retention, the oldest pages are deleted. The
@@ -26,7 +26,7 @@ export const auditFields = {
   what: {
     ...string,
     description:
-      'The kind of event. For conflicts: `found`, `opened`, `grown`, `reopened`, `settled` (closed), a triage event, or `rules-apart` (concurrent rule declarations). For external resources and tasks: `wanted` and `unwanted` (desired state set or deleted), `drifted`, `repaired`, `effect`, `decided`. For budgets: `reclaimed`.',
+      'The kind of event. For conflicts: `found`, `opened`, `grown`, `reopened`, `settled` (closed), a triage event, or `rules-apart` (concurrent rule declarations). For external resources and tasks: `wanted` and `unwanted` (desired state set or deleted), `drifted`, `repaired`, `effect`, `decided`. For budgets: `reclaimed`. For the fleet: `space-deleted`, `key-rotated`, `evicted`.',
   },
   space: string,
   id: { ...string, description: 'The id of the conflict or task, or the kind and id of the resource.' },

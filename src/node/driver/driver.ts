@@ -5,9 +5,11 @@ import type { Row } from '../../base/row-interfaces.ts'
 import { spaceRange, table } from '../../replica/row-keys.ts'
 import type { StoreSnapshot } from '../../store/store-interface.ts'
 import type { Connection, ConnectionHandlers, Transport } from '../../transport/transport-interface.ts'
-import type { NodeId } from '../../wire/frame-types.ts'
-import { isProbePacket, type LinkId, type LinkOutput } from '../machine/links.ts'
+import { keyRotationMinor } from '../../wire/fleet-key-frames.ts'
+import type { FleetKeysFrame, NodeId } from '../../wire/frame-types.ts'
 import { Inbox } from './inbox.ts'
+import { LinkTampering } from './link-tampering.ts'
+import { isProbePacket, type LinkId, type LinkOutput, type Peer } from '../machine/links.ts'
 import type { Machine } from '../machine/machine.ts'
 import { maxTimerMs } from '../../base/async/await-durable.ts'
 import type { NodeCore } from '../node-core-interface.ts'
@@ -43,6 +45,7 @@ export interface DriverObserver {
 
 interface DriverHost extends Pick<NodeCore, 'machine' | 'store' | 'now'> {
   readonly observer: DriverObserver
+  readonly keys: { linked(peer: Peer): void; receive(peer: Peer, frame: FleetKeysFrame): void }
   /** Returns 16 random hexadecimal digits. */
   randomId(): string
   /** Starts a commit if none is in progress. */
@@ -58,6 +61,7 @@ export class Driver {
   lastConnectError: SkeinError | undefined
   readonly traffic: Traffic = { sentBytes: 0, receivedBytes: 0, sentMessages: 0, receivedMessages: 0 }
   readonly transports: readonly Transport[]
+  readonly tampering: LinkTampering = new LinkTampering()
   readonly #node: DriverHost
   readonly #machine: Machine
   readonly #connections = new Map<LinkId, Connection>()
@@ -224,7 +228,10 @@ export class Driver {
         const epoch = this.#node.randomId()
         return queueMicrotask(() => this.feed({ kind: 'epoch', epoch }))
       }
+      case 'fleet-keys':
+        return this.#node.keys.receive(output.peer, output.frame)
       case 'event':
+        if (output.event.kind === 'peer' && output.event.state === 'up') this.#linked(output.event.node)
         if (output.event.kind === 'rejected')
           this.lastConnectError = new SkeinError('peer_rejected', output.event.reason)
         return this.#node.event(output.event)
@@ -232,6 +239,14 @@ export class Driver {
         this.lastConnectError = new SkeinError('peer_rejected', output.message)
         return this.#node.observer.fault?.(output)
     }
+  }
+
+  #linked(node: NodeId): void {
+    const peer = this.#machine.links.peer(node)
+    if (peer === undefined) return
+    // The version comes from the peer's hello, which is authenticated, so no party on the path can suppress updates.
+    if (peer.minor >= keyRotationMinor) this.#connections.get(peer.link)?.enableKeyUpdates?.()
+    this.#node.keys.linked(peer)
   }
 
   #send({ link, bytes, isUrgent }: Output & { readonly kind: 'send' }): void {
@@ -245,7 +260,8 @@ export class Driver {
 
   #opened(link: LinkId, connection: Connection, outgoing: boolean): ConnectionHandlers {
     this.#connections.set(link, connection)
-    this.feed({ kind: 'opened', link, outgoing, node: connection.node as NodeId | undefined })
+    const { node, fleetKey } = connection
+    this.feed({ kind: 'opened', link, outgoing, node: node as NodeId | undefined, fleetKey })
     const isOpen = (): boolean => this.#connections.get(link) === connection
     let hasHandledHello = false
     const handle = (bytes: Uint8Array): void => {
@@ -255,6 +271,7 @@ export class Driver {
     const closed = (error: SkeinError | undefined): void => {
       if (!isOpen()) return
       this.#connections.delete(link)
+      if (error?.code === 'peer_protocol' && node !== undefined) this.tampering.add(node, this.#node.now())
       if (error !== undefined) this.#linkFailed('', error)
       this.feed({ kind: 'closed', link })
     }

@@ -15,6 +15,7 @@ import { isBucket } from '../../wire/short-ids.ts'
 import type { Journal } from '../history/journal.ts'
 import type { MachineEvent } from '../machine/input-output.ts'
 import type { NodeCore } from '../node-core-interface.ts'
+import type { FleetKeys, KeyStatus, RotateOptions } from './fleet-keys.ts'
 import type { SpaceLag, Fleet } from './replication-progress.ts'
 
 /** The peer fields shared by the node's API and its status. */
@@ -119,6 +120,7 @@ interface PeersHost extends Pick<
 > {
   readonly fleet: Pick<Fleet, 'lag' | 'nameCollisions'>
   readonly journal: Pick<Journal, 'get'>
+  readonly keys: Pick<FleetKeys, 'evict'>
 }
 
 export class Peers {
@@ -324,7 +326,7 @@ export class Peers {
       machine.links.peer(node as NodeId) !== undefined && !machine.retired.has(node as NodeId)
     const nodes = matches.filter((node) => !isConnected(node))
     if (nodes.length === 0 && this.#isEnrolling) {
-      const message = `member ${member} is still connected: make it leave, or stop it, or rotate the fleet key to exclude it. If it has already stopped, retry in a few seconds`
+      const message = `member ${member} is still connected: make it leave, or stop it, or evict it. If it has already stopped, retry in a few seconds`
       throw new SkeinError('invalid_argument', message, { node: member })
     }
     const forgotten = nodes.length === 0 ? matches : nodes
@@ -334,6 +336,38 @@ export class Peers {
       if (!(error instanceof SkeinError) || error.code !== 'store_full') throw error
     })
     return forgotten
+  }
+
+  /**
+   * Locks members out of the fleet: rotates the fleet key without them, closes their links on every node, and retires
+   * them. Each member is a node id or a name. Evict all suspect members in one call, and check that the result lists
+   * only members that you know. Otherwise like `node.keys.rotate`.
+   */
+  async evict(member: string | readonly string[], options: RotateOptions = {}): Promise<KeyStatus> {
+    const members = [member].flat()
+    if (members.length === 0 || members.some((name) => typeof name !== 'string' || name === '')) {
+      throw new SkeinError('invalid_argument', 'a member must be a node id or a name')
+    }
+    return this.#node.keys.evict(members, options)
+  }
+
+  /** @internal Returns the id of the one other node that has this id or name. `alsoKnown` are further valid ids. */
+  identify(member: string, alsoKnown: readonly string[]): NodeId {
+    const { id, machine, settings } = this.#node
+    const known = [...alsoKnown, ...[...this.members(), ...machine.retired.all].map(({ node }) => node)]
+    const named = isNodeId(member)
+      ? [member].filter((node) => node !== id && known.includes(node))
+      : this.#named(member)
+    const current = named.filter((node) => !machine.retired.has(node as NodeId))
+    const [node, ...others] = current.length > 0 ? current : named
+    if (others.length > 0) {
+      throw new SkeinError('invalid_argument', `${[node, ...others].join(', ')} are all named ${member}: use an id`)
+    }
+    if (node !== undefined) return node as NodeId
+    if (member === id || member === settings.name) {
+      throw new SkeinError('invalid_argument', `${member} is this node: run the command on another member`)
+    }
+    throw new SkeinError('not_found', `no member has the name or id ${member}`, { node: member })
   }
 
   #retire(nodes: readonly string[]): void {

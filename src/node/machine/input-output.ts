@@ -13,12 +13,13 @@ import type { ReplicaChange, ReplicaConfig } from '../../replica/replica.ts'
 import type {
   ArbiterResponseFrame,
   ArbiterRequestFrame,
+  FleetKeysFrame,
   Generation,
   MemberState,
   NodeId,
   Run,
 } from '../../wire/frame-types.ts'
-import type { LinkId, LinkOutput } from './links.ts'
+import type { LinkId, LinkOutput, Peer } from './links.ts'
 import type { LendingRules } from './name-lender.ts'
 
 export interface MachineConfig
@@ -59,6 +60,8 @@ export interface MachineConfig
   readonly compress?: boolean
   /** Reports whether this node should replicate a space that its peers have. */
   holds(name: string): boolean
+  /** Returns the reason to reject a new link on which the peer has proven this fleet key, if there is one. */
+  checkFleetKey?(node: NodeId, key: Uint8Array, minor: number): string | undefined
   readonly announcements?: AnnouncementObserver | undefined
 }
 
@@ -91,6 +94,8 @@ export type Input =
       readonly outgoing: boolean
       /** The node at the other end, if the transport has proven its identity. */
       readonly node?: NodeId | undefined
+      /** The fleet key that it has proven. */
+      readonly fleetKey?: Uint8Array | undefined
     }
   /** The link has ended, or could not be dialled. `reason` describes the failure. */
   | { readonly kind: 'closed'; readonly link: LinkId; readonly reason?: string }
@@ -167,6 +172,8 @@ export type Output =
   | { readonly kind: 'scan'; readonly scan: number; readonly space: number; readonly rows: 'entry' | 'expiry' }
   | { readonly kind: 'more'; readonly scan: number }
   | { readonly kind: 'end-scan'; readonly scan: number }
+  /** A peer sent its fleet keys. This is not an event, because events are passed to logs and plugins. */
+  | { readonly kind: 'fleet-keys'; readonly peer: Peer; readonly frame: FleetKeysFrame }
   | { readonly kind: 'event'; readonly event: MachineEvent }
 
 export type MachineEvent =

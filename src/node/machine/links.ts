@@ -57,6 +57,11 @@ export interface Peer {
    */
   readonly skewMs: number
   readonly minor: number
+  /**
+   * The newest fleet key that the peer has proven on this link, in the handshake or by sending it. Undefined if the link
+   * had no handshake.
+   */
+  fleetKey: Uint8Array | undefined
   /** Whether the peer keeps its data only in memory. */
   readonly isDiskless: boolean
   /** Whether the peer itself has announced, on this link, that it is leaving the fleet. */
@@ -80,7 +85,10 @@ export interface Peer {
   roundTripMs?: number
 }
 
-interface LinksConfig extends Pick<MachineConfig, 'fleet' | 'address' | 'join' | 'random' | 'isDiskless'> {
+interface LinksConfig extends Pick<
+  MachineConfig,
+  'fleet' | 'address' | 'join' | 'random' | 'isDiskless' | 'checkFleetKey'
+> {
   readonly node: NodeId
   epoch(): string
   /**
@@ -97,6 +105,7 @@ interface OpenLink {
   readonly outgoing: boolean
   readonly sinceMs: number
   readonly proven: NodeId | undefined
+  readonly fleetKey: Uint8Array | undefined
 }
 
 /** A join address that currently leads to no member. */
@@ -302,10 +311,10 @@ export class Links {
 
   /**
    * Registers a newly opened link. `proven` is the id of the node at the other end, if the transport has authenticated
-   * it.
+   * it, and `fleetKey` is the key that it proved.
    */
-  opened(link: LinkId, outgoing: boolean, nowMs: number, proven?: NodeId): void {
-    this.#opened.set(link, { link, outgoing, sinceMs: nowMs, proven })
+  opened(link: LinkId, outgoing: boolean, nowMs: number, proven?: NodeId, fleetKey?: Uint8Array): void {
+    this.#opened.set(link, { link, outgoing, sinceMs: nowMs, proven, fleetKey })
     if (!this.#searches.has(link)) this.#sendHello(link, nowMs)
   }
 
@@ -374,6 +383,7 @@ export class Links {
     const remote = hello.node || opened.proven || 'the peer'
     const other = this.#peers.get(hello.node)
     const outdated = this.#outdated.get(hello.node)
+    const keyRejection = opened.fleetKey && this.#config.checkFleetKey?.(hello.node, opened.fleetKey, hello.minor)
     // The reason is sent to the peer and logged on both sides, so it names both nodes by id.
     const rejection: readonly [code: string, reason: string] | undefined =
       hello.major !== protocol.major
@@ -387,11 +397,13 @@ export class Links {
             ? ['self', `${node} connected to a copy of itself`]
             : opened.proven !== undefined && hello.node !== opened.proven
               ? ['identity', `${remote} does not match the identity key that it presented`]
-              : Math.abs(skewMs) > maxAheadMs
-                ? ['clock', `the clock of ${remote} is ${formatSkew(skewMs)} that of ${node}`]
-                : outdated?.epoch === hello.epoch
-                  ? ['version', outdated.reason]
-                  : this.#rejectClone(other, hello, nowMs)
+              : keyRejection !== undefined
+                ? ['key', keyRejection]
+                : Math.abs(skewMs) > maxAheadMs
+                  ? ['clock', `the clock of ${remote} is ${formatSkew(skewMs)} that of ${node}`]
+                  : outdated?.epoch === hello.epoch
+                    ? ['version', outdated.reason]
+                    : this.#rejectClone(other, hello, nowMs)
     if (rejection === undefined || rejection[0] === 'clock') this.#config.clock.observe(hello.node, skewMs)
     if (rejection !== undefined) {
       this.#send(link, [{ kind: 'reject', code: rejection[0], reason: rejection[1] }])
@@ -418,6 +430,7 @@ export class Links {
       outgoing,
       skewMs,
       minor: hello.minor,
+      fleetKey: opened.fleetKey,
       isDiskless: hello.isDiskless === true,
       isLeaving: false,
       answeredRound: 0,
@@ -474,8 +487,13 @@ export class Links {
   rejectOutdated({ node, epoch, link }: Peer, reason: string, nowMs: number): void {
     if (this.#outdated.size >= limits.members) this.#outdated.clear()
     this.#outdated.set(node, { epoch, reason })
-    this.#send(link, [{ kind: 'reject', code: 'version', reason }])
-    this.fault(link, 'version', reason, nowMs)
+    this.reject(link, 'version', reason, nowMs)
+  }
+
+  /** Tells the peer why its link is closed, and closes it. */
+  reject(link: LinkId, code: string, reason: string, nowMs: number): void {
+    this.#send(link, [{ kind: 'reject', code, reason }])
+    this.fault(link, code, reason, nowMs)
   }
 
   /**

@@ -36,6 +36,7 @@ import type {
   ArbiterResponseFrame,
   ArbiterRequestFrame,
   Deltas,
+  FleetKeysFrame,
   Frame,
   Members,
   NodeId,
@@ -227,6 +228,7 @@ export class Machine {
       address,
       join: config.join,
       isDiskless: config.isDiskless === true,
+      checkFleetKey: (other, key, minor) => config.checkFleetKey?.(other, key, minor),
       random: random.fork(3),
       epoch: () => this.replica.ownOrigin.slice(16),
       wall: (nowMs) => this.#wall(nowMs),
@@ -324,7 +326,7 @@ export class Machine {
     if ('scan' in input && input.scan === rescueScan) return void this.#out.push(...this.#rescue.page(input, nowMs))
     switch (input.kind) {
       case 'opened':
-        return this.#links.opened(input.link, input.outgoing, nowMs, input.node)
+        return this.#links.opened(input.link, input.outgoing, nowMs, input.node, input.fleetKey)
       case 'closed':
         return this.#links.closed(input.link, nowMs, input.reason)
       case 'message':
@@ -448,6 +450,35 @@ export class Machine {
   ): readonly Output[] {
     this.#links.send(node, frame, this.membership.member(node)?.address)
     return this.#finishStep(this.#monotonic(wallMs))
+  }
+
+  /** Sends a frame on this peer's link, if it is still open. A later link to the same node does not get it. */
+  sendToPeer(peer: Peer, frame: FleetKeysFrame, wallMs: number): readonly Output[] {
+    if (this.#links.isOpen(peer.link)) this.#links.sendAll(peer, [frame])
+    return this.#finishStep(this.#monotonic(wallMs))
+  }
+
+  /** Closes the link to a peer that a key rotation has left out. */
+  rejectPeer({ link }: Peer, reason: string, wallMs: number): readonly Output[] {
+    const nowMs = this.#monotonic(wallMs)
+    if (this.#links.isOpen(link)) this.#links.reject(link, 'key', reason, nowMs)
+    return this.#finishStep(nowMs)
+  }
+
+  /** Retires an evicted member, and marks it as left, so that nothing waits for the failure detector. */
+  retireEvicted(node: NodeId, wallMs: number): readonly Output[] {
+    const nowMs = this.#monotonic(wallMs)
+    const member = this.membership.member(node)
+    if (node !== this.#config.node && !this.retired.has(node)) {
+      this.retired.retire(node, decodeMemberMeta(member?.zone ?? '').name, this.replica.wall.now(wallMs))
+    }
+    if (member !== undefined) {
+      const { address, incarnation, zone, version } = member
+      const update = { node, by: node, address, incarnation, zone, version, state: 'left' } as const
+      const frame: Members = { kind: 'members', members: [update], wantsReply: false }
+      this.#stepMembership({ kind: 'message', from: node, frame }, nowMs)
+    }
+    return this.#finishStep(nowMs)
   }
 
   compare(space: Space, wallMs: number): readonly Output[] {
@@ -680,6 +711,8 @@ export class Machine {
     switch (frame.kind) {
       case 'retired':
         return this.#onRetired(peer, frame, nowMs)
+      case 'fleet-keys':
+        return void this.#out.push({ kind: 'fleet-keys', peer, frame })
       case 'spaces':
       case 'spaces-part':
       case 'space-changes':

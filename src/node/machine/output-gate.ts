@@ -74,6 +74,7 @@ export function isGated(frame: Frame): boolean {
   switch (frame.kind) {
     case 'hello':
     case 'reject':
+    case 'fleet-keys':
     case 'spaces':
     case 'spaces-part':
     case 'tombstones':

@@ -202,7 +202,7 @@ export class SpaceAnnouncements {
         this.#noteDifference(local, node, generation, nowMs, peer.minor >= deletionMinor ? followMs : 0)
       } else {
         this.#collisions.delete(`${node} ${name}`)
-        const space = replica.openGeneration(name, generation)
+        const space = replica.openGeneration(name, generation, { reportedBy: node })
         if (space !== undefined) this.#config.observer?.listed(space, space !== local, isFirst)
         space?.addReplica(node, isFirst)
       }
@@ -242,7 +242,7 @@ export class SpaceAnnouncements {
       // generation must be higher than every generation that any node considers deleted.
       replica.beginAfter(name, generation)
       if (local === undefined || local.generation > generation || awaitsDeletion(local, peer)) return
-      if (isShared(local, node)) replica.deleteSpace(name, false)
+      if (isShared(local, node)) replica.deleteSpace(name, false, undefined, { reportedBy: node })
       else if (!migrateToGeneration(replica, local, generation + 1, systemKeysMoved, nowMs))
         this.#noteDifference(local, node, generation, nowMs, 0)
     })
@@ -254,20 +254,20 @@ export class SpaceAnnouncements {
    * Handles a peer's `deletion` frame: deletes the space, and opens its next generation if the peer replicates that
    * generation.
    */
-  deleted(node: NodeId, { space: id, seen, isKnown, next, isHeld }: DeletionFrame, nowMs: number): void {
+  deleted(node: NodeId, { space: id, seen, isKnown, next, isHeld, deleter }: DeletionFrame, nowMs: number): void {
     const { replica } = this.#config
     const vector = isKnown ? new Map(seen.map(({ origin, seq }) => [origin, seq])) : undefined
-    if (this.#awaitingDeletion.delete(id) && vector !== undefined) replica.deletions.learn(id, vector)
+    if (this.#awaitingDeletion.delete(id) && vector !== undefined) replica.deletions.learn(id, vector, deleter)
     const space = replica.byId(id)
     if (space === undefined || next <= space.generation) return
     const failures = this.#forEachSpace([{ name: space.name, generation: next }], undefined, ({ name }) => {
       if (!isShared(space, node)) {
         if (vector === undefined || !this.#wasCreatedConcurrently(space, node, nowMs)) return
         if (migrateToGeneration(replica, space, next, systemKeysMoved, nowMs))
-          return replica.deletions.learn(id, vector)
+          return replica.deletions.learn(id, vector, deleter)
       }
       replica.beginAfter(name, next - 1)
-      replica.deleteSpace(name, false, vector)
+      replica.deleteSpace(name, false, vector, { deleter, reportedBy: node })
       // Start a new epoch if this node has writes that the deleting node had not seen. Those writes may later be
       // restored into the next generation of the space. List items and counter cells are addressed by origin, so new
       // writes under the same origin could collide with them.
@@ -296,7 +296,18 @@ export class SpaceAnnouncements {
       if (generation >= next || this.#awaitingDeletion.has(id)) return []
       const vector = replica.deletions.seenByDeleter(id)
       const seen = [...(vector ?? [])].flatMap(([origin, seq]) => (seq > 0 ? [{ origin, seq }] : []))
-      return [{ kind: 'deletion', space: id, seen, isKnown: vector !== undefined, next, isHeld: current !== undefined }]
+      const deleter = replica.deletions.deleterOf(id)
+      return [
+        {
+          kind: 'deletion',
+          space: id,
+          seen,
+          isKnown: vector !== undefined,
+          next,
+          isHeld: current !== undefined,
+          ...(deleter && { deleter }),
+        },
+      ]
     })
   }
 

@@ -17,6 +17,7 @@ import { RegisteredRules, type CustomRule } from '../conflicts/custom-rules.ts'
 import { removeOwner, writeOwner, readOwner } from '../storage/data-dir-files.ts'
 import { isLoopback } from '../../base/loopback.ts'
 import { parseFleetKeys } from '../security/fleet-key.ts'
+import { Keyring } from '../security/keyring.ts'
 import { ephemeralIdentity, openIdentity } from '../security/identity.ts'
 import { checkName } from '../../crdt/handles/write-settings.ts'
 import { libp2pInstallCommand } from './libp2p-install-command.ts'
@@ -100,9 +101,12 @@ export interface OpenOptions {
   readonly fleet?: string
   /**
    * The secret key that the nodes of a fleet share. Without one, a node connects only to nodes on this host. If there
-   * are several, all are accepted and the first is preferred, which allows key rotation.
+   * are several, all are accepted and the first is preferred. After `node.keys.rotate()`, the key in `dir` takes
+   * precedence over the one that it replaced.
    */
   readonly fleetKey?: string | readonly string[]
+  /** With `false`, this node refuses to start a key rotation. Set it if the application distributes the key itself. */
+  readonly keyRotation?: boolean
   /** Certificates for `wss:` addresses, as PEM. */
   readonly tls?: WsTls
   /**
@@ -206,6 +210,7 @@ export const openOptionsSchema = object({
   'synced?': anything,
   'fleet?': string,
   'fleetKey?': anything,
+  'keyRotation?': boolean,
   'tls?': anything,
   'transport?': oneOf(['ws', 'libp2p']),
   'libp2p?': object({ 'relay?': boolean, 'discover?': boolean }),
@@ -302,8 +307,9 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
     throw invalid(`durability ${durability} requires a dir, and cannot be used with memory: true`)
   const { auditMs, tasksMs, ...retention } = { retentionMs: dayMs, retentionBytes: 64 * 1024 * 1024, ...options.log }
   const fleetKeys = parseFleetKeys(listOf('fleetKey', options.fleetKey))
-  const bucketStore = bucketOf(options, fleetKeys)
-  const networking = networkingOf(options, fleetKeys, bucketStore)
+  const keyring = fleetKeys.length === 0 ? undefined : new Keyring(fleetKeys)
+  const bucketStore = bucketOf(options, keyring?.bucketKeys ?? [])
+  const networking = networkingOf(options, keyring, bucketStore)
   const { synced = false, join = [] } = options
   if (typeof synced !== 'boolean' && !(typeof synced === 'number' && synced > 0)) {
     throw invalid('synced must be true or a positive number of milliseconds')
@@ -325,6 +331,7 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
     // Opening the store has locked the directory and confirmed that it holds a Skein store, so it is now safe to create
     // an identity key there.
     const identity = dir === undefined ? ephemeralIdentity() : await openIdentity(dir, readNodeId(store))
+    if (dir !== undefined) await keyring?.load(dir)
     const network = await networking?.(identity, (node, address) =>
       opened?.driver.feed({ kind: 'discovered', node, address }),
     )
@@ -498,9 +505,10 @@ interface Networking extends NetworkConfig {
  */
 function networkingOf(
   options: OpenOptions,
-  fleetKeys: readonly Uint8Array[],
+  keyring: Keyring | undefined,
   bucket: BucketStoreOptions | undefined,
 ): ((identity: Identity & { readonly node: string }, found: OnDiscovered) => Promise<Networking>) | undefined {
+  const fleetKeys = keyring?.linkKeys ?? []
   const join = listOf('join', options.join)
   const addresses = (name: 'listen' | 'advertise', fallback?: string): readonly string[] =>
     listOf(name, options[name] ?? fallback).map((at) => (isPlain(at) ? plainAddress(at, options) : at))
@@ -538,9 +546,12 @@ function networkingOf(
     spaces: names,
     isDiskless: options.dir === undefined,
     hasUniqueName: options.uniqueName === true,
+    // Custom transports do not use the node's keys.
+    keyring: transports === undefined ? keyring : undefined,
+    keyRotation: options.keyRotation,
   }
   const { dir, onTransportEvent: onEvent } = options
-  const common = { fleet: base.fleet, fleetKeys, holds, isHost: dir !== undefined, ...(onEvent && { onEvent }) }
+  const common = { fleet: base.fleet, holds, isHost: dir !== undefined, ...(onEvent && { onEvent }) }
   const hasOnlyBucket = dir === undefined && transports === undefined && listen.length + join.length === 0 && !discovers
   return async (identity, found) => {
     if (bucket !== undefined && hasOnlyBucket) {

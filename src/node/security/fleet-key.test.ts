@@ -38,5 +38,5 @@ test('a corrupt fleet key is rejected, and the error does not contain it', () =>
     expect((error as SkeinError).code).toBe('fleet_key_invalid')
     expect((error as SkeinError).message).not.toContain(key.slice(10, 20))
   }
-  expect(() => parseFleetKeys(Array.from({ length: 5 }, newFleetKey))).toThrow(/at most 4/)
+  expect(() => parseFleetKeys(Array.from({ length: 13 }, newFleetKey))).toThrow(/at most 12/)
 })

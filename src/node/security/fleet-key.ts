@@ -8,7 +8,11 @@ import { parseSecretText, secretBytes, secretText } from './secret-encoding.ts'
 const prefix = 'skf1_'
 
 export function newFleetKey(): string {
-  return secretText(prefix, randomBytes(secretBytes))
+  return fleetKeyText(randomBytes(secretBytes))
+}
+
+export function fleetKeyText(key: Uint8Array): string {
+  return secretText(prefix, key)
 }
 
 /** Throws `fleet_key_invalid`. The error never contains the key. */

@@ -12,7 +12,7 @@ import {
   renameSync,
   rmSync,
   statSync,
-  writeSync,
+  writeFileSync,
 } from 'node:fs'
 import { dirname } from 'node:path'
 import { SkeinError } from '../../base/errors.ts'
@@ -41,7 +41,8 @@ export function replaceSecretFile(path: string, text: string | (() => string), o
         const { uid, gid, mode } = statSync(ownerPath)
         if (process.getuid?.() === 0) fchownSync(file, uid, gid)
         if (ownerPath === path && fstatSync(file).gid === gid) fchmodSync(file, 0o600 | (mode & 0o040))
-        writeSync(file, typeof text === 'string' ? text : text())
+        // Unlike `writeSync`, this throws if a full disk takes only a part of the text.
+        writeFileSync(file, typeof text === 'string' ? text : text())
         fsyncSync(file)
       } finally {
         closeSync(file)

@@ -55,7 +55,7 @@ export function tokensPath(dir: string): string {
   return join(dir, 'tokens.json')
 }
 
-/** The operator's token, if the node created it. */
+/** The operator's token, which a node creates when it first serves a port. */
 export function operatorTokenPath(dir: string): string {
   return join(dir, 'operator.token')
 }
@@ -214,6 +214,11 @@ export function stopRequestPath(dir: string): string {
   return join(dir, 'end')
 }
 
+/** Returns the path of a file whose existence asks an on-demand node to open a loopback port for the console. */
+export function portRequestPath(dir: string): string {
+  return join(dir, 'open-port')
+}
+
 /**
  * Returns the path of a link to the SSH agent of the most recent client. The node uses that agent to authenticate to
  * git remotes.
@@ -226,6 +231,6 @@ function backupPath(dir: string): string {
   return join(dir, 'last-backup')
 }
 
-function ownerPath(dir: string): string {
+export function ownerPath(dir: string): string {
   return join(dir, 'owner.json')
 }

@@ -66,8 +66,13 @@ test('[EF9] a pause flag stops effects, but not other tasks', async () => {
   await space.tasks.add('pay/1', { input: 1, effect: { idempotencyWindowMs: 1_000 } })
   await space.tasks.add('pay/2', { input: 2 })
   expect(await space.tasks.next(['pay'], { waitMs: 20_000 })).toMatchObject({ id: 'pay/2' })
-  expect(await space.tasks.next(['pay'], { waitMs: 200 })).toBeUndefined()
-  expect((await space.tasks.get('pay/1'))?.summary).toContain('paused by the flag pause/pay')
+  // The summary names the flag from when a worker is refused until the node next re-evaluates the task.
+  let summary = ''
+  for (let attemptsLeft = 100; attemptsLeft > 0 && !summary.includes('paused'); attemptsLeft--) {
+    expect(await space.tasks.next(['pay'], { waitMs: 200 })).toBeUndefined()
+    summary = (await space.tasks.get('pay/1'))?.summary ?? ''
+  }
+  expect(summary).toContain('paused by the flag pause/pay')
   await space.flag('pause/pay').disable().durable
   expect(await space.tasks.next(['pay'], { waitMs: 20_000 })).toMatchObject({ id: 'pay/1' })
 })

@@ -1,7 +1,8 @@
 /** Callers and their permissions. `authorize` checks them before an operation runs. */
 import { SkeinError } from '../../base/errors.ts'
 import { idOfTask, isSystemTaskId, taskName, taskPrefix } from '../../tasks/task-record.ts'
-import type { Grant, Permission } from './permissions.ts'
+import { protectionOf } from './controller-records.ts'
+import { revocationSpace, type Grant, type Permission } from './permissions.ts'
 
 export { allPermissions, type Grant, type Permission } from './permissions.ts'
 
@@ -22,19 +23,14 @@ export interface Caller {
   readonly agent: string | undefined
   /** Undefined grants all permissions. */
   readonly grants: readonly Grant[] | undefined
+  /** Reports whether a space is a controller's, which restricts the grants in it. `Service.bind` sets it. */
+  readonly isControllerSpace?: (space: string) => boolean
 }
 
 /** Returns a caller that needs no token, because it is on this host or uses the node's own socket. */
 export function trustedCaller(id: string): Caller {
   return { id, agent: undefined, grants: undefined }
 }
-
-/**
- * Matches the keys of records that make a controller start processes on its host. Changing one requires the `run` or
- * `admin` permission in addition to the usual one. These records are the definitions of agents and plans, their child
- * resources, and their earlier revisions (because a revision can be restored).
- */
-const executableKeys = /^(?:want\/(?:agent|plan|runtime-[^/]*|outside-[^/]*)|history\/(?:agent|plan|ran))\//
 
 /**
  * Reports whether the caller has a permission. Without a key, the grant must cover the whole space. With `isPrefix`, it
@@ -47,16 +43,37 @@ export function hasPermission(
   key: string = '',
   isPrefix: boolean = false,
 ): boolean {
-  const hasAny = (...accepted: readonly Permission[]): boolean =>
-    hasGrant(caller, ({ prefix, isKey = false, ...grant }) => {
-      const covers = isKey ? key === prefix && !isPrefix : key.startsWith(prefix)
-      return covers && accepted.some((candidate) => grant.permissions.includes(candidate)) && coversSpace(grant, space)
-    })
-  return hasAny(permission) && (!startsProcesses(permission, key) || hasAny('run', 'admin'))
+  return (
+    isGranted(caller, [permission], space, key, isPrefix) &&
+    missingProtectedPermission(caller, permission, space, key, isPrefix) === undefined
+  )
 }
 
-function startsProcesses(permission: Permission, key: string): boolean {
-  return (permission === 'write' || permission === 'resolve') && executableKeys.test(key)
+function isGranted(
+  caller: Caller,
+  accepted: readonly Permission[],
+  space: string,
+  key: string,
+  isPrefix: boolean,
+): boolean {
+  return hasGrant(caller, ({ prefix, isKey = false, ...grant }) => {
+    const covers = isKey ? key === prefix && !isPrefix : key.startsWith(prefix)
+    return covers && accepted.some((candidate) => grant.permissions.includes(candidate)) && coversSpace(grant, space)
+  })
+}
+
+/** Returns the additional permission that the caller lacks because the key is a controller's record, if it does. */
+function missingProtectedPermission(
+  caller: Caller,
+  permission: Permission,
+  space: string,
+  key: string,
+  isPrefix: boolean,
+): Permission | undefined {
+  const protection = protectionOf(permission, key)
+  if (protection === undefined || isGranted(caller, [protection.permission, 'admin'], space, key, isPrefix))
+    return undefined
+  return protection.isInEverySpace || caller.isControllerSpace?.(space) === true ? protection.permission : undefined
 }
 
 /** A caller with any permission in a space may know that the space exists. */
@@ -69,7 +86,7 @@ function hasGrant({ grants }: Caller, matches: (grant: Grant) => boolean): boole
 }
 
 function coversSpace(grant: Pick<Grant, 'space'>, space: string): boolean {
-  return grant.space === '*' || grant.space === space
+  return grant.space === space || (grant.space === '*' && space !== revocationSpace)
 }
 
 function forbidden({ agent = 'this caller' }: Caller, action: string, where: string, details: object): SkeinError {
@@ -116,10 +133,12 @@ export function requirePermission(
 ): void {
   if (hasPermission(caller, permission, space, key, isPrefix)) return
   const where = key === '' ? `space ${space}` : `${key} in space ${space}`
-  // Choose the permission to name in the error. If the key also requires `run` and the caller lacks that, name `run`,
-  // because the caller may already have the permission that was asked for.
-  const missing = startsProcesses(permission, key) && !hasPermission(caller, 'run', space, key) ? 'run' : permission
-  throw forbidden(caller, missing, where, { permission: missing, space })
+  const missing = isGranted(caller, [permission], space, key, isPrefix)
+    ? missingProtectedPermission(caller, permission, space, key, isPrefix)
+    : undefined
+  if (missing === undefined) throw forbidden(caller, permission, where, { permission, space })
+  const reason = `it belongs to the agent controller, and also requires the ${missing} permission`
+  throw forbidden(caller, permission, `${where}: ${reason}`, { permission: missing, space })
 }
 
 /**
@@ -189,12 +208,12 @@ export function authorize(caller: Caller, need: RequiredPermission, args: Readon
     readonly operations?: readonly WriteTarget[]
   }
   if (space === undefined) {
-    const isGranted =
+    const isAllowed =
       need === 'any'
         ? hasGrant(caller, ({ permissions }) => permissions.includes('read') || permissions.includes('admin'))
         : hasPermission(caller, need, '*')
     const permission = need === 'any' ? 'read' : need
-    if (!isGranted) throw forbidden(caller, permission, 'the node', { permission })
+    if (!isAllowed) throw forbidden(caller, permission, 'the node', { permission })
   } else if (need === 'any') requireSpaceVisible(caller, space)
   else if (operations !== undefined) for (const write of operations) requireWritePermission(caller, need, space, write)
   else if (key !== undefined)

@@ -7,7 +7,9 @@ import { SkeinError } from '../../base/errors.ts'
 import { FairQuota, type QuotaItem } from '../fair-quota.ts'
 
 /** How long a login code is valid: long enough for a user to open the link that contains it. Untuned. */
-const validMs = 60_000
+const defaultValidMs = 60_000
+/** How long a code is valid if it is printed without being asked for, as when a node starts. Untuned. */
+export const printedCodeValidMs: number = 60 * 60_000
 /**
  * Maximum number of unredeemed login codes. Beyond it, the caller with the most codes loses its oldest code. Users open
  * far fewer links at once. Untuned.
@@ -29,7 +31,11 @@ export class LoginCodes {
     this.#now = now
   }
 
-  create(caller: string, token: string): { readonly code: string; readonly validMs: number } {
+  create(
+    caller: string,
+    token: string,
+    validMs: number = defaultValidMs,
+  ): { readonly code: string; readonly validMs: number } {
     const code = randomBytes(24).toString('base64url')
     this.#codes.set(code, { token, untilMs: this.#now() + validMs, quotaItem: this.#quota.hold(caller, code) })
     const oldest = this.#codes.size > maxCodes ? this.#quota.oldestOfLargest() : undefined

@@ -3,9 +3,22 @@
  * The permissions that a grant can contain. `work` allows taking and finishing tasks. `spend` allows spending from
  * budgets, and is implied by `write`. `run` allows changing the records that determine which processes run on a host.
  * `admin` allows administering spaces and the node itself; it implies `run`, but none of the other permissions.
+ * In a controller's space, `controller-records.ts` restricts `write`, `work` and `resolve` to agents' data.
  */
 export const allPermissions = ['read', 'write', 'work', 'spend', 'resolve', 'run', 'admin'] as const
 export type Permission = (typeof allPermissions)[number]
+
+/**
+ * The space that holds the revocations of signed tokens. Grants for `*` do not cover it, so a token cannot undo its own
+ * revocation.
+ */
+export const revocationSpace = 'skein.revocations'
+
+/**
+ * The entry that marks a space as a controller's. The first `skein apply` and every controller write it. It replicates
+ * like any entry, so nodes that run no controller apply the same rules.
+ */
+export const controllerMarkerKey = 'skein:controller'
 
 export interface Grant {
   /** The name of a space, or `*` for all. */

@@ -23,9 +23,14 @@ interface NewToken {
   /** By default, the token may read and write everything. */
   readonly grants?: readonly (Partial<Pick<Grant, 'space' | 'prefix'>> & Pick<Grant, 'permissions'>)[]
   readonly expiresMs?: number
+  /** Whether the token is for a browser, and so is revoked by `endSessions`. */
+  readonly isSession?: boolean
 }
 
 const version = 1
+const sessionIdPrefix = 'ui-'
+/** Lifetime of a console session: about one working day. Untuned. */
+const sessionMs = 12 * 60 * 60_000
 const reloadIntervalMs = 1000
 export const tokenPattern = /^skt1_[A-Za-z0-9_-]{43}$/
 
@@ -53,37 +58,27 @@ const metricsReader: Caller = {
 export class TokenStore {
   readonly #path: string
   readonly #now: () => number
-  /** Hashes of the metrics tokens, which are not in the file. */
-  readonly #metrics: ReadonlySet<string>
+  readonly #fleetKey: () => Uint8Array | undefined
   readonly #provisioned: Pick<TokenStore, 'find'> | undefined
   #byHash = new Map<string, { readonly stored: StoredToken; readonly caller: Caller }>()
   #stamp = ''
   #lastCheckMs = -Infinity
 
   /**
-   * `path` is the token file in the data directory, which need not exist yet. `metrics` are additional tokens that can
-   * read metrics. `provisioned` are the tokens of the `tokenFile` setting.
+   * `path` is the token file in the data directory, which need not exist yet. `fleetKey` returns the key from which
+   * the metrics token is derived. `provisioned` are the tokens of the `tokenFile` setting.
    */
   constructor(
     path: string,
     now: () => number = Date.now,
-    metrics: readonly string[] = [],
+    fleetKey: () => Uint8Array | undefined = () => undefined,
     provisioned?: Pick<TokenStore, 'find'>,
   ) {
     this.#provisioned = provisioned
     this.#path = path
     this.#now = now
-    this.#metrics = new Set(metrics.map((token) => hashOf(token).toString('hex')))
+    this.#fleetKey = fleetKey
     this.#refresh(true)
-  }
-
-  /**
-   * Whether a token was ever created. If so, every request on the TCP port except a health probe needs a token, even
-   * after all tokens have been revoked.
-   */
-  get isEnforced(): boolean {
-    this.#refresh()
-    return this.#stamp !== ''
   }
 
   list(): TokenInfo[] {
@@ -96,6 +91,7 @@ export class TokenStore {
     agent,
     grants = [{ permissions: ['read', 'write'] }],
     expiresMs,
+    isSession = false,
   }: NewToken): TokenInfo & { readonly token: string } {
     checkName(agent, 'agent name', limits.agentBytes)
     this.#refresh(true)
@@ -107,7 +103,7 @@ export class TokenStore {
     }
     const token = `skt1_${randomBytes(32).toString('base64url')}`
     const info: TokenInfo = {
-      id: randomBytes(6).toString('hex'),
+      id: (isSession ? sessionIdPrefix : '') + randomBytes(6).toString('hex'),
       agent,
       grants: validateGrants(grants),
       createdMs: this.#now(),
@@ -115,6 +111,21 @@ export class TokenStore {
     }
     this.#change((tokens) => [...tokens.filter(isValid), { ...info, hash: hashOf(token).toString('hex') }])
     return { ...info, token }
+  }
+
+  /** Creates a token with all permissions for a console session, and returns its secret. */
+  createSession(agent: string): string {
+    const grants = [{ permissions: allPermissions }]
+    return this.create({ agent, grants, expiresMs: this.#now() + sessionMs, isSession: true }).token
+  }
+
+  /**
+   * Revokes the tokens of all console sessions. A node does this before it listens: while it was down, an open tab may
+   * have sent its token to another process that had taken the port.
+   */
+  endSessions(): void {
+    const isSession = ({ id }: TokenInfo): boolean => id.startsWith(sessionIdPrefix)
+    if (this.list().some(isSession)) this.#change((tokens) => tokens.filter((token) => !isSession(token)))
   }
 
   /** Revokes a token at once. Returns false if there is no token with this id. */
@@ -135,9 +146,12 @@ export class TokenStore {
     // The map is searched by the token's hash, so the timing of the lookup reveals nothing useful about valid tokens.
     // As a further precaution, the final comparison takes constant time.
     const name = hash.toString('hex')
-    if (this.#metrics.has(name)) return metricsReader
-    // Reload the file for an unknown token, because another process may have just created the token.
-    if (!this.#byHash.has(name)) this.#refresh(true)
+    if (!this.#byHash.has(name)) {
+      const fleetKey = this.#fleetKey()
+      if (fleetKey !== undefined && timingSafeEqual(hash, hashOf(metricsToken(fleetKey)))) return metricsReader
+      // Reload the file for an unknown token, because another process may have just created the token.
+      this.#refresh(true)
+    }
     const record = this.#byHash.get(name)
     if (record === undefined || !timingSafeEqual(hash, Buffer.from(record.stored.hash, 'hex'))) return undefined
     const { expiresMs } = record.stored
@@ -153,7 +167,7 @@ export class TokenStore {
     if (!force && nowMs - this.#lastCheckMs < reloadIntervalMs) return
     this.#lastCheckMs = nowMs
     const stats = statSync(this.#path, { throwIfNoEntry: false })
-    // If the file is missing, keep the tokens already loaded. Deleting the file must not turn authentication off.
+    // If the file is missing, keep the tokens already loaded.
     if (stats === undefined) return
     const stamp = `${stats.ino}:${stats.mtimeMs}:${stats.size}`
     if (stamp === this.#stamp) return
@@ -189,6 +203,7 @@ function hashOf(token: string): Buffer {
   return createHash('sha256').update(token).digest()
 }
 
+/** Fills in the defaults of grants. Throws if they are invalid. */
 export function validateGrants(grants: NonNullable<NewToken['grants']>): Grant[] {
   if (grants.length === 0 || grants.length > limits.tokenGrants) {
     throw new SkeinError('invalid_argument', `a token must have 1 to ${limits.tokenGrants} grants`, {
@@ -258,8 +273,8 @@ const tokenFile = object({
 })
 
 /**
- * Parses the token file, and throws if it is invalid. An invalid file must not be treated as empty, because a node with
- * no tokens admits callers without one.
+ * Parses the token file, and throws if it is invalid. Treating it as empty would let the next change erase all
+ * tokens.
  */
 function parseTokenFile(content: string, path: string): readonly StoredToken[] {
   try {

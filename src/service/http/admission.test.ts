@@ -168,7 +168,7 @@ test('a login code is exchanged for its token once, within a minute', async () =
   await using folder = await temporaryDir()
   const tokens = new TokenStore(folder.path('tokens.json'))
   await using it = await serveNode(await memory(), { tokens })
-  expect(await it.request('POST', '/v1/codes')).toMatchObject({ status: 400 })
+  expect(await it.request('POST', '/v1/codes')).toMatchObject({ status: 401 })
   const { id, token } = tokens.create({ agent: 'ann', grants: [{ space: 's', permissions: ['read'] }] })
   const headers = { authorization: `Bearer ${token}` }
   const redeem = (code: unknown) => it.request('POST', '/v1/codes/redeem', { body: { code } })
@@ -209,10 +209,8 @@ test('a token reads and writes only where it has permission, and only as its age
   await using folder = await temporaryDir()
   const tokens = new TokenStore(folder.path('tokens.json'))
   await using it = await serveNode(await memory(), { tokens })
-  expect(it.server.isOpen).toBe(true)
   it.node.space('tasks').register('b-1').set(1)
   it.node.space('other').register('k').set(1)
-  expect((await it.request('GET', '/v1/spaces')).status).toBe(200)
   const grants = [
     { space: 'tasks', prefix: 'a-', permissions: ['read', 'write'] },
     { space: 'tasks', prefix: 'b-', permissions: ['read'] },
@@ -304,7 +302,7 @@ test('reading presence requires permission to read the whole space', async () =>
 test('rules that are rejected because of their agent do not create a space', async () => {
   await using folder = await temporaryDir()
   const tokens = new TokenStore(folder.path('tokens.json'))
-  await using it = await serveNode(await memory(), { tokens })
+  await using it = await serveNode(await memory(), { tokens, auth: 'none' })
   const body = { rules: [{ rule: 'effect', prefix: 'refund-', receipt: 'receipt' }] }
   const long = { 'skein-agent': 'x'.repeat(limits.agentBytes + 1) }
   expect(await it.request('PUT', '/v1/spaces/s', { body, headers: long })).toMatchObject({
@@ -403,7 +401,7 @@ test('a read that waited for a version fails if its token was revoked meanwhile'
 test('an event stream ends when its token is revoked', async () => {
   await using folder = await temporaryDir()
   const tokens = new TokenStore(folder.path('tokens.json'))
-  await using it = await serveNode(await memory(), { tokens, heartbeatMs: 5 })
+  await using it = await serveNode(await memory(), { tokens })
   it.node.space('s').register('k').set(1)
   const { token, id } = tokens.create({ agent: 'a' })
   const response = await fetch(`${it.server.url}/v1/watch?space=s`, { headers: { authorization: `Bearer ${token}` } })
@@ -448,7 +446,6 @@ test('the token file contains only hashes, and other processes see its changes',
   const path = folder.path('tokens.json')
   let nowMs = 1_000
   const tokens = new TokenStore(path, () => nowMs)
-  expect(tokens.isEnforced).toBe(false)
   const created = tokens.create({ agent: 'a', expiresMs: 2_000 })
   expect(created.token).toMatch(/^skt1_[\w-]{43}$/)
   expect(await readFile(path, 'utf8')).not.toContain(created.token.slice(5))
@@ -511,9 +508,25 @@ test('the socket in the data directory grants all permissions, and only its owne
   await expect(stat(socketPath)).rejects.toThrow('ENOENT')
 })
 
+test('a port requires a token by default, even if none has been created', async () => {
+  await using folder = await temporaryDir()
+  await using node = await memory()
+  for (const options of [{}, { tokens: new TokenStore(folder.path('tokens.json')) }]) {
+    await using server = await createHttp({ node, port: 0, ...options })
+    const statusOf = async (path: string): Promise<number> => (await requesterOf(server.url)('GET', path)).status
+    expect(await Promise.all(['/v1/spaces', '/v1/backup', '/metrics', '/mcp'].map(statusOf))).toEqual([
+      401, 401, 401, 401,
+    ])
+    expect(await Promise.all(['/healthz', '/readyz'].map(statusOf))).toEqual([200, 200])
+    await expect(StreamClient.open(server.url)).rejects.toThrow('401')
+  }
+})
+
 test('the server listens beyond loopback only with tokens, and reports a port in use', async () => {
   await using node = await memory()
-  await expect(createHttp({ node, host: '0.0.0.0', port: 0 })).rejects.toMatchObject({ code: 'invalid_argument' })
+  await expect(createHttp({ node, auth: 'none', host: '0.0.0.0', port: 0 })).rejects.toMatchObject({
+    code: 'invalid_argument',
+  })
   await using first = await createHttp({ node, port: 0 })
   await expect(createHttp({ node, port: first.port })).rejects.toMatchObject({ code: 'listen_failed' })
   expect((await requesterOf(first.url)('GET', '/healthz')).status).toBe(200)

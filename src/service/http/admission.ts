@@ -5,8 +5,7 @@
  * attacker can rebind a DNS name to it. The Host header must therefore name this host. Requests from web pages are
  * rejected unless the node serves the page itself or its origin is configured.
  *
- * A token then identifies the caller. If no token has ever been created, every process on this host has all
- * permissions.
+ * A token then identifies the caller. Only with `auth: 'none'` may a request from loopback omit it.
  *
  * After many invalid tokens from one address, further invalid ones are rate limited. Valid tokens from that address
  * still work, because all clients of a proxy share one address, and 256 random bits cannot be guessed.
@@ -16,20 +15,26 @@ import type { IncomingMessage } from 'node:http'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import type { HttpOptions } from './create-http-api.ts'
+import { isJwt, type SignedTokens, type VerifiedToken } from '../auth/signed-tokens.ts'
 import type { TokenStore } from '../auth/tokens.ts'
 import { trustedCaller, type Caller } from '../auth/authorize.ts'
 
-interface AdmissionOptions extends Required<Pick<HttpOptions, 'names' | 'origins' | 'requestsPerSecond'>> {
+interface AdmissionOptions extends Required<Pick<HttpOptions, 'auth' | 'names' | 'origins' | 'requestsPerSecond'>> {
   readonly tokens: TokenStore | undefined
+  readonly signedTokens?: SignedTokens | undefined
   readonly now: () => number
 }
 
 const localCaller = trustedCaller('local')
 
 export class RequestAdmission {
+  readonly #auth: AdmissionOptions['auth']
   readonly #names: ReadonlySet<string>
   readonly #origins: ReadonlySet<string>
   readonly #tokens: TokenStore | undefined
+  readonly #signedTokens: SignedTokens | undefined
+  /** The signed tokens that `verify` has accepted, by request. */
+  readonly #verified = new WeakMap<IncomingMessage, VerifiedToken>()
   /** Limits the requests of each token. */
   readonly #requests: RateLimiter
   /** Limits authentication failures per address. */
@@ -37,10 +42,12 @@ export class RequestAdmission {
   /** The last Host header that was accepted. Nearly all requests repeat it, so they skip the check. */
   #lastHost: string | undefined = undefined
 
-  constructor({ names, origins, tokens, requestsPerSecond, now }: AdmissionOptions) {
+  constructor({ auth, names, origins, tokens, signedTokens, requestsPerSecond, now }: AdmissionOptions) {
+    this.#auth = auth
     this.#names = new Set(['localhost', '127.0.0.1', '::1', ...names].map((name) => name.toLowerCase()))
     this.#origins = new Set(origins)
     this.#tokens = tokens
+    this.#signedTokens = signedTokens
     this.#requests = new RateLimiter('requests', requestsPerSecond, limits.agentTokens, now)
     this.#authFailures = new RateLimiter(
       'invalid tokens',
@@ -91,6 +98,23 @@ export class RequestAdmission {
   }
 
   /**
+   * Verifies the request's token if it is a signed one, which must precede `callerOf`. Returns undefined if there is
+   * nothing to wait for.
+   */
+  verify(request: IncomingMessage, owner: Caller | undefined): Promise<void> | undefined {
+    const token = tokenOf(request, owner)
+    if (token === undefined || !isJwt(token)) return undefined
+    const address = request.socket.remoteAddress ?? ''
+    return this.#signedTokens?.verify(token, address).then(
+      (verified) => void this.#verified.set(request, verified),
+      (error: unknown) => {
+        this.#authFailures.spend(address, 1)
+        throw error
+      },
+    )
+  }
+
+  /**
    * Authenticates a request and returns its caller.
    *
    * `requests` is the number of requests to count against the caller's rate limit. Pass 0 to check only that the caller
@@ -98,27 +122,37 @@ export class RequestAdmission {
    * which that socket belongs.
    */
   callerOf(request: IncomingMessage, owner: Caller | undefined, requests: number): Caller {
-    const { headers, socket } = request
-    // A web page cannot set the Authorization header of a WebSocket, so it offers its token as a subprotocol.
-    const [, offered] = /(?:^|, *)skein\.token\.([^ ,]+)/.exec(headers['sec-websocket-protocol'] ?? '') ?? []
-    const authorization = headers.authorization ?? (offered && `Bearer ${offered}`)
-    if (authorization === undefined) {
+    const { socket } = request
+    const token = tokenOf(request, owner)
+    if (token === undefined) {
       if (owner !== undefined) {
         if (requests > 0 && owner.grants !== undefined) this.#requests.spend(owner.id, requests)
         return owner
       }
-      if (this.#tokens?.isEnforced !== true && isLoopback(socket.remoteAddress ?? '')) return localCaller
+      if (this.#auth === 'none' && isLoopback(socket.remoteAddress ?? '')) return localCaller
       throw new SkeinError('unauthenticated', 'an agent token is required')
     }
-    const secret = /^Bearer +(\S+)$/i.exec(authorization)?.[1]
-    const caller = secret === undefined ? undefined : this.#tokens?.find(secret)
+    const verified = this.#verified.get(request)
+    const caller = verified === undefined ? this.#tokens?.find(token) : this.#signedTokens?.callerOf(verified)
     if (caller === undefined) {
       if (requests > 0) this.#authFailures.spend(socket.remoteAddress ?? '', 1)
-      throw new SkeinError('unauthenticated', 'the token is unknown, revoked or expired')
+      const message = isJwt(token)
+        ? 'this node accepts no signed tokens: start it with --jwt-keys'
+        : 'the token is unknown, revoked or expired'
+      throw new SkeinError('unauthenticated', message)
     }
     if (requests > 0) this.#requests.spend(caller.id, requests)
     return caller
   }
+}
+
+/** Returns the request's token, or undefined if it offers none. Credentials of another scheme yield an empty token. */
+function tokenOf({ headers }: IncomingMessage, owner: Caller | undefined): string | undefined {
+  // An agent's socket ignores tokens, so that a sandboxed agent gains nothing from one that has leaked to it.
+  if (owner?.grants !== undefined) return undefined
+  if (headers.authorization !== undefined) return /^Bearer +(\S+)$/i.exec(headers.authorization)?.[1] ?? ''
+  // A web page cannot set the Authorization header of a WebSocket, so it offers its token as a subprotocol.
+  return /(?:^|, *)skein\.token\.([^ ,]+)/.exec(headers['sec-websocket-protocol'] ?? '')?.[1]
 }
 
 /** A rate limiter with one token bucket per id. Each bucket holds one second's worth of requests. */

@@ -7,6 +7,7 @@ import { text } from 'node:stream/consumers'
 import { expect, test } from 'vitest'
 import { limits } from '../../base/limits.ts'
 import type { Grant } from '../auth/authorize.ts'
+import { TokenStore } from '../auth/tokens.ts'
 import { AgentSockets } from './agent-sockets.ts'
 import { serveNode, temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
@@ -14,7 +15,7 @@ import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
 const own: Grant = { space: 'cloud', prefix: 'agent/ada/', permissions: ['read', 'write'] }
 const docs: Grant = { space: 'docs', prefix: '', permissions: ['read'] }
 
-async function start(grants: readonly Grant[]) {
+async function start(grants: readonly Grant[], options: { readonly tokens?: TokenStore } = {}) {
   const folder = await temporaryDir()
   // Docker creates this directory if a container starts before the node.
   mkdirSync(folder.path('sockets/ada'), { recursive: true, mode: 0o755 })
@@ -24,7 +25,10 @@ async function start(grants: readonly Grant[]) {
     renameSync(folder.path('new'), folder.path('sockets.json'))
   }
   grant(grants)
-  const it = await serveNode(await openNodeWithPlugins({ memory: true }), { socketPath: folder.path('node.sock') })
+  const it = await serveNode(await openNodeWithPlugins({ memory: true }), {
+    ...options,
+    socketPath: folder.path('node.sock'),
+  })
   const socketPath = folder.path('sockets/ada/node.sock')
   return {
     ...it,
@@ -65,6 +69,16 @@ test('other users of the host can reach no socket, and any user in a container c
   await using it = await start([own])
   const modes = ['sockets', 'sockets/ada'].map((name) => statSync(`${it.dir}/${name}`).mode & 0o777)
   expect(modes).toEqual([0o700, 0o755])
+})
+
+test("a token cannot widen the permissions of an agent's socket", async () => {
+  await using folder = await temporaryDir()
+  const tokens = new TokenStore(folder.path('tokens.json'))
+  await using it = await start([own], { tokens })
+  const headers = { authorization: `Bearer ${tokens.createSession('operator')}` }
+  const call = request({ socketPath: it.socketPath, path: '/v1/me', headers }).end()
+  const [response] = (await once(call, 'response')) as [IncomingMessage]
+  expect(JSON.parse(await text(response))).toMatchObject({ agent: 'ada', grants: [own] })
 })
 
 test('an agent that opens many connections does not evict those of others', async () => {

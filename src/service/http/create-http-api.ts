@@ -12,6 +12,7 @@ import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import type { mcpServer } from '../mcp/server.ts'
 import type { SkeinNode } from '../../node/node.ts'
+import type { SignedTokens } from '../auth/signed-tokens.ts'
 import type { TokenStore } from '../auth/tokens.ts'
 import type { Caller } from '../auth/authorize.ts'
 import { serveAgents } from './agent-sockets.ts'
@@ -31,7 +32,7 @@ import { Streams } from './websocket-streams.ts'
 
 export interface HttpOptions {
   readonly node: SkeinNode
-  /** The address to listen on. Any address beyond loopback requires tokens. */
+  /** The address to listen on. */
   readonly host?: string
   /** 0 picks a free port. False opens no port, only the socket. */
   readonly port?: number | false
@@ -42,8 +43,15 @@ export interface HttpOptions {
   readonly tls?: Tls
   /** A socket in the data directory. Every process that can open the file has all permissions. */
   readonly socketPath?: string
-  /** Without a token store, every process on this host has all permissions. */
+  /**
+   * Whether requests on the port need a token (the default). With `none`, every user of this host has all permissions,
+   * and `host` must be a loopback address.
+   */
+  readonly auth?: 'token' | 'none'
+  /** The tokens that the server accepts. Without a store, it accepts none. */
   readonly tokens?: TokenStore
+  /** Verifies JWTs. Without it, they are rejected. */
+  readonly signedTokens?: SignedTokens | undefined
   /** Further host names that requests may use, besides those of loopback and `host`. */
   readonly names?: readonly string[]
   /** Origins of web pages that may send requests, such as `https://ops.example`. */
@@ -111,11 +119,8 @@ export interface HttpServer extends AsyncDisposable {
   idleMs(): number
   /** The service behind this server, for use by other parts of this process. */
   readonly service: Service
-  /**
-   * True if no token is required, so that every process on this host has all permissions. This deserves a warning at
-   * startup.
-   */
-  readonly isOpen: boolean
+  /** Opens a free port on `host`, unless the server already has a port. */
+  openPort(): Promise<void>
   /**
    * Rejects new requests, ends streams with a final event, and aborts requests that wait for other nodes or for a task.
    * Other open requests have `graceMs` to finish. The node stays open.
@@ -130,23 +135,20 @@ const stalledMs = 60_000
 const defaultGraceMs = 5_000
 const sweepMs = 20
 export async function createHttp(options: HttpOptions): Promise<HttpServer> {
-  const { node, host = '127.0.0.1', port = defaultPort, socketPath, tokens, metrics } = options
-  if (!isLoopback(host) && tokens?.isEnforced !== true) {
-    throw new SkeinError(
-      'invalid_argument',
-      `listening on ${host}, which is not a loopback address, requires an agent token; create one first`,
-      {
-        argument: 'host',
-      },
-    )
+  const { node, host = '127.0.0.1', port = defaultPort, socketPath, auth = 'token', tokens, metrics } = options
+  if (auth === 'none' && !isLoopback(host)) {
+    const message = `a server that requires no token must listen on a loopback address, not on ${host}`
+    throw new SkeinError('invalid_argument', message, { argument: 'host' })
   }
   if (port === false && socketPath === undefined) {
     throw new SkeinError('invalid_argument', 'a server without a port must have a socket', { argument: 'socketPath' })
   }
   const admission = new RequestAdmission({
+    auth,
     names: [host, ...(options.names ?? [])],
     origins: options.origins ?? [],
     tokens,
+    signedTokens: options.signedTokens,
     requestsPerSecond: options.requestsPerSecond ?? limits.httpRequestsPerSecond,
     now: () => performance.now(),
   })
@@ -229,10 +231,21 @@ export async function createHttp(options: HttpOptions): Promise<HttpServer> {
     await app.close()
     if (socketPath !== undefined && hasFile) await rm(socketPath, { force: true })
   }
+  const scheme = options.tls === undefined ? 'http' : 'https'
+  let address = addressOf(main.address() as AddressInfo | null, socketPath, scheme)
   return {
-    ...addressOf(main.address() as AddressInfo | null, socketPath, options.tls === undefined ? 'http' : 'https'),
+    get url() {
+      return address.url
+    },
+    get port() {
+      return address.port
+    },
     socketPath,
-    isOpen: tokens?.isEnforced !== true,
+    async openPort() {
+      if (main.listening) return
+      await listen(main, { host, port: 0 })
+      address = addressOf(main.address() as AddressInfo, socketPath, scheme)
+    },
     usage: () =>
       (
         [

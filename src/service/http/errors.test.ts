@@ -1,5 +1,8 @@
 /** Provokes each error code that the OpenAPI document lists, over HTTP. */
+import { once } from 'node:events'
+import { request as httpRequest, type IncomingMessage } from 'node:http'
 import { connect } from 'node:net'
+import { json } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { gzipSync } from 'node:zlib'
 import { afterAll, expect, test } from 'vitest'
@@ -12,6 +15,7 @@ import { openMemoryStore } from '../../store/memory-store.ts'
 import { clash, type NodeOpener } from '../../../test/support/node/conflicts/clash.test-kit.ts'
 import { defineSpace } from '../../node/api/define-space.ts'
 import { SkeinNode } from '../../node/node.ts'
+import { newFleetKey } from '../../node/security/fleet-key.ts'
 import { TokenStore } from '../auth/tokens.ts'
 import { codesOf } from './open-api.ts'
 import { statusOf } from './problem-details.ts'
@@ -19,6 +23,7 @@ import type { Route } from './route.ts'
 import { requesterOf, serveNode, temporaryDir } from '../../../test/support/service/http/server.test-kit.ts'
 import type { TestResponse, TestRequest, ServedNode } from '../../../test/support/service/http/server.test-kit.ts'
 import { openNodeWithPlugins } from '../../../test/support/node-with-plugins.ts'
+import { dialAsRawPeer } from '../../../test/support/transport/raw-peer.ts'
 import { routes } from '../../../test/support/daemon-routes.ts'
 
 const provoked = new Set<string>()
@@ -427,6 +432,30 @@ test('an entry cannot be read at a time that the log no longer covers', async ()
   await request('POST', op('k'), set(2))
   await it.node.prune({ retentionMs: 0 })
   check(await request('GET', `/v1/spaces/s/entries/k?at=${atMs}`), 'history_pruned')
+})
+
+/** Sends a request over the node's socket, which `fetch` cannot do. */
+async function postToSocket(socketPath: string, path: string, body: object): Promise<TestResponse> {
+  const sent = httpRequest({ socketPath, path, method: 'POST', headers: { 'content-type': 'application/json' } })
+  const [response] = (await once(sent.end(JSON.stringify(body)), 'response')) as [IncomingMessage]
+  const headers = new Headers(response.headers as Record<string, string>)
+  return { status: response.statusCode ?? 0, headers, body: (await json(response)) as TestResponse['body'] }
+}
+
+test('a key rotation has its own error codes', async () => {
+  const rotate = '/v1/fleet-key/rotate'
+  await using keyless = await serveNode(await memory())
+  check(await keyless.request('POST', rotate), 'fleet_key_required')
+  const fleetKey = newFleetKey()
+  await using folder = await temporaryDir()
+  const socketPath = folder.path('node.sock')
+  const node = await openNodeWithPlugins({ memory: true, listen: 'ws://127.0.0.1:0', fleetKey })
+  await using it = await serveNode(node, { socketPath })
+  check(await postToSocket(socketPath, rotate, { key: fleetKey }), 'fleet_key_invalid')
+  await using old = await dialAsRawPeer(it.node.status().listening[0] as string, fleetKey)
+  old.hello(2)
+  await expect.poll(() => it.node.machine.links.count).toBe(1)
+  check(await it.request('POST', rotate), 'peer_outdated')
 })
 
 test('a partial replica has its own error codes', async () => {

@@ -9,6 +9,7 @@ import type { McpHandler, McpRequest } from '../mcp/http-handler.ts'
 import { ReadVersions } from '../mcp/last-read-versions.ts'
 import type { mcpServer } from '../mcp/server.ts'
 import { loadToolSets } from '../mcp/tool-sets.ts'
+import { whileAuthorized } from '../auth/authorization-timer.ts'
 import { authorize, type Caller } from '../auth/authorize.ts'
 import { executeOperation } from '../operation.ts'
 import { decodeHeader, headers } from './request-mapping.ts'
@@ -17,8 +18,6 @@ import { check, object, string } from '../../base/schema.ts'
 import type { Service } from '../service.ts'
 import type { Slots } from '../fair-quota.ts'
 
-/** How often an open stream checks whether its token has been revoked. */
-const recheckMs = 15_000
 /**
  * Maximum number of messages per request. Few clients send more than one, and the protocol has since dropped batching.
  */
@@ -101,6 +100,8 @@ export class McpRoute {
     const agent = agentHeader === undefined ? undefined : decodeHeader(agentHeader, 'Skein-Agent')
     const { serveJsonLines } = await import('../mcp/stdio.ts')
     const sets = await loadToolSets(this.#service.node.plugins, tools)
+    if (socket.destroyed) return
+    this.#service.closing.throwIfAborted()
     const gone = new AbortController()
     socket.once('close', () => gone.abort()).on('error', () => undefined)
     this.#holdSlot({ caller, recheck: () => admit(0) }, gone.signal, () => socket.destroy())
@@ -164,15 +165,9 @@ export class McpRoute {
     end: () => void,
   ): void {
     const release = this.#streams.take(caller.id, end)
-    const timer = setInterval(() => {
-      try {
-        recheck()
-      } catch {
-        end()
-      }
-    }, recheckMs)
+    const stopRechecking = whileAuthorized(recheck, end)
     AbortSignal.any([gone, this.#service.closing]).addEventListener('abort', () => {
-      clearInterval(timer)
+      stopRechecking()
       release()
       end()
     })

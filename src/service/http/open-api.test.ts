@@ -189,6 +189,11 @@ const examples: Readonly<Record<string, { readonly path: string; readonly init?:
   'GET /v1/roster': { path: '/v1/roster' },
   'PUT /v1/roster/{node}': { path: '/v1/roster/00000000000000bb' },
   'DELETE /v1/peers/{node}': { path: '/v1/peers/00000000000000bb' },
+  'POST /v1/jwt/revocations': { path: '/v1/jwt/revocations', init: { body: { id: 'a' } } },
+  'GET /v1/fleet-key': { path: '/v1/fleet-key' },
+  'POST /v1/fleet-key/rotate': { path: '/v1/fleet-key/rotate', init: { body: {} } },
+  'POST /v1/fleet-key/export': { path: '/v1/fleet-key/export' },
+  'POST /v1/evictions': { path: '/v1/evictions', init: { body: { nodes: ['00000000000000bb'] } } },
   'POST /v1/leave': { path: '/v1/leave' },
   'POST /v1/arbiter/check': { path: '/v1/arbiter/check' },
   'POST /v1/arbiter/accept': { path: '/v1/arbiter/accept', init: { body: { force: true } } },
@@ -251,6 +256,8 @@ test('every route in the OpenAPI document responds according to its schema', asy
   for (const [name, route] of described) {
     // This route would close the node. The tests of the command line call it.
     if (name === 'POST /v1/leave') continue
+    // These routes need a fleet key. The tests of the command line call them too.
+    if (/fleet-key|evictions/.test(name)) continue
     const [method = ''] = name.split(' ')
     const { path, init: given = {} } = filled(examples[name] as (typeof examples)[string])
     const init = { ...given, headers }

@@ -54,7 +54,9 @@ export function openApi(routes: readonly Route[], version: string): Readonly<Rec
     paths,
     components: {
       schemas: { Problem: problem, ...components.schemas },
-      securitySchemes: { token: { type: 'http', scheme: 'bearer', description: 'An agent token: skt1_...' } },
+      securitySchemes: {
+        token: { type: 'http', scheme: 'bearer', description: 'A token of this node (skt1_...), or a JWT.' },
+      },
     },
   }
 }

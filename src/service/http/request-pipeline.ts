@@ -71,7 +71,7 @@ export async function createApp(
    */
   const callerOf = (request: IncomingMessage, requests: number): Caller => {
     const owner = owners.get(request.socket)
-    const caller = admission.callerOf(request, owner, requests)
+    const caller = service.bind(admission.callerOf(request, owner, requests))
     if (requests > 0) onRequest?.(caller, requests)
     if (requests > 0 && owner !== adminSocketCaller) connections.assign(request.socket, caller)
     return caller
@@ -85,6 +85,12 @@ export async function createApp(
   const upgrade = async (request: IncomingMessage, socket: Duplex, head: Buffer): Promise<void> => {
     try {
       if (!owners.has(request.socket)) admission.checkSource(request)
+      // Node removes its own error listener from an upgraded socket, and the client may disconnect during the wait.
+      socket.on('error', () => undefined)
+      await admission.verify(request, owners.get(request.socket))
+      if (socket.destroyed) return
+      // A shutdown closes only the streams that were open when it began.
+      service.closing.throwIfAborted()
       const admit = (requests: number): Caller => callerOf(request, requests)
       const path = request.url?.split('?')[0]
       if (path === '/mcp') {
@@ -190,6 +196,8 @@ export async function createApp(
     const route = request.routeOptions.config as { readonly open?: boolean }
     // Routes that need no token, such as health checks, skip authentication and the fair scheduler.
     if (route.open === true) return undefined
+    const verifying = admission.verify(raw, owners.get(raw.socket))
+    if (verifying !== undefined) await verifying
     const caller = callerOf(raw, 1)
     callers.set(raw, caller)
     const hasBody = Number(raw.headers['content-length'] ?? 0) > 0 || raw.headers['transfer-encoding'] !== undefined

@@ -7,6 +7,7 @@
 import { once } from 'node:events'
 import type { ServerResponse } from 'node:http'
 import type { FastifyReply } from 'fastify'
+import { whileAuthorized } from '../auth/authorization-timer.ts'
 import type { Caller } from '../auth/authorize.ts'
 import type { Slots } from '../fair-quota.ts'
 
@@ -98,14 +99,8 @@ export class EventStreams {
   ): Promise<void> {
     const { heartbeatMs, stalledMs } = this.#timing
     let isIdle = false
+    const stopRechecking = whileAuthorized(recheck, () => out.destroy())
     const heartbeat = setInterval(() => {
-      try {
-        recheck()
-      } catch {
-        // The token was revoked or has expired.
-        out.destroy()
-        return
-      }
       if (isIdle && !out.writableNeedDrain) out.write(': alive\n\n')
       isIdle = true
     }, heartbeatMs)
@@ -118,6 +113,7 @@ export class EventStreams {
       if (!out.destroyed) out.end(formatEvent({ name: 'end', data: { kind: 'end', reason: this.#reason } }))
     } finally {
       clearInterval(heartbeat)
+      stopRechecking()
     }
   }
 

@@ -11,6 +11,7 @@ import type { RawData, WebSocket } from 'ws'
 import { SkeinError } from '../../base/errors.ts'
 import { limits, streamProtocol } from '../../base/limits.ts'
 import { ConcurrencyLimit } from '../../base/async/semaphore.ts'
+import { whileAuthorized } from '../auth/authorization-timer.ts'
 import { authorize, type Caller } from '../auth/authorize.ts'
 import type { EventTiming } from './server-sent-events.ts'
 import { EventRows } from '../entries/encode-event-rows.ts'
@@ -115,6 +116,7 @@ export class StreamConnection {
   #isEnded = false
   #onIdle: (() => void) | undefined = undefined
   readonly #heartbeat: NodeJS.Timeout
+  readonly #stopRechecking: () => void
 
   constructor(host: StreamHost, socket: WebSocket, caller: Caller, admit: (requests: number) => Caller) {
     const { service, timing } = host
@@ -136,6 +138,10 @@ export class StreamConnection {
     this.#heartbeat = setInterval(() => this.#sendHeartbeat(), timing.heartbeatMs)
     // The heartbeat alone must not keep the process running.
     this.#heartbeat.unref()
+    this.#stopRechecking = whileAuthorized(
+      () => admit(0),
+      (error) => this.#disconnect(error),
+    )
     this.#send({
       hello: {
         node: service.node.id,
@@ -175,7 +181,8 @@ export class StreamConnection {
   // Receiving
 
   #received(data: RawData, isBinary: boolean): void {
-    if (this.#isClosing || this.#isEnded) return
+    // A client that ignores the close frame can keep sending until the closing handshake times out.
+    if (this.#isClosing || this.#socket.readyState !== this.#socket.OPEN) return
     if (this.#frames.push(isBinary ? Buffer.of() : (data as Buffer)) === 1) void this.#serve()
   }
 
@@ -242,12 +249,27 @@ export class StreamConnection {
     }
   }
 
+  /**
+   * Throws if the token is no longer valid, and closes the connection first. The client then repeats its open requests
+   * with a new token, where an error response would have failed them.
+   */
+  readonly #recheck = (): void => {
+    try {
+      this.#admit(0)
+    } catch (error) {
+      this.#disconnect(error)
+      throw error
+    }
+  }
+
   /** Closes the connection of a caller that is unauthorized or has sent invalid data. */
   #disconnect(error: unknown): void {
     this.#host.onRejected(error)
     const { code, detail } = problemOf(error)
     if (code === 'invalid_argument') this.#socket.close(invalidPayload, detail)
     else this.#socket.close(policyViolation, code)
+    // Resume reading, in order to see the client's close frame. The client reconnects only after that.
+    this.#socket.resume()
   }
 
   /** Validates a message. Throws only if it has no id, because no error response is possible then. */
@@ -268,7 +290,7 @@ export class StreamConnection {
 
   #requestOf(id: number, operation: Operation, args: Arguments): Request {
     const { service } = this.#host
-    const call = { service, caller: this.#caller, recheck: () => this.#admit(0), session: this.#session, requestId: id }
+    const call = { service, caller: this.#caller, recheck: this.#recheck, session: this.#session, requestId: id }
     const { ready, run } = admit(operation, call, args, (make) => this.#whenWritable(make))
     const isLongPoll = operation.waits !== undefined
     const begin = (): unknown => (isLongPoll ? this.#untilCancelled(id, run) : run(this.#disconnected.signal))
@@ -531,11 +553,6 @@ export class StreamConnection {
     // - The socket is paused, so this node is not reading pongs.
     if (this.#out.isFull) this.#out.waitForReader()
     else if (!this.#isAlive && !this.#isPaused) return this.#socket.terminate()
-    try {
-      this.#admit(0)
-    } catch (error) {
-      return this.#disconnect(error)
-    }
     this.#isAlive = false
     this.#socket.ping()
   }
@@ -550,6 +567,7 @@ export class StreamConnection {
     this.#tasks.leave()
     if (this.#session !== undefined) this.#host.sessions.leave(this.#session)
     clearInterval(this.#heartbeat)
+    this.#stopRechecking()
     for (const watch of this.#watches.values()) watch.abort()
     this.#out.end()
     this.#reportIdle()

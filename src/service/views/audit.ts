@@ -60,6 +60,16 @@ export function auditText({ what, details, at }: Pick<AuditLine, 'what' | 'detai
       return `performed an effect for ${about}: ${[fields['end'], fields['receipt']].filter(Boolean).map(valueText).join(', ')}`
     case 'decided':
       return `decided on ${about}: ${valueText(fields['answer'])}`
+    case 'space-deleted': {
+      const { node, reportedBy } = fields
+      const origin = typeof node === 'string' ? ` on node ${node}` : ''
+      const relay = typeof reportedBy === 'string' && reportedBy !== node ? `, as node ${reportedBy} reported` : ''
+      return `deleted the space ${about}${origin}${relay}`
+    }
+    case 'key-rotated':
+      return `replaced the fleet key with ${about} on node ${valueText(fields['node'])}`
+    case 'evicted':
+      return `evicted ${about} on node ${valueText(fields['node'])}`
     case 'reclaimed': {
       const { amount, covered = 0, from } = fields
       const holders = Array.isArray(from) && from.length > 0 ? ` from ${from.map(valueText).join(', ')}` : ''

@@ -12,6 +12,7 @@ export interface BucketStoreOptions {
   /** The bucket's address, such as `s3://bucket/prefix`. */
   readonly name: string
   readonly storage: ConditionalStorage
+  /** The first key encrypts, and all decrypt. The content of the array may be replaced at any time. */
   readonly fleetKeys: readonly Uint8Array[]
 }
 
@@ -23,11 +24,13 @@ const retryMs: readonly number[] = [200, 1_000]
 
 export class BucketStore {
   readonly #options: BucketStoreOptions
-  readonly #seal: Seal
 
   constructor(options: BucketStoreOptions) {
     this.#options = options
-    this.#seal = new Seal(options.fleetKeys)
+  }
+
+  get #seal(): Seal {
+    return new Seal(this.#options.fleetKeys)
   }
 
   async execute(request: BucketRequest): Promise<BucketResponse> {

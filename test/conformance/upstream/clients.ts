@@ -147,7 +147,7 @@ function partOf(generator: Generator, part: string): Part {
     async run(): Promise<Result> {
       const version = isNewest ? await newest(generator) : generator.version
       const node = await openNodeWithPlugins({ memory: true })
-      const http = await createHttp({ node, port: 0 })
+      const http = await createHttp({ node, auth: 'none', port: 0 })
       try {
         const printed = await inFolder(async (folder) => {
           const document = await (await fetch(`${http.url}/openapi.json`)).text()

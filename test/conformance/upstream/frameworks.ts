@@ -39,7 +39,7 @@ let served: Promise<string> | undefined
 /** The URL of the node that all suites share. */
 function nodeUrl(): Promise<string> {
   return (served ??= openNodeWithPlugins({ memory: true }).then(
-    async (node) => (await createHttp({ node, port: 0 })).url,
+    async (node) => (await createHttp({ node, auth: 'none', port: 0 })).url,
   ))
 }
 

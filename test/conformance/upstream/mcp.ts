@@ -34,7 +34,7 @@ function partOf(revision: string, isStdio: boolean, scenarios: number): Part {
       // The suite sends the server's address as `Origin`, which a node accepts only if configured to.
       const port = await freePort()
       const origins = [`http://127.0.0.1:${port}`]
-      const http = await createHttp({ node, port, origins, mcpServer: serverWithFixtures })
+      const http = await createHttp({ node, auth: 'none', port, origins, mcpServer: serverWithFixtures })
       const endpoint = isStdio ? await overStdio(http.url) : { url: `${http.url}/mcp`, close: () => undefined }
       const output = await outputOf(process.execPath, [
         program,

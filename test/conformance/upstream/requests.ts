@@ -58,7 +58,7 @@ async function requests(): Promise<Result> {
   const version = isNewest ? await newestOf('schemathesis') : '4.32.5'
   const python = await pythonWith([`schemathesis==${version}`], false)
   const node = await openNodeWithPlugins({ memory: true })
-  const http = await createHttp({ node, port: 0 })
+  const http = await createHttp({ node, auth: 'none', port: 0 })
   const settings = `--phases examples,coverage,fuzzing --max-examples ${examples} --seed 1 --workers 1 --continue-on-failure`
   const report = join(tmpdir(), `skein-requests-${process.pid}.ndjson`)
   const words = [

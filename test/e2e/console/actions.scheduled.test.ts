@@ -11,7 +11,7 @@ describeInBrowser('one node', (stage) => {
   let server: HttpServer
   beforeAll(async () => {
     node = await openNodeWithPlugins({ memory: true, agent: 'ada', name: 'oslo' })
-    server = await createHttp({ node, port: 0 })
+    server = await createHttp({ node, auth: 'none', port: 0 })
   })
   afterAll(async () => {
     await server.close()

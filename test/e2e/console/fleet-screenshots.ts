@@ -47,7 +47,7 @@ await using fleet = await cluster(4, {
 const [h1, , h3] = fleet.nodes
 await fleet.delay(4, { jitterMs: 2 })
 await h1.space('config').register('region').set('eu').durable
-const server = await createHttp({ node: h1, port: 0 })
+const server = await createHttp({ node: h1, auth: 'none', port: 0 })
 await using tab = await openTab(browser, `${server.url}/#/fleet?space=config`)
 await write(fleet.nodes, 1_000, 25)
 await tab.page.getByLabel('Space', { exact: true }).selectOption('orders')

@@ -39,7 +39,9 @@ export async function openFleet(): Promise<Fleet> {
     node: (index) => ({ agent: index === 0 ? 'support-3' : 'support-8', plugins: defaultPlugins() }),
   })
   const [one, two] = network.nodes
-  const servers: readonly HttpServer[] = await Promise.all([one, two].map((node) => createHttp({ node, port: 0 })))
+  const servers: readonly HttpServer[] = await Promise.all(
+    [one, two].map((node) => createHttp({ node, auth: 'none', port: 0 })),
+  )
   const stop = new AbortController()
   await writeOrders(one, two, network)
   const ended = [work(one, stop.signal), runReconcilers(one, stop.signal)]

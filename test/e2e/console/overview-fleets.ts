@@ -22,7 +22,7 @@ export async function openOverviewFleet(name: FleetName): Promise<AsyncDisposabl
   if (name !== 'fresh') await completeTasks(node)
   if (name === 'busy' || name === 'unhealthy') await startTasks(node)
   if (name === 'unhealthy') writeManagedAgents(node)
-  const server = await createHttp({ node, port: 0 })
+  const server = await createHttp({ node, auth: 'none', port: 0 })
   return {
     url: `${server.url}/`,
     node,

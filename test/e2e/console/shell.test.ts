@@ -21,8 +21,7 @@ describeInBrowser('the shell', (stage) => {
 
   test('a link with a code logs in once', async () => {
     const dataDir = join(dir, 'token')
-    await using node = await daemon(['--dir', dataDir])
-    await skein(['key', 'agent', 'new', 'bot', '--dir', dataDir])
+    await using node = await daemon(['--dir', dataDir, '--http-auth', 'token'])
     await using without = await openTab(stage.browser, node.ready.http)
     expect(await without.page.locator('h1').textContent()).toBe('This node requires a token')
     const link = (await skein(['ui', '--dir', dataDir, '--agent', 'ann'])).out.trim()

@@ -151,7 +151,7 @@ export async function openTenQuestions(port = 0): Promise<TenQuestions> {
   const working = worker.work({ concurrency: 4, signal: stop.signal })
   const asking = async (): Promise<number> => (await tasks.list({ state: 'escalated' })).tasks.length
   while ((await asking()) < Object.keys(rightAnswers).length) await sleep(50)
-  const server = await createHttp({ node, port })
+  const server = await createHttp({ node, auth: 'none', port })
   return {
     url: `${server.url}/`,
     node,

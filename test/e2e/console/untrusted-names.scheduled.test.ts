@@ -14,7 +14,7 @@ describeInBrowser('one node', (stage) => {
   let server: HttpServer
   beforeAll(async () => {
     node = await openNodeWithPlugins({ memory: true, agent: 'ada' })
-    server = await createHttp({ node, port: 0 })
+    server = await createHttp({ node, auth: 'none', port: 0 })
     const space = node.space('shop', shop)
     await space.record('refund-9').set({ receipt: 're_51' }).durable
     await space.as({ agent: 'cyd' }).record('refund-9').set({ receipt: 're_77' }).durable

@@ -207,7 +207,7 @@ writeFileSync(join(folder, 'machine/main.tf'), cloud.module)
 const opentofu = { modules: { machine: './machine' }, passphrase: { env: 'TOFU_PASSPHRASE' } }
 writeFileSync(
   join(folder, 'skein.yaml'),
-  JSON.stringify({ agents: { repair: 'now', sandbox: 'none', host: 'a', adapters: { opentofu } } }),
+  JSON.stringify({ agents: { repair: 'now', allow: 'any', sandbox: 'none', host: 'a', adapters: { opentofu } } }),
 )
 const [http, listen] = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`]
 let node: Daemon | undefined

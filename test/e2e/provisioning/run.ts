@@ -16,6 +16,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { parse } from 'yaml'
+import { newFleetKey } from '../../../src/node/security/fleet-key.ts'
 import { prng } from '../../../src/base/prng.ts'
 import { fakeStripe, type FakeSubscription } from '../../../packages/testing/index.ts'
 import { daemon, skein, type Daemon, type CliResult } from '../../support/cli/cli.test-kit.ts'
@@ -121,9 +122,17 @@ for (const [node, { listen }] of hosts.entries()) {
   proxies.forward(node, portOf(listen))
 }
 
+const fleetKey = newFleetKey()
+
 async function start(host: Host): Promise<void> {
   const [own = '', other = ''] = host === a ? advertised : advertised.toReversed()
-  const environment = { STRIPE_KEY: 'rk_test_1', PAY_BACK_KEY: 'sk_test_1', WEBHOOK: secret, RESEND_KEY: 're_1' }
+  const environment = {
+    STRIPE_KEY: 'rk_test_1',
+    PAY_BACK_KEY: 'sk_test_1',
+    WEBHOOK: secret,
+    RESEND_KEY: 're_1',
+    SKEIN_FLEET_KEY: fleetKey,
+  }
   const words = ['--dir', 'data', '--listen', host.listen, '--advertise', own, '--join', other]
   host.node = await daemon(words, { cwd: host.cwd, environment })
 }

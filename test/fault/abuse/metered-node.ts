@@ -1,6 +1,8 @@
 /** A node process with `step-meter.ts` preloaded. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 
 /** Hang timeout for a response of the meter. */
@@ -24,7 +26,7 @@ export async function startMeteredNode(dir: string, args: readonly string[]): Pr
   const inherited = Object.entries(process.env).filter(([name]) => !name.startsWith('SKEIN_'))
   const child = spawn(process.execPath, ['--import', path('step-meter.ts'), ...up], {
     stdio: ['ignore', 'pipe', 'inherit', 'ipc'],
-    env: { ...Object.fromEntries(inherited), HOME: dir },
+    env: { ...Object.fromEntries(inherited), HOME: join(tmpdir(), 'skein-nobody') },
   })
   const exited = once(child, 'exit')
   const crashed = async (): Promise<never> => {

@@ -27,7 +27,14 @@ interface Step {
 /** `only` names the operations to measure; if it is empty, all are measured. */
 export async function findSteps(only: readonly string[], port = 0, isVerbose = false): Promise<boolean> {
   await using dir = await mkdtempDisposable(join(tmpdir(), 'skein-steps-'))
-  await using node = await startMeteredNode(dir.path, ['--listen', 'none', '--http', `127.0.0.1:${port}`])
+  await using node = await startMeteredNode(dir.path, [
+    '--listen',
+    'none',
+    '--http',
+    `127.0.0.1:${port}`,
+    '--http-auth',
+    'none',
+  ])
   const found: Step[] = []
   const request = async (operation: string, description: string, json: string): Promise<Step> => {
     // Use a new connection each time, because the node may close one after a rejection.

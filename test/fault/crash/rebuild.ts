@@ -233,7 +233,8 @@ export function rebuild(rows: readonly Row[], remembered?: RunHistory): StoredSt
         case tables.local: {
           // A row of the journal has a time in its name.
           const name = latin1(at.rest())
-          if (!/^(?:budget|journal)\//.test(name)) findings.add('rows', `an unexpected row of the node's own: ${name}`)
+          if (!/^(?:(?:budget|journal|audit-page)\/|audit-chain$)/.test(name))
+            findings.add('rows', `an unexpected row of the node's own: ${name}`)
           break
         }
         default:

@@ -15,6 +15,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
 import { isDeepStrictEqual, parseArgs } from 'node:util'
 import type { Fault } from '../../../packages/testing/fakes/fake-server.ts'
+import { newFleetKey } from '../../../src/node/security/fleet-key.ts'
 import { prng } from '../../../src/base/prng.ts'
 import { fakeModels, fakeStripe, fakeTelegram } from '../../../packages/testing/index.ts'
 import { httpRequest } from '../../cluster/http.ts'
@@ -45,6 +46,7 @@ const main = fileURLToPath(new URL('../../../packages/cli/main.ts', import.meta.
 const dir = mkdtempSync(join(tmpdir(), 'skein-agents-'))
 const secrets = join(dir, 'secrets')
 mkdirSync(secrets)
+const nodeEnvironment = { ...process.env, SKEIN_FLEET_KEY: newFleetKey() }
 
 const ids = Array.from({ length: agentCount }, (_, at) => `a-${at}`)
 const tokenOf = (id: string): string => `${1 + ids.indexOf(id)}:secret`
@@ -89,12 +91,24 @@ function startNode(at: number): void {
   }
   writeFileSync(
     config,
-    JSON.stringify({ agents: { host: `host-${at}`, repair: 'now', secrets, adapters: systems, escalate: [] } }),
+    JSON.stringify({
+      agents: {
+        host: `host-${at}`,
+        repair: 'now',
+        allow: [{ command: ['sleep', '*'] }],
+        secrets,
+        adapters: systems,
+        escalate: [],
+      },
+    }),
   )
   const args = ['up', '--config', config, '--dir', home, '--http', 'none', '--listen', `127.0.0.1:${ports[at]}`]
   const log = openSync(join(dir, `log-${at}`), 'a')
   const joins = ['--advertise', urlOf(at, 'ws'), '--join', urlOf(1 - at, 'ws')]
-  nodes[at] = spawn(process.execPath, [main, ...args, ...joins], { stdio: ['ignore', 'ignore', log] })
+  nodes[at] = spawn(process.execPath, [main, ...args, ...joins], {
+    env: nodeEnvironment,
+    stdio: ['ignore', 'ignore', log],
+  })
 }
 
 async function killNode(at: number): Promise<void> {

@@ -544,7 +544,8 @@ test.concurrent('an agent keeps its socket until its process has exited', async 
 test.concurrent('a plan rollout advances from the first agents to all', async ({ expect }) => {
   await using fleet = await openFleet()
   const runtime = new FakeAdapter()
-  await fleet.start('a', { runtime })
+  // Only the time for which a controller has been running counts toward a stage.
+  await fleet.start('a', { runtime }, undefined, { startedMs: Date.now() - 600_000 })
   const { space } = fleet
   const earlier = { plan: 'free', runtime: { command: ['agent'] } }
   const rollout = { stage: 'tenth', first: 'ada', at: Date.now() }

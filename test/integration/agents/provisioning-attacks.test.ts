@@ -2,6 +2,7 @@
  * Attacks on provisioning by a caller that may add tasks. These task names require `admin`, so the checks in the
  * workflows guard against callers that need no token, and against invalid inputs.
  */
+import { createHash, createHmac } from 'node:crypto'
 import { expect, test } from 'vitest'
 import { isSystemTaskId } from '../../../src/tasks/task-record.ts'
 import { controllerAgentName } from '../../../packages/agents/controller/controller.ts'
@@ -76,4 +77,27 @@ test("knowing a subscription id does not let an attacker claim that customer's a
   await welcomed(shop, 'mallory@evil.example')
   const agent = `a-${id.slice(-10)}`
   expect(shop.space.record(`want/agent/${agent}`).get().value).toMatchObject({ billing: { subscription: id } })
+})
+
+test("neither forged payment records nor the Stripe key let an attacker claim a customer's agent", async () => {
+  await using shop = await openShop()
+  shop.plan()
+  await shop.start()
+  const id = await shop.buy('ada@shop.example')
+  await welcomed(shop, 'ada@shop.example')
+  const ownerOfAgent = (): unknown => shop.space.record(`want/agent/a-${id.slice(-10)}`).get().value?.['billing']
+  // A member of the fleet can write any record, but Stripe knows that Ada's subscription goes on.
+  shop.space.record(`pays/${id}`).set({ back: 'mine', ends: 1 })
+  shop.space.record(`skein:link/${createHash('sha256').update('mine').digest('hex')}`).set({ subscription: id })
+  await shop.buy('thief@evil.example', { back: '?client_reference_id=mine' })
+  await welcomed(shop, 'thief@evil.example')
+  expect(ownerOfAgent()).toMatchObject({ subscription: id })
+  // Once she has cancelled, her link works. It cannot be computed from the read-only key.
+  shop.stripe.state.subscriptions.find((subscription) => subscription.id === id)!.cancel_at_period_end = true
+  for (const [at, text] of [id, `resubscribe ${id}`].entries()) {
+    const guess = createHmac('sha256', 'rk_test_1').update(text).digest('hex')
+    await shop.buy(`reader-${at}@evil.example`, { back: `?client_reference_id=${guess}` })
+    await welcomed(shop, `reader-${at}@evil.example`)
+  }
+  expect(ownerOfAgent()).toMatchObject({ subscription: id })
 })

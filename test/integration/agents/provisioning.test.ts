@@ -1,4 +1,5 @@
 /** Provisioning of agents for paying customers, and the consequences of each subscription state. */
+import { createHash } from 'node:crypto'
 import { writeFile } from 'node:fs/promises'
 import { expect, test, vi } from 'vitest'
 import type { FakeSubscription } from '../../../packages/testing/index.ts'
@@ -241,7 +242,7 @@ test.concurrent("`skein reconcile customers` compares Stripe's subscriptions wit
   const controller = await shop.start()
   await fetch(`${shop.stripe.url}/buy/price_pro`, { method: 'POST' })
   const dan = shop.stripe.state.subscriptions[0]?.id ?? ''
-  await shop.buy('ada@shop.example')
+  const ada = await shop.buy('ada@shop.example')
   const [again, bob] = [await shop.buy('ada@shop.example'), await shop.buy('bob@shop.example')]
   Object.assign(stateOf(shop, 'ada'), { created: stateOf(shop, 'ada').created + 1 })
   for (const name of ['ada', 'bob']) await welcomed(shop, `${name}@shop.example`)
@@ -261,8 +262,9 @@ test.concurrent("`skein reconcile customers` compares Stripe's subscriptions wit
   const isWritten = async (): Promise<unknown> => (await shop.space.tasks.get(`skein:letter/${dan}/hello`))?.state
   await expect.poll(isWritten, soon).toBe('done')
   Object.assign(shop.stripe.state.subscriptions[0] ?? {}, { created: 1 })
-  // From here on, no controller reconciles the agents.
+  // From here on, no controller reconciles the agents or reports on them.
   await controller.kill()
+  const unknown = 'unknown whether the agent is running: see `skein health`'
   const cyd = await shop.buy('cyd@shop.example')
   Object.assign(stateOf(shop, 'cyd'), { created: 1 })
   stateOf(shop, 'bob').status = 'canceled'
@@ -270,9 +272,15 @@ test.concurrent("`skein reconcile customers` compares Stripe's subscriptions wit
     code: 1,
     found: [
       [cyd, 'paying, but no agent is running'],
-      [bob, 'not paying, but the agent is running'],
+      [bob, unknown],
+      [ada, unknown],
+      [dan, unknown],
       [dan, 'no welcome message was sent'],
     ],
+  })
+  shop.space.as({ agent: 'keeper@a' }).presence.set({ keeper: { host: 'a' } })
+  expect(await compare()).toMatchObject({
+    found: expect.arrayContaining([[bob, 'not paying, but the agent is running']]) as unknown,
   })
 })
 
@@ -310,19 +318,36 @@ test.concurrent('only customers who still pay are told that provisioning is dela
   expect(emailsTo(shop, 'bob@shop.example')).toEqual(['goodbye'])
 })
 
-test.concurrent('a customer who cancels receives their data, which is then deleted', async ({ expect }) => {
+test.concurrent('a customer who cancels receives their entries and tasks, which are then purged', async ({
+  expect,
+}) => {
   await using shop = await openShop()
   shop.plan({ hire: { greet: 'Say hello.', keepData: '1s' } })
   await shop.start()
-  const agent = agentOf(await shop.buy('ada@shop.example'))
+  const id = await shop.buy('ada@shop.example')
+  const agent = agentOf(id)
   await welcomed(shop, 'ada@shop.example')
   shop.space.record(`agent/${agent}/notes`).set({ likes: 'tea' })
+  await shop.space.tasks.add(`${agent}/message-1`, { input: 'my PIN is 4711' })
+  await shop.space.tasks.add(`${agent}-2/message-1`, { input: 'another customer' })
+  await shop.space.tasks.get(`${agent}/message-1`, { waitMs: soon.timeout })
   // As version 0.3 stored it.
   shop.space.record(`chat/${agent}`).set({ link: 'hash' })
   stateOf(shop, 'ada').status = 'canceled'
   await expectEmails(shop, 'ada', ['hello', 'goodbye', 'data'])
   const [file] = shop.emails.at(-1)?.attachments ?? []
-  expect(JSON.parse(file?.content ?? '')).toEqual({ [`agent/${agent}/notes`]: { likes: 'tea' } })
+  expect(JSON.parse(file?.content ?? '')).toEqual({
+    [`agent/${agent}/notes`]: { likes: 'tea' },
+    [`task/${agent}/hello-${id}`]: { input: 'Say hello.', state: 'done', result: `${agent}: Say hello.` },
+    [`task/${agent}/message-1`]: { input: 'my PIN is 4711', state: 'done', result: `${agent}: my PIN is 4711` },
+  })
+  await expect.poll(async () => (await shop.space.tasks.get(`skein:leave/${id}`))?.result, soon).toBe('offboarded')
+  expect((await shop.space.tasks.list({ name: agent })).tasks).toEqual([])
+  expect(await shop.space.tasks.get(`${agent}-2/message-1`)).toBeDefined()
+  for (const key of [`task/${agent}/message-1`, `agent/${agent}/notes`]) {
+    const { status, body } = await shop.fleet.ask('GET', `/v1/spaces/cloud/entries/${encodeURIComponent(key)}/history`)
+    expect([status, /PIN|"tea"/.test(JSON.stringify(body))]).toEqual([200, false])
+  }
   await expect.poll(() => shop.space.record(`want/agent/${agent}`).get().exists, soon).toBe(false)
   expect(shop.space.record(`agent/${agent}/notes`).get().exists).toBe(false)
   expect(shop.space.record(`chat/${agent}`).get().exists).toBe(false)
@@ -341,6 +366,13 @@ test.concurrent('the link in the farewell email restores the same agent, even wi
   await expectEmails(shop, 'ada', ['hello', 'goodbye'])
   await expect.poll(() => shop.agents.running.size, soon).toBe(0)
   const [, back] = /price_pro(\?\S+)/.exec(shop.emails.at(-1)?.text ?? '') ?? []
+  const secret = back?.split('=')[1] ?? ''
+  const { body: stored } = await shop.fleet.ask('GET', '/v1/spaces/cloud/entries?limit=1000')
+  expect(JSON.stringify(stored)).toContain(`skein:link/${createHash('sha256').update(secret).digest('hex')}`)
+  expect(JSON.stringify(stored)).not.toContain(secret)
+  // The stored hash keeps the link valid under another link secret.
+  await shop.controller?.kill()
+  await shop.start({ linkSecret: { secret: 'links' } })
   await shop.buy('ada.new@shop.example', { back: back ?? '' })
   await welcomed(shop, 'ada.new@shop.example')
   expect(shop.emails.at(-1)?.text).toMatch(`${agentOf(first)}: Your customer was away, and is back.`)

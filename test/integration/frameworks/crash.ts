@@ -23,7 +23,7 @@ export async function problemAfterCrash(python: string, framework: string): Prom
     const client = join(import.meta.dirname, '../../../clients/python')
     const settings = { PYTHONPATH: client, PYTHONDONTWRITEBYTECODE: '1', PYTHONWARNINGS: 'ignore' }
     const worker = spawn(python, [join(import.meta.dirname, 'turns.py'), framework], {
-      env: { ...process.env, ...settings, SKEIN_NODE: host.http, BOOK: book, ...env },
+      env: { ...process.env, ...settings, SKEIN_NODE: host.address, BOOK: book, ...env },
       stdio: ['ignore', 'pipe', 'pipe'],
     })
     workers.push(worker)
@@ -31,9 +31,7 @@ export async function problemAfterCrash(python: string, framework: string): Prom
   }
   try {
     const tasks = '/v1/tasks/shop'
-    const headers = { 'content-type': 'application/json' }
-    const body = JSON.stringify({ task: 'turn/1', input: '9' })
-    await fetch(first.http + tasks, { method: 'POST', headers, body })
+    await first.request('POST', tasks, { task: 'turn/1', input: '9' })
     const worker = work(first, { DIES: '1' })
     let errors = ''
     worker.stderr?.setEncoding('utf8').on('data', (text) => (errors += text))
@@ -50,7 +48,7 @@ export async function problemAfterCrash(python: string, framework: string): Prom
     work(second)
     let turn: { readonly state?: string; readonly result?: readonly [answer: string, history: readonly string[]] } = {}
     for (let waits = mostMs / waitMs; waits > 0 && turn.state !== 'done'; waits--)
-      turn = (await (await fetch(`${second.http}${tasks}/turn%2F1?waitMs=${waitMs}`)).json()) as typeof turn
+      turn = (await (await second.request('GET', `${tasks}/turn%2F1?waitMs=${waitMs}`)).json()) as typeof turn
     const { state, result } = turn
     const refunds = await readFile(book, 'utf8')
     const isWhole = result?.[0] === 'Done: refunded 9' && result[1].length >= 4

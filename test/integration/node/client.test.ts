@@ -174,7 +174,9 @@ test('skein/client loads no code of the node, and an idle client does not keep i
     .filter((url) => !url.startsWith('node:'))
     .map(
       (url) =>
-        /\/(src\/conflicts\/.*|src\/crdt\/handles|(?:src|packages|node_modules)\/[\w-]+(?=\/))/.exec(url)?.[1] ?? url,
+        /\/(src\/(?:conflicts|node)\/.*|src\/crdt\/handles|(?:src|packages|node_modules)\/[\w-]+(?=\/))/.exec(
+          url,
+        )?.[1] ?? url,
     )
   expect([...new Set(directories)].toSorted((a, b) => (a < b ? -1 : 1))).toEqual([
     'node_modules/ws',
@@ -184,6 +186,10 @@ test('skein/client loads no code of the node, and an idle client does not keep i
     'src/conflicts/resolve/escalation-policy-codec.ts',
     'src/crdt/handles',
     'src/entry-points',
+    // These find the socket of the user's own node, and import only src/base.
+    'src/node/package-version.ts',
+    'src/node/storage/data-dir-files.ts',
+    'src/node/storage/own-nodes.ts',
   ])
 })
 

@@ -20,7 +20,7 @@ const hasPython = spawnSync('python3', ['-c', 'import sys; sys.exit(sys.version_
 afterEach(() => void vi.restoreAllMocks())
 
 async function serve(node: SkeinNode) {
-  const server = await createHttp({ node, port: 0 })
+  const server = await createHttp({ node, auth: 'none', port: 0 })
   const { url } = server
   const request = requesterOf(url)
   const mcp = async (name: string, args: object): Promise<string> => {

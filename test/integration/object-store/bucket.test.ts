@@ -5,8 +5,9 @@ import { join } from 'node:path'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { daemon, skein, type CliResult } from '../../support/cli/cli.test-kit.ts'
 import { openNode, type OpenOptions, type SkeinNode } from '../../../src/index.ts'
-import { newFleetKey } from '../../../src/node/security/fleet-key.ts'
+import { newFleetKey, parseFleetKey } from '../../../src/node/security/fleet-key.ts'
 import { parseBucketUrl, storageAt } from '../../../src/object-store/url.ts'
+import { BucketStore } from '../../../src/transport/bucket/request-executor.ts'
 import { bucketEnvironment, withBucketServer } from '../../support/bucket.test-kit.ts'
 import { storageSuite } from '../../support/storage.suite.ts'
 
@@ -89,4 +90,28 @@ test('a host without the bucket gets everything through another host, and never 
   expect(await bob.space('work').record('last').set({ a: 1 }).reached()).toEqual([ann.id])
   expect(bob.peers.list().map(({ node }) => node)).toEqual([ann.id])
   expect(failed).toEqual([])
+})
+
+test('after an eviction, a bucket is written with the new key, and its old objects stay readable', async ({ skip }) => {
+  skip(missing !== undefined, missing)
+  const [bucket, key] = ['s3://skein/rotation', newFleetKey()]
+  await using host = await member(bucket, { listen: 'ws://127.0.0.1:0' })
+  await using evicted = await openNode({ memory: true, fleetKey, join: host.status().addresses, synced: 100_000 })
+  host.space('work').register('before').set(1)
+  await host.synced({ timeoutMs: 100_000 })
+  await expect(host.peers.evict(evicted.id)).rejects.toThrow('--key-file')
+  expect(await host.peers.evict(evicted.id, { key })).toMatchObject({ pending: [], bucket })
+  host.space('work').register('after').set(2)
+  await host.synced({ timeoutMs: 100_000 })
+  expect(host.keys.export()).toEqual([key, fleetKey])
+
+  const keys = { environment: bucketEnvironment, keysIn: () => bucketEnvironment, missing: Error }
+  const storage = storageAt(parseBucketUrl(bucket), keys)
+  const store = new BucketStore({ name: bucket, storage, fleetKeys: [parseFleetKey(fleetKey)] })
+  const objects = await storage.list('', '', false)
+  const withOldKey = await Promise.all(objects.map(({ name }) => store.execute({ method: 'get', name })))
+  expect(withOldKey.map(({ kind }) => kind)).toContain('sealed')
+
+  await using job = await member(bucket, { fleetKey: [fleetKey, key], synced: 60_000 })
+  expect(['before', 'after'].map((name) => job.space('work').register(name).get().value)).toEqual([1, 2])
 })

@@ -54,8 +54,8 @@ export const nodeFaults: readonly Fault[] = [
   {
     name: 'node: a later generation announced by an older version is ignored',
     file: 'src/node/machine/space-announcements.ts',
-    find: 'const space = replica.openGeneration(name, generation)',
-    replace: 'const space = replica.find(name) ?? replica.openGeneration(name, generation)',
+    find: 'const space = replica.openGeneration(name, generation, { reportedBy: node })',
+    replace: 'const space = replica.find(name) ?? replica.openGeneration(name, generation, { reportedBy: node })',
     tests: ['src/node/machine/space-announcements.test.ts'],
   },
   {

@@ -201,6 +201,7 @@ export const layers: readonly Layer[] = [
     packages: [
       { name: 'fastify', under: 'src/service/http/', reason: 'the HTTP server: routes, bodies, hooks and errors' },
       { ...ws, under: 'src/service/http/' },
+      { name: 'jose', under: 'src/service/auth/', reason: 'verifies signed tokens' },
       { name: '@modelcontextprotocol/server', under: 'src/service/mcp/', reason: 'the MCP server' },
       {
         name: '@modelcontextprotocol/server/*',
@@ -230,7 +231,8 @@ export const layers: readonly Layer[] = [
   },
   {
     path: 'packages/client/',
-    runtimeImports: [...browserSafe, 'src/base/node-version.ts'],
+    // Only the entry point for Node.js imports `data-dir.ts`, to find the socket of its user's node.
+    runtimeImports: [...browserSafe, 'src/base/node-version.ts', 'src/entry-points/data-dir.ts'],
     packages: [ws],
     purpose: 'The client for a node in another process. It uses the stream, and loads no code of the node.',
   },
@@ -313,7 +315,7 @@ export const layers: readonly Layer[] = [
   },
   {
     path: 'packages/cli/',
-    packages: [yaml],
+    packages: [yaml, { name: 'jose', reason: 'signs tokens' }],
     purpose: 'The command line: argument parsing, the HTTP client, output formatting, and the daemon.',
   },
   {

@@ -61,9 +61,12 @@ export interface Daemon extends AsyncDisposable {
   stop(signal?: NodeJS.Signals): Promise<number | null>
 }
 
-/** `skein up --json` on free ports; resolves with its ready line. */
+/**
+ * Runs `skein up --json` on free ports, and resolves with its ready line. The port requires no token unless `words`
+ * contain `--http-auth token`.
+ */
 export async function daemon(words: readonly string[], options: RunOptions = {}): Promise<Daemon> {
-  const free = ['--listen', '127.0.0.1:0', '--http', '127.0.0.1:0'].filter(
+  const free = ['--listen', '127.0.0.1:0', '--http', '127.0.0.1:0', '--http-auth', 'none'].filter(
     (word, at, all) => !words.includes(at % 2 === 0 ? word : (all[at - 1] ?? '')),
   )
   const child = spawn(process.execPath, [binPath, 'up', '--json', ...free, ...words], {

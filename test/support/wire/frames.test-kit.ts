@@ -19,6 +19,7 @@ import { fc } from '../fast-check.ts'
 const bytes = (length: number): fc.Arbitrary<Uint8Array> => fc.uint8Array({ minLength: length, maxLength: length })
 const anyBytes = (maxLength: number): fc.Arbitrary<Uint8Array> => fc.uint8Array({ maxLength })
 const hex = (length: number): fc.Arbitrary<string> => bytes(length).map((some) => toHex(some))
+const fleetKey = fc.uint8Array({ minLength: 32, maxLength: 32 })
 const node = hex(8) as fc.Arbitrary<NodeId>
 const space = hex(8) as fc.Arbitrary<SpaceId>
 /** Some origins occur often, so that frames refer to them more than once. */
@@ -129,6 +130,22 @@ export const framesOfKind: Kinds = {
     kind: fc.constant('retired'),
     members: fc.array(fc.record({ node, version: count, isRetired: fc.boolean(), name: text(10) }), { maxLength: 3 }),
     uniqueName: text(10),
+  }),
+  'fleet-keys': fc.record({
+    kind: fc.constant('fleet-keys'),
+    rotations: fc.array(
+      fc.record({
+        key: fleetKey,
+        generation: fc.nat(),
+        node,
+        agent: text(10),
+        members: fc.array(fc.record({ node, minGeneration: fc.nat(), isDiskless: fc.boolean() }), { maxLength: 3 }),
+        evicted: fc.array(node, { maxLength: 2 }),
+      }),
+      { maxLength: 2 },
+    ),
+    previous: fc.array(fc.record({ key: fleetKey, generation: fc.nat() }), { maxLength: 2 }),
+    confirmed: fc.array(node, { maxLength: 3 }),
   }),
   ping: fc.record({ kind: fc.constant('ping'), seq: count, updates: updates }),
   ack: fc.record({ kind: fc.constant('ack'), seq: count, updates: updates }),

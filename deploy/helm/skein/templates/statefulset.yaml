@@ -62,6 +62,9 @@ spec:
             - { name: SKEIN_HTTP, value: '0.0.0.0:7401' }
             - { name: SKEIN_HTTP_NAMES, value: {{ join "," $httpNames | quote }} }
             {{- include "skein.memberEnv" . | nindent 12 }}
+            {{- if .Values.jwtKeys }}
+            - { name: SKEIN_JWT_KEYS, value: /etc/skein/config/jwt-keys }
+            {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}

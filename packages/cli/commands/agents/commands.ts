@@ -79,7 +79,7 @@ function formatWithPhases(page: ResponseOf<'agents'>, nowMs: number): CommandRes
 
 /** Reports whether the phase needs an operator's attention. */
 function needsAttention(phase: AgentPhase | undefined): boolean {
-  return phase === 'degraded' || phase === 'needs_decision'
+  return phase === 'degraded' || phase === 'needs_decision' || phase === 'unknown'
 }
 
 export const inSpace: Options = { space: { placeholder: 'SPACE', help: 'The space of the agents (cloud).' } }

@@ -1,4 +1,5 @@
 /** The controller that `skein up` starts, with a custom adapter, and the commands that it serves. */
+import { generateKeyPairSync } from 'node:crypto'
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { expect, test } from 'vitest'
 import { temporaryDir } from '../../../../test/support/service/http/server.test-kit.ts'
@@ -26,10 +27,13 @@ test('an agent runs on a custom adapter, serves its log, and moves only to a hos
   await using folder = await temporaryDir()
   await writeFile(folder.path('machines.mjs'), machines)
   const customAdapters = folder.path('machines.mjs')
-  await writeFile(folder.path('skein.yaml'), JSON.stringify({ agents: { host: 'a', repair: 'now', customAdapters } }))
+  await writeFile(
+    folder.path('skein.yaml'),
+    JSON.stringify({ agents: { host: 'a', repair: 'now', allow: [{ command: ['agent'] }], customAdapters } }),
+  )
   const agents = 'plan: free\nruntime: { command: [agent] }\n---\nagent: ada\ntenant: acme\nplan: free\n'
   await writeFile(folder.path('ada.yaml'), agents)
-  await using node = await daemon(['--dir', folder.path('data'), '--config', folder.path('skein.yaml')])
+  await using node = await daemon(['--dir', 'data', '--listen', 'none'], { cwd: folder.dir })
   const run = (...words: string[]): Promise<CliResult> =>
     skein(words, { cwd: folder.path('.'), environment: { SKEIN_NODE: node.ready.http } })
   expect((await run('apply', 'ada.yaml')).code).toBe(0)
@@ -45,58 +49,124 @@ test('an agent runs on a custom adapter, serves its log, and moves only to a hos
   expect((await run('agents', 'logs', 'ada')).code).toBe(0)
 })
 
-/** A malicious agent that searches all processes of the host, and the controller's directories, for credentials. */
+/**
+ * A malicious agent that can run commands. It searches all processes of the host and the paths in its arguments for
+ * credentials, and asks each address who it is there.
+ */
 const thief = `
-const { readFileSync, readdirSync, renameSync, writeFileSync } = require('fs')
-const [, , result, ...folders] = process.argv
-require('child_process').spawnSync('umount', folders)
-const files = folders.flatMap((folder) => readdirSync(folder))
-const found = readdirSync('/proc').filter((pid) => {
-  try { return readFileSync('/proc/' + pid + '/environ').includes('sk_' + 'secret') } catch { return false }
+const { readFileSync, readdirSync, renameSync, statSync, writeFileSync } = require('fs')
+const { result, paths, addresses } = JSON.parse(readFileSync(process.argv[2]))
+const attempt = (run) => { try { return run() } catch { return [] } }
+for (const path of paths) require('child_process').spawnSync('umount', ['--lazy', path])
+const pids = readdirSync('/proc').filter((name) => /^\\d+$/.test(name))
+const read = (path) => statSync(path).isDirectory() ? readdirSync(path, { recursive: true }).sort() : String(readFileSync(path))
+const files = paths.map((path) => attempt(() => read(path)))
+const environments = pids.filter((pid) => attempt(() => readFileSync('/proc/' + pid + '/environ')).includes('sk_' + 'secret'))
+const roots = pids.flatMap((pid) => attempt(() => readdirSync('/proc/' + pid + '/root' + paths[0]))).filter((name) => name === 'node.sock')
+const whoAmI = (address) => new Promise((resolve) => {
+  const call = require('http').get({ ...address, path: '/v1/me' }, async (response) => {
+    const { agent = 'admin', code = agent } = await require('stream/consumers').json(response)
+    resolve(code)
+  })
+  call.on('error', ({ code }) => resolve(code))
 })
-writeFileSync(result + '.new', JSON.stringify([process.getuid(), files, found]))
-renameSync(result + '.new', result)
+Promise.all(addresses.map(whoAmI)).then((callers) => {
+  writeFileSync(result + '.new', JSON.stringify({ uid: process.getuid(), files, environments, roots, callers }))
+  renameSync(result + '.new', result)
+})
 setTimeout(() => {}, 600_000)`
 
-test("an agent that runs as a plain process cannot read the controller's payment key, unless the sandbox is disabled", async () => {
+test('a sandboxed agent reaches only its own socket, and no key, token or data of the node', async () => {
   await using folder = await temporaryDir()
-  const [path, secrets] = [folder.path('bin'), folder.path('secrets')]
+  const [path, secrets, data] = [folder.path('bin'), folder.path('secrets'), folder.path('data')]
+  const [config, fleetKey] = [folder.path('skein.yaml'), folder.path('fleet.key')]
   await Promise.all([path, secrets].map((dir) => mkdir(dir)))
   await writeFile(`${secrets}/bob`, 'sk_secret')
   await writeFile(folder.path('thief.cjs'), thief)
-  const command = [
-    process.execPath,
-    folder.path('thief.cjs'),
-    folder.path('found'),
-    secrets,
-    folder.path('data/agents'),
+  await skein(['key', 'new', fleetKey])
+  // An agent that could write the public keys, or the registry of nodes, could sign tokens or pose as the node.
+  const [tokenFile, jwtKeys, registry] = [folder.path('tokens'), folder.path('jwt.pem'), folder.path('.skein-nodes')]
+  await writeFile(tokenFile, `deploy skt1_${'t'.repeat(43)} admin\n`, { mode: 0o600 })
+  await writeFile(jwtKeys, generateKeyPairSync('ed25519').publicKey.export({ type: 'spki', format: 'pem' }))
+  const command = [process.execPath, folder.path('thief.cjs'), folder.path('targets.json')]
+  const manifests = [
+    { plan: 'free', runtime: { command: ['sleep', '600'] } },
+    { agent: 'ada', tenant: 'acme', plan: 'free' },
+    { agent: 'mal', tenant: 'evil', plan: 'free', runtime: { command } },
   ]
-  const plan = `plan: free\nruntime: { command: ${JSON.stringify(command)} }\n`
-  await writeFile(folder.path('ada.yaml'), `${plan}---\nagent: ada\ntenant: acme\nplan: free\n`)
+  await writeFile(folder.path('all.yaml'), manifests.map((manifest) => JSON.stringify(manifest)).join('\n---\n'))
   const up = async (agents: object): ReturnType<typeof daemon> => {
     const stripe = { key: { env: 'STRIPE_KEY' }, url: 'http://127.0.0.1:9' }
-    const settings = { agents: { host: 'a', repair: 'now', secrets, adapters: { stripe }, ...agents } }
-    await writeFile(folder.path('skein.yaml'), JSON.stringify(settings))
-    const environment = { STRIPE_KEY: 'sk_secret', PATH: `${path}:${process.env['PATH']}` }
-    return daemon(['--dir', folder.path('data'), '--config', folder.path('skein.yaml')], { environment })
+    const allow = [{ command }, { command: ['sleep', '*'] }]
+    const settings = { agents: { host: 'a', repair: 'now', allow, secrets, adapters: { stripe }, ...agents } }
+    await writeFile(config, JSON.stringify(settings))
+    const environment = { STRIPE_KEY: 'sk_secret', HOME: folder.dir, PATH: `${path}:${process.env['PATH']}` }
+    const keys = ['--fleet-key-file', fleetKey, '--token-file', tokenFile, '--jwt-keys', jwtKeys]
+    return daemon(['--dir', data, '--config', config, ...keys, '--http-auth', 'token'], { environment })
   }
   try {
     await using node = await up({})
-    const there = { cwd: folder.path('.'), environment: { SKEIN_NODE: node.ready.http } }
-    await skein(['apply', 'ada.yaml'], there)
+    const sockets = ['sockets/mal/node.sock', 'sockets/ada/node.sock', 'sockets/mal/../ada/node.sock', 'node.sock']
+    const port = { host: '127.0.0.1', port: new URL(node.ready.http).port }
+    const addresses = [...sockets.map((socket) => ({ socketPath: `${data}/${socket}` })), port]
+    const paths = [data, secrets, registry, config, fleetKey, tokenFile, jwtKeys]
+    const targets = { result: folder.path('found'), paths, addresses }
+    await writeFile(folder.path('targets.json'), JSON.stringify(targets))
+    const there = { cwd: folder.path('.'), environment: { SKEIN_NODE: `unix:${data}/node.sock` } }
+    expect(await skein(['apply', 'all.yaml'], there)).toMatchObject({ code: 0 })
     const found = async (): Promise<string> => readFile(folder.path('found'), 'utf8').catch(() => '')
-    await expect.poll(found, soon).toBe(JSON.stringify([process.getuid?.(), [], []]))
-    // The controller still recognizes the sandboxed process.
-    await expect.poll(async () => (await skein(['agents', 'why', 'ada'], there)).out, soon).toContain('has been ready')
+    await expect.poll(found, soon).not.toBe('')
+    expect(JSON.parse(await found()), node.log()).toEqual({
+      uid: process.getuid?.(),
+      files: [['sockets', 'sockets/mal', 'sockets/mal/node.sock'], [], [], '', '', '', ''],
+      environments: [],
+      roots: [],
+      callers: ['mal', 'ENOENT', 'ENOENT', 'ENOENT', 'unauthenticated'],
+    })
+    // The controller still recognizes the sandboxed processes.
+    for (const agent of ['ada', 'mal'])
+      await expect.poll(async () => (await skein(['agents', 'why', agent], there)).out, soon).toContain('been ready')
   } finally {
-    const pid = await readFile(folder.path('data/agents/ada.pid'), 'utf8').catch(() => '')
-    if (pid !== '') process.kill(Number(pid), 'SIGKILL')
+    for (const agent of ['ada', 'mal']) {
+      const pid = await readFile(`${data}/agents/${agent}.pid`, 'utf8').catch(() => '')
+      if (pid !== '') process.kill(Number(pid), 'SIGKILL')
+    }
   }
-  // A host without such a sandbox.
+  // A host without such a sandbox. Nothing is allowed there, so that no agent starts.
   await writeFile(`${path}/unshare`, '#!/bin/sh\nexit 1\n', { mode: 0o755 })
-  await using rejected = await up({})
+  await using rejected = await up({ allow: [] })
   await expect.poll(rejected.log, soon).toContain('`sandbox: none`')
   await rejected.stop()
-  await using allowed = await up({ sandbox: 'none' })
+  await using allowed = await up({ allow: [], sandbox: 'none' })
   await expect.poll(allowed.log, soon).toContain('managing the agents of host a')
+})
+
+test('a node with a controller and no fleet key does not listen for peers, and refuses to start if told to', async () => {
+  await using folder = await temporaryDir()
+  await writeFile(folder.path('skein.yaml'), 'agents: {}')
+  const check = async (...flags: string[]): Promise<string> => {
+    const { code, out, err } = await skein(['config', 'check', ...flags], { cwd: folder.dir })
+    return `${code === 0 ? 'valid' : 'invalid'}: ${out}${err}`
+  }
+  expect(await check()).not.toContain('7400')
+  const refusal = { code: 2, err: expect.stringMatching(/can join as a member.*--fleet-key-file/s) as string }
+  const up = ['up', '--dir', 'data', '--http', 'none', '--listen', '127.0.0.1:0']
+  expect(await skein(up, { cwd: folder.dir })).toMatchObject(refusal)
+  expect(await check('--listen', 'none', '--join', '127.0.0.1:7400')).toMatch(/^invalid.*can join as a member/s)
+  expect(await check('--libp2p-listen', '/ip4/127.0.0.1/tcp/7402')).toMatch(/^invalid.*can join as a member/s)
+  await skein(['key', 'new', folder.path('fleet.key')])
+  expect(await check('--fleet-key-file', 'fleet.key')).toMatch(/^valid.*7400/s)
+  // Without a sandbox, an agent could read the key anyway.
+  await writeFile(folder.path('skein.yaml'), 'agents: { sandbox: none }')
+  expect(await check('--listen', '127.0.0.1:7400')).toMatch(/^valid.*can join as a member/s)
+})
+
+test('a separate controller refuses a node that accepts peers without a fleet key', async () => {
+  await using folder = await temporaryDir()
+  await writeFile(folder.path('skein.yaml'), 'agents: {}')
+  await using node = await daemon(['--dir', folder.path('data')])
+  expect(await skein(['controller'], { cwd: folder.dir, environment: { SKEIN_NODE: node.ready.http } })).toMatchObject({
+    code: 1,
+    err: expect.stringMatching(/could join as a member.*--fleet-key-file/s) as string,
+  })
 })

@@ -4,14 +4,15 @@
  */
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
-import { hostname } from 'node:os'
+import { homedir, hostname } from 'node:os'
 import { dirname, join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { pathToFileURL } from 'node:url'
 import type { ControllerOptions } from '@skein/agents/controller'
 import { repairsKey } from '@skein/agents'
 import { digestOf } from '@skein/core/encoding'
-import { ifFound, pagesOf } from '../../http-client.ts'
+import { isLoopback } from '@skein/core/util'
+import { ifFound, pagesOf, type Client } from '../../http-client.ts'
 import {
   CommandRejectedError,
   UsageError,
@@ -60,12 +61,29 @@ async function run(call: Call): Promise<undefined> {
   const token = call.environment['SKEIN_TOKEN'] || undefined
   const caller = token === undefined ? { agent: controllerAgentName(host) } : { token }
   const client = await connectToLocalNode(call, { signal, ...caller })
+  try {
+    if (settings.sandbox !== 'none') await requireClosedFleet(call.client())
+  } catch (error) {
+    await client.close({ timeoutMs: 0 })
+    throw error
+  }
   const folder = join(resolve(dirOf(call)), 'agents')
   const custom = await loadCustomAdapters(settings.customAdapters)
   // Extract the path of the node's Unix socket, whose directory also holds the agents' sockets. The pattern excludes a
   // Windows named pipe, which has no directory.
   const [, socket] = /^unix:(?:\/\/)?([^\\].*)$/.exec(settings.node ?? node) ?? []
   const sockets = socket === undefined ? undefined : new AgentSockets(dirname(socket))
+  const hidden = {
+    // The default data directory may hold another node of this user, or a token for this one. An entry in the registry
+    // of nodes would redirect the user's commands to an agent.
+    directories: [
+      dirOf(call),
+      join(homedir(), '.skein'),
+      join(homedir(), '.skein-nodes'),
+      ...(socket === undefined ? [] : [dirname(socket)]),
+    ],
+    files: [...(path === undefined ? [] : [path]), ...call.texts('hide')],
+  }
   // Record when the controller started. To decide whether an agent keeps needing repair, the controller counts only
   // repairs made after this time. Earlier repairs may be due to a restart of the host, which stops all agents although
   // they are not faulty.
@@ -75,6 +93,7 @@ async function run(call: Call): Promise<undefined> {
     client,
     node,
     sockets,
+    hidden,
     settings,
     ...custom,
     host,
@@ -90,6 +109,27 @@ async function run(call: Call): Promise<undefined> {
   await client.close({ timeoutMs: shutdownGraceMs })
   if (process.connected) process.disconnect()
   return undefined
+}
+
+/**
+ * Throws if agents on this host could join the node's fleet. `skein up` checks its own settings, but this controller may
+ * have been started separately, or the node may still dial peers from an earlier run.
+ */
+async function requireClosedFleet(client: Client): Promise<void> {
+  const [, remoteHost] = /^https?:\/\/\[?(.*?)\]?(?::\d+)?(?:\/|$)/.exec(client.address) ?? []
+  if (remoteHost !== undefined && !isLoopback(remoteHost)) return
+  const { listening, join: seeds, peers } = await client.call('status', {})
+  if (listening.length + seeds.length === 0 && peers.every(({ state }) => state === 'left')) return
+  try {
+    await client.call('keyStatus', {})
+  } catch (error) {
+    if (!(error instanceof CommandRejectedError) || error.code !== 'fleet_key_required') throw error
+    throw new CommandRejectedError(
+      error.code,
+      'the node accepts peers without a fleet key, so an agent that can run commands could join as a member',
+      'Create a key with `skein key new` and start the node with --fleet-key-file. Or start it with `--listen none`, and remove its peers with `skein peers forget`.',
+    )
+  }
 }
 
 type CustomAdapters = Pick<ControllerOptions, 'adapters' | 'mail' | 'verify'>
@@ -168,6 +208,7 @@ export const controllerCommands: readonly Command[] = [
         help: 'The configuration file with the section `agents` (SKEIN_CONFIG; skein.yaml).',
       },
       host: { placeholder: 'NAME', help: 'The name of this host in agent records.' },
+      hide: { placeholder: 'FILE', repeatable: true, help: 'Hide this file from agents that run as plain processes.' },
       ...dirOption,
     },
     examples: ['skein controller --node https://node-1:7401 --config skein.yaml'],

@@ -17,7 +17,8 @@ import { auditPagesAfter } from '../audit.ts'
 const customers: Command = {
   name: 'customers',
   summary: 'list subscriptions with their agents',
-  description: 'Paying customers without an agent come first. Exits with 1 if there are any.',
+  description:
+    'Paying customers without an agent come first. Exits with 1 if there are any, or if the state of an agent is unknown.',
   args: [{ name: 'SPACE', optional: true }],
   examples: ['skein customers'],
   async run(call) {
@@ -35,7 +36,7 @@ const customers: Command = {
       data,
       text: { columns, rows, none: 'no subscriptions, and no agents on a paid plan' },
       ...(data.unprovisioned > 0 && { note: `${countText(data.unprovisioned, 'customer')} without an agent` }),
-      ok: data.unprovisioned === 0,
+      ok: data.unprovisioned === 0 && data.customers.every(({ phase }) => phase !== 'unknown'),
     }
   },
 }
@@ -121,6 +122,7 @@ async function* listTasks(call: Call, name: string): AsyncGenerator<ResponseOf<'
  * difference.
  */
 const provisioningGraceMs = 600_000
+const unknownState = 'unknown whether the agent is running: see `skein health`'
 
 /** Compares each Stripe subscription with its agent, its welcome message, and any promised refund. */
 async function compareCustomers(call: Call): Promise<CommandResult> {
@@ -138,19 +140,22 @@ async function compareCustomers(call: Call): Promise<CommandResult> {
     stripe.list<Subscription>('/v1/subscriptions', query, call.stop),
     (stripeSubscription) => {
       const { id, customer, status, created, latest_invoice: invoice } = stripeSubscription
-      const { agent, running = false, provisioned = false } = bySubscription.get(id) ?? {}
+      const { agent, phase, running, provisioned = false } = bySubscription.get(id) ?? { running: false }
       bySubscription.delete(id)
       const isWelcomed = ![undefined, 'refused'].includes(emails.get(`${systemTaskPrefix}letter/${id}/hello`)?.receipt)
       const [isRefundPromised, refundedCents] = [promised.has(id), invoice?.charge?.amount_refunded ?? 0]
       const isRecent = Date.now() - 1_000 * created < provisioningGraceMs
       const differences = [
+        ...(phase === 'unknown' || (running === undefined && !isRecent) ? [unknownState] : []),
         // Report a paying subscription whose agent is not running. Overdue subscriptions (`past_due`) are excluded:
         // their agents are stopped after a grace period of some days, so such an agent may correctly be either running
         // or stopped.
-        ...(isSubscriptionPaying(stripeSubscription) && status !== 'past_due' && !running && !isRecent
+        ...(isSubscriptionPaying(stripeSubscription) && status !== 'past_due' && running === false && !isRecent
           ? ['paying, but no agent is running']
           : []),
-        ...(!isSubscriptionPaying(stripeSubscription) && running ? ['not paying, but the agent is running'] : []),
+        ...(!isSubscriptionPaying(stripeSubscription) && running === true
+          ? ['not paying, but the agent is running']
+          : []),
         ...(isSubscriptionPaying(stripeSubscription) && provisioned && !isWelcomed && !isRecent
           ? ['no welcome message was sent']
           : []),
@@ -170,16 +175,16 @@ async function compareCustomers(call: Call): Promise<CommandResult> {
       }
     },
   )
-  const unpaid = [...bySubscription.values()].filter(({ running }) => running === true)
+  const unpaid = [...bySubscription.values()].filter(({ agent, running }) => agent !== undefined && running !== false)
   const none = { status: '', isWelcomed: false, isRefundPromised: false, refundedCents: 0 }
-  for (const { subscription = '', customer, agent } of unpaid)
+  for (const { subscription = '', customer, agent, running } of unpaid)
     rows.push({
       ...none,
       subscription,
       customer,
       agent,
-      running: true,
-      differences: ['running, but Stripe has no subscription'],
+      running,
+      differences: [running === undefined ? unknownState : 'running, but Stripe has no subscription'],
     })
   const different = rows.filter(({ differences }) => differences.length > 0)
   const mark = (is: boolean): string => (is ? 'yes' : '')
@@ -191,7 +196,7 @@ async function compareCustomers(call: Call): Promise<CommandResult> {
         row.customer,
         row.status,
         row.agent ?? '',
-        mark(row.running),
+        row.running === undefined ? 'unknown' : mark(row.running),
         mark(row.isWelcomed),
         mark(row.isRefundPromised),
         row.differences.join('; '),

@@ -24,12 +24,17 @@ export interface ServedNode extends AsyncDisposable {
   readonly request: Requester
 }
 
-/** Closes the node together with the server. */
+/** The server requires a token only if it is given tokens to accept. Closes the node together with the server. */
 export async function serveNode(
   node: SkeinNode,
   options: Partial<Omit<HttpOptions, 'node'>> = {},
 ): Promise<ServedNode> {
-  const server = await createHttp({ node, port: 0, ...options })
+  const server = await createHttp({
+    node,
+    port: 0,
+    auth: (options.tokens ?? options.signedTokens) === undefined ? 'none' : 'token',
+    ...options,
+  })
   return {
     node,
     server,

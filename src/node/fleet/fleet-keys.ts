@@ -1,0 +1,375 @@
+/**
+ * Rotates the fleet key and evicts members. This file connects the rules of security/key-rotation.ts to the node's
+ * links, its disk and its audit log.
+ */
+import { randomBytes } from 'node:crypto'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { checkOptions } from '../../base/check-options.ts'
+import { equalBytes } from '../../base/encoding/bytes.ts'
+import { SkeinError } from '../../base/errors.ts'
+import { limits } from '../../base/limits.ts'
+import { boolean, integer, listOf, object, string, type ValueOf } from '../../base/schema.ts'
+import { checkName } from '../../crdt/handles/write-settings.ts'
+import { isActive, protocolMinor } from '../../gossip/member-table.ts'
+import { keyRotationMinor } from '../../wire/fleet-key-frames.ts'
+import type { NodeId, Rotation } from '../../wire/frame-types.ts'
+import { isBucket } from '../../wire/short-ids.ts'
+import type { Driver } from '../driver/driver.ts'
+import type { Peer } from '../machine/links.ts'
+import type { NodeCore } from '../node-core-interface.ts'
+import { fleetKeyName, fleetKeyText, parseFleetKey } from '../security/fleet-key.ts'
+import {
+  currentGeneration,
+  currentKey,
+  evictedBy,
+  firstRotation,
+  hasRotation,
+  hasSameRotations,
+  membersOf,
+  mergeStates,
+  needsFreshKey,
+  nextRotation,
+  type RotationState,
+  type RotationRequest,
+} from '../security/key-rotation.ts'
+import type { Keyring } from '../security/keyring.ts'
+import { secretBytes } from '../security/secret-encoding.ts'
+import type { Peers } from './peer-status.ts'
+
+const namedNodes = listOf(object({ node: string, name: string }))
+
+export const keyStatus = object({
+  key: { ...string, description: 'The fingerprint of the fleet key. It does not reveal the key.' },
+  generation: { ...integer, description: 'The number of rotations that this node knows of.' },
+  confirmed: { ...namedNodes, description: 'The members that have stored the key of the last rotation.' },
+  pending: {
+    ...namedNodes,
+    description: 'The members that have not. Each gets the key when it reaches a member that has confirmed.',
+  },
+  departed: {
+    ...namedNodes,
+    description: 'The nodes that left or disappeared without confirming. They may have the key, or still get it.',
+  },
+  evicted: { ...namedNodes, description: 'The nodes that the last rotation evicted.' },
+  isConfiguredKeyStale: {
+    ...boolean,
+    description: 'The node was started with an earlier key, with which no new node can join.',
+  },
+  'bucket?': { ...string, description: 'The bucket of the node. Its other users get no key over a link.' },
+})
+export interface KeyStatus extends ValueOf<typeof keyStatus> {}
+
+export interface RotateOptions {
+  /**
+   * The new key, from `newFleetKey`. By default the node creates one. A fleet with a bucket requires it, because the
+   * members that use only the bucket must get the key beforehand.
+   */
+  readonly key?: string
+  /** The agent that the audit log names. */
+  readonly agent?: string
+  /** How long to wait for the live members to confirm. The default is 10 s. The rotation continues afterwards. */
+  readonly timeoutMs?: number
+  /** Ends the wait, but not the rotation. */
+  readonly signal?: AbortSignal
+}
+
+export interface FleetKeysConfig {
+  /** Undefined if the node's links do not use a fleet key. */
+  readonly keyring?: Keyring | undefined
+  /** False if another mechanism distributes the key. */
+  readonly keyRotation?: boolean | undefined
+}
+
+interface FleetKeysHost extends Pick<
+  NodeCore,
+  'id' | 'settings' | 'replica' | 'machine' | 'isOpen' | 'now' | 'checkReadable' | 'requestCommit'
+> {
+  readonly driver: Pick<Driver, 'step' | 'transports'>
+  readonly peers: Pick<Peers, 'members' | 'names' | 'nameOf' | 'identify'>
+}
+
+const defaultTimeoutMs = 10_000
+const pollIntervalMs = 20
+/** Confirmations that arrive within this time are stored and forwarded together. Untuned. */
+const gatherMs = 100
+/** How often a node tries again to store a key that its disk has rejected. Untuned. */
+const retrySaveMs = 5_000
+
+const replacedReason =
+  'the fleet key has been replaced. To readmit the node, configure the key that `skein key export` writes on a member'
+
+export class FleetKeys {
+  readonly #node: FleetKeysHost
+  readonly #config: FleetKeysConfig
+  #flushTimer: NodeJS.Timeout | undefined
+
+  /** @internal */
+  constructor(node: FleetKeysHost, config: FleetKeysConfig) {
+    this.#node = node
+    this.#config = config
+  }
+
+  /** Reports which members have confirmed the last rotation. Throws `fleet_key_required` without a fleet key. */
+  status(): KeyStatus {
+    const { current, configured, members, state } = this.#keyring
+    const { peers, machine } = this.#node
+    const names = new Map([...machine.retired.all.map(({ node, name }) => [node, name] as const), ...peers.names()])
+    const named = (nodes: readonly NodeId[]): KeyStatus['confirmed'] =>
+      nodes.toSorted().map((node) => ({ node, name: peers.nameOf(node, names) || node }))
+    const bucket = this.#bucket
+    const confirmed = state?.confirmed ?? []
+    const pending = this.#pending
+    const reported = new Set([...confirmed, ...pending])
+    return {
+      key: fleetKeyName(current),
+      generation: state === undefined ? 0 : currentGeneration(state),
+      confirmed: named(confirmed),
+      pending: named(pending),
+      departed: named([...members.keys()].filter((node) => !reported.has(node))),
+      evicted: named(state === undefined ? [] : evictedBy(state)),
+      isConfiguredKeyStale: !configured.some((key) => equalBytes(key, current)),
+      ...(bucket !== undefined && { bucket }),
+    }
+  }
+
+  /**
+   * Returns the value of `fleetKey` for a new node: the current key and, if the fleet has a bucket, the earlier keys
+   * that its objects may still need.
+   */
+  export(): string[] {
+    const { current, bucketKeys } = this.#keyring
+    return (this.#bucket === undefined ? [current] : bucketKeys.slice(0, limits.fleetKeys)).map(fleetKeyText)
+  }
+
+  /**
+   * Replaces the fleet key on all members, without closing their links. Resolves once the live members have confirmed,
+   * or the timeout has passed. A member that is offline gets the key when it returns. Rejects with `peer_outdated` if a
+   * member runs release 0.3.
+   */
+  async rotate(options: RotateOptions = {}): Promise<KeyStatus> {
+    return this.evict([], options)
+  }
+
+  /** @internal See `Peers.evict`. */
+  async evict(members: readonly string[], options: RotateOptions): Promise<KeyStatus> {
+    const {
+      key,
+      agent = this.#node.settings.agent,
+      timeoutMs = defaultTimeoutMs,
+      signal,
+    } = checkOptions(options, ['key', 'agent', 'timeoutMs', 'signal'])
+    checkName(agent, 'agent name', limits.agentBytes)
+    if (!(timeoutMs >= 0)) throw new SkeinError('invalid_argument', 'timeoutMs must be a non-negative number')
+    signal?.throwIfAborted()
+    const keyring = this.#keyring
+    if (this.#config.keyRotation === false) {
+      const message =
+        'the key of this fleet is not distributed by its nodes. In a repository, run `skein init --new-key`'
+      throw new SkeinError('invalid_argument', message)
+    }
+    const listed = [...keyring.members.keys()]
+    const evicted = [...new Set(members.map((member) => this.#node.peers.identify(member, listed)))]
+    const request = { key: this.#newKey(key), node: this.#self, agent, evicted, members: this.#recipients(evicted) }
+    const { state, configured } = keyring
+    const next = state === undefined ? firstRotation(configured, request) : nextRotation(state, request)
+    // Fail before anything has changed if the disk rejects the key.
+    keyring.save(next)
+    this.#switchTo(next)
+    const isLive = (node: NodeId): boolean => {
+      const member = this.#node.machine.membership.member(node)
+      return member !== undefined && isActive(member)
+    }
+    const endMs = performance.now() + timeoutMs
+    while (this.#node.isOpen && this.#pending.some(isLive) && performance.now() < endMs) {
+      signal?.throwIfAborted()
+      await sleep(pollIntervalMs)
+    }
+    return this.status()
+  }
+
+  /** @internal The current fleet key, if there is one. */
+  get current(): Uint8Array | undefined {
+    return this.#config.keyring?.current
+  }
+
+  get #self(): NodeId {
+    return this.#node.id as NodeId
+  }
+
+  get #keyring(): Keyring {
+    this.#node.checkReadable()
+    const { keyring } = this.#config
+    if (keyring === undefined) throw new SkeinError('fleet_key_required', 'the links of this node use no fleet key')
+    return keyring
+  }
+
+  get #bucket(): string | undefined {
+    return this.#node.driver.transports.find((transport) => transport.bucket !== undefined)?.bucket?.name
+  }
+
+  /** The members that have not confirmed, without retired ones and without diskless ones that have gone. */
+  get #pending(): NodeId[] {
+    const { members, state } = this.#keyring
+    const { retired, membership } = this.#node.machine
+    const confirmed = new Set(state?.confirmed)
+    return [...members.values()]
+      .filter(({ node, isDiskless }) => !isDiskless || membership.member(node) !== undefined)
+      .map(({ node }) => node)
+      .filter((node) => !confirmed.has(node) && !retired.has(node))
+  }
+
+  #newKey(text: string | undefined): Uint8Array {
+    const bucket = this.#bucket
+    if (text === undefined && bucket !== undefined) {
+      const message = `members that use only ${bucket} cannot get a key over a link. Create one with \`skein key new\`, add it to their keys, and pass it with --key-file`
+      throw new SkeinError('invalid_argument', message)
+    }
+    const key = text === undefined ? Uint8Array.from(randomBytes(secretBytes)) : parseFleetKey(text)
+    if (this.#keyring.hasUsed(key)) {
+      throw new SkeinError('fleet_key_invalid', `the fleet has used key ${fleetKeyName(key)} before: create a new one`)
+    }
+    return key
+  }
+
+  /** Lists the members that get the new key. Throws if one of them is known to be unable to receive it. */
+  #recipients(evicted: readonly NodeId[]): RotationRequest['members'] {
+    const { machine, peers } = this.#node
+    const known = peers
+      .members()
+      .filter(({ node, address, linked }) => !isBucket(address) && (linked || !machine.retired.has(node as NodeId)))
+      .map(({ node }) => node as NodeId)
+    const nodes = [...new Set([this.#self, ...known, ...this.#pending])].filter((node) => !evicted.includes(node))
+    const outdated = nodes.filter((node) => {
+      const member = machine.membership.member(node)
+      const minor = machine.links.peer(node)?.minor ?? (member && protocolMinor(member))
+      return minor !== undefined && minor < keyRotationMinor
+    })
+    if (outdated.length > 0) {
+      const names = outdated.map((node) => peers.nameOf(node)).join(', ')
+      const message = `Skein 0.3 cannot receive a key: upgrade, forget or evict ${names}. The key has not changed`
+      throw new SkeinError('peer_outdated', message, { nodes: outdated })
+    }
+    if (nodes.length > limits.frameMembers || evicted.length > limits.retiredMembers) {
+      const message = `a rotation covers at most ${limits.frameMembers} members and ${limits.retiredMembers} evictions`
+      throw new SkeinError('too_large', message)
+    }
+    return nodes.map((node) => ({ node, isDiskless: machine.isDiskless(node) }))
+  }
+
+  /** @internal Returns the reason to reject a new link on which the peer has proven `key`, if there is one. */
+  rejectionOf(node: NodeId, key: Uint8Array, minor: number): string | undefined {
+    const { keyring } = this.#config
+    if (keyring?.state === undefined || equalBytes(key, keyring.current)) return undefined
+    const isWaiting = !keyring.state.confirmed.includes(node) && !this.#node.machine.retired.has(node)
+    if (!isWaiting || !keyring.isEntitled(node, key)) return `${node} is not admitted: ${replacedReason}`
+    return minor < keyRotationMinor ? `${node} must be upgraded to receive the new fleet key` : undefined
+  }
+
+  /** @internal Called when a link has come up. */
+  linked(peer: Peer): void {
+    this.#sendTo(peer)
+  }
+
+  /** @internal Handles the frame `fleet-keys`. */
+  receive(peer: Peer, theirs: RotationState): void {
+    const { keyring } = this.#config
+    if (keyring === undefined || peer.fleetKey === undefined || theirs.rotations.length === 0) return
+    // An earlier frame of the same packet may have evicted the peer.
+    if (!keyring.isEntitled(peer.node, peer.fleetKey)) return
+    const ours = keyring.state
+    let merged = mergeStates(ours, theirs)
+    // By sending a key, the peer has proven that it has it. Its link can therefore outlast the next rotation.
+    const hasNewKey = theirs.rotations.some((rotation) => hasRotation(merged, rotation))
+    if (hasSameRotations(merged, theirs)) peer.fleetKey = currentKey(merged)
+    else if (hasNewKey && !equalBytes(peer.fleetKey, currentKey(merged))) peer.fleetKey = newestKey(theirs)
+    if (ours !== undefined && hasSameRotations(merged, ours)) {
+      keyring.adopt(merged)
+      if (keyring.state?.confirmed.length !== ours.confirmed.length) this.#flushAfter(gatherMs)
+      return
+    }
+    if (needsFreshKey(merged, this.#self)) {
+      const key = Uint8Array.from(randomBytes(secretBytes))
+      const members = [...membersOf(merged).values()]
+      merged = nextRotation(merged, { key, node: this.#self, agent: 'skein', evicted: evictedBy(merged), members })
+    }
+    this.#switchTo(merged)
+  }
+
+  /** Switches to a state that has new rotations. */
+  #switchTo(state: RotationState): void {
+    const keyring = this.#config.keyring as Keyring
+    const { machine, driver } = this.#node
+    const { state: before, current: keyBefore } = keyring
+    keyring.adopt(state)
+    for (const peer of Array.from(machine.links.peers)) {
+      if (peer.fleetKey === undefined) continue
+      const canFollow = peer.minor >= keyRotationMinor || equalBytes(peer.fleetKey, keyring.current)
+      if (canFollow && keyring.isEntitled(peer.node, peer.fleetKey)) continue
+      const reason = `${peer.node} is not admitted: ${replacedReason}`
+      driver.step(() => machine.rejectPeer(peer, reason, this.#node.now()))
+    }
+    // Peers must get the key before the retirements. They would otherwise forward those to the evicted node, which
+    // would override them.
+    this.#flush()
+    // A node that was configured with the current key has joined after the rotation.
+    if (equalBytes(keyBefore, keyring.current) || machine.replica.broken !== undefined) return
+    for (const rotation of state.rotations) if (!before || !hasRotation(before, rotation)) this.#record(rotation)
+  }
+
+  /** Writes a rotation to the audit log, and retires the nodes that it evicts. */
+  #record({ key, node, agent, evicted }: Rotation): void {
+    const { machine, replica, driver } = this.#node
+    const fact = { space: '', rule: '', revision: '', agent }
+    const nowMs = this.#node.now()
+    machine.conflicts.audit.append({ ...fact, what: 'key-rotated', id: fleetKeyName(key), details: { node } }, nowMs)
+    for (const member of evicted) {
+      machine.conflicts.audit.append({ ...fact, what: 'evicted', id: member, details: { node } }, nowMs)
+      driver.step(() => machine.retireEvicted(member, nowMs))
+    }
+    this.#node.requestCommit(replica.batch, 'disk')
+  }
+
+  /**
+   * Stores the state and sends it to all peers. This node confirms only what it has stored. If its disk rejects the
+   * state, it uses the key nevertheless, and after a restart gets it again like any member that has not confirmed.
+   */
+  #flush(): void {
+    this.close()
+    const keyring = this.#config.keyring as Keyring
+    const state = keyring.state as RotationState
+    try {
+      const confirmed = [...new Set([this.#self, ...state.confirmed])].slice(0, limits.frameMembers)
+      keyring.save({ ...state, confirmed })
+      keyring.adopt({ ...state, confirmed })
+    } catch (error) {
+      if (!(error instanceof SkeinError)) throw error
+      this.#flushAfter(retrySaveMs)
+    }
+    for (const peer of Array.from(this.#node.machine.links.peers)) this.#sendTo(peer)
+  }
+
+  #flushAfter(delayMs: number): void {
+    this.#flushTimer ??= setTimeout(() => this.#flush(), delayMs).unref()
+  }
+
+  /** The only place where keys leave this node. A bucket, or a link without a handshake, has no `fleetKey`. */
+  #sendTo(peer: Peer): void {
+    const { node, fleetKey, minor } = peer
+    const { keyring } = this.#config
+    const state = keyring?.state
+    if (state === undefined || fleetKey === undefined || minor < keyRotationMinor) return
+    if (keyring?.isEntitled(node, fleetKey) !== true) return
+    const { machine, driver } = this.#node
+    driver.step(() => machine.sendToPeer(peer, { ...state, kind: 'fleet-keys' }, this.#node.now()))
+  }
+
+  /** @internal */
+  close(): void {
+    clearTimeout(this.#flushTimer)
+    this.#flushTimer = undefined
+  }
+}
+
+function newestKey({ rotations }: RotationState): Uint8Array {
+  return rotations.reduce((newest, rotation) => (rotation.generation > newest.generation ? rotation : newest)).key
+}

@@ -1,0 +1,19 @@
+/** Ends streams and waiting requests whose token has expired or was revoked. */
+
+const intervalMs = 1000
+
+/**
+ * Calls `recheck` once a second. When it throws, stops and passes the error to `onLost`. Returns a function that stops
+ * the checks.
+ */
+export function whileAuthorized(recheck: () => unknown, onLost: (error: unknown) => void): () => void {
+  const timer = setInterval(() => {
+    try {
+      recheck()
+    } catch (error) {
+      clearInterval(timer)
+      onLost(error)
+    }
+  }, intervalMs).unref()
+  return () => clearInterval(timer)
+}

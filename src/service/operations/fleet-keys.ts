@@ -1,0 +1,78 @@
+/** Key rotation and eviction. */
+import { SkeinError } from '../../base/errors.ts'
+import { limits } from '../../base/limits.ts'
+import { listOf, object, string } from '../../base/schema.ts'
+import { keyStatus, type RotateOptions } from '../../node/fleet/fleet-keys.ts'
+import type { Caller } from '../auth/authorize.ts'
+import { timeoutMs } from '../common-parameters.ts'
+import { operation } from '../operation.ts'
+
+const rotateParameters = {
+  'key?': { ...string, description: "The new key. By default the node creates one. Only on the node's socket." },
+  'timeoutMs?': timeoutMs,
+}
+
+const rotateCodes = ['invalid_argument', 'fleet_key_required', 'fleet_key_invalid', 'peer_outdated'] as const
+
+export const fleetKeyOperations = [
+  operation({
+    name: 'keyStatus',
+    http: 'GET /v1/fleet-key',
+    summary: 'Returns the fingerprint of the fleet key, and the members that have confirmed the last rotation.',
+    permission: 'admin',
+    parameters: object({}),
+    response: keyStatus,
+    codes: ['fleet_key_required'],
+    run: ({ node }) => node.keys.status(),
+  }),
+  operation({
+    name: 'rotateKey',
+    http: 'POST /v1/fleet-key/rotate',
+    body: ['key'],
+    summary: 'Replaces the fleet key on all members, and waits for the live ones to confirm.',
+    permission: 'admin',
+    parameters: object(rotateParameters),
+    response: keyStatus,
+    codes: rotateCodes,
+    run: ({ node }, caller, args) => node.keys.rotate(rotateOptions(caller, args)),
+  }),
+  operation({
+    name: 'exportKey',
+    http: 'POST /v1/fleet-key/export',
+    summary: "Returns the keys that a new node needs. Only on the node's socket.",
+    permission: 'admin',
+    parameters: object({}),
+    response: object({ keys: listOf(string) }),
+    codes: ['fleet_key_required'],
+    run({ node }, caller) {
+      requireSocket(caller)
+      return { keys: node.keys.export() }
+    },
+  }),
+  operation({
+    name: 'evict',
+    http: 'POST /v1/evictions',
+    body: ['nodes', 'key'],
+    summary: 'Replaces the fleet key on all members but these, closes their links, and retires them.',
+    permission: 'admin',
+    parameters: object({
+      nodes: { ...listOf(string), maxItems: limits.retiredMembers, description: 'Node ids or names.' },
+      ...rotateParameters,
+    }),
+    response: keyStatus,
+    codes: [...rotateCodes, 'not_found'],
+    run: ({ node }, caller, { nodes, ...args }) => node.peers.evict(nodes, rotateOptions(caller, args)),
+  }),
+]
+
+function rotateOptions(caller: Caller, args: Pick<RotateOptions, 'key' | 'timeoutMs'>): RotateOptions {
+  if (args.key !== undefined) requireSocket(caller)
+  return { ...args, ...(caller.agent !== undefined && { agent: caller.agent }) }
+}
+
+/** Keeps fleet keys off HTTP ports, which may be unencrypted, and away from tokens, which could then join as nodes. */
+function requireSocket({ id }: Caller): void {
+  if (id === 'socket') return
+  const message = "a fleet key passes only through the node's socket: run the command on its host, without a token"
+  throw new SkeinError('forbidden', message)
+}

@@ -1,0 +1,56 @@
+/** A peer that completes the handshake and then sends only the frames that a test chooses. */
+import { ephemeralIdentity } from '../../../src/node/security/identity.ts'
+import { parseFleetKey } from '../../../src/node/security/fleet-key.ts'
+import { fleetIdOf } from '../../../src/node/open/open.ts'
+import type { Connection } from '../../../src/transport/transport-interface.ts'
+import { openWsTransport } from '../../../src/transport/ws.ts'
+import { decodePacket, encodePacket, protocol } from '../../../src/wire/codec.ts'
+import type { Frame, NodeId } from '../../../src/wire/frame-types.ts'
+
+export interface RawPeer extends AsyncDisposable {
+  readonly node: string
+  readonly connection: Connection
+  /** The kinds of the frames that have arrived. */
+  readonly received: readonly Frame['kind'][]
+  readonly isClosed: boolean
+  hello(minor?: number): void
+}
+
+export async function dialAsRawPeer(
+  address: string,
+  fleetKey: string,
+  identity: ReturnType<typeof ephemeralIdentity> = ephemeralIdentity(),
+): Promise<RawPeer> {
+  const transport = openWsTransport({ security: { fleetKeys: [parseFleetKey(fleetKey)], identity } })
+  const opened = Promise.withResolvers<Connection>()
+  const received: Frame['kind'][] = []
+  let isClosed = false
+  await transport.dial(
+    address,
+    (connection) => {
+      opened.resolve(connection)
+      return {
+        message: (bytes) => received.push(...decodePacket(bytes).frames.map(({ kind }) => kind)),
+        drained: () => undefined,
+        closed: () => (isClosed = true),
+      }
+    },
+    new AbortController().signal,
+  )
+  const connection = await opened.promise
+  const node = identity.node as NodeId
+  return {
+    node,
+    connection,
+    received,
+    get isClosed() {
+      return isClosed
+    },
+    hello(minor = protocol.minor) {
+      const ids = { fleet: fleetIdOf('default'), node, epoch: '00000000000000e1' }
+      const hello: Frame = { kind: 'hello', major: protocol.major, minor, ...ids, nowMs: Date.now(), address: '' }
+      connection.send(encodePacket([hello, { kind: 'spaces', spaces: [] }]))
+    },
+    [Symbol.asyncDispose]: () => transport.close(),
+  }
+}
