@@ -19,6 +19,7 @@ export interface FleetOptions {
 export class Fleet {
   readonly #options: FleetOptions
   readonly #startedMs = performance.now()
+  #frozenElapsedMs: number | undefined
   readonly #addresses: string[] = []
   /** The wall time of all nodes. */
   nowMs: number
@@ -39,7 +40,7 @@ export class Fleet {
       cacheBytes: 1e6,
       ...(arbiter && { arbiter: { name: 'memory', open: () => arbiter } }),
       randomId: () => randomBytes(8).toString('hex'),
-      now: () => Math.round(this.nowMs + performance.now() - this.#startedMs),
+      now: () => Math.round(this.nowMs + this.#elapsedMs()),
       network: {
         transports: [network.transport({ address })],
         join: this.#addresses,
@@ -52,6 +53,18 @@ export class Fleet {
     this.#addresses.push(address)
     onTestFinished(() => node.close())
     return node
+  }
+
+  /**
+   * Time stands still during synchronous work. A transaction reads the clock more than once, so a stall of the process
+   * would otherwise date an attempt later than the reservation that it made in the same transaction.
+   */
+  #elapsedMs(): number {
+    if (this.#frozenElapsedMs === undefined) {
+      this.#frozenElapsedMs = performance.now() - this.#startedMs
+      queueMicrotask(() => (this.#frozenElapsedMs = undefined))
+    }
+    return this.#frozenElapsedMs
   }
 
   /** Partitions the nodes. Their messages are held until `heal` is called. */
