@@ -222,10 +222,11 @@ class OpenTofu implements ResourceAdapter {
   }
 
   async #observe(id: string, target: InfrastructureState, untilMs: number, signal: AbortSignal): Promise<PlanResult> {
-    const digest = digestOf([await this.#initModule(signal), target.variables, target.state])
     const folder = join(this.#folder, '.look')
+    // Join the queue before awaiting anything, so that plans run in the order that `list` chose.
     const planning = this.#planning.then(async (): Promise<PlanResult> => {
       signal.throwIfAborted()
+      const digest = digestOf([await this.#initModule(signal), target.variables, target.state])
       if (Date.now() > untilMs) {
         if (target.planned?.of === digest) return target.planned
         throw new Error('the time budget for planning is exhausted; other resources were planned first')
