@@ -179,6 +179,8 @@ test('a newer version replaces the running node, and no write is lost', async ()
   await using folder = await temporaryDir()
   const dir = join(folder.dir, 'data')
   await using client = await openOrConnect({ dir })
+  // The node serves clients before it has finished writing the owner file, and would overwrite the change below.
+  await vi.waitUntil(() => readOwner(dir)?.stays, waiting)
   const before = readOwner(dir)
   writeFileSync(join(dir, 'owner.json'), JSON.stringify({ ...before, startedBy: '0.0.1' }))
   const writes = Array.from({ length: 500 }, () => client.space('s').counter('n').incr().durable)
