@@ -1,4 +1,4 @@
-import { expect, test } from 'vitest'
+import { expect, test, vi } from 'vitest'
 import { openNode } from './open/open.ts'
 import type { NodePlugin } from './plugin.ts'
 
@@ -14,6 +14,16 @@ test('a plugin receives the changes and the life cycle of its node', async () =>
   await using node = await openNode({ memory: true, plugins: [plugin] })
   await node.space('s').counter('runs').incr().durable
   expect(events).toEqual(['start', 'applied in s'])
+})
+
+test('a node whose start fails is stopped, so that nothing of it outlives its store', async () => {
+  const stop = vi.fn<() => void>()
+  const start = (): never => {
+    throw new Error('cannot start')
+  }
+  const plugin: NodePlugin = { name: 'broken', loadHooks: async () => () => ({ start, stop }) }
+  await expect(openNode({ memory: true, plugins: [plugin] })).rejects.toThrow('cannot start')
+  expect(stop).toHaveBeenCalledOnce()
 })
 
 test('a node has no plugins by default, and says which one a multiaddress needs', async () => {

@@ -63,7 +63,12 @@ export class Purges implements NodeHooks {
 
   /** Continues purges that an earlier run did not finish. */
   async start(): Promise<void> {
-    for (const space of this.#node.replica.spaces) await this.#scanRecords(space)
+    for (const space of this.#node.replica.spaces) {
+      await this.#scanRecords(space).catch((error: unknown) => {
+        // The node may already be linked to a peer, and learn from it that the space was deleted.
+        if (!space.deleted) throw error
+      })
+    }
   }
 
   /** An applied delta may contain a purge, or a node's report that it has executed one. */

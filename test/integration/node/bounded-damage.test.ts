@@ -6,7 +6,8 @@ import { getHealthReport } from '../../../packages/health/health-report.ts'
 import { cluster } from '../../../packages/testing/cluster/index.ts'
 import { maxTime, ticksPerMs } from '../../../src/crdt/hybrid-clock.ts'
 import type { OriginId } from '../../../src/crdt/version-vector.ts'
-import { newFleetKey, openNode, type SkeinNode } from '../../../src/index.ts'
+import { newFleetKey, openNode, type NodePlugin, type SkeinNode } from '../../../src/index.ts'
+import { Purges } from '../../../src/node/storage/purges.ts'
 import { trustedCaller } from '../../../src/service/auth/authorize.ts'
 import { Idempotency } from '../../../src/service/dedup/idempotency.ts'
 import { Service } from '../../../src/service/service.ts'
@@ -78,6 +79,20 @@ test('[K21] every replica audits the deletion of a space with its origin, also i
   for (const index of [0, 1]) await fleet.stop(index)
   await fleet.restart(1)
   await audited(await fleet.restart(2), witness.id)
+})
+
+test('a node opens although it learns of the deletion of a space while it is still scanning that space', async () => {
+  let opening: Pick<SkeinNode, 'replica'> | undefined
+  const plugin: NodePlugin = { name: 'capture', loadHooks: async () => (node) => ((opening = node), {}) }
+  await using fleet = await cluster(1, { node: { plugins: [plugin] } })
+  await fleet.nodes[0].space('orders').register('o1').set('paid').durable
+  const start = vi.spyOn(Purges.prototype, 'start').mockImplementationOnce(function (this: Purges) {
+    start.mockRestore()
+    const started = this.start()
+    opening?.replica.deleteSpace('orders', true)
+    return started
+  })
+  expect((await fleet.restart(0)).isOpen).toBe(true)
 })
 
 test('repeated tampering on a link changes no data, and is a health problem', async () => {
