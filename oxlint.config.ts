@@ -116,7 +116,7 @@ const config: OxlintConfig = defineConfig({
     },
     {
       // Untyped JavaScript, and benchmark competitors whose packages may not be installed.
-      files: ['**/*.mjs', 'bin/*.js', 'bench/**/competitors/*.ts'],
+      files: ['**/*.mjs', 'bin/*.js', 'examples/editor/page/*.js', 'bench/**/competitors/*.ts'],
       rules: {
         'typescript/no-unsafe-argument': 'off',
         'typescript/no-unsafe-assignment': 'off',

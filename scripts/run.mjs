@@ -44,7 +44,7 @@ const forStart = [
   'preact',
   'htm',
   '@preact/signals',
-  'prom-client',
+  '@prometheus-io/client',
   '@modelcontextprotocol/server',
   'zod',
   '@aws-sdk/credential-provider-node',
@@ -83,6 +83,11 @@ const checks = [
     needs: 'bench/tasks/effects/competitors/node_modules/.skein-lock',
   },
   {
+    title: 'editors',
+    command: ['tsc', '--noEmit', '-p', 'bench/editors/competitors'],
+    needs: 'bench/editors/competitors/node_modules/.skein-lock',
+  },
+  {
     title: 'savers',
     command: ['tsc', '--noEmit', '-p', 'bench/integrations/checkpoints/competitors'],
     needs: 'bench/integrations/checkpoints/competitors/node_modules/.skein-lock',
@@ -116,6 +121,10 @@ const tasks = {
   },
   check: { summary: checks.map((step) => step.title).join(', '), run: check },
   bench: { summary: 'run the benchmarks', run: (args) => pass(['bench/harness/run.ts', ...args]) },
+  'example:editor': {
+    summary: 'run a collaborative editor on two nodes, with an agent',
+    run: (args) => pass(['examples/editor/start.ts', ...args]),
+  },
   docs: { summary: 'regenerate the reference tables; `site [DIR]` builds the web site instead', run: docs },
   build: { summary: 'bundle the sources, and pack the published packages as dist/*.tgz', run: build },
   release: {

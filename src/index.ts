@@ -97,7 +97,14 @@ export type {
   SetHandle,
   TextHandle,
 } from './node/api/embedded-handles.ts'
-export type { CellSibling, HistoryChange, HistoryItem, Read, WatchOptions } from './crdt/handles/access-interface.ts'
+export type {
+  CellSibling,
+  HistoryChange,
+  HistoryItem,
+  Read,
+  TextUndoOptions,
+  WatchOptions,
+} from './crdt/handles/access-interface.ts'
 export type { ClaimState } from './crdt/types/claim.ts'
 export type { Value } from './base/encoding/value.ts'
 export type { ReclaimOptions, ReclaimReport } from './node/fleet/stranded-rights.ts'
@@ -107,7 +114,16 @@ export type { Written } from './crdt/crdt-type-interface.ts'
 
 // Writes, history, watching
 export type { Receipt } from './node/api/receipt.ts'
+export type { LiveEvent, LiveQueryOptions, LiveRow } from './crdt/handles/live-query.ts'
+export type { LiveQuery } from './node/watch/live-query.ts'
 export type { EntryChanged, Watch, WatchEvent, WatchGap } from './node/watch/watch.ts'
+
+// Editors
+export type { BindOptions, TextBinding } from './crdt/handles/text-binding.ts'
+export type { TextListener, TextSubscription, TextWriteOptions } from './node/documents/document-feeds.ts'
+export { createSyncHandler } from './service/sync/create-sync-handler.ts'
+export type { SyncHandler, SyncHandlerOptions, SyncIdentity } from './service/sync/sync-handler.ts'
+export type { SyncObserver } from './service/sync/sync-sockets.ts'
 
 // Purging
 export type { DropOptions } from './node/fleet/held-spaces.ts'
@@ -146,6 +162,15 @@ export type { NextOptions, Outcome, TakenTask, TaskQueue, TaskPage, TaskQuery } 
 export type { AttemptView, TaskView } from './tasks/task-view.ts'
 export type { NewTask } from './tasks/task-spec.ts'
 export type { Held, HoldOptions, Work } from './crdt/handles/with-claim.ts'
+export type {
+  CountQuery,
+  CountResult,
+  IndexDeclaration,
+  IndexStatus,
+  Query,
+  QueryPage,
+  QueryRow,
+} from './crdt/handles/query.ts'
 export type { Where } from './crdt/handles/where-filter.ts'
 export { exportLines, importLines } from './crdt/handles/jsonl-export-import.ts'
 export type { ExportOptions, ImportOptions, ImportReport, LinesHost } from './crdt/handles/jsonl-export-import.ts'
@@ -155,3 +180,4 @@ export { backup, restore, type BackupReport, type RestoreOptions } from './node/
 
 // Errors
 export { errorTable, SkeinError, type ErrorCode } from './base/errors.ts'
+export { editorReason, type AuthoredText } from './crdt/crdt-type-interface.ts'

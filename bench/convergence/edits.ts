@@ -17,8 +17,18 @@ interface Trace {
 const path = new URL('traces/sveltecomponent.json.gz', import.meta.url)
 
 /** All edits, and the final text. */
-export function session(): { readonly edits: readonly Edit[]; readonly text: string } {
-  const { txns, endContent } = JSON.parse(gunzipSync(readFileSync(path)).toString('utf8')) as Trace
+interface Session {
+  readonly edits: readonly Edit[]
+  readonly text: string
+}
+
+export function session(): Session {
+  return parseSession(readFileSync(path))
+}
+
+/** Parses a compressed trace in the sequential format of josephg/editing-traces. */
+export function parseSession(bytes: Uint8Array): Session {
+  const { txns, endContent } = JSON.parse(gunzipSync(bytes).toString('utf8')) as Trace
   const edits = txns.flatMap(({ patches }) => patches.map(([at, removed, inserted]) => ({ at, removed, inserted })))
   return { edits, text: endContent }
 }

@@ -4,6 +4,7 @@ import { rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { projectWithSkein } from '../../scripts/release/npm.ts'
+import { daemonStart } from './daemon-start.ts'
 import { spread } from '../harness/measure.ts'
 import type { Figure, Goal, Outcome, Plan, Suite } from '../harness/scenario.ts'
 import { inFolder } from '../harness/temp-dir.ts'
@@ -65,12 +66,14 @@ async function measure(dir: string, { quick, progress }: Plan): Promise<Outcome>
 
 export const startup: Suite = {
   name: 'startup',
-  description: 'the processor time to import the installed package, open a node and write',
+  description:
+    'the processor time to import the installed package, open a node and write; the start and memory of `skein up`',
   scenarios: [
     {
       name: 'import and first write',
       measures: 'User and system time of a whole process, compared with one that imports Yjs and with an empty one.',
       run: (plan) => inFolder((dir) => measure(dir, plan)),
     },
+    daemonStart,
   ],
 }

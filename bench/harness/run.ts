@@ -14,6 +14,7 @@ import { webConsole } from '../service/console.ts'
 import { convergence } from '../convergence/run.ts'
 import { crdt } from '../engine/crdt.ts'
 import { drift } from '../tasks/drift.ts'
+import { editors } from '../editors/suite.ts'
 import { effects } from '../tasks/effects/suite.ts'
 import { hop } from '../replication/hop.ts'
 import { http } from '../service/http.ts'
@@ -25,6 +26,7 @@ import { merge } from '../engine/conflict-detection.ts'
 import { pairs } from './compare-commits.ts'
 import { svgOf } from './plot.ts'
 import { machineLines, printed, requestRights, writeInto, type Measured, type Report } from './report.ts'
+import { queries } from '../engine/queries.ts'
 import { recallSuite } from '../integrations/recall/suite.ts'
 import { scale } from '../replication/scale.ts'
 import type { Suite } from './scenario.ts'
@@ -40,7 +42,9 @@ const suites: readonly Suite[] = [
   store,
   memory,
   startup,
+  queries,
   http,
+  editors,
   abuse,
   hop,
   sync,
@@ -77,6 +81,7 @@ Other commands, each with its own --help:
 Options:
   --quick        smaller, each suite within a minute: to check that it works, not for figures to quote
   --only TEXT    only scenarios whose name contains the text
+  --size N       the number of records of the queries suite; the default is 1000000
   --json FILE    write the figures as JSON
   --plot FILE    draw the curves as SVG, for suites that have any
   --docs         put the figures into bench/results.md
@@ -106,6 +111,7 @@ function parse() {
     options: {
       quick: { type: 'boolean', default: false },
       only: { type: 'string', default: '' },
+      size: { type: 'string' },
       json: { type: 'string' },
       plot: { type: 'string' },
       docs: { type: 'boolean', default: false },
@@ -115,7 +121,7 @@ function parse() {
   })
 }
 
-async function runSuite({ name, scenarios }: Suite, quick: boolean, only: string): Promise<Report> {
+async function runSuite({ name, scenarios }: Suite, quick: boolean, only: string, size?: number): Promise<Report> {
   const facts = machine()
   const [first = '', second = ''] = machineLines(facts)
   process.stdout.write(`\n=== ${name}${quick ? ', quick' : ''}\n${first}\n${second}\n`)
@@ -125,13 +131,18 @@ async function runSuite({ name, scenarios }: Suite, quick: boolean, only: string
   const results: Measured[] = []
   for (const scenario of scenarios) {
     if (!scenario.name.includes(only)) continue
-    const outcome = await scenario.run({ quick, progress })
+    const outcome = await scenario.run({ quick, size, progress })
     progress('')
     const measured = { scenario: scenario.name, measures: scenario.measures, ...outcome }
     process.stdout.write(`${printed(measured)}\n`)
     results.push(measured)
   }
-  const command = ['npm run bench --', name, ...(quick ? ['--quick'] : [])].join(' ')
+  const command = [
+    'npm run bench --',
+    name,
+    ...(quick ? ['--quick'] : []),
+    ...(size === undefined ? [] : [`--size ${size}`]),
+  ].join(' ')
   return { suite: name, command, date: new Date().toISOString().slice(0, 10), quick, machine: facts, results }
 }
 
@@ -151,11 +162,14 @@ if (values.help) {
 for (const name of positionals) if (!suites.some((suite) => suite.name === name)) usage(`There is no suite ${name}.`)
 if (values.docs && (values.quick || values.only !== ''))
   usage('The page shows complete runs: --docs cannot be combined with --quick or --only.')
+const size = values.size === undefined ? undefined : Number(values.size)
+if (size !== undefined && !(Number.isSafeInteger(size) && size >= 10_000))
+  usage('--size must be an integer of at least 10000.')
 
 const reports: Report[] = []
 for (const suite of suites) {
   if (positionals.length > 0 && !positionals.includes(suite.name)) continue
-  const report = await runSuite(suite, values.quick, values.only)
+  const report = await runSuite(suite, values.quick, values.only, size)
   reports.push(report)
   if (values.docs) writeInto(new URL('../results.md', import.meta.url), report)
 }

@@ -70,6 +70,8 @@ export interface Outcome {
 
 export interface Plan {
   readonly quick: boolean
+  /** The number of records, for the suites that let the caller choose it. */
+  readonly size?: number | undefined
   /** Prints a progress line on the terminal. It is not part of the report. */
   readonly progress: (text: string) => void
 }

@@ -7,23 +7,18 @@ const text = node.space('docs').text('readme')
 
 // Agents write without Yjs.
 text.insert(0, 'Skein keeps every thread.')
-text.delete(0, 5)
-text.insert(0, 'A skein')
+text.replace('Skein', 'A skein')
 console.log(text.get().value)
 
-// An editor loads the whole document.
-const editor = new Y.Doc()
-Y.applyUpdate(editor, text.asUpdate())
+// A bound Y.Doc stays in step with the entry, in both directions.
+await using binding = await text.bind(new Y.Doc())
+const live = binding.doc.getText('text')
+live.insert(7, ' of yarn')
+text.replace('', ' Always.')
 
-// Both edit concurrently. The node accepts Yjs updates in the V1 format.
-editor.getText('text').insert(7, ' of yarn')
-text.update(Y.encodeStateAsUpdate(editor))
-text.insert(text.get().value.length, ' Always.')
+await binding.flush()
 console.log(text.get().value)
-
-// With its state vector, the editor receives only the changes that it is missing.
-Y.applyUpdate(editor, text.asUpdate(Y.encodeStateVector(editor)))
-console.log('equal:', editor.getText('text').toJSON() === text.get().value)
+console.log('equal:', live.toJSON() === text.get().value)
 
 // prints:
 // A skein keeps every thread.

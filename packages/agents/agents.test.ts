@@ -4,8 +4,8 @@ import { emptyRecordedState, type Difference, type RecordedState } from '../../s
 import { check } from '../../src/base/schema.ts'
 import { parseAgent, agentSchema, checkWithPlan, parseHolds, parsePlan, planSchema, withPlan } from './manifest.ts'
 import type { AgentRecord, AgentPlan } from './manifest.ts'
-import { conditionsOf, agentPhase } from './conditions.ts'
-import type { Condition, Conditions, AgentObservation, ChildObservation } from './conditions.ts'
+import { agentConditionsOf, agentPhase } from './conditions.ts'
+import type { AgentCondition, Conditions, AgentObservation, ChildObservation } from './conditions.ts'
 import { beginObserveOnly, observeOnlyUntil } from './observe-only.ts'
 import { chooseHost, childResourcesOf, type AgentContext } from './child-resources.ts'
 import { beginRollout, planFor, parseRollout, advanceRollout } from './plan-rollout.ts'
@@ -120,7 +120,7 @@ const dayMs = 86_400_000
 const minuteMs = 60_000
 
 function observe(overrides: Partial<AgentObservation>): Conditions {
-  return conditionsOf({
+  return agentConditionsOf({
     agent: bea,
     plan: pro,
     holds: {},
@@ -172,7 +172,7 @@ describe('conditions', () => {
     expect(phase({ observations })).toBe('unpaid')
   })
 
-  test.each<[string, Partial<AgentObservation>, Partial<Condition>]>([
+  test.each<[string, Partial<AgentObservation>, Partial<AgentCondition>]>([
     ['Running', { unreachableHost: 'node-1' }, { is: 'unknown', reason: 'host_gone' }],
     ['Running', { unreachableHost: 'node-2' }, { is: 'unknown', reason: 'moving' }],
     [
@@ -195,8 +195,8 @@ describe('conditions', () => {
 })
 
 const conditions = observe({})
-const no: Condition = { is: 'no', since: 0, reason: 'test', says: '' }
-const unknown: Condition = { ...no, is: 'unknown' }
+const no: AgentCondition = { is: 'no', since: 0, reason: 'test', says: '' }
+const unknown: AgentCondition = { ...no, is: 'unknown' }
 const all = ['access', 'key', 'runtime-node-1', 'telegram']
 
 function childKinds(overrides: Partial<AgentContext>): readonly string[] | undefined {
@@ -293,7 +293,7 @@ describe('child resources', () => {
 
 test('a changed plan rolls out to one agent, a tenth and then all, and rolls back if it degrades an agent', () => {
   const names = Array.from({ length: 100 }, (_, at) => `a-${at}`)
-  const ready: Condition = { is: 'yes', since: 0, reason: 'ready', says: '' }
+  const ready: AgentCondition = { is: 'yes', since: 0, reason: 'ready', says: '' }
   const agents = names.map((agent) => ({ agent, conditions: { Ready: ready } }))
   const next = { ...pro, runtime: { image: 'assistant:1.5' } }
   let record = { ...next, ...beginRollout({ ...pro } as unknown as Fields, 'a-7', 0) } as unknown as Fields
@@ -311,7 +311,12 @@ test('a changed plan rolls out to one agent, a tenth and then all, and rolls bac
   expect(tenth).toBeGreaterThan(3)
   expect(tenth).toBeLessThan(25)
 
-  const degraded: Condition = { is: 'no', since: 7 * minuteMs, reason: 'degraded', says: 'Running: it keeps ending' }
+  const degraded: AgentCondition = {
+    is: 'no',
+    since: 7 * minuteMs,
+    reason: 'degraded',
+    says: 'Running: it keeps ending',
+  }
   const failing = [...agents, { agent: 'a-7', conditions: { Ready: degraded } }]
   expect(advance(8 * minuteMs, failing)).toBe(tenth)
   const before = record

@@ -1,7 +1,6 @@
 /** Applies agent and plan manifests to their records. Everything is validated before anything is written. */
-import { digestOf } from '@skein/core/encoding'
+import { digestOf, encodeValue } from '@skein/core/encoding'
 import { asFields, countText, didYouMean, durationText, SkeinError, type Fields, type Value } from '@skein/core/common'
-import { encodeValue } from '@skein/core/msgpack'
 import { parseAgent, validateManifest, checkWithPlan, parseHolds, parsePlan } from './manifest.ts'
 import type { AgentManifest, AgentRecord, AgentPlan } from './manifest.ts'
 import {

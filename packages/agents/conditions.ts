@@ -42,8 +42,8 @@ const condition = object({
   'question?': { ...string, description: 'The id of the escalated task that awaits a decision.' },
 })
 
-export type Condition = ValueOf<typeof condition>
-export type Conditions = Readonly<Partial<Record<ConditionName, Condition>>>
+export type AgentCondition = ValueOf<typeof condition>
+export type Conditions = Readonly<Partial<Record<ConditionName, AgentCondition>>>
 
 export const conditionsSchema: Schema<Conditions> = object(
   Object.fromEntries(conditionNames.map((name) => [`${name}?`, condition])),
@@ -89,10 +89,10 @@ export interface AgentObservation {
   readonly nowMs: number
 }
 
-type Finding = Omit<Condition, 'since'>
+type Finding = Omit<AgentCondition, 'since'>
 type FullObservation = AgentObservation & { readonly agent: ResolvedAgent }
 
-export function conditionsOf(input: AgentObservation): Conditions {
+export function agentConditionsOf(input: AgentObservation): Conditions {
   const { before, nowMs, plan } = input
   const agent = plan === undefined ? input.agent : withPlan(input.agent, plan)
   const observed = { ...input, agent }
@@ -104,7 +104,7 @@ export function conditionsOf(input: AgentObservation): Conditions {
     Working: working(observed),
   }
   const all = { ...findings, Ready: ready(observed, findings) }
-  const entries = Object.entries(all).map(([name, finding]): [string, Condition] => {
+  const entries = Object.entries(all).map(([name, finding]): [string, AgentCondition] => {
     const old = before[name as ConditionName]
     const isSame = old !== undefined && old.is === finding.is && old.reason === finding.reason
     return [name, { ...finding, since: isSame ? Math.min(old.since, nowMs) : nowMs }]

@@ -5,7 +5,7 @@
 import { durationText } from '@skein/core/common'
 import type { AgentRecord, Holds } from './manifest.ts'
 import { conditionNames, agentPhase } from './conditions.ts'
-import type { Condition, ConditionName, Conditions, AgentPhase } from './conditions.ts'
+import type { AgentCondition, ConditionName, Conditions, AgentPhase } from './conditions.ts'
 import { integer, object, string, type ValueOf } from '@skein/core/schema'
 import { channelsOf, runtimeKind, volumeExpiresAt } from './child-resources.ts'
 
@@ -255,7 +255,7 @@ function whenErrorMatches(pattern: RegExp): Rule['match'] {
 function toFinding(
   { agent }: AgentEvidence,
   name: ConditionName,
-  { says: message, since }: Condition,
+  { says: message, since }: AgentCondition,
 ): ReturnType<Rule['match']> {
   const channel = channelsOf(agent).find(([kind]) => message.startsWith(`${kind}:`))?.[0]
   const kind = name === 'Running' ? runtimeKind(agent.host ?? '') : name === 'Paid' ? 'access' : channel

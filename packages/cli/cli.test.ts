@@ -9,6 +9,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { chatServer, eventually } from '../../test/support/node/conflicts/meaning.test-kit.ts'
 import { daemon, skein, type Daemon, type RunOptions, type CliResult } from '../../test/support/cli/cli.test-kit.ts'
+import { connect } from '../client/index.ts'
 import { managedAgentCommands } from './commands/agents/commands.ts'
 import { customerCommands } from './commands/agents/customer-commands.ts'
 import { benchCommand } from './bench/command.ts'
@@ -86,6 +87,24 @@ describe('entries', () => {
     expect(await succeed(['del', 'tasks', 't-2'])).toBe('deleted\n')
     expect(await run(['get', 'tasks', 't-2'])).toEqual({ code: 1, out: 'tasks has no entry t-2\n', err: '' })
     expect(await run(['del', 'tasks', 't-2'])).toMatchObject({ code: 1, out: 'tasks has no entry t-2\n' })
+  })
+
+  test('records can be queried, counted and followed, with or without an index', async () => {
+    for (const at of [1, 2, 3]) await succeed(['set', 'jobs', `j-${at}`, 'status=failed', `at=${at}`])
+    expect(await succeed(['indexes', 'create', 'jobs', 'status', 'at'])).toBe('(status,at): ready\n')
+    expect(await succeed(['indexes', 'jobs'])).toBe('(status,at)\tready\n')
+    const failed = ['jobs', '--where', 'status=failed', '--where', 'at>=2']
+    const query = ['query', ...failed, '--order-by', 'at', '--desc', '--select', 'at', '--limit', '1']
+    const { out, err } = await run(query)
+    const [, cursor = ''] = /^index \(status,at\), 2 rows examined\n.* --cursor (\S+)\n$/.exec(err) ?? []
+    expect(out).toBe('j-3\t{"at":3}\n')
+    expect(await json([...query, '--cursor', cursor])).toMatchObject({ rows: [{ key: 'j-2' }] })
+    expect(await succeed(['indexes', 'drop', 'jobs', 'status', 'at'])).toBe('dropped\n')
+    expect(await run(['count', ...failed])).toEqual({ code: 0, out: '2\n', err: 'no index, 3 rows examined\n' })
+    expect(await json(['ls', ...failed, '--limit', '1'])).toMatchObject([{ key: 'j-2' }])
+    expect(await succeed(['watch', ...failed, '--initial', '--select', 'at', '--count', '3'])).toBe(
+      'row     j-2  {"at":2}\nrow     j-3  {"at":3}\nready\n',
+    )
   })
 
   test('a register is written only if its version is as expected', async () => {
@@ -804,6 +823,19 @@ test('the help of every command has an example, and names all of its options', a
   }
 })
 
+test("authors shows who wrote a text, and undo reverts one agent's edits", async () => {
+  await using client = await connect({ node: node.ready.http })
+  const edit = (agent: string, find: string, text: string): Promise<void> =>
+    client.space('docs').as({ agent }).text('contract').replace(find, text).durable
+  await edit('ada', '', 'Pay within 7 days.')
+  await edit('bot', '7', '30')
+  expect(await succeed(['authors', 'docs', 'contract'])).toMatch(/text\s+1\s+bot\s+"30"/)
+  expect(await succeed(['undo', 'docs', 'contract', 'bot', '--since', '2999-01-01'])).toContain('no edits to undo')
+  expect(await succeed(['undo', 'docs', 'contract', 'bot', '--since', '1h'])).toContain('undid 1 edit by bot')
+  expect(await succeed(['get', 'docs', 'contract'])).toContain('Pay within 7 days.')
+  expect((await run(['authors', 'docs', 'nothing'])).code).toBe(1)
+})
+
 test('find searches all spaces, and health summarizes the last hours', async () => {
   await succeed(['set', 'orders', 'order-00311', 'customer=acme'])
   expect(await succeed(['find', '0311'])).toContain('order-00311')
@@ -847,6 +879,6 @@ test.runIf(isFullSize)('the tests have run every command', () => {
     benchCommand,
   ].flat()
   for (const { name } of elsewhere) ran.add(name)
-  for (const name of ['down', 'key metrics']) ran.add(name)
+  for (const name of ['down', 'key metrics', 'completion']) ran.add(name)
   expect(commands.map(({ name }) => name).filter((name) => !ran.has(name))).toEqual([])
 })

@@ -134,6 +134,15 @@ export const dirOption: Options = { dir: { placeholder: 'DIR', help: 'The data d
 /** The option of every command that records a reason. */
 export const reasonOption: Options = { reason: { placeholder: 'TEXT', help: 'The reason, which is recorded.' } }
 
+/** The option of every command that filters records. */
+export const whereOption: Options = {
+  where: {
+    placeholder: 'CONDITION',
+    repeatable: true,
+    help: 'FIELD=VALUE, the same with `!=`, `<`, `<=`, `>` or `>=`, or a JSON filter. Repeat it for more conditions.',
+  },
+}
+
 export function optionsOf(command: Command): Options {
   return { ...(command.local === true ? {} : nodeOptions), ...command.options, ...commonOptions }
 }

@@ -103,17 +103,17 @@ const schemes: readonly string[] = ['ws', 'wss']
 
 /**
  * Reads the address of a seed node. For an address of the form `dns:NAME:PORT`, every IP address that the name resolves
- * to is a seed.
+ * to is a seed. A plain `HOST:PORT` stays without a scheme, because its protocol depends on `transport`.
  */
 export const joinText: ValueReader<string> = stringReader('ADDRESS', 'an address', (input) => {
   if (isMultiaddress(input)) return parseMultiaddress(input).text
-  const [, scheme = 'ws', dns, rest = ''] = /^(?:(\w+):\/\/|(dns:))?(.*?)\/?$/.exec(input) ?? []
-  if (!schemes.includes(scheme)) {
+  const [, scheme, dns, rest = ''] = /^(?:(\w+):\/\/|(dns:))?(.*?)\/?$/.exec(input) ?? []
+  if (scheme !== undefined && !schemes.includes(scheme)) {
     throw new TypeError(`unsupported scheme ${scheme}://: use ws://HOST:PORT, wss://HOST:PORT or dns:NAME:PORT`)
   }
   const address = parseEndpoint(rest)
   if (address.host === '' || address.port === 0) throw new TypeError(`${input} must have a host and a port to dial`)
-  return `${dns ?? `${scheme}://`}${endpointText(address)}`
+  return `${scheme === undefined ? (dns ?? '') : `${scheme}://`}${endpointText(address)}`
 })
 
 /** A host name as in the Host header, without the port. */
@@ -147,9 +147,7 @@ export const multiaddress: ValueReader<string> = stringReader('MULTIADDR', 'an a
 export const advertiseText: ValueReader<string | undefined> = stringReader('ADDRESS', 'an address', (input) => {
   const address = joinText.read(input)
   if (address.startsWith('dns:')) throw new TypeError('must be a single address, not a dns: name')
-  return isMultiaddress(input) || input.includes('://')
-    ? address
-    : endpointText(parseEndpoint(input.replace(/\/$/, '')))
+  return address
 })
 
 /** An external endpoint: a webhook or a command. */
@@ -221,7 +219,7 @@ export const signingSecret: ValueReader<string | undefined> = stringReader(
 /** Returns the host of a dial address. */
 export function hostOf(address: string): string {
   if (isMultiaddress(address)) return parseMultiaddress(address).host
-  return /^(?:dns:|\w+:\/\/)\[?(.*?)\]?:\d+$/.exec(address)?.[1] ?? ''
+  return /^(?:dns:|\w+:\/\/)?\[?(.*?)\]?:\d+$/.exec(address)?.[1] ?? ''
 }
 
 export const pattern: ValueReader<string> = stringReader('SPACE', 'a name', (input) => {

@@ -143,8 +143,8 @@ test('a repeated flag is equivalent to a comma-separated list', () => {
   expect(resolveConfig({ file: { path: 'f', text } }).config.spaces).toEqual(['orders, eu', 'tasks'])
 })
 
-test('the file may contain comments, and strings that look like comments', () => {
-  const text = '// where it stands\n{\n  "zone": "a//b", /* not\n over */ "dir": "x\\"//y"\n}\n'
+test('the file may contain comments, a trailing comma, and strings that look like comments', () => {
+  const text = '// where it stands\n{\n  "zone": "a//b", /* not\n over */ "dir": "x\\"//y",\n}\n'
   const { config, errors } = resolveConfig({ file: { path: 'f', text } })
   expect(errors).toEqual([])
   expect(config).toMatchObject({ zone: 'a//b', dir: 'x"//y' })
@@ -154,7 +154,7 @@ const wrongFiles: readonly [title: string, text: string, finding: RegExp][] = [
   [
     'a file that is not JSON, with the line of the error',
     '{\n  "zone": "a",\n  "dir" "b"\n}',
-    /invalid JSON.*line 3, column 9/,
+    /invalid JSON: colon expected, line 3, column 9/,
   ],
   ['a list', '[]', /must contain one object/],
   [

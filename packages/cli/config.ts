@@ -6,6 +6,7 @@
  * The other spellings are derived from the name in the table: `retentionMs` is `--retention-ms`, `SKEIN_RETENTION_MS`, and `"retentionMs"`
  * in the file. docs/reference/config.md is generated from this table.
  */
+import { getNodeValue, parseTree, printParseErrorCode, type ParseError } from 'jsonc-parser'
 import type { MemoryOptions } from '@skein/memory/plugin'
 import { isLoopback } from '@skein/core/util'
 import { didYouMean, limits } from '@skein/core/common'
@@ -217,6 +218,16 @@ export const settings = {
     help: 'How long finished tasks are retained. Those with a receipt are retained for ten years.',
   },
   cacheBytes: { reader: bytes, fallback: '32MiB', help: 'The size of the entry cache.' },
+  documentCacheBytes: {
+    reader: bytes,
+    fallback: '512MiB',
+    help: 'Memory for the documents that editors have open, in addition to the entry cache.',
+  },
+  documentBytes: {
+    reader: bytes,
+    fallback: '64MiB',
+    help: 'The memory that one Yjs or Automerge document may take. Use the same value on every node.',
+  },
   log: {
     reader: levelsText,
     fallback: 'info',
@@ -225,7 +236,7 @@ export const settings = {
   transport: {
     reader: choice(['ws', 'libp2p']),
     fallback: 'ws',
-    help: 'The protocol of `listen`. Addresses that start with a slash always use libp2p.',
+    help: 'The protocol of `listen`, and of a plain `host:port` in `join`. Addresses that start with a slash always use libp2p.',
   },
   libp2pListen: {
     reader: listReader(multiaddress),
@@ -531,8 +542,8 @@ function checkCombinations(
   if (advertise !== undefined && !isListening) {
     warnings.push(problemAt('advertise', `this node does not listen over ${kind}, so peers cannot reach it there`))
   }
-  const ownAddress = listen === undefined ? undefined : `ws://${endpointText(listen)}`
-  if (ownAddress !== undefined && join.includes(ownAddress)) {
+  const ownAddress = listen === undefined ? undefined : endpointText(listen)
+  if (ownAddress !== undefined && (join.includes(ownAddress) || join.includes(`ws://${ownAddress}`))) {
     warnings.push(problemAt('join', `${ownAddress} is this node's own address`))
   }
   if (!hasKey && join.some((seed) => !isLoopback(hostOf(seed)))) {
@@ -596,7 +607,7 @@ function isWildcardHost(host: string): boolean {
   return host === '0.0.0.0' || host === '::'
 }
 
-/** Parses the configuration file, which is JSON with `//` and block comments. */
+/** Parses the configuration file, which is JSON with comments and trailing commas. */
 function parseConfigFile(
   { path, text }: { path: string; text: string },
   errors: ConfigProblem[],
@@ -605,12 +616,10 @@ function parseConfigFile(
     errors.push({ setting: undefined, source: path, message })
     return {}
   }
-  let parsed: unknown
-  try {
-    parsed = JSON.parse(stripComments(text))
-  } catch (error) {
-    return fail(`invalid JSON: ${withLineAndColumn((error as Error).message, text)}`)
-  }
+  const syntaxErrors: ParseError[] = []
+  const tree = parseTree(text, syntaxErrors, { allowTrailingComma: true })
+  if (syntaxErrors[0] !== undefined) return fail(`invalid JSON: ${describeSyntaxError(syntaxErrors[0], text)}`)
+  const parsed: unknown = tree && getNodeValue(tree)
   if (typeof parsed !== 'object' || parsed === null || Array.isArray(parsed))
     return fail('the file must contain one object')
   const values: Record<string, unknown> = {}
@@ -628,22 +637,13 @@ function parseConfigFile(
   return values
 }
 
-/** Replaces comments by spaces, so that positions in the text do not change. */
-function stripComments(text: string): string {
-  return text.replaceAll(/"(?:[^"\\\n]|\\.)*"|\/\/[^\n]*|\/\*[\s\S]*?\*\//g, (part) =>
-    part.startsWith('"') ? part : part.replaceAll(/[^\n]/g, ' '),
-  )
-}
-
-/**
- * Rewrites a `JSON.parse` error message, replacing V8's character offset (`at position 17`) with a line and a column.
- */
-function withLineAndColumn(message: string, text: string): string {
-  const [, position] = /at position (\d+)/.exec(message) ?? []
-  const bareMessage = message.replace(/ in JSON at position \d+.*$| \(line \d+ column \d+\)$/s, '')
-  if (position === undefined) return bareMessage
-  const before = text.slice(0, Number(position)).split('\n')
-  return `${bareMessage}, line ${before.length}, column ${(before.at(-1) ?? '').length + 1}`
+/** Returns a text such as `colon expected, line 3, column 9`. */
+function describeSyntaxError({ error, offset }: ParseError, text: string): string {
+  const reason = printParseErrorCode(error)
+    .replaceAll(/(?<=[a-z])(?=[A-Z])/g, ' ')
+    .toLowerCase()
+  const before = text.slice(0, offset).split('\n')
+  return `${reason}, line ${before.length}, column ${(before.at(-1) ?? '').length + 1}`
 }
 
 /** Formats a value as a user would write it. A secret is shown only as `(set)`. */

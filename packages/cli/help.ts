@@ -41,7 +41,7 @@ const title = 'skein: a distributed CRDT replica-sync service for agent fleets'
 const introduction: readonly { readonly heading: string; readonly commands?: string[]; readonly text?: string }[] = [
   { heading: 'See it work', commands: ['demo'] },
   { heading: 'Run a node on each agent host', commands: ['up', 'down', 'status', 'peers', 'verify', 'ui'] },
-  { heading: 'Read, write and resolve conflicts', commands: ['set', 'get', 'ls', 'watch', 'conflicts'] },
+  { heading: 'Read, write and resolve conflicts', commands: ['set', 'get', 'ls', 'query', 'watch', 'conflicts'] },
   { heading: 'Embed a node in an agent', text: "import { openNode } from 'skein'" },
   { heading: 'Measure convergence lag', commands: ['bench'] },
   { heading: 'Test your agents on a cluster', text: "import { cluster } from 'skein/testing'" },

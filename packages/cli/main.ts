@@ -16,9 +16,10 @@ const defaultAgent = 'operator'
 
 /**
  * Commands that scripts and agents run frequently are loaded without the other commands. Loading all commands would add
- * 50 ms to startup, and 27 MB of memory to a `skein mcp` process that runs for hours.
+ * 50 ms to startup, and 27 MB of memory to `skein up` and `skein mcp`, which run for hours.
  */
 const frequentCommands: Readonly<Record<string, () => Promise<readonly Command[]>>> = {
+  up: async () => [(await import('./daemon/commands.ts')).upCommand],
   mcp: async () => [(await import('./daemon/mcp-command.ts')).mcpCommand],
   watch: async () => [(await import('./commands/watch.ts')).watchCommand],
   tasks: async () => (await import('./commands/tasks.ts')).taskCommands,

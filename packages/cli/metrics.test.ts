@@ -35,6 +35,9 @@ test('a fleet that works fills every metric', async () => {
     await using fleet = await workingFleet(dir)
     const { one, two } = fleet
     const watching = await fetch(`${one.ready.http}/v1/watch?space=tasks`)
+    // A document client connects, and is disconnected for a malformed message.
+    const editor = new WebSocket(`${one.ready.http.replace('http', 'ws')}/v1/yjs/tasks/notes`)
+    editor.addEventListener('open', () => editor.send(Uint8Array.of(0, 2, 200)))
     let values: ReadonlyMap<string, number> = new Map()
     const missing = async (): Promise<string[]> => {
       await fleet.work()

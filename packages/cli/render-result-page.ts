@@ -15,7 +15,7 @@ import {
 } from '@skein/core/views'
 import type { CommandResult, Call, Cell, Tone } from './command.ts'
 import { programName } from './program-name.ts'
-import { agoText, padded } from './terminal.ts'
+import { agoText, clock, padded } from './terminal.ts'
 
 const tones: Readonly<Partial<Record<Shape, Tone>>> = {
   danger: 'bad',
@@ -26,13 +26,12 @@ const tones: Readonly<Partial<Record<Shape, Tone>>> = {
   away: 'dim',
 }
 
-const clock = new Intl.DateTimeFormat(undefined, { hour: '2-digit', minute: '2-digit', hourCycle: 'h23' })
-const day = new Intl.DateTimeFormat(undefined, { day: 'numeric', month: 'short' })
+const dayOptions = { day: 'numeric', month: 'short' } as const
 
 /** Formats a timestamp, omitting the date if it is today. */
 function timeText(ms: number): string {
   const isToday = new Date(ms).toDateString() === new Date().toDateString()
-  return `${isToday ? '' : `${day.format(ms)}, `}${clock.format(ms)}`
+  return isToday ? clock(ms) : `${new Date(ms).toLocaleDateString(undefined, dayOptions)}, ${clock(ms)}`
 }
 
 const relativeTimeText = (ms: number): string => (ms > 0 ? `in ${durationText(ms)}` : agoText(-ms))

@@ -36,6 +36,38 @@ test('control characters are escaped on a terminal, except our own colours; a pi
   expect(JSON.parse(json)).toEqual({ evil })
 })
 
+function gridAt(columns: number, rows: readonly (readonly string[])[]): string[] {
+  const output = { isTTY: true, columns, write: () => true }
+  return new Screen(output, output, { NO_COLOR: '1' }).grid(['key', 'value', 'by'], rows)
+}
+
+test('wide characters take two columns, and combining marks none', () => {
+  const keys = ['注文', '👩‍💻', '🇩🇪', '❤️', 'e\u0301']
+  const rows = keys.map((key) => [key, 'v', 'b'])
+  expect(gridAt(80, rows)).toEqual([
+    'KEY   VALUE  BY',
+    '注文  v      b',
+    '👩‍💻    v      b',
+    '🇩🇪    v      b',
+    '❤️    v      b',
+    'e\u0301     v      b',
+  ])
+})
+
+test('a long cell is truncated, and the columns after it stay visible', () => {
+  const rows = [
+    ['a', 'x'.repeat(200), 'ada'],
+    ['b', '注'.repeat(100), 'bob'],
+    ['c', 'short', 'cy'],
+  ]
+  expect(gridAt(40, rows)).toEqual([
+    `KEY  VALUE${' '.repeat(25)}  BY`,
+    `a    ${'x'.repeat(29)}…  ada`,
+    `b    ${'注'.repeat(14)}…   bob`,
+    `c    short${' '.repeat(25)}  cy`,
+  ])
+})
+
 test('a table may have hundreds of thousands of rows', () => {
   const rows = Array.from({ length: 200_000 }, (_, at) => [String(at)])
   const [out] = written(true, (screen) => screen.table({ columns: ['n'], rows, none: '' }))
@@ -50,7 +82,15 @@ test('`watch` prints one line for each change, even if a key or reason contains 
     let out = ''
     const screen = new Screen({ isTTY, write: (text) => (out += text) }, { write: () => true }, { NO_COLOR: '1' })
     const text = (option: string): string | undefined => (option === 'count' ? '1' : undefined)
-    const call: Partial<Call> = { args: ['s'], json: false, screen, text, client: () => client as unknown as Client }
+    const call: Partial<Call> = {
+      args: ['s'],
+      json: false,
+      screen,
+      text,
+      has: () => false,
+      texts: () => [],
+      client: () => client as unknown as Client,
+    }
     await watchCommand.run(call as Call)
     const all = harmless.replace('\n', '\\u000a')
     expect(out).toBe(`1970-01-01T00:00:00.000Z  ${all}  record, by ${all}, ${all}\n`)

@@ -4,6 +4,9 @@
  */
 import type { OpeningReport } from '@skein/core'
 import { durationText, oneLine, readable } from '@skein/core/common'
+import type * as WidthTable from 'get-east-asian-width'
+import { createRequire } from 'node:module'
+import { fileURLToPath } from 'node:url'
 import type { Cell, Table, Tone } from './command.ts'
 
 interface Output {
@@ -72,7 +75,7 @@ export class Screen {
   progress(text: string): void {
     if (!this.showsProgress) return
     this.clearProgress()
-    this.#progress = oneLine(text).slice(0, Math.max(0, columnsOf(this.#errors) - 1))
+    this.#progress = head(oneLine(text), columnsOf(this.#errors) - 1)
     this.#errors.write(this.#progress)
   }
 
@@ -93,8 +96,8 @@ export class Screen {
   }
 
   /**
-   * Formats a table with aligned columns, truncating lines to the terminal width. If the table is too wide, empty and
-   * minor columns are omitted.
+   * Formats a table with aligned columns. If the table is wider than the terminal, empty and minor columns are omitted,
+   * and then the widest columns are truncated.
    */
   grid(columns: readonly string[], rows: readonly (readonly Cell[])[], minor: readonly string[] = []): string[] {
     // Use `reduce` rather than `Math.max(...widths)`, because the number of rows may exceed the limit on function
@@ -106,19 +109,21 @@ export class Screen {
     const isShown = columns.map(
       (name, index) => !isTooWide || (!minor.includes(name) && rows.some((row) => plainCell(row[index] ?? '') !== '')),
     )
-    const lineOf = (row: readonly Cell[]): string => {
-      let remaining = this.columns
-      const cells: string[] = []
-      for (const [index, cell] of row.entries()) {
-        if (remaining <= 0) break
-        if (isShown[index] === false) continue
-        const text = truncate(plainCell(cell), remaining)
-        const filled = index === row.length - 1 ? text : padded(text, widths[index] ?? 0)
-        remaining -= width(filled) + 2
-        cells.push(typeof cell === 'string' ? filled : this.paint(cell.tone, filled))
-      }
-      return cells.join('  ')
-    }
+    const shown = [...columns.keys()].filter((index) => isShown[index] === true)
+    const fitted = fitWidths(
+      shown.map((index) => widths[index] ?? 0),
+      this.columns,
+    )
+    const lineOf = (row: readonly Cell[]): string =>
+      fitted
+        .filter((_, position) => (shown[position] ?? 0) < row.length)
+        .map((columnWidth, position, { length }) => {
+          const cell = row[shown[position] ?? 0] ?? ''
+          const text = truncate(plainCell(cell), columnWidth)
+          const filled = position === length - 1 ? text : padded(text, columnWidth)
+          return typeof cell === 'string' ? filled : this.paint(cell.tone, filled)
+        })
+        .join('  ')
     return [lineOf(columns.map((name) => ({ text: name.toUpperCase(), tone: 'dim' }))), ...rows.map(lineOf)]
   }
 
@@ -160,15 +165,60 @@ function splitGraphemes(text: string): string[] {
   return Array.from(graphemes.segment(text), ({ segment }) => segment)
 }
 
+/** Emoji take two columns, also those made of narrow code points: flags, and characters followed by U+FE0F. */
+const emoji = /\p{Emoji_Presentation}|\uFE0F/u
+const invisible = /^[\p{Default_Ignorable_Code_Point}\p{Mark}]+$/u
+
+/** Loaded on first use, because most output is ASCII. */
+let widthTable: typeof WidthTable | undefined
+
+function graphemeWidth(grapheme: string): number {
+  if (invisible.test(grapheme)) return 0
+  widthTable ??= createRequire(import.meta.url)(
+    fileURLToPath(import.meta.resolve('get-east-asian-width')),
+  ) as typeof WidthTable
+  return emoji.test(grapheme) ? 2 : widthTable.eastAsianWidth(grapheme.codePointAt(0) ?? 0)
+}
+
+/** Returns the number of terminal columns that the text takes. */
 function width(text: string): number {
-  return plainText.test(text) ? text.length : splitGraphemes(text).length
+  if (plainText.test(text)) return text.length
+  return splitGraphemes(text).reduce((sum, grapheme) => sum + graphemeWidth(grapheme), 0)
+}
+
+/** Returns the longest prefix that fits into `columns`. */
+function head(text: string, columns: number): string {
+  if (plainText.test(text)) return text.slice(0, Math.max(0, columns))
+  let remaining = columns
+  return splitGraphemes(text)
+    .filter((grapheme) => (remaining -= graphemeWidth(grapheme)) >= 0)
+    .join('')
 }
 
 function truncate(text: string, columns: number): string {
-  if (width(text) <= columns) return text
-  return `${splitGraphemes(text)
-    .slice(0, Math.max(0, columns - 1))
-    .join('')}…`
+  return width(text) <= columns ? text : `${head(text, columns - 1)}…`
+}
+
+/** A column is never narrowed below this, so that ids and keys stay recognisable. */
+const minColumnWidth = 20
+
+/**
+ * Fits columns into `available`, with two spaces between them. The widest columns are narrowed first. If that is not
+ * enough, the table is cut off on the right, and the result has fewer columns.
+ */
+function fitWidths(widths: readonly number[], available: number): number[] {
+  const totalAt = (max: number): number => widths.reduce((sum, each) => sum + Math.min(each, max) + 2, -2)
+  let maxWidth = available
+  while (maxWidth > minColumnWidth && totalAt(maxWidth) > available) maxWidth--
+  const fitted: number[] = []
+  let remaining = available
+  for (const each of widths) {
+    if (remaining <= 0) break
+    const columnWidth = Math.min(each, maxWidth, remaining)
+    fitted.push(columnWidth)
+    remaining -= columnWidth + 2
+  }
+  return fitted
 }
 
 export function padded(text: string, columns: number): string {
@@ -186,6 +236,13 @@ export function sizeText(sizeBytes: number): string {
   let size = sizeBytes
   for (; size >= 1024 && at < names.length - 1; at++) size /= 1024
   return `${size >= 100 || at === 0 ? Math.round(size) : size.toFixed(1)} ${names[at] ?? ''}`
+}
+
+const clockOptions = { hour: '2-digit', minute: '2-digit', hourCycle: 'h23' } as const
+
+/** Formats the local time of day. There is no shared `Intl.DateTimeFormat`, since creating one slows down every start. */
+export function clock(ms: number): string {
+  return new Date(ms).toLocaleTimeString(undefined, clockOptions)
 }
 
 /**

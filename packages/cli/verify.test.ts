@@ -1,6 +1,6 @@
 /** `verify` where it has something to say: replicas that have seen the same and differ all the same, as a bug would leave them. */
 import { expect, test } from 'vitest'
-import { encodeValue } from '../../src/base/encoding/msgpack.ts'
+import { encodeValue } from '../../src/base/encoding/encode-value.ts'
 import { noSiblings } from '../../src/crdt/cell-model-and-merge.ts'
 import { serveNode } from '../../test/support/service/http/server.test-kit.ts'
 import { skein } from '../../test/support/cli/cli.test-kit.ts'

@@ -54,12 +54,15 @@ const defaultSyncTimeoutMs = 10_000
 const defaultCloseTimeoutMs = 5_000
 const redeclareIntervalMs = 1_000
 
+/** The parts of a space's definition that are stored with the space. */
+type Declarations = Pick<SpaceDefinition, 'rules' | 'indexes'>
+
 export class SkeinClient implements AsyncDisposable {
   /** Lists, watches and resolves the conflicts that merging could not reconcile. */
   readonly conflicts: ClientConflicts
   readonly #session: Session
   readonly #agent: string | undefined
-  readonly #declared = new Map<string, { readonly rules: RuleSet; readonly atMs: number }>()
+  readonly #declared = new Map<string, { readonly definition: Declarations; readonly atMs: number }>()
   /** The node to which the rules in `#declared` were sent. */
   #declaredNode: string | undefined = undefined
 
@@ -87,7 +90,7 @@ export class SkeinClient implements AsyncDisposable {
 
   /**
    * Returns a handle to a space, without contacting the node. The first write creates the space. The schemas of `definition`
-   * type the handles and validate their writes. If it has conflict rules, they are declared at the node unless the space already
+   * type the handles and validate their writes. If it has conflict rules or indexes, they are declared at the node unless the space already
    * has them.
    */
   space<Schemas extends SpaceSchemas = SpaceSchemas>(
@@ -97,33 +100,39 @@ export class SkeinClient implements AsyncDisposable {
     if (definition !== undefined) checkDefinition(definition)
     const settings = this.#agent === undefined ? {} : { agent: this.#agent }
     const space = new ClientSpace<Schemas>(this.#session, name, settings, definition?.schemas)
-    if (definition?.rules !== undefined) this.#declare(name, definition.rules)
+    if (definition?.rules !== undefined || definition?.indexes !== undefined) this.#declare(name, definition)
     return space
   }
 
   /**
-   * Sends a space's conflict rules to the node, ahead of the application's next request. Repeated calls with the same
+   * Sends a space's rules and indexes to the node, ahead of the application's next request. Repeated calls with the same
    * rules are skipped for `redeclareIntervalMs`. After that, the rules are sent again, because the space may have been
    * deleted meanwhile. Declaring unchanged rules has no effect.
    */
-  #declare(name: string, rules: RuleSet): void {
+  #declare(name: string, definition: Declarations): void {
+    const { rules, indexes } = definition
     const previous = this.#declared.get(name)
     const nowMs = Date.now()
-    if (previous?.rules === rules && nowMs < previous.atMs + redeclareIntervalMs) return
-    this.#declared.set(name, { rules, atMs: nowMs })
+    const isSame = previous?.definition.rules === rules && previous?.definition.indexes === indexes
+    if (previous !== undefined && isSame && nowMs < previous.atMs + redeclareIntervalMs) return
+    this.#declared.set(name, { definition, atMs: nowMs })
     const agent = this.#agent === undefined ? {} : { agent: this.#agent }
-    this.#session
-      .request({ do: 'declare', space: name, ...declarationOf(rules), ...agent }, 'read')
-      .catch((error: unknown) => {
+    const requests = [
+      ...(rules === undefined ? [] : [{ do: 'declare', ...declarationOf(rules) }]),
+      ...(indexes ?? []).map((index) => ({ do: 'createIndex', ...index })),
+    ]
+    for (const request of requests) {
+      this.#session.request({ ...request, space: name, ...agent }, 'read').catch((error: unknown) => {
         if (!(error instanceof SkeinError)) throw error
         this.#declared.delete(name)
         this.#session.emit({ kind: 'write-failed', error, space: name, key: undefined })
       })
+    }
   }
 
   /**
-   * @internal Called on each new connection. If the client has reconnected to a different node, declares all conflict
-   * rules again, because that node may not have them.
+   * @internal Called on each new connection. If the client has reconnected to a different node, declares all rules and
+   * indexes again, because that node may not have them.
    */
   connected(node: string): void {
     const isAnother = this.#declaredNode !== undefined && this.#declaredNode !== node
@@ -131,7 +140,7 @@ export class SkeinClient implements AsyncDisposable {
     if (!isAnother) return
     const declared = [...this.#declared]
     this.#declared.clear()
-    for (const [name, { rules }] of declared) this.#declare(name, rules)
+    for (const [name, { definition }] of declared) this.#declare(name, definition)
   }
 
   /** The spaces of the node that this client may see. */

@@ -3,21 +3,29 @@ export type { ConnectOptions, SkeinClient } from './client.ts'
 export type { ClientConflicts, ConflictWatch } from './client-conflicts.ts'
 export type { ClientEvent } from './reconnecting-session.ts'
 export type { FleetHealth, NodeView, PeerView, VerifiedSpace } from '@skein/core/plugin'
+export type { ClientDoc } from './client-doc.ts'
 export type { ClientSpace } from './space.ts'
+export type { ClientText } from './client-text.ts'
+export type { BindOptions, TextBinding } from '@skein/core/handles'
 export type { ClientTransaction } from './transaction.ts'
 export type { ClientWriteSettings } from './space-access.ts'
 export type { ClientReceipt } from './receipt.ts'
+export type { ClientLiveQuery } from './live-query.ts'
 export type { ClientWatch } from './watch.ts'
 export type { ClientPresence, ClientPresenceWatch } from './presence.ts'
 export type {
   AnySpace,
   AttemptView,
+  AuthoredText,
   ExportOptions,
   HoldOptions,
   ImportOptions,
   ImportReport,
   KeepOptions,
   LinesHost,
+  LiveEvent,
+  LiveQueryOptions,
+  LiveRow,
   NextOptions,
   Outcome,
   PresenceEvent,
@@ -29,8 +37,16 @@ export type {
   TaskQuery,
   TaskQueue,
   TaskView,
+  TextUndoOptions,
   WatchOptions as ClientWatchOptions,
   Where,
+  CountQuery,
+  CountResult,
+  IndexDeclaration,
+  IndexStatus,
+  Query,
+  QueryPage,
+  QueryRow,
   Work,
 } from '@skein/core'
 export type {
@@ -38,14 +54,12 @@ export type {
   ClientBudget,
   ClientClaim,
   ClientCounter,
-  ClientDoc,
   ClientFlag,
   ClientList,
   ClientLog,
   ClientRecord,
   ClientRegister,
   ClientSet,
-  ClientText,
   ReadOptions,
 } from './remote-handles.ts'
 export { exportLines, importLines } from '@skein/core/handles'

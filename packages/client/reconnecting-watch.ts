@@ -140,6 +140,11 @@ export abstract class LinkWatch<Event> extends EventReader<Event> implements Wat
     super.close()
   }
 
+  /** Sends a request that concerns this watch, if it is subscribed. The request is lost with its connection. */
+  protected sendToWatch(message: Readonly<Record<string, unknown>>): void {
+    if (this.#id !== undefined) this.#host.request({ ...message, watch: this.#id }, 'connection').catch(() => undefined)
+  }
+
   protected unsubscribe(): void {
     if (this.#id !== undefined) this.#host.endWatch(this.#id)
     this.#id = undefined

@@ -42,8 +42,6 @@ export interface ClientLog<T = Value> extends AnyLog<Remote, T> {}
 export interface ClientList<T = Value> extends AnyList<Remote, T> {}
 export interface ClientClaim extends AnyClaim<Remote> {}
 export interface ClientBudget extends AnyBudget<Remote> {}
-export interface ClientText extends AnyText<Remote> {}
-export interface ClientDoc<T = Value> extends AnyDoc<Remote, T> {}
 
 /** The return types of a client's handles. */
 export interface Remote {
@@ -62,6 +60,6 @@ export interface Remote {
   readonly list: ClientList<this['of']>
   readonly claim: ClientClaim
   readonly budget: ClientBudget
-  readonly text: ClientText
-  readonly doc: ClientDoc<this['of']>
+  readonly text: AnyText<Remote>
+  readonly doc: AnyDoc<Remote, this['of']>
 }

@@ -12,7 +12,15 @@ import { binaryString } from '@skein/core/bytes'
 import { limits, SkeinError } from '@skein/core/common'
 import { ambiguousBasedOn, checkOptions, monotonicClock, versionFor, type BasedOn } from '@skein/core/util'
 import { checkOperation, type Access } from '@skein/core/handles'
-import type { CellSibling, HistoryItem, Read, SpaceSchemas, WatchOptions, WriteSettings } from '@skein/core'
+import type {
+  AuthoredText,
+  CellSibling,
+  HistoryItem,
+  Read,
+  SpaceSchemas,
+  WatchOptions,
+  WriteSettings,
+} from '@skein/core'
 import type { CallOptions, ReadOptions, Remote } from './remote-handles.ts'
 import { checkJson } from './check-json.ts'
 import { PendingWrite } from './pending-writes.ts'
@@ -38,6 +46,9 @@ const steadyMs: () => number = monotonicClock(() => Date.now())
 
 /** Maximum length of a write that is batched with other writes. Batching gains nothing for a longer write. Untuned. */
 const maxRowCharacters = 16_384
+
+/** The unpaged operations that accept the argument `local`. */
+const readsOfEntries: ReadonlySet<CallName> = new Set(['get', 'query', 'count'])
 
 const emptyBudget = { granted: 0, spent: 0, held: 0, revoked: 0, available: 0, spendable: 0, stranded: 0, overspent: 0 }
 
@@ -150,6 +161,11 @@ export class RemoteSpaceAccess implements Access<Remote> {
     return last && { ...last, value, ...(last.siblings && { siblings }) }
   }
 
+  async authors(key: string, options: CallOptions = {}): Promise<readonly AuthoredText[]> {
+    const { signal } = checkOptions(options, ['signal'])
+    return (await this.request('authors', { key, ...this.#local }, signal))?.runs ?? []
+  }
+
   async history(key: string, options: CallOptions = {}): Promise<readonly HistoryItem[]> {
     const { signal } = checkOptions(options, ['signal'])
     const all: HistoryItem[] = []
@@ -232,7 +248,7 @@ export class RemoteSpaceAccess implements Access<Remote> {
       return await call(
         this.session,
         name,
-        { space: this.space, ...args, ...(name === 'get' && this.#local) } as never,
+        { space: this.space, ...args, ...(readsOfEntries.has(name) && this.#local) } as never,
         signal,
       )
     } catch (error) {

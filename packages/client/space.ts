@@ -1,20 +1,48 @@
 /** A space over a connection: handles for its entries, transactions, listings and watches. */
-import { limits, SkeinError } from '@skein/core/common'
+import { limits, SkeinError, type Value } from '@skein/core/common'
 import { checkOptions } from '@skein/core/util'
-import type { EntriesQuery, EntryRead, EntryRow, HistoryItem, SpaceSchemas, TaskQueue, WatchOptions } from '@skein/core'
+import type {
+  CountQuery,
+  CountResult,
+  EntriesQuery,
+  EntryRead,
+  EntryRow,
+  HistoryItem,
+  IndexDeclaration,
+  IndexStatus,
+  LiveQueryOptions,
+  Query,
+  QueryRow,
+  SpaceSchemas,
+  TaskQueue,
+  WatchOptions,
+} from '@skein/core'
 import {
+  checkCountQuery,
+  checkIndex,
   checkKey,
   checkLimit,
+  checkLiveQuery,
   checkName,
+  checkQuery,
+  checkQueryFields,
   checkSettings,
   checkWhere,
+  equalitiesOf,
   Handles,
   invalidOption,
+  isLiveQuery,
   matchesWhere,
   type KeyUnder,
+  type LiveValue,
+  type SchemaRestrictions,
+  type TypedResult,
   type TypedChange,
 } from '@skein/core/handles'
 import type { CallOptions, ReadOptions, Remote } from './remote-handles.ts'
+import { ClientText } from './client-text.ts'
+import { ClientDoc } from './client-doc.ts'
+import { ClientLiveQuery } from './live-query.ts'
 import { ClientPresence } from './presence.ts'
 import { ClientReceipt } from './receipt.ts'
 import type { Session } from './reconnecting-session.ts'
@@ -47,6 +75,14 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
       { ...before, ...checkSettings(settings), ...(signal && { signal }) },
       schemas,
     )
+  }
+
+  override text(key: string): ClientText {
+    return new ClientText(this.access, checkKey(key))
+  }
+
+  override doc<T = Value>(key: string): ClientDoc<T> {
+    return new ClientDoc<T>(this.access, checkKey(key))
   }
 
   /** The task queue of this space, with untyped inputs and results. Use `createWorker` for typed tasks. */
@@ -94,12 +130,23 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
     return new ClientWatch(this.access.session, { space: this.name, key: checkKey(key) }, options)
   }
 
+  /**
+   * Starts a live query over the records that match `where`. It delivers the current rows if `initial` is set, then
+   * `ready`, and then an `enter`, `update` or `leave` event whenever the result changes.
+   */
+  watch<Prefix extends string = '', Filtered extends string = never, Selected extends string = never>(
+    options: LiveQueryOptions<Prefix, Filtered, Selected> & SchemaRestrictions<Schemas, Prefix, Filtered, Selected>,
+  ): ClientLiveQuery<LiveValue<Schemas, Prefix, Selected>, KeyUnder<Prefix>>
   /** Watches the changes to this space, starting now or after a token. */
   watch<Prefix extends string = ''>(
-    options: WatchOptions & { readonly prefix?: Prefix } = {},
-  ): ClientWatch<TypedChange<Schemas, KeyUnder<Prefix>>> {
+    options?: WatchOptions & { readonly prefix?: Prefix },
+  ): ClientWatch<TypedChange<Schemas, KeyUnder<Prefix>>>
+  watch(options: WatchOptions & { readonly prefix?: string } = {}): unknown {
+    const { session, schemas } = this.access
+    if (isLiveQuery(options))
+      return new ClientLiveQuery(session, this.name, checkLiveQuery(schemas, options), options.signal)
     const { prefix = '', ...rest } = checkOptions(options, ['prefix', 'since', 'signal', 'values', 'remote'])
-    return new ClientWatch(this.access.session, { space: this.name, prefix }, rest)
+    return new ClientWatch(session, { space: this.name, prefix }, rest)
   }
 
   /**
@@ -112,7 +159,8 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
     const query: EntriesQuery = typeof options === 'string' ? { prefix: options } : options
     const { prefix = '', where = {}, limit, signal } = checkOptions(query, ['prefix', 'where', 'limit', 'signal'])
     const maxEntries = checkLimit(limit)
-    const fields = Object.entries(checkWhere(where))
+    checkQueryFields(this.access.schemas, { prefix, where: checkWhere(where) })
+    const fields = equalitiesOf(where)
     if (fields.some(([field]) => field.includes(':')))
       throw invalidOption('where: a client cannot filter by a field with a colon in its name')
     const texts = fields.map(([field, value]) => `${field}:${value}`)
@@ -128,13 +176,59 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
         // Skip a large entry that was deleted after the page was read, but before its value could be fetched.
         if (fetched === undefined) continue
         const { concurrent = [], ...entry } = fetched
-        // Apply the filter again here. The node compares field values as text, so it treats the number 2 and the string
-        // "2" as equal.
+        // Apply the filter again here. The node tests only equalities, and compares values as text, so it treats the
+        // number 2 and the string "2" as equal.
         if (!matchesWhere(where, entry.type, entry.value)) continue
         yield { ...entry, concurrent } as EntryRead & EntryRow<Schemas, KeyUnder<Prefix>>
         if (++count === maxEntries) return
       }
     }
+  }
+
+  /**
+   * Returns a page of the records that match `where`, in the order of `orderBy`. The result says which index was used.
+   * Without one, the node scans the entries under the prefix, and other callers continue meanwhile.
+   */
+  async query<Prefix extends string = '', Filtered extends string = never, Selected extends string = never>(
+    query: Query<Prefix, Filtered, Selected> & SchemaRestrictions<Schemas, Prefix, Filtered, Selected>,
+  ): Promise<TypedResult<Schemas, Prefix, Selected>> {
+    const page = await this.access.request('query', checkQuery(query, this.access.schemas), query.signal)
+    const rows: QueryRow[] = []
+    for (const { key, value, isLarge } of page?.rows ?? []) {
+      // A record that is too large for a page is too large for a read, whose error says what to do.
+      const whole = isLarge === true ? await this.access.get(key, 'record') : { value }
+      if (whole !== undefined) rows.push({ key, value: whole.value as QueryRow['value'] })
+    }
+    return { index: null, scanned: 0, ...page, rows } as never
+  }
+
+  /** Counts the records that match `where`. */
+  async count<Prefix extends string = '', Filtered extends string = never>(
+    query?: CountQuery<Prefix, Filtered> & SchemaRestrictions<Schemas, Prefix, Filtered>,
+  ): Promise<CountResult> {
+    const result = await this.access.request('count', checkCountQuery(query ?? {}, this.access.schemas), query?.signal)
+    return result ?? { count: 0, index: null, scanned: 0 }
+  }
+
+  /**
+   * Declares an index, which every node then builds in the background. Resolves when the declaration is stored, with
+   * false if the index existed.
+   */
+  async createIndex(index: IndexDeclaration): Promise<boolean> {
+    const { schemas, settings } = this.access
+    const response = await this.access.request('createIndex', { ...checkIndex(index, schemas), agent: settings.agent })
+    return response?.created === true
+  }
+
+  /** Removes an index from all nodes. Resolves with false if there was none. */
+  async dropIndex(index: IndexDeclaration): Promise<boolean> {
+    const response = await this.access.request('dropIndex', { ...checkIndex(index), agent: this.access.settings.agent })
+    return response?.dropped === true
+  }
+
+  /** Lists the declared indexes, with the progress of those that the node is building. */
+  async indexes(): Promise<readonly IndexStatus[]> {
+    return (await this.access.request('indexes', {}))?.indexes ?? []
   }
 
   /**

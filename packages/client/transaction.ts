@@ -93,6 +93,7 @@ class StagedAccess implements Access<Remote> {
   readonly read = (): never => unsupported('reading')
   readonly newest = (): never => unsupported('reading')
   readonly siblings = (): never => unsupported('reading')
+  readonly authors = (): never => unsupported('authors')
   readonly history = (): never => unsupported('history')
   readonly watchKey = (): never => unsupported('watch')
   readonly until = (): never => unsupported('hold')

@@ -21,26 +21,31 @@ interface Page {
 
 /**
  * Loads one page of a list. Changing the arguments returns to the first page. The previous page stays visible until the
- * next has loaded.
+ * next has loaded. An undefined operation sends nothing.
  */
 export function usePages<Name extends CallName>(
-  operation: Name,
+  operation: Name | undefined,
   args: CallInput<Name>,
   freshness: Freshness = {},
 ): Paged<ResponseOf<Name>> {
   const list = JSON.stringify([operation, args])
   const [position, setPosition] = useState<{ readonly list: string; readonly cursors: readonly string[] }>()
   const cursors = position?.list === list ? position.cursors : []
-  const read = async (): Promise<ResponseOf<Name>> => {
+  const read = async (name: Name): Promise<ResponseOf<Name>> => {
     for (let cursor = cursors.at(-1); ;) {
-      const page = await queryNode(operation, ...([{ ...Object(args), cursor }] as unknown as CallParameters<Name>))
+      const page = await queryNode(name, ...([{ ...Object(args), cursor }] as unknown as CallParameters<Name>))
       const isEmpty = Object.values(page).every((field: unknown) => !Array.isArray(field) || field.length === 0)
       cursor = (page as Page).cursor
       // The node may return an empty page that still has a cursor. Skip such pages.
       if (!isEmpty || cursor === undefined) return page
     }
   }
-  const loaded = useLoaded(`${list} ${cursors.at(-1)}`, read, freshness, supportsPointInTime(operation))
+  const loaded = useLoaded(
+    `${list} ${cursors.at(-1)}`,
+    operation && (() => read(operation)),
+    freshness,
+    operation !== undefined && supportsPointInTime(operation),
+  )
   const { cursor } = (loaded.value ?? {}) as Page
   const last = useRef<ResponseOf<Name>>(undefined)
   if (loaded.value !== undefined) last.current = loaded.value

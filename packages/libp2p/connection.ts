@@ -1,9 +1,9 @@
 /**
- * Adapts a libp2p connection and its single stream to `Connection`. Messages are queued here because the library's
+ * Adapts an authenticated libp2p stream to `Connection`. Messages are queued here because the library's
  * buffers are unbounded; the library receives only as much as it can send immediately. Messages written in one
  * event-loop tick are sent together.
  */
-import type { Connection as Libp2pLink, Stream } from '@libp2p/interface'
+import type { Connection, Stream, StreamCloseEvent } from '@libp2p/interface'
 import { SocketConnection, type LinkTotals, type SocketParts } from '@skein/core/transport'
 import {
   MessageReader,
@@ -15,10 +15,9 @@ import {
 import type { ConnectionHandlers } from '@skein/core'
 
 interface Libp2pParts extends SocketParts {
-  readonly link: Libp2pLink
+  /** The stream's connection, which may also carry other streams. */
+  readonly connection: Connection
   readonly stream: Stream
-  /** Closes the connection immediately. */
-  readonly abort: (reason: string) => void
 }
 
 /**
@@ -41,18 +40,21 @@ export class Libp2pConnection extends SocketConnection<Libp2pParts> {
   #closeTimer: NodeJS.Timeout | undefined
 
   start(handlers: ConnectionHandlers): void {
-    const { link, stream } = this.parts
+    const { connection, stream } = this.parts
     this.handlers = handlers
     stream.addEventListener('drain', () => this.#flush())
     // After `drain`, libp2p may still be sending data from its own buffer. It emits `idle` once that buffer is empty,
     // so flush again then.
     stream.addEventListener('idle', () => this.#scheduleFlush())
-    stream.addEventListener('close', ({ error }) => this.#handleClose(error))
-    link.addEventListener('close', ({ error }) => {
+    const onClose = ({ error }: StreamCloseEvent): void => {
+      stream.removeEventListener('close', onClose)
+      connection.removeEventListener('close', onClose)
       clearTimeout(this.#closeTimer)
       this.#handleClose(error)
       this.parts.ended()
-    })
+    }
+    stream.addEventListener('close', onClose)
+    connection.addEventListener('close', onClose)
     // Add the `message` listener last, because adding it starts the delivery of data that has already arrived.
     stream.addEventListener('message', ({ data }) => {
       for (const bytes of data instanceof Uint8Array ? [data] : data) {
@@ -76,14 +78,15 @@ export class Libp2pConnection extends SocketConnection<Libp2pParts> {
   }
 
   protected finish(): void {
-    // Send `bye` after the queued messages, and let the peer close the connection when it reads that marker. The peer
+    // Send `bye` after the queued messages, and let the peer close the stream when it reads that marker. The peer
     // thus receives all earlier messages first.
     this.#sendMarker('bye')
     this.#closeTimer = setTimeout(() => this.destroy(), this.parts.limits.closeMs)
   }
 
   protected abort(reason: string): void {
-    this.parts.abort(reason)
+    // libp2p does not expect a stream to close during one of its events.
+    process.nextTick(() => this.parts.stream.abort(new Error(reason)))
   }
 
   protected ping(): void {
@@ -164,7 +167,7 @@ export class Libp2pConnection extends SocketConnection<Libp2pParts> {
     switch (read.kind) {
       case 'bye':
         if (this.state === 'open') this.end(undefined)
-        this.#closeLink()
+        this.abort('the peer has closed the link')
         return false
       case 'broken':
         this.fail('peer_protocol', read.message)
@@ -180,20 +183,12 @@ export class Libp2pConnection extends SocketConnection<Libp2pParts> {
     return this.state !== 'closed'
   }
 
-  /** The peer has closed normally, so close this side too. */
-  #closeLink(): void {
-    const { link, abort, limits } = this.parts
-    this.#queue = []
-    this.#queuedBytes = 0
-    link.close({ signal: AbortSignal.timeout(limits.closeMs) }).catch((error: Error) => abort(error.message))
-  }
-
   #handleClose(error: Error | undefined): void {
-    this.fail(
-      'peer_lost',
-      error === undefined ? 'the peer disconnected without a close message' : `connection failed: ${error.message}`,
-      error,
-    )
+    const cause =
+      error === undefined ? 'the peer disconnected without a close message' : `connection failed: ${error.message}`
+    const hint =
+      this.parts.connection.limits === undefined ? '' : ' (its relay limits the bytes or time of a connection)'
+    this.fail('peer_lost', cause + hint, error)
     this.state = 'closed'
     this.#queue = []
     this.#queuedBytes = 0

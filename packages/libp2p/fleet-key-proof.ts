@@ -1,105 +1,124 @@
 /**
- * Makes the peer of a new libp2p connection prove that it has a fleet key, by running the handshake of handshake.ts.
- * This happens before libp2p's Noise handshake, so a peer without a fleet key never reaches libp2p's own protocols.
- * (libp2p's private networks also use a shared key, but that key cannot be rotated without downtime, and proves no
- * identity.)
+ * Runs the handshake of handshake.ts on a libp2p stream. Each end proves that it has a fleet key and owns its Skein
+ * identity, which need not be the key of its peer id. Each message has a one-byte length prefix.
  *
- * Each message has a one-byte length prefix. Afterwards, Noise authenticates the peer again and encrypts all further
- * traffic. libp2p.ts requires the peer to present the same public key in both handshakes, so a proof cannot be relayed
- * to another connection.
+ * libp2p encrypts the traffic, so the traffic keys of the handshake are not used. The proof must therefore be bound to
+ * the connection that libp2p has authenticated: see `peerBinding`.
  */
-import type { ConnectionProtector, MessageStream } from '@libp2p/interface'
+import { createHash } from 'node:crypto'
+import type { MessageStream, PeerId, StreamMessageEvent } from '@libp2p/interface'
 import { freshKeyPair, Handshake, type HandshakeOutput, type Identity } from '@skein/core/transport'
 
-interface ProofConfig {
-  /** The accepted fleet keys. If the list is empty, the fleet key handshake is skipped. */
+export interface Credentials {
+  /** The accepted fleet keys. A rotation replaces the content of the array. */
   readonly fleetKeys: readonly Uint8Array[]
   readonly identity: Identity
-  /** Called when a connection has opened, before any data is exchanged. */
-  readonly began: (stream: MessageStream, signal: AbortSignal | undefined) => void
-  readonly onRejected: (stream: MessageStream, signal: AbortSignal | undefined, message: string) => void
 }
 
-/** What a peer proved in the fleet key handshake. */
-interface Proven {
+/** What a peer has proven. */
+export interface Proof {
+  /** The peer's Skein identity. */
   readonly publicKey: Uint8Array
+  /** Undefined if the fleet has no key. */
   readonly fleetKey: Uint8Array | undefined
 }
 
-export class FleetProof implements ConnectionProtector {
-  readonly #config: ProofConfig
-  readonly #proven = new WeakMap<object, Proven>()
+/** The peer's part of the handshake is invalid. */
+export class InvalidProofError extends Error {}
 
-  constructor(config: ProofConfig) {
-    this.#config = config
+/** The peer has closed the stream without a reason, which is how it rejects a proof. */
+export class PeerClosedError extends Error {
+  constructor() {
+    super('the peer closed the connection during setup (does it use a different fleet key?)')
   }
+}
 
-  /** Returns what the peer proved on this connection, or undefined if there was no handshake. */
-  provenOn(stream: object): Proven | undefined {
-    return this.#proven.get(stream)
-  }
+/**
+ * Returns the channel binding for a stream between two peers. A man in the middle has a peer id of its own, so the two
+ * members compute different bindings, and a proof that it forwards fails.
+ */
+export function peerBinding(dialler: PeerId, listener: PeerId): Uint8Array {
+  return createHash('sha256').update(`skein-libp2p ${dialler.toString()} ${listener.toString()}`).digest()
+}
 
-  async protect(stream: MessageStream, { signal }: { signal?: AbortSignal } = {}): Promise<MessageStream> {
-    const { identity, began, onRejected } = this.#config
-    // Copy the keys, because a rotation may replace them during the handshake.
-    const fleetKeys = [...this.#config.fleetKeys]
-    began(stream, signal)
-    if (fleetKeys.length === 0) return stream
-    const role = stream.direction === 'outbound' ? 'dialler' : 'listener'
-    const binding = new Uint8Array(0)
-    const machine = new Handshake({ role, fleetKeys, identity, fresh: freshKeyPair, binding })
-    return new Promise((resolve, reject) => {
-      const removeListeners = (): void => {
-        stream.removeEventListener('message', onMessage)
-        stream.removeEventListener('close', onClose)
-        signal?.removeEventListener('abort', onAbort)
+/** Runs the handshake. The end that opened the stream is the dialler. Bytes that follow it stay in the stream. */
+export async function exchangeProofs(
+  stream: MessageStream,
+  { fleetKeys: currentKeys, identity }: Credentials,
+  binding: Uint8Array,
+  signal?: AbortSignal,
+): Promise<Proof> {
+  // Copy the keys, because a rotation may replace them during the handshake.
+  const fleetKeys = [...currentKeys]
+  const role = stream.direction === 'outbound' ? 'dialler' : 'listener'
+  const handshake = new Handshake({ role, fleetKeys, identity, fresh: freshKeyPair, binding })
+  const execute = (outputs: readonly HandshakeOutput[]): Proof | undefined => {
+    for (const output of outputs) {
+      switch (output.kind) {
+        case 'send':
+          stream.send(Uint8Array.of(output.bytes.length, ...output.bytes))
+          break
+        case 'rejected':
+          throw new InvalidProofError(output.message)
+        case 'accepted':
+          return { publicKey: output.publicKey, fleetKey: fleetKeys[output.fleetKey] }
       }
-      const fail = (error: Error): void => {
+    }
+    return undefined
+  }
+  if (stream.status !== 'open') throw new PeerClosedError()
+  execute(handshake.start())
+  return readPrefix(stream, signal, (bytes) => {
+    let usedBytes = 0
+    for (;;) {
+      const end = usedBytes + 1 + (bytes[usedBytes] ?? 0)
+      if (end > bytes.length) return { usedBytes }
+      const result = execute(handshake.handle(Uint8Array.from(bytes.subarray(usedBytes + 1, end))))
+      usedBytes = end
+      if (result !== undefined) return { usedBytes, result }
+    }
+  })
+}
+
+/**
+ * Passes the unused bytes of a stream to `parse` whenever more arrive, until it returns a result or throws. The bytes
+ * that it has not used by then are left for the stream's next reader.
+ */
+export function readPrefix<T>(
+  stream: MessageStream,
+  signal: AbortSignal | undefined,
+  parse: (bytes: Uint8Array) => { readonly usedBytes: number; readonly result?: T },
+): Promise<T> {
+  return new Promise((resolve, reject) => {
+    let unused: Uint8Array = new Uint8Array(0)
+    const removeListeners = (): void => {
+      stream.removeEventListener('message', onMessage)
+      stream.removeEventListener('close', onClose)
+      signal?.removeEventListener('abort', onAbort)
+    }
+    const fail = (error: Error): void => {
+      removeListeners()
+      reject(error)
+    }
+    const onAbort = (): void => fail(signal?.reason as Error)
+    const onClose = (): void => fail(new PeerClosedError())
+    const onMessage = ({ data }: StreamMessageEvent): void => {
+      try {
+        const bytes = Buffer.concat([unused, data.subarray()])
+        const { usedBytes, result } = parse(bytes)
+        unused = bytes.subarray(usedBytes)
+        if (result === undefined) return
         removeListeners()
-        reject(error)
+        stream.unshift(unused)
+        resolve(result)
+      } catch (error) {
+        fail(error as Error)
       }
-      const onAbort = (): void => fail(signal?.reason as Error)
-      const onClose = (): void => fail(new Error('the peer closed the connection before authenticating'))
-      const executeOutputs = (outputs: readonly HandshakeOutput[]): boolean => {
-        for (const output of outputs) {
-          switch (output.kind) {
-            case 'send':
-              stream.send(Uint8Array.of(output.bytes.length, ...output.bytes))
-              break
-            case 'rejected':
-              onRejected(stream, signal, output.message)
-              fail(new Error(output.message))
-              return false
-            case 'accepted':
-              this.#proven.set(stream, { publicKey: output.publicKey, fleetKey: fleetKeys[output.fleetKey] })
-              removeListeners()
-              return false
-          }
-        }
-        return true
-      }
-      let received = Buffer.alloc(0)
-      const onMessage = ({ data }: { data: Uint8Array | { subarray(): Uint8Array } }): void => {
-        received = Buffer.concat([received, data.subarray()])
-        while (received.length > 0 && received.length > (received[0] as number)) {
-          const end = 1 + (received[0] as number)
-          const message = Uint8Array.from(received.subarray(1, end))
-          received = received.subarray(end)
-          if (executeOutputs(machine.handle(message))) continue
-          if (this.#proven.has(stream)) {
-            // Bytes that follow the fleet key handshake start the Noise handshake, so push them back onto the stream.
-            if (received.length > 0) stream.push(received)
-            resolve(stream)
-          }
-          return
-        }
-      }
-      if (signal?.aborted === true) return onAbort()
-      if (stream.status !== 'open') return onClose()
-      signal?.addEventListener('abort', onAbort)
-      stream.addEventListener('close', onClose)
-      stream.addEventListener('message', onMessage)
-      executeOutputs(machine.start())
-    })
-  }
+    }
+    if (signal?.aborted === true) return onAbort()
+    if (stream.status !== 'open') return onClose()
+    signal?.addEventListener('abort', onAbort)
+    stream.addEventListener('close', onClose)
+    stream.addEventListener('message', onMessage)
+  })
 }

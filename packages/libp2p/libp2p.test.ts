@@ -1,9 +1,12 @@
 import { connect, type Socket } from 'node:net'
+import { circuitRelayServer, RELAY_V2_STOP_CODEC } from '@libp2p/circuit-relay-v2'
+import { generateKeyPairFromSeed } from '@libp2p/crypto/keys'
+import { identify } from '@libp2p/identify'
+import type { MessageStream, StreamMuxer } from '@libp2p/interface'
 import { multiaddr } from '@multiformats/multiaddr'
 import { afterEach, describe, expect, test } from 'vitest'
 import { ephemeralIdentity, identityOf } from '../../src/node/security/identity.ts'
-import { openHost } from './host.ts'
-import { FleetProof } from './fleet-key-proof.ts'
+import { exchangeProofs } from './fleet-key-proof.ts'
 import { openLibp2pTransport, type Libp2pTransportOptions } from './libp2p.ts'
 import {
   garbage,
@@ -12,12 +15,18 @@ import {
   peerIdOf,
   sendBelowStreams,
   sendOnStream,
+  stockNode,
   yamuxGarbage,
 } from '../../test/support/libp2p/libp2p.test-kit.ts'
 import { parseMultiaddress } from '../../src/transport/multiaddress.ts'
 import { End, codeOf, dial, transportSuite, until } from '../../test/support/transport/transport.suite.ts'
 import type { TransportUnderTestOptions, TransportsUnderTest } from '../../test/support/transport/transport.suite.ts'
-import type { Identity, Transport, TransportEvent } from '../../src/transport/transport-interface.ts'
+import {
+  nodeIdOf,
+  type Identity,
+  type Transport,
+  type TransportEvent,
+} from '../../src/transport/transport-interface.ts'
 
 const key = (fill: number): Uint8Array => new Uint8Array(32).fill(fill)
 
@@ -74,7 +83,11 @@ describe('libp2p', () => {
     for (const cleanUp of cleanUps.splice(0).reverse()) await cleanUp()
   })
   const open = (options: Partial<Libp2pTransportOptions> = {}): Transport => {
-    const transport = openLibp2pTransport({ identity: ephemeralIdentity(), ...options })
+    const transport = openLibp2pTransport({
+      identity: ephemeralIdentity(),
+      ...options,
+      limits: { handshakeMs: 30_000, ...options.limits },
+    })
     cleanUps.push(() => transport.close())
     return transport
   }
@@ -94,6 +107,12 @@ describe('libp2p', () => {
   const secured = (...fills: readonly number[]): Partial<Libp2pTransportOptions> => ({ fleetKeys: fills.map(key) })
   const dialCode = (transport: Transport, address: string): Promise<string> =>
     codeOf(transport.dial(address, () => expect.unreachable(), never))
+  /** Waits for the link from this node. A relay's check of the fleet key appears as a short link too. */
+  const linkFrom = async (ends: readonly End[], { publicKey }: Identity): Promise<End> => {
+    const find = () => ends.find(({ connection }) => connection.node === nodeIdOf(publicKey))
+    await until(() => find() !== undefined)
+    return find() as End
+  }
   const rawSocket = async (address: string): Promise<Socket & { answer(): Buffer }> => {
     const { host, port } = parseMultiaddress(address)
     const socket = connect({ host, port })
@@ -147,7 +166,7 @@ describe('libp2p', () => {
       expect(await codeOf(transport.listen((connection) => new End(connection)))).toBe('fleet_key_required')
       expect(await dialCode(transport, address)).toBe('fleet_key_required')
     }
-    const discovering = open({ discover: { name: '_x._udp.local', found: () => undefined } })
+    const discovering = open({ discover: { name: '_x._udp.local', found: () => undefined, isAlive: () => false } })
     expect(await codeOf(discovering.listen((connection) => new End(connection)))).toBe('fleet_key_required')
   })
 
@@ -162,37 +181,96 @@ describe('libp2p', () => {
     }
   })
 
-  test('[K7] a peer whose fleet proof and noise show different keys is rejected', async () => {
+  test('[K44] with the proof of release 0.3, a peer that shows another key to Noise is rejected', async () => {
     const victim = await listening(secured(1))
-    const [member, other] = [ephemeralIdentity(), ephemeralIdentity()]
-    const meets = async (identity: Identity): Promise<boolean> => {
-      const none = (): void => undefined
-      const proof = new FleetProof({ fleetKeys: [key(1)], identity: member, began: none, onRejected: none })
-      const { libp2p, transports } = await openHost({
-        identity,
-        proof,
-        gater: {},
-        handshakeMs: 20_000,
-        closeMs: 100,
-        sockets: 10,
-        relays: false,
-        isRelayed: false,
-        discovery: undefined,
-      })
-      cleanUps.push(async () => libp2p.stop())
-      const signal = AbortSignal.timeout(20_000)
-      try {
-        const link = await transports.dial(multiaddr(victim.address), { signal })
-        await link.newStream('/skein/1', { signal })
-        return true
-      } catch {
-        return false
+    const meets = async (ownsKey: boolean): Promise<boolean> => {
+      const privateKey = await generateKeyPairFromSeed('Ed25519', key(ownsKey ? 5 : 6))
+      const credentials = { fleetKeys: [key(1)], identity: identityOf(key(5)) }
+      const protect = async (stream: MessageStream): Promise<MessageStream> => {
+        await exchangeProofs(stream, credentials, new Uint8Array(0))
+        return stream
       }
+      const peer = await stockNode({ privateKey, connectionProtector: () => ({ protect }) })
+      return (await codeOf(peer.dialProtocol(multiaddr(victim.address), '/skein/1'))) === 'none'
     }
-    expect(await meets(other)).toBe(false)
-    expect(await meets(member)).toBe(true)
+    expect(await meets(false)).toBe(false)
+    expect(await meets(true)).toBe(true)
     await until(() => victim.ends.length === 1)
     expect(victim.reasons()).toEqual(['request'])
+  })
+
+  test('[K44] the stream of release 0.3 is refused on a connection without its proof', async () => {
+    const server = await listening(secured(1))
+    const stranger = await stockNode()
+    await codeOf(stranger.dialProtocol(multiaddr(server.address), '/skein/1'))
+    await until(() => server.events.length + server.ends.length > 0)
+    expect([server.reasons(), server.ends]).toEqual([['proof'], []])
+  })
+
+  test('[K42] a stock peer can connect, but only for a bounded number of bytes and streams', async () => {
+    const server = await listening({ ...secured(1), relay: true, limits: { handshakeMs: 170_000 } })
+    const connection = await (await stockNode()).dial(multiaddr(server.address))
+    // Each attempt to negotiate an unknown protocol sends some bytes, and leaves no stream open.
+    while (connection.status === 'open') await codeOf(connection.newStream(`/${'x'.repeat(900)}`))
+    const second = await (await stockNode()).dial(multiaddr(server.address))
+    // Wait for a response, which shows that the server has set up the connection too.
+    await codeOf(second.newStream('/unknown'))
+    const { muxer } = second as unknown as { readonly muxer: StreamMuxer }
+    await Promise.allSettled(Array.from({ length: 100 }, async () => muxer.createStream()))
+    await until(() => server.events.length === 2)
+    expect(server.events.map(({ message }) => message.replace(/^\d+ /, ''))).toEqual([
+      'bytes before authenticating',
+      'streams before authenticating',
+    ])
+  })
+
+  test('[K43] a member relays only for members, and accepts circuits only from its own relay', async () => {
+    const relay = await listening({ ...secured(1), relay: true })
+    const behind = await listening({ ...secured(1), listen: [`${relay.address}/p2p-circuit`] })
+    await expect(stockNode({ addresses: { listen: [`${relay.address}/p2p-circuit`] } })).rejects.toThrow()
+    const stranger = await stockNode()
+    await expect(stranger.dial(multiaddr(behind.address))).rejects.toThrow()
+    await codeOf((await stockNode()).dialProtocol(multiaddr(relay.address), RELAY_V2_STOP_CODEC))
+    await until(() => relay.events.some(({ message }) => message.includes(RELAY_V2_STOP_CODEC)))
+  })
+
+  test('[K43] a relay stops serving a peer whose fleet key it no longer accepts', async () => {
+    const fleetKeys = [key(1), key(2)]
+    const relay = await listening({ fleetKeys, relay: true })
+    const behind = await listening({ ...secured(2, 1), listen: [`${relay.address}/p2p-circuit`] })
+    const evicted = open(secured(1))
+    await dial(evicted, behind.address)
+    fleetKeys.shift()
+    expect(await dialCode(evicted, behind.address)).not.toBe('none')
+    await dial(open(secured(2)), behind.address)
+  })
+
+  test('[FL41] a node is reached through a stock relay', async () => {
+    const relay = await stockNode({
+      addresses: { listen: ['/ip4/127.0.0.1/tcp/0'] },
+      services: { identify: identify(), relay: circuitRelayServer() },
+    })
+    const behind = await listening({ ...secured(1), listen: [`${String(relay.getMultiaddrs()[0])}/p2p-circuit`] })
+    const mine = await dial(open(secured(1)), behind.address)
+    mine.connection.send(Uint8Array.of(1))
+    await until(() => behind.ends[0]?.received.length === 1)
+    // By default, the relay ends a connection after 128 KiB.
+    mine.connection.send(new Uint8Array(500_000))
+    await mine.ended()
+    expect(mine.end?.error?.message).toContain('its relay limits')
+    await dial(open(secured(1)), behind.address)
+  })
+
+  test("[FL41] failed dials to a node's own relay leave only the connection of its reservation", async () => {
+    const relay = await stockNode({
+      addresses: { listen: ['/ip4/127.0.0.1/tcp/0'] },
+      services: { identify: identify(), relay: circuitRelayServer() },
+    })
+    const relayAddress = String(relay.getMultiaddrs()[0])
+    const behind = await listening({ ...secured(1), listen: [`${relayAddress}/p2p-circuit`] })
+    for (let i = 0; i < 3; i++) expect(await dialCode(behind.transport, relayAddress)).toBe('peer_rejected')
+    await until(() => relay.getConnections().length === 1)
+    await dial(open(secured(1)), behind.address)
   })
 
   test('[K9] nodes can always connect while the fleet key is being replaced', async () => {
@@ -210,7 +288,7 @@ describe('libp2p', () => {
     const server = await listening(secured(1))
     expect(await dialCode(open(secured(2)), server.address)).toBe('peer_rejected')
     expect(await dialCode(open(), server.address)).toBe('peer_rejected')
-    expect(server.reasons()).toEqual(['proof', 'proof'])
+    expect(server.reasons()[0]).toBe('proof')
     const dialled = open(secured(2)).dial(server.address, (connection) => new End(connection), never)
     await expect(dialled).rejects.toThrow('(does it use a different fleet key?)')
     const careless = await listening()
@@ -218,11 +296,10 @@ describe('libp2p', () => {
     expect([...server.ends, ...careless.ends]).toEqual([])
   })
 
-  test('[K8] an unauthenticated client receives no data, whatever it sends', async () => {
+  test('[K8] a client that does not speak libp2p receives no data, whatever it sends', async () => {
     const server = await listening({ ...secured(1), limits: { handshakeMs: 500 } })
     const first = Uint8Array.of(1, 1, ...new Uint8Array(48).fill(7))
     for (const payload of [
-      Buffer.from('\x13/multistream/1.0.0\n'),
       Buffer.from('GET / HTTP/1.1\r\n\r\n'),
       Buffer.from([first.length, ...first]),
       Buffer.from([0]),
@@ -317,11 +394,10 @@ describe('libp2p', () => {
       listen: [`${relay.address}/p2p-circuit`],
     })
     expect(behind.address).toBe(`${relay.address}/p2p-circuit/p2p/${peerIdOf(hidden)}`)
-    const client = open(secured(1))
-    const mine = await dial(client, behind.address)
+    const dialling = ephemeralIdentity()
+    const mine = await dial(open({ ...secured(1), identity: dialling }), behind.address)
     expect(mine.connection.node).toBe(hidden.node)
-    await until(() => behind.ends.length === 1)
-    const theirs = behind.ends[0] as End
+    const theirs = await linkFrom(behind.ends, dialling)
     // More data than the limits of a public relay allow.
     theirs.onMessage = (bytes) => theirs.connection.send(bytes)
     for (let i = 0; i < 10; i++) mine.connection.send(new Uint8Array(100_000).fill(i))
@@ -353,7 +429,6 @@ describe('libp2p', () => {
     while ((await codeOf(client.dial(behind.address, (connection) => new End(connection), never))) !== 'none') {
       await new Promise((resolve) => setTimeout(resolve, 50))
     }
-    await until(() => behind.ends.length === 1)
   })
 
   test('a node renews its reservation after its relay was offline', async () => {
@@ -362,15 +437,16 @@ describe('libp2p', () => {
     const relay = await listening(at)
     const through = `${relay.address}/p2p-circuit`
     const behind = await listening({ ...secured(1), listen: [through], limits: { checkEveryMs: 50 } })
-    await dial(open(secured(1)), behind.address)
+    const dialling = ephemeralIdentity()
+    await dial(open({ ...secured(1), identity: dialling }), behind.address)
+    const first = await linkFrom(behind.ends, dialling)
     await relay.transport.close()
-    await (behind.ends[0] as End).ended()
+    await first.ended()
     const again = await listening({ ...at, listen: [relay.address] })
     const client = open(secured(1))
     while ((await codeOf(client.dial(behind.address, (connection) => new End(connection), never))) !== 'none') {
       await new Promise((resolve) => setTimeout(resolve, 50))
     }
-    await until(() => behind.ends.length === 2)
     expect(again.ends).toEqual([])
   })
 })

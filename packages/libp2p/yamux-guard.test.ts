@@ -1,5 +1,7 @@
+import { yamux } from '@chainsafe/libp2p-yamux'
+import { StreamMessageEvent, type MessageStream, type StreamMuxerFactory } from '@libp2p/interface'
 import { expect, test } from 'vitest'
-import { FrameWatch } from './yamux-guard.ts'
+import { FrameWatch, guardMuxer } from './yamux-guard.ts'
 import { fc } from '../../test/support/fast-check.ts'
 
 function frame(kind: number, length: number, body = kind === 0 ? length : 0): Uint8Array {
@@ -27,4 +29,51 @@ test('[K2] a frame that is too large is detected from its header, wherever the s
       expect(isFine).toBe(!isBad)
     }),
   )
+})
+
+/** A connection whose peer sends pings, and reads the responses only on request. */
+class PingingConnection extends EventTarget {
+  readonly log: unknown = Object.assign(() => {}, { trace() {}, error() {}, newScope: () => this.log })
+  queuedFrames = 0
+  isAborted = false
+
+  get writableNeedsDrain(): boolean {
+    return this.queuedFrames > 0
+  }
+
+  send(): boolean {
+    this.queuedFrames++
+    return false
+  }
+
+  abort(): void {
+    this.isAborted = true
+  }
+
+  read(): void {
+    this.queuedFrames = 0
+    this.dispatchEvent(new Event('drain'))
+  }
+
+  ping(count: number): void {
+    const ping = Uint8Array.of(0, 2, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0)
+    this.dispatchEvent(new StreamMessageEvent(Buffer.alloc(count * ping.length, ping)))
+  }
+}
+
+test('[K42] a peer that does not read the responses to its pings is disconnected', () => {
+  const flood = (createFactory: () => StreamMuxerFactory, isReading: boolean): PingingConnection => {
+    const connection = new PingingConnection()
+    createFactory().createStreamMuxer(connection as unknown as MessageStream)
+    for (let batch = 0; batch < 10 && !connection.isAborted; batch++) {
+      connection.ping(1_000)
+      if (isReading) connection.read()
+    }
+    return connection
+  }
+  const unguarded = yamux({ enableKeepAlive: false })
+  const guarded = guardMuxer(unguarded, 300)
+  expect(flood(unguarded, false)).toMatchObject({ isAborted: false, queuedFrames: 10_000 })
+  expect(flood(guarded, false).isAborted).toBe(true)
+  expect(flood(guarded, true).isAborted).toBe(false)
 })

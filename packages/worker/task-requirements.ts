@@ -3,7 +3,7 @@
  * comparison with the requirements in the task's record.
  */
 import { equalBytes } from '@skein/core/bytes'
-import { encodeValue } from '@skein/core/msgpack'
+import { encodeValue } from '@skein/core/encoding'
 import { withoutUndefined, type WorkerRequirements } from '@skein/core/tasks'
 
 export function requirementsOf({ effect, exclusive, approve, spend, undo }: WorkerRequirements): WorkerRequirements {

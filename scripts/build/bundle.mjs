@@ -9,18 +9,7 @@ import { isBuiltin } from 'node:module'
 import { join, relative, sep } from 'node:path'
 import { rolldown } from 'rolldown'
 import { tiersByModule } from './chunks.mjs'
-import { bundledName, root } from './manifests.mjs'
-
-/**
- * Third-party packages whose code is copied into the bundle, tree-shaken, so that users need not install them. The last
- * one is the bundler's own helper for `using` declarations.
- */
-const includedPackages = [
-  '@aws-sdk/credential-provider-node',
-  '@modelcontextprotocol/server',
-  'prom-client',
-  '@oxc-project/runtime',
-]
+import { bundledName, includedPackages, root } from './manifests.mjs'
 
 /**
  * Writes the bundle to `dir`. `entries` are source files, relative to the repository.
@@ -33,6 +22,8 @@ export async function bundleScripts(/** @type {string[]} */ entries, /** @type {
     cwd: root,
     input: Object.fromEntries(entries.map((source) => [bundledName(source), join(root, source)])),
     platform: 'node',
+    // Its main file loads its parts in a way that cannot be bundled.
+    resolve: { alias: { 'jsonc-parser': 'jsonc-parser/lib/esm/main.js' } },
     // Required by the tiers. test/repo/package.scheduled.test.ts checks that no entry point gains an export.
     preserveEntrySignatures: 'allow-extension',
     // Node 22 has no `using` declarations.
@@ -73,7 +64,7 @@ export async function bundleScripts(/** @type {string[]} */ entries, /** @type {
 
 /** Returns the name of the package that a specifier refers to, or undefined for a path or a module of Node. */
 export function packageOf(/** @type {string} */ specifier) {
-  return isBuiltin(specifier) ? undefined : /^(?:@[\w-]+\/)?[\w-][\w.-]*(?=\/|$)/.exec(specifier)?.[0]
+  return isBuiltin(specifier) ? undefined : /^(?:@[\w.-]+\/)?[\w-][\w.-]*(?=\/|$)/.exec(specifier)?.[0]
 }
 
 /**

@@ -17,19 +17,25 @@ export function consoleStyle() {
   return Array.from(names, (name) => readFileSync(join(source, name), 'utf8')).join('\n')
 }
 
-/** Matches the entries of errors that occur only while a node starts or is restored, so that no browser receives them. */
-const startupErrors =
-  /^ {2}(?:store_(?:locked|permission|newer|foreign)|address_\w+|backup_invalid|target_exists|identity_corrupt|listen_failed): \{$.*?^ {2}\},$/gms
+/** Patterns of the error codes that the console never receives. */
+const unreceivedCodes = [
+  // While a node starts or is restored
+  'store_(?:locked|permission|newer|foreign)|address_\\w+|backup_invalid|target_exists|identity_corrupt',
+  'listen_failed|transport_missing|fleet_key_invalid|name_taken',
+  // From calls that only applications make
+  'update_\\w+|undo_unavailable|nested_transaction|checkpoint_incomplete',
+]
+const unreceivedErrors = new RegExp(String.raw`^ {2}(?:${unreceivedCodes.join('|')}): \{$.*?^ {2}\},$`, 'gms')
 
 /**
- * Inlines the few limits that the console uses, and strips what it does not show: startup errors, the meanings of
+ * Inlines the few limits that the console uses, and strips what it does not show: those errors, the meanings of
  * errors, and the suggestions for misspelt options.
  */
 const withoutTables = {
   name: 'without-tables',
   transform(/** @type {string} */ code, /** @type {string} */ id) {
     if (/base.errors\.ts$/.test(id))
-      return code.replaceAll(startupErrors, '').replaceAll(/^ +meaning:\s+(['"]).*\1,$/gm, '')
+      return code.replaceAll(unreceivedErrors, '').replaceAll(/^ +meaning:\s+(['"]).*\1,$/gm, '')
     if (/base.check-options\.ts$/.test(id)) return code.replace('didYouMean(name, allowed)', "''")
     if (!/^import \{[^}]*\blimits\b/m.test(code)) return undefined
     return code.replaceAll(/\blimits\.(\w+)/g, (all, name) => String(Reflect.get(limits, name) ?? all))

@@ -15,8 +15,22 @@ const skein = readManifest()
 const libp2p = readManifest('packages/libp2p')
 const common = pick(skein, ['version', 'license', 'author', 'type', 'engines'])
 const frameworks = ['@langchain/langgraph', '@langchain/langgraph-checkpoint', '@openai/agents-core', 'ai']
+const clientPeers = ['@automerge/automerge', ...frameworks]
 
 export const { version } = skein
+
+/**
+ * Third-party packages whose code is copied into the bundle, tree-shaken, so that users need not install them. The last
+ * one is the bundler's own helper for `using` declarations.
+ */
+export const includedPackages = [
+  '@aws-sdk/credential-provider-node',
+  '@modelcontextprotocol/server',
+  '@prometheus-io/client',
+  'msgpackr',
+  'jsonc-parser',
+  '@oxc-project/runtime',
+]
 
 const clientExports = {
   '.': './packages/client/index.ts',
@@ -41,7 +55,9 @@ export const publishedPackages = [
     manifest: {
       ...pick(skein, ['name', 'description']),
       ...common,
-      ...pick(skein, ['bin', 'dependencies', 'peerDependencies', 'peerDependenciesMeta']),
+      bin: skein.bin,
+      dependencies: omit(skein.dependencies, includedPackages),
+      ...pick(skein, ['peerDependencies', 'peerDependenciesMeta']),
       exports: compiledExports(skein.exports),
     },
   },
@@ -53,7 +69,7 @@ export const publishedPackages = [
       ...pick(libp2p, ['name', 'description']),
       ...common,
       // The parts of the core that it uses are copied into the package.
-      dependencies: Object.fromEntries(Object.entries(libp2p.dependencies).filter(([name]) => name !== '@skein/core')),
+      dependencies: omit(libp2p.dependencies, ['@skein/core']),
       exports: compiledExports(libp2pExports),
     },
   },
@@ -67,8 +83,8 @@ export const publishedPackages = [
       description: 'The client of Skein nodes, for Node.js, browsers, Deno and Bun.',
       ...common,
       dependencies: pick(skein.dependencies, ['ws']),
-      peerDependencies: pick(skein.peerDependencies, frameworks),
-      peerDependenciesMeta: pick(skein.peerDependenciesMeta, frameworks),
+      peerDependencies: { ...pick(skein.peerDependencies, clientPeers), yjs: `^${skein.dependencies.yjs}` },
+      peerDependenciesMeta: { ...pick(skein.peerDependenciesMeta, clientPeers), yjs: { optional: true } },
       exports: {
         ...compiledExports(clientExports),
         '.': {
@@ -111,4 +127,8 @@ function compiledExports(/** @type {Record<string, string>} */ exports) {
 
 function pick(/** @type {Record<string, unknown>} */ object, /** @type {string[]} */ names) {
   return Object.fromEntries(names.map((name) => [name, object[name]]))
+}
+
+function omit(/** @type {Record<string, unknown>} */ object, /** @type {string[]} */ names) {
+  return Object.fromEntries(Object.entries(object).filter(([name]) => !names.includes(name)))
 }

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { noSiblings, type Sibling, type Siblings } from '../crdt/cell-model-and-merge.ts'
-import { encodeValue } from '../base/encoding/msgpack.ts'
+import { encodeValue } from '../base/encoding/encode-value.ts'
 import { counter } from '../crdt/types/counter.ts'
 import { register } from '../crdt/types/register.ts'
 import { KeyWriter, table } from '../replica/row-keys.ts'

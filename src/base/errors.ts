@@ -138,6 +138,22 @@ const rows = {
       'The bytes are not a valid Yjs update (V1) or Automerge change, or declare more content than they contain.',
     action: 'Send the bytes exactly as the library produced them; for Yjs, in format V1.',
   },
+  update_pending: {
+    meaning: 'The Yjs update depends on edits that this node does not have.',
+    state: 'stored, but not in the document until those edits arrive',
+    retry: true,
+    action: 'Send the missing edits, or the whole state of the document.',
+  },
+  update_incomplete: {
+    meaning: 'The Yjs update depends on edits that this node does not have, and cannot wait for them.',
+    retry: true,
+    action: 'Send the missing edits first, or the whole state of the document.',
+  },
+  automerge_missing: {
+    meaning:
+      'Automerge cannot be loaded. A client needs it for a change function, and a node for any entry of type `doc`.',
+    action: 'Install `@automerge/automerge`.',
+  },
   documents_failed: {
     meaning: 'Automerge ran out of memory in this process. No entry of type `doc` can be read or written.',
     state: 'unchanged; other types still work',
@@ -402,6 +418,10 @@ const rows = {
     meaning:
       "This node's log has been pruned past that time, or the value at that time was overwritten and is no longer retained.",
     action: 'Request a later time, or use a node with longer log retention (`retentionMs`).',
+  },
+  undo_unavailable: {
+    meaning: 'Edits of a text cannot be reverted completely, because they are no longer recorded. Nothing was changed.',
+    action: 'Undo only later edits with `since`, or edit the text.',
   },
   checkpoint_incomplete: {
     meaning:

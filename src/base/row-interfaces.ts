@@ -21,11 +21,18 @@ export interface RowRange {
   readonly lt: Uint8Array
 }
 
+export interface ScanRange extends RowRange {
+  /** Lists the rows in descending key order. */
+  readonly isReversed?: boolean
+  /** A hint that the reader will probably stop after this many rows, so that the first page need not be longer. */
+  readonly expectedRows?: number | undefined
+}
+
 export type Row = readonly [key: Uint8Array, value: Uint8Array]
 
 /** Pages of rows from one consistent snapshot, in key order. */
 export interface RowScanner {
-  range(range: RowRange): AsyncIterable<readonly Row[]>
+  range(range: ScanRange): AsyncIterable<readonly Row[]>
 }
 
 /**

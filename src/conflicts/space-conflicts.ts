@@ -11,11 +11,13 @@ import { none } from '../base/collections/short-lists.ts'
 import type { Cells } from '../crdt/crdt-type-interface.ts'
 import { record } from '../crdt/types/record.ts'
 import { requireOperation } from '../crdt/types/all-types.ts'
+import { declaredIndexes, defineFieldIndex, indexesKey } from '../replica/field-indexes.ts'
 import { purgePrefix, purgeType, type Purge } from '../replica/purge-record.ts'
 import type { AppliedDelta, Committed } from '../replica/replica.ts'
 import type { MergedEntry } from '../replica/space-observer-interface.ts'
 import type { Space } from '../replica/space.ts'
 import { isSystemKey } from '../replica/system-keys.ts'
+import { taskListingIndex } from '../tasks/dispatcher/task-listing-index.ts'
 import { taskPrefix } from '../tasks/task-record.ts'
 import type { Audit, AuditFact } from './record/audit-log.ts'
 import {
@@ -251,6 +253,7 @@ export class SpaceConflicts {
     this.#contention.reset()
     this.#detector.forget()
     this.#refreshRules(nowMs)
+    this.#defineIndexes()
     this.writer.dropRecorded()
     for (const key of this.escalations.open.keys()) this.#syncEscalations(key, false, nowMs)
     this.#config.requestWork({ kind: 'rescan', space: this.space })
@@ -299,6 +302,32 @@ export class SpaceConflicts {
     this.#detector = new ConflictDetector(view, deltaRules, this.cases)
     this.#unchecked.use(this.rules.set)
     if (this.rules.set.version > 0) this.invariants.use(rules)
+    this.#defineIndexes()
+  }
+
+  /** Adds the index of the space's tasks. It is kept from then on, also across restarts. Returns false if it exists. */
+  indexTasks(): boolean {
+    if (this.space.indexes.has(taskListingIndex.signature)) return false
+    this.#defineIndexes(true)
+    this.#requestBuild()
+    return true
+  }
+
+  /** Sets all indexes of the space: those of its invariants, the declared ones, and that of its tasks. */
+  #defineIndexes(hasTasks: boolean = this.space.indexes.has(taskListingIndex.signature)): void {
+    const { space, invariants } = this
+    const declared = declaredIndexes(space).map(defineFieldIndex)
+    // The rules and the index declarations are entries too, but not data to index.
+    const declarations = Number(this.rules.set.version > 0) + Number(declared.length > 0)
+    const isEmpty = space.entries.count <= declarations && space.snapshotMerge === undefined
+    const definitions = [...invariants.definitions, ...declared, ...(hasTasks ? [taskListingIndex] : [])]
+    space.indexes.define(definitions, invariants, isEmpty)
+  }
+
+  #requestBuild(): void {
+    const { space } = this
+    if ((space.indexes.nextScan() ?? space.indexes.obsolete()) !== undefined)
+      this.#config.requestWork({ kind: 'rescan', space })
   }
 
   #refreshRules(nowMs: number): void {
@@ -319,12 +348,16 @@ export class SpaceConflicts {
     this.#config.audit.append({ ...defaults, ...fact }, nowMs)
   }
 
-  /** Handles a delta that changed rules, purge records or cases. */
+  /** Handles a delta that changed rules, index declarations, purge records or cases. */
   #systemChanged(event: AppliedDelta, nowMs: number): void {
     const { space, cases, held, writer } = this
     const { delta, own } = event
     for (const { key } of delta.writes) {
       if (key === rulesKey) this.#refreshRules(nowMs)
+      if (key === indexesKey) {
+        this.#defineIndexes()
+        this.#requestBuild()
+      }
       if (!key.startsWith(purgePrefix)) continue
       for (const purge of purgeType.read(space.entry(key).cells(purgeType.id)).value.purges) this.purged(purge)
     }

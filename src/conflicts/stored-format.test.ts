@@ -1,6 +1,7 @@
 /** Cases, rule sets and audit lines are stored, replicated and hashed, so they must keep the names of version 0.3. */
 import { expect, test } from 'vitest'
-import { decodeValue, encodeValue } from '../base/encoding/msgpack.ts'
+import { encodeValue } from '../base/encoding/encode-value.ts'
+import { decodeValue } from '../base/encoding/msgpack.ts'
 import type { Value } from '../base/encoding/value.ts'
 import { begin, fieldRule, set } from '../../test/support/conflicts/conflicts.test-kit.ts'
 import { auditLines, auditPages } from './record/audit-log.ts'

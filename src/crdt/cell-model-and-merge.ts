@@ -7,7 +7,8 @@
  * docs/internals/decisions/cells.md).
  */
 import { binaryString, fromBinaryString } from '../base/encoding/bytes.ts'
-import { decodeValue, encodeValue } from '../base/encoding/msgpack.ts'
+import { encodeValue } from '../base/encoding/encode-value.ts'
+import { decodeValue } from '../base/encoding/msgpack.ts'
 import type { Value } from '../base/encoding/value.ts'
 import { covers, type Dot, type OriginId, type ReadonlyVector } from './version-vector.ts'
 

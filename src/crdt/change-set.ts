@@ -11,7 +11,7 @@ import { assert } from '../base/assert.ts'
 import { equalBytes, interned } from '../base/encoding/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
 import { limits } from '../base/limits.ts'
-import { encodeValue } from '../base/encoding/msgpack.ts'
+import { encodeValue } from '../base/encoding/encode-value.ts'
 import { firstIndex } from '../base/collections/binary-search.ts'
 import { appended, none } from '../base/collections/short-lists.ts'
 import type { Value } from '../base/encoding/value.ts'
@@ -26,7 +26,7 @@ import {
 } from './cell-model-and-merge.ts'
 import type { CellWrite, ClearEntry } from './delta.ts'
 import type { Dot, OriginId } from './version-vector.ts'
-import type { Cells, Change, CrdtType, TypeOperation } from './crdt-type-interface.ts'
+import type { Cells, Change, CrdtType, OpenSidecar, TypeOperation } from './crdt-type-interface.ts'
 
 let versions = 0
 
@@ -49,7 +49,11 @@ export interface Entry {
 interface Stamp extends Pick<Change, 'origin' | 'seq' | 'time' | 'nowMs' | 'agent' | 'retired'> {
   unchangedMs(key: string, write: Dot): number
   unconfirmedRights?(key: string, received: () => number): number
+  outdatedMember?(): string | undefined
   readonly bases?: Bases | undefined
+  readonly reason?: string | undefined
+  /** Returns another entry of the same space. */
+  entry?(key: string): Entry
 }
 
 /** A staged write of one cell. It extends `CellWrite`, so it can go into the delta without conversion. */
@@ -236,6 +240,14 @@ class StagedCells implements Cells {
     return this.#base.memo
   }
 
+  countRebuild(): void {
+    this.#base.countRebuild?.()
+  }
+
+  get documentBytes(): number | undefined {
+    return this.#base.documentBytes
+  }
+
   get(path: Path): Siblings {
     return this.#staged.get(this.#type, path)
   }
@@ -326,6 +338,7 @@ export class ChangeSet {
   #nextIndex = 0
   #writeCount = 0
   #pendingCells = 0
+  #valueBytes = 0
   /** The total memory, in bytes, of the documents that this transaction has opened. */
   #memoryBytes = 0
   /**
@@ -335,6 +348,8 @@ export class ChangeSet {
   #grownBytes = 0
   /** The error of an operation that failed after staging some of its writes. If it is set, `finish` throws it. */
   #failure: Error | undefined = undefined
+  /** See `Change.markPending`. */
+  isPending = false
 
   constructor(stamp: Stamp) {
     this.#stamp = stamp
@@ -351,6 +366,23 @@ export class ChangeSet {
   /** The number of writes and clears that have been staged so far. */
   get writes(): number {
     return this.#writeCount
+  }
+
+  get stagedCells(): number {
+    return this.#pendingCells
+  }
+
+  get stagedBytes(): number {
+    return this.#valueBytes
+  }
+
+  /** Opens the sidecar of the entry `key`. See `CrdtType.sidecar`. */
+  sidecar(key: string, { sidecar }: CrdtType): OpenSidecar | undefined {
+    const entry = sidecar && this.#stamp.entry?.(sidecar.keyOf(key))
+    if (sidecar === undefined || entry === undefined) return undefined
+    const staged = this.#stage(entry)
+    const change = new EntryChange(this, this.#stamp, staged, sidecar.type, 0)
+    return { cells: this.#cells(staged, sidecar.type.id), change }
   }
 
   /**
@@ -404,6 +436,16 @@ export class ChangeSet {
   delete(entry: Entry, typeOf: (id: TypeId) => CrdtType | undefined): void {
     const staged = this.#stage(entry)
     staged.basis = this.#stamp.bases?.use(entry.key)
+    for (const id of staged.types()) {
+      const key = typeOf(id)?.sidecar?.keyOf(entry.key)
+      const sidecar = key === undefined ? undefined : this.#stamp.entry?.(key)
+      if (sidecar !== undefined) this.#delete(this.#stage(sidecar), typeOf)
+    }
+    this.#delete(staged, typeOf)
+  }
+
+  #delete(staged: StagedEntry, typeOf: (id: TypeId) => CrdtType | undefined): void {
+    const { entry } = staged
     const live = staged.types()
     if (live.length === 0) return
     const hooks: (readonly [CrdtType, Cells])[] = []
@@ -511,6 +553,7 @@ export class ChangeSet {
     encode?: () => Uint8Array,
   ): void {
     this.#writeCount++
+    this.#valueBytes += value?.length ?? 0
     const name = cellKey(type, path)
     const cell = staged.pending.get(name)
     const version = nextVersion()
@@ -569,20 +612,21 @@ export class ChangeSet {
     }
   }
 
-  mayHold(staged: StagedEntry, memoryBytes: number, grownBytes: number, inputBytes: number): void {
-    const { documentGrowthBytes, documentGrowthRatio, documentMemoryBytes } = limits
+  mayHold(staged: StagedEntry, type: TypeId, memoryBytes: number, grownBytes: number, inputBytes: number): void {
+    const { documentGrowthBytes, documentGrowthRatio } = limits
     const grown = this.#grownBytes + Math.max(0, grownBytes - documentGrowthRatio * inputBytes)
     if (grown > documentGrowthBytes) {
-      const limit = documentGrowthBytes + documentGrowthRatio * inputBytes
-      const problem = `this write would take more than ${megabytes(limit)} of memory, too much for its size`
-      throw new SkeinError('too_large', `${problem}; split it into several transactions`, { limit })
+      const allowed = documentGrowthBytes + documentGrowthRatio * inputBytes
+      const problem = `this write would take more than ${megabytes(allowed)} of memory, too much for its size`
+      throw new SkeinError('too_large', `${problem}; split it into several transactions`, { limit: allowed })
     }
     const totalBytes = this.#memoryBytes + memoryBytes - staged.memoryBytes
-    if (totalBytes > documentMemoryBytes) {
-      const limit = documentMemoryBytes
+    const limit = staged.entry.cells(type).documentBytes ?? limits.documentBytes
+    if (totalBytes > limit) {
       const subject = totalBytes > memoryBytes ? 'the documents of this transaction' : 'it'
       const size = `${megabytes(totalBytes)} of memory; the limit is ${megabytes(limit)}`
-      throw new SkeinError('too_large', `${subject} would take ${size}`, { limit })
+      const remedy = 'raise documentBytes (--document-bytes) on every node, or continue in a new document'
+      throw new SkeinError('too_large', `${subject} would take ${size}: ${remedy}`, { limit })
     }
     this.#grownBytes = grown
     this.#memoryBytes = totalBytes
@@ -633,6 +677,22 @@ class EntryChange implements Change {
     this.#type = type
   }
 
+  get reason(): string | undefined {
+    return this.#stamp.reason
+  }
+
+  get stagedCells(): number {
+    return this.#set.stagedCells
+  }
+
+  get stagedBytes(): number {
+    return this.#set.stagedBytes
+  }
+
+  sidecar(): OpenSidecar | undefined {
+    return this.#set.sidecar(this.#staged.name, this.#type)
+  }
+
   nextIndex(): number {
     return this.#set.nextIndex()
   }
@@ -643,6 +703,10 @@ class EntryChange implements Change {
 
   unconfirmedRights(received: () => number): number {
     return this.#stamp.unconfirmedRights?.(this.#staged.name, received) ?? 0
+  }
+
+  outdatedMember(): string | undefined {
+    return this.#stamp.outdatedMember?.()
   }
 
   unchangedMs(write: Dot): number {
@@ -687,7 +751,11 @@ class EntryChange implements Change {
   }
 
   mayHold(memoryBytes: number, grownBytes: number, inputBytes: number): void {
-    this.#set.mayHold(this.#staged, memoryBytes, grownBytes, inputBytes)
+    this.#set.mayHold(this.#staged, this.#type.id, memoryBytes, grownBytes, inputBytes)
+  }
+
+  markPending(): void {
+    this.#set.isPending = true
   }
 }
 

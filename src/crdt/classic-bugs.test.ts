@@ -3,7 +3,7 @@
  * our collection. Bugs that need a log, a tree or a network are tested where those are.
  */
 import { describe, expect, test } from 'vitest'
-import { encodeValue } from '../base/encoding/msgpack.ts'
+import { encodeValue } from '../base/encoding/encode-value.ts'
 import { prng } from '../base/prng.ts'
 import { origin } from '../../test/support/crdt/history.test-model.ts'
 import { advanceChain, encodeDelta, startChain, type Delta } from './delta.ts'

@@ -4,7 +4,7 @@
  * docs are derived from that list.
  *
  * A type is pure. It reads through `Cells`, and implements an operation by telling `Change` which cells to write. It
- * never sees a store, a clock or another entry. The replica turns the requested writes into one delta.
+ * never sees a store, a clock or another entry, except its own sidecar. The replica turns the requested writes into one delta.
  */
 import type { SkeinError } from '../base/errors.ts'
 import type { Value } from '../base/encoding/value.ts'
@@ -47,7 +47,14 @@ export interface Cells {
    * while the value is cached, so the type must check that the value is current before using it.
    */
   readonly memo: { value: unknown }
+  /** Records, for the node's metrics, that a document was built from all these cells. */
+  countRebuild?(): void
+  /** This node's memory limit for a document. The default is `limits.documentBytes`. */
+  readonly documentBytes?: number | undefined
 }
+
+/** The `reason` that marks a write as a person's typing in an editor. Any other write to a text is an agent's edit. */
+export const editorReason = 'editor'
 
 /** The context of a write, and the methods by which a type requests cell writes. All requests become one delta. */
 export interface Change {
@@ -57,6 +64,10 @@ export interface Change {
   readonly time: number
   readonly nowMs: number
   readonly agent: string
+  readonly reason: string | undefined
+  /** The number of cells that the transaction has written so far, and the bytes of their values. */
+  readonly stagedCells: number
+  readonly stagedBytes: number
   /** When written values expire, in wall milliseconds. 0 means never. */
   readonly expires: number
   /**
@@ -108,6 +119,21 @@ export interface Change {
    * proportion to the input, or if all documents of this transaction together would take too much memory.
    */
   mayHold(memoryBytes: number, grownBytes: number, inputBytes: number): void
+  /**
+   * Declares that the operation is stored but has no effect until other writes arrive, so that its receipt does not
+   * report it as durable.
+   */
+  markPending(): void
+  /** Returns the id of a member of the fleet that runs version 0.3, if this node knows of one. */
+  outdatedMember(): string | undefined
+  /** Opens the entry's sidecar; see `CrdtType.sidecar`. Undefined if there is none, as for an entry outside a space. */
+  sidecar(): OpenSidecar | undefined
+}
+
+export interface OpenSidecar {
+  /** The cells of the sidecar, without the writes of the current operation. */
+  readonly cells: Cells
+  readonly change: Change
 }
 
 export interface Written<T> {
@@ -118,6 +144,17 @@ export interface Written<T> {
   readonly dot: Dot
 }
 
+/** Consecutive characters of one paragraph that one agent wrote. */
+export interface AuthoredText {
+  /** The name of the Yjs root, such as `text`, or the name that an editor chose. */
+  readonly root: string
+  /** The number of the line or paragraph within the root, from 0. */
+  readonly paragraph: number
+  readonly text: string
+  /** Absent if the author is unknown, as for text that version 0.3 compacted. */
+  readonly agent?: string
+}
+
 export interface Reading<T> {
   readonly value: T
   /**
@@ -126,10 +163,10 @@ export interface Reading<T> {
    */
   readonly concurrent: readonly Written<unknown>[]
   /**
-   * A Yjs document can contain several named texts, and `value` shows only one. This field holds the other texts, by
-   * name. Conflict rules do not evaluate them.
+   * A Yjs document can contain several named roots, and `value` shows only one. This function reads the others, by
+   * name, or returns undefined if there are none. Call it before the entry changes.
    */
-  readonly roots?: Readonly<Record<string, string>>
+  readonly roots?: () => Readonly<Record<string, Value>> | undefined
   /**
    * Set if this node cannot produce the value, although the entry is live and still replicates. The error is returned
    * instead of thrown because protocol code also reads entries. The node throws it to API callers.
@@ -191,6 +228,11 @@ export interface CrdtType<T = unknown> {
    * simply rewrite such a value, because its meaning depends on the writer.
    */
   readonly countsByOrigin?: true
+  /**
+   * Describes a system entry in which the type keeps metadata about an entry, apart from the entry's own cells. It is
+   * written in the same delta as the entry, and is deleted with it.
+   */
+  readonly sidecar?: { readonly type: CrdtType; keyOf(key: string): string }
   /**
    * Picks the sibling whose value is kept when a repair collapses a cell to one value. The default is the newest
    * sibling. A type that is not last-writer-wins must provide this method. For example, the newest sibling of a claim

@@ -6,14 +6,15 @@ import { unpack } from 'msgpackr'
 import { describe, expect, test } from 'vitest'
 import { toHex } from '../base/encoding/bytes.ts'
 import { limits } from '../base/limits.ts'
-import { decodeValue, encodeValue } from '../base/encoding/msgpack.ts'
+import { encodeValue } from '../base/encoding/encode-value.ts'
+import { decodeValue } from '../base/encoding/msgpack.ts'
 import { prng, type Prng } from '../base/prng.ts'
 import type { Value } from '../base/encoding/value.ts'
 import { pathOf, pathValue } from './cell-model-and-merge.ts'
 import { decodeDelta, encodeDelta, type CellWrite, type Delta } from './delta.ts'
 import type { Dot } from './version-vector.ts'
 import { State } from '../../test/support/crdt/state.test-model.ts'
-import type { CrdtType } from './crdt-type-interface.ts'
+import type { CrdtType, Reading } from './crdt-type-interface.ts'
 import { types, typeOf } from './types/all-types.ts'
 import {
   History,
@@ -29,6 +30,11 @@ import { fc } from '../../test/support/fast-check.ts'
 import { sized } from '../../test/support/random-runs.ts'
 
 const runs = sized(8, 200)
+
+/** Evaluates the lazy part of a reading, so that readings can be compared. */
+function evaluated(reading: Reading<unknown>): unknown {
+  return { ...reading, roots: reading.roots?.() }
+}
 
 function forAll(law: (plan: Plan) => void, numRuns: number = runs): void {
   const plans = fc.record({ seed: fc.integer(), steps: fc.integer({ min: 1, max: 30 }), restarts: fc.boolean() })
@@ -98,7 +104,7 @@ describe.each(families)('%s', (_name, members) => {
         expect(decoded.vector).toEqual(state.vector)
         for (const type of members) {
           const read = type.read(decoded.entry(entryKey).cells(type.id))
-          expect(read).toEqual(type.read(state.entry(entryKey).cells(type.id)))
+          expect(evaluated(read)).toEqual(evaluated(type.read(state.entry(entryKey).cells(type.id))))
         }
         // Copy the bytes, because msgpackr attaches a view of its own to its input.
         expect(encodeValue(unpack(bytes.slice()))).toEqual(bytes)
@@ -230,7 +236,7 @@ describe.each(types.map((type) => [type.name, type] as const))('%s', (name, type
       }
       other.merge(replica, history.events, history.worldMs)
       replica.merge(other, history.events, history.worldMs)
-      expect(other.read(type)).toEqual(replica.read(type))
+      expect(evaluated(other.read(type))).toEqual(evaluated(replica.read(type)))
       expect(other.state.encode()).toEqual(replica.state.encode())
     })
   })

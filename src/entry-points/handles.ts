@@ -5,18 +5,18 @@
 export { decodeEscalation } from '../conflicts/resolve/escalation-policy-codec.ts'
 export type { Access } from '../crdt/handles/access-interface.ts'
 export {
+  AnyText,
+  AnyDoc,
   Handles,
   type AnyBudget,
   type AnyClaim,
   type AnyCounter,
-  type AnyDoc,
   type AnyFlag,
   type AnyList,
   type AnyLog,
   type AnyRecord,
   type AnyRegister,
   type AnySet,
-  type AnyText,
 } from '../crdt/handles/handles.ts'
 export {
   exportLines,
@@ -29,6 +29,29 @@ export {
 } from '../crdt/handles/jsonl-export-import.ts'
 export { checkDefinition, checkOperation } from '../crdt/handles/schema-validation.ts'
 export type { AnyFields, KeyUnder, TypedChange } from '../crdt/handles/space-schema-types.ts'
+export {
+  checkCountQuery,
+  checkIndex,
+  checkQuery,
+  checkQueryFields,
+  type SchemaRestrictions,
+  type TypedResult,
+} from '../crdt/handles/query.ts'
+export {
+  checkLiveQuery,
+  isLiveQuery,
+  restartToken,
+  type LiveQueryRequest,
+  type LiveValue,
+} from '../crdt/handles/live-query.ts'
 export { keepPresent } from '../crdt/handles/presence-keepalive.ts'
+export {
+  TextBinding,
+  type BindOptions,
+  type ChannelListener,
+  type TextChannel,
+  type YjsDoc,
+} from '../crdt/handles/text-binding.ts'
+export { changeOnce, type ChangeFunction } from '../crdt/types/automerge-change.ts'
 export { checkKey, checkName, checkSettings, invalidOption } from '../crdt/handles/write-settings.ts'
-export { checkLimit, checkWhere, matchesWhere } from '../crdt/handles/where-filter.ts'
+export { checkLimit, checkWhere, equalitiesOf, matchesWhere } from '../crdt/handles/where-filter.ts'

@@ -1,7 +1,8 @@
 /** Presence among a few nodes. The tests choose which of them have links. */
 import { describe, expect, test } from 'vitest'
 import { limits } from '../base/limits.ts'
-import { decodeValue, encodeValue } from '../base/encoding/msgpack.ts'
+import { encodeValue } from '../base/encoding/encode-value.ts'
+import { decodeValue } from '../base/encoding/msgpack.ts'
 import { decodePacket, encodePacket } from '../wire/codec.ts'
 import type { NodeId, PresenceFrame, SpaceId } from '../wire/frame-types.ts'
 import type { Member } from './member-table.ts'

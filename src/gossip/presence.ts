@@ -15,6 +15,9 @@
  *
  * Value size, the number of agents and their total bytes are limited. Updates for one space are batched, sent at most
  * every 100 ms, and coalesced to the newest per agent.
+ *
+ * The same mechanism carries the ephemeral values of editors, such as cursors, under names that start with
+ * `topicPrefix`. They have limits of their own, so that editors cannot displace agents.
  */
 import { equalBytes } from '../base/encoding/bytes.ts'
 import { limits } from '../base/limits.ts'
@@ -116,6 +119,18 @@ const updateOverheadBytes = 64
  */
 const maxVersion = 2 ** 52
 
+/** Starts the names of values that belong to a topic rather than to an agent. */
+export const topicPrefix = '\u0001'
+
+/** How much of its limits one class of updates uses. */
+interface Usage {
+  readonly maxBytes: number
+  count: number
+  /** How many of the updates are withdrawals: updates with an empty value, which mark an agent as no longer present. */
+  withdrawn: number
+  bytes: number
+}
+
 export class Presence {
   readonly #config: PresenceConfig
   readonly #spaces = new Map<SpaceId, SpaceState>()
@@ -126,13 +141,8 @@ export class Presence {
    */
   readonly #unlinkedPairs = new Map<string, number>()
   #out: PresenceOutput[] = []
-  #count = 0
-  /**
-   * How many of the stored updates are withdrawals: updates with an empty value, which mark an agent as no longer
-   * present.
-   */
-  #withdrawn = 0
-  #bytes = 0
+  readonly #agentUsage: Usage = { maxBytes: limits.presencesBytes, count: 0, withdrawn: 0, bytes: 0 }
+  readonly #topicUsage: Usage = { maxBytes: limits.topicPresencesBytes, count: 0, withdrawn: 0, bytes: 0 }
   /** No update expires before this time. */
   #expiresAt = Infinity
   #sweptMs = -Infinity
@@ -151,13 +161,15 @@ export class Presence {
 
   /** Reports whether an update of this size from a local agent fits within the limits. */
   hasRoom(space: SpaceId, agent: string, sizeBytes: number): boolean {
-    return this.#fits(this.#spaces.get(space)?.updates.get(presenceKey(this.#config.self, agent)), sizeBytes)
+    const before = this.#spaces.get(space)?.updates.get(presenceKey(this.#config.self, agent))
+    return this.#fits(this.#usageOf(agent), before, sizeBytes)
   }
 
-  /** The agents that are present, sorted by agent and then by node. */
-  list(space: SpaceId, nowMs: number): Present[] {
+  /** The agents that are present, sorted by agent and then by node. With `topic`, the values whose names start with it. */
+  list(space: SpaceId, nowMs: number, topic?: string): Present[] {
     const all: Present[] = []
     for (const { node, agent, value, untilMs, version } of this.#spaces.get(space)?.updates.values() ?? []) {
+      if (topic === undefined ? agent.startsWith(topicPrefix) : !agent.startsWith(topic)) continue
       // A version is a timestamp from the clock of the agent's node: see `#set`.
       if (value.length > 0 && untilMs > nowMs)
         all.push({ node, agent, value, leftMs: untilMs - nowMs, shownAt: version })
@@ -241,10 +253,11 @@ export class Presence {
     const state = this.#stateOf(space)
     const name = presenceKey(update.node, update.agent)
     const before = state.updates.get(name)
-    if (!this.#fits(before, update.value.length)) return
-    this.#count += before === undefined ? 1 : 0
-    this.#withdrawn += Number(update.value.length === 0) - Number(before?.value.length === 0)
-    this.#bytes += update.value.length - (before?.value.length ?? 0)
+    const usage = this.#usageOf(update.agent)
+    if (!this.#fits(usage, before, update.value.length)) return
+    usage.count += before === undefined ? 1 : 0
+    usage.withdrawn += Number(update.value.length === 0) - Number(before?.value.length === 0)
+    usage.bytes += update.value.length - (before?.value.length ?? 0)
     state.updates.set(name, update)
     this.#expiresAt = Math.min(this.#expiresAt, update.untilMs)
     if (this.#repeatAt === Infinity) this.#repeatAt = nowMs + repeatEveryMs
@@ -254,11 +267,15 @@ export class Presence {
     if (!isSame(old, value)) this.#changed(space, update, value)
   }
 
-  #fits(before: StoredUpdate | undefined, sizeBytes: number): boolean {
+  #usageOf(agent: string): Usage {
+    return agent.startsWith(topicPrefix) ? this.#topicUsage : this.#agentUsage
+  }
+
+  #fits(usage: Usage, before: StoredUpdate | undefined, sizeBytes: number): boolean {
     const isNew = before === undefined
-    if (isNew && this.#count >= limits.presences) this.#evictWithdrawals()
-    if (isNew && this.#count >= limits.presences) return false
-    return this.#bytes + sizeBytes - (before?.value.length ?? 0) <= limits.presencesBytes
+    if (isNew && usage.count >= limits.presences) this.#evictWithdrawals(usage)
+    if (isNew && usage.count >= limits.presences) return false
+    return usage.bytes + sizeBytes - (before?.value.length ?? 0) <= usage.maxBytes
   }
 
   /**
@@ -266,14 +283,14 @@ export class Presence {
    * agent as gone. It is normally kept until it expires, so many short-lived agents can fill the table with
    * withdrawals.
    */
-  #evictWithdrawals(): void {
-    if (this.#withdrawn === 0) return
+  #evictWithdrawals(usage: Usage): void {
+    if (usage.withdrawn === 0) return
     for (const { updates, fresh } of this.#spaces.values()) {
-      for (const [name, { value }] of updates) {
-        if (value.length > 0 || fresh.has(name)) continue
+      for (const [name, { agent, value }] of updates) {
+        if (value.length > 0 || fresh.has(name) || this.#usageOf(agent) !== usage) continue
         updates.delete(name)
-        this.#count--
-        this.#withdrawn--
+        usage.count--
+        usage.withdrawn--
       }
     }
   }
@@ -293,10 +310,11 @@ export class Presence {
         if (!matches(update)) continue
         updates.delete(name)
         fresh.delete(name)
-        this.#count--
-        this.#bytes -= update.value.length
+        const usage = this.#usageOf(update.agent)
+        usage.count--
+        usage.bytes -= update.value.length
         if (update.value.length > 0) this.#changed(space, update, undefined)
-        else this.#withdrawn--
+        else usage.withdrawn--
       }
     }
   }
@@ -374,7 +392,7 @@ export class Presence {
    * - the peer's own updates, because the peer may have restarted.
    */
   #repeat(nowMs: number): void {
-    this.#repeatAt = this.#count === 0 ? Infinity : nowMs + repeatEveryMs
+    this.#repeatAt = this.#agentUsage.count + this.#topicUsage.count === 0 ? Infinity : nowMs + repeatEveryMs
     for (const [pair, untilMs] of this.#unlinkedPairs) if (untilMs <= nowMs) this.#unlinkedPairs.delete(pair)
     for (const { space, updates } of this.#spaces.values()) {
       const peers = this.#peers(space)

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { utf8 } from '../base/encoding/bytes.ts'
-import { encodeValue } from '../base/encoding/msgpack.ts'
+import { encodeValue } from '../base/encoding/encode-value.ts'
 import { compareSiblings, type Sibling } from '../crdt/cell-model-and-merge.ts'
 import { cellKey } from '../crdt/change-set.ts'
 import { originId, type OriginId } from '../crdt/version-vector.ts'

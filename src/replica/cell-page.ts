@@ -11,7 +11,7 @@
  */
 import { assert } from '../base/assert.ts'
 import { interned } from '../base/encoding/bytes.ts'
-import { Reader, Writer, skipValue } from '../base/encoding/msgpack.ts'
+import { Reader, Writer, skipValue, tryDecodeValue } from '../base/encoding/msgpack.ts'
 import { appended, none } from '../base/collections/short-lists.ts'
 import { cellKey } from '../crdt/change-set.ts'
 import type { Sibling, TypeId } from '../crdt/cell-model-and-merge.ts'
@@ -113,8 +113,8 @@ export class CellPage {
   #bytes = emptyBytes
   #from = 0
   #to = 0
-  /** The byte offset of the last written cell. Searches start here, which makes writes in name order fast. */
-  #written = 0
+  /** The offset of the last cell that was written or passed by a search. It makes access in name order fast. */
+  #searchFrom = 0
 
   get sizeBytes(): number {
     return this.#to - this.#from
@@ -132,7 +132,7 @@ export class CellPage {
     this.#bytes = bytes
     this.#from = 0
     this.#to = bytes.length
-    this.#written = 0
+    this.#searchFrom = 0
   }
 
   /**
@@ -157,7 +157,7 @@ export class CellPage {
     this.#bytes = written.bytes
     this.#from = written.start
     this.#to = written.at
-    this.#written = written.start
+    this.#searchFrom = written.start
     written.close()
   }
 
@@ -167,7 +167,7 @@ export class CellPage {
   }
 
   /** Reports whether the cell exists. Sets `cellFrom` and `cellTo` to its bounds, or to its insertion point. */
-  #seek(name: string, from: number = this.#written): boolean {
+  #seek(name: string, from: number = this.#searchFrom): boolean {
     const bytes = this.#bytes
     const to = this.#to
     const type = name.charCodeAt(0)
@@ -183,6 +183,7 @@ export class CellPage {
         return false
       }
       cellTo = siblingsEnd(bytes, pathTo)
+      this.#searchFrom = cellFrom
       if (order === 0) return true
     }
     cellFrom = to
@@ -192,6 +193,19 @@ export class CellPage {
 
   has(name: string): boolean {
     return this.#isCached(name) ? cachedSiblings.length > 0 : this.#seek(name)
+  }
+
+  /** Reports whether any live value of a cell passes a test. Nothing but these values is decoded. */
+  someValue(name: string, test: (value: unknown) => boolean): boolean {
+    if (!this.#seek(name)) return false
+    const bytes = this.#bytes
+    const isExpiring = siblingCount < 0
+    for (let at = siblingsAt, end = cellTo; at < end;) {
+      const from = skipStamp(bytes, at, isExpiring)
+      at = skipValue(bytes, from)
+      if (test(tryDecodeValue(bytes.subarray(from, at)))) return true
+    }
+    return false
   }
 
   cell(name: string, numbers: NameTables): readonly StoredSibling[] {
@@ -226,7 +240,7 @@ export class CellPage {
       // while the page fills more than half of its buffer, to limit the wasted memory.
       if (from === this.#from) this.#from = to
       else this.#to = from
-      this.#written = this.#from
+      this.#searchFrom = this.#from
       return
     }
     let neededBytes = this.sizeBytes + name.length + numbersBytes
@@ -236,7 +250,7 @@ export class CellPage {
       writeSiblings(scratchSlab, name, siblings, numbers)
       assert(this.#bytes === scratchSlab.bytes, 'the cell fits in the slab')
       this.#to = scratchSlab.at
-      this.#written = from
+      this.#searchFrom = from
       return scratchSlab.close()
     }
     const into = allocate(neededBytes, scratchSlab)
@@ -245,7 +259,7 @@ export class CellPage {
     into.rawPart(this.#bytes, to, this.#to)
     const before = from - this.#from
     this.#take(into)
-    if (siblings.length > 0) this.#written += before
+    if (siblings.length > 0) this.#searchFrom += before
   }
 
   /**
@@ -312,9 +326,9 @@ export class CellPage {
     to.#bytes = this.#bytes
     to.#from = cellFrom
     to.#to = this.#to
-    to.#written = cellFrom
+    to.#searchFrom = cellFrom
     this.#to = cellFrom
-    this.#written = this.#from
+    this.#searchFrom = this.#from
   }
 }
 
@@ -357,12 +371,14 @@ function siblingsEnd(bytes: Uint8Array, from: number): number {
   }
   siblingsAt = at
   const isExpiring = siblingCount < 0
-  for (let left = Math.abs(siblingCount); left > 0; left--) {
-    at = skipNumber(bytes, skipNumber(bytes, skipNumber(bytes, skipNumber(bytes, at))))
-    if (isExpiring) at = skipNumber(bytes, at)
-    at = skipValue(bytes, at)
-  }
+  for (let left = Math.abs(siblingCount); left > 0; left--) at = skipValue(bytes, skipStamp(bytes, at, isExpiring))
   return at
+}
+
+/** Returns the offset of the value of the sibling that begins at `from`. */
+function skipStamp(bytes: Uint8Array, from: number, isExpiring: boolean): number {
+  const at = skipNumber(bytes, skipNumber(bytes, skipNumber(bytes, skipNumber(bytes, from))))
+  return isExpiring ? skipNumber(bytes, at) : at
 }
 
 /**

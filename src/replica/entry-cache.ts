@@ -8,6 +8,9 @@
  * reach V8's old generation. The main ring uses second-chance (CLOCK) eviction: an entry used since the clock hand last
  * passed stays for another round.
  *
+ * Pinned entries, which are the documents that editors have open, are in a third ring with a budget of its own. Other
+ * entries therefore never displace them. If they exceed that budget, the same second-chance eviction applies.
+ *
  * Eviction happens only in `trim`, which is called between operations, so an entry in use is never removed.
  */
 import type { StoredEntry } from './entry.ts'
@@ -17,13 +20,33 @@ const smallRingFraction = 1 / 16
 /** Fraction of the limit down to which the main ring is trimmed. Untuned. */
 const trimTargetFraction = 0.75
 
-class Ring {
+/** Holds 1,000 edited documents of 10 KB, which take about 330 KB each, with room to grow. */
+const defaultDocumentCacheBytes = 512 * 1024 * 1024
+
+export class Ring {
+  /** The budget in bytes. The small ring shares that of the main ring. */
+  readonly limitBytes: number
   /** The clock hand: the entry that eviction examines next. New entries are inserted just before it. */
   hand: StoredEntry | undefined = undefined
   size = 0
   weight = 0
+  #futileBatch = -1
+  #futileWeight = 0
+
+  constructor(limitBytes: number) {
+    this.limitBytes = limitBytes
+  }
+
+  /**
+   * Returns the memory, in bytes, that the ring counts for an entry. The result is capped below the limit, so that even
+   * an entry larger than the whole cache can stay in memory to be read.
+   */
+  weightOf({ weight }: StoredEntry): number {
+    return Math.min(weight, this.limitBytes * trimTargetFraction)
+  }
 
   add(entry: StoredEntry): void {
+    entry.ring = this
     const next = this.hand
     if (next === undefined) {
       entry.next = entry
@@ -47,57 +70,85 @@ class Ring {
       if (this.hand === entry) this.hand = entry.next
     }
     this.weight -= entry.weighed
+    entry.ring = undefined
     // Clear the removed entry's links, to help the garbage collector. If a dead entry in V8's old generation still
     // pointed to its neighbour, the collector would keep that neighbour alive, and through it a whole chain of dead
     // entries.
     entry.next = entry
     entry.previous = entry
   }
+
+  /** Evicts entries by second chance if the ring exceeds its limit. `storedBatch` is the last batch on disk. */
+  trim(storedBatch: number): void {
+    if (this.weight <= this.limitBytes) return
+    // Skip eviction if the last attempt failed because entries were still waiting to be written to disk. Try again once
+    // another batch is stored, or once the cache has grown by half.
+    if (this.#futileBatch === storedBatch && this.weight < this.#futileWeight) return
+    const target = this.limitBytes * trimTargetFraction
+    // Go around the ring up to twice, because the first round may only clear the entries' `used` flags.
+    for (let left = 2 * this.size; left > 0 && this.weight > target; left--) {
+      const entry = this.hand as StoredEntry
+      if (entry.used || entry.dirtyIn > storedBatch) {
+        // This entry cannot be evicted, because it was used recently or is not on disk yet. If it is unused, still free
+        // the values that CRDT types have cached for it, which can be a thousand times larger than its cells.
+        if (!entry.used) entry.release()
+        entry.used = false
+        this.hand = entry.next
+      } else {
+        this.remove(entry)
+        entry.forget()
+      }
+    }
+    this.#futileBatch = storedBatch
+    this.#futileWeight = this.weight > target ? 1.5 * this.weight : 0
+  }
 }
 
 export class EntryCache {
-  readonly #limitBytes: number
-  readonly #small = new Ring()
-  readonly #main = new Ring()
-  #futileBatch = -1
-  #futileWeight = 0
+  readonly #small: Ring
+  readonly #main: Ring
+  readonly #pinned: Ring
   /**
    * The number of the last batch of writes that is on disk. Entries with changes in a later batch cannot be evicted.
    */
   storedBatch = 0
+  /** How often a Yjs or Automerge document was built from all its cells, including for its first use. */
+  documentRebuilds = 0
 
-  constructor(limitBytes: number) {
-    this.#limitBytes = limitBytes
+  constructor(limitBytes: number, pinnedLimitBytes: number = defaultDocumentCacheBytes) {
+    this.#small = new Ring(limitBytes)
+    this.#main = new Ring(limitBytes)
+    this.#pinned = new Ring(pinnedLimitBytes)
   }
 
-  /**
-   * Returns the memory, in bytes, that the cache counts for an entry. The result is capped below the cache's limit, so
-   * that even an entry larger than the whole cache can stay in memory to be read.
-   */
-  #weightOf({ weight }: StoredEntry): number {
-    return Math.min(weight, this.#limitBytes * trimTargetFraction)
+  /** The estimated memory of the pinned entries. */
+  get pinnedBytes(): number {
+    return this.#pinned.weight
   }
 
-  add(entry: StoredEntry): void {
-    entry.weighed = this.#weightOf(entry)
-    this.#small.add(entry)
+  /** Adds an entry. If it is already cached, moves it to the ring for its new state. */
+  add(entry: StoredEntry, isPinned: boolean): void {
+    const ring = isPinned ? this.#pinned : this.#small
+    this.remove(entry)
+    entry.weighed = ring.weightOf(entry)
+    ring.add(entry)
   }
 
   weigh(entry: StoredEntry): void {
-    const weight = this.#weightOf(entry)
-    const ring = entry.kept ? this.#main : this.#small
+    const { ring } = entry
+    if (ring === undefined) return
+    const weight = ring.weightOf(entry)
     ring.weight += weight - entry.weighed
     entry.weighed = weight
   }
 
   remove(entry: StoredEntry): void {
-    const ring = entry.kept ? this.#main : this.#small
-    ring.remove(entry)
+    entry.ring?.remove(entry)
   }
 
   trim(): void {
     const small = this.#small
-    const smallBytes = this.#limitBytes * smallRingFraction
+    const smallBytes = small.limitBytes * smallRingFraction
     while (small.weight > smallBytes && small.hand !== undefined) {
       const entry = small.hand
       small.remove(entry)
@@ -107,31 +158,10 @@ export class EntryCache {
       if (!entry.used && !isLarge && entry.dirtyIn <= this.storedBatch) entry.forget()
       else {
         entry.used = isLarge
-        entry.kept = true
         this.#main.add(entry)
       }
     }
-    const main = this.#main
-    if (main.weight <= this.#limitBytes) return
-    // Skip eviction if the last attempt failed because entries were still waiting to be written to disk. Try again once
-    // another batch is stored, or once the cache has grown by half.
-    if (this.#futileBatch === this.storedBatch && main.weight < this.#futileWeight) return
-    const target = this.#limitBytes * trimTargetFraction
-    // Go around the ring up to twice, because the first round may only clear the entries' `used` flags.
-    for (let left = 2 * main.size; left > 0 && main.weight > target; left--) {
-      const entry = main.hand as StoredEntry
-      if (entry.used || entry.dirtyIn > this.storedBatch) {
-        // This entry cannot be evicted, because it was used recently or is not on disk yet. If it is unused, still free
-        // the values that CRDT types have cached for it, which can be a thousand times larger than its cells.
-        if (!entry.used) entry.release()
-        entry.used = false
-        main.hand = entry.next
-      } else {
-        main.remove(entry)
-        entry.forget()
-      }
-    }
-    this.#futileBatch = this.storedBatch
-    this.#futileWeight = main.weight > target ? 1.5 * main.weight : 0
+    this.#main.trim(this.storedBatch)
+    this.#pinned.trim(this.storedBatch)
   }
 }

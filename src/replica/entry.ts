@@ -9,6 +9,7 @@ import { cellKey, nextVersion, type Entry } from '../crdt/change-set.ts'
 import type { Path, Siblings, TypeId } from '../crdt/cell-model-and-merge.ts'
 import type { SiblingSummary } from '../crdt/sibling-summary.ts'
 import type { Cells } from '../crdt/crdt-type-interface.ts'
+import type { Ring } from './entry-cache.ts'
 import { Chunks } from './entry-chunks.ts'
 import { Memos } from './entry-memos.ts'
 import { CellPage, type StoredSibling } from './cell-page.ts'
@@ -16,9 +17,12 @@ import { KeyWriter, Views, table } from './row-keys.ts'
 import type { SpaceBase } from './space-base.ts'
 
 export interface EntryOwner extends Pick<SpaceBase, 'number' | 'rows' | 'origins' | 'agents'> {
+  /** See `Cells.documentBytes`. */
+  readonly documentBytes?: number | undefined
   forget(entry: StoredEntry): void
   /** Called when the entry has loaded more data, so that the cache can count the additional memory. */
   weigh(entry: StoredEntry): void
+  countRebuild?(): void
 }
 
 const keys = new KeyWriter()
@@ -30,6 +34,10 @@ const views = new Views()
  * begins with this byte.
  */
 const directoryTag = 0xc0
+
+export function isChunkDirectory(entryRow: Uint8Array): boolean {
+  return entryRow[0] === directoryTag
+}
 
 const emptyBytes = new Uint8Array(0)
 
@@ -62,8 +70,8 @@ export class StoredEntry extends CellPage implements Entry {
   readonly #owner: EntryOwner
   /** The memory, in bytes, that the cache has counted for this entry. */
   weighed = 0
-  /** True if the entry is in the cache's main ring, false if it is in the small ring, where entries start. */
-  kept = false
+  /** The ring of the cache that holds the entry, if any. */
+  ring: Ring | undefined = undefined
   next: StoredEntry = this
   previous: StoredEntry = this
 
@@ -75,8 +83,13 @@ export class StoredEntry extends CellPage implements Entry {
   }
 
   /** Creates an uncached entry that reads its chunks from `rows`. */
-  static detached({ number, origins, agents }: EntryOwner, rows: RowReader, key: string, hash: number): StoredEntry {
-    return new StoredEntry({ number, rows, origins, agents, forget: () => {}, weigh: () => {} }, key, hash)
+  static detached(owner: EntryOwner, rows: RowReader, key: string, hash: number): StoredEntry {
+    const { number, origins, agents, documentBytes } = owner
+    return new StoredEntry(
+      { number, rows, origins, agents, documentBytes, forget: () => {}, weigh: () => {} },
+      key,
+      hash,
+    )
   }
 
   /**
@@ -122,6 +135,14 @@ export class StoredEntry extends CellPage implements Entry {
 
   cells(type: TypeId): Cells {
     return new EntryCells(this, type)
+  }
+
+  countRebuild(): void {
+    this.#owner.countRebuild?.()
+  }
+
+  get documentBytes(): number | undefined {
+    return this.#owner.documentBytes
   }
 
   memo(type: TypeId): { value: unknown } {
@@ -220,8 +241,7 @@ export class StoredEntry extends CellPage implements Entry {
   }
 
   decode(bytes: Uint8Array): void {
-    if (bytes[0] === directoryTag)
-      this.#chunks = Chunks.read(this.#owner, this.key, () => this.#owner.weigh(this), bytes)
+    if (isChunkDirectory(bytes)) this.#chunks = Chunks.read(this.#owner, this.key, () => this.#owner.weigh(this), bytes)
     else this.hold(bytes)
   }
 
@@ -271,6 +291,14 @@ class EntryCells implements Cells {
 
   get memo(): { value: unknown } {
     return this.#entry.memo(this.#type)
+  }
+
+  countRebuild(): void {
+    this.#entry.countRebuild()
+  }
+
+  get documentBytes(): number | undefined {
+    return this.#entry.documentBytes
   }
 
   get(path: Path): Siblings {

@@ -4,6 +4,7 @@ import { decodeValue } from '../base/encoding/msgpack.ts'
 import { rootPath } from '../crdt/cell-model-and-merge.ts'
 import { originId } from '../crdt/version-vector.ts'
 import { purgeKey, purgeType } from './purge-record.ts'
+import { journalKey } from '../crdt/types/text-journal.ts'
 import { beginPurge } from './purge.ts'
 import { MapRows, openReplica } from '../../test/support/replica/rows.test-kit.ts'
 
@@ -20,7 +21,7 @@ test('a purge names everything that was seen, however many origins a space has, 
     beginPurge(replica, space, 'k', [], { nowMs: 1_800_000_000_000, agent: 'a', reason: undefined })
     const { purges } = purgeType.read(space.entry(purgeKey('k')).cells(purgeType.id)).value
     expect(purges).toHaveLength(1)
-    expect(purges[0]?.keys).toEqual(['k'])
+    expect(purges[0]?.keys).toEqual(['k', journalKey('k')])
     expect(purges[0]?.upTo).toEqual(seen)
   }
   purge()
@@ -29,7 +30,7 @@ test('a purge names everything that was seen, however many origins a space has, 
   // As earlier versions read it.
   const [said] = space.entry(purgeKey('k')).cells(purgeType.id).get(rootPath)
   const seen = space.vector.keys().next().value
-  expect(said && decodeValue(said.value)).toMatchObject([['k'], expect.arrayContaining([seen])])
+  expect(said && decodeValue(said.value)).toMatchObject([['k', journalKey('k')], expect.arrayContaining([seen])])
   fill(limits.spaceOrigins)
   purge()
   for (const origin of [...space.vector.keys()].slice(100)) space.vector.delete(origin)

@@ -10,8 +10,10 @@
 import { decodeDelta, encodeDelta, type Delta } from '../crdt/delta.ts'
 import type { Dot } from '../crdt/version-vector.ts'
 import { typeOf } from '../crdt/types/all-types.ts'
+import { journalKey } from '../crdt/types/text-journal.ts'
 import { purgeKey, purgeType, type Purge } from './purge-record.ts'
 import type { Committed, Replica, WriteOptions } from './replica.ts'
+import { isSystemKey } from './system-keys.ts'
 import type { Space } from './space.ts'
 
 /**
@@ -32,7 +34,8 @@ export function beginPurge(
   options: WriteOptions,
 ): Committed<undefined> {
   return replica.transact(space, options, (change) => {
-    const keys = [key, ...others]
+    // A text may have been deleted earlier, while the log still has its journal.
+    const keys = isSystemKey(key) ? [key, ...others] : [key, journalKey(key), ...others]
     for (const entryKey of keys) change.delete(space.entry(entryKey), typeOf)
     const args = { keys, upTo: space.vector }
     change.run(space.entry(purgeKey(key)), purgeType, purgeType.operations['begin'] as Operation, args)

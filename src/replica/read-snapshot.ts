@@ -7,8 +7,11 @@ import { compareUtf8 } from '../base/encoding/bytes.ts'
 import type { Row, RowReader } from '../base/row-interfaces.ts'
 import { nextVersion } from '../crdt/change-set.ts'
 import type { StoredEntry } from './entry.ts'
-import { entryKeyOf } from './row-keys.ts'
+import { KeyWriter, entryKeyOf, table } from './row-keys.ts'
 import type { Space } from './space.ts'
+
+const rowKeys = new KeyWriter()
+const noCells = new Uint8Array(0)
 
 export class ReadSnapshot {
   readonly #space: Space
@@ -19,7 +22,8 @@ export class ReadSnapshot {
    */
   readonly #version: number = nextVersion()
   /** Copies of the entries that had changes not yet on disk when this view was created, sorted by key. */
-  readonly #unstored: readonly StoredEntry[]
+  readonly unstored: readonly StoredEntry[]
+  readonly #changes: number
   #next = 0
 
   /**
@@ -29,8 +33,9 @@ export class ReadSnapshot {
   constructor(space: Space, rows: RowReader, prefix: string, after: string) {
     this.#space = space
     this.#rows = rows
+    this.#changes = space.entries.changes
     const keys = space.entries.unstored(prefix)
-    this.#unstored = (after === '' ? keys : keys.filter((key) => compareUtf8(key, after) > 0)).map((key) => {
+    this.unstored = (after === '' ? keys : keys.filter((key) => compareUtf8(key, after) > 0)).map((key) => {
       const entry = space.entries.cached(key)
       assert(entry !== undefined, 'an entry stays in memory until the store has it')
       return entry.copy(rows)
@@ -45,14 +50,33 @@ export class ReadSnapshot {
     for (const [rowKey, row] of page ?? []) {
       const key = entryKeyOf(rowKey)
       yield* this.#unstoredBefore(key)
-      if (this.#unstored[this.#next]?.key === key) yield this.#liveOrCopy(this.#unstored[this.#next++] as StoredEntry)
+      if (this.unstored[this.#next]?.key === key) yield this.#liveOrCopy(this.unstored[this.#next++] as StoredEntry)
       else yield this.#unchanged(key) ?? this.#space.entries.fromRow(key, row, this.#rows)
     }
     if (page === undefined) yield* this.#unstoredBefore(undefined)
   }
 
+  /**
+   * Returns an entry that is not among the `unstored` ones, as an object that later writes do not change. `row` is its
+   * row, if the caller has read it.
+   */
+  stored(key: string, row?: Uint8Array): StoredEntry {
+    const { entries, number } = this.#space
+    if (row === undefined && entries.changes === this.#changes) {
+      // The space is still as the view shows it, so the entry can be read through the cache, for the next query too.
+      const entry = entries.get(key)
+      const copy = entry.copy(this.#rows)
+      entries.releaseEntry(entry)
+      return copy
+    }
+    const cached = row === undefined ? this.#unchanged(key) : undefined
+    if (cached !== undefined) return cached.copy(this.#rows)
+    row ??= this.#rows.get(rowKeys.start(table.entry).short(number).text(key).bytes)
+    return entries.fromRow(key, row ?? noCells, this.#rows)
+  }
+
   *#unstoredBefore(key: string | undefined): Generator<StoredEntry, void, void> {
-    for (let copy = this.#unstored[this.#next]; copy !== undefined; copy = this.#unstored[this.#next]) {
+    for (let copy = this.unstored[this.#next]; copy !== undefined; copy = this.unstored[this.#next]) {
       if (key !== undefined && compareUtf8(copy.key, key) >= 0) return
       this.#next++
       yield this.#liveOrCopy(copy)

@@ -21,7 +21,7 @@
  * | evidence | space, number | deltas that version 0.2 kept after a fork; removed at the next start |
  * | local | name | node-local data of a driver, written in the same batch as the related change |
  * | trail | space, origin number | chain hashes from before the log; see origin-delta-log.ts |
- * | index | space, index number, row | a secondary index; see secondary-index.ts |
+ * | index | space, index number, row | a secondary index; see secondary-index.ts and sorted-index.ts |
  */
 import { fromUtf8, utf8 } from '../base/encoding/bytes.ts'
 import type { RowRange } from '../base/row-interfaces.ts'
@@ -111,6 +111,12 @@ export class KeyWriter {
     return this
   }
 
+  /** Starts a key whose table byte is part of the bytes that follow. */
+  clear(): this {
+    this.#at = 0
+    return this
+  }
+
   /** Appends the numeric id of a space in as few bytes as possible, preserving numeric order. */
   short(value: number): this {
     const bytes = this.#bytes
@@ -150,6 +156,13 @@ export class KeyWriter {
       this.#bytes[start + i] = unit
     }
     this.#at = start + length
+    return this
+  }
+
+  /** Appends a binary string: one byte per character. */
+  binary(value: string): this {
+    if (this.#at + value.length > this.#bytes.length) this.#grow(value.length)
+    for (let i = 0; i < value.length; i++) this.#bytes[this.#at++] = value.charCodeAt(i)
     return this
   }
 

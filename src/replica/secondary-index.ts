@@ -16,7 +16,8 @@
  * value.
  */
 import { binaryString, equalBytes, fromBinaryString } from '../base/encoding/bytes.ts'
-import { decodeValue, encodeValue } from '../base/encoding/msgpack.ts'
+import { encodeValue } from '../base/encoding/encode-value.ts'
+import { decodeValue } from '../base/encoding/msgpack.ts'
 import type { RowRange, RowReader, RowSink } from '../base/row-interfaces.ts'
 import { none } from '../base/collections/short-lists.ts'
 import type { Value } from '../base/encoding/value.ts'

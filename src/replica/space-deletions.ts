@@ -3,7 +3,8 @@
  * removed. If this replica has writes that the deleting node had not seen, the removal waits until those writes have
  * been saved elsewhere (node/machine/deleted-space-rescue.ts).
  */
-import { Reader, encodeValue, tryDecodeValue, type Writer } from '../base/encoding/msgpack.ts'
+import { encodeValue } from '../base/encoding/encode-value.ts'
+import { Reader, tryDecodeValue, type Writer } from '../base/encoding/msgpack.ts'
 import { asList } from '../base/encoding/value.ts'
 import type { OriginId, ReadonlyVector } from '../crdt/version-vector.ts'
 import type { Deleter, NodeId, SpaceId } from '../wire/frame-types.ts'

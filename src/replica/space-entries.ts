@@ -19,8 +19,11 @@ export class Entries implements EntryOwner {
   readonly rows: RowReader
   readonly origins: InternTable<OriginId>
   readonly agents: InternTable<string>
+  readonly documentBytes: number | undefined
   /** The number of entries that have a live cell, whether they are in memory or only on disk. */
   count = 0
+  /** Increases whenever an entry changes. */
+  changes = 0
   readonly initials: KeyInitials = new KeyInitials()
   readonly #cache: EntryCache
   readonly #tree: MerkleTree
@@ -36,14 +39,22 @@ export class Entries implements EntryOwner {
    */
   readonly #keys = new BloomFilter()
   #knowsSystem = false
+  /** The number of pins on each pinned key. */
+  readonly #pins = new Map<string, number>()
   #dirty: StoredEntry[] = []
   readonly #inFlight: (readonly StoredEntry[])[] = []
 
-  constructor({ number, rows, origins, agents }: SpaceBase, cache: EntryCache, tree: MerkleTree) {
+  constructor(
+    { number, rows, origins, agents }: SpaceBase,
+    cache: EntryCache,
+    tree: MerkleTree,
+    documentBytes?: number,
+  ) {
     this.number = number
     this.rows = rows
     this.origins = origins
     this.agents = agents
+    this.documentBytes = documentBytes
     this.#cache = cache
     this.#tree = tree
   }
@@ -57,13 +68,38 @@ export class Entries implements EntryOwner {
         entry = new StoredEntry(this, key, hash)
         if (this.#mayHaveRow(key, hash)) entry.read()
         this.#table.add(entry)
-        this.#cache.add(entry)
+        this.#cache.add(entry, this.#pins.has(key))
         return (this.#latest = entry)
       }
       this.#latest = entry
     }
     entry.used = true
     return entry
+  }
+
+  /**
+   * Keeps an entry under the cache's budget for open documents until the returned function is called. The entry need
+   * not exist. Pins are counted, and releasing one twice has no further effect.
+   */
+  pin(key: string): () => void {
+    let isHeld = true
+    this.#countPin(key, 1)
+    return () => {
+      if (isHeld) this.#countPin(key, -1)
+      isHeld = false
+    }
+  }
+
+  #countPin(key: string, change: 1 | -1): void {
+    const count = (this.#pins.get(key) ?? 0) + change
+    if (count === 0) this.#pins.delete(key)
+    else this.#pins.set(key, count)
+    const entry = this.cached(key)
+    if (entry !== undefined) this.#cache.add(entry, count > 0)
+  }
+
+  countRebuild(): void {
+    this.#cache.documentRebuilds++
   }
 
   /** Returns the entry if it is cached, whether or not a pending snapshot has been merged into it. */
@@ -142,6 +178,7 @@ export class Entries implements EntryOwner {
   }
 
   changed(entry: StoredEntry, wasEmpty: boolean, batch: number): void {
+    this.changes++
     if (entry.empty !== wasEmpty) {
       this.count += wasEmpty ? 1 : -1
       if (wasEmpty) this.#keys.add(entry.hash)
@@ -171,6 +208,11 @@ export class Entries implements EntryOwner {
 
   /** Discards the in-memory entries, because the Merkle tree is about to be repaired from the rows. */
   distrust(): void {
+    // A discarded entry stays in the cache until it is evicted, so it must not remain pinned.
+    for (const key of this.#pins.keys()) {
+      const entry = this.cached(key)
+      if (entry !== undefined) this.#cache.add(entry, false)
+    }
     this.#table = new EntryTable()
     this.#latest = undefined
     this.#knowsSystem = false

@@ -1,5 +1,6 @@
 /**
- * The secondary indexes of one space. Every cell change updates them, in the same batch as the entry.
+ * The secondary indexes of one space. Every cell change updates them, in the same batch as the entry. There are two row
+ * layouts: invariants look values up (`SecondaryIndex`), and queries scan ranges (`SortedIndex`).
  *
  * A catalog row lists the indexes and how far each has been built. It also records the Merkle root of the space, to
  * detect writes by a version of Skein without index support. Such writes leave the recorded root out of date, and the
@@ -9,12 +10,14 @@
  */
 import { equalBytes } from '../base/encoding/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
-import { encodeValue, tryDecodeValue } from '../base/encoding/msgpack.ts'
+import { encodeValue } from '../base/encoding/encode-value.ts'
+import { tryDecodeValue } from '../base/encoding/msgpack.ts'
 import type { RowRange, RowSink } from '../base/row-interfaces.ts'
 import { none } from '../base/collections/short-lists.ts'
 import type { StoredEntry } from './entry.ts'
 import { prefixRange } from './row-keys.ts'
 import { SecondaryIndex, indexKey, type IndexDefinition, type TermsChange } from './secondary-index.ts'
+import { SortedIndex, type SortedIndexDefinition } from './sorted-index.ts'
 import type { Space } from './space.ts'
 import type { StoredSibling } from './cell-page.ts'
 import { isSystemKey } from './system-keys.ts'
@@ -54,7 +57,16 @@ export interface IndexScan {
   finish(): void
 }
 
-type CatalogItem = readonly [signature: string, number: number, isBuilt: boolean, cursor: string | null]
+type AnyIndex = SecondaryIndex | SortedIndex
+type AnyDefinition = IndexDefinition | SortedIndexDefinition
+
+type CatalogItem = readonly [
+  signature: string,
+  number: number,
+  isBuilt: boolean,
+  cursor: string | null,
+  visited?: number,
+]
 type Catalog = readonly [
   root: Uint8Array,
   nextNumber: number,
@@ -64,15 +76,19 @@ type Catalog = readonly [
 
 interface ChangedEntry {
   readonly wasEmpty: boolean
-  readonly cells: Set<string>
+  /** The cells that changed. Undefined if the space has only sorted indexes, which do not need them. */
+  readonly cells: Set<string> | undefined
+  /** The sort keys of the entry before the change, for each index in `sorted`. */
+  readonly sortKeys: readonly (readonly string[])[]
 }
 
 export class SpaceIndexes {
   readonly #space: Space
-  #indexes: readonly SecondaryIndex[] = none
+  #indexes: readonly AnyIndex[] = none
+  #sorted: readonly SortedIndex[] = none
   #observer: IndexObserver | undefined
-  /** For each index with a scan in progress, the last key that the scan has visited. */
-  readonly #scans = new Map<SecondaryIndex, { cursor: string }>()
+  /** For each index with a scan in progress, the last key that the scan has visited, and the number of keys. */
+  readonly #scans = new Map<AnyIndex, { cursor: string; visited: number }>()
   /** The numeric ids of dropped indexes whose rows must still be removed. */
   #dropped: number[] = []
   #nextNumber = 1
@@ -80,14 +96,29 @@ export class SpaceIndexes {
   #hasCatalog = false
   readonly #changed = new Map<StoredEntry, ChangedEntry>()
   /** For each batch that is not on disk yet, oldest first, the indexes that were flushed into it. */
-  readonly #inFlight: (readonly SecondaryIndex[])[] = []
+  readonly #inFlight: (readonly AnyIndex[])[] = []
 
   constructor(space: Space) {
     this.#space = space
   }
 
-  find(signature: string): SecondaryIndex | undefined {
+  get sorted(): readonly SortedIndex[] {
+    return this.#sorted
+  }
+
+  find(signature: string): AnyIndex | undefined {
     return this.#indexes.find(({ definition }) => definition.signature === signature)
+  }
+
+  /** Reports whether the space has this index or, before the first `define`, had it when the node last ran. */
+  has(signature: string): boolean {
+    if (this.#observer !== undefined) return this.find(signature) !== undefined
+    return this.#readCatalog()?.[3].some(([stored]) => stored === signature) === true
+  }
+
+  /** Returns the number of entries that the index's scan has visited, or undefined if it has no scan in progress. */
+  visited(index: AnyIndex): number | undefined {
+    return this.#scans.get(index)?.visited
   }
 
   /**
@@ -97,53 +128,68 @@ export class SpaceIndexes {
    * After startup, call this before the first change to the space. If the space changes first, the stored indexes are
    * out of date and are all rebuilt.
    */
-  define(definitions: readonly IndexDefinition[], observer: IndexObserver, isEmpty: boolean): void {
+  define(definitions: readonly AnyDefinition[], observer: IndexObserver, isEmpty: boolean): void {
     if (this.#observer === undefined) this.#load(definitions)
     this.#observer = observer
     const before = this.#indexes
-    this.#indexes = definitions.map(
-      (definition) => this.find(definition.signature) ?? this.#create(definition, isEmpty),
-    )
+    this.#use(definitions.map((definition) => this.find(definition.signature) ?? this.#create(definition, isEmpty)))
     for (const index of before) if (!this.#indexes.includes(index)) this.#drop(index)
   }
 
-  #load(definitions: readonly IndexDefinition[]): void {
-    const { rows, number: space } = this.#space
-    const row = rows.get(indexKey(space, 0))
+  #use(indexes: readonly AnyIndex[]): void {
+    this.#indexes = indexes
+    this.#sorted = indexes.filter((index) => index instanceof SortedIndex)
+  }
+
+  #readCatalog(): Catalog | undefined {
+    const row = this.#space.rows.get(indexKey(this.#space.number, 0))
     const catalog = row && tryDecodeValue(row)
-    if (!Array.isArray(catalog)) return
-    const [root, nextNumber, dropped, items] = catalog as unknown as Catalog
+    return Array.isArray(catalog) ? (catalog as unknown as Catalog) : undefined
+  }
+
+  #load(definitions: readonly AnyDefinition[]): void {
+    const catalog = this.#readCatalog()
+    if (catalog === undefined) return
+    const [root, nextNumber, dropped, items] = catalog
     const isCurrent = equalBytes(root, this.#root())
     this.#hasCatalog = true
     this.#nextNumber = nextNumber
     this.#dropped = [...dropped]
-    for (const [signature, number, isBuilt, cursor] of items) {
+    for (const [signature, number, isBuilt, cursor, visited = 0] of items) {
       const definition = definitions.find((candidate) => candidate.signature === signature)
       if (definition === undefined || !isCurrent) {
         this.#dropped.push(number)
         continue
       }
-      const index = new SecondaryIndex(space, number, definition, rows)
-      index.isBuilt = isBuilt
-      if (cursor !== null) this.#scans.set(index, { cursor })
-      this.#indexes = [...this.#indexes, index]
+      const index = this.#open(number, definition, isBuilt)
+      if (cursor !== null) this.#scans.set(index, { cursor, visited })
+      this.#use([...this.#indexes, index])
     }
+  }
+
+  #open(number: number, definition: AnyDefinition, isBuilt: boolean): AnyIndex {
+    if ('sortKeys' in definition) return new SortedIndex(this.#space.number, number, definition, isBuilt)
+    const index = new SecondaryIndex(this.#space.number, number, definition, this.#space.rows)
+    index.isBuilt = isBuilt
+    return index
   }
 
   #root(): Uint8Array {
     return encodeValue([...this.#space.tree.root])
   }
 
-  #create(definition: IndexDefinition, isEmpty: boolean): SecondaryIndex {
-    const index = new SecondaryIndex(this.#space.number, this.#nextNumber++, definition, this.#space.rows)
-    index.isBuilt = isEmpty
-    if (!isEmpty) this.#scans.set(index, { cursor: '' })
+  #create(definition: AnyDefinition, isEmpty: boolean): AnyIndex {
+    const { entries, snapshotMerge } = this.#space
+    const hasNoKeys =
+      'sortKeys' in definition && snapshotMerge === undefined && !entries.initials.mayStartWith(definition.prefix)
+    const index = this.#open(this.#nextNumber++, definition, isEmpty || hasNoKeys)
+    if (!index.isBuilt) this.#scans.set(index, { cursor: '', visited: 0 })
     this.#hasCatalog = true
     this.#space.touch()
     return index
   }
 
-  #drop(index: SecondaryIndex): void {
+  #drop(index: AnyIndex): void {
     this.#scans.delete(index)
     this.#dropped.push(index.number)
     this.#space.touch()
@@ -153,13 +199,14 @@ export class SpaceIndexes {
   rebuild(): void {
     if (this.#indexes.length === 0) return
     for (const index of this.#indexes) this.#drop(index)
-    this.#indexes = this.#indexes.map(({ definition }) => this.#create(definition, false))
+    this.#use(this.#indexes.map(({ definition }) => this.#create(definition, false)))
     this.#observer?.scanNeeded()
   }
 
   /** Reports every entry to the observer again. The indexes remain usable. */
   rescan(): void {
-    for (const index of this.#indexes) this.#scans.set(index, { cursor: '' })
+    for (const index of this.#indexes)
+      if (index instanceof SecondaryIndex) this.#scans.set(index, { cursor: '', visited: 0 })
     this.#space.touch()
     this.#observer?.scanNeeded()
   }
@@ -168,15 +215,19 @@ export class SpaceIndexes {
   cellChanging(entry: StoredEntry, cell: string): void {
     if (this.#indexes.length === 0 || isSystemKey(entry.key)) return
     const changed = this.#changed.get(entry)
-    if (changed === undefined) this.#changed.set(entry, { wasEmpty: entry.empty, cells: new Set([cell]) })
-    else changed.cells.add(cell)
+    if (changed !== undefined) return void changed.cells?.add(cell)
+    const sortKeys = this.guarded(() => this.#sorted.map((index) => index.sortKeys(entry))) ?? none
+    const cells = this.#indexes.length > this.#sorted.length ? new Set([cell]) : undefined
+    this.#changed.set(entry, { wasEmpty: entry.empty, cells, sortKeys })
   }
 
   update(): void {
     if (this.#changed.size === 0) return
     this.guarded(() => {
-      for (const [entry, { wasEmpty, cells }] of this.#changed) {
-        for (const index of this.#indexes) this.#index(index, entry, cells, false)
+      for (const [entry, { wasEmpty, cells, sortKeys }] of this.#changed) {
+        this.#sorted.forEach((index, at) => index.update(entry, sortKeys[at] ?? none))
+        if (cells === undefined) continue
+        for (const index of this.#indexes) if (index instanceof SecondaryIndex) this.#index(index, entry, cells, false)
         if (entry.empty !== wasEmpty) this.#observer?.existenceChanged(entry.key)
       }
     })
@@ -210,7 +261,9 @@ export class SpaceIndexes {
    * earlier states, and such terms could still contain purged values.
    */
   forget(key: string): void {
-    const covering = this.#indexes.filter(({ definition }) => key.startsWith(definition.prefix))
+    const covering = this.#indexes
+      .filter((index) => index instanceof SecondaryIndex)
+      .filter(({ definition }) => key.startsWith(definition.prefix))
     if (covering.length === 0 || isSystemKey(key)) return
     const entry = this.#space.entry(key)
     this.guarded(() => covering.forEach((index) => index.update(entry, '', true)))
@@ -230,9 +283,13 @@ export class SpaceIndexes {
         if (!isCurrent()) return false
         if (isSystemKey(key)) return true
         const entry = this.#space.entry(key)
-        const cells = Array.from(entry.cellsFrom(''), ([sibling]) => (sibling as StoredSibling).name)
-        this.guarded(() => this.#index(index, entry, cells, true))
+        this.guarded(() => {
+          if (index instanceof SortedIndex) return index.update(entry, none)
+          const cells = Array.from(entry.cellsFrom(''), ([sibling]) => (sibling as StoredSibling).name)
+          this.#index(index, entry, cells, true)
+        })
         progress.cursor = key
+        progress.visited++
         this.#space.touch()
         return true
       },
@@ -240,7 +297,7 @@ export class SpaceIndexes {
         if (!isCurrent()) return
         this.#scans.delete(index)
         index.isBuilt = true
-        this.#observer?.built(index)
+        if (index instanceof SecondaryIndex) this.#observer?.built(index)
         this.#space.touch()
       },
     }
@@ -265,8 +322,9 @@ export class SpaceIndexes {
     if (!this.#hasCatalog) return
     for (const index of this.#indexes) index.flush(sink)
     const items = this.#indexes.map((index): CatalogItem => {
-      const cursor = this.#observer?.hasBacklog === true ? '' : (this.#scans.get(index)?.cursor ?? null)
-      return [index.definition.signature, index.number, index.isBuilt, cursor]
+      const { cursor = null, visited = 0 } = this.#scans.get(index) ?? {}
+      const mustRescan = index instanceof SecondaryIndex && this.#observer?.hasBacklog === true
+      return [index.definition.signature, index.number, index.isBuilt, mustRescan ? '' : cursor, visited]
     })
     const catalog: Catalog = [this.#root(), this.#nextNumber, this.#dropped, items]
     this.#hasCatalog = items.length + this.#dropped.length > 0

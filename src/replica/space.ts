@@ -37,6 +37,7 @@ export interface SpaceDeps {
   readonly origins: InternTable<OriginId>
   readonly agents: InternTable<string>
   readonly cache: EntryCache
+  readonly documentBytes: number | undefined
   readonly bufferUsage: BufferUsage
   /** Spaces with changes to write. */
   readonly dirty: Set<Space>
@@ -121,7 +122,7 @@ export class Space implements SpaceBase {
     this.vector = this.history.vector
     this.logs = this.history.logs
     this.tree = new MerkleTree(number, deps.rows)
-    this.entries = new Entries(this, deps.cache, this.tree)
+    this.entries = new Entries(this, deps.cache, this.tree, deps.documentBytes)
     this.expiries = new Expiries(number)
     this.causalBuffer = new CausalBuffer(deps.bufferUsage)
   }

@@ -1,6 +1,16 @@
 /** Parameters that several operations share. */
 import { limits } from '../base/limits.ts'
-import { count, object, oneOf, string, boolean, type FieldsOf, type Schema, type ValueOf } from '../base/schema.ts'
+import {
+  count,
+  listOf,
+  object,
+  oneOf,
+  string,
+  boolean,
+  type FieldsOf,
+  type Schema,
+  type ValueOf,
+} from '../base/schema.ts'
 import type { Paging } from './service.ts'
 import { defaultTimeoutMs, waitPattern } from './entries/write-concern.ts'
 import type { VersionConditions, WriteRequest } from './entries/writes.ts'
@@ -44,6 +54,12 @@ export const watchParameters = {
   'values?': { ...boolean, description: 'Include the `value` of each entry, unless it is large or a document.' },
   'remote?': { ...boolean, description: 'Only changes that came from other nodes.' },
 }
+/** With `where` or `initial`, a watch is a live query. The form of `where` depends on the protocol. */
+export const liveQueryParameters = {
+  'initial?': { ...boolean, description: 'Makes the watch a live query. If true, it begins with the current rows.' },
+  'select?': { ...listOf(string), description: 'In a live query: only these fields of each record.' },
+}
+
 const range = object({ space: string, ...watchParameters, 'since?': string })
 export type ChangeRange = ValueOf<typeof range>
 

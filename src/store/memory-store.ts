@@ -1,5 +1,5 @@
 /** A store that keeps nothing after close: for tests and `memory: true`. Ranges and snapshots are isolated from writes, as in LevelDB. */
-import type { Durability } from '../base/row-interfaces.ts'
+import type { Durability, ScanRange } from '../base/row-interfaces.ts'
 import { assert } from '../base/assert.ts'
 import { SkeinError } from '../base/errors.ts'
 import { Writer } from '../base/encoding/msgpack.ts'
@@ -95,7 +95,7 @@ export class MemoryStore implements Store {
     return this.#rows.get(key)
   }
 
-  async *range(range: RowRange): AsyncGenerator<readonly Row[]> {
+  async *range(range: ScanRange): AsyncGenerator<readonly Row[]> {
     this.#assertOpen()
     for (const page of this.#rows.pages(range)) {
       yield page

@@ -12,7 +12,7 @@
  * The rest is up to the driver, the code that calls the store. It groups changes into commits, keeps one write in
  * flight at a time, and decides when to retry. Uncommitted rows are read from the replica, not from the store.
  */
-import type { Row, RowRange, RowReader, RowScanner, RowSink, Durability } from '../base/row-interfaces.ts'
+import type { Row, RowRange, RowReader, RowScanner, RowSink, ScanRange, Durability } from '../base/row-interfaces.ts'
 
 export type { Row, RowRange }
 
@@ -168,7 +168,7 @@ export interface Store extends RowReader, RowScanner, AsyncDisposable {
    * The iteration never ends early without an error. It throws `store_corrupt` for a corrupt row, `closed` if the store
    * is closed meanwhile, and `busy` if it is reopened.
    */
-  range(range: RowRange): AsyncIterable<readonly Row[]>
+  range(range: ScanRange): AsyncIterable<readonly Row[]>
 
   /** A snapshot to read several ranges as of one moment, for sync sessions and backups. Throws like `get`. */
   snapshot(): StoreSnapshot

@@ -206,11 +206,6 @@ export class TaskIndex {
     else if (phase.kind === 'open') this.#offer(row, task, phase, clocks)
   }
 
-  /** Reports whether the task is unfinished or still has a running attempt. */
-  knows(key: string): boolean {
-    return this.#rows.has(key)
-  }
-
   /** Schedules the task's next check, replacing any other. */
   #schedule(row: Row, checkMs: number): void {
     if (row.checkMs === checkMs) return

@@ -113,7 +113,7 @@ export interface TaskQuery {
   /** Only tasks that this agent has attempted. */
   readonly by?: string
   readonly limit?: number
-  /** `latest` lists the most recently changed tasks first, as far back as the log reaches, in a single page. */
+  /** `latest` lists the most recently changed tasks first, in a single page. */
   readonly order?: 'id' | 'latest'
   /** The id after which the listing continues. */
   readonly after?: string

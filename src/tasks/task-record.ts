@@ -27,7 +27,7 @@
  */
 import { defaultLeaseMs } from '../base/lease-timing.ts'
 import { compareBytes } from '../base/encoding/bytes.ts'
-import { encodeValue } from '../base/encoding/msgpack.ts'
+import { encodeValue } from '../base/encoding/encode-value.ts'
 import {
   isStringArray,
   asFields,

@@ -5,7 +5,7 @@
 import { SkeinError } from '../base/errors.ts'
 import { equalBytes } from '../base/encoding/bytes.ts'
 import { digestOf } from '../base/encoding/value-digest.ts'
-import { encodeValue } from '../base/encoding/msgpack.ts'
+import { encodeValue } from '../base/encoding/encode-value.ts'
 import { asString, isObject, type Value, type Fields } from '../base/encoding/value.ts'
 import {
   hasVerifiedAbsence,

@@ -135,6 +135,12 @@ export class IncomingConnections {
     connection?.socket.destroy()
   }
 
+  /** Prevents a report when this connection closes, because its rejection was reported in another way. */
+  suppressReport(socket: IncomingSocket): void {
+    const connection = this.#connectionOf(socket)
+    if (connection !== undefined) connection.isReported = true
+  }
+
   closeUnauthenticated(): void {
     for (const connection of this.#connections.values()) {
       if (connection.isKnown) continue

@@ -9,7 +9,7 @@ import { IncomingConnections, type IncomingLimits } from './incoming-limits.ts'
 import { LiveConnections, type LiveConnectionOptions } from './connection-set.ts'
 import type { KeepaliveSettings } from './keepalive.ts'
 import type { SocketConnection, SocketParts } from './socket-connection.ts'
-import type { Opened, ConnectionRejectionReason, TransportEvent } from './transport-interface.ts'
+import type { Connection, Opened, ConnectionRejectionReason, TransportEvent } from './transport-interface.ts'
 
 export interface SocketLimits extends IncomingLimits, LiveConnectionOptions, KeepaliveSettings {
   readonly messageBytes: number
@@ -96,11 +96,12 @@ export abstract class SocketTransport {
   protected begin(
     open: (common: Omit<SocketParts, 'remote' | 'node'>) => SocketConnection<SocketParts>,
     opened: Opened,
-  ): void {
+  ): Connection {
     const ended = (): void => this.connections.delete(connection)
     const connection = open({ limits: this.limits, onEvent: this.#tell, ended })
     this.connections.add(connection)
     connection.start(opened(connection))
+    return connection
   }
 
   close(): Promise<void> {

@@ -3,6 +3,7 @@ import { unpackMultiple } from 'msgpackr'
 import { describe, expect, test } from 'vitest'
 import { binaryString, fromHex, toHex } from '../base/encoding/bytes.ts'
 import { limits } from '../base/limits.ts'
+import { encodeValue } from '../base/encoding/encode-value.ts'
 import { Writer } from '../base/encoding/msgpack.ts'
 import { prng } from '../base/prng.ts'
 import { originId, type OriginId } from '../crdt/version-vector.ts'
@@ -78,8 +79,8 @@ describe.each(kinds)('%s', (kind) => {
     const grown = written((writer) => {
       writer.array(1 + frameCodecs[kind].fields + 2)
       writer.raw(packet.subarray(1))
-      writer.value({ later: [1, null, 'x'] })
-      writer.value('more')
+      writer.raw(encodeValue({ later: [1, null, 'x'] }))
+      writer.raw(encodeValue('more'))
     })
     expect(decodePacket(grown)).toEqual({ frames: [frame], fault: undefined })
   })
@@ -129,10 +130,10 @@ describe('a packet', () => {
   test('[P3] skips unknown kinds of frames', () => {
     const nack = { kind: 'nack', seq: 1 } as const
     const packet = written((writer) => {
-      writer.value([0x3e, { a: ['of', 'a', 'later', 'version'] }])
-      writer.value([70_000])
+      writer.raw(encodeValue([0x3e, { a: ['of', 'a', 'later', 'version'] }]))
+      writer.raw(encodeValue([70_000]))
       writer.raw(encodePacket([nack]))
-      writer.value([0x30])
+      writer.raw(encodeValue([0x30]))
     })
     expect(decodePacket(packet)).toEqual({ frames: [nack], fault: undefined })
   })
@@ -142,7 +143,7 @@ describe('a packet', () => {
     const nack: Frame = { kind: 'nack', seq: 1 }
     const many = Array.from({ length: limits.packetFrames + 1 }, () => nack)
     expect(encodePackets(many).map((packet) => decodePacket(packet).frames.length)).toEqual([limits.packetFrames, 1])
-    const long = written((writer) => many.forEach(() => writer.value([0x0b, 1])))
+    const long = written((writer) => many.forEach(() => writer.raw(encodeValue([0x0b, 1]))))
     expect(decodePacket(long)).toMatchObject({ fault: { code: 'too_large' } })
     expect(decodePacket(long).frames).toHaveLength(limits.packetFrames)
   })
@@ -171,11 +172,11 @@ describe('a packet', () => {
 describe('a hello of another major version', () => {
   test('[P4] is read only up to its version, and ends the packet', () => {
     const packet = written((writer) => {
-      writer.value([0, 2, 7, { nothing: 'that we know' }])
-      writer.value(['nor', 'this'])
+      writer.raw(encodeValue([0, 2, 7, { nothing: 'that we know' }]))
+      writer.raw(encodeValue(['nor', 'this']))
     })
     expect(decodePacket(packet)).toMatchObject({ frames: [{ kind: 'hello', major: 2, minor: 7 }], fault: undefined })
-    expect(decodePacket(written((writer) => writer.value([0, 2, 7]))).frames).toHaveLength(1)
+    expect(decodePacket(written((writer) => writer.raw(encodeValue([0, 2, 7])))).frames).toHaveLength(1)
   })
 })
 
@@ -227,7 +228,7 @@ describe('frames that are not in canonical form are rejected', () => {
     ['a kind that is not a number', ['hello']],
     ['no kind', []],
   ])('%s', (_, frame) => {
-    expect(decodePacket(written((writer) => writer.value(frame)))).toMatchObject({
+    expect(decodePacket(written((writer) => writer.raw(encodeValue(frame))))).toMatchObject({
       frames: [],
       fault: { code: 'malformed' },
     })
@@ -249,7 +250,7 @@ describe('frames that are not in canonical form are rejected', () => {
     ['leaf sums', [0x20, table(), [], new Uint8Array(0), 1, new Uint8Array(limits.leafSumBytes + 8), '']],
     ['deltas', [0x10, table(a), 0, [0, 1, 20_000, ...Array.from({ length: 20_000 }, () => body)]]],
   ])('%s over its limit', (_, frame) => {
-    expect(faultOf(written((writer) => writer.value(frame)))).toBe('too_large')
+    expect(faultOf(written((writer) => writer.raw(encodeValue(frame))))).toBe('too_large')
   })
 })
 
@@ -338,7 +339,7 @@ describe('compression', () => {
     hops: 1,
   }
   const envelope = (plain: Uint8Array, size = plain.length, bytes: Uint8Array = deflateRawSync(plain)): Uint8Array =>
-    written((writer) => writer.value([0x3f, size, bytes]))
+    written((writer) => writer.raw(encodeValue([0x3f, size, bytes])))
 
   test('makes a packet smaller, and every receiver accepts it', () => {
     const plain = encodePacket([deltas])

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { encodeValue } from '../base/encoding/msgpack.ts'
+import { encodeValue } from '../base/encoding/encode-value.ts'
 import { encodeDelta, type Delta } from '../crdt/delta.ts'
 import { originId, type Dot, type OriginId, type Vector } from '../crdt/version-vector.ts'
 import { Ranks } from '../replica/origin-order.ts'

@@ -4,7 +4,7 @@
  */
 import { fromBinaryString, toHex } from '../../src/base/encoding/bytes.ts'
 import { checksum32, hash128, lanes } from '../../src/base/encoding/murmur-hash.ts'
-import { encodeValue } from '../../src/base/encoding/msgpack.ts'
+import { encodeValue } from '../../src/base/encoding/encode-value.ts'
 import { cellKey } from '../../src/crdt/change-set.ts'
 import { pathOf } from '../../src/crdt/cell-model-and-merge.ts'
 import { advanceChain, decodeDelta, chainHashOf, startChain, type Chain } from '../../src/crdt/delta.ts'

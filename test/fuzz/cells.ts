@@ -4,7 +4,8 @@
  */
 import { binaryString } from '../../src/base/encoding/bytes.ts'
 import { SkeinError } from '../../src/base/errors.ts'
-import { Reader, decodeValue, encodeValue, skipValue } from '../../src/base/encoding/msgpack.ts'
+import { encodeValue } from '../../src/base/encoding/encode-value.ts'
+import { Reader, decodeValue, skipValue } from '../../src/base/encoding/msgpack.ts'
 import type { Value } from '../../src/base/encoding/value.ts'
 import { pathValue, type Path, type TypeId } from '../../src/crdt/cell-model-and-merge.ts'
 import { originId } from '../../src/crdt/version-vector.ts'

@@ -1,6 +1,7 @@
 /** Tests of the fuzzer: it finds injected bugs, and some thousand inputs find no fault in any target. */
 import { describe, expect, test } from 'vitest'
-import { encodeValue, decodeValue } from '../../src/base/encoding/msgpack.ts'
+import { encodeValue } from '../../src/base/encoding/encode-value.ts'
+import { decodeValue } from '../../src/base/encoding/msgpack.ts'
 import { attempt, fuzz, type Report } from './fuzzer.ts'
 import { taken, type Target } from './target.ts'
 import { targets } from './targets.ts'

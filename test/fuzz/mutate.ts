@@ -3,6 +3,7 @@
  * them, besides the usual mutations of bytes. They never fail: bytes that are no longer MessagePack are mutated as
  * plain bytes.
  */
+import { encodeValue } from '../../src/base/encoding/encode-value.ts'
 import { Writer } from '../../src/base/encoding/msgpack.ts'
 import type { Prng } from '../../src/base/prng.ts'
 
@@ -39,7 +40,7 @@ const items: readonly Uint8Array[] = [
     0.5,
   ].map((value) => encoded((writer) => writer.number(value))),
   ...[null, true, '', '__proto__', 'constructor', 'é😀', [], {}, ['x'], { a: 1 }, new Uint8Array(16)].map((value) =>
-    encoded((writer) => writer.value(value)),
+    encoded((writer) => writer.raw(encodeValue(value))),
   ),
   ...[1, 7, 8, 15, 17, 24, 32].map((length) => encoded((writer) => writer.bin(new Uint8Array(length)))),
   nested(40, 0x91),

@@ -211,7 +211,7 @@ export const faults: readonly Fault[] = [
   {
     name: 'replica: a dirty entry is evicted from the cache before it is stored',
     file: 'src/replica/entry-cache.ts',
-    find: 'if (entry.used || entry.dirtyIn > this.storedBatch) {',
+    find: 'if (entry.used || entry.dirtyIn > storedBatch) {',
     replace: 'if (entry.used) {',
     tests: replica,
   },

@@ -521,7 +521,17 @@ async function projectFolder(): Promise<string> {
   const folder = await mkdtemp(join(tmpdir(), 'skein-docs-'))
   await mkdir(join(folder, 'node_modules'))
   await symlink(root, join(folder, 'node_modules', 'skein'), 'junction')
-  for (const name of ['skein-libp2p', 'ai', 'zod', 'yjs', '@automerge', '@langchain']) {
+  for (const name of [
+    'skein-libp2p',
+    'libp2p',
+    '@libp2p',
+    '@chainsafe',
+    'ai',
+    'zod',
+    'yjs',
+    '@automerge',
+    '@langchain',
+  ]) {
     await symlink(join(root, 'node_modules', name), join(folder, 'node_modules', name), 'junction')
   }
   await writeFile(join(folder, 'package.json'), '{ "type": "module" }')

@@ -62,12 +62,14 @@ test('the licence of every bundled package is included', async () => {
   const text = await readFile(join(project, 'node_modules', 'skein', 'dist', 'included', 'LICENSES'), 'utf8')
   const documents = ['@automerge/automerge']
   const mcp = ['@modelcontextprotocol/core', '@modelcontextprotocol/server', 'zod']
-  const metrics = ['prom-client', 'tdigest', 'bintrees']
+  const metrics = ['@prometheus-io/client', 'tdigest', 'bintrees']
   const console = ['preact', 'htm', '@preact/signals', '@preact/signals-core']
   const names = Array.from(text.matchAll(/^(\S+) \d+\.\d+\.\S+\n\n/gm), ([, name]) => name)
   const aws = names.filter((name) => /^(?:@aws|@smithy|bowser$)/.test(name ?? ''))
   expect(aws).toContain('@aws-sdk/credential-provider-node')
-  expect(new Set(names)).toEqual(new Set([...aws, ...documents, ...mcp, ...metrics, ...console]))
+  expect(new Set(names)).toEqual(
+    new Set([...aws, ...documents, ...mcp, ...metrics, ...console, 'msgpackr', 'jsonc-parser']),
+  )
 })
 
 test('the command line runs', async () => {

@@ -13,6 +13,7 @@ from .asynchronous import (
 from .client import Budget, Client, Conflicts, Entry, Event, Operation, Space, WriteResult, connect
 from .http import SkeinError, Stop, Stopped
 from .memory import AddedMemory, Memory, MemoryRecord
+from .queries import CountResult, Index, QueryResult, Row, Where
 from .tasks import Later, RejectedError, Task, Tasks, Unknown
 
 __all__ = [
@@ -27,13 +28,17 @@ __all__ = [
     "Budget",
     "Client",
     "Conflicts",
+    "CountResult",
     "Entry",
     "Event",
+    "Index",
     "Later",
     "Memory",
     "MemoryRecord",
     "Operation",
+    "QueryResult",
     "RejectedError",
+    "Row",
     "SkeinError",
     "Space",
     "Stop",
@@ -41,6 +46,7 @@ __all__ = [
     "Task",
     "Tasks",
     "Unknown",
+    "Where",
     "WriteResult",
     "connect",
     "connect_async",

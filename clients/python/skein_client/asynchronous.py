@@ -117,6 +117,11 @@ class AsyncSpace:
 
     get = awaited(Space.get)
     list = iterated(Space.list)
+    query = awaited(Space.query)
+    count = awaited(Space.count)
+    create_index = awaited(Space.create_index)
+    drop_index = awaited(Space.drop_index)
+    indexes = awaited(Space.indexes)
     history = iterated(Space.history)
     set = awaited(Space.set)
     write = awaited(Space.write)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import os
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, TypedDict
 from urllib.parse import quote
@@ -14,7 +14,11 @@ from uuid import uuid4
 from .discovery import default_address, prefer_own_socket
 from .http import JSON, Http, Request, SkeinError, Token, omit_none, path, pause
 from .memory import Memory
+from .queries import CountResult, Index, QueryResult, Where, live_events
 from .tasks import Tasks
+
+SCAN_WAIT_MS = 300_000
+"""How long a query without an index may take. Untuned."""
 
 
 class _Entry(TypedDict):
@@ -52,7 +56,10 @@ class _Event(TypedDict):
 
 
 class Event(_Event, total=False):
-    """A watch event. `kind` is `change` for a changed entry, or `gap` if events were lost: then reread all entries."""
+    """
+    A watch event. `kind` is `change` for a changed entry, or `gap` if events were lost: then reread all entries. In a
+    live query it is `row`, `ready`, `enter`, `update`, `leave` or `reset`.
+    """
 
     key: str
     value: Any
@@ -61,6 +68,8 @@ class Event(_Event, total=False):
     local: bool
     agent: str
     cause: str
+    digest: str
+    isLarge: bool
 
 
 Operation = Mapping[str, JSON]
@@ -145,14 +154,67 @@ class Space:
     ) -> Iterator[Entry]:
         """
         Yields entries in key order. `where={"status": "todo"}` filters records by their fields. Pages of `page_size`
-        entries are fetched lazily.
+        entries are fetched lazily. A listing tests only equality and uses no index: prefer `query` for records.
         """
+        for field, value in (where or {}).items():
+            if not isinstance(value, (str, int, float, type(None))):
+                raise TypeError(f"where.{field} must be a string, a number, a boolean or None; use query for operators")
         filters = [
             f"{field}:{value if isinstance(value, str) else json.dumps(value)}"
             for field, value in (where or {}).items()
         ]
         query = {"prefix": prefix, "where": filters, **omit_none(limit=page_size), **_local_query(local)}
         return self._http.pages(path("spaces", self.name, "entries"), "entries", query)
+
+    def query(
+        self,
+        prefix: str = "",
+        *,
+        where: Where | None = None,
+        order_by: str | Sequence[str] = (),
+        order: str = "asc",
+        select: Sequence[str] | None = None,
+        limit: int | None = None,
+        cursor: str | None = None,
+        local: bool = False,
+    ) -> QueryResult:
+        """
+        Returns a page of the records that match `where`, such as `{"status": "failed", "at": {"gte": 100}}`, sorted by
+        `order_by` and then by key. Pass the result's `cursor`, if it has one, for the next page.
+        """
+        fields = [order_by] if isinstance(order_by, str) else order_by
+        body = omit_none(
+            prefix=prefix, where=where, orderBy=fields, order=order, select=select, limit=limit, cursor=cursor
+        )
+        result: QueryResult = self._scan("query", body, local) or {"rows": [], "index": None, "scanned": 0}
+        return result
+
+    def count(self, prefix: str = "", *, where: Where | None = None, local: bool = False) -> CountResult:
+        """Counts the records that match `where`."""
+        body = omit_none(prefix=prefix, where=where)
+        result: CountResult = self._scan("count", body, local) or {"count": 0, "index": None, "scanned": 0}
+        return result
+
+    def create_index(self, fields: Sequence[str], *, prefix: str = "") -> bool:
+        """Declares an index, which every node builds in the background. Returns False if it existed."""
+        response = self._http.post(path("spaces", self.name, "indexes"), {"prefix": prefix, "fields": fields})
+        return bool(response["created"])
+
+    def drop_index(self, fields: Sequence[str], *, prefix: str = "") -> bool:
+        """Removes an index from all nodes. Returns False if there was none."""
+        request = Request("POST", path("spaces", self.name, "indexes", "drop"), {"prefix": prefix, "fields": fields})
+        response = self._http.execute_if_found(request)
+        return response is not None and bool(response["dropped"])
+
+    def indexes(self) -> Sequence[Index]:
+        """Returns the declared indexes, with the progress of those that the node is building."""
+        response = self._http.find(path("spaces", self.name, "indexes"))
+        return response["indexes"] if response else []
+
+    def _scan(self, operation: str, body: JSON, local: bool) -> Any:
+        """Returns None if the space does not exist."""
+        target = path("spaces", self.name, operation)
+        return self._http.execute_if_found(Request("POST", target, body, _local_query(local), wait_ms=SCAN_WAIT_MS))
 
     def history(self, key: str) -> Iterator[dict[str, Any]]:
         """Yields who changed an entry, when and why, oldest change first."""
@@ -231,14 +293,24 @@ class Space:
         since: str | None = None,
         values: bool = False,
         remote: bool = False,
-    ) -> Iterator[Event]:
+        where: Where | None = None,
+        initial: bool = False,
+        select: Sequence[str] | None = None,
+    ) -> Generator[Event, None, None]:
         """
         Yields changes from now on, or after the event whose token is `since`. Resumes after a lost connection, and may
         deliver an event twice. With `values`, each event carries its entry's `value`, if `get` can read it. With
         `remote`, only changes from other nodes are yielded.
+
+        With `where` or `initial`, this is a live query: it yields the current rows if `initial` is set, then `ready`,
+        and then each record that enters the result, is updated, or leaves it.
         """
-        query = omit_none(space=self.name, prefix=prefix or None, key=key, since=since)
+        query = omit_none(space=self.name, prefix=prefix or None, key=key, since=since, select=select)
         options = {name: "true" for name, is_enabled in (("values", values), ("remote", remote)) if is_enabled}
+        if where is not None or initial:
+            live = {**query, **options, "where": json.dumps(where or {}), "initial": json.dumps(initial)}
+            yield from live_events(self._http.events(path("watch"), live), initial, since is not None)
+            return
         for event in self._http.events(path("watch"), query, options):
             if event["kind"] == "change":
                 if remote and event["local"]:

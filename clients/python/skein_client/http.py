@@ -180,8 +180,12 @@ class Http:
 
     def find(self, target: str, query: Mapping[str, Any] = {}, *, wait_ms: int = 0) -> Any:
         """Like `get`, but returns None on `not_found`."""
+        return self.execute_if_found(Request("GET", target, query=query, wait_ms=wait_ms))
+
+    def execute_if_found(self, request: Request) -> Any:
+        """Like `execute`, but returns None on `not_found`."""
         try:
-            return self.get(target, query, wait_ms=wait_ms)
+            return self.execute(request)
         except SkeinError as rejection:
             if rejection.code != "not_found":
                 raise
@@ -233,6 +237,8 @@ class Http:
                         end = time.monotonic() + self._retry_s
                         if token is not None:
                             since = {"last-event-id": token}
+                        if name == "failed":
+                            raise SkeinError(event["problem"]["status"], event["problem"])
                         if name == "end" and event["reason"] == "over":
                             return
                         if name == "end" or (name == "gap" and event["cause"] == "slow"):

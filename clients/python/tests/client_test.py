@@ -11,6 +11,7 @@ import warnings
 from http.server import BaseHTTPRequestHandler, HTTPServer
 
 from skein_client import RejectedError, SkeinError, Stop, Stopped, Unknown, connect, connect_async
+from skein_client.queries import live_events
 
 client = connect(agent="agent-py")
 space = client.space("fleet")
@@ -33,6 +34,34 @@ class Entries(unittest.TestCase):
         self.assertEqual(rejected.exception.code, "version_mismatch")
         space.delete("t/1")
         self.assertIsNone(space.get("t/1"))
+
+    def test_queries(self) -> None:
+        jobs = client.space("queried")
+        self.assertEqual((jobs.query()["rows"], jobs.count()["count"], jobs.indexes()), ([], 0, []))
+        jobs.create_index(["at"])
+        for at in range(3):
+            jobs.set(f"job/{at}", {"status": "failed", "at": at})
+        first = jobs.query(where={"at": {"gt": 0}}, order_by="at", order="desc", select=["at"], limit=1)
+        self.assertEqual((first["rows"], first["index"]), ([{"key": "job/2", "value": {"at": 2}}], "(at)"))
+        second = jobs.query(order_by=["at"], order="desc", cursor=first["cursor"])
+        self.assertEqual([row["key"] for row in second["rows"]], ["job/1", "job/0"])
+        self.assertEqual(asyncio.run(connect_async().space("queried").count(where={"at": 1}))["count"], 1)
+        with self.assertRaisesRegex(SkeinError, "is not an operator"):
+            jobs.query(where={"at": {"over": 1}})
+        with self.assertRaisesRegex(TypeError, "use query for operators"):
+            jobs.list(where=json.loads('{"at": {"gt": 0}}'))
+        jobs.drop_index(["at"])
+        self.assertEqual(jobs.indexes(), [])
+
+    def test_a_live_query_that_starts_over_yields_only_the_differences(self) -> None:
+        def rows(**digests: str) -> list[dict[str, str]]:
+            return [{"kind": "row", "key": key, "digest": digest} for key, digest in digests.items()]
+
+        ready, reset = {"kind": "ready"}, {"kind": "reset"}
+        sent = [*rows(a="1", b="1", c="1"), ready, reset, *rows(a="1", b="2", d="1"), ready]
+        events = [(event["kind"], event.get("key")) for event in live_events(sent, True, False)]
+        self.assertEqual(events[3:], [("ready", None), ("update", "b"), ("enter", "d"), ("leave", "c")])
+        self.assertEqual(list(live_events(sent[4:], True, True)), sent[4:])
 
     def test_a_write_based_on_a_read_keeps_later_changes(self) -> None:
         mine, theirs = client.space("based"), connect(agent="other").space("based")

@@ -5,13 +5,13 @@
  *
  * - the agent's child resources, such as its container and its channels (`childResourcesOf`), which the reconcilers
  *   then create or repair;
- * - the agent's conditions, such as `Paid` and `Running` (`conditionsOf`).
+ * - the agent's conditions, such as `Paid` and `Running` (`agentConditionsOf`).
  *
  * Each host runs one controller, which is responsible for that host's agents. The controller whose host name sorts
  * first also handles the agents of unreachable hosts.
  */
 import { parseAgent, withPlan, type AgentRecord, type AgentPlan } from '../manifest.ts'
-import { parseConditions, conditionsOf, type Conditions, type ChildObservation } from '../conditions.ts'
+import { parseConditions, agentConditionsOf, type Conditions, type ChildObservation } from '../conditions.ts'
 import { controllerMarker, errorsPrefix, grantsOf } from '../agent-permissions.ts'
 import { controllerMarkerKey, type Grant } from '@skein/core/permissions'
 import { beginObserveOnly, observeOnlyUntil, repairsKey, defaultRepairSetting } from '../observe-only.ts'
@@ -481,7 +481,7 @@ export class AgentController {
       : `host ${agent.host} is unreachable`
     const refusal = full && agent.host === host ? this.#checkRuntime?.(id, runtimeFields(full)) : undefined
     if (refusal !== undefined) this.#logRefusal(refusal)
-    const conditionsNow = conditionsOf({
+    const conditionsNow = agentConditionsOf({
       ...current,
       observations: this.#withErrors(id, current, missing),
       nowMs,

@@ -6,11 +6,13 @@ import { agentsCommand, managedAgentCommands } from './agents/commands.ts'
 import { arbiterCommands } from './arbiter.ts'
 import { benchCommand } from '../bench/command.ts'
 import { budgetCommands } from './budgets.ts'
+import { completionCommand } from './completion.ts'
 import { configCheckCommand } from '../daemon/config-command.ts'
 import { conflictCommands } from './conflicts.ts'
 import { customerCommands } from './agents/customer-commands.ts'
 import { demoCommands } from '../demo/commands.ts'
 import { doctorCommand } from './doctor.ts'
+import { documentCommands } from './documents.ts'
 import { driftCommands } from './drift.ts'
 import { entryCommands } from './entries.ts'
 import { backupCommands } from './backup.ts'
@@ -23,6 +25,7 @@ import { memoryCommands } from './memory.ts'
 import { repositoryCommands } from './coding-agents/commands.ts'
 import { rulesCommand } from './rules.ts'
 import { purgeCommand } from './purge.ts'
+import { queryCommands } from './queries.ts'
 import { signedTokenCommands } from './signed-tokens.ts'
 import { taskCommands } from './tasks.ts'
 import { tokenCommands } from './tokens.ts'
@@ -42,6 +45,8 @@ export const commands: readonly Command[] = [
   ...repositoryCommands,
   mcpCommand,
   ...entryCommands,
+  ...documentCommands,
+  ...queryCommands,
   watchCommand,
   ...taskCommands,
   ...memoryCommands,
@@ -65,4 +70,5 @@ export const commands: readonly Command[] = [
   ...demoCommands,
   doctorCommand,
   configCheckCommand,
+  completionCommand(() => commands),
 ]

@@ -239,6 +239,13 @@ export function conflictLines(conflict: Conflict, nowMs: number): string[] {
     const [description] = historyTexts([{ cleared: false, changes: [...changes, ...otherChanges] }])
     return `side ${index + 1}, ${agent} at ${new Date(at).toISOString()}: ${description}${because(reason)}`
   })
+  const versions = (conflict.passages ?? []).flatMap(({ merged, sides: writers }) => [
+    ...writers.map(({ agent, dots: [dot], text }) => {
+      const index = branches.findIndex((branch) => branch.dot.origin === dot?.origin && branch.dot.seq === dot.seq)
+      return `side ${index + 1}, ${agent}: ${JSON.stringify(text)}`
+    }),
+    `now: ${JSON.stringify(merged)}`,
+  ])
   const current = task === undefined ? currentText(conflict) : ''
   const decide =
     task?.escalation === undefined
@@ -247,7 +254,7 @@ export function conflictLines(conflict: Conflict, nowMs: number): string[] {
   return [
     `conflict ${short(id)} in ${space}, ${severity}, ${stageText(conflict, nowMs)}, detected by rule ${rule}`,
     summary,
-    ...(task === undefined ? sides : [`input: ${valueText(task.input)}`]),
+    ...(task !== undefined ? [`input: ${valueText(task.input)}`] : versions.length > 0 ? versions : sides),
     ...(current === '' ? [] : [`now: ${current}`]),
     ...verdicts.map(verdictText),
     ...proposals.map(({ agent, choice, reason }) => {

@@ -1,5 +1,6 @@
 /** Commands that read and write entries. */
 import { valueText } from '@skein/core/common'
+import type { Where } from '@skein/core'
 import type { ArgumentsOf, EntryResponse as Entry, TypedOperation, WriteOutcome } from '@skein/core/plugin'
 import { responseTimeoutMs, ifFound, pagesOf, type Client, type AsTyped } from '../http-client.ts'
 import {
@@ -11,6 +12,7 @@ import {
   toErrorReport,
   parseValue,
   parseIntegerArgument,
+  whereOption,
 } from '../command.ts'
 import type { CommandResult, Call, Command, Options, Table } from '../command.ts'
 import { duration } from '../parse-sizes-and-durations.ts'
@@ -45,7 +47,8 @@ const writeOptions: Options = {
   'if-version': { placeholder: 'VERSION', help: 'Write only if the entry has this version, as shown by `get --json`.' },
 }
 /** The write options without `--ttl`, for writes that cannot expire: deletions, counters and claims. */
-const { ttl: _ttl, ...nonExpiringOptions } = writeOptions
+const { ttl: _ttl, ...otherWriteOptions } = writeOptions
+export const nonExpiringOptions: Options = otherWriteOptions
 
 const basedOnOption: Options = {
   'based-on': {
@@ -213,16 +216,12 @@ export const entryCommands: readonly Command[] = [
     summary: 'list entries',
     args: [space, { name: 'PREFIX', optional: true }],
     options: {
-      where: {
-        placeholder: 'FIELD:VALUE',
-        repeatable: true,
-        help: 'Only records with this value. Repeat it to filter on more fields.',
-      },
+      ...whereOption,
       limit: { placeholder: 'N', help: 'List at most N entries.' },
       after: { placeholder: 'VERSION', help: 'Wait until this node has that version.' },
       ...localOption,
     },
-    examples: ['skein ls tasks', 'skein ls tasks t- --where status:todo --limit 10'],
+    examples: ['skein ls tasks', 'skein ls tasks t- --where status=todo --limit 10'],
     async run(call) {
       const [inSpace = '', prefix] = call.args
       const maxEntries = countOption(call, 'limit')
@@ -235,7 +234,7 @@ export const entryCommands: readonly Command[] = [
       const entries: Entry[] = []
       for await (const entry of listEntriesPaged(call.client(), inSpace, {
         prefix,
-        where: call.texts('where'),
+        where: call.has('where') ? (await import('./queries.ts')).whereOf(call) : undefined,
         after: call.text('after'),
         maxEntries,
         ...localOf(call),
@@ -320,26 +319,40 @@ export async function* listEntriesPaged(
   inSpace: string,
   {
     prefix,
-    where = [],
+    where,
     after,
     maxEntries = Infinity,
     local,
   }: {
     readonly prefix?: string | undefined
-    readonly where?: readonly string[]
+    readonly where?: Where | undefined
     readonly after?: string | undefined
     readonly maxEntries?: number
     readonly local?: true
   },
 ): AsyncGenerator<Entry, void, void> {
   let remaining = maxEntries
-  const query = { space: inSpace, prefix, where, after, local, limit: Math.min(pageSize, maxEntries) }
+  const filter = where && (await listingFilter(where))
+  const limit = filter === undefined ? Math.min(pageSize, maxEntries) : pageSize
+  const query = { space: inSpace, prefix, where: filter?.equalities ?? [], after, local, limit }
   for await (const { entries } of pagesOf(client, 'list', query)) {
     for (const entry of entries) {
       const { key, type, isLarge } = entry
-      yield isLarge === true ? await getPaged(client, { space: inSpace, key, type }) : entry
+      const whole = isLarge === true ? await getPaged(client, { space: inSpace, key, type }) : entry
+      if (filter?.matches(whole) === false) continue
+      yield whole
       if (--remaining === 0) return
     }
+  }
+}
+
+/** The node narrows a listing only by equalities, which it compares as text. The whole filter is applied here. */
+async function listingFilter(where: Where): Promise<{ equalities: string[]; matches(entry: Entry): boolean }> {
+  const { checkWhere, equalitiesOf, matchesWhere } = await import('@skein/core/handles')
+  const equalities = equalitiesOf(checkWhere(where)).filter(([field]) => !field.includes(':'))
+  return {
+    equalities: equalities.map(([field, value]) => `${field}:${value}`),
+    matches: ({ type, value }) => matchesWhere(where, type, value),
   }
 }
 
@@ -348,7 +361,7 @@ function entryOf({ args: [inSpace = '', name = ''] }: Call) {
   return { space: inSpace, key: name }
 }
 
-function entryNotFound(call: Call): CommandResult {
+export function entryNotFound(call: Call): CommandResult {
   const { space: inSpace, key: name } = entryOf(call)
   return { data: null, text: `${inSpace} has no entry ${name}`, ok: false }
 }
@@ -404,7 +417,7 @@ export function unmetWriteConcernText({ durable, reached }: Pick<WriteOutcome, '
 }
 
 /** Formats the result of a write. The exit code is 1 if the write concern was not met in time. */
-function writeResult(response: WriteOutcome, call: Call): CommandResult {
+export function writeResult(response: WriteOutcome, call: Call): CommandResult {
   const text = response.changed ? 'written' : 'nothing to change'
   if (call.text('wait') === 'none') return { data: response, text: `${text}, without waiting for the disk` }
   const note = unmetWriteConcernText(response)

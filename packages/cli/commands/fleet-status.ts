@@ -15,11 +15,10 @@ import {
   type Tone,
 } from '../command.ts'
 import { explicitNodeOf, nodeDirOf, toDialableUrl } from '@skein/client/discovery'
-import { agoText, sizeText } from '../terminal.ts'
+import { clock, agoText, sizeText } from '../terminal.ts'
 import { parseDurationArgument } from './entries.ts'
 import { verifyNodeAudit, verifyAuditFile } from './audit.ts'
 import { reclaimOffer } from './budgets.ts'
-import { clock } from './health.ts'
 import { showClocks } from './version-vectors.ts'
 
 const optionalSpace = { name: 'SPACE', optional: true } as const

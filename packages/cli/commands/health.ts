@@ -2,6 +2,7 @@
 import { eventsOf, sentenceText } from '@skein/health/event-summary'
 import type { Health } from '@skein/health'
 import { parseIntegerArgument, type Command } from '../command.ts'
+import { clock } from '../terminal.ts'
 
 const hourMs = 3_600_000
 
@@ -45,7 +46,3 @@ function formatProblems({ summary, detail, problems }: Health): readonly string[
   })
   return [`${summary}.${detail === '' ? '' : ` ${detail}`}`, ...lines]
 }
-
-const clockFormat = new Intl.DateTimeFormat(undefined, { hour: '2-digit', minute: '2-digit', hourCycle: 'h23' })
-
-export const clock = (ms: number): string => clockFormat.format(new Date(ms))

@@ -3,8 +3,7 @@ import { countText, durationText, oneLine } from '@skein/core/common'
 import type { ReplicationStatus } from '@skein/core/plugin'
 import { outageText } from '@skein/core/views'
 import type { Call, Cell, CommandResult } from '../command.ts'
-import type { Screen } from '../terminal.ts'
-import { clock } from './health.ts'
+import { clock, type Screen } from '../terminal.ts'
 
 type Clocks = NonNullable<ReplicationStatus['clocks']>
 type Replica = Clocks['replicas'][number]

@@ -8,7 +8,7 @@ export const mcpCommand: Command = {
   options: {
     tools: {
       placeholder: 'SETS',
-      help: 'Comma-separated tool sets: work, decide, memory, docs, wait, agents (work).',
+      help: 'Comma-separated tool sets: work, decide, memory, docs, query, wait, agents (work).',
     },
     repository: { help: 'Serve a coding agent in a git repository, as `skein init` sets it up.' },
     dir: { placeholder: 'DIR', help: 'Use the node of this data directory, starting it if necessary.' },

@@ -68,6 +68,11 @@ test('[M37] an edit of a passage that changed after the agent read it raises a c
   docs.text('plan').replace('Friday', 'Monday')
   expect(await ada.call('edit_document', { key: 'plan', find: 'on Mon', replace: 'by Sun' })).toEqual({ edited: true })
   await expect.poll(() => docs.text('plan').get().conflicts).toHaveLength(1)
+
+  const { runs } = (await ada.call('document_authors', { key: 'plan' })) as { runs: { agent: string; text: string }[] }
+  const own = runs.find(({ text }) => text === 'by Sun')?.agent
+  expect(await ada.call('undo_document_edits', { key: 'plan', agent: own })).toEqual({ edits: 1 })
+  expect(docs.text('plan').get().value).toBe('Deploy on Monday.')
 })
 
 test.each([

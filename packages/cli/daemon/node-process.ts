@@ -27,7 +27,7 @@ import { optionHashes, type NodeToStart } from '@skein/client/background-node'
 import { readFleetKey } from '@skein/client/discovery'
 import { startOtlpReceiver } from '@skein/coding-agents/daemon'
 import { start, stop, runFleetMember, pollUntilStop, type RunningNode } from './up.ts'
-import { limitYoungGeneration } from './v8-heap.ts'
+import { limitYoungGeneration, releaseStartupMemory } from './v8-heap.ts'
 
 /**
  * How long the background node keeps running after its last client leaves. The default is long enough for a user to
@@ -114,6 +114,7 @@ async function run(request: NodeToStart, starter: string | undefined): Promise<b
   const { node, http: server } = running
   rmSync(startingPath(dir), { force: true })
   log.node.info({ dir, http: server?.url, listen: running.listen }, 'ready')
+  releaseStartupMemory()
   const clone = process.cwd()
   const stopped = new AbortController()
   if (repository !== undefined) runFleetMember(node, dir, repository, stopped.signal)

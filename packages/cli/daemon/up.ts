@@ -23,6 +23,7 @@ import { createHttp, type HttpServer } from '@skein/core/server'
 import type { Deadlines } from '@skein/core/plugin'
 import {
   httpResponseRecorder,
+  syncRecorder,
   registerCallerUsageGauge,
   httpRejectionRecorder,
   callerRequestRecorder,
@@ -33,7 +34,6 @@ import { allPermissions, revocationSpace } from '@skein/core/permissions'
 import { printedCodeValidMs, ProvisionedTokens, replaceSecretFile, SignedTokens, TokenStore } from '@skein/core/auth'
 import { bindNodeId, openLog, type Loggers } from '../telemetry/log.ts'
 import { openMetrics, type Metrics } from '../telemetry/metrics.ts'
-import { openTracing } from '../telemetry/trace.ts'
 import type { MemoryOptions } from '@skein/memory/plugin'
 import { defaultPlugins } from './plugins.ts'
 import { stopNode, waitForPendingStart } from '@skein/client/background-node'
@@ -62,7 +62,7 @@ import {
 import { embeddingsOf, type ConfigValues } from '../config.ts'
 import { formatConfigProblem, resolveSettings } from './resolve-settings.ts'
 import { openingLines, sizeText } from '../terminal.ts'
-import { limitYoungGeneration } from './v8-heap.ts'
+import { limitYoungGeneration, releaseStartupMemory } from './v8-heap.ts'
 
 /**
  * Time allowed for a graceful shutdown before it is forced. Untuned; enough to write a full batch to a slow disk and
@@ -145,6 +145,7 @@ export async function up(call: Call): Promise<CommandResult | undefined> {
       ? JSON.stringify({ node: node.id, ...facts, socket: server?.socketPath })
       : readyText(running, config, readyMs),
   )
+  releaseStartupMemory()
   const address = server?.socketPath === undefined ? server?.url : `unix:${server.socketPath}`
   const { fleetKeyFile, tlsKey, httpKey, arbiterKeyFile, tokenFile, jwtKeys } = config
   const keyFiles = [fleetKeyFile, tlsKey, httpKey, arbiterKeyFile, tokenFile, jwtKeys].flatMap((file) => file ?? [])
@@ -189,6 +190,7 @@ export async function start(
 ): Promise<RunningNode> {
   const { dir, retentionMs, retentionBytes, auditMs, tasksMs, listen, advertise } = config
   const metrics = openMetrics({ process: true })
+  const tracer = hasOpenTelemetry() ? await import('../telemetry/trace.ts') : undefined
   const tls = tlsOf(config, log)
   const node = await openNode({
     ...(overrides.memory !== true && { dir }),
@@ -197,12 +199,15 @@ export async function start(
     durability: config.durability,
     log: { retentionMs, retentionBytes, tasksMs, ...(auditMs !== undefined && { auditMs }) },
     cacheBytes: config.cacheBytes,
+    documentCacheBytes: config.documentCacheBytes,
+    documentBytes: config.documentBytes,
     listen: [...(listen === undefined ? [] : [endpointText(listen)]), ...config.libp2pListen],
     transport: config.transport,
     libp2p: { relay: config.libp2pRelay === 'on', discover: config.libp2pDiscover === 'on' },
     advertise: advertise ?? [],
     ...(config.bucket !== undefined && { bucket: config.bucket }),
-    join: config.join,
+    // A plain seed never implies TLS, because a fleet moves to TLS one node at a time.
+    join: config.join.map((seed) => (config.transport === 'ws' && !/^dns:|\//.test(seed) ? `ws://${seed}` : seed)),
     fleetKey: [config.fleetKey, ...config.oldFleetKeys].filter((key) => key !== undefined),
     ...(tls !== undefined && { tls }),
     ...(config.name !== undefined && { name: config.name }),
@@ -217,7 +222,7 @@ export async function start(
     ...(config.arbiterKeyFile !== undefined && { arbiterKeyFile: config.arbiterKeyFile }),
     observer(id) {
       bindNodeId(log, id)
-      return createObserver({ log, metrics, tracing: openTracing(id) })
+      return createObserver({ log, metrics, tracing: tracer?.openTracing(id) })
     },
     onTransportEvent: transportEventReporter(metrics, log),
     ...overrides,
@@ -258,6 +263,11 @@ export async function start(
     await node.close()
     throw error
   }
+}
+
+/** Whether an OpenTelemetry SDK has registered itself. Without one, the API is not worth loading. */
+function hasOpenTelemetry(): boolean {
+  return Symbol.for('opentelemetry.js.api.1') in globalThis
 }
 
 /** Builds the conflict targets, resolvers, detectors and actions from the configuration. */
@@ -339,6 +349,7 @@ async function openHttp(
       onResponse: httpResponseRecorder(metrics),
       onRequest: callerRequestRecorder(metrics),
       onRejected: httpRejectionRecorder(metrics),
+      syncObserver: syncRecorder(metrics),
       logger: log.http,
     })
     registerCallerUsageGauge(metrics, server, tokens)

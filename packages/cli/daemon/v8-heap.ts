@@ -7,7 +7,8 @@
  * factor to 1 if the young generation has reached the target size, and back to 2 otherwise.
  */
 import { PerformanceObserver } from 'node:perf_hooks'
-import { getHeapSpaceStatistics, setFlagsFromString } from 'node:v8'
+import { getHeapSpaceStatistics, getHeapStatistics, setFlagsFromString } from 'node:v8'
+import { runInNewContext } from 'node:vm'
 
 /**
  * The young generation stops growing once its two semi-spaces together reach this size. The size is checked
@@ -25,4 +26,20 @@ export function limitYoungGeneration(): void {
     setFlagsFromString(`--semi-space-growth-factor=${grows ? 2 : 1}`)
   })
   gcObserver.observe({ entryTypes: ['gc'] })
+}
+
+/** The collection blocks the node, for about 1 ms per MB. With a larger heap, the pause is not worth the 15 MB. */
+const maxCollectedBytes = 48 * 2 ** 20
+
+/**
+ * Returns the garbage of the start to the operating system. An idle node allocates too little to cause a collection, and
+ * would otherwise keep that memory. Call it once, after the node has reported that it is ready.
+ */
+export function releaseStartupMemory(): void {
+  if (getHeapStatistics().used_heap_size > maxCollectedBytes) return
+  setFlagsFromString('--expose-gc')
+  const collect = runInNewContext('gc') as (options: object) => void
+  setFlagsFromString('--no-expose-gc')
+  // Only this flavor also shrinks the young generation.
+  collect({ type: 'major', execution: 'sync', flavor: 'last-resort' })
 }

@@ -373,6 +373,8 @@ export function registerNodeGauges(metrics: Metrics, node: SkeinNode): void {
   total('cells', ({ tree }) => tree.root[4] ?? 0)
   total('entries', ({ entries }) => entries.count)
   total('log_bytes', ({ history }) => history.logBytes)
+  metrics.gauge('document_rebuilds_total', () => [[{}, node.replica.shared.cache.documentRebuilds]])
+  metrics.gauge('document_cache_bytes', () => [[{}, node.replica.shared.cache.pinnedBytes]])
   metrics.gauge('store_pending_bytes', () => [[{}, node.replica.waitingBytes]])
   metrics.gauge('store_rejecting_writes', () => [[{}, node.status().state === 'open' ? 0 : 1]])
   metrics.gauge('arbiter_up', () => {

@@ -3,10 +3,10 @@
  * node reports through an optional observer, so metrics cost nothing when disabled.
  *
  * Updates are cheap. `counter(name, labels)` looks up the series once, and returns a function that only adds to a
- * number. This module stores those numbers itself, because prom-client would build a key from the labels on every
- * update. prom-client only writes the text format.
+ * number. This module stores those numbers itself, because the Prometheus client would build a key from the labels on
+ * every update. The client only writes the text format.
  */
-import { Registry, collectDefaultMetrics, type Metric } from 'prom-client'
+import type { Metric, Registry } from '@prometheus-io/client'
 import { limits } from '@skein/core/common'
 
 export interface MetricDefinition {
@@ -157,6 +157,11 @@ export const metricTable = {
   store_rejecting_writes: gauge([], '1 while the disk rejects writes, otherwise 0.'),
   cells: gauge([], 'Live siblings, across all spaces.'),
   entries: gauge([], 'Entries, across all spaces.'),
+  document_rebuilds_total: counter(
+    [],
+    'Times that a Yjs or Automerge document was built from its cells: at its first use, and again after an eviction. If it rises while editors type, raise `documentCacheBytes`.',
+  ),
+  document_cache_bytes: gauge([], 'Estimated memory of the open documents, which `documentCacheBytes` limits.'),
   log_bytes: gauge([], 'Bytes of deltas retained for history and for peers.'),
   missing_age_seconds: gauge([], 'Time since this node learned of the oldest change that it is missing, or 0.'),
   causal_buffer_deltas: gauge([], 'Deltas buffered until their causal dependencies arrive.'),
@@ -192,12 +197,17 @@ export const metricTable = {
   ),
   http_resources_in_use: gauge(
     ['resource', 'caller', 'agent'],
-    'Shared resources in use by each caller: `connections`, `streams`, `watches` on streams, and `responses` cached for idempotency keys (a large response counts as several).',
+    'Shared resources in use by each caller: `connections`, `streams`, `watches` on streams, `documents` that editors have open, and `responses` cached for idempotency keys (a large response counts as several).',
   ),
   http_rejections_total: counter(
     ['stage', 'code'],
     'Rejections that `skein_http_requests_total` does not count: a `connection` over the limit, an invalid `request`, an `upgrade`, or a request on a `stream`.',
   ),
+  sync_events_total: counter(
+    ['endpoint', 'event'],
+    'Events of document clients: `connection`, `denied`, `sync`, `update`, `update_dropped` (read-only), `acknowledgement`, `ephemeral_dropped` (too large), `awareness`, `awareness_dropped` (over the rate limit) and `awareness_not_shared` (with other nodes).',
+  ),
+  sync_closes_total: counter(['endpoint', 'code'], 'Sockets of document clients that the node closed, by close code.'),
   watchers: gauge([], 'Open watches.'),
 }
 
@@ -210,7 +220,8 @@ type NameOf<Kind extends MetricDefinition['kind']> = {
 type LabelsOf<Name extends keyof Table> = { readonly [Label in Table[Name]['labels'][number]]: string }
 
 export type CounterName = NameOf<'counter'>
-export type GaugeName = NameOf<'gauge'>
+/** The metrics that are read at each scrape: the gauges, and a counter that the replica keeps itself. */
+export type GaugeName = NameOf<'gauge'> | 'document_rebuilds_total'
 export type HistogramName = NameOf<'histogram'>
 
 /** The values of a gauge at one moment: each series with its labels. */
@@ -256,12 +267,12 @@ const emptyTable = (name: keyof Table) => ({
 })
 
 export function openMetrics(options: { readonly process?: boolean } = {}): Metrics {
-  const registry = new Registry()
   /**
-   * True until the first scrape starts the collection of process metrics. Collection is deferred because it wakes the
-   * event loop a hundred times per second.
+   * Created by the first scrape. Until then the client is not loaded, and process metrics are not collected, which wakes
+   * the event loop a hundred times per second.
    */
-  let awaitsProcess = options.process === true
+  let opening: Promise<Registry> | undefined
+  const unregistered: Metric[] = []
   const tables = new Map<string, ReturnType<typeof emptyTable>>()
   const readings = new Map<string, () => Reading<GaugeName> | Promise<Reading<GaugeName>>>()
 
@@ -278,7 +289,7 @@ export function openMetrics(options: { readonly process?: boolean } = {}): Metri
       for (const [labels, value] of reading ?? []) seriesOf(name, labels).sum += value
       return { ...metric, values: [...tableOf(name).series.values()].flatMap((series) => samplesOf(name, series)) }
     }
-    registry.registerMetric({ ...metric, get } as unknown as Metric)
+    unregistered.push({ ...metric, get } as unknown as Metric)
     return table
   }
 
@@ -320,9 +331,10 @@ export function openMetrics(options: { readonly process?: boolean } = {}): Metri
       readings.set(name, read as () => Reading<GaugeName>)
       tableOf(name)
     },
-    text() {
-      if (awaitsProcess) collectDefaultMetrics({ register: registry })
-      awaitsProcess = false
+    async text() {
+      opening ??= import('./prometheus-registry.ts').then(({ openRegistry }) => openRegistry(options.process === true))
+      const registry = await opening
+      for (const metric of unregistered.splice(0)) registry.registerMetric(metric)
       return registry.metrics()
     },
   }

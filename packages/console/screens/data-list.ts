@@ -37,11 +37,11 @@ export function EntryList({
 }
 
 export function entryLink(space: string, key?: string): string {
-  const { prefix, where } = route.value.query
-  return to(['data', space, ...(key === undefined ? [] : [key])], { prefix, where })
+  const { prefix, where, order } = route.value.query
+  return to(['data', space, ...(key === undefined ? [] : [key])], { prefix, where, order })
 }
 
-function textOf({ value, failure, isLarge, concurrent }: EntryResponse): string {
+export function textOf({ value, failure, isLarge, concurrent }: Partial<EntryResponse>): string {
   if (isLarge === true) return 'large value: open it for a preview'
   if (failure !== undefined) return `cannot be shown: ${failure}`
   const text = typeof value === 'string' ? value : (JSON.stringify(value) ?? '')

@@ -9,6 +9,7 @@ import { SearchField } from '../search-field.ts'
 import { replaceQuery, route, to } from '../route.ts'
 import { Pager, usePages, useRowKeys } from '../pagination.ts'
 import { EntryList, entryLink } from './data-list.ts'
+import { RecordResults, useRecordQuery } from './data-query.ts'
 import { EntryScreen } from './data-entry.ts'
 
 interface Spaces {
@@ -64,31 +65,32 @@ const entriesText = (entries: number): string => `${number.format(entries)} ${en
 
 function SpaceBrowser({ all, space }: { readonly all: readonly SpaceStatus[]; readonly space: string }): VNode {
   const { path, query } = route.value
-  const { prefix, where } = query
-  const page = usePages(
-    'list',
-    { space, limit: pageSize, ...(prefix && { prefix }), ...(where && { where: [where] }) },
-    { after: [{ do: 'watch', space, prefix }] },
-  )
-  useRowKeys()
+  const { prefix = '', where = '', order = '' } = query
+  const isQuery = where !== '' || order !== ''
   const key = path[1]
-  const matchCount = page.back === undefined && page.next === undefined ? page.value?.entries.length : undefined
+  const freshness = { after: [{ do: 'watch', space, prefix }] }
+  const page = usePages(isQuery ? undefined : 'list', { space, limit: pageSize, prefix }, freshness)
+  const records = useRecordQuery(space, isQuery, freshness)
+  useRowKeys()
+  const listedCount = page.back === undefined && page.next === undefined ? page.value?.entries.length : undefined
   const totalCount = all.find(({ name }) => name === space)?.entries
-  return html`<${Heading} title=${titleOf(space, matchCount, totalCount)} />
+  return html`<${Heading} title=${titleOf(space, isQuery ? records.count : listedCount, totalCount)} />
     <div class=${key === undefined ? 'browser' : 'browser chosen'}>
       <${Tree} all=${all} space=${space} />
       <div>
         <div class="filter"><${Filter} /></div>
-        <${QueryResult} from=${page}>
-          ${({ entries }: ResponseOf<'list'>) =>
-            matchCount === 0
-              ? html`<${NoEntries} space=${space} />`
-              : html`<${EntryList} space=${space} entries=${entries} />`}
-        <//>
-        <${Pager} data=${page} />
-        <${TerminalCommand}
-          argv=${['skein', 'ls', space, ...(prefix ? [prefix] : []), ...(where ? ['--where', where] : [])]}
-        />
+        ${
+          isQuery
+            ? html`<${RecordResults} space=${space} query=${records} empty=${html`<${NoEntries} space=${space} />`} />`
+            : html`<${QueryResult} from=${page}>
+                  ${({ entries }: ResponseOf<'list'>) =>
+                    listedCount === 0
+                      ? html`<${NoEntries} space=${space} />`
+                      : html`<${EntryList} space=${space} entries=${entries} />`}
+                <//>
+                <${Pager} data=${page} />
+                <${TerminalCommand} argv=${['skein', 'ls', space, ...(prefix ? [prefix] : [])]} />`
+        }
       </div>
       ${
         key !== undefined &&
@@ -101,33 +103,36 @@ function SpaceBrowser({ all, space }: { readonly all: readonly SpaceStatus[]; re
 }
 
 /**
- * Returns the heading for a space's entry list. `matchCount` is the number of matching entries, and is defined only if
- * they all fit on one page. `totalCount` is the number of all entries in the space, including Skein's own, such as
- * conflict cases.
+ * Returns the heading for a space's entry list. `matchCount` is the number of matching entries, if it is known.
+ * `totalCount` is the number of all entries in the space, including Skein's own, such as conflict cases.
  */
 function titleOf(space: string, matchCount: number | undefined, totalCount: number | undefined): string {
-  const { prefix, where } = route.value.query
-  const qualifier = `${prefix ? ` under ${prefix}` : ''}${where ? ` with ${where.replace(':', ' = ')}` : ''}`
-  if (matchCount !== undefined) return `${space} holds ${entriesText(matchCount)}${qualifier}`
+  const { prefix, where, order } = route.value.query
+  const qualifier = `${prefix ? ` under ${prefix}` : ''}${where ? ` with ${where}` : ''}`
+  if (matchCount !== undefined)
+    return `${space} holds ${where || order ? count(matchCount, 'record') : entriesText(matchCount)}${qualifier}`
   return qualifier === '' && totalCount !== undefined
     ? `${space} holds about ${entriesText(totalCount)}`
     : `Entries of ${space}${qualifier}`
 }
 
-/** The filter field, which accepts a key prefix or `field = value`. */
+/** The filter field, which accepts a key prefix or conditions, and the field for the order. */
 function Filter(): VNode {
-  const { prefix = '', where = '' } = route.value.query
-  const filter = (text: string): void => {
-    const [, field, value] = /^([^=]+?)\s*=\s*(.*)$/.exec(text) ?? []
-    if (field === undefined) replaceQuery({ prefix: text, where: undefined })
-    else if (value) replaceQuery({ where: `${field}:${value}` })
-  }
+  const { prefix = '', where = '', order = '' } = route.value.query
+  const filter = (text: string): void =>
+    replaceQuery(/^\{|[=<>]/.test(text) ? { where: text } : { prefix: text, where: undefined })
   return html`<${SearchField}
-    value=${where ? where.replace(':', ' = ') : prefix}
-    label="Filter by key prefix, or by field = value"
-    placeholder="Key prefix, or field = value"
-    search=${filter}
-  />`
+      value=${where || prefix}
+      label="Filter by key prefix, or by conditions on fields"
+      placeholder="Key prefix, or status = failed and at > 5"
+      search=${filter}
+    />
+    <${SearchField}
+      value=${order}
+      label="Sort by fields"
+      placeholder="Sort by, such as: at desc"
+      search=${(text: string) => replaceQuery({ order: text })}
+    />`
 }
 
 function Tree({ all, space }: { readonly all: readonly SpaceStatus[]; readonly space: string }): VNode {
@@ -174,7 +179,7 @@ const parentOf = (prefix: string): string => prefix.slice(0, prefix.slice(0, -1)
 function NoEntries({ space }: { readonly space: string }): VNode {
   const { prefix = '', where } = route.value.query
   const nearest = parentOf(prefix)
-  return html`<${Empty} title=${where ? 'No record has this value' : 'No entries under this prefix'}>
+  return html`<${Empty} title=${where ? 'No record matches' : 'No entries under this prefix'}>
     <p>
       <a class="link" href=${to(['data', space], { prefix: nearest })}
         >Show ${nearest === '' ? 'all entries' : nearest}</a

@@ -50,8 +50,8 @@ function Sides({
   readonly conflict: Conflict
   readonly items: readonly ConflictHistoryItem[]
 }): VNode {
-  const { branches, differences } = conflict
-  const differing = differences.filter(({ agreed }) => !agreed)
+  const { branches, differences, passages = [] } = conflict
+  const differing = passages.length > 0 ? [] : differences.filter(({ agreed }) => !agreed)
   const equal = differences.filter(({ agreed }) => agreed)
   const row = (name: string, cell: (branch: BranchEvidence) => unknown, isDiffering = false): VNode =>
     html`<tr class=${isDiffering ? 'differs' : ''}>
@@ -67,6 +67,7 @@ function Sides({
         </tr>
       </thead>
       <tbody>
+        ${passages.map(({ sides }) => row('version', ({ dot }) => sides.find(({ dots }) => dots.some((own) => isSameDot(own, dot)))?.text, true))}
         ${differing.map((difference) => row(fieldLabel(difference, conflict), (branch) => html`<code>${writtenText(difference, branch)}</code>`, true))}
         ${branches.some(({ reason }) => reason !== undefined) && row('reason', ({ reason }) => reason ?? 'not given')}
         ${row('time', ({ at }) => html`<${Time} at=${at} />`)}

@@ -1,6 +1,7 @@
 /** The presence of simulated agents: the values that they publish, and a check that two nodes agree on them. */
 import { binaryString } from '@skein/core/bytes'
-import { decodeValue, encodeValue } from '@skein/core/msgpack'
+import { encodeValue } from '@skein/core/encoding'
+import { decodeValue } from '@skein/core/msgpack'
 import type { Host } from './node-driver.ts'
 
 /**

@@ -182,7 +182,9 @@ function decide(
   const { id, revision, branches } = conflict
   const drawn = chance.pick(['pick', 'pick', 'write', 'keep-both', 'dismiss'] as const)
   const isWritable = canWriteValue(conflict) && conflicts.cases(space).closeReason(conflict) === undefined
-  const kind = (drawn === 'pick' && !canPick(conflict)) || (drawn === 'write' && !isWritable) ? 'keep-both' : drawn
+  // A version of a text can be picked only while its edits are known, and the simulator prunes logs at random.
+  const isPickable = canPick(conflict) && conflict.kind !== 'text'
+  const kind = (drawn === 'pick' && !isPickable) || (drawn === 'write' && !isWritable) ? 'keep-both' : drawn
   const choice = {
     kind,
     ...(kind === 'pick' && { branch: chance.pick(branches) }),

@@ -4,7 +4,7 @@
  */
 import { limits, SkeinError, valueText, type Fields } from '@skein/core/common'
 import { utf8Length } from '@skein/core/bytes'
-import { encodeValue } from '@skein/core/msgpack'
+import { encodeValue } from '@skein/core/encoding'
 import {
   decodeDesiredState,
   decodeRecordedState,

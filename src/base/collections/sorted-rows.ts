@@ -4,7 +4,7 @@
  * snapshot is therefore proportional to what was written since the previous snapshot.
  */
 import { binaryString, compareBytes, fromBinaryString } from '../encoding/bytes.ts'
-import type { Row, RowRange } from '../row-interfaces.ts'
+import type { Row, RowRange, ScanRange } from '../row-interfaces.ts'
 import { firstIndex } from './binary-search.ts'
 
 /** Rows in a chunk before it is split. Small enough to copy, large enough to keep the list of chunks short. */
@@ -102,8 +102,9 @@ export class SortedRows {
   }
 
   /** The rows of a range as they are now, in order. */
-  pages(range: RowRange): Generator<Row[]> {
-    return pages(this.copy().#chunks, range)
+  pages(range: ScanRange): Generator<Row[]> {
+    const chunks = this.copy().#chunks
+    return pages(range.isReversed === true ? descending(chunks, range) : ascending(chunks, range))
   }
 
   list(range: RowRange): readonly Row[] {
@@ -145,26 +146,40 @@ function find(chunks: readonly Chunk[], key: Uint8Array): Uint8Array | undefined
   return candidate !== undefined && compareBytes(candidate, key) === 0 ? chunk.values[at] : undefined
 }
 
-function* pages(chunks: readonly Chunk[], { gte, lt }: RowRange): Generator<Row[]> {
-  let page: Row[] = []
-  let sizeBytes = 0
-  if (chunks.length === 0 || compareBytes(gte, lt) >= 0) return
+function* ascending(chunks: readonly Chunk[], { gte, lt }: RowRange): Generator<Row> {
+  if (chunks.length === 0) return
   for (let c = chunkOf(chunks, gte); c < chunks.length; c++) {
     const { keys, values } = chunks[c] as Chunk
     for (let i = lowerBound(keys, gte); i < keys.length; i++) {
       const key = keys[i] as Uint8Array
-      const value = values[i] as Uint8Array
-      if (compareBytes(key, lt) >= 0) {
-        if (page.length > 0) yield page
-        return
-      }
-      page.push([key, value])
-      sizeBytes += key.length + value.length
-      if (page.length >= PAGE_ROWS || sizeBytes >= PAGE_BYTES) {
-        yield page
-        page = []
-        sizeBytes = 0
-      }
+      if (compareBytes(key, lt) >= 0) return
+      yield [key, values[i] as Uint8Array]
+    }
+  }
+}
+
+function* descending(chunks: readonly Chunk[], { gte, lt }: RowRange): Generator<Row> {
+  if (chunks.length === 0) return
+  for (let c = chunkOf(chunks, lt); c >= 0; c--) {
+    const { keys, values } = chunks[c] as Chunk
+    for (let i = lowerBound(keys, lt) - 1; i >= 0; i--) {
+      const key = keys[i] as Uint8Array
+      if (compareBytes(key, gte) < 0) return
+      yield [key, values[i] as Uint8Array]
+    }
+  }
+}
+
+function* pages(rows: Iterable<Row>): Generator<Row[]> {
+  let page: Row[] = []
+  let sizeBytes = 0
+  for (const row of rows) {
+    page.push(row)
+    sizeBytes += row[0].length + row[1].length
+    if (page.length >= PAGE_ROWS || sizeBytes >= PAGE_BYTES) {
+      yield page
+      page = []
+      sizeBytes = 0
     }
   }
   if (page.length > 0) yield page

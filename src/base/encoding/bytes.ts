@@ -171,6 +171,11 @@ function slotOf(length: number, last: number): number {
 
 export const interned: StringInterner = /* @__PURE__ */ new StringInterner()
 
+/** Returns the UTF-8 bytes of a text as a binary string. An ASCII text is its own encoding. */
+export function utf8Binary(text: string): string {
+  return utf8Length(text) === text.length ? text : binaryString(utf8(text))
+}
+
 export function fromBinaryString(text: string): Uint8Array {
   const bytes = new Uint8Array(text.length)
   for (let i = 0; i < text.length; i++) bytes[i] = text.charCodeAt(i)

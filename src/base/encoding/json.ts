@@ -118,7 +118,10 @@ export function decodeBinaryArguments(
   op: string,
   args: Readonly<Record<string, unknown>>,
 ): Readonly<Record<string, unknown>> {
-  if (type === 'text' && op === 'update') return { ...args, update: fromBase64(args['update'], 'update') }
+  if (type === 'text' && op === 'update') {
+    const stateVector = args['stateVector'] === undefined ? undefined : fromBase64(args['stateVector'], 'stateVector')
+    return { ...args, update: fromBase64(args['update'], 'update'), stateVector }
+  }
   if (type === 'doc' && op === 'change') return { ...args, change: fromBase64(args['change'], 'change') }
   return args
 }

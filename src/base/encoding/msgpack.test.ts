@@ -1,9 +1,10 @@
-import { Packr, unpack } from 'msgpackr'
+import { unpack } from 'msgpackr'
 import { describe, expect, test } from 'vitest'
 import { compareBytes, utf8 } from './bytes.ts'
 import { SkeinError, type ErrorCode } from '../errors.ts'
 import { limits } from '../limits.ts'
-import { Reader, Writer, decodeValue, encodeValue, skipValue } from './msgpack.ts'
+import { encodeValue } from './encode-value.ts'
+import { Reader, Writer, decodeValue, skipValue } from './msgpack.ts'
 import { fc } from '../../../test/support/fast-check.ts'
 
 function codeOf(run: () => unknown): ErrorCode | undefined {
@@ -93,19 +94,42 @@ describe('the canonical form', () => {
     )
   })
 
-  test('msgpackr reads it, and writes the same bytes for all values without maps', () => {
-    const packr = new Packr({ useRecords: false, mapsAsObjects: true })
+  test('msgpackr reads it', () => {
     fc.assert(
       fc.property(anyValue, (value) => {
         const bytes = encodeValue(value)
         expect(encodeValue(unpack(bytes.slice()))).toEqual(bytes)
-        if (typeof value !== 'object' || value === null) {
-          const plain = withoutMinusZero(value)
-          expect(decodeValue(Uint8Array.from(packr.pack(plain)))).toStrictEqual(plain)
-        }
       }),
       { numRuns: 500 },
     )
+  })
+
+  test('names that msgpackr or JavaScript treat specially are ordinary fields, in the order of their bytes', () => {
+    const value = { toJSON: 1, constructor: 2, 9: 3, 10: 4 }
+    expect([...encodeValue(value)]).toEqual(
+      [0x84, text('10'), 4, text('9'), 3, text('constructor'), 2, text('toJSON'), 1].flat(),
+    )
+  })
+
+  test('bytes are encoded as bytes, whatever their class', () => {
+    class Tagged extends Uint8Array {
+      toJSON(): string {
+        return 'tagged'
+      }
+    }
+    for (const bytes of [Buffer.from([7]), new Tagged([7])]) expect([...encodeValue(bytes)]).toEqual([0xc4, 1, 7])
+  })
+
+  test('the result is a plain Uint8Array, which pins no large buffer after a large value', () => {
+    encodeValue('x'.repeat(250_000))
+    const results = Array.from({ length: 600 }, () => encodeValue('y'.repeat(1000)))
+    expect(results.at(-1)?.constructor).toBe(Uint8Array)
+    expect(results.at(-1)?.buffer.byteLength).toBe(64 * 1024)
+  })
+
+  test('a long string keeps its byte order mark', () => {
+    const marked = `\uFEFF${'x'.repeat(100)}`
+    expect(decodeValue(encodeValue(marked))).toBe(marked)
   })
 
   test.each([
@@ -295,7 +319,7 @@ describe('the writer', () => {
         const writer = new Writer(64)
         const pieces = values.map((value) => {
           writer.begin()
-          writer.value(value)
+          writer.raw(encodeValue(value))
           return writer.finish()
         })
         for (const [at, piece] of pieces.entries()) expect(piece).toEqual(encodeValue(values[at]))
@@ -306,9 +330,10 @@ describe('the writer', () => {
   test('an unfinished piece leaves no trace', () => {
     const writer = new Writer(64)
     writer.begin()
-    expect(codeOf(() => writer.value(['begun', Number.NaN]))).toBe('invalid_value')
+    writer.array(2)
+    expect(codeOf(() => writer.number(Number.NaN))).toBe('invalid_value')
     writer.begin()
-    writer.value('next')
+    writer.raw(encodeValue('next'))
     expect([...writer.finish()]).toEqual(text('next'))
   })
 
@@ -326,7 +351,7 @@ describe('the reader', () => {
   test('reads consecutive values', () => {
     const writer = new Writer()
     writer.begin()
-    for (const value of [1, 'a', [true], null]) writer.value(value)
+    for (const value of [1, 'a', [true], null]) writer.raw(encodeValue(value))
     const reader = new Reader(writer.finish())
     expect(reader.uint()).toBe(1)
     expect(reader.string()).toBe('a')

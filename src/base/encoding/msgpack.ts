@@ -11,8 +11,8 @@
  * reads past the end, limits the depth, and allocates no more than the input size justifies. `__proto__` becomes an own
  * property.
  *
- * docs/internals/decisions/dependencies.md explains why msgpackr itself is not used. Tests check that it can read this
- * encoding.
+ * Values are encoded by msgpackr, in encode-value.ts. `Writer` builds the deltas, frames and rows around encoded values.
+ * docs/internals/decisions/codec.md explains why msgpackr does not decode.
  */
 import { assert } from '../assert.ts'
 import { binaryString, compareUtf8, interned, isAscii } from './bytes.ts'
@@ -228,10 +228,7 @@ export class Writer {
     this.#header(length, 0, -1, 0xc4, 0xc5)
   }
 
-  /**
-   * Writes a string, which must be well-formed Unicode. The `value` method checks this first; other callers pass names
-   * that have already been validated.
-   */
+  /** Writes a string, which the caller must have checked to be well-formed Unicode. */
   string(text: string): void {
     const length = text.length
     // Short ASCII strings are copied directly. For longer strings, `TextEncoder` is faster despite its allocations.
@@ -264,79 +261,6 @@ export class Writer {
     this.#header(written, 0xa0, 31, 0xd9, 0xda)
     this.at += written
   }
-
-  /**
-   * Validates and writes any value. This is where application data enters the canonical form. As in JSON, undefined
-   * properties are omitted, but an undefined array item is rejected.
-   */
-  value(value: unknown, depth: number = 0): void {
-    switch (typeof value) {
-      case 'string':
-        if (!value.isWellFormed()) throw new SkeinError('invalid_value', 'string contains a lone surrogate')
-        return this.string(value)
-      case 'number':
-        return this.number(value)
-      case 'boolean':
-        return this.byte(value ? 0xc3 : 0xc2)
-      case 'object':
-        break
-      default:
-        throw new SkeinError('invalid_value', unsupportedValueMessage(value))
-    }
-    if (value === null) return this.nil()
-    if (depth >= limits.valueDepth) {
-      throw new SkeinError('too_deep', `values must be nested at most ${limits.valueDepth} levels deep`, {
-        limit: limits.valueDepth,
-      })
-    }
-    if (value instanceof Uint8Array) return this.bin(value)
-    if (Array.isArray(value)) {
-      // Read the length once, because a getter among the items may change the array.
-      const { length } = value
-      this.array(length)
-      for (let i = 0; i < length; i++) this.value(value[i], depth + 1)
-      return
-    }
-    const prototype = Object.getPrototypeOf(value) as object | null
-    if (prototype !== null && prototype !== Object.prototype && Object.getPrototypeOf(prototype) !== null) {
-      throw new SkeinError('invalid_value', `a ${prototype.constructor.name} is not JSON data`)
-    }
-    const fields = value as Readonly<Record<string, unknown>>
-    const names = Object.keys(fields)
-    // Reject an object with too many fields before sorting their names, which would be slow. Each field takes at least
-    // three bytes, so the value could not fit anyway.
-    if (3 * names.length > limits.valueBytes) {
-      throw new SkeinError(
-        'too_large',
-        `a value with ${names.length} fields exceeds the limit of ${limits.valueBytes} bytes`,
-      )
-    }
-    // Read each field once, because a getter may return another value the second time.
-    const present: [name: string, value: unknown][] = []
-    let isInOrder = true
-    let last = ''
-    for (const name of names) {
-      const field = fields[name]
-      if (field === undefined) continue
-      isInOrder &&= present.length === 0 || compareUtf8(last, name) < 0
-      last = name
-      present.push([name, field])
-    }
-    if (!isInOrder) present.sort(([a], [b]) => compareUtf8(a, b))
-    this.map(present.length)
-    for (const [name, field] of present) {
-      if (name === '__proto__') throw new SkeinError('reserved_name', 'a field must not be named __proto__')
-      if (!name.isWellFormed()) throw new SkeinError('invalid_value', 'field name contains a lone surrogate')
-      this.string(name)
-      this.value(field, depth + 1)
-    }
-  }
-}
-
-function unsupportedValueMessage(value: unknown): string {
-  return typeof value === 'bigint' && !Number.isSafeInteger(Number(value))
-    ? `${value} has more digits than a number can hold; send it as a string`
-    : `a value of type ${typeof value} cannot be stored; send JSON data`
 }
 
 function malformed(reason: string): never {
@@ -664,39 +588,6 @@ export function skipValue(bytes: Uint8Array, at: number): number {
     if (!(at <= bytes.length)) malformed('truncated')
   }
   return at
-}
-
-const scratch = new Writer()
-let busy = false
-
-/**
- * Returns the canonical encoding of a value, or throws a SkeinError that explains why it has none. Reentrant: if a
- * getter in the value encodes another value, the nested call gets its own writer.
- */
-export function encodeValue(value: unknown, depth: number = 0): Uint8Array {
-  return encodeWith(finishPiece, value, depth)
-}
-
-/** Encodes a value and passes the bytes to `consume`, which must not retain them: the next call overwrites them. */
-export function withEncodedValue<T>(value: unknown, consume: (bytes: Uint8Array, start: number, end: number) => T): T {
-  return encodeWith((writer) => consume(writer.bytes, writer.start, writer.at), value, 0)
-}
-
-function encodeWith<T>(take: (writer: Writer) => T, value: unknown, depth: number): T {
-  const isFree = !busy
-  const writer = isFree ? scratch : new Writer(256)
-  busy = true
-  try {
-    writer.begin()
-    writer.value(value, depth)
-    return take(writer)
-  } finally {
-    if (isFree) busy = false
-  }
-}
-
-function finishPiece(writer: Writer): Uint8Array {
-  return writer.finish()
 }
 
 /** Decodes a canonical value. Throws `malformed` for any other bytes. */

@@ -65,6 +65,6 @@ export interface Candidate extends ConcurrentWrite {
 }
 
 export function candidateOf(touch: Touch, of: DeltaTouches): Candidate {
-  const { origin, seq, time, agent } = of.edits.delta
-  return { origin, seq, time, agent, touch, of }
+  const { origin, seq, time, agent, reason } = of.edits.delta
+  return { origin, seq, time, agent, reason, touch, of }
 }

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { encodeValue } from '../../base/encoding/msgpack.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { pathOf } from '../../crdt/cell-model-and-merge.ts'
 import { encodeDelta } from '../../crdt/delta.ts'
 import type { Dot, OriginId } from '../../crdt/version-vector.ts'

@@ -22,6 +22,7 @@ import { deletion } from '../rules/deletion.ts'
 import type { ContentionLevel } from './concurrency-filter.ts'
 import { Removals } from './recent-removals.ts'
 import { liveWritesSince, unseenChanges } from './unseen-changes.ts'
+import { detectMissedEdits } from './missed-text-edits.ts'
 import { DeltaWindow } from './delta-window.ts'
 
 /**
@@ -88,14 +89,15 @@ export class ConflictDetector {
 
   /**
    * Detects the conflicts of a local delta. No delta on this node is concurrent with it, but the agent that wrote it
-   * may have acted on a stale read.
+   * may have acted on a stale read, or have edited a stale copy of a text.
    */
   wrote(delta: Delta): readonly Finding[] {
     const isNext = this.#window.isNext(delta)
-    if (this.#readingRules.length === 0 && !isNext) return none
+    const missed = detectMissedEdits(this.#space, this.#rules, this.#recorded, delta)
+    if (this.#readingRules.length === 0 && !isNext) return missed
     const edits = new Edits(delta)
     if (isNext) this.#window.follow(edits, this.#window.touches(edits))
-    return this.#compareWithKnown(edits)
+    return [...missed, ...this.#compareWithKnown(edits)]
   }
 
   /**

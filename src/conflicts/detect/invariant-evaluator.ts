@@ -104,7 +104,6 @@ export class Invariants implements IndexObserver {
 
   /** Call this when declared rules are first read, and when they change. */
   use(rules: readonly ConflictRule[]): void {
-    const { space } = this.#host
     this.#active = rules.flatMap((rule) => {
       const invariant = rule.kind.invariant?.(rule)
       if (invariant === undefined) return none
@@ -118,10 +117,11 @@ export class Invariants implements IndexObserver {
       if (active === undefined) this.#queue.delete(name)
       else this.#queue.set(name, { ...check, active })
     }
-    // The rules themselves are stored in an entry, so a space with only one entry has no data to index.
-    const isEmpty = space.entries.count <= 1 && space.snapshotMerge === undefined
-    const definitions = this.#active.map(({ definition }) => definition)
-    space.indexes.define(definitions, this, isEmpty)
+  }
+
+  /** The indexes that the invariants need. They must be defined before the next change to the space. */
+  get definitions(): readonly IndexDefinition[] {
+    return this.#active.map(({ definition }) => definition)
   }
 
   #withSignature(signature: string): ActiveInvariant | undefined {

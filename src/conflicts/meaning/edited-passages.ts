@@ -1,63 +1,67 @@
 /**
- * Reconstructs the passages of a text that a set of edits changed: how each reads after the merge, and how each writer
- * left it. A passage is a line, or several lines if an edit spans them.
+ * Reconstructs the passages of a text that a set of edits changed: how each reads after the merge, and how it would read
+ * if only one writer's edits were kept. A passage is a line or paragraph, or several if an edit joined or split them.
  *
- * Yjs keeps the position of a deleted character but not the character itself, which is recovered from the edit that
- * inserted it. If that edit has since been compacted into a snapshot, an ellipsis replaces the deleted text.
+ * Yjs keeps the position of a deleted character but not the character itself, which is recovered from the edit journal,
+ * the log and the entry's cells. If none of them has it, an ellipsis replaces the deleted text.
  */
 import { limits } from '../../base/limits.ts'
-import { firstIndex } from '../../base/collections/binary-search.ts'
+import { listOf, object, string, type Serializable, type ValueOf } from '../../base/schema.ts'
 import type { Entry } from '../../crdt/change-set.ts'
 import type { Delta } from '../../crdt/delta.ts'
-import type { Dot } from '../../crdt/version-vector.ts'
-import { binOf, materializeDocument, isTooLarge } from '../../crdt/types/materialized-document.ts'
+import { binOf } from '../../crdt/types/materialized-document.ts'
 import { yjs } from '../../crdt/types/document-libraries.ts'
-import { text, MaterializedText } from '../../crdt/types/text.ts'
-import { checkUpdate, type Struct, type UnitId } from '../../crdt/types/yjs-check.ts'
-import type { Conflict } from '../resolve/evidence.ts'
+import { materializeText, text } from '../../crdt/types/text.ts'
+import { isInSpans } from '../../crdt/types/text-journal.ts'
+import {
+  copyStructs,
+  listItems,
+  idsOf,
+  splitAt,
+  typeIn,
+  valuesOfKey,
+  withDeletedContent,
+  type YjsDocument,
+} from '../../crdt/types/yjs-deleted-content.ts'
+import { UnitRanges, type UnitRange } from '../../crdt/types/yjs-id-ranges.ts'
+import type { EditRanges, Restoration } from '../../crdt/types/yjs-revert.ts'
+import type { SharedType } from '../../crdt/types/yjs-text-roots.ts'
 import { plainDot } from '../dot-codec.ts'
-import { isEdit, parseYjsUpdates } from '../rules/document.ts'
-import { Edits } from '../rules/delta-edits.ts'
+import { dot } from '../record/choice.ts'
 import { byTime } from '../rules/rule-interface.ts'
-import { rangesOf, UnitRanges, type UnitRange } from '../rules/yjs-id-ranges.ts'
-import { writeAt, type WriteSource } from './load-written-values.ts'
+import { editOfDelta, type TextEdit } from './load-text-edits.ts'
 
+const passageSide = object({
+  agent: string,
+  dots: { ...listOf(dot), description: "This writer's conflicting edits, oldest first. Pass one to `pick`." },
+  text: { ...string, description: "The passage with this writer's edits, but without those of the other writers." },
+  inserted: string,
+  deleted: string,
+})
 /** What one writer did to a passage. */
-export interface PassageSide {
-  readonly agent: string
-  /** The dots of this writer's edits to the passage, oldest first. */
-  readonly dots: readonly Dot[]
-  /** The passage as it would read with this writer's edits, but without those of the other writers. */
-  readonly text: string
-  readonly inserted: string
-  readonly deleted: string
-}
+export interface PassageSide extends Serializable<ValueOf<typeof passageSide>> {}
 
-export interface Passage {
-  readonly key: string
-  /** The passage as it reads now. */
-  readonly merged: string
-  readonly sides: readonly PassageSide[]
-}
+export const passage = object({
+  key: string,
+  merged: { ...string, description: 'The passage as it reads now.' },
+  sides: listOf(passageSide),
+})
+export interface Passage extends Serializable<ValueOf<typeof passage>> {}
 
-interface TextEdit {
-  readonly delta: Delta
-  readonly inserted: UnitRanges
-  readonly removed: UnitRanges
-  /** The ids of the characters on either side of this edit's insertions. */
-  readonly neighbours: readonly UnitId[]
-}
-
-/**
- * A sequence of consecutive characters that share the same history: no edit inserted or deleted only some of them.
- * `text` is undefined if the characters have been deleted.
- */
-interface Run extends UnitId {
-  readonly length: number
+/** Consecutive ids that share the same history: no edit inserted or deleted only some of them. */
+interface Run {
+  readonly range: UnitRange
+  /** The characters. Empty for anything but text, and undefined for deleted content that is no longer known. */
   readonly text: string | undefined
+  readonly isLive: boolean
+  /** True if one of the edits inserted or deleted the run. */
+  readonly isChanged: boolean
+  /** The nested type that contains the run, if one of the edits inserted or deleted that type. */
+  readonly parent: Run | undefined
+  /** Set on a nested type, such as a paragraph element. */
+  readonly isType?: true
 }
 
-const lineBreak: Run = { client: -1, clock: 0, length: 1, text: '\n' }
 /** Maximum characters of context kept before and after the edits in a long line. Untuned. */
 const contextLength = 1_000
 
@@ -66,192 +70,194 @@ const contextLength = 1_000
  * characters, because both writers share it. Throws `too_large` if the document does not fit in memory.
  */
 export function passagesOf(entry: Entry, deltas: readonly Delta[]): Passage[] {
-  const all = deltas.toSorted(byTime).flatMap((delta) => editOf(entry.key, delta) ?? [])
+  const all = deltas.flatMap((delta) => editOfDelta(entry.key, delta) ?? [])
+  const buildsOn = (later: TextEdit, earlier: TextEdit): boolean =>
+    later.writer !== earlier.writer &&
+    (later.neighbours.some((unit) => earlier.inserted.has(unit)) || deletesFrom(later, earlier))
   const edits = all.filter((edit) => !all.some((other) => buildsOn(other, edit)))
   if (edits.length === 0) return []
-  const runs = runsOf(materializeDocument(entry.cells(text.id), MaterializedText).doc, edits)
-  let structs: ReturnType<typeof structsByClient> | undefined
-  const textOf = (run: Run): string =>
-    run.text ?? deletedText(run, (structs ??= structsByClient(entry)).get(run.client) ?? [])
-  return spansOf(runs, edits).map((span) => {
-    const inside = runs.slice(span.from, span.to + 1)
-    const before = contextOf(runs, span.from, -1)
-    const after = contextOf(runs, span.to, 1)
-    const read = (isShown: (run: Run) => boolean): string =>
-      inside.filter(isShown).map(textOf).join('').slice(0, limits.passageLength)
-    const sides = Array.from(Map.groupBy(span.edits, writerOf).values(), (own): PassageSide => {
-      const others = span.edits.filter((edit) => !own.includes(edit))
-      const isLeft = (run: Run): boolean =>
-        !inserts(others, run) && !removes(own, run) && (run.text !== undefined || removes(others, run))
-      const deltas = own.map(({ delta }) => delta).sort(byTime)
-      return {
-        agent: (deltas[0] as Delta).agent,
-        dots: deltas.map(plainDot),
-        text: (before + read(isLeft) + after).toWellFormed(),
-        inserted: read((run) => inserts(own, run) && !removes(own, run)).toWellFormed(),
-        deleted: read((run) => removes(own, run) && !inserts(own, run)).toWellFormed(),
-      }
+  return new EditedText(entry, edits, [], []).paragraphs.map((paragraph) => paragraph.describe(() => true))
+}
+
+/** Reports whether the writer of `later` saw characters that `earlier` inserted, and deleted them. */
+function deletesFrom(later: TextEdit, earlier: TextEdit): boolean {
+  return !isInSpans(later.missed, earlier) && earlier.inserted.all().some((range) => later.deleted.overlaps(range))
+}
+
+/** A text, with the paragraphs that some edits changed. */
+export class EditedText {
+  /** A private copy of the document, with its deleted content as far as that is known. */
+  readonly doc: YjsDocument
+  readonly paragraphs: readonly EditedParagraph[]
+
+  /** `saved` holds Yjs updates with deleted content, and `restored` lists what has been restored since the edits. */
+  constructor(
+    entry: Entry,
+    edits: readonly TextEdit[],
+    saved: readonly Uint8Array[],
+    restored: readonly Restoration[],
+  ) {
+    const cells = entry.cells(text.id)
+    const stored = [...cells.all()].flatMap(([, siblings]) => siblings.flatMap(({ value }) => binOf(value) ?? []))
+    const known = [...saved, ...stored, ...edits.flatMap(({ updates }) => updates)]
+    this.doc = withDeletedContent(materializeText(cells).doc, known)
+    const sources = new UnitRanges(restored.map(({ source }) => source))
+    const ranges = edits.flatMap(({ inserted, deleted }) => [...inserted.all(), ...deleted.all()])
+    const groups = this.doc.transact((transaction) => {
+      splitAt(transaction, [...ranges, ...sources.all()])
+      return changedParagraphs(this.doc, new UnitRanges(ranges))
     })
-    return { key: entry.key, merged: (before + read((run) => run.text !== undefined) + after).toWellFormed(), sides }
-  })
+    this.paragraphs = groups.map((runs) => new EditedParagraph(entry.key, this.doc, runs, edits, sources))
+  }
 }
 
-/** Returns the passages that the branches of a conflict edited, omitting texts that are too large to load. */
-export function passagesOfCase(
-  source: WriteSource,
-  { keys, branches }: Pick<Conflict, 'keys' | 'branches'>,
-): Passage[] {
-  return keys.flatMap((key) => {
-    const edited = branches.filter(({ changes }) => changes.some((part) => part.key === key && part.type === text.name))
-    const deltas = edited.flatMap(({ dot }) => writeAt(source, dot, [key]) ?? [])
-    try {
-      return passagesOf(source.entry(key), deltas)
-    } catch (error) {
-      if (isTooLarge(error)) return []
-      throw error
+export class EditedParagraph {
+  /** The edits that changed this paragraph, oldest first. */
+  readonly edits: readonly TextEdit[]
+  readonly #key: string
+  readonly #doc: YjsDocument
+  readonly #runs: readonly Run[]
+  /** Deleted content that is back in the document as a copy. */
+  readonly #restored: UnitRanges
+
+  constructor(key: string, doc: YjsDocument, runs: readonly Run[], edits: readonly TextEdit[], restored: UnitRanges) {
+    this.#key = key
+    this.#doc = doc
+    this.#runs = runs
+    this.#restored = restored
+    const ids = new UnitRanges(runs.filter(({ isChanged }) => isChanged).map(({ range }) => range))
+    const touches = ({ inserted, deleted }: TextEdit): boolean =>
+      [...inserted.all(), ...deleted.all()].some((range) => ids.overlaps(range))
+    this.edits = edits.filter(touches).sort(byTime)
+  }
+
+  /**
+   * Returns what must be reverted to keep only one writer's version, and the writer's own deletions (`upheld`).
+   * `isKnown` is false if some content of that version is no longer stored.
+   */
+  changesToKeep(writer: string): EditRanges & { readonly upheld: readonly UnitRange[]; readonly isKnown: boolean } {
+    const kept = this.edits.filter((edit) => edit.writer === writer)
+    // An edit that the writer saw and then modified is part of the writer's version.
+    const rejected = this.edits.filter((edit) => edit.writer !== writer && !kept.some((own) => deletesFrom(own, edit)))
+    const [own, others] = [unionOf(kept), unionOf(rejected)]
+    const returning = new Set<Run>()
+    for (const run of this.#runs) {
+      const { range, isLive, parent } = run
+      const isParentBack = parent !== undefined && returning.has(parent)
+      if (isLive || (parent !== undefined && !parent.isLive && !isParentBack)) continue
+      // The writer's insertions into a paragraph that another writer deleted were deleted with it.
+      const isWanted = others.deleted.overlaps(range) || (isParentBack && own.inserted.overlaps(range))
+      const staysDeleted =
+        own.deleted.overlaps(range) || others.inserted.overlaps(range) || this.#restored.overlaps(range)
+      if (isWanted && !staysDeleted) returning.add(run)
     }
-  })
+    const rangesIn = (ids: UnitRanges): UnitRange[] =>
+      this.#runs.flatMap(({ range }) => (ids.overlaps(range) ? [range] : []))
+    const deleted = [...returning]
+    // Unknown content inside a deleted type has no position, and so is not among the runs.
+    const hasHoles = (): boolean =>
+      others.deleted.all().some((range) => copyStructs(this.#doc, range).some((struct) => struct instanceof yjs().GC))
+    return {
+      inserted: new UnitRanges(rangesIn(others.inserted)),
+      deleted: new UnitRanges(deleted.map(({ range }) => range)),
+      upheld: rangesIn(own.deleted),
+      isKnown: deleted.every((run) => run.text !== undefined) && !(deleted.some(({ isType }) => isType) && hasHoles()),
+    }
+  }
+
+  /** `isListed` selects the edits that appear in the `dots` of a side. */
+  describe(isListed: (edit: TextEdit) => boolean): Passage {
+    const runs = this.#runs
+    const first = runs.findIndex(({ isChanged }) => isChanged)
+    const last = runs.findLastIndex(({ isChanged }) => isChanged)
+    const isLive = (run: Run): boolean => run.isLive
+    const before = textOf(runs.slice(0, first).filter(isLive)).slice(-contextLength)
+    const after = textOf(runs.slice(last + 1).filter(isLive)).slice(0, contextLength)
+    const read = (isShown: (run: Run) => boolean): string =>
+      textOf(runs.slice(first, last + 1).filter(isShown)).slice(0, limits.passageLength)
+    const version = (isShown: (run: Run) => boolean): string => (before + read(isShown) + after).toWellFormed()
+    const sides = Array.from(
+      Map.groupBy(this.edits, ({ writer }) => writer),
+      ([writer, edits]): PassageSide => {
+        const own = unionOf(edits)
+        const changes = this.changesToKeep(writer)
+        return {
+          agent: (edits[0] as TextEdit).agent,
+          dots: edits.filter(isListed).map(plainDot),
+          text: version((run) =>
+            run.isLive ? !changes.inserted.overlaps(run.range) : changes.deleted.overlaps(run.range),
+          ),
+          inserted: read(({ range }) => own.inserted.overlaps(range) && !own.deleted.overlaps(range)).toWellFormed(),
+          deleted: read(({ range }) => own.deleted.overlaps(range) && !own.inserted.overlaps(range)).toWellFormed(),
+        }
+      },
+    )
+    return { key: this.#key, merged: version(isLive), sides: sides.filter(({ dots }) => dots.length > 0) }
+  }
 }
 
-function editOf(key: string, delta: Delta): TextEdit | undefined {
-  const updates = parseYjsUpdates(
-    new Edits(delta).puts.filter((put) => put.key === key && put.type === text.id && isEdit(put)),
-  )
-  if (updates.length === 0) return undefined
-  const { inserted, removed } = rangesOf(updates)
-  const structs = updates.flatMap(({ sections }) => sections.flatMap((section) => section.structs))
-  const neighbours = structs.slice(0, limits.textPieces).flatMap(({ left, right }) => [left ?? [], right ?? []].flat())
-  return { delta, inserted, removed: new UnitRanges(removed.slice(0, limits.textPieces)), neighbours }
+function unionOf(edits: readonly TextEdit[]): EditRanges {
+  return {
+    inserted: new UnitRanges(edits.flatMap(({ inserted }) => inserted.all())),
+    deleted: new UnitRanges(edits.flatMap(({ deleted }) => deleted.all())),
+  }
 }
 
-function writerOf({ delta: { origin, agent } }: TextEdit): string {
-  return `${origin} ${agent}`
+/** Joins the characters of runs. Nested types begin a new line. */
+function textOf(runs: readonly Run[]): string {
+  let joined = ''
+  let isNewLine = false
+  for (const { text: characters = '…', isType } of runs) {
+    if (isType) isNewLine = joined !== ''
+    if (characters === '' || (characters === '…' && joined.endsWith('…'))) continue
+    joined += (isNewLine ? '\n' : '') + characters
+    isNewLine = false
+  }
+  return joined
 }
 
 /**
- * Reports whether the edit `later` was made by a different writer who had seen the edit `earlier`. That is the case if
- * `later` deletes, or inserts next to, characters that `earlier` inserted.
+ * Returns the runs of each paragraph that contains changed ids. A paragraph ends at a line break, and at the edges of a
+ * nested type, unless that line break or type is itself among the changes.
  */
-function buildsOn(later: TextEdit, earlier: TextEdit): boolean {
-  if (writerOf(later) === writerOf(earlier)) return false
-  const overlaps = (range: UnitRange): boolean =>
-    earlier.inserted.without(range).reduce((sum, [, from, to]) => sum + to - from, 0) < range[2] - range[1]
-  return later.neighbours.some((unit) => earlier.inserted.has(unit)) || later.removed.all().some(overlaps)
-}
-
-function inserts(edits: readonly TextEdit[], run: Run): boolean {
-  return edits.some(({ inserted }) => inserted.has(run))
-}
-
-function removes(edits: readonly TextEdit[], run: Run): boolean {
-  return edits.some(({ removed }) => removed.has(run))
-}
-
-/** Returns the characters of all texts in a document, in order, split into runs at the boundaries of each edit. */
-function runsOf(doc: MaterializedText['doc'], edits: readonly TextEdit[]): Run[] {
-  const { ContentDeleted, ContentString, ContentType } = yjs()
-  const ranges = edits.flatMap(({ inserted, removed }) => [...inserted.all(), ...removed.all()])
-  const cutsByClient = new Map<number, readonly number[]>()
-  for (const [client, own] of Map.groupBy(ranges, ([owner]) => owner)) {
-    cutsByClient.set(
-      client,
-      [...new Set(own.flatMap(([, from, to]) => [from, to]))].sort((a, b) => a - b),
-    )
+function changedParagraphs(doc: YjsDocument, changed: UnitRanges): Run[][] {
+  const { ContentDeleted, ContentString } = yjs()
+  const paragraphs: Run[][] = []
+  let runs: Run[] = []
+  const endParagraph = (): void => {
+    if (runs.some(({ isChanged }) => isChanged)) paragraphs.push(runs)
+    runs = []
   }
-  const runs: Run[] = []
-  const visit = (first: MaterializedText['root']['_start']): void => {
-    for (let item = first; item !== null; item = item.right) {
-      const { content, deleted, id } = item
-      if (content instanceof ContentType && !deleted) visit(content.type._start)
-      if (!(content instanceof ContentString || content instanceof ContentDeleted)) continue
-      const end = id.clock + item.length
-      const cuts = cutsByClient.get(id.client) ?? []
-      let cut = firstIndex(cuts.length, (at) => (cuts[at] as number) > id.clock)
-      for (let clock = id.clock; clock < end; cut++) {
-        const next = Math.min(cuts[cut] ?? end, end)
-        const isLive = content instanceof ContentString && !deleted
-        const liveText = isLive ? content.str.slice(clock - id.clock, next - id.clock) : undefined
-        runs.push({ client: id.client, clock, length: next - clock, text: liveText })
-        clock = next
+  const visit = (type: SharedType, parent: Run | undefined): void => {
+    for (const item of [...listItems(type), ...[...type._map.values()].flatMap(valuesOfKey)]) {
+      const { content } = item
+      const child = typeIn(item)
+      const range = idsOf(item)
+      const run = { range, text: '', isLive: !item.deleted, isChanged: changed.overlaps(range), parent }
+      if (child !== undefined && run.isChanged) {
+        runs.push({ ...run, isType: true })
+        visit(child, runs.at(-1))
+      } else if (child !== undefined && run.isLive) {
+        endParagraph()
+        visit(child, undefined)
+        endParagraph()
+      } else if (item.parentSub !== null) {
+        // The values of map keys are left to the `document` rule, unless their map as a whole is among the changes.
+        if (parent !== undefined && content.isCountable()) runs.push(run)
+      } else if (run.isChanged) {
+        const characters = content instanceof ContentString ? content.str : ''
+        runs.push({ ...run, text: content instanceof ContentDeleted ? undefined : characters })
+      } else if (run.isLive && content instanceof ContentString) {
+        for (const [at, line] of content.str.split('\n').entries()) {
+          if (at > 0) endParagraph()
+          runs.push({ ...run, text: line })
+        }
       }
     }
-    runs.push(lineBreak)
   }
-  for (const root of [...doc.share.keys()].sort()) visit(doc.share.get(root)?._start ?? null)
-  return runs
-}
-
-interface Span {
-  readonly from: number
-  to: number
-  readonly edits: TextEdit[]
-}
-
-/**
- * Returns the ranges of `runs` that the edits changed, one per passage. Edits share a range unless an unchanged line
- * break separates them.
- */
-function spansOf(runs: readonly Run[], edits: readonly TextEdit[]): Span[] {
-  const located = edits.flatMap((edit): Span[] => {
-    const isChanged = (run: Run): boolean => edit.inserted.has(run) || edit.removed.has(run)
-    const from = runs.findIndex(isChanged)
-    return from < 0 ? [] : [{ from, to: runs.findLastIndex(isChanged), edits: [edit] }]
-  })
-  const spans: Span[] = []
-  for (const span of located.sort((a, b) => a.from - b.from)) {
-    const last = spans.at(-1)
-    if (last === undefined || runs.slice(last.to + 1, span.from).some((run) => run.text?.includes('\n'))) {
-      spans.push(span)
-    } else {
-      last.to = Math.max(last.to, span.to)
-      last.edits.push(...span.edits)
-    }
+  for (const root of [...doc.share.keys()].sort()) {
+    visit(doc.share.get(root) as SharedType, undefined)
+    endParagraph()
   }
-  return spans
-}
-
-/** Returns the rest of the line before (`step` -1) or after (`step` 1) a run. */
-function contextOf(runs: readonly Run[], start: number, step: 1 | -1): string {
-  let context = ''
-  for (let at = start + step; runs[at] !== undefined && context.length < contextLength; at += step) {
-    const lines = (runs[at]?.text ?? '').split('\n')
-    context = step === 1 ? context + lines[0] : lines.at(-1) + context
-    if (lines.length > 1) break
-  }
-  return step === 1 ? context.slice(0, contextLength) : context.slice(-contextLength)
-}
-
-/**
- * Returns the insertions that the cells of a text still contain, grouped by Yjs client. Each list is sorted so that
- * both the start clocks and the end clocks ascend, which permits binary search.
- */
-function structsByClient(entry: Entry): ReadonlyMap<number, readonly Struct[]> {
-  const values = Array.from(entry.cells(text.id).all()).flatMap(([, siblings]) => siblings.map(({ value }) => value))
-  const all = values.flatMap((value) => {
-    const update = checkUpdate(binOf(value) ?? new Uint8Array(0))
-    if ('rejection' in update) return []
-    return update.sections.flatMap(({ structs }) => structs.filter((struct) => struct.text !== ''))
-  })
-  const byClient = new Map<number, Struct[]>()
-  for (const struct of all.sort((a, b) => a.clock - b.clock)) {
-    const own = byClient.get(struct.client)
-    if (own === undefined) byClient.set(struct.client, [struct])
-    else if (endOf(struct) > endOf(own.at(-1) as Struct)) own.push(struct)
-  }
-  return byClient
-}
-
-function endOf(struct: Struct): number {
-  return struct.clock + struct.text.length
-}
-
-function deletedText({ clock, length }: Run, structs: readonly Struct[]): string {
-  const end = clock + Math.min(length, limits.passageLength)
-  let recovered = ''
-  for (let at = clock; at < end; at = clock + recovered.length) {
-    const struct = structs[firstIndex(structs.length, (index) => endOf(structs[index] as Struct) > at)]
-    if (struct === undefined || struct.clock > at) return `${recovered}…`
-    recovered += struct.text.slice(at - struct.clock, end - struct.clock)
-  }
-  return recovered
+  return paragraphs
 }

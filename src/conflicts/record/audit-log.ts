@@ -12,7 +12,8 @@
 import { compareBytes, toHex } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import { Reader, Writer, encodeValue, tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
+import { Reader, Writer, tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import type { RowRange, RowReader } from '../../base/row-interfaces.ts'
 import { isObject, type Value } from '../../base/encoding/value.ts'
 import { sha256 } from '../../crdt/types/sha256.ts'
@@ -197,12 +198,12 @@ function writeLine(line: Writer, fact: AuditFact, atMs: number): void {
   line.number(atMs)
   line.string(fact.space)
   line.string(fact.id)
-  line.value(fact.rule)
-  line.value(fact.agent)
-  line.value(fact.reason ?? null)
+  line.raw(encodeValue(fact.rule))
+  line.raw(encodeValue(fact.agent))
+  line.raw(encodeValue(fact.reason ?? null))
   line.string(fact.revision)
-  line.value(fact.dot ?? null)
-  line.value(fact.details, 1)
+  line.raw(encodeValue(fact.dot ?? null))
+  line.raw(encodeValue(fact.details, 1))
 }
 
 function encodeHead({ first, next, anchor, last }: AuditHead): Uint8Array {

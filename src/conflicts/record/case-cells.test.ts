@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { encodeValue } from '../../base/encoding/msgpack.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { pathOf, type Path } from '../../crdt/cell-model-and-merge.ts'
 import { originId } from '../../crdt/version-vector.ts'
 import type { Cells } from '../../crdt/crdt-type-interface.ts'

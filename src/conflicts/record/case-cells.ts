@@ -14,7 +14,8 @@
  * cell may hold anything that a faulty peer sent, so every parser here tolerates arbitrary values.
  */
 import { binaryString, compareBytes, fromBinaryString, toHex } from '../../base/encoding/bytes.ts'
-import { encodeValue, tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
+import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { isObject, asList, asString, type Value } from '../../base/encoding/value.ts'
 import type { Siblings } from '../../crdt/cell-model-and-merge.ts'
 import { originToBytes, type Dot, type OriginId, type ReadonlyVector } from '../../crdt/version-vector.ts'

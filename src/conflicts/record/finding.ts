@@ -2,7 +2,8 @@
  * A finding is a conflict that this node has detected but not yet written into a case. This file defines it and its row
  * encoding.
  */
-import { encodeValue, tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
+import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { asList, type Value } from '../../base/encoding/value.ts'
 import type { Dot } from '../../crdt/version-vector.ts'
 import type { Ancestor, Branch, CaseHead } from './case.ts'

@@ -1,7 +1,8 @@
 /** Pending findings survive restarts, and are dropped once a case contains them. */
 import { expect, test } from 'vitest'
 import { binaryString } from '../../base/encoding/bytes.ts'
-import { Reader, Writer, encodeValue } from '../../base/encoding/msgpack.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
+import { Reader, Writer } from '../../base/encoding/msgpack.ts'
 import type { OriginId } from '../../crdt/version-vector.ts'
 import type { Branch } from './case.ts'
 import { encodeFinding, type Finding } from './finding.ts'
@@ -114,7 +115,7 @@ test('[M4] rows of version 0.2, with many findings each, are loaded and replaced
   const sheet = row((writer) => {
     for (const [at, id] of ['a', 'b', 'c', 'a'].entries()) writer.bin(encodeFinding(finding(id, at + 1)))
   })
-  const dropped = row((writer) => writer.value([1]))
+  const dropped = row((writer) => writer.raw(encodeValue([1])))
   run.replica.putLocal(localKey(`finding/sheet/${number}/1`), sheet)
   run.replica.putLocal(localKey(`finding/gone/${number}/1`), dropped)
   const next = run.restart()

@@ -5,7 +5,8 @@
  */
 import { digestOf } from '../../base/encoding/value-digest.ts'
 import { limits } from '../../base/limits.ts'
-import { encodeValue, tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
+import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { asFields, type Value } from '../../base/encoding/value.ts'
 import type { Delta } from '../../crdt/delta.ts'
 import { pathOf, type Path } from '../../crdt/cell-model-and-merge.ts'

@@ -5,7 +5,8 @@
  */
 import { equalBytes } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
-import { encodeValue, tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
+import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { isObject } from '../../base/encoding/value.ts'
 import { cellKey, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
 import type { Delta } from '../../crdt/delta.ts'

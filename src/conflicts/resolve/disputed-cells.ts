@@ -19,6 +19,7 @@ import { hasFields } from '../rules/deletion.ts'
 import { Edits, rebuildDeltas, type LiveCell } from '../rules/delta-edits.ts'
 import type { ConflictRule } from '../rules/rule-interface.ts'
 import { sawUpTo, type SpaceView } from '../rules/space-view.ts'
+import { textOverlap } from '../rules/text.ts'
 import { CellSet, isObjectMarker, overlaps, type CellAddress } from './cell-set.ts'
 
 /** Returns all changes that a branch made to the entries of its case. */
@@ -213,9 +214,11 @@ export function unrecordedBranches(space: SpaceView, conflict: Case): readonly B
 
 /**
  * Returns the revision of an open case, which changes with each branch, each decision, and each write to one of its
- * entries.
+ * entries. A conflict about passages of a text ignores writes, or it could not be decided while people type elsewhere
+ * in the document.
  */
 export function revisionWithEntries(space: SpaceView, conflict: Case): string {
+  if (conflict.kind === textOverlap.name) return conflict.revision
   return digestOf([conflict.revision, keysOf(conflict).map((key) => entryFingerprint(space.entry(key)))]).slice(0, 16)
 }
 

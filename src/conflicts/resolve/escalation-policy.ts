@@ -12,7 +12,8 @@
  */
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import { encodeValue, tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
+import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { isObject, asList, type Value } from '../../base/encoding/value.ts'
 import { hasDot } from '../../crdt/cell-model-and-merge.ts'
 import { choiceDigest, type Choice } from '../record/choice.ts'
@@ -20,6 +21,7 @@ import type { Branch, Case } from '../record/case.ts'
 import { isTaskEscalation } from './task-escalations.ts'
 import { defaultDueMs, type DueTimes, type TriageState, type Proposal } from '../record/case-triage.ts'
 import { canPick } from './stage-decision.ts'
+import { isTextCase } from './text-versions.ts'
 import { severities } from '../rules/rule-interface.ts'
 import { invalidSetting, nonEmptyString, nonEmptyStringList } from '../rules/common-setting-schemas.ts'
 import { check, count, parseLenient, listOf, number, object, oneOf, string, integer } from '../../base/schema.ts'
@@ -260,7 +262,7 @@ function choiceBy(
       return acceptedChoice(policy, triage.proposals)
     case 'keep-first':
     case 'keep-last':
-      return canPick(conflict) ? pick(sides().at(policy.resolution === 'keep-first' ? 0 : -1)) : undefined
+      return mayPickByRule(conflict) ? pick(sides().at(policy.resolution === 'keep-first' ? 0 : -1)) : undefined
     case 'compensate':
       return { kind: 'compensate', action: policy.action as string }
     case 'keep-both':
@@ -302,12 +304,17 @@ function humanChoice(conflict: Case, approvers: readonly string[], sides: Policy
     // Never repeat a decision that applies operations. They were meant for the values at the time of that decision.
     return last.choice.operations === undefined ? unanimousChoice(decided) : undefined
   }
-  if (!canPick(conflict)) return undefined
+  if (!mayPickByRule(conflict)) return undefined
   const written = sides().filter(isByHuman)
   const current = written.filter(
     (branch) => !written.some(({ parts }) => parts.some(({ supersedes }) => hasDot(supersedes, branch))),
   )
   return current.length === 1 ? pick(current[0]) : undefined
+}
+
+/** A policy never picks a version of a text by itself, because that would delete what a person has typed. */
+function mayPickByRule(conflict: Case): boolean {
+  return canPick(conflict) && !isTextCase(conflict)
 }
 
 function pick(branch: Branch | undefined): Choice | undefined {

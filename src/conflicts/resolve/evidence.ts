@@ -27,6 +27,7 @@ import { deletedSpace } from '../record/deleted-space-writes.ts'
 import { escalationReason, isTaskEscalation } from './task-escalations.ts'
 import { canPick, canWriteValue } from './stage-decision.ts'
 import { deciders, safeOutcomes, severities, type RuleKind } from '../rules/rule-interface.ts'
+import { passage } from '../meaning/edited-passages.ts'
 import { conflictVerdict } from '../record/raised-case-verdicts.ts'
 import { meaning, agentRaisedRule } from '../rules/meaning.ts'
 import { question } from '../rules/task-escalation.ts'
@@ -107,7 +108,8 @@ export const conflictFields = {
   state: oneOf(['open', 'closed']),
   revision: {
     ...string,
-    description: 'Changes with each branch, each decision, and each write to one of the entries.',
+    description:
+      'Changes with each branch, each decision, and each write to one of the entries, except in a `text` conflict.',
   },
   subject: listOf(jsonValue),
   'task?': {
@@ -118,6 +120,11 @@ export const conflictFields = {
   branches: listOf(branchEvidence),
   isTruncated: { ...boolean, description: 'There were more branches than the case records.' },
   differences: listOf(disputedCell),
+  'passages?': {
+    ...listOf(passage),
+    description:
+      "For an open `text` conflict that is read by its id: each disputed paragraph, with every writer's version.",
+  },
   'verdicts?': {
     ...listOf(conflictVerdict),
     description: 'The agents or detector that raised the conflict, with their reasons.',

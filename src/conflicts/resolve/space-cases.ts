@@ -11,6 +11,7 @@ import { hasDot, sameDot } from '../../crdt/cell-model-and-merge.ts'
 import { requireOperation } from '../../crdt/types/all-types.ts'
 import type { Committed, Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
+import { isSystemKey } from '../../replica/system-keys.ts'
 import { decideTask } from '../../tasks/decisions.ts'
 import { isFull, keysOf, readCase, type Branch, type Case, type CaseDecision } from '../record/case.ts'
 import { valueOfCell } from '../record/case-cells.ts'
@@ -43,6 +44,7 @@ import {
 } from './disputed-cells.ts'
 import { conflictGroupKey } from './notification-batching.ts'
 import { actionTask, readCompensation } from './external-tasks.ts'
+import { isTextCase, passagesOfCase } from './text-versions.ts'
 import { Recurrences } from './recurrences.ts'
 import { decisionHistoryId, readDecisionHistory, type HistoryDecision } from '../record/decision-history.ts'
 
@@ -274,6 +276,17 @@ export class SpaceCases {
     return verdicts.length === 0 ? evidence : { ...evidence, verdicts }
   }
 
+  /**
+   * Like `evidence`, but an open conflict about a text also has the versions of its passages. They require a copy of
+   * the document, which is too costly for a listing.
+   */
+  evidenceWithPassages(id: string, nowMs: number): Conflict | undefined {
+    const conflict = this.read(id)
+    const evidence = conflict && this.evidence(id, nowMs, conflict)
+    if (evidence === undefined || conflict?.state !== 'open' || !isTextCase(conflict)) return evidence
+    return { ...evidence, passages: passagesOfCase(this.#view, conflict) }
+  }
+
   /** Returns how often the subject was decided before, and how often a similar conflict was resolved recently. */
   repetition(conflict: Case): { readonly repeats: number; readonly similar: number } {
     const similar = this.#recurrences.before(conflictGroupKey(conflict.rule, keysOf(conflict)), lastWriteMs(conflict))
@@ -353,7 +366,9 @@ export class SpaceCases {
         decideTask(entry, `${choice.value as string | number}`, { agent, nowMs }, reason)
       } else {
         stageDecision(change, this.#view, conflict, choice)
-        for (const { entry } of Array.from(change.touched())) this.noteWrite(change, entry.key, id)
+        for (const { entry } of Array.from(change.touched())) {
+          if (!isSystemKey(entry.key)) this.noteWrite(change, entry.key, id)
+        }
       }
       this.#writePending(change, id)
       this.decide(change, conflict, choice, reason)

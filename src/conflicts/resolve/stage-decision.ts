@@ -2,7 +2,7 @@
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { withEntryContext } from '../../base/error-context.ts'
-import { encodeValue } from '../../base/encoding/msgpack.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { isObject } from '../../base/encoding/value.ts'
 import { cellKey, type ChangeSet } from '../../crdt/change-set.ts'
 import { hasDot, sameDot, type Sibling } from '../../crdt/cell-model-and-merge.ts'
@@ -20,6 +20,7 @@ import { overlaps, type CellAddress } from './cell-set.ts'
 import { disputedCells, followsAll, isInDispute, isOverwritten } from './disputed-cells.ts'
 import { BranchPick } from './apply-pick.ts'
 import { reference } from '../rules/reference.ts'
+import { isTextCase, keepVersion } from './text-versions.ts'
 import { isTaskEscalation } from './task-escalations.ts'
 
 type NamedView = SpaceView & { readonly name: string }
@@ -123,6 +124,7 @@ function targetOf({ target, branches }: Case): DisputeTarget | undefined {
 
 /** Reports whether the case can be decided by picking one of its sides (branches) as the winner. */
 export function canPick(conflict: Case): boolean {
+  if (isTextCase(conflict)) return true
   return !isTaskEscalation(conflict) && !isDeletedSpace(conflict) && targetOf(conflict) !== undefined
 }
 
@@ -152,6 +154,7 @@ function valueCellOf(conflict: Case): CellAddress | undefined {
 export function stageDecision(change: ChangeSet, space: NamedView, conflict: Case, choice: Choice): void {
   if (choice.kind === 'pick') {
     const picked = conflict.branches.find((branch) => choice.branch !== undefined && sameDot(branch, choice.branch))
+    if (picked !== undefined && isTextCase(conflict)) return keepVersion(change, space, conflict, picked)
     const target = targetOf(conflict)
     if (picked === undefined || target === undefined || isOverwritten(space, conflict)) return
     return new BranchPick(change, space, conflict, picked, target).apply()

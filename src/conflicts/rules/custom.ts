@@ -3,7 +3,8 @@
  * by name and version, and nodes that do not have it list the rule as not evaluated. The function receives only data:
  * the current values of the entries that the rule names, and the two changes, older first.
  */
-import { encodeValue, tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
+import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { limits } from '../../base/limits.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import { timeToMs } from '../../crdt/hybrid-clock.ts'

@@ -15,7 +15,7 @@ import { limits } from '../../base/limits.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import { operationsOf, type ChangeChunk } from '../../crdt/types/automerge-check.ts'
 import { contentOf, structKind, type Struct, type Update } from '../../crdt/types/yjs-check.ts'
-import { rangesOf, unitName } from './yjs-id-ranges.ts'
+import { editedRanges, unitName } from '../../crdt/types/yjs-id-ranges.ts'
 
 type DocumentLocation = readonly string[]
 
@@ -209,7 +209,7 @@ const typeKinds = ['list', 'map', 'text', '', 'fragment', '', 'xml'] as const
  */
 export function yjsEdit(updates: readonly Update[]): readonly LocationChange[] {
   const edit = new LocationChanges()
-  const { removed, deleted } = rangesOf(updates)
+  const { removed, deleted } = editedRanges(updates)
   const shorten = nameShortener()
   // Record the shortest deleted ranges first, because only `limits.documentLocations` removals are kept. The `document`
   // rule needs the removals of map values, which have length 1. A long range is deleted text, which the rule ignores.

@@ -3,15 +3,19 @@
  * the other was writing into. The library would silently show one of the values. All other concurrent edits merge and
  * are not conflicts. Passages of text are left to the `text` rule.
  */
-import { encodeValue } from '../../base/encoding/msgpack.ts'
+import { limits } from '../../base/limits.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import { pathOf } from '../../crdt/cell-model-and-merge.ts'
+import { timeToMs } from '../../crdt/hybrid-clock.ts'
 import { checkChunks } from '../../crdt/types/automerge-check.ts'
 import { doc } from '../../crdt/types/doc.ts'
 import { binOf } from '../../crdt/types/materialized-document.ts'
 import { valueOfPath } from '../../crdt/types/cell-helpers.ts'
 import { text } from '../../crdt/types/text.ts'
-import { checkUpdate, type Update } from '../../crdt/types/yjs-check.ts'
+import { updatesIn } from '../../crdt/types/yjs-cells.ts'
+import type { Update } from '../../crdt/types/yjs-check.ts'
+import { editorReason } from '../../crdt/crdt-type-interface.ts'
 import { bucketOf, fieldNamesOf, withKeyPrefix, type Put } from './delta-edits.ts'
 import { automergeEdit, yjsEdit, type LocationChange } from './describe-document-edit.ts'
 import { defineRule, type ConcurrentWrite, type Touch } from './rule-interface.ts'
@@ -19,6 +23,7 @@ import { sameValue } from './field.ts'
 
 export const documentOverlap = defineRule({
   name: 'document',
+  version: 2,
   description:
     'concurrent edits set one location of a document to different values, or one removed what the other wrote into',
   severity: 'medium',
@@ -33,10 +38,20 @@ export const documentOverlap = defineRule({
   evaluate: (a, b) => {
     const [first, second] = [changeOf(a), changeOf(b)]
     const isSame = first.kind === second.kind && (first.kind !== 'set' || sameValue(a, b))
-    const isConflict = !isSame && !hadSeen(first, second) && !hadSeen(second, first)
+    const isConflict = !isSame && !hadSeen(first, second) && !hadSeen(second, first) && !areTypingTogether(a, b)
     return isConflict ? { subject: [a.touch.key, ...fieldNamesOf(a.touch.path)] } : undefined
   },
 })
+
+/**
+ * Reports whether two concurrent edits come from people in editors who saw each other's changes within moments, and so
+ * settle any overlap themselves. Edits that are concurrent although they were made seconds apart show that the two
+ * were cut off from each other.
+ */
+export function areTypingTogether(a: ConcurrentWrite, b: ConcurrentWrite): boolean {
+  const apartMs = Math.abs(timeToMs(a.time) - timeToMs(b.time))
+  return a.reason === editorReason && b.reason === editorReason && apartMs <= limits.typingTogetherMs
+}
 
 /**
  * Reports whether a cell of a text or document holds a single edit. A cell may instead hold a snapshot or several
@@ -70,10 +85,7 @@ function touchesOf(puts: readonly [Put, ...Put[]]): Touch[] {
 
 /** Parses the Yjs updates in these puts, skipping invalid ones. */
 export function parseYjsUpdates(puts: readonly Put[]): Update[] {
-  return puts.flatMap(({ value }) => {
-    const update = checkUpdate(binOf(value) ?? new Uint8Array(0))
-    return 'rejection' in update ? [] : [update]
-  })
+  return updatesIn(puts.map(({ value }) => value))
 }
 
 function parseAutomergeChanges(puts: readonly Put[]): Parameters<typeof automergeEdit>[0] {

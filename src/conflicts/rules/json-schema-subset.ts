@@ -5,7 +5,7 @@
  * the unknown fields hold, or undecided (Kleene, On Notation for Ordinal Numbers, 1938).
  */
 import { equalBytes } from '../../base/encoding/bytes.ts'
-import { encodeValue } from '../../base/encoding/msgpack.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { isObject, type Value } from '../../base/encoding/value.ts'
 import { matchesPattern, parsePattern } from './safe-regex-matcher.ts'
 import { check, jsonValue, listOf, number, object, oneOf, string } from '../../base/schema.ts'

@@ -67,6 +67,7 @@ export function byTime(a: Timed, b: Timed): number {
  */
 export interface ConcurrentWrite extends Timed {
   readonly agent: string
+  readonly reason?: string | undefined
   readonly touch: Touch
 }
 

@@ -8,26 +8,38 @@
  *
  * The rule needs only the two edits, not the text, because characters in a Yjs text have permanent ids. An edit names
  * the ids that it deleted, and the ids on either side of each insertion. Writes to the keys of Yjs maps are left to the
- * `document` rule.
+ * `document` rule. People who see each other type have no conflict; see `areTypingTogether`.
  */
 import { limits } from '../../base/limits.ts'
-import { encodeValue } from '../../base/encoding/msgpack.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
 import type { Value } from '../../base/encoding/value.ts'
+import { editorReason } from '../../crdt/crdt-type-interface.ts'
 import { text } from '../../crdt/types/text.ts'
-import { structKind, type Struct, type UnitId, type Update } from '../../crdt/types/yjs-check.ts'
+import type { Struct, UnitId, Update } from '../../crdt/types/yjs-check.ts'
+import {
+  footprintOf,
+  gapsOf,
+  isInsideOf,
+  insertionPositions,
+  type InsertionGap,
+} from '../../crdt/types/yjs-footprint.ts'
+import { UnitRanges, editedRanges, type UnitRange } from '../../crdt/types/yjs-id-ranges.ts'
 import { bucketOf, withKeyPrefix, type Edits, type Put } from './delta-edits.ts'
 import { defineRule, type Touch } from './rule-interface.ts'
-import { UnitRanges, rangesOf, unitName, type UnitRange } from './yjs-id-ranges.ts'
-import { isEdit, parseYjsUpdates } from './document.ts'
+import { areTypingTogether, isEdit, parseYjsUpdates } from './document.ts'
 
-/** The two characters between which something was inserted. */
-type Gap = readonly [left: UnitId, right: UnitId]
+/** What the rule notes about each place that an edit changed. `block` is absent for an insertion position. */
+interface Note {
+  /** Everything that the edit inserted. */
+  readonly inserted: UnitRanges
+  readonly block?: BlockEdit
+}
 
 /**
  * What an edit did within one block, which is a range of `blockUnits` consecutive character ids from one Yjs client.
  */
 interface BlockEdit {
-  readonly gaps: Gap[]
+  readonly gaps: InsertionGap[]
   readonly deleted: UnitRange[]
   /** Everything that the edit deleted, in all blocks. */
   readonly all: UnitRanges
@@ -42,10 +54,10 @@ const blockUnits = 1024
 
 export const textOverlap = defineRule({
   name: 'text',
-  version: 3,
+  version: 4,
   description: 'concurrent edits changed the same passage of a text',
   severity: 'low',
-  advice: 'Review the merged passage, and correct it if necessary.',
+  advice: 'Keep one version of the passage, or correct the merged one.',
   isPerEntry: true,
   touches: ({ puts }, { prefix }) => {
     const edits = withKeyPrefix(prefix, puts).filter((put) => put.type === text.id && isEdit(put))
@@ -56,10 +68,18 @@ export const textOverlap = defineRule({
   // Put edits that deleted nothing in this block into class 1, whose members are never compared with each other. Two
   // edits can overlap within a block only if one of them deleted something. Two insertions at the same position are
   // still detected, because `touchesOf` lists each insertion position separately, in class 0.
-  classify: ({ note }) => ((note as BlockEdit | undefined)?.deleted.length === 0 ? 1 : 0),
-  evaluate: ({ touch: a }, { touch: b }) => {
-    const [first, second] = [a.note, b.note] as unknown as readonly (BlockEdit | undefined)[]
-    return first === undefined || second === undefined || overlap(first, second) ? { subject: [a.key] } : undefined
+  classify: ({ note }) => ((note as Note | undefined)?.block?.deleted.length === 0 ? 1 : 0),
+  evaluate: (a, b) => {
+    const [first, second] = [a.touch.note, b.touch.note] as unknown as readonly [Note, Note]
+    const isOverlap =
+      first.block === undefined ||
+      second.block === undefined ||
+      isInsideOf(first.block.gaps, second.block.all, b.reason === editorReason) ||
+      isInsideOf(second.block.gaps, first.block.all, a.reason === editorReason) ||
+      deletedDifferently(first.block, second.block)
+    // An editor that moves to another node resends the edits that this node lacks, so it had seen those.
+    const isResent = (): boolean => first.inserted.all().some((range) => second.inserted.overlaps(range))
+    return isOverlap && !areTypingTogether(a, b) && !isResent() ? { subject: [a.touch.key] } : undefined
   },
   evaluateSuccessive: (earlier, later, key) => (editsOver(earlier, later, key) ? { subject: [key] } : undefined),
 })
@@ -73,14 +93,13 @@ export const textOverlap = defineRule({
 function editsOver(earlier: Edits, later: Edits, key: string): boolean {
   const updatesOf = ({ puts }: Edits): Update[] =>
     parseYjsUpdates(puts.filter((put) => put.key === key && put.type === text.id && isEdit(put)))
-  const before = rangesOf(updatesOf(earlier))
+  const before = editedRanges(updatesOf(earlier))
   const updates = updatesOf(later)
-  const { inserted, deleted, removed } = rangesOf(updates)
-  const structs = updates.flatMap(({ sections }) => sections.flatMap((section) => section.structs))
+  const { deleted, removed } = editedRanges(updates)
   const isOfEarlier = (unit: UnitId): boolean => before.inserted.has(unit)
   return (
     removed.some((range) => before.inserted.overlaps(range)) ||
-    insertionPoints(structs, inserted, removed.length > 0).gaps.some((gap) => gap.every(isOfEarlier)) ||
+    gapsOf(footprintOf(structsOf(updates), removed, limits.textPieces)).some((gap) => gap.every(isOfEarlier)) ||
     before.removed.some(
       ([client, from, to]) => deleted.has({ client, clock: from - 1 }) && deleted.has({ client, clock: to }),
     )
@@ -98,15 +117,10 @@ function editsOver(earlier: Edits, later: Edits, key: string): boolean {
 function touchesOf(puts: readonly [Put, ...Put[]]): Touch[] {
   const [{ key, type, path }] = puts
   const updates = parseYjsUpdates(puts)
-  const all = updates.flatMap(({ sections }) => sections.flatMap((section) => section.structs))
-  const structs = all.filter(({ keyed }) => !keyed)
-  const { inserted, removed } = rangesOf(updates)
-  // In Yjs, a write to a map key deletes the key's previous value. Exclude those deletions, because they are not text
-  // edits.
-  const replaced = new UnitRanges(
-    all.flatMap(({ keyed, left }): UnitRange[] => (keyed && left ? [[left.client, left.clock, left.clock + 1]] : [])),
-  )
-  const deleted = removed.flatMap((range) => replaced.without(range))
+  const structs = structsOf(updates)
+  const { inserted, removed } = editedRanges(updates)
+  const footprint = footprintOf(structs, removed, limits.textPieces)
+  const { deleted } = footprint
   const evidence = {
     inserted: structs
       .map((struct) => struct.text)
@@ -117,43 +131,21 @@ function touchesOf(puts: readonly [Put, ...Put[]]): Touch[] {
     deleted: deleted.reduce((sum, [, from, to]) => sum + to - from, 0),
   }
   const touch = { act: 'put', key, type, path, value: encodeValue(evidence), supersedes: [] } as const
-  const { positions, gaps } = insertionPoints(structs, inserted, deleted.length > 0)
+  const touchAt = (place: string, note: Note): Touch => {
+    return { ...touch, bucket: bucketOf(key, place), note: note as unknown as Value }
+  }
+  const blocks = blocksOf(gapsOf(footprint), deleted.slice(0, limits.textPieces))
   return [
-    ...Array.from(positions, (position) => ({ ...touch, bucket: bucketOf(key, position) })),
-    ...Array.from(blocksOf(gaps, deleted.slice(0, limits.textPieces)), ([block, edit]) => {
-      return { ...touch, bucket: bucketOf(key, block), note: edit as unknown as Value }
-    }),
+    ...Array.from(insertionPositions(footprint), (position) => touchAt(position, { inserted })),
+    ...Array.from(blocks, ([name, block]) => touchAt(name, { inserted, block })),
   ]
 }
 
-/**
- * Returns the positions at which an edit inserted, ignoring insertions that directly follow the edit's own characters.
- * Appending to the end of the text changes no passage, so it is ignored too, unless the edit also deleted characters
- * (`isReplacing`).
- */
-function insertionPoints(
-  structs: readonly Struct[],
-  own: UnitRanges,
-  isReplacing: boolean,
-): { readonly positions: ReadonlySet<string>; readonly gaps: readonly Gap[] } {
-  const positions = new Set<string>()
-  const gaps: Gap[] = []
-  const isInsertion = ({ kind, left }: Struct): boolean =>
-    kind !== structKind.gc && kind !== structKind.skip && (left === undefined || !own.has(left))
-  for (const { left, right, parent } of structs.filter(isInsertion).slice(0, limits.textPieces)) {
-    if (right === undefined && left !== undefined && !isReplacing) continue
-    if (left !== undefined) positions.add(`behind ${unitName(left)}`)
-    // The insertion starts a text, so identify the position by the text that contains it, because a document may have
-    // several texts. Yjs names this parent only in a struct that has no neighbours.
-    else if (parent !== undefined) positions.add(`in ${typeof parent === 'object' ? unitName(parent) : parent}`)
-    if (right === undefined || own.has(right)) continue
-    positions.add(`before ${unitName(right)}`)
-    if (left !== undefined) gaps.push([left, right])
-  }
-  return { positions, gaps }
+function structsOf(updates: readonly Update[]): readonly Struct[] {
+  return updates.flatMap(({ sections }) => sections.flatMap((section) => section.structs))
 }
 
-function blocksOf(gaps: readonly Gap[], deleted: readonly UnitRange[]): ReadonlyMap<string, BlockEdit> {
+function blocksOf(gaps: readonly InsertionGap[], deleted: readonly UnitRange[]): ReadonlyMap<string, BlockEdit> {
   const all = new UnitRanges(deleted)
   const allName = deleted.join(' ')
   const blocks = new Map<string, BlockEdit>()
@@ -172,14 +164,6 @@ function blocksOf(gaps: readonly Gap[], deleted: readonly UnitRange[]): Readonly
     }
   }
   return blocks
-}
-
-function overlap(a: BlockEdit, b: BlockEdit): boolean {
-  return insertedInto(a, b) || insertedInto(b, a) || deletedDifferently(a, b)
-}
-
-function insertedInto({ gaps }: BlockEdit, { all }: BlockEdit): boolean {
-  return gaps.some(([left, right]) => all.has(left) && all.has(right))
 }
 
 /** Reports whether the two edits deleted overlapping but different ranges. */

@@ -5,7 +5,7 @@
 import type { Arguments } from '../types/argument-validators.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import type { Dot } from '../version-vector.ts'
-import type { Written } from '../crdt-type-interface.ts'
+import type { AuthoredText, Written } from '../crdt-type-interface.ts'
 import type { TypeName } from '../types/all-types.ts'
 
 /**
@@ -32,6 +32,7 @@ export interface Access<Kind extends HandleResults> {
   /** Reads the last `count` items of a log. */
   newest(key: string, count: number, ...options: Kind['readOptions']): HandleResult<Kind, 'read', readonly unknown[]>
   siblings(key: string, type: TypeName, ...options: Kind['readOptions']): HandleResult<Kind, 'read', CellSibling[]>
+  authors(key: string, ...options: Kind['historyOptions']): HandleResult<Kind, 'read', readonly AuthoredText[]>
   history(key: string, ...options: Kind['historyOptions']): Promise<readonly HistoryItem[]>
   watchKey(key: string, options: WatchOptions): Kind['watch']
   run(key: string, type: string, operation: string, args: Arguments): HandleResult<Kind, 'receipt', unknown>
@@ -74,6 +75,13 @@ export interface CellSibling extends Written<Value> {
   readonly path: Value
   /** When the value expires, as wall-clock time in milliseconds, or 0 for never. */
   readonly expires: number
+}
+
+export interface TextUndoOptions {
+  /** The agent whose edits to undo. */
+  readonly agent: string
+  /** Undo only the edits made at or after this time, in milliseconds since the epoch. */
+  readonly since?: number
 }
 
 export interface WatchOptions {

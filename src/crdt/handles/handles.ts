@@ -9,6 +9,7 @@
 import type { Arguments } from '../types/argument-validators.ts'
 import { checkOptions } from '../../base/check-options.ts'
 import type { Value } from '../../base/encoding/value.ts'
+import type { AuthoredText } from '../crdt-type-interface.ts'
 import type { BudgetState, BudgetValue } from '../types/budget.ts'
 import type { ClaimState } from '../types/claim.ts'
 import type { TypeName } from '../types/all-types.ts'
@@ -21,9 +22,10 @@ import type {
   CellSibling,
   HistoryItem,
   Read,
+  TextUndoOptions,
   WatchOptions,
 } from './access-interface.ts'
-import { checkKey } from './write-settings.ts'
+import { checkKey, invalidOption } from './write-settings.ts'
 import type { FieldName, FieldPath, SchemasByType, SchemaValue, SpaceSchemas } from './space-schema-types.ts'
 
 abstract class AnyHandle<Kind extends HandleResults, T, Other = unknown, Watched = T> {
@@ -350,15 +352,36 @@ export class AnyText<Kind extends HandleResults> extends AnyHandle<Kind, string>
   /**
    * Replaces the passage `find`, which must occur exactly once, with `text`. All texts in the Yjs document are
    * searched, including those that an editor stores under its own root name. An empty `find` matches the end of the
-   * text.
+   * text. Formatting is kept, and in rich text a newline separates paragraphs.
+   *
+   * `fragment` restricts the edit to the rich text under that root name, and creates it in an empty document. Tiptap
+   * uses the name `default`.
    */
-  replace(find: string, text: string): HandleResult<Kind, 'receipt'> {
-    return this.run('replace', { find, text })
+  replace(find: string, text: string, fragment?: string): HandleResult<Kind, 'receipt'> {
+    return this.run('replace', { find, text, ...(fragment !== undefined && { fragment }) })
   }
 
-  /** Applies an update from a Yjs client, in format V1. */
-  update(update: Uint8Array): HandleResult<Kind, 'receipt'> {
-    return this.run('update', { update: this.access.bytes(update) })
+  /**
+   * Applies an update from a Yjs client, in format V1. If the client was offline, pass the state vector that it had
+   * before it received anything new. The update is then checked for conflicts with the edits that the client missed.
+   */
+  update(update: Uint8Array, stateVector?: Uint8Array): HandleResult<Kind, 'receipt'> {
+    const known = stateVector && { stateVector: this.access.bytes(stateVector) }
+    return this.run('update', { update: this.access.bytes(update), ...known })
+  }
+
+  /** Returns who wrote which part of the document, in document order. */
+  authors(...options: Kind['historyOptions']): HandleResult<Kind, 'read', readonly AuthoredText[]> {
+    return this.access.authors(this.key, ...options)
+  }
+
+  /**
+   * Undoes one agent's edits and keeps everyone else's: deletes what the agent inserted, and restores what it deleted.
+   * The result counts the undone edits. Throws `undo_unavailable`, and changes nothing, if any of them is not recorded.
+   */
+  undo(options: TextUndoOptions): HandleResult<Kind, 'receipt', { readonly edits: number }> {
+    const { agent, since } = checkOptions(options, ['agent', 'since'])
+    return this.run('undo', { agent, ...(since !== undefined && { since }) })
   }
 }
 
@@ -375,6 +398,7 @@ export class AnyDoc<Kind extends HandleResults, T> extends AnyHandle<Kind, T> {
 
   /** Applies a change from an Automerge client. */
   change(change: Uint8Array): HandleResult<Kind, 'receipt'> {
+    if (typeof change === 'function') throw invalidOption('a change function cannot be used in a client transaction')
     return this.run('change', { change: this.access.bytes(change) })
   }
 }

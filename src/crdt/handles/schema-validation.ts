@@ -6,7 +6,7 @@ import { isObject } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { didYouMean } from '../../base/text/suggest.ts'
 import type { Arguments } from '../types/argument-validators.ts'
-import { fieldTreeOf, type FieldTree } from './schema-fields.ts'
+import { fieldTreeOf, mergeFields, type FieldTree } from './schema-fields.ts'
 import type { AnySchema, SchemasByType, SpaceSchemas } from './space-schema-types.ts'
 import { invalidOption } from './write-settings.ts'
 
@@ -28,7 +28,7 @@ export function checkDefinition(definition: unknown): void {
   const isValid =
     isObject(definition) &&
     !Array.isArray(definition['rules']) &&
-    Object.keys(definition).every((name) => name === 'schemas' || name === 'rules')
+    Object.keys(definition).every((name) => name === 'schemas' || name === 'rules' || name === 'indexes')
   if (!isValid) throw invalidOption('a space definition must be the result of defineSpace()')
   if (definition['schemas'] !== undefined) checkSchemas(definition['schemas'] as SpaceSchemas)
 }
@@ -78,6 +78,15 @@ export function schemasUnder(schemas: SpaceSchemas, prefix: string): readonly An
   return Object.entries(schemas)
     .filter(([other]) => other === enclosing || other.startsWith(prefix))
     .flatMap(([, declared]) => Object.values(byType(declared)) as AnySchema[])
+}
+
+/** Returns the fields that the records under `prefix` may have. Undefined if some of them have no schema. */
+export function recordFieldsUnder(schemas: SpaceSchemas, prefix: string): FieldTree {
+  const enclosing = longestPrefix(schemas, prefix)
+  if (enclosing === undefined || prefix.startsWith('task/')) return undefined
+  const applicable = Object.entries(schemas).filter(([other]) => other === enclosing || other.startsWith(prefix))
+  const trees = applicable.map(([, declared]) => byType(declared).record).map((schema) => schema && fieldTreeOf(schema))
+  return mergeFields(trees)
 }
 
 /** Reports whether the schema of this type applies to each element, rather than to the whole value. */

@@ -182,3 +182,34 @@ export type RuleField<Schemas, Prefix extends string> = string extends Prefix
 type AnyInputOf<Declared> = { [Type in keyof SchemasByType]-?: InputOf<Declared, Type, never> }[keyof SchemasByType]
 
 type OrAnyString<Names extends string> = [Names] extends [never] ? string : Names
+
+/** The stored fields of any record under `Prefix`. */
+export type RecordUnder<Schemas, Prefix extends string> = StoredValue<Schemas, KeyUnder<Prefix>, 'record'>
+
+/** The fields of `T` at any depth, with dots between their names. Only the first four levels are checked. */
+export type DottedField<T, Depth extends readonly unknown[] = []> =
+  string extends FieldName<T>
+    ? string
+    : Depth['length'] extends 4
+      ? string
+      : { [Name in FieldName<T>]: Name | `${Name}.${DottedField<FieldValue<T, Name>, [...Depth, Name]>}` }[FieldName<T>]
+
+export type DottedValue<T, Field> = Field extends `${infer Name}.${infer Rest}`
+  ? DottedValue<NonNullable<FieldValue<T, Name>>, Rest>
+  : FieldValue<T, Field>
+
+/** `T` with only the dotted fields in `Selected`, or all of `T` if there are none. */
+export type Projection<T, Selected extends string> = [Selected] extends [never]
+  ? T
+  : string extends Selected | FieldName<T>
+    ? T
+    : T extends object
+      ? {
+          [Name in keyof T as Name extends FirstName<Selected> ? Name : never]: Name extends Selected
+            ? T[Name]
+            : Projection<T[Name], NamesBelow<Selected, Name & string>>
+        }
+      : never
+
+type FirstName<Field> = Field extends `${infer Name}.${string}` ? Name : Field
+type NamesBelow<Field, Name extends string> = Field extends `${Name}.${infer Rest}` ? Rest : never

@@ -4,7 +4,7 @@
  * The content of a value is validated where it is encoded (base/encoding/msgpack.ts), not here.
  */
 import { SkeinError } from '../../base/errors.ts'
-import { encodeValue } from '../../base/encoding/msgpack.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
 
 export type Arguments = Readonly<Record<string, unknown>>
 

@@ -103,11 +103,12 @@ export type Chunk = ChangeChunk | DocumentChunk
  * the WebAssembly heap and JavaScript objects.
  *
  * Measured with Automerge 3.5.0 on documents of 20,000 operations. A null in a list takes 240 bytes, a character of
- * text 170, an empty list in a list 680, a map field 630, and a one-character change 400. The estimate is accurate to
- * within a third, except that a short immutable string takes twice the estimate.
+ * text 170, an empty list in a list 680, and a map field 630. A change that types one character, or overwrites one
+ * field, takes 190. The estimate is accurate to within a third, except that a short immutable string takes twice the
+ * estimate. `fields` counts map fields once, however often they are overwritten.
  */
-export function documentMemory(changes: number, operations: number, objects: number, keyed: number): number {
-  return 200 * (changes + operations) + 450 * objects + 400 * keyed
+export function documentMemory(changes: number, operations: number, objects: number, fields: number): number {
+  return 30 * changes + 200 * Math.max(changes, operations) + 450 * objects + 400 * fields
 }
 
 const valueKind = { string: 6, bytes: 7, timestamp: 9 } as const
@@ -138,11 +139,13 @@ const changeActor = 0x01
 const knownColumns = new Set<number>([changeActor, 0x03, 0x13, 0x23, 0x35, 0x40, 0x43, spec.valueMeta, spec.value])
 /** Columns that hold an operation's id in a document chunk. In a change chunk, the id is implied by the row. */
 const operationName = { actor: 0x21, counter: 0x23 } as const
+/** The column that holds, for each operation in a document chunk, how many operations overwrite or delete it. */
+const successorCount = 0x80
 const { predCount: _count, predActor: _actor, predCounter: _counter, ...sharedColumns } = spec
 const documentOperationColumns: ReadonlySet<number> = new Set([
   ...Object.values(sharedColumns),
   ...Object.values(operationName),
-  0x80,
+  successorCount,
   0x81,
   0x83,
 ])
@@ -229,6 +232,7 @@ function checkOperations(
   const targets = new Map<string, { readonly keyed: boolean; readonly place: Container }>()
   const containers = new Map<number, Container>()
   let pred = 0
+  let fields = 0
   for (const [row, rawAction] of actions.entries()) {
     const own = startOp + row
     const actionCode = checkAction(rawAction)
@@ -263,6 +267,7 @@ function checkOperations(
     }
 
     const predCount = ops.predCounts[row] ?? 0
+    if (keyed && predCount === 0) fields++
     for (let left = predCount; left > 0; left--, pred++) checkReference(predCounters[pred], predActors[pred], own)
     const changesSomething = actionCode === action.delete || actionCode === action.increment
     if (inserted && (predCount > 0 || changesSomething)) rejectBytes('insertion has predecessors')
@@ -280,7 +285,7 @@ function checkOperations(
   }
   return {
     maxOp: startOp + actions.length - 1,
-    memoryBytes: documentMemory(1, actions.length, containers.size, keys.filter((key) => key !== null).length),
+    memoryBytes: documentMemory(1, actions.length, containers.size, fields),
     made: root.into,
     targets: [...targets].map(([name, { keyed, place }]) => ({ name, keyed, made: place.into })),
   }
@@ -415,8 +420,9 @@ function parseDocumentChunk(bytes: Uint8Array, contents: ChunkReader): DocumentC
   const changeCount = documentColumns(columnData(contents, changes, budget), [0x43]).get(changeActor)?.length ?? 0
   const read = documentColumns(columnData(contents, operations, budget), [0x81, 0x83])
   const objects = objectsOf(read, actors)
-  const keyed = read.get(spec.keyString)?.filter((key) => key !== null).length ?? 0
-  const memoryBytes = documentMemory(changeCount, read.get(spec.action)?.length ?? 0, objects.length, keyed)
+  const successors = read.get(successorCount)
+  const fields = read.get(spec.keyString)?.filter((key, row) => key !== null && !successors?.[row]).length ?? 0
+  const memoryBytes = documentMemory(changeCount, read.get(spec.action)?.length ?? 0, objects.length, fields)
   return { kind: 'document', bytes, heads, objects, memoryBytes }
 }
 

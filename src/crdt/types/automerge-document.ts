@@ -23,6 +23,7 @@ import { pathOf, pathValue, type Path } from '../cell-model-and-merge.ts'
 import { timeToMs } from '../hybrid-clock.ts'
 import { compareDots, type OriginId } from '../version-vector.ts'
 import type { Change, Reading, Written } from '../crdt-type-interface.ts'
+import { changeOnce } from './automerge-change.ts'
 import { checkChunks, checkCallerChunks, maxObjectDepth, plainContents, tooDeep, tooMany } from './automerge-check.ts'
 import type { ChangeChunk, Chunk, DocumentChunk, ObjectFacts } from './automerge-check.ts'
 import { plainValue, type PlainFields } from './automerge-values.ts'
@@ -76,14 +77,26 @@ type Flaw = 'clash' | 'deep' | 'failed'
 /** The content of one cell: a snapshot, a change, or several changes. */
 class DocSource implements CellSource {
   readonly bytes: Uint8Array
-  readonly chunks: readonly Chunk[]
+  #chunks: readonly Chunk[] | undefined
   flaw: Flaw | undefined
   /** How many changes in this cell wait for changes that are not in the document yet. */
   waiting = 0
 
   constructor(bytes: Uint8Array, chunks: readonly Chunk[]) {
     this.bytes = bytes
-    this.chunks = chunks
+    this.#chunks = chunks
+  }
+
+  get chunks(): readonly Chunk[] {
+    return this.#chunks ?? (checkChunks(this.bytes) as readonly Chunk[])
+  }
+
+  /**
+   * Drops the parsed form of a segment, which takes several times the memory of the changes in Automerge. It is rarely
+   * needed again, and is then parsed anew.
+   */
+  shrink(): void {
+    if (this.#chunks !== undefined && this.#chunks.length > 1) this.#chunks = undefined
   }
 
   /** Resets `flaw` and `waiting`. Call this before loading the cell into a rebuilt document. */
@@ -106,20 +119,35 @@ interface IncomingChange {
   readonly source: DocSource
 }
 
-/** The operation counter range of a change that is in the document. */
-interface OpRange {
-  readonly startOp: number
+/** The sequence number and the last operation counter of an actor's latest change. */
+interface ActorPosition {
+  readonly seq: number
   readonly maxOp: number
+}
+
+/** A change that has been validated, and is about to be applied. */
+interface RegisteredChange {
+  readonly maxOp: number
+  /** The position of its actor before this change. */
+  readonly previous: ActorPosition | undefined
 }
 
 export class MaterializedDoc extends MaterializedDocument<DocSource> {
   #doc: A.Doc<PlainFields> = automerge().init<PlainFields>({ actor: '00' })
-  readonly #changes = new Map<string, OpRange>()
-  /** Each actor's changes, in sequence order. */
-  readonly #actors = new Map<string, OpRange[]>()
+  /**
+   * The changes of the batch that is being applied, by hash. Older changes are looked up in Automerge, because an index
+   * of all changes would double the memory of a long history.
+   */
+  readonly #registered = new Map<string, RegisteredChange>()
+  #changeCount = 0
+  readonly #actors = new Map<string, ActorPosition>()
   readonly #objects = new Map<string, ObjectFacts>()
   /** Changes with a missing dependency, by the hash of that dependency. */
   readonly #waiting = new Map<string, IncomingChange[]>()
+  /** The memory that the changes in `#waiting` will take once they are applied. */
+  #waitingBytes = 0
+  /** The dependencies of each change that is in a cell but not in the document, because it waits or is faulty. */
+  readonly #unapplied = new Map<string, readonly string[]>()
   /**
    * True if the document is known to have no concurrent values, so reads can skip searching for them. It is set when a
    * read finds none, and cleared when a concurrent change is applied.
@@ -131,7 +159,7 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
   #memoryBytes = 0
 
   override get memoryBytes(): number {
-    return this.#memoryBytes
+    return this.#memoryBytes + this.#waitingBytes
   }
 
   /**
@@ -147,7 +175,10 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
     this.#doc = automerge().init<PlainFields>({ actor: '00' })
     this.#memoryBytes = 0
     this.since = undefined
-    this.#changes.clear()
+    this.#registered.clear()
+    this.#changeCount = 0
+    this.#waitingBytes = 0
+    this.#unapplied.clear()
     this.#actors.clear()
     this.#objects.clear()
     this.#waiting.clear()
@@ -194,7 +225,7 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
    * every change ever made, and writing or loading it takes time for each change.
    */
   protected override get minCells(): number {
-    return Math.max(super.minCells, this.#changes.size / changesPerCell)
+    return Math.max(super.minCells, this.#changeCount / changesPerCell)
   }
 
   protected override feed(fresh: readonly LoadedCell<DocSource>[]): boolean {
@@ -203,6 +234,8 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
     } catch (error) {
       if (isTooLarge(error)) throw error
       return false
+    } finally {
+      this.#registered.clear()
     }
   }
 
@@ -212,6 +245,7 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
     this.reset()
     for (const { source } of all) source?.restart()
     this.#admit(this.#changesOf(all), undefined)
+    this.#registered.clear()
   }
 
   /**
@@ -220,9 +254,10 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
    */
   #changesOf(fresh: readonly LoadedCell<DocSource>[]): IncomingChange[] {
     const incoming: IncomingChange[] = []
-    for (const { source } of fresh.toSorted((a, b) => documentSize(b.source) - documentSize(a.source))) {
-      for (const chunk of source?.chunks ?? []) {
-        if (source === undefined) continue
+    const parsed = fresh.flatMap(({ source }) => (source === undefined ? [] : { source, chunks: source.chunks }))
+    for (const { source, chunks } of parsed.sort((a, b) => snapshotSize(b) - snapshotSize(a))) {
+      source.shrink()
+      for (const chunk of chunks) {
         if (chunk.kind === 'change') {
           incoming.push({ change: chunk, source })
           continue
@@ -232,7 +267,7 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
           // Use the loaded snapshot directly as the document only if there are no other changes, whether applied,
           // buffered or incoming. Otherwise apply the snapshot change by change, which also unblocks any buffered
           // changes that depend on its content.
-          if (this.#changes.size + this.#waiting.size + incoming.length === 0) this.#loadSnapshot(loaded, chunk)
+          if (this.#changeCount + this.#waiting.size + incoming.length === 0) this.#loadSnapshot(loaded, chunk)
           else {
             const backend = automerge().getBackend(this.#doc)
             for (const bytes of backend.getChangesAdded(automerge().getBackend(loaded)))
@@ -254,18 +289,40 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
     this.#memoryBytes = memoryBytes
     for (const object of objects) this.#objects.set(object.name, object)
     let last: string | undefined
-    for (const { hash, deps, actor, startOp, maxOp } of automerge().getChangesMetaSince(loaded, [])) {
-      this.#indexChange(hash, actor, { startOp, maxOp })
+    for (const { hash, deps, actor, seq, maxOp } of automerge().getChangesMetaSince(loaded, [])) {
+      this.#changeCount++
+      this.#actors.set(actor, { seq, maxOp })
       if (last !== undefined && !(deps.length === 1 && deps[0] === last)) this.#linear = false
       last = hash
     }
   }
 
-  #indexChange(hash: string, actor: string, range: OpRange): void {
-    this.#changes.set(hash, range)
-    const changes = this.#actors.get(actor)
-    if (changes === undefined) this.#actors.set(actor, [range])
-    else changes.push(range)
+  /** Reports whether the document contains the change with this hash. */
+  has(hash: string): boolean {
+    return this.#maxOpOf(hash) !== undefined
+  }
+
+  /** Returns the changes that no cell holds, and that the document needs next in order to reach these heads. */
+  missingFor(heads: readonly string[]): string[] {
+    const missing: string[] = []
+    const reached = new Set(heads)
+    for (const hash of reached) {
+      const deps = this.#unapplied.get(hash)
+      if (deps !== undefined) for (const dep of deps) reached.add(dep)
+      else if (!this.has(hash)) missing.push(hash)
+    }
+    return missing.sort()
+  }
+
+  /** Passes a sync message without changes to Automerge, and returns the new sync state. */
+  receiveSyncMessage(state: A.SyncState, message: Uint8Array): A.SyncState {
+    const [doc, next] = automerge().receiveSyncMessage(this.#doc, state, message)
+    this.#doc = doc
+    return next
+  }
+
+  #maxOpOf(hash: string): number | undefined {
+    return (this.#registered.get(hash) ?? automerge().getBackend(this.#doc).getChangeMetaByHash(hash))?.maxOp
   }
 
   /**
@@ -286,7 +343,10 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
    */
   #admit(incoming: readonly IncomingChange[], batch: IncomingChange[] | undefined): void {
     const failureLimit = batch === undefined ? maxFailures : Infinity
-    for (const { source } of incoming) source.waiting++
+    for (const { change, source } of incoming) {
+      source.waiting++
+      this.#waitingBytes += change.memoryBytes
+    }
     const ready = [...incoming].reverse()
     let unapplied: IncomingChange[] = []
     let failed = 0
@@ -294,11 +354,11 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
       const group = unapplied
       unapplied = []
       if (group.length === 0 || (group.length > 1 && this.#tryApply(group))) return
-      for (const item of group) this.#unregister(item.change)
+      for (const item of group.toReversed()) this.#unregister(item.change)
       for (const item of group) {
         if (
           failed < failureLimit &&
-          item.change.deps.every((dep) => this.#changes.has(dep)) &&
+          item.change.deps.every((dep) => this.has(dep)) &&
           this.#findFlaw(item.change) === undefined
         ) {
           this.#register(item.change)
@@ -306,6 +366,7 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
           this.#unregister(item.change)
         }
         item.source.flaw = 'failed'
+        this.#unapplied.set(item.change.hash, item.change.deps)
         failed++
       }
     }
@@ -315,18 +376,21 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
         continue
       }
       const { change, source } = next
-      const missing = change.deps.find((dep) => !this.#changes.has(dep))
+      const missing = change.deps.find((dep) => !this.has(dep))
       if (missing !== undefined) {
         const others = this.#waiting.get(missing)
         if (others === undefined) this.#waiting.set(missing, [next])
         else others.push(next)
+        this.#unapplied.set(change.hash, change.deps)
         continue
       }
       source.waiting--
-      if (!this.#changes.has(change.hash)) {
+      this.#waitingBytes -= change.memoryBytes
+      if (!this.has(change.hash)) {
         const flaw = failed < failureLimit ? this.#findFlaw(change) : 'failed'
         if (flaw !== undefined) {
           source.flaw = flaw
+          this.#unapplied.set(change.hash, change.deps)
           continue
         }
         this.#register(change)
@@ -337,7 +401,7 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
         }
       }
       const woken = this.#waiting.get(change.hash)
-      if (woken === undefined || !this.#changes.has(change.hash)) continue
+      if (woken === undefined || !this.has(change.hash)) continue
       this.#waiting.delete(change.hash)
       for (const waiter of woken.reverse()) ready.push(waiter)
     }
@@ -345,13 +409,12 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
 
   /** Returns the reason why Automerge could not apply this change safely, or undefined if there is none. */
   #findFlaw(change: ChangeChunk): Flaw | undefined {
-    const before = this.#actors.get(change.actor) ?? []
-    if (change.seq <= before.length) return 'clash'
-    const last = before.at(-1)
-    if (change.seq !== before.length + 1 || (last !== undefined && change.startOp <= last.maxOp)) return 'failed'
+    const last = this.#actors.get(change.actor) ?? { seq: 0, maxOp: 0 }
+    if (change.seq <= last.seq) return 'clash'
+    if (change.seq !== last.seq + 1 || change.startOp <= last.maxOp) return 'failed'
     // Reject a change whose operation counters do not start after those of its dependencies. Also reject an empty
     // change that skips counters, because Automerge could then not save the document.
-    const maxSeenOp = change.deps.reduce((max, dep) => Math.max(max, this.#changes.get(dep)?.maxOp ?? 0), 0)
+    const maxSeenOp = change.deps.reduce((max, dep) => Math.max(max, this.#maxOpOf(dep) ?? 0), 0)
     if (change.startOp <= maxSeenOp || (change.maxOp < change.startOp && change.startOp > maxSeenOp + 1))
       return 'failed'
     for (const { name, keyed, made } of change.targets) {
@@ -363,10 +426,13 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
   }
 
   #register(change: ChangeChunk): void {
-    const { hash, actor, startOp, maxOp, memoryBytes } = change
-    checkMemory(this.#memoryBytes + memoryBytes)
+    const { hash, actor, seq, maxOp, memoryBytes } = change
+    checkMemory(this.#memoryBytes + memoryBytes, this.documentBytes)
     this.#memoryBytes += memoryBytes
-    this.#indexChange(hash, actor, { startOp, maxOp })
+    this.#changeCount++
+    this.#unapplied.delete(hash)
+    this.#registered.set(hash, { maxOp, previous: this.#actors.get(actor) })
+    this.#actors.set(actor, { seq, maxOp })
     for (const object of change.made) this.#objects.set(object.name, object)
     for (const target of change.targets) {
       const baseDepth = this.#objects.get(target.name)?.depth ?? 0
@@ -374,13 +440,15 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
     }
   }
 
+  /** Undoes `#register` for a change that is the latest of its actor. */
   #unregister(change: ChangeChunk): void {
-    const changes = this.#actors.get(change.actor)
-    const range = this.#changes.get(change.hash)
-    if (changes === undefined || range === undefined) return
-    this.#changes.delete(change.hash)
+    const registered = this.#registered.get(change.hash)
+    if (registered === undefined) return
+    this.#registered.delete(change.hash)
+    this.#changeCount--
     this.#memoryBytes -= change.memoryBytes
-    changes.splice(changes.indexOf(range), 1)
+    if (registered.previous === undefined) this.#actors.delete(change.actor)
+    else this.#actors.set(change.actor, registered.previous)
     for (const object of [...change.made, ...change.targets.flatMap(({ made }) => made)])
       this.#objects.delete(object.name)
   }
@@ -455,7 +523,7 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
     const incoming: IncomingChange[] = []
     for (const chunk of chunks) {
       if (chunk.kind !== 'change') throw documentInvalid('a whole document; send its changes')
-      if (this.#changes.has(chunk.hash) || this.#hasChange(chunk.hash)) continue
+      if (this.#unapplied.has(chunk.hash) || this.has(chunk.hash)) continue
       const source = new DocSource(chunk.bytes, [chunk])
       sources.push(source)
       incoming.push({ change: chunk, source })
@@ -470,6 +538,8 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
       if (this.#apply(batch)) return sources
     } catch (error) {
       cause = throwIfTerminated(error)
+    } finally {
+      this.#registered.clear()
     }
     // The batch failed. It may include a buffered change from an earlier call, which the caller's changes have just
     // unblocked. That change may be at fault, so accept the caller's changes and schedule a rebuild, which leaves out
@@ -479,24 +549,16 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
     return sources
   }
 
-  /** Reports whether any cell contains this change, applied or still waiting. */
-  #hasChange(hash: string): boolean {
-    for (const { source } of this.all()) {
-      if (source?.chunks.some((chunk) => chunk.kind === 'change' && chunk.hash === hash) === true) return true
-    }
-    return false
-  }
-
-  /** Applies a local edit, and returns the cell contents to write. */
-  edit(change: Change, size: EditSize, make: (fields: PlainFields) => void): readonly DocSource[] {
-    this.begin(change, size.memoryBytes, size.bytes)
+  /**
+   * Applies a local edit, and returns the cell contents to write. If its `size` is not known in advance, the memory
+   * limits are checked afterwards.
+   */
+  edit(change: Change, size: EditSize | undefined, make: (fields: PlainFields) => void): readonly DocSource[] {
+    this.begin(change, size?.memoryBytes ?? 0, size?.bytes ?? 0)
     this.#nameActor(change)
-    const before = this.#doc
-    const after = automerge().change(before, { time: Math.floor(change.nowMs / 1000) }, make)
-    if (after === before) return []
-    this.#doc = after
-    const bytes = automerge().getLastLocalChange(after)
-    assert(bytes !== undefined, 'a local edit is a change')
+    const { doc, bytes } = changeOnce(automerge(), this.#doc, make, change.nowMs)
+    if (bytes === undefined) return []
+    this.#doc = doc
     const chunks = checkChunks(bytes)
     const [chunk] = 'rejection' in chunks ? [] : chunks
     const deep = 'rejection' in chunks && chunks.rejection === tooDeep
@@ -511,7 +573,9 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
         `a value must take at most ${limits.documentItems} operations, one per character`,
       )
     }
+    if (size === undefined) this.begin(change, chunk.memoryBytes, chunk.bytes.length)
     this.#register(chunk)
+    this.#registered.clear()
     this.#reading = undefined
     return [new DocSource(chunk.bytes, [chunk])]
   }
@@ -558,9 +622,11 @@ export class MaterializedDoc extends MaterializedDocument<DocSource> {
     }
   }
 
-  protected override merged(segment: readonly DocSource[]): DocSource {
-    const chunks = segment.flatMap((source) => source.chunks)
-    return new DocSource(concatBytes(chunks.map(({ bytes }) => bytes)), chunks)
+  protected override merged(segment: readonly LoadedCell<DocSource>[]): readonly DocSource[] {
+    const chunks = segment.flatMap(({ source }) => source?.chunks ?? [])
+    const merged = new DocSource(concatBytes(chunks.map(({ bytes }) => bytes)), chunks)
+    merged.shrink()
+    return [merged]
   }
 
   get doc(): A.Doc<PlainFields> {
@@ -648,8 +714,8 @@ function chunksOf({ source }: LoadedCell<DocSource>): readonly Chunk[] {
 }
 
 /** Returns the size in bytes of a cell that holds a snapshot, or 0 for a cell that holds changes. */
-function documentSize(source: DocSource | undefined): number {
-  return source?.chunks[0]?.kind === 'document' ? source.bytes.length : 0
+function snapshotSize({ source, chunks }: { readonly source: DocSource; readonly chunks: readonly Chunk[] }): number {
+  return chunks[0]?.kind === 'document' ? source.bytes.length : 0
 }
 
 function free(doc: A.Doc<PlainFields>): void {

@@ -1,6 +1,6 @@
 /** Converts between JSON and the values of Automerge, which has more types. */
 import { compareUtf8, equalBytes } from '../../base/encoding/bytes.ts'
-import { encodeValue } from '../../base/encoding/msgpack.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import { documentMemory } from './automerge-check.ts'
 import { automerge } from './document-libraries.ts'

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest'
 import { SkeinError } from '../../base/errors.ts'
-import { encodeValue } from '../../base/encoding/msgpack.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { prng, type Prng } from '../../base/prng.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import { pathOf, type Path, type Siblings } from '../cell-model-and-merge.ts'

@@ -11,7 +11,7 @@
  * claim), and the losing side gets `stale_fence` at its next renewal.
  */
 import { SkeinError } from '../../base/errors.ts'
-import { encodeValue } from '../../base/encoding/msgpack.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { isNonNegativeInteger, type Value } from '../../base/encoding/value.ts'
 import { rootPath, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
 import { holdsOnly } from '../change-set.ts'

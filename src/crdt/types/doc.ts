@@ -6,10 +6,11 @@
  * number.
  */
 import { SkeinError } from '../../base/errors.ts'
-import { encodeValue } from '../../base/encoding/msgpack.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
 import type { Value } from '../../base/encoding/value.ts'
 import type { Cells, Change, CrdtType } from '../crdt-type-interface.ts'
 import { invalidArgument, listArgument, type Arguments } from './argument-validators.ts'
+import type { ChangeFunction } from './automerge-change.ts'
 import { maxObjectDepth } from './automerge-check.ts'
 import { isContainer, memoryFor, plainValue, put, sameJson, type PlainFields } from './automerge-values.ts'
 import { MaterializedDoc } from './automerge-document.ts'
@@ -141,16 +142,22 @@ export const doc: CrdtType<Value> = {
     change: {
       parameters: ['change'],
       run: (cells, change, args) =>
-        withDoc(cells, change, (copy) => copy.put(change, copy.receive(change, bytesArgument(args, 'change')), false)),
+        withDoc(cells, change, (copy) => {
+          // Only a handle in the node's own process can pass a function.
+          const make = args['change']
+          if (typeof make === 'function') copy.put(change, copy.edit(change, undefined, make as ChangeFunction), true)
+          else copy.put(change, copy.receive(change, bytesArgument(args, 'change')), false)
+        }),
     },
   },
   read: (cells) => {
     try {
       return guarded(() => open(cells).reading)
     } catch (error) {
-      const failure = isTooLarge(error) ? error : automergeTermination()
+      const isMissing = error instanceof SkeinError && error.code === 'automerge_missing'
+      const failure = isMissing || isTooLarge(error) ? error : automergeTermination()
       // `read` must not throw, so return an empty document and report the cause in `failure`. The only known causes are
-      // a document that is too large and a terminated Automerge module.
+      // a document that is too large, and an Automerge module that is missing or has terminated.
       return { value: {}, concurrent: [], ...(failure !== undefined && { failure }) }
     }
   },
@@ -164,14 +171,31 @@ export const doc: CrdtType<Value> = {
 }
 
 /**
- * Returns an independent copy of the document, with its own actor. The caller may edit it and submit the edits with
- * `change`.
+ * Returns an independent copy of the document, with its own actor. It is frozen, so that an assignment throws instead of
+ * being lost. The caller may derive changes from it with Automerge, and submit them with `change`.
  */
 export function automergeDoc(cells: Cells): Readonly<PlainFields> {
   // Replay the changes instead of cloning. Parts of a clone would still belong to the original document, which may be
   // freed.
   return guarded(() => {
     const all = automerge().getAllChanges(open(cells).doc)
-    return automerge().applyChanges(automerge().init<PlainFields>(), all)[0]
+    return automerge().applyChanges(automerge().init<PlainFields>({ freeze: true }), all)[0]
+  })
+}
+
+/** What a copy of a document lacks. */
+interface DocChanges {
+  /** True if `bytes` hold the whole document, which replaces the copy. */
+  readonly isWhole: boolean
+  /** Input for Automerge's `load` if `isWhole` is true, and otherwise for `loadIncremental`. */
+  readonly bytes: Uint8Array
+}
+
+/** Returns the changes after `heads`, or the whole document if there are no heads or it lacks one of them. */
+export function changesSince(cells: Cells, heads: readonly string[]): DocChanges {
+  return guarded(() => {
+    const copy = open(cells)
+    const isWhole = heads.length === 0 || !heads.every((hash) => copy.has(hash))
+    return { isWhole, bytes: isWhole ? automerge().save(copy.doc) : automerge().saveSince(copy.doc, [...heads]) }
   })
 }

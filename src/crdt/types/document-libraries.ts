@@ -54,8 +54,18 @@ export function throwIfTerminated(error: unknown): unknown {
   return error
 }
 
+/** Throws `automerge_missing` if neither an installed nor the bundled copy can be loaded. */
 export function automerge(): typeof Automerge {
-  return (loadedAutomerge ??= load(automergePath()) as typeof Automerge)
+  try {
+    return (loadedAutomerge ??= load(automergePath()) as typeof Automerge)
+  } catch (cause) {
+    throw new SkeinError(
+      'automerge_missing',
+      'this node cannot load Automerge: npm install @automerge/automerge',
+      {},
+      cause,
+    )
+  }
 }
 
 /**

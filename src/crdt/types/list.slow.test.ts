@@ -527,6 +527,10 @@ class Bench implements Cells {
       time: seq,
       nowMs: 0,
       agent: 'agent',
+      reason: undefined,
+      stagedCells: 0,
+      stagedBytes: 0,
+      sidecar: () => undefined,
       expires: 0,
       nextIndex: () => index++,
       retired: () => false,
@@ -538,6 +542,8 @@ class Bench implements Cells {
       remove: (path) => this.set(path, noSiblings),
       clear: () => undefined,
       mayHold: () => undefined,
+      markPending: () => undefined,
+      outdatedMember: () => undefined,
     }
     list.operations[name]?.run(this, change, args)
   }

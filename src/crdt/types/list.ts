@@ -322,6 +322,8 @@ type Cell = readonly [Path, Siblings]
  */
 const itemWeight = 560
 const stepWeight = 8
+/** The most items that one `splice` inserts. They are passed as arguments, whose number the stack limits. */
+const maxRunLength = 10_000
 
 /**
  * The items of a list in order, cached in `Cells.memo`. Each update of the cache decodes only the cells that changed.
@@ -437,12 +439,13 @@ class SortedItems implements MemoValue {
         const position = newestPosition(item.id, siblings)?.[1] ?? firstPosition(item.id)
         // Skip an unchanged position, because removing and reinserting an item takes 0.1 ms in a long list.
         if (comparePositions(position, item.position) !== 0) {
-          if (isPatch) this.#setListed(item, false)
+          if (isPatch) this.#unlist(item)
           item.position = position
         }
         item.positions = siblings.length
       }
     }
+    const added: Item[] = []
     for (const item of touched) {
       if (item.values === 0 && item.positions > 0) this.orphans.add(item)
       else this.orphans.delete(item)
@@ -450,9 +453,11 @@ class SortedItems implements MemoValue {
       else this.#contested.delete(item)
       if (item.values === 0 && item.positions === 0) this.#byTail.delete(item.tail)
       else this.weight += weightOf(item)
-      if (isPatch) this.#setListed(item, item.value !== undefined)
+      if (item.value !== undefined && !item.isListed) added.push(item)
+      else if (item.value === undefined && isPatch) this.#unlist(item)
     }
-    if (!isPatch) this.#sort()
+    if (isPatch) this.#list(added)
+    else this.#sort()
   }
 
   #itemAt(path: Path, siblings: Siblings): Item | undefined {
@@ -477,15 +482,28 @@ class SortedItems implements MemoValue {
     return item
   }
 
-  /** Inserts the item into `items` at its sorted position if `isListed` is true, and otherwise removes it. */
-  #setListed(item: Item, isListed: boolean): void {
-    if (item.isListed === isListed) return
-    item.isListed = isListed
-    const at = indexOf(this.items, item)
-    if (isListed) {
-      shareSteps(item, this.items[at - 1], this.items[at])
-      this.items.splice(at, 0, item)
-    } else this.items.splice(at, 1)
+  #unlist(item: Item): void {
+    if (!item.isListed) return
+    item.isListed = false
+    this.items.splice(indexOf(this.items, item), 1)
+  }
+
+  /** Inserts items at their sorted positions. Each run of adjacent items moves the rest of the list only once. */
+  #list(added: Item[]): void {
+    added.sort(compareItems)
+    for (let next = 0; next < added.length;) {
+      const at = indexOf(this.items, added[next] as Item)
+      const following = this.items[at]
+      const run: Item[] = []
+      for (; next < added.length && run.length < maxRunLength; next++) {
+        const item = added[next] as Item
+        if (run.length > 0 && following !== undefined && compareItems(item, following) > 0) break
+        item.isListed = true
+        shareSteps(item, run.at(-1) ?? this.items[at - 1], following)
+        run.push(item)
+      }
+      this.items.splice(at, 0, ...run)
+    }
   }
 
   #sort(): void {
@@ -581,10 +599,9 @@ export const list: CrdtType<readonly Value[]> = {
         const first = positionBetween(...gap(items, at), { origin, seq, index: indices[0] as number })
         const parent = first.slice(0, -1)
         const { side } = first.at(-1) as PositionStep
-        // Steps on the left side sort in descending order, so reverse the indices to keep the values in the given
-        // order.
-        if (side === left) indices.reverse()
-        for (const [nth, value] of inserted.entries()) {
+        // Steps on the left side sort in descending order, so reverse the values to keep them in the given order. The
+        // cells are written in the order of their paths, which the store handles fastest.
+        for (const [nth, value] of (side === left ? inserted.toReversed() : inserted).entries()) {
           const id = { origin, seq, index: indices[nth] as number }
           const tail = tailOf(id)
           change.putBytes(valueHead + tail, value, noSiblings)

@@ -15,8 +15,9 @@
 import { equalBytes } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import { encodeValue, Reader } from '../../base/encoding/msgpack.ts'
-import { noSiblings, sameDot, type Path, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
+import { Reader } from '../../base/encoding/msgpack.ts'
+import { hasDot, noSiblings, sameDot, type Path, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
 import { compareDots, type Dot, type OriginId } from '../version-vector.ts'
 import type { Cells, Change, MemoValue } from '../crdt-type-interface.ts'
 import { invalidArgument, type Arguments } from './argument-validators.ts'
@@ -59,6 +60,8 @@ const maxUnreadableCells = 1000
  * 4,000 one-line texts: 4.7 KB each.
  */
 const documentWeight = 5000
+/** The memory in bytes of the objects that describe one loaded cell, excluding its value. Untuned. */
+const cellWeight = 500
 
 /** The parsed bytes of one cell. */
 export interface CellSource {
@@ -97,10 +100,18 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
   /** The loaded siblings, by path. Concurrent writers may have used the same path. */
   readonly #loaded = new Map<Path, LoadedCell<S>[]>()
   #count = 0
+  /** The total size of the loaded siblings' values. */
+  #valueBytes = 0
+  /** Whether a loaded cell has a flaw. */
+  #hasFlaw = false
+  /** The loaded cells that were waiting for other cells when they were last checked. */
+  #waiting: readonly LoadedCell<S>[] = []
   /** The value of `Cells.version` when `follow` last brought the document up to date. */
   #version: number | undefined
   /** The cell count at which to consider compaction again. */
   #nextCompactionAt = 0
+  /** The size of all cells, as `sizeOf` counts it, below which compaction is not considered again. */
+  #nextCompactionBytes = 0
   /** The last delta in which this node compacted. */
   #lastCompaction: Dot | undefined = undefined
   /** True if the document may differ from the cells, and must be rebuilt before its next use. */
@@ -114,15 +125,19 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
   protected since: number | undefined
   /** The key of the entry. */
   protected key = ''
+  /** See `Cells.documentBytes`. */
+  protected readonly documentBytes: number | undefined
+
+  constructor(documentBytes?: number) {
+    this.documentBytes = documentBytes
+  }
 
   /**
    * The approximate memory in bytes, for the cache. The bytes of each cell count twice, because both the loaded cell
    * and the document hold them.
    */
   get weight(): number {
-    let weight = documentWeight + this.memoryBytes
-    for (const { value } of this.all()) weight += 2 * value.length
-    return weight
+    return documentWeight + this.memoryBytes + cellWeight * this.#count + 2 * this.#valueBytes
   }
 
   /**
@@ -157,11 +172,17 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
   /** Reports whether this is the path of a compacted cell rather than an edit. */
   protected abstract isCompacted(path: Path): boolean
   /** Encodes the whole document. Returns undefined if the result is too large or would not load identically. */
-  protected abstract snapshot(): readonly S[] | undefined
-  protected abstract merged(segment: readonly S[]): S
+  protected abstract snapshot(change: Change): readonly S[] | undefined
+  /** Encodes the content of these readable cells in as few cells as possible. Returns none if it cannot. */
+  protected abstract merged(segment: readonly LoadedCell<S>[]): readonly S[]
   /** The compaction threshold. With this many cells or fewer, compaction costs more than it saves. */
   protected get minCells(): number {
     return minCellsToCompact
+  }
+
+  /** How many times the size of the last snapshot the edits must have for the next one, with this many cells. */
+  protected snapshotRatio(_cellCount: number): number {
+    return 1
   }
 
   /**
@@ -173,24 +194,27 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
     this.touched = true
   }
 
-  /** Brings the document up to date with the cells. */
-  follow(cells: Cells): void {
+  /** Brings the document up to date with the cells. Returns true if it had to be built from all of them. */
+  follow(cells: Cells): boolean {
     this.touched = false
     this.key = cells.key
     const { version } = cells
     const before = this.#needsRebuild ? undefined : this.#version
-    if (version !== undefined && version === before) return
+    if (version !== undefined && version === before) return false
     const changed = before === undefined ? undefined : cells.changedSince?.(before)
+    const isFirstUse = this.#version === undefined
     this.#version = version
     const { fresh, gone } =
       changed === undefined ? this.#diffCells(cells.all(), this.all()) : this.#diffPaths(cells, changed)
     if (!this.#needsRebuild && (gone.length === 0 || this.#mayBeCompacted(fresh, gone))) {
-      if (fresh.length === 0) return
+      if (fresh.length === 0) return false
       for (const cell of gone) this.#untrack(cell)
       for (const cell of fresh) this.#track(cell)
-      if (this.feed(fresh) && !this.#hasFlaw && (gone.length === 0 || this.covers(fresh, gone))) return
+      const isApplied = this.feed(fresh) && !this.#checkFlaws(fresh)
+      if (isApplied && (gone.length === 0 || this.covers(fresh, gone))) return isFirstUse
     }
     this.#rebuild(cells)
+    return true
   }
 
   #diffPaths(cells: Cells, changed: readonly Path[]): CellDiff<S> {
@@ -230,13 +254,18 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
     this.#needsRebuild = false
     for (const [path, siblings] of cells.all())
       for (const sibling of siblings) this.#track(this.#parseCell(path, sibling))
-    this.reload([...this.all()])
+    const all = [...this.all()]
+    this.reload(all)
+    this.#hasFlaw = false
+    this.#waiting = []
+    this.#checkFlaws(all)
   }
 
   #clear(): void {
     this.#loaded.clear()
     this.#count = 0
-    this.#nextCompactionAt = 0
+    this.#valueBytes = 0
+    this.#nextCompactionAt = this.#nextCompactionBytes = 0
   }
 
   #parseCell(path: Path, sibling: Sibling): LoadedCell<S> {
@@ -252,6 +281,7 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
     if (loadedAtPath === undefined) this.#loaded.set(cell.path, [cell])
     else loadedAtPath.push(cell)
     this.#count++
+    this.#valueBytes += cell.value.length
   }
 
   #untrack(cell: LoadedCell<S>): void {
@@ -259,7 +289,8 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
     if (remaining.length === 0) this.#loaded.delete(cell.path)
     else this.#loaded.set(cell.path, remaining)
     this.#count--
-    this.#nextCompactionAt = 0
+    this.#valueBytes -= cell.value.length
+    this.#nextCompactionAt = this.#nextCompactionBytes = 0
   }
 
   /** Forces a rebuild before the next use. */
@@ -271,11 +302,20 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
     for (const cells of this.#loaded.values()) yield* cells
   }
 
-  get #hasFlaw(): boolean {
-    // Avoids `all()`: this runs for every operation of a transaction, and a generator is several times slower.
-    for (const cells of this.#loaded.values())
-      for (const { source } of cells) if (source?.flaw !== undefined) return true
-    return false
+  /**
+   * Reports whether any loaded cell has a flaw, now that `applied` have been applied. A flaw appears only while a cell
+   * is applied, so only these cells and those that were waiting need to be examined.
+   */
+  #checkFlaws(applied: readonly LoadedCell<S>[]): boolean {
+    const cells = this.#waiting.concat(applied)
+    this.#hasFlaw ||= cells.some(isFlawed)
+    this.#waiting = cells.filter((cell) => this.unreadReason(cell) === 'pending')
+    return this.#hasFlaw
+  }
+
+  /** Whether some cell has a flaw, or waits for other cells. */
+  get hasUnappliedCells(): boolean {
+    return this.#hasFlaw || this.#waiting.length > 0
   }
 
   /**
@@ -295,8 +335,9 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
     const { origin, seq, time, agent } = change
     const value = encodeValue(source.bytes)
     change.putBytes(path, value, noSiblings)
-    this.#track({ path, dot: { origin, seq }, time, agent, value, source })
-    if (this.#hasFlaw) this.distrust()
+    const cell = { path, dot: { origin, seq }, time, agent, value, source }
+    this.#track(cell)
+    if (this.#checkFlaws([cell])) this.distrust()
   }
 
   /**
@@ -359,15 +400,17 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
     written: readonly S[],
   ): { readonly compacted: readonly S[]; readonly isWhole: boolean } {
     const plan = this.#planCompaction(written, change)
-    const whole = plan?.whole === true ? this.snapshot() : undefined
+    const whole = plan?.whole === true ? this.snapshot(change) : undefined
     if (whole !== undefined) {
       this.#supersede(change, (cell) => this.unreadReason(cell) === undefined)
       return { compacted: whole, isWhole: true }
     }
     if (plan === undefined || plan.segment.length === 0) return { compacted: [], isWhole: false }
+    const compacted = this.merged(plan.segment)
+    if (compacted.length === 0) return { compacted, isWhole: false }
     const segment = new Set(plan.segment)
     this.#supersede(change, (cell) => segment.has(cell))
-    return { compacted: [this.merged(plan.segment.map(({ source }) => source as S))], isWhole: false }
+    return { compacted, isWhole: false }
   }
 
   /**
@@ -386,6 +429,8 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
     const count = this.#count + written.length
     if (this.#needsRebuild || count <= this.minCells || count < this.#nextCompactionAt) return undefined
     const added = written.reduce((sum, { bytes }) => sum + bytes.length + cellOverhead, 0)
+    const totalBytes = this.#valueBytes + cellOverhead * this.#count + added
+    if (totalBytes < this.#nextCompactionBytes) return undefined
     if (added > maxBytesWithCompaction || written.some((source) => this.waits(source))) return undefined
     const readable = [...this.all()].filter((cell) => this.unreadReason(cell) === undefined)
     if (this.#count - readable.length > maxUnreadableCells) return undefined
@@ -406,11 +451,11 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
     const before = sizeOf(readable) + added - size
     const segments = readable.length - recent.length
     const isLarge = before > maxDocumentSnapshotBytes
-    const minBytes = (isLarge ? segmentBytes : before) * wait
+    const minBytes = (isLarge ? segmentBytes : before * this.snapshotRatio(count)) * wait
     if (size < minBytes) {
       // The edits are still too small to be worth compacting. Planning visits every cell, so postpone the next attempt
-      // by a number of cells proportional to the shortfall.
-      this.#nextCompactionAt = count + Math.ceil((minBytes - size) / (8 * cellOverhead))
+      // until the shortfall has been written.
+      this.#nextCompactionBytes = totalBytes + minBytes - size
       return undefined
     }
     // Do not plan again until the cell count has doubled, in case this plan compacts nothing. A successful compaction
@@ -419,15 +464,20 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
 
     let freeBytes = maxCompactedCellBytes - added
     recent.sort((a, b) => a.value.length - b.value.length)
-    const segment = recent.filter(({ value }) => (freeBytes -= value.length) >= 0)
+    const fitting = new Set(recent.filter(({ value, agent }) => (freeBytes -= value.length + agent.length) >= 0))
+    // A delta can preserve cells only by their dot, so merging some of the cells of a dot would remove none of them.
+    const kept = [...this.all()].flatMap((cell) => (fitting.has(cell) ? [] : cell.dot))
+    const segment = [...fitting].filter(({ dot }) => !hasDot(kept, dot))
     const isWorthIt = sizeOf(segment) + added >= segmentBytes
     return { whole: !isLarge || (segments & (segments - 1)) === 0, segment: isWorthIt ? segment : [] }
   }
 
   /** Supersedes the compacted cells, preserving everything that this delta wrote. */
   #supersede(change: Change, isCompacted: (cell: LoadedCell<S>) => boolean): void {
-    const remaining = [...this.all()].filter((cell) => sameDot(cell.dot, change) || !isCompacted(cell))
-    change.clear(remaining.flatMap(({ dot }) => (sameDot(dot, change) ? [] : dot)))
+    const all = [...this.all()]
+    const kept = all.flatMap((cell) => (sameDot(cell.dot, change) || isCompacted(cell) ? [] : cell.dot))
+    const remaining = all.filter(({ dot }) => sameDot(dot, change) || hasDot(kept, dot))
+    change.clear(kept)
     this.#clear()
     this.#lastCompaction = { origin: change.origin, seq: change.seq }
     for (const cell of remaining) this.#track(cell)
@@ -441,6 +491,10 @@ export abstract class MaterializedDocument<S extends CellSource> implements Memo
  */
 function compactionDelayFactor(last: OriginId, own: OriginId): number {
   return last === own ? 1 : 1 + otherWriterDelay + Number.parseInt(own.slice(-4), 16) / 0x10000
+}
+
+function isFlawed({ source }: LoadedCell<CellSource>): boolean {
+  return source?.flaw !== undefined
 }
 
 export function newerCell<S extends CellSource>(a: LoadedCell<S> | undefined, b: LoadedCell<S>): LoadedCell<S> {
@@ -463,21 +517,19 @@ class OversizedDocument implements MemoValue {
   }
 }
 
+/** How much larger than `documentBytes` a document may be and still be read. Concurrent writers can exceed the limit. */
+const readMargin = 1.5
+
 /**
- * Throws `too_large` if a document would need more memory than `limits.documentReadBytes`. Peers may hold documents
- * that this node would refuse to write. The node stores and forwards such documents, but does not open any that could
- * exhaust its memory.
+ * Throws `too_large` if a document is too far above this node's limit, `documentBytes`, to be read. Peers may hold
+ * documents that this node would refuse to write. The node stores and forwards such documents, but does not open any
+ * that could exhaust its memory.
  */
-export function checkMemory(memoryBytes: number): void {
-  const limit = limits.documentReadBytes
-  if (memoryBytes > limit) {
-    const size = `more than ${limit / 2 ** 20} MiB of memory`
-    throw new SkeinError(
-      'too_large',
-      `the document would take ${size} on this node; delete it, or ask its writers to`,
-      { limit },
-    )
-  }
+export function checkMemory(memoryBytes: number, documentBytes: number = limits.documentBytes): void {
+  const limit = readMargin * documentBytes
+  if (memoryBytes <= limit) return
+  const problem = `the document would take more than ${Math.ceil(limit / 2 ** 20)} MiB of memory on this node`
+  throw new SkeinError('too_large', `${problem}: raise documentBytes (--document-bytes), or delete it`, { limit })
 }
 
 /**
@@ -489,13 +541,16 @@ export function isTooLarge(error: unknown): error is SkeinError {
 }
 
 /** Returns the materialized document in an entry's memo, up to date with its cells. */
-export function materializeDocument<C extends MaterializedDocument<CellSource>>(cells: Cells, kind: new () => C): C {
+export function materializeDocument<C extends MaterializedDocument<CellSource>>(
+  cells: Cells,
+  kind: new (documentBytes?: number) => C,
+): C {
   const { memo, version } = cells
   const cached = memo.value
   if (cached instanceof OversizedDocument && version !== undefined && cached.version === version) throw cached.error
-  const copy = cached instanceof kind ? cached : new kind()
+  const copy = cached instanceof kind ? cached : new kind(cells.documentBytes)
   try {
-    copy.follow(cells)
+    if (copy.follow(cells)) cells.countRebuild?.()
   } catch (error) {
     if (copy !== cached) copy.release()
     memo.value = isTooLarge(error) ? new OversizedDocument(version, error) : undefined
@@ -509,7 +564,7 @@ export function materializeDocument<C extends MaterializedDocument<CellSource>>(
 export function withDocument<C extends MaterializedDocument<CellSource>>(
   cells: Cells,
   change: Change,
-  kind: new () => C,
+  kind: new (documentBytes?: number) => C,
   run: (copy: C) => void,
 ): undefined {
   const copy = materializeDocument(cells, kind)

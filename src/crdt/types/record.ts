@@ -16,7 +16,7 @@
 import { binaryString } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import { encodeValue } from '../../base/encoding/msgpack.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
 import type { Value, Fields } from '../../base/encoding/value.ts'
 import { compareSiblings, newest, type Path, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
 import { holdsOnly, lastsUntil } from '../change-set.ts'
@@ -238,9 +238,9 @@ interface Node {
   readonly children: Map<string, Node>
 }
 
-function treeOf(cells: Cells): Node {
+function treeOf(cells: Iterable<readonly [Path, Siblings]>): Node {
   const root: Node = { names: [], siblings: [], children: new Map() }
-  for (const [path, siblings] of cells.all()) {
+  for (const [path, siblings] of cells) {
     const names = namesOf.get(path)
     if (names.length === 0) continue
     let node = root
@@ -328,6 +328,16 @@ function readFlat(cells: Cells): Fields | undefined {
   return fields
 }
 
+/** Returns one top-level field as `record.read` shows it, without decoding the others. */
+export function readField(cells: Cells, name: string): Value | undefined {
+  const path = topPaths.get(name)
+  const siblings = cells.get(path)
+  const below = hasAny(cells.all(nestedPaths)) ? [...pathsBelow(cells, path)] : noPaths
+  if (below.length === 0 && siblings.length <= 1) return siblings[0] && valueOf(siblings[0])
+  const field = treeOf([path, ...below].map((at) => [at, cells.get(at)])).children.get(name)
+  return field && resolve(field, [])
+}
+
 /**
  * Cached in `Cells.memo` to note that the record had no concurrent values at `version`. The next check then examines
  * only the cells that have changed since.
@@ -393,7 +403,7 @@ export const record: CrdtType<Fields> = {
     const flat = readFlat(cells)
     if (flat !== undefined) return { value: flat, concurrent: [] }
     const losers: Loser[] = []
-    return { value: resolveFields(treeOf(cells), losers), concurrent: mostRecentFirst(losers) }
+    return { value: resolveFields(treeOf(cells.all()), losers), concurrent: mostRecentFirst(losers) }
   },
   isContested(cells) {
     const { memo, version } = cells

@@ -7,21 +7,32 @@
  *   bytes fail these checks, a local write is rejected, and a peer's cell is skipped.
  * - Yjs requires that a client id never uses one of its clock values twice. The client id for local edits is therefore
  *   a hash of the origin, the entry key, and the sequence number of the delta that first used the id. If a crash,
- *   deletion or rollback loses some of the client's edits, the node starts a new client id.
+ *   deletion or rollback loses some of the client's edits, the node starts a new client id. Each agent has its own.
+ * - A client id belongs to the agent that first wrote under it. Content that another agent delivers under that id yields
+ *   to the owner's; see yjs-authors.ts.
  *
  * A Yjs document can have several named top-level objects, called roots. The entry's value is the plain text of the
- * root `rootName`, without formatting or embeds. A read returns the texts of the other roots in `roots`, and `ydoc`
+ * root `rootName`, without formatting or embeds. A read returns the content of the other roots in `roots`, and `ydoc`
  * gives access to everything.
  */
 import type * as Y from 'yjs'
 import { assert } from '../../base/assert.ts'
 import { equalBytes, utf8 } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
+import { limits } from '../../base/limits.ts'
+import { none } from '../../base/collections/short-lists.ts'
 import { hash128, lanes } from '../../base/encoding/murmur-hash.ts'
-import { pathOf, pathValue, type Path } from '../cell-model-and-merge.ts'
+import { pathOf, pathValue, sameDot, type Path } from '../cell-model-and-merge.ts'
 import type { OriginId } from '../version-vector.ts'
 import type { Cells, Change, CrdtType } from '../crdt-type-interface.ts'
-import { integerArgument, invalidArgument, textArgument } from './argument-validators.ts'
+import {
+  hasArgument,
+  integerArgument,
+  invalidArgument,
+  keyArgument,
+  textArgument,
+  type Arguments,
+} from './argument-validators.ts'
 import {
   bytesArgument,
   maxCompactedCellBytes,
@@ -33,20 +44,27 @@ import {
   withDocument,
 } from './materialized-document.ts'
 import type { LoadedCell } from './materialized-document.ts'
+import { intersect, mapRanges, subtract, union, type Range, type Ranges } from './clock-ranges.ts'
 import { yjs } from './document-libraries.ts'
-import { otherTexts, listTexts } from './yjs-text-roots.ts'
-import { checkUpdate, type Update } from './yjs-check.ts'
+import { journalKey, journalType } from './text-journal.ts'
+import { recordEdit, recordUpdate, type IncomingUpdate } from './text-recording.ts'
+import { planUndo, type TextCellWrite } from './text-undo.ts'
+import { planReplacement } from './yjs-replace.ts'
+import { readRoots } from './yjs-text-roots.ts'
+import { checkUpdate, structKind, type Section, type Update } from './yjs-check.ts'
+import { Feed, UpdateSource, coversUpdates, surrogatePattern, maxTypeDepth, type Flaw } from './yjs-apply-updates.ts'
+import { Authorship, claimsOf } from './yjs-authors.ts'
 import {
-  Feed,
-  UpdateSource,
-  coversUpdates,
-  splitUpdate,
-  surrogatePattern,
-  estimateMemory,
-  splitsPair,
-  maxTypeDepth,
-} from './yjs-apply-updates.ts'
-import type { Flaw } from './yjs-apply-updates.ts'
+  joinFragments,
+  needsFragments,
+  parseCell,
+  sourcesOf,
+  tableCells,
+  updateCells,
+  type TextCell,
+} from './yjs-cells.ts'
+import { contentRanges, deletedRanges, encodePart, encodeStructs, splitsPair, splitUpdate } from './yjs-encode.ts'
+import { estimateMemory } from './yjs-memory.ts'
 
 /**
  * The name of the root `Y.Text` that holds the entry's value, and that `insert` and `delete` edit. Yjs clients get it
@@ -84,15 +102,22 @@ function clientOf(origin: OriginId, key: string, since: number): number {
  * of the client's earlier edits are missing. A compacted cell wraps its path in another array, so that it sorts before
  * the edits.
  */
-function sinceOf({ path }: LoadedCell<UpdateSource>): number | undefined {
+function sinceOf({ path }: LoadedCell<TextCell>): number | undefined {
   const value = pathValue(path)
   const parts: unknown = Array.isArray(value) && value.length === 1 ? value[0] : value
   const since: unknown = Array.isArray(parts) ? parts[2] : undefined
   return typeof since === 'number' ? since : undefined
 }
 
-export class MaterializedText extends MaterializedDocument<UpdateSource> {
+export function isCompactedPath(path: Path): boolean {
+  return path.startsWith(arrayOfOne)
+}
+
+export class MaterializedText extends MaterializedDocument<TextCell> {
   doc!: Y.Doc
+  authors!: Authorship
+  /** For each agent that has edited here, the number from which its client id is derived. See `authorSince`. */
+  readonly #sinceByAgent = new Map<string, number>()
   #feed!: Feed
   #text: string | undefined
   /**
@@ -101,8 +126,8 @@ export class MaterializedText extends MaterializedDocument<UpdateSource> {
    */
   hasPairs = false
 
-  constructor() {
-    super()
+  constructor(documentBytes?: number) {
+    super(documentBytes)
     this.reset()
   }
 
@@ -113,35 +138,6 @@ export class MaterializedText extends MaterializedDocument<UpdateSource> {
   get text(): string {
     this.#text ??= this.root.toString()
     return this.#text
-  }
-
-  /** The plain text of each Yjs root other than `rootName`, or undefined if there is none. */
-  get roots(): Readonly<Record<string, string>> | undefined {
-    return otherTexts(this.doc, rootName)
-  }
-
-  /**
-   * Locates a passage that occurs exactly once across all Yjs roots, and throws otherwise. An empty passage means the
-   * end of the main text. If the main text is empty, it means the end of the document's last text instead.
-   */
-  find(passage: string): { readonly holder: Y.Text; readonly at: number } {
-    const places = listTexts(this.doc)
-    if (passage === '') {
-      const { holder, text } = (this.text === '' ? places.at(-1) : undefined) ?? {
-        holder: this.root,
-        text: this.places,
-      }
-      return { holder, at: text.length }
-    }
-    const matches = places.flatMap(({ holder, text }) => {
-      const at = text.indexOf(passage)
-      return at === -1 ? [] : [{ holder, at, isAgain: text.includes(passage, at + 1) }]
-    })
-    const [first, second] = matches
-    if (first !== undefined && second === undefined && !first.isAgain) return first
-    const times = first === undefined ? 'does not occur' : 'occurs more than once'
-    const message = `the passage ${times}: read the document again, and quote more of it`
-    throw new SkeinError('invalid_argument', message, { argument: 'find' })
   }
 
   /** The text with U+FFFC in place of each embedded object, so that string indexes match Yjs positions. */
@@ -159,43 +155,69 @@ export class MaterializedText extends MaterializedDocument<UpdateSource> {
     this.doc = new (yjs().Doc)()
     // Declare the main root as a text, because Yjs updates do not say what type a root has.
     this.doc.getText(rootName)
-    this.#feed = new Feed(this.doc)
-    this.since = undefined
+    this.#feed = new Feed(this.doc, this.documentBytes)
+    this.authors = new Authorship()
+    this.#sinceByAgent.clear()
     this.#text = undefined
   }
 
-  protected override check(bytes: Uint8Array): UpdateSource | undefined {
-    const update = checkUpdate(bytes)
-    return 'rejection' in update ? undefined : this.#source(update)
+  protected override check(bytes: Uint8Array): TextCell | undefined {
+    return parseCell(bytes)
   }
 
-  /**
-   * Creates the `UpdateSource` for an update, and sets `hasPairs` if the update contains surrogates. Every update
-   * passes through here before it enters the document.
-   */
-  #source(update: Update): UpdateSource {
-    this.hasPairs ||= update.sections.some(({ structs }) => structs.some(({ text }) => surrogatePattern.test(text)))
-    return new UpdateSource(update)
+  /** Sets `hasPairs` if an update contains surrogates. Every update passes through here. */
+  #notePairs(sources: readonly UpdateSource[]): void {
+    this.hasPairs ||= sources.some(({ update }) =>
+      update.sections.some(({ structs }) => structs.some(({ text }) => surrogatePattern.test(text))),
+    )
   }
 
-  protected override waits(source: UpdateSource): boolean {
-    return this.#feed.pending(source)
+  protected override waits({ source, fragment }: TextCell): boolean {
+    return source === undefined ? fragment !== undefined : this.#feed.pending(source)
   }
 
   protected override covers(
-    covering: readonly LoadedCell<UpdateSource>[],
-    others: readonly LoadedCell<UpdateSource>[],
+    covering: readonly LoadedCell<TextCell>[],
+    others: readonly LoadedCell<TextCell>[],
   ): boolean {
-    return coversUpdates(covering.flatMap(updateOf), others.flatMap(updateOf))
+    // Version 0.3 compacts without a table. The claims of the replaced cells are then lost, which only a rebuild reflects.
+    const hasTable = covering.some(({ source }) => source?.table !== undefined)
+    return hasTable && coversUpdates(updatesOf(covering), updatesOf(others))
   }
 
   protected override isCompacted(path: Path): boolean {
-    return path.startsWith(arrayOfOne)
+    return isCompactedPath(path)
   }
 
-  protected override feed(fresh: readonly LoadedCell<UpdateSource>[]): boolean {
+  /**
+   * Spaces out the snapshots of a long document that is typed key by key. Every snapshot stays in the log, and they would
+   * otherwise take more of it than the keys. See docs/internals/decisions/documents.md for the measurements.
+   */
+  protected override snapshotRatio(cellCount: number): number {
+    return cellCount > 4 * this.minCells ? 4 : 1
+  }
+
+  protected override feed(fresh: readonly LoadedCell<TextCell>[]): boolean {
+    return joinByDelta(fresh) && !this.#addClaims(fresh) && this.#tryAdd(sourcesOf(contentsOf(fresh)))
+  }
+
+  /** Records who delivered the content of these cells. Returns true if the document must be rebuilt as a result. */
+  #addClaims(cells: readonly Delivery[]): boolean {
+    let isContested = false
+    for (const cell of cells) {
+      const { table, source } = cell.source ?? {}
+      const isEdit = source !== undefined && !this.isCompacted(cell.path)
+      for (const claim of isEdit ? claimsOf(contentRanges([source.update]), cell) : (table ?? none)) {
+        if (this.authors.add(claim)) isContested = true
+      }
+    }
+    return isContested
+  }
+
+  /** Applies updates, and returns false if Yjs threw. */
+  #tryAdd(sources: readonly UpdateSource[]): boolean {
     try {
-      this.#add(fresh.flatMap(({ source }) => source ?? []))
+      this.#add(sources)
     } catch (error) {
       if (isTooLarge(error)) throw error
       return false
@@ -205,93 +227,259 @@ export class MaterializedText extends MaterializedDocument<UpdateSource> {
 
   #add(all: readonly UpdateSource[]): void {
     const sources = all.filter(({ flaw }) => flaw !== 'failed')
+    this.#notePairs(sources)
     if (this.#feed.add(sources)) this.#text = undefined
-    for (const source of sources) if (source.flaw === undefined && !this.waits(source)) source.settle()
+    for (const source of sources) if (source.flaw === undefined && !this.#feed.pending(source)) source.settle()
   }
 
-  protected override reload(all: readonly LoadedCell<UpdateSource>[]): void {
+  protected override reload(all: readonly LoadedCell<TextCell>[]): void {
+    this.#load(all)
+  }
+
+  #load(all: readonly Delivery[]): void {
+    joinByDelta(all)
+    const sources = sourcesOf(contentsOf(all))
     for (let failed = 0; ; failed++) {
       this.reset()
-      if (this.feed(all)) return
+      for (const source of sources) if (failed > 0) source.update = parseTrustedUpdate(source.bytes)
+      this.#addClaims(all)
+      this.#dropOverruled(all)
+      if (this.#tryAdd(sources)) return
       // Yjs threw, so exclude the update that caused the error and try again. After `maxFailures` attempts, exclude all
       // updates.
       const culprit = this.#feed.current
-      for (const { source } of all) source?.restart(failed === maxFailures || source === culprit)
+      for (const source of sources) source.restart(failed === maxFailures || source === culprit)
+    }
+  }
+
+  /** Removes contested content from the updates of these cells, except where the client id's owner delivered it. */
+  #dropOverruled(all: readonly Delivery[]): void {
+    const contested = this.#contested(this.authors.clients())
+    if (contested.size === 0) return
+    const tables = all.filter(({ source }) => source?.table !== undefined)
+    for (const { path, dot, agent, source: cell } of all) {
+      if (cell?.source === undefined) continue
+      const { update } = cell.source
+      // The tables of a compaction say who delivered the content of its other cells.
+      const claims = this.isCompacted(path)
+        ? tables.flatMap((table) => (sameDot(table.dot, dot) ? (table.source?.table ?? none) : none))
+        : claimsOf(contentRanges([update]), { agent, time: 0 })
+      const ownersClaims = claims.filter((claim) => claim.agent === this.authors.ownerOf(claim.client))
+      const byClient = Map.groupBy(ownersClaims, ({ client }) => client)
+      cell.source.update = without(update, (client) => {
+        const fromOwner = union((byClient.get(client) ?? none).flatMap(({ ranges }) => ranges))
+        return subtract(contested.get(client) ?? none, fromOwner)
+      })
+    }
+  }
+
+  #contested(clients: Iterable<number>): Ranges {
+    const all = Array.from(clients, (client) => [client, this.authors.contested(client)] as const)
+    return new Map(all.filter(([, ranges]) => ranges.length > 0))
+  }
+
+  /**
+   * The state vector to send to a Yjs client. It ends before the first relayed content of each client id, so that the
+   * id's owner sends its own version of that content.
+   */
+  stateVector(): Uint8Array {
+    const clocks = new Map<number, number>()
+    for (const client of this.doc.store.clients.keys()) {
+      clocks.set(client, Math.min(this.#feed.state(client), this.authors.relayed(client)[0]?.clock ?? Infinity))
+    }
+    return yjs().encodeStateVector(clocks)
+  }
+
+  /** Returns an update without the content and deletions that would have to wait for a predecessor. */
+  completePart(cells: Cells, update: Update): Update {
+    if (!this.#feed.isIncomplete(update)) return update
+    const trial = new MaterializedText(this.documentBytes)
+    trial.follow(cells)
+    const source = toSource(without(update, (client) => this.authors.contested(client)))
+    // Leave a faulty update as it is, so that writing it fails.
+    if (!trial.#tryAdd([source]) || source.flaw !== undefined) return update
+    const applied = (ranges: readonly Range[], client: number): Range[] =>
+      intersect(ranges, [{ clock: 0, end: trial.#feed.state(client) }]).filter(({ clock, end }) => clock < end)
+    const content = mapRanges(contentRanges([update]), applied)
+    return parseTrustedUpdate(encodePart(update, content, mapRanges(deletedRanges([update]), applied)))
+  }
+
+  /** Tries an update on a copy of the document. Throws if it is faulty, or would make the document too large. */
+  checkApplicable(cells: Cells, update: Update): void {
+    const trial = new MaterializedText(this.documentBytes)
+    trial.follow(cells)
+    // The owner of a client id may overrule what others have delivered under it, so that content cannot clash.
+    const mayDiffer = (client: number): readonly Range[] =>
+      union([...this.authors.contested(client), ...this.authors.relayed(client)])
+    const source = toSource(without(update, mayDiffer))
+    const flaw = trial.#tryAdd([source]) ? source.flaw : 'failed'
+    // `receive` has a second way to apply a costly update.
+    if (flaw !== undefined && flaw !== 'costly') throw documentInvalid(flawMessages[flaw])
+    const limit = this.documentBytes ?? limits.documentBytes
+    if (trial.memoryBytes > limit) {
+      throw new SkeinError('too_large', `the document would take more than ${limit} bytes of memory`, { limit })
     }
   }
 
   /**
-   * Applies an update from an external editor, and returns the cell contents to write. Editors may send their whole
-   * state, so only the new part counts as the edit. If nothing is new, nothing is written.
+   * Applies an update from an external editor, and returns the updates to store. Editors may send their whole state, so
+   * only the new part counts as the edit. If nothing is new, nothing is written.
    */
   receive(change: Change, bytes: Uint8Array): readonly UpdateSource[] {
-    const update = checkUpdate(bytes)
-    if ('rejection' in update) throw documentInvalid(`not a Yjs update in format V1: ${update.rejection}`)
+    const sent = checkUpdate(bytes)
+    if ('rejection' in sent) throw documentInvalid(`not a Yjs update in format V1: ${sent.rejection}`)
+    const isOwner = (client: number): boolean => this.authors.ownerOf(client) === change.agent
+    // An editor that received overruled content resends it innocently, so that content is ignored rather than rejected.
+    const update = without(sent, (client) => (isOwner(client) ? none : this.authors.contested(client)))
     const structs = update.sections.flatMap((section) => section.structs)
     const grownBytes = structs.reduce((sum, struct) => sum + estimateMemory(struct), 0)
     change.mayHold(this.memoryBytes, grownBytes, bytes.length / growthDivisor)
-    this.begin(change, 0, 0)
-    const sources = piecesOf(update).map((piece) => this.#source(piece))
-    let emitted: readonly Uint8Array[]
-    let isTogether = false
-    try {
-      emitted = this.#captureUpdates(() => this.#feed.add(sources))
-      if (sources.some(({ flaw }) => flaw === 'costly')) {
-        this.#addTogether(sources)
-        isTogether = true
+    const pieces = piecesOf(update)
+    if (this.#feed.isIncomplete(update)) {
+      if (pieces.every((piece) => this.#isWaiting(piece))) {
+        change.markPending()
+        return none
       }
-    } catch (cause) {
-      throw isTooLarge(cause) ? cause : documentInvalid('Yjs cannot apply the update', cause)
+      this.#admitIncomplete(change, update, pieces.length)
     }
+
+    this.begin(change, 0, 0)
+    const isOverruling = update.sections.some(
+      (section) => isOwner(section.client) && this.#isRelayed(section.client, update),
+    )
+    const sources = (isOverruling ? piecesOf(this.#unconfirmedPart(update, isOwner)) : pieces).map(toSource)
+    const emitted = this.#apply(change, sources, isOverruling)
     // Check the memory limit again, now that it is known how much of the update was new.
     change.mayHold(this.memoryBytes, 0, 0)
     for (const { flaw } of sources) if (flaw !== undefined) throw documentInvalid(flawMessages[flaw])
-    const pending = sources.some((source) => this.waits(source))
-    const splitsCharacter = sources.some(({ cuts }) => cuts)
-    if (emitted.length === 0 && !isTogether && !splitsCharacter) return pending && !this.#waitsFor(bytes) ? sources : []
     this.#text = undefined
+    if (sources.some((source) => this.#feed.pending(source))) {
+      // An update whose structs depend on each other in a cycle passes for complete until it is applied.
+      this.#admitIncomplete(change, update, pieces.length)
+      change.markPending()
+      return sources
+    }
     // Choose what to store: the caller's update, or the updates that Yjs emitted, which hold only the new part. The
     // emitted updates can be larger than the input, because they include any buffered updates that the input unblocked.
     // Store them only if they are smaller.
-    const isSmaller = emitted.every(({ length }) => length < bytes.length)
-    if (pending || isTogether || splitsCharacter || !isSmaller) return sources
-    return emitted.flatMap((encoded) => piecesOf(parseTrustedUpdate(encoded))).map((piece) => new UpdateSource(piece))
+    if (emitted === undefined || sources.some(({ cuts }) => cuts)) return sources
+    if (emitted.some(({ length }) => length >= update.bytes.length)) return sources
+    return emitted.flatMap((encoded) => piecesOf(parseTrustedUpdate(encoded))).map(toSource)
+  }
+
+  /** Applies an editor's updates. Returns the updates that Yjs emitted, or undefined if `sources` should be stored. */
+  #apply(change: Change, sources: readonly UpdateSource[], isOverruling: boolean): readonly Uint8Array[] | undefined {
+    try {
+      if (!isOverruling) {
+        this.#notePairs(sources)
+        const add = (): undefined => void this.#feed.add(sources)
+        // Most keystrokes are entirely new, and then Yjs need not encode them again.
+        const emitted = sources.every(({ update }) => this.#isAllNew(update)) ? add() : this.#captureUpdates(add)
+        if (!sources.some(({ flaw }) => flaw === 'costly')) return emitted
+      }
+      this.#addTogether(change, sources)
+      return undefined
+    } catch (cause) {
+      throw isTooLarge(cause) ? cause : documentInvalid('Yjs cannot apply the update', cause)
+    }
+  }
+
+  #isAllNew({ sections, deletions }: Update): boolean {
+    const isNew = ({ client, clock, structs }: Section): boolean =>
+      clock >= this.#feed.state(client) && structs.some(({ kind }) => kind !== structKind.skip)
+    return deletions.length === 0 && sections.length > 0 && sections.every(isNew)
+  }
+
+  /** Reports whether an update has content for clock values that so far only others than the owner have delivered. */
+  #isRelayed(client: number, update: Update): boolean {
+    const relayed = this.authors.relayed(client)
+    return relayed.length > 0 && intersect(contentRanges([update]).get(client) ?? none, relayed).length > 0
+  }
+
+  /** Returns the part of an update that is new, or that its sender owns and the document has only as relayed content. */
+  #unconfirmedPart(update: Update, isOwner: (client: number) => boolean): Update {
+    const content = mapRanges(contentRanges([update]), (ranges, client) => {
+      const known = [{ clock: 0, end: this.#feed.state(client) }]
+      return subtract(ranges, subtract(known, isOwner(client) ? this.authors.relayed(client) : none))
+    })
+    const { clients } = yjs().createDeleteSetFromStructStore(this.doc.store)
+    const deleted = mapRanges(deletedRanges([update]), (ranges, client) =>
+      subtract(
+        ranges,
+        (clients.get(client) ?? none).map(({ clock, len }) => ({ clock, end: clock + len })),
+      ),
+    )
+    return parseTrustedUpdate(encodePart(update, content, deleted))
+  }
+
+  /** Throws `update_incomplete` unless an update that lacks a predecessor may be stored to wait for it. */
+  #admitIncomplete({ agent }: Change, update: Update, cellCount: number): void {
+    for (const [client, ranges] of [...contentRanges([update]), ...deletedRanges([update])]) {
+      const owner = this.authors.ownerOf(client)
+      // Such an update could lie in wait, unseen by the owner, and erase or contest whatever the owner types next.
+      if (owner !== undefined && owner !== agent && (ranges.at(-1) as Range).end > this.#feed.state(client)) {
+        const problem = 'the update depends on edits that this node does not have'
+        throw new SkeinError('update_incomplete', `${problem}, and cannot wait under a client id of ${owner}`)
+      }
+    }
+    const waiting = [...this.all()].filter((cell) => this.unreadReason(cell) === 'pending')
+    const own = waiting.filter((cell) => cell.agent === agent)
+    const isAgentFull = own.length + cellCount > limits.agentPendingUpdates
+    if (!isAgentFull && waiting.length + cellCount <= limits.documentPendingUpdates) return
+    const subject = isAgentFull ? `${own.length} updates of ${agent}` : `${waiting.length} updates`
+    throw new SkeinError(
+      'update_incomplete',
+      `the update depends on edits that this node does not have, and ${subject} already wait in this document`,
+      { limit: isAgentFull ? limits.agentPendingUpdates : limits.documentPendingUpdates },
+    )
   }
 
   /**
    * Rebuilds the document from all stored updates and `fresh` in one batch. An update that is too costly to apply on
    * its own may be cheap in a batch, because `Feed.add` can then choose the order.
    */
-  #addTogether(fresh: readonly UpdateSource[]): void {
-    const sources = [...this.all()].flatMap(({ source }) => source ?? []).concat(fresh)
-    for (const source of sources) {
-      source.update = parseTrustedUpdate(source.bytes)
+  #addTogether(change: Change, fresh: readonly UpdateSource[]): void {
+    const { agent, time } = change
+    const added = fresh.flatMap(updateCells).map((source) => ({ path: '', dot: change, time, agent, source }))
+    const all = [...this.all(), ...added]
+    const reparse = (source: UpdateSource): void => void (source.update = parseTrustedUpdate(source.bytes))
+    for (const source of sourcesOf(contentsOf(all))) {
+      reparse(source)
       source.restart(false)
     }
-    this.reset()
-    this.#add(sources)
+    this.#load(all)
+    fresh.forEach(reparse)
+    // The order differed from that of the paths, which matters if any cell has a flaw.
+    if (all.some(({ source }) => source?.flaw !== undefined)) this.distrust()
   }
 
-  /** Reports whether a cell with exactly these bytes is already stored and waiting for its dependencies. */
-  #waitsFor(bytes: Uint8Array): boolean {
-    for (const { source } of this.all()) {
-      if (source !== undefined && this.waits(source) && equalBytes(source.bytes, bytes)) return true
-    }
-    return false
+  /** Reports whether exactly this update is already stored and waiting for its dependencies. */
+  #isWaiting({ bytes }: Update): boolean {
+    const sources = sourcesOf(contentsOf([...this.all()]))
+    return sources.some((source) => this.#feed.pending(source) && equalBytes(source.bytes, bytes))
   }
 
-  /** Applies a local edit, and returns the cell contents to write. */
+  /** Applies a local edit under the client id of the writing agent, and returns the updates to store. */
   edit(change: Change, make: (text: Y.Text) => void): readonly UpdateSource[] {
     this.begin(change, 0, 0)
-    const clientSince = (since: number): number => clientOf(change.origin, this.key, since)
-    const since = this.authorSince(change, sinceOf, (number) => this.#feed.state(clientSince(number)) > 0)
-    this.doc.clientID = clientSince(since)
+    this.doc.clientID = this.#clientFor(change)
     const updates = this.#captureUpdates(() => make(this.root)).map(parseTrustedUpdate)
     this.#text = undefined
-    for (const { structs } of updates.flatMap(({ sections }) => sections)) {
-      for (const struct of structs) this.#feed.memoryBytes += estimateMemory(struct)
-    }
-    return updates.map((update) => this.#source(update))
+    this.#feed.countLocal(updates)
+    const sources = updates.flatMap(piecesOf).map(toSource)
+    this.#notePairs(sources)
+    return sources
+  }
+
+  #clientFor(change: Change): number {
+    const { origin, agent } = change
+    const clientSince = (since: number): number => clientOf(origin, this.key, since)
+    const isUsed = (since: number): boolean =>
+      this.#feed.state(clientSince(since)) > 0 || [...this.#sinceByAgent.values()].includes(since)
+    this.since = this.#sinceByAgent.get(agent)
+    const since = this.authorSince(change, (cell) => (cell.agent === agent ? sinceOf(cell) : undefined), isUsed)
+    this.#sinceByAgent.set(agent, since)
+    return clientSince(since)
   }
 
   /** Calls `run`, and returns the updates that the document emitted meanwhile. */
@@ -316,45 +504,96 @@ export class MaterializedText extends MaterializedDocument<UpdateSource> {
    */
   put(change: Change, sources: readonly UpdateSource[], isOwn: boolean = false): void {
     if (sources.length === 0) return
-    const { compacted, isWhole } = this.compact(change, sources)
-    for (const source of compacted) this.#writeAndSettle(change, [this.nextPath(change, isWhole)], source)
+    const outdated = sources.some(needsFragments) ? change.outdatedMember() : undefined
+    if (outdated !== undefined) {
+      const problem = `Skein 0.3 cannot read a value of more than ${limits.valueBytes} bytes in a text`
+      throw new SkeinError('peer_outdated', `${problem}: upgrade or forget ${outdated}`, { nodes: [outdated] })
+    }
+    this.since = this.#sinceByAgent.get(change.agent)
+    // Record the claims before compacting, because a snapshot contains these updates.
+    const claims = claimsOf(contentRanges(sources.map(({ update }) => update)), change)
+    for (const claim of claims) if (this.authors.add(claim)) this.distrust()
+    const cells = sources.flatMap(updateCells)
+    const { compacted, isWhole } = this.compact(change, cells)
+    for (const cell of compacted) this.#writeAndSettle(change, [this.nextPath(change, isWhole)], cell)
     // Each edit also gets a cell of its own, even if a snapshot in the same delta contains it, so that the history can show it.
-    for (const source of sources) this.#writeAndSettle(change, this.nextPath(change, isOwn), source)
+    for (const cell of cells) this.#writeAndSettle(change, this.nextPath(change, isOwn), cell)
   }
 
-  #writeAndSettle(change: Change, address: readonly unknown[], source: UpdateSource): void {
-    this.write(change, pathOf(address), source)
-    if (!this.waits(source)) source.settle()
+  #writeAndSettle(change: Change, address: readonly unknown[], cell: TextCell): void {
+    this.write(change, pathOf(address), cell)
+    if (!this.waits(cell)) cell.source?.settle()
   }
 
-  protected override snapshot(): readonly UpdateSource[] | undefined {
-    const bytes = yjs().encodeStateAsUpdate(this.doc)
+  protected override snapshot(change: Change): readonly TextCell[] | undefined {
+    const compacted = this.#compactedCells(yjs().encodeStateAsUpdate(this.doc))
+    if (compacted === undefined) return undefined
+    // Yjs joins adjacent array elements into one struct, so a snapshot may need fragments although no edit did.
+    if (sourcesOf(compacted.cells).some(needsFragments) && change.outdatedMember() !== undefined) return undefined
+    return this.#roundTrips(compacted.update) ? compacted.cells : undefined
+  }
+
+  /** Takes the content from the document rather than from the cells, so that overwritten values are dropped. */
+  protected override merged(segment: readonly LoadedCell<TextCell>[]): readonly TextCell[] {
+    const updates = updatesOf(segment)
+    const bytes = encodeStructs(this.doc.store.clients, contentRanges(updates), deletedRanges(updates))
+    return this.#compactedCells(bytes)?.cells ?? none
+  }
+
+  /** Returns the cells for compacted content and its authors, or undefined if they would not fit in a delta. */
+  #compactedCells(bytes: Uint8Array): { readonly update: Update; readonly cells: readonly TextCell[] } | undefined {
     const update = bytes.length > maxDocumentSnapshotBytes ? undefined : checkUpdate(bytes)
-    if (update === undefined || 'rejection' in update || !this.#roundTrips(update)) return undefined
-    return piecesOf(update).map((piece) => new UpdateSource(piece))
-  }
-
-  protected override merged(segment: readonly UpdateSource[]): UpdateSource {
-    return new UpdateSource(parseTrustedUpdate(yjs().mergeUpdates(segment.map(({ bytes }) => bytes))))
+    if (update === undefined || 'rejection' in update) return undefined
+    const tables = tableCells(this.authors.claims(contentRanges([update])))
+    if (tables.reduce((sum, table) => sum + table.bytes.length, bytes.length) > maxDocumentSnapshotBytes)
+      return undefined
+    return { update, cells: [...piecesOf(update).map(toSource).flatMap(updateCells), ...tables] }
   }
 
   /** Reports whether loading this snapshot yields the same text. */
   #roundTrips(snapshot: Update): boolean {
     const doc = new (yjs().Doc)()
     const root = doc.getText(rootName)
-    const feed = new Feed(doc)
+    const feed = new Feed(doc, this.documentBytes)
     const source = new UpdateSource(snapshot)
     feed.add([source])
     return source.flaw === undefined && !feed.pending(source) && root.toString() === this.text
   }
 }
 
+/** A stored cell, or one that is about to be written. */
+type Delivery = Omit<LoadedCell<TextCell>, 'value'>
+
+function contentsOf(cells: readonly Delivery[]): TextCell[] {
+  return cells.flatMap(({ source }) => source ?? [])
+}
+
 /**
- * Returns the parsed update of a cell, or an empty list if the cell is invalid. The bytes are parsed again, because an
- * `UpdateSource` drops its parsed structs once they are in the document.
+ * Joins the fragments of each delta separately. Two agents may deliver identical bytes, and each delivery needs an
+ * `UpdateSource` of its own, because only the owner's counts. Returns false if some fragments are incomplete.
  */
-function updateOf({ source }: LoadedCell<UpdateSource>): readonly Update[] {
-  return source === undefined ? [] : [parseTrustedUpdate(source.bytes)]
+function joinByDelta(cells: readonly Delivery[]): boolean {
+  const fragments = cells.filter(({ source }) => source?.fragment !== undefined)
+  const deltas = Map.groupBy(fragments, ({ dot }) => `${dot.origin} ${dot.seq}`)
+  return Array.from(deltas.values(), (group) => joinFragments(contentsOf(group))).every(Boolean)
+}
+
+/** Parses the updates of these cells again, because an `UpdateSource` drops its structs once they are in the document. */
+function updatesOf(cells: readonly Delivery[]): Update[] {
+  return sourcesOf(contentsOf(cells)).map(({ bytes }) => parseTrustedUpdate(bytes))
+}
+
+function toSource(update: Update): UpdateSource {
+  return new UpdateSource(update)
+}
+
+/** Returns an update without the content that `excluded` names for each client. All its deletions remain. */
+function without(update: Update, excluded: (client: number) => readonly Range[]): Update {
+  if (update.sections.every(({ client }) => excluded(client).length === 0)) return update
+  const content = contentRanges([update])
+  if (mapRanges(content, (ranges, client) => intersect(ranges, excluded(client))).size === 0) return update
+  const remaining = mapRanges(content, (ranges, client) => subtract(ranges, excluded(client)))
+  return parseTrustedUpdate(encodePart(update, remaining, deletedRanges([update])))
 }
 
 /** Parses trusted bytes, produced by Yjs or by this module. */
@@ -364,7 +603,7 @@ function parseTrustedUpdate(bytes: Uint8Array): Update {
   return update
 }
 
-/** Splits an update that is too large for a cell. */
+/** Splits a large update between its structs, and within strings. `updateCells` fragments what is still too large. */
 function piecesOf(update: Update): readonly Update[] {
   return update.bytes.length <= maxCompactedCellBytes
     ? [update]
@@ -378,7 +617,7 @@ const flawMessages: Readonly<Record<Flaw, string>> = {
   failed: 'Yjs cannot apply the update',
 }
 
-function open(cells: Cells): MaterializedText {
+export function materializeText(cells: Cells): MaterializedText {
   return materializeDocument(cells, MaterializedText)
 }
 
@@ -411,16 +650,48 @@ function insertText(
   return sources
 }
 
+/** Runs an operation that modifies the document itself, and records the edit in the journal. */
+function editDirectly(cells: Cells, change: Change, edit: (copy: MaterializedText) => void): undefined {
+  return withDocument(cells, change, MaterializedText, (copy) => recordEdit(copy, cells.key, change, () => edit(copy)))
+}
+
+/** Applies an update that was made on another copy of the document, and records the edit in the journal. */
+export function applyUpdate(cells: Cells, change: Change, incoming: IncomingUpdate): undefined {
+  return withDocument(cells, change, MaterializedText, (copy) =>
+    recordUpdate(copy, cells.key, change, incoming, () => copy.put(change, copy.receive(change, incoming.bytes))),
+  )
+}
+
+function stateVectorArgument(args: Arguments): ReadonlyMap<number, number> | undefined {
+  if (!hasArgument(args, 'stateVector')) return undefined
+  const bytes = bytesArgument(args, 'stateVector')
+  try {
+    return yjs().decodeStateVector(bytes)
+  } catch {
+    throw invalidArgument('stateVector', 'a Yjs state vector', 'other bytes')
+  }
+}
+
+function cellWritesOf(copy: MaterializedText): TextCellWrite[] {
+  return Array.from(copy.all(), ({ dot, time, agent, path }) => ({
+    ...dot,
+    time,
+    agent,
+    isCompacted: isCompactedPath(path),
+  }))
+}
+
 export const text: CrdtType<string> = {
   id: 10,
   name: 'text',
   merge: 'as in Yjs: all edits are kept, and the runs of different writers do not interleave',
   isDocument: true,
+  sidecar: { type: journalType, keyOf: journalKey },
   operations: {
     insert: {
       parameters: ['at', 'text'],
       run: (cells, change, args) =>
-        withDocument(cells, change, MaterializedText, (copy) => {
+        editDirectly(cells, change, (copy) => {
           const at = checkPosition(copy, 'at', integerArgument(args, 'at', { min: 0 }))
           copy.put(change, insertText(copy, change, copy.root, at, textArgument(args, 'text')), true)
         }),
@@ -428,7 +699,7 @@ export const text: CrdtType<string> = {
     delete: {
       parameters: ['at', 'count'],
       run: (cells, change, args) =>
-        withDocument(cells, change, MaterializedText, (copy) => {
+        editDirectly(cells, change, (copy) => {
           const at = checkPosition(copy, 'at', integerArgument(args, 'at', { min: 0 }))
           const count = integerArgument(args, 'count', { min: 0 })
           checkPosition(copy, 'count', at + count)
@@ -440,28 +711,42 @@ export const text: CrdtType<string> = {
         }),
     },
     replace: {
-      parameters: ['find', 'text'],
+      parameters: ['find', 'text', 'fragment'],
       run: (cells, change, args) =>
-        withDocument(cells, change, MaterializedText, (copy) => {
-          const { length } = textArgument(args, 'find')
-          const added = textArgument(args, 'text')
-          const { holder, at } = copy.find(textArgument(args, 'find'))
-          const removed = length === 0 ? [] : copy.edit(change, () => holder.delete(at, length))
-          copy.put(change, [...removed, ...insertText(copy, change, holder, at, added)], added !== '')
+        editDirectly(cells, change, (copy) => {
+          const replace = planReplacement(copy.doc, rootName, {
+            find: textArgument(args, 'find'),
+            text: textArgument(args, 'text'),
+            fragment: hasArgument(args, 'fragment') ? keyArgument(args, 'fragment') : undefined,
+          })
+          const sources = copy.edit(change, () => copy.doc.transact(replace))
+          const hasInserted = sources.some(({ update }) => update.sections.length > 0)
+          copy.put(change, sources, hasInserted)
         }),
     },
     update: {
-      parameters: ['update'],
+      parameters: ['update', 'stateVector'],
       run: (cells, change, args) =>
-        withDocument(cells, change, MaterializedText, (copy) =>
-          copy.put(change, copy.receive(change, bytesArgument(args, 'update'))),
-        ),
+        applyUpdate(cells, change, { bytes: bytesArgument(args, 'update'), stateVector: stateVectorArgument(args) }),
+    },
+    undo: {
+      parameters: ['agent', 'since'],
+      run(cells, change, args) {
+        const agent = keyArgument(args, 'agent')
+        const sinceMs = hasArgument(args, 'since') ? integerArgument(args, 'since', { min: 0 }) : 0
+        const copy = materializeText(cells)
+        const journal = change.sidecar()?.cells
+        const source = { doc: copy.doc, authors: copy.authors, writes: cellWritesOf(copy) }
+        const undo = journal && planUndo({ ...source, journal }, agent, sinceMs)
+        if (undo !== undefined) applyUpdate(cells, change, undo)
+        return { edits: undo?.edits ?? 0 }
+      },
     },
   },
   read: (cells) => {
     try {
-      const { text: value, roots } = open(cells)
-      return { value, concurrent: [], ...(roots !== undefined && { roots }) }
+      const copy = materializeText(cells)
+      return { value: copy.text, concurrent: [], roots: () => readRoots(copy.doc, rootName) }
     } catch (error) {
       if (isTooLarge(error)) return { value: '', concurrent: [], failure: error }
       throw error
@@ -474,7 +759,7 @@ export const text: CrdtType<string> = {
  * Returns an independent copy of the document. The caller may edit it and submit the resulting updates with `update`.
  */
 export function ydoc(cells: Cells): Y.Doc {
-  const copy = new MaterializedText()
+  const copy = new MaterializedText(cells.documentBytes)
   copy.follow(cells)
   const { doc } = copy
   // Correct the client id of the subdocuments. They copied it from the parent document at a time when `Feed` had set it
@@ -483,9 +768,14 @@ export function ydoc(cells: Cells): Y.Doc {
   return doc
 }
 
+/** Returns the record of which agent wrote which content. It is valid until the entry changes. */
+export function authorsOf(cells: Cells): Authorship {
+  return materializeText(cells).authors
+}
+
 /** Encodes a V1 update for a Yjs client: everything missing from its state vector, or else the whole document. */
 export function stateAsUpdate(cells: Cells, stateVector?: Uint8Array): Uint8Array {
-  const { doc } = open(cells)
+  const { doc } = materializeText(cells)
   if (stateVector === undefined) return yjs().encodeStateAsUpdate(doc)
   try {
     return yjs().encodeStateAsUpdate(doc, stateVector)

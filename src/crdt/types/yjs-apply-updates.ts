@@ -17,12 +17,15 @@
  * flaw the caller must rebuild the document from all updates in a deterministic order.
  */
 import type * as Y from 'yjs'
-import { concatBytes, utf8, utf8Length } from '../../base/encoding/bytes.ts'
 import { firstIndex } from '../../base/collections/binary-search.ts'
+import { limits } from '../../base/limits.ts'
 import { none } from '../../base/collections/short-lists.ts'
+import { rangeOf, subtract, union, type Range } from './clock-ranges.ts'
 import { checkMemory } from './materialized-document.ts'
 import { yjs } from './document-libraries.ts'
 import { structKind, type Deletion, type Section, type Struct, type UnitId, type Update } from './yjs-check.ts'
+import { contentRanges, deletedRanges, oneStruct, uints } from './yjs-encode.ts'
+import { countMemory, estimateMemory } from './yjs-memory.ts'
 
 /** Maximum nesting depth of shared types. Untuned: far beyond any real document, and far below the stack limit. */
 export const maxTypeDepth = 256
@@ -41,21 +44,18 @@ const stepsPerByte = 4
 const cheapStep = 1 / 16
 
 /**
- * Estimates the bytes of memory that a struct occupies in a document. Measured with yjs 13.6.33 over 20,000 of each
- * kind: a single character takes 160, an embed 200, a shared type 500, a subdocument 1,900, and an empty object in an
- * array 26 per encoded byte.
+ * The memory estimate only grows as structs are applied, so it is recounted from the document whenever it has grown by
+ * this factor plus `recountBytes`. A recount visits every item, and the factor keeps its amortized cost constant.
  */
-export function estimateMemory({ kind, content, end }: Struct): number {
-  const bytes = end - content
-  if (kind === structKind.doc) return 1900 + 30 * bytes
-  if (kind === structKind.type) return 500 + bytes
-  return 200 + (kind === structKind.string || kind === structKind.binary ? 2 : 30) * bytes
-}
+const recountFactor = 1.25
+const recountBytes = 64 * 1024
 
 export type Flaw = 'clash' | 'costly' | 'deep' | 'failed'
 
 /** An update and the state of its integration into a document. */
 export class UpdateSource {
+  readonly bytes: Uint8Array
+  /** What to apply. It lacks the content of `bytes` that must yield to a client id's owner (see yjs-authors.ts). */
   update: Update
   /** The reason why a struct of this update is excluded from the document, if any. */
   flaw: Flaw | undefined
@@ -68,16 +68,13 @@ export class UpdateSource {
   cuts = false
 
   constructor(update: Update) {
+    this.bytes = update.bytes
     this.update = update
-  }
-
-  get bytes(): Uint8Array {
-    return this.update.bytes
   }
 
   /** Drops the parsed content, which is only needed until the update is in the document. */
   settle(): void {
-    this.update = { bytes: this.update.bytes, sections: [], deletions: [] }
+    this.update = { bytes: this.bytes, sections: [], deletions: [] }
   }
 
   /**
@@ -106,49 +103,14 @@ class Cursor {
   }
 }
 
-interface Range {
-  readonly clock: number
-  readonly end: number
-}
-
-/** Sorts ranges and joins those that touch. */
-function union(ranges: readonly Range[]): Range[] {
-  const sorted = [...ranges].sort((a, b) => a.clock - b.clock)
-  const merged: Range[] = []
-  for (const { clock, end } of sorted) {
-    const last = merged.at(-1)
-    if (last !== undefined && clock <= last.end) {
-      if (end > last.end) merged[merged.length - 1] = { clock: last.clock, end }
-    } else merged.push({ clock, end })
-  }
-  return merged
-}
-
-/** Ranges of clocks, by client. */
-type Ranges = Map<number, readonly Range[]>
-
-function rangesOf(all: readonly Deletion[]): Ranges {
-  const byClient = Map.groupBy(all, ({ client }) => client)
-  return new Map(Array.from(byClient, ([client, deletions]) => [client, union(deletions.map(rangeOf))]))
-}
-
 /**
  * Reports whether the updates in `covering` contain all inserted content and all deletions of the updates in `others`.
  */
 export function coversUpdates(covering: readonly Update[], others: readonly Update[]): boolean {
-  const unitsOf = ({ sections }: Update): readonly Deletion[] =>
-    sections.flatMap(({ structs }) => structs.filter(({ kind }) => kind !== structKind.skip))
-  const deletionsOf = ({ deletions }: Update): readonly Deletion[] => deletions
-  const covers = (these: Ranges, those: Ranges): boolean =>
-    [...those].every(([client, ranges]) => {
-      const mine = these.get(client) ?? []
-      let at = 0
-      return ranges.every((range) => {
-        while (at < mine.length && (mine[at] as Range).end < range.end) at++
-        return at < mine.length && (mine[at] as Range).clock <= range.clock
-      })
-    })
-  return [unitsOf, deletionsOf].every((of) => covers(rangesOf(covering.flatMap(of)), rangesOf(others.flatMap(of))))
+  return [contentRanges, deletedRanges].every((of) => {
+    const covered = of(covering)
+    return [...of(others)].every(([client, ranges]) => subtract(ranges, covered.get(client) ?? none).length === 0)
+  })
 }
 
 export const surrogatePattern: RegExp = /[\ud800-\udfff]/
@@ -168,6 +130,10 @@ export class Feed {
   current: UpdateSource | undefined
   /** Roughly the memory that the document takes. */
   memoryBytes = 0
+  /** The value of `memoryBytes` after the last recount. */
+  #countedBytes = 0
+  /** Whether content was deleted since the last recount. */
+  #hasDeleted = false
   /** Whether the current `add` has changed the document. */
   #changed = false
   /**
@@ -181,8 +147,11 @@ export class Feed {
    */
   readonly #advanced = new Set<number>()
 
-  constructor(doc: Y.Doc) {
+  readonly #documentBytes: number | undefined
+
+  constructor(doc: Y.Doc, documentBytes?: number) {
     this.doc = doc
+    this.#documentBytes = documentBytes
   }
 
   /**
@@ -209,7 +178,7 @@ export class Feed {
         for (const cursor of cursors) this.#run(cursor)
         this.#wait(sources.flatMap((source) => source.update.deletions))
         this.#delete()
-        if (transaction.deleteSet.clients.size > 0) this.#changed = true
+        if (transaction.deleteSet.clients.size > 0) this.#changed = this.#hasDeleted = true
         // Clear Yjs's list of changed types. Yjs would use the list to tidy up text formatting, which would be an edit
         // that no writer made. The list is otherwise needed only by listeners, and this document has none.
         transaction.changed.clear()
@@ -218,7 +187,45 @@ export class Feed {
       doc.clientID = own
     }
     for (const type of doc.share.values()) if (type._searchMarker !== null) type._searchMarker.length = 0
+    this.#recountIfDue()
     return this.#changed
+  }
+
+  /** Accounts for the memory of updates that were made in the document itself. */
+  countLocal(updates: readonly Update[]): void {
+    for (const { sections, deletions } of updates) {
+      for (const { structs } of sections) for (const struct of structs) this.memoryBytes += estimateMemory(struct)
+      this.#hasDeleted ||= deletions.length > 0
+    }
+    this.#recountIfDue()
+  }
+
+  /** Also recounts a document above the limit for writes if it may have shrunk, so that a stale estimate rejects none. */
+  #recountIfDue(): void {
+    const hasGrown = this.memoryBytes > recountFactor * this.#countedBytes + recountBytes
+    const mayHaveShrunk = this.#hasDeleted || this.memoryBytes > this.#countedBytes
+    if (!hasGrown && !(mayHaveShrunk && this.memoryBytes > (this.#documentBytes ?? limits.documentBytes))) return
+    this.memoryBytes = this.#countedBytes = countMemory(this.doc)
+    this.#hasDeleted = false
+  }
+
+  /** Reports, without applying an update, whether it needs content that neither it nor the document has. */
+  isIncomplete(update: Update): boolean {
+    const content = contentRanges([update])
+    const reach = new Map<number, number>()
+    for (const [client, ranges] of content) {
+      const [first, second] = union([{ clock: 0, end: this.state(client) }, ...ranges])
+      if (second !== undefined) return true
+      reach.set(client, (first as Range).end)
+    }
+    const isMissing = (id: UnitId | string | undefined): boolean =>
+      typeof id === 'object' && id.clock >= (reach.get(id.client) ?? this.state(id.client))
+    return (
+      update.deletions.some((deletion) => isMissing({ client: deletion.client, clock: end(deletion) - 1 })) ||
+      update.sections.some(({ structs }) =>
+        structs.some(({ left, right, parent }) => isMissing(left) || isMissing(right) || isMissing(parent)),
+      )
+    )
   }
 
   /** Whether a part of this update is not in the document yet. */
@@ -310,7 +317,7 @@ export class Feed {
       if (flaw !== undefined) return flaw
     }
     this.memoryBytes += estimateMemory(struct)
-    checkMemory(this.memoryBytes)
+    checkMemory(this.memoryBytes, this.#documentBytes)
     yjs().applyUpdate(this.doc, oneStruct(struct, bytes))
     const { store } = this.doc
     if (store.pendingStructs === null && this.state(struct.client) === end(struct)) return undefined
@@ -484,10 +491,6 @@ function end({ clock, length }: { readonly clock: number; readonly length: numbe
   return clock + length
 }
 
-function rangeOf(units: { readonly clock: number; readonly length: number }): Range {
-  return { clock: units.clock, end: end(units) }
-}
-
 function same(a: UnitId | undefined, b: UnitId | null): boolean {
   if (a === undefined || b === null) return a === undefined && b === null
   return a.client === b.client && a.clock === b.clock
@@ -501,109 +504,4 @@ function depthOf(type: Y.AbstractType<unknown>): number {
     above = above._item.parent
   }
   return depth
-}
-
-/** Encodes numbers as lib0 varints, the format used in updates. */
-function uints(values: readonly number[]): Uint8Array {
-  const bytes: number[] = []
-  for (let value of values) {
-    for (; value >= 0x80; value = Math.floor(value / 0x80)) bytes.push((value % 0x80) | 0x80)
-    bytes.push(value)
-  }
-  return Uint8Array.from(bytes)
-}
-
-function oneStruct({ client, clock, start, end: stop }: Struct, bytes: Uint8Array): Uint8Array {
-  return concatBytes([uints([1, 1, client, clock]), bytes.subarray(start, stop), noDeletions])
-}
-
-const noDeletions = uints([0])
-
-/** Part of an update, from one client. */
-interface Part {
-  readonly client: number
-  readonly bytes: Uint8Array
-}
-
-/**
- * Groups consecutive parts into batches of about `maxBytes`. In the input, the parts of each Yjs client must be
- * adjacent. If `isOneClient` is true, each batch holds parts of a single client. If it is false, each batch holds at
- * most one part per client.
- */
-function runsOf<P extends Part>(parts: readonly P[], maxBytes: number, isOneClient: boolean): P[][] {
-  const runs: P[][] = []
-  let sizeBytes = 0
-  for (const part of parts) {
-    const run = runs.at(-1)
-    sizeBytes += part.bytes.length
-    if (run !== undefined && sizeBytes <= maxBytes && (run.at(-1)?.client === part.client) === isOneClient) {
-      run.push(part)
-    } else {
-      runs.push([part])
-      sizeBytes = part.bytes.length
-    }
-  }
-  return runs
-}
-
-/**
- * Splits an update into several valid updates of about `maxBytes` each, keeping each client's content in order. A
- * string that exceeds `maxBytes` is split too, as if it had been typed incrementally.
- */
-export function splitUpdate({ bytes, sections, deletions }: Update, maxBytes: number): Uint8Array[] {
-  const pieces = sections.flatMap(({ structs }) => structs.flatMap((struct) => splitStruct(struct, bytes, maxBytes)))
-  const written = runsOf(pieces, maxBytes, true).map((run): Part => {
-    const [{ client, clock }] = run as [Piece]
-    return { client, bytes: concatBytes([uints([run.length, client, clock]), ...run.map((piece) => piece.bytes)]) }
-  })
-  const deleted: Part[] = []
-  // A range takes up to sixteen bytes.
-  const maxRanges = maxBytes >> 4
-  for (const [client, ranges] of rangesOf(deletions)) {
-    for (let at = 0; at < ranges.length; at += maxRanges) {
-      const numbers = ranges.slice(at, at + maxRanges).flatMap((range) => [range.clock, range.end - range.clock])
-      deleted.push({ client, bytes: uints([client, numbers.length / 2, ...numbers]) })
-    }
-  }
-  return [
-    ...runsOf(written, maxBytes, false).map((run) =>
-      concatBytes([uints([run.length]), ...run.map(bytesOf), noDeletions]),
-    ),
-    ...runsOf(deleted, maxBytes, false).map((run) => concatBytes([uints([0, run.length]), ...run.map(bytesOf)])),
-  ]
-}
-
-function bytesOf(part: Part): Uint8Array {
-  return part.bytes
-}
-
-interface Piece extends Part {
-  readonly clock: number
-}
-
-function splitStruct(struct: Struct, bytes: Uint8Array, maxBytes: number): Piece[] {
-  const { client, clock, kind, start, text, right } = struct
-  const whole = bytes.subarray(start, struct.end)
-  if (kind !== structKind.string || whole.length <= maxBytes) return [{ client, clock, bytes: whole }]
-  const textBytes = utf8Length(text)
-  const pieces: Piece[] = []
-  for (let at = 0; at < text.length;) {
-    let stop = Math.min(text.length, at + (maxBytes >> 2))
-    if (splitsPair(text, stop)) stop--
-    const neighbours = [{ client, clock: clock + at - 1 }, ...(right === undefined ? [] : [right])]
-    const info = structKind.string | 0x80 | (right === undefined ? 0 : 0x40)
-    const head =
-      at === 0
-        ? whole.subarray(0, whole.length - textBytes - uints([textBytes]).length)
-        : concatBytes([Uint8Array.of(info), uints(neighbours.flatMap((id) => [id.client, id.clock]))])
-    const part = utf8(text.slice(at, stop))
-    pieces.push({ client, clock: clock + at, bytes: concatBytes([head, uints([part.length]), part]) })
-    at = stop
-  }
-  return pieces
-}
-
-/** Reports whether this position is inside a surrogate pair. */
-export function splitsPair(text: string, at: number): boolean {
-  return (text.charCodeAt(at) & 0xfc00) === 0xdc00 && (text.charCodeAt(at - 1) & 0xfc00) === 0xd800
 }

@@ -5,7 +5,8 @@ import { fromHex } from '../../base/encoding/bytes.ts'
 import { prng, type Prng } from '../../base/prng.ts'
 import { checkUpdate, maxUpdateDepth, type Update } from './yjs-check.ts'
 import { editing } from '../../../test/support/crdt/types/yjs-edits.test-model.ts'
-import { Feed, UpdateSource, splitUpdate, maxTypeDepth } from './yjs-apply-updates.ts'
+import { Feed, UpdateSource, maxTypeDepth } from './yjs-apply-updates.ts'
+import { splitUpdate } from './yjs-encode.ts'
 import { sized } from '../../../test/support/random-runs.ts'
 
 const { writeUint8, writeVarString, writeVarUint, writeVarUint8Array, writeAny } = encoding

@@ -67,6 +67,8 @@ export interface Struct extends UnitId {
   readonly key: string | undefined
   /** The characters of a string struct, or '' for any other kind. */
   readonly text: string
+  /** The estimated memory of the struct's characters or values. */
+  readonly valueBytes: number
 }
 
 export interface Section extends UnitId {
@@ -85,6 +87,20 @@ export interface Update {
   readonly bytes: Uint8Array
   readonly sections: readonly Section[]
   readonly deletions: readonly Deletion[]
+}
+
+/**
+ * Estimates the bytes of memory that a JSON value takes in V8. Measured: a shape of a whiteboard, with 26 fields in 300
+ * encoded bytes, takes 900, and an empty object in an array takes 60.
+ */
+export function valueMemory(value: unknown): number {
+  if (typeof value === 'string') return 16 + 2 * value.length
+  if (typeof value !== 'object' || value === null) return 16
+  if (value instanceof Uint8Array) return 200 + value.length
+  let total = 64
+  if (Array.isArray(value)) for (const item of value) total += valueMemory(item)
+  else for (const [key, field] of Object.entries(value)) total += 8 + key.length + valueMemory(field)
+  return total
 }
 
 class UpdateReader extends BoundedReader {
@@ -240,6 +256,7 @@ class UpdateReader extends BoundedReader {
     let text = ''
     let content = this.at
     let length: number
+    let valueBytes = 0
     if (kind === structKind.gc || kind === structKind.skip) {
       if (info !== kind) rejectBytes('gap has the flags of an item')
       length = this.uint()
@@ -256,7 +273,13 @@ class UpdateReader extends BoundedReader {
       if (kind === structKind.string) {
         text = this.string()
         length = text.length
-      } else length = kind === structKind.deleted ? this.uint() : this.content(kind).length
+        valueBytes = 2 * length
+      } else if (kind === structKind.deleted) length = this.uint()
+      else {
+        const values = this.content(kind)
+        length = values.length
+        if (kind !== structKind.type) valueBytes = valueMemory(values)
+      }
     }
     if (length === 0) rejectBytes('empty struct')
     if (clock + length > Number.MAX_SAFE_INTEGER) rejectBytes('clock exceeds 2^53')
@@ -264,7 +287,22 @@ class UpdateReader extends BoundedReader {
       if (typeof id === 'object' && id.client === client && id.clock >= clock) rejectBytes('struct depends on itself')
     }
     const keyed = (info & 0x20) !== 0
-    return { client, clock, kind, length, start, content, end: this.at, left, right, parent, keyed, key, text }
+    return {
+      client,
+      clock,
+      kind,
+      length,
+      start,
+      content,
+      end: this.at,
+      left,
+      right,
+      parent,
+      keyed,
+      key,
+      text,
+      valueBytes,
+    }
   }
 
   update(): Update {

@@ -1,7 +1,9 @@
 /** The API that the space of an embedded node and the space of a client have in common. */
 import type * as shared from '../../crdt/handles/handles.ts'
 import type { HandleResults, HistoryItem, WatchOptions } from '../../crdt/handles/access-interface.ts'
+import type { CountQuery, CountResult, Query, SchemaRestrictions, TypedResult } from '../../crdt/handles/query.ts'
 import type { KeyUnder, SpaceSchemas, TypedChange } from '../../crdt/handles/space-schema-types.ts'
+import type { LiveEvent, LiveQueryOptions, LiveValue } from '../../crdt/handles/live-query.ts'
 import type { WriteSettings } from '../../crdt/handles/write-settings.ts'
 import type { TypeName } from '../../crdt/types/all-types.ts'
 import type { ReachOptions } from '../fleet/replication-progress.ts'
@@ -30,6 +32,15 @@ export interface AnySpace<Schemas extends SpaceSchemas = SpaceSchemas> extends P
   entries<Prefix extends string = ''>(
     query: EntriesQuery<Prefix>,
   ): AsyncGenerator<EntryRow<Schemas, KeyUnder<Prefix>>, void, void>
+  query<Prefix extends string = '', Filtered extends string = never, Selected extends string = never>(
+    query: Query<Prefix, Filtered, Selected> & SchemaRestrictions<Schemas, Prefix, Filtered, Selected>,
+  ): Promise<TypedResult<Schemas, Prefix, Selected>>
+  count<Prefix extends string = '', Filtered extends string = never>(
+    query?: CountQuery<Prefix, Filtered> & SchemaRestrictions<Schemas, Prefix, Filtered>,
+  ): Promise<CountResult>
+  watch<Prefix extends string = '', Filtered extends string = never, Selected extends string = never>(
+    options: LiveQueryOptions<Prefix, Filtered, Selected> & SchemaRestrictions<Schemas, Prefix, Filtered, Selected>,
+  ): AnyLiveQuery<LiveValue<Schemas, Prefix, Selected>, KeyUnder<Prefix>>
   watch<Prefix extends string = ''>(
     options?: WatchOptions & { readonly prefix?: Prefix },
   ): AnyWatch<TypedChange<Schemas, KeyUnder<Prefix>>>
@@ -57,6 +68,12 @@ interface AnyReceipt<Result> {
 
 interface AnyWatch<Change> extends AsyncIterableIterator<WatchEvent<Change>, void, void>, AsyncDisposable {
   /** Resolves once the watch has started. Every later change is reported. */
+  readonly ready: Promise<void>
+}
+
+interface AnyLiveQuery<Value, Key extends string>
+  extends AsyncIterableIterator<LiveEvent<Value, Key>, void, void>, AsyncDisposable {
+  /** Resolves once the query has started. Every later change is reported. */
   readonly ready: Promise<void>
 }
 

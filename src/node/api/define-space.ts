@@ -1,5 +1,5 @@
 /**
- * Space definitions: schemas and conflict rules. A schema describes entry values, using any library that supports
+ * Space definitions: schemas, indexes and conflict rules. A schema describes entry values, using any library that supports
  * Standard Schema (zod, valibot, arktype). It types the handles and rejects local writes that violate it. It never
  * rejects writes from other nodes, because the replica would then diverge permanently. Rules raise conflicts that
  * merging cannot resolve.
@@ -8,6 +8,7 @@ import { checkOptions } from '../../base/check-options.ts'
 import { invalid } from '../../base/schema.ts'
 import type { EscalationDeclaration } from '../../conflicts/resolve/escalation-policy.ts'
 import { declareRules, fieldsNamedBy, type RuleDeclaration, type RuleSet } from '../../conflicts/rule-set.ts'
+import { checkIndex, type IndexDeclaration, type QueryField } from '../../crdt/handles/query.ts'
 import { fieldTreeOf, mergeFields } from '../../crdt/handles/schema-fields.ts'
 import { checkSchemas, schemasUnder, suggestField } from '../../crdt/handles/schema-validation.ts'
 import type { RuleField, SpaceSchemas } from '../../crdt/handles/space-schema-types.ts'
@@ -17,6 +18,18 @@ export interface SpaceDefinition<Schemas extends SpaceSchemas = SpaceSchemas> {
   readonly schemas?: Schemas
   /** Stored with the space and replicated. */
   readonly rules?: RuleSet
+  /** Created if the space lacks them. Other indexes of the space are kept. */
+  readonly indexes?: readonly Required<IndexDeclaration>[]
+}
+
+interface IndexOptions<Schemas, Indexes> {
+  // The first branch is never taken, as in `RuleOptions`.
+  readonly indexes?: [Indexes] extends [never] ? Indexes : NoInfer<AllowedIndexes<Schemas, Indexes>>
+}
+
+/** Restricts each index to the fields that the records under its prefix have. */
+type AllowedIndexes<Schemas, Indexes> = {
+  readonly [At in keyof Indexes]: IndexDeclaration<string, QueryField<Schemas, PrefixOf<Indexes[At]>>>
 }
 
 /**
@@ -46,19 +59,31 @@ interface SchemaOptions<Schemas, Schema> {
   readonly schema?: Schema
 }
 
-/** Validates the schemas and rules of a space. Pass the result to `node.space` or `client.space`. */
+/** Validates the schemas, indexes and rules of a space. Pass the result to `node.space` or `client.space`. */
 export function defineSpace<
   Schemas extends SpaceSchemas = SpaceSchemas,
   Schema extends SpaceSchemas[string] = never,
   const Rules extends readonly unknown[] = readonly RuleDeclaration[],
+  const Indexes extends readonly unknown[] = readonly IndexDeclaration[],
 >(
-  definition: SchemaOptions<Schemas, Schema> & RuleOptions<SchemasOf<Schemas, Schema>, Rules>,
+  definition: SchemaOptions<Schemas, Schema> &
+    RuleOptions<SchemasOf<Schemas, Schema>, Rules> &
+    IndexOptions<SchemasOf<Schemas, Schema>, Indexes>,
 ): NoInfer<SpaceDefinition<SchemasOf<Schemas, Schema>>>
 export function defineSpace(input: object): unknown {
-  const definition: SchemaOptions<SpaceSchemas, SpaceSchemas[string]> & RuleOptions<SpaceSchemas, readonly unknown[]> =
-    input
-  const allowed = ['schemas', 'schema', 'rules', 'version', 'approvers', 'due', 'policies'] as const
-  const { schema, schemas: byPrefix, rules, version, approvers, due, policies } = checkOptions(definition, allowed)
+  const definition: SchemaOptions<SpaceSchemas, SpaceSchemas[string]> &
+    RuleOptions<SpaceSchemas, readonly unknown[]> & { readonly indexes?: readonly object[] } = input
+  const allowed = ['schemas', 'schema', 'indexes', 'rules', 'version', 'approvers', 'due', 'policies'] as const
+  const {
+    schema,
+    schemas: byPrefix,
+    indexes,
+    rules,
+    version,
+    approvers,
+    due,
+    policies,
+  } = checkOptions(definition, allowed)
   for (const [name, value] of Object.entries({ version, approvers, due, policies })) {
     if (rules === undefined && value !== undefined) throw invalidOption(`${name} can only be set together with rules`)
   }
@@ -66,9 +91,13 @@ export function defineSpace(input: object): unknown {
     throw invalidOption("schema and schemas must not be combined: move the schema to schemas, under the prefix ''")
   const schemas = schema === undefined ? byPrefix : { '': schema }
   const policy = { ...(approvers && { approvers }), ...(due && { due }), ...(policies && { policies }) }
-  const declared = rules === undefined ? {} : { rules: declareRules(rules, version, policy) }
+  if (schemas !== undefined) checkSchemas(schemas)
+  if (indexes !== undefined && !Array.isArray(indexes as unknown)) throw invalid('indexes', 'must be a list')
+  const declared = {
+    ...(rules !== undefined && { rules: declareRules(rules, version, policy) }),
+    ...(indexes !== undefined && { indexes: indexes.map((index) => checkIndex(index, schemas)) }),
+  }
   if (schemas === undefined) return declared
-  checkSchemas(schemas)
   if (declared.rules !== undefined) checkRuleFields(declared.rules, schemas)
   return { schemas, ...declared }
 }

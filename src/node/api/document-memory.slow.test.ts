@@ -1,12 +1,15 @@
 /**
  * Memory use of documents, which is unrelated to their encoded size: 90 bytes can expand to a list of 200,000 nulls.
  */
+import { mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import type * as A from '@automerge/automerge'
 import { expect, onTestFinished, test } from 'vitest'
 import * as Y from 'yjs'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import { encodeValue } from '../../base/encoding/msgpack.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { fromHex } from '../../base/encoding/bytes.ts'
 import { pathOf } from '../../crdt/cell-model-and-merge.ts'
 import type { CrdtType } from '../../crdt/crdt-type-interface.ts'
@@ -163,11 +166,45 @@ test('many large documents from a peer are read one by one, and only a few are k
   expect(moduleBytes()).toBeLessThan(100 * mebibyte)
 }, 120_000)
 
+test('a full document names the setting that raises the limit, and accepts changes once it is raised', async () => {
+  const dir = await mkdtemp(join(tmpdir(), 'skein-document-'))
+  onTestFinished(() => rm(dir, { recursive: true, force: true }))
+  const append = (node: SkeinNode, key: string): unknown => node.space('work').doc('d').set([key], 'a'.repeat(4000))
+  {
+    await using node = await openNode({ dir, documentBytes: mebibyte })
+    append(node, 'first')
+    expect(() => append(node, 'second')).toThrow(/the limit is 1 MiB: raise documentBytes/)
+  }
+  {
+    await using node = await openNode({ dir, documentBytes: 4 * mebibyte })
+    for (const key of ['second', 'third']) append(node, key)
+    expect(Object.keys(node.space('work').doc('d').get().value as object)).toHaveLength(3)
+  }
+  // A node with a lower limit must not present the part that fits as the document.
+  await using node = await openNode({ dir, documentBytes: mebibyte })
+  expect(() => node.space('work').doc('d').get()).toThrow(/on this node: raise documentBytes/)
+})
+
+test('changes that wait for a missing change count toward the limit', async () => {
+  await using node = await openNode({ memory: true, documentBytes: mebibyte })
+  let document = automerge().from<Record<string, unknown>>({ missing: true })
+  const codes = ['a', 'b'].map((field) => {
+    document = automerge().change(document, (fields) => void (fields[field] = field.repeat(4000)))
+    return codeOf(() =>
+      node
+        .space('work')
+        .doc('d')
+        .change(automerge().getLastLocalChange(document) as Uint8Array),
+    )
+  })
+  expect(codes).toEqual(['none', 'too_large'])
+})
+
 test('a document too large to read is retained and listed, but reading it fails', async () => {
   const node = await open()
   const change = nulls(limits.documentItems - 1, 'list', firstActor)
   const each = 200 * limits.documentItems
-  for (let at = 0; at * each <= limits.documentReadBytes; at++) takeUnbounded(node, 'huge', byAnother(change, at))
+  for (let at = 0; at * each <= 1.5 * limits.documentBytes; at++) takeUnbounded(node, 'huge', byAnother(change, at))
   const space = node.space('work')
   space.doc('small').set(['title'], 'a plan')
   expect(codeOf(() => space.doc('huge').get())).toBe('too_large')

@@ -1,18 +1,26 @@
 /** Handles for an embedded node. Their reads are synchronous. */
 import type { Arguments } from '../../crdt/types/argument-validators.ts'
 import type { Value } from '../../base/encoding/value.ts'
-import { written, type Cells, type CrdtType } from '../../crdt/crdt-type-interface.ts'
+import { written, type AuthoredText, type Cells, type CrdtType } from '../../crdt/crdt-type-interface.ts'
 import { budget, type BudgetState, type BudgetValue, type HolderState } from '../../crdt/types/budget.ts'
+import type { ChangeFunction, DocRoot } from '../../crdt/types/automerge-change.ts'
 import { automergeDoc, doc } from '../../crdt/types/doc.ts'
+import { yjs } from '../../crdt/types/document-libraries.ts'
 import { log } from '../../crdt/types/log.ts'
 import { requireType, type TypeName } from '../../crdt/types/all-types.ts'
 import { stateAsUpdate, text, ydoc } from '../../crdt/types/text.ts'
+import { authoredTextOf } from '../../crdt/types/text-authors.ts'
+import { journalKey, journalType } from '../../crdt/types/text-journal.ts'
+import { confirmedVectorOf } from '../../crdt/types/text-sync.ts'
 import { summarizeCells } from '../../crdt/entry-summary.ts'
 import { versionOf } from '../../crdt/entry-version.ts'
 import type { Access, CellSibling, HistoryItem, Read, WatchOptions } from '../../crdt/handles/access-interface.ts'
 import * as shared from '../../crdt/handles/handles.ts'
 import type { AnyFields, SpaceSchemas } from '../../crdt/handles/space-schema-types.ts'
+import { TextBinding, type BindOptions, type YjsDoc } from '../../crdt/handles/text-binding.ts'
 import { checkKey, invalidOption } from '../../crdt/handles/write-settings.ts'
+import type { TextListener, TextSubscription } from '../documents/document-feeds.ts'
+import { LocalTextChannel } from '../documents/local-text-channel.ts'
 import { monotonicMs } from '../tasks/suspend-aware-clock.ts'
 import type { Watch } from '../watch/watch.ts'
 import { currentPeriodState } from './budget-periods.ts'
@@ -29,6 +37,10 @@ export interface ListHandle<T = Value> extends shared.AnyList<Embedded, T> {}
 export interface ClaimHandle extends shared.AnyClaim<Embedded> {}
 export interface BudgetHandle extends shared.AnyBudget<Embedded> {}
 
+export interface DocumentPin extends Disposable {
+  release(): void
+}
+
 export class TextHandle extends shared.AnyText<Embedded> {
   declare protected readonly access: EntryAccess
 
@@ -37,18 +49,78 @@ export class TextHandle extends shared.AnyText<Embedded> {
     return stateAsUpdate(this.access.cells(this.key, text), stateVector)
   }
 
-  /** A separate Y.Doc that belongs to the caller. */
+  /** The Yjs state vector of the document, from which a client computes what this node lacks. */
+  stateVector(): Uint8Array {
+    return confirmedVectorOf(this.access.cells(this.key, text))
+  }
+
+  /**
+   * Delivers every later edit, local or remote, as a Yjs update. Together with `asUpdate()`, called in the same tick,
+   * that is the whole document.
+   */
+  subscribe(listener: TextListener): TextSubscription {
+    return this.access.subscribeText(this.key, listener)
+  }
+
+  /** Keeps a Y.Doc and this text in step, in both directions. Resolves once the Y.Doc has the text's content. */
+  bind<Doc extends YjsDoc>(doc: Doc, options: BindOptions = {}): Promise<TextBinding<Doc>> {
+    this.access.checkWaiting('bind')
+    const whenKnown = (signal: AbortSignal): Promise<void> => this.access.whenKnown(this.key, signal)
+    return TextBinding.open(yjs(), doc, options, (listener) => new LocalTextChannel(this, listener, whenKnown))
+  }
+
+  /** A read-only copy of the document. An edit to it throws, because it would be lost: use `bind` instead. */
   asDoc(): ReturnType<typeof ydoc> {
-    return ydoc(this.access.cells(this.key, text))
+    const copy = ydoc(this.access.cells(this.key, text))
+    // The first access to an array or XML root runs an empty transaction, which is not an edit.
+    let isOpeningRoot = false
+    const get = copy.get.bind(copy)
+    copy.get = (name, type) => {
+      isOpeningRoot = true
+      try {
+        return get(name, type)
+      } finally {
+        isOpeningRoot = false
+      }
+    }
+    copy.on('beforeTransaction', ({ local }) => {
+      if (!local || isOpeningRoot) return
+      // Yjs does not expect an error here. Discard its transaction, so that the next edit is rejected too.
+      copy._transaction = null
+      copy._transactionCleanups = []
+      throw invalidOption('the result of asDoc() is a read-only copy: to edit the text, use bind(new Y.Doc())')
+    })
+    return copy
+  }
+
+  /** Keeps the document in memory, under the budget `documentCacheBytes`, until the pin is released. */
+  pin(): DocumentPin {
+    return this.access.pin(this.key)
   }
 }
 
 export class DocHandle<T = Value> extends shared.AnyDoc<Embedded, T> {
   declare protected readonly access: EntryAccess
 
-  /** A separate Automerge document that belongs to the caller. */
-  asDoc(): ReturnType<typeof automergeDoc> {
-    return automergeDoc(this.access.cells(this.key, doc))
+  /**
+   * Changes the document as Automerge's `change` does: all edits that the function makes to its argument become one
+   * change. If it throws, nothing is written. Given bytes instead, applies changes from an Automerge client.
+   */
+  override change(change: ChangeFunction<T> | Uint8Array): Receipt {
+    if (typeof change !== 'function') return super.change(change)
+    // During the first catch-up, this throws rather than show the function an empty document.
+    this.access.cells(this.key, doc)
+    return this.run('change', { change })
+  }
+
+  /** Returns a frozen Automerge document with the current content. It does not follow later changes. */
+  asDoc(): Readonly<DocRoot<T>> {
+    return automergeDoc(this.access.cells(this.key, doc)) as Readonly<DocRoot<T>>
+  }
+
+  /** Keeps the document in memory, under the budget `documentCacheBytes`, until the pin is released. */
+  pin(): DocumentPin {
+    return this.access.pin(this.key)
   }
 }
 
@@ -121,6 +193,10 @@ export abstract class EntryAccess implements Access<Embedded> {
     return siblingsOf(this.cells(key, requireType(type)))
   }
 
+  authors(key: string): readonly AuthoredText[] {
+    return authoredTextOf(this.cells(key, text), this.cells(journalKey(key), journalType))
+  }
+
   /** Ids of open conflicts that involve the entry. An empty object if there are none. */
   conflicts(_key: string): Pick<Read<unknown>, 'conflicts'> {
     return {}
@@ -132,6 +208,18 @@ export abstract class EntryAccess implements Access<Embedded> {
 
   watchKey(_key: string, _options: WatchOptions): Watch {
     throw unsupportedInTransaction('watch')
+  }
+
+  pin(_key: string): DocumentPin {
+    throw unsupportedInTransaction('pin')
+  }
+
+  subscribeText(_key: string, _listener: TextListener): TextSubscription {
+    throw unsupportedInTransaction('subscribe')
+  }
+
+  whenKnown(_key: string, _signal: AbortSignal): Promise<void> {
+    throw unsupportedInTransaction('bind')
   }
 
   checkWaiting(call: string): void {

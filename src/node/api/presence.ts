@@ -6,9 +6,11 @@ import { SkeinError } from '../../base/errors.ts'
 import { defaultLeaseMs } from '../../base/lease-timing.ts'
 import { limits } from '../../base/limits.ts'
 import { checkOptions } from '../../base/check-options.ts'
-import { decodeValue, encodeValue } from '../../base/encoding/msgpack.ts'
+import { utf8Length } from '../../base/encoding/bytes.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
+import { decodeValue } from '../../base/encoding/msgpack.ts'
 import type { Value } from '../../base/encoding/value.ts'
-import type { PresenceOutput } from '../../gossip/presence.ts'
+import { topicPrefix, type PresenceOutput } from '../../gossip/presence.ts'
 import { EventReader } from '../../base/async/event-reader.ts'
 import { keepPresent, type KeepOptions } from '../../crdt/handles/presence-keepalive.ts'
 import type { Space } from '../../replica/space.ts'
@@ -47,14 +49,19 @@ export interface PresenceWatchOptions {
 
 type PresenceChange = Exclude<PresenceOutput, { readonly kind: 'send' }>
 
-interface PresenceHost extends Pick<NodeCore, 'machine' | 'now' | 'checkReadable'> {
+interface PresenceHost extends Pick<NodeCore, 'id' | 'isOpen' | 'machine' | 'now' | 'checkReadable'> {
   readonly driver: Pick<Driver, 'feed'>
 }
+
+/** Receives a value that another node shares under a topic, or undefined when the value is withdrawn or expires. */
+type TopicListener = (id: string, node: string, value: Value | undefined) => void
 
 /** Presence in all spaces of a node. */
 export class NodePresence {
   readonly #node: PresenceHost
   readonly #watches = new Set<PresenceWatch>()
+  /** The listeners, by space id and topic name. */
+  readonly #topics = new Map<string, Set<TopicListener>>()
 
   constructor(node: PresenceHost) {
     this.#node = node
@@ -64,6 +71,7 @@ export class NodePresence {
   publish(space: Space, agent: string, value: Value | undefined, ttlMs: number = defaultLeaseMs): void {
     const { machine, driver } = this.#node
     this.#node.checkReadable()
+    if (agent.startsWith(topicPrefix)) throw new SkeinError('invalid_key', 'an agent name must not start with U+0001')
     if (!(Number.isSafeInteger(ttlMs) && ttlMs >= 1 && ttlMs <= limits.presenceMs)) {
       throw new SkeinError('invalid_argument', `ttlMs must be an integer from 1 to ${limits.presenceMs}`, {
         argument: 'ttlMs',
@@ -83,6 +91,37 @@ export class NodePresence {
     driver.feed({ kind: 'presence', update: { kind: 'set', space: space.id, agent, value: bytes, ttlMs } })
   }
 
+  /**
+   * @internal Shares an ephemeral value, such as a cursor, with the other replicas of a space, or withdraws it. It is not
+   * listed among the agents. Returns false if it exceeds a limit. The topic must not contain a slash.
+   */
+  share(space: Space, topic: string, id: string, value: Value | undefined, ttlMs: number): boolean {
+    const { machine, driver, isOpen } = this.#node
+    const agent = topicName(topic) + id
+    const bytes = value === undefined ? new Uint8Array(0) : encodeValue(value)
+    if (!isOpen || space.deleted || utf8Length(agent) > limits.agentBytes) return false
+    if (bytes.length > limits.presenceBytes || !machine.presence.hasRoom(space.id, agent, bytes.length)) return false
+    driver.feed({ kind: 'presence', update: { kind: 'set', space: space.id, agent, value: bytes, ttlMs } })
+    return true
+  }
+
+  /**
+   * @internal Reports the values that other nodes share under a topic: the current ones at once, and then each change.
+   * Returns a function that stops listening.
+   */
+  listen(space: Space, topic: string, listener: TopicListener): () => void {
+    const name = topicName(topic)
+    for (const { agent, node, value } of this.#node.machine.present(space, this.#node.now(), name)) {
+      if (node !== this.#node.id) listener(agent.slice(name.length), node, decodeValue(value))
+    }
+    const key = space.id + name
+    const listeners = this.#topics.get(key) ?? new Set()
+    this.#topics.set(key, listeners.add(listener))
+    return () => {
+      if (listeners.delete(listener) && listeners.size === 0) this.#topics.delete(key)
+    }
+  }
+
   list(space: Space): PresentAgent[] {
     this.#node.checkReadable()
     return this.#node.machine
@@ -97,13 +136,28 @@ export class NodePresence {
 
   /** @internal Called with each change from the machine. */
   changed(change: PresenceChange): void {
+    if (change.agent.startsWith(topicPrefix)) return this.#topicChanged(change)
     for (const watch of this.#watches) if (watch.space === change.space) watch.changed(change)
+  }
+
+  #topicChanged({ space, agent, node, value }: PresenceChange): void {
+    const idStart = agent.indexOf('/') + 1
+    const listeners = this.#topics.get(space + agent.slice(0, idStart))
+    if (listeners === undefined || node === this.#node.id) return
+    // Listeners run after the current step of the machine, so that they can share values themselves.
+    queueMicrotask(() => {
+      for (const listener of listeners) listener(agent.slice(idStart), node, value && decodeValue(value))
+    })
   }
 
   /** @internal Ends the watches of one space, or of all spaces. */
   end(space?: SpaceId): void {
     for (const watch of this.#watches) if (space === undefined || watch.space === space) watch.close()
   }
+}
+
+function topicName(topic: string): string {
+  return `${topicPrefix}${topic}/`
 }
 
 /** A stream of presence events, starting at its creation. Leaving a `for await` loop closes it. */

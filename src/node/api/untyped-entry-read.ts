@@ -24,10 +24,10 @@ export interface EntryRead {
   /** Concurrent writes that `value` does not reflect, most recent first. */
   readonly concurrent: readonly Written<unknown>[]
   /**
-   * For a Yjs document written by an editor: the text of each top-level shared type other than the main one, by name.
-   * `value` does not include this text.
+   * For a Yjs document written by an editor: each top-level shared type other than the main text, by name. Text and
+   * rich text are strings with one line per paragraph, and maps and arrays are JSON.
    */
-  readonly roots?: Readonly<Record<string, string>>
+  readonly roots?: Readonly<Record<string, unknown>>
   /** Ids of open conflicts that involve the entry; absent if there are none. */
   readonly conflicts?: readonly string[]
   /** Set only in listings, if this node cannot read the value: the code of the error. `value` is then undefined. */
@@ -57,12 +57,13 @@ export function readEntry(
   const cells = entry.cells(type.id)
   const reading: Reading<unknown> =
     newest === undefined ? type.read(cells) : { value: newestOf(type, cells, newest), concurrent: [] }
+  const roots = isListed ? undefined : reading.roots?.()
   return {
     key: entry.key,
     type: type.name,
     ...(isListed ? listedValue(reading) : { value: requireReadable(reading, type.name, entry.key).value }),
     concurrent: reading.concurrent,
-    ...(!isListed && reading.roots !== undefined && { roots: reading.roots }),
+    ...(roots !== undefined && { roots }),
     ...stamp,
   }
 }

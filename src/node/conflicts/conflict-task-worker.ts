@@ -6,12 +6,12 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
-import { encodeValue } from '../../base/encoding/msgpack.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { asFields, type Value } from '../../base/encoding/value.ts'
 import { externalTaskName, type ExternalTask } from '../../conflicts/resolve/external-tasks.ts'
 import { resolverAgent } from '../../conflicts/resolve/escalation-policy.ts'
 import { checkChoice } from '../../conflicts/resolve/stage-decision.ts'
-import { passagesOfCase } from '../../conflicts/meaning/edited-passages.ts'
+import { passagesOfCase } from '../../conflicts/resolve/text-versions.ts'
 import { withFullValues } from '../../conflicts/meaning/load-written-values.ts'
 import { ruleView } from '../../conflicts/rules/space-view.ts'
 import { jobNames } from '../../conflicts/record/case-triage.ts'
@@ -175,7 +175,8 @@ export class ConflictTaskWorker {
 
   async #callResolver(space: Space, { name, endpoint }: Callee, id: string, revision: string): Promise<null> {
     const conflict = await this.#view(space, id)
-    const passages = passagesOfCase(ruleView(space), conflict)
+    const current = this.#node.machine.conflicts.cases(space).read(id)
+    const passages = current === undefined ? [] : passagesOfCase(ruleView(space), current)
     const body: ResolverBody = { event: 'resolve', resolver: name, conflict, passages }
     const { choice, confidence, reason } = parseResolverResponse(await this.#call(endpoint, `${id} ${revision}`, body))
     const stored = this.#node.machine.conflicts.cases(space).read(id)

@@ -273,7 +273,9 @@ export class NodeConflicts {
 
   get(id: string, options: { readonly space?: string } = {}): Conflict | undefined {
     for (const space of this.#spaces(checkOptions(options, ['space']).space)) {
-      const conflict = this.#conflicts.cases(this.#node.replica.read(space)).evidence(checkId(id), this.#node.now())
+      const conflict = this.#conflicts
+        .cases(this.#node.replica.read(space))
+        .evidenceWithPassages(checkId(id), this.#node.now())
       if (conflict !== undefined) return conflict
     }
     return undefined

@@ -38,17 +38,9 @@ export class IndexBuilder {
     try {
       while (!space.deleted) {
         const scan = space.indexes.nextScan()
-        const obsolete = space.indexes.obsolete()
         if (scan !== undefined) await this.#scan(space, scan)
-        else if (obsolete === undefined) return
-        else {
-          await this.#host.flush()
-          for await (const page of this.#host.store.range(obsolete.rows)) {
-            for (const [key] of page) this.#host.replica.remove(key)
-            await this.#host.flush()
-          }
-          obsolete.removed()
-        }
+        else if (space.indexes.obsolete() === undefined) return
+        else await removeDroppedIndexes(this.#host, space)
         await this.#host.flush()
       }
     } catch (error) {
@@ -67,5 +59,19 @@ export class IndexBuilder {
       if (++count % entriesPerBatch === 0) await this.#host.flush()
     }
     scan.finish()
+  }
+}
+
+/** Removes the rows of all indexes that the space has dropped. Several calls may run at once. */
+export async function removeDroppedIndexes(host: Omit<IndexHost, 'keys'>, space: Space): Promise<void> {
+  while (!space.deleted) {
+    const obsolete = space.indexes.obsolete()
+    if (obsolete === undefined) return
+    await host.flush()
+    for await (const page of host.store.range(obsolete.rows)) {
+      for (const [key] of page) host.replica.remove(key)
+      await host.flush()
+    }
+    obsolete.removed()
   }
 }

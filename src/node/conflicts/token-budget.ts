@@ -7,7 +7,8 @@
  * access could refill it.
  */
 import { digestOf } from '../../base/encoding/value-digest.ts'
-import { encodeValue, tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
+import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { asList } from '../../base/encoding/value.ts'
 import { localKey } from '../../replica/row-keys.ts'
 import { NonRetryableError } from '../egress/call-endpoint.ts'

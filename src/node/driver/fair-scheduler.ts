@@ -24,7 +24,7 @@ const longStepMs = 50
 const maxTrackedCallers = 1024
 
 /** The caller name for the node's own work and for the embedding application. */
-const nodeCaller = 'node'
+export const nodeCaller = 'node'
 
 export interface SchedulerStep {
   readonly caller: string

@@ -21,7 +21,7 @@ const rowKey = localKey('first-catch-up')
  * How long discovery waits for a join address that neither accepts nor refuses the connection, and then for members
  * that do not answer the roll call. Untuned: several intercontinental round trips.
  */
-const discoveryTimeoutMs = 2_000
+export const discoveryTimeoutMs = 2_000
 /** How long opening a node waits for the first catch-up. It exceeds the time that an isolated node needs to give up. */
 const openTimeoutMs = discoveryTimeoutMs + 500
 /** How long an asynchronous read waits for the first catch-up before it fails. Untuned. */
@@ -30,7 +30,10 @@ const readTimeoutMs = 10_000
 const retryAfterMs = 100
 const pollIntervalMs = 5
 
-interface CatchUpHost extends Pick<NodeCore, 'replica' | 'machine' | 'store' | 'isOpen' | 'checkReadable'> {
+interface CatchUpHost extends Pick<
+  NodeCore,
+  'replica' | 'machine' | 'store' | 'isOpen' | 'hasSeeds' | 'checkReadable'
+> {
   readonly fleet: Pick<Fleet, 'discover' | 'fetch' | 'linkedHolders'>
   persist(): void
 }
@@ -100,6 +103,25 @@ export class FirstCatchUp {
     const unknown = key === undefined ? 'which entries exist' : `whether ${key} exists`
     const message = `this node is still fetching space ${name} for the first time, and cannot tell ${unknown}`
     throw new SkeinError('catching_up', message, { space: name, ...(key !== undefined && { key }), retryAfterMs })
+  }
+
+  /**
+   * Throws `catching_up` unless the first catch-up of the space has finished. Unlike `check`, it also throws on a node
+   * that was isolated before then.
+   */
+  checkComplete(name: string, key: string): void {
+    const { replica, machine } = this.#node
+    const space = replica.find(name)
+    const isStranded = !this.#hasJoined && this.#node.hasSeeds && machine.links.hasForeignSeeds
+    if (!isStranded && (space === undefined || !this.#incomplete.has(space))) return
+    const message = `this node has not fetched space ${name} from its fleet yet, and cannot tell whether ${key} exists`
+    throw new SkeinError('catching_up', message, { space: name, key, retryAfterMs })
+  }
+
+  /** Waits briefly while a node without links is making its first attempt to reach its peers, as after a restart. */
+  async whileDialling(): Promise<void> {
+    const { links } = this.#node.machine
+    await this.#pollUntil(() => links.count > 0 || !links.isDiallingSeeds, discoveryTimeoutMs)
   }
 
   /** Throws `catching_up` if the node does not know yet which spaces exist. */

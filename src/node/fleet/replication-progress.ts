@@ -518,11 +518,29 @@ export class Fleet {
    * Waits until the reachable members have announced their spaces, or the timeout expires. Diskless members are not
    * dialled for this, because many of them may have been killed.
    */
-  async discover(timeoutMs: number): Promise<void> {
+  async discover(timeoutMs: number, round: number = this.#rollCall.begin()): Promise<void> {
     const { machine } = this.#node
     const members = (): NodeId[] =>
       this.#reachableMembers().filter((node) => !machine.isDiskless(node) || machine.links.peer(node) !== undefined)
-    await this.#callRoll(this.#rollCall.begin(), members, 'alive', timeoutMs, undefined)
+    await this.#callRoll(round, members, 'alive', timeoutMs, undefined)
+  }
+
+  /**
+   * Fetches what the members that answer within `answerTimeoutMs` have of a space, which this node may not know yet.
+   * Returns false if that takes too long.
+   */
+  async fetchLatest(name: string, answerTimeoutMs: number): Promise<boolean> {
+    const { replica, replicaSets } = this.#node.machine
+    const round = this.#rollCall.begin()
+    await this.discover(answerTimeoutMs, round)
+    const space = replica.find(name)
+    if (space === undefined) return true
+    const holders = (): NodeId[] =>
+      this.linkedHolders(space).filter(
+        (node) => !replicaSets.buckets.has(node) && this.#rollCall.hasAnswered(node, round),
+      )
+    if (holders().length === 0) return true
+    return isEmpty(await this.#exchange([space], holders, 'alive', reachTimeoutMs, undefined, 'receive'))
   }
 
   /** Waits until this node has everything that the linked holders of these spaces have, or none is linked any more. */

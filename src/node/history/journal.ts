@@ -9,7 +9,8 @@
  */
 import { toHex } from '../../base/encoding/bytes.ts'
 import { limits } from '../../base/limits.ts'
-import { encodeValue, tryDecodeValue } from '../../base/encoding/msgpack.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
+import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import type { Row, RowRange } from '../../base/row-interfaces.ts'
 import { asList, type Value } from '../../base/encoding/value.ts'
 import { localKey, prefixRange } from '../../replica/row-keys.ts'

@@ -24,7 +24,7 @@ import type { LendingRules } from './name-lender.ts'
 
 export interface MachineConfig
   extends
-    Omit<ReplicaConfig, 'changed' | 'beforeWrite' | 'beforeCreate'>,
+    Omit<ReplicaConfig, 'changed' | 'beforeWrite' | 'beforeCreate' | 'outdatedMember'>,
     Pick<ConflictsConfig, 'capabilities' | 'custom' | 'auditMs'> {
   /** 16 hexadecimal digits. Nodes of other fleets are rejected. */
   readonly fleet: string

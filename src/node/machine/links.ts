@@ -212,6 +212,11 @@ export class Links {
     )
   }
 
+  /** Whether some join address may lead to another node: it is connected, being dialled, or failing. */
+  get hasForeignSeeds(): boolean {
+    return [...this.#targets.values()].some(({ join, link, lastError }) => join && (link ?? lastError) !== undefined)
+  }
+
   /** Join addresses without a link to a member. */
   get unreachableSeeds(): readonly UnreachableSeed[] {
     return [...this.#targets.values()]

@@ -141,6 +141,7 @@ export class Machine {
       beforeWrite: (wallMs) => this.#beforeWrite(wallMs),
       unconfirmedRights: (space, key, received) => this.names.borrower?.unconfirmedRights(space, key, received) ?? 0,
       beforeCreate: () => this.#beforeCreate(),
+      outdatedMember: () => this.#outdatedMember(),
     })
     const holders = (space: Space): NodeId[] => this.replicaSets.of(space).map((member) => member.node)
     this.replica = replica
@@ -279,18 +280,21 @@ export class Machine {
     if (wallMs + this.#aheadMs - this.#lastMs >= suspendedMs) this.names.borrower?.lostLender()
   }
 
+  /** Returns a member that runs release 0.3, if there is one. */
+  #outdatedMember(): NodeId | undefined {
+    return [...this.membership.members()].find(
+      (member) => (this.#links.peer(member.node)?.minor ?? protocolMinor(member) ?? Infinity) < spaceChangesMinor,
+    )?.node
+  }
+
   /** Rejects a new space that a bucket, or a member of release 0.3, would have no room for. */
   #beforeCreate(): void {
     const limit = limits.frameSpaces
     if (this.replica.spaceCount < limit) return
-    const outdated = [...this.membership.members()].find(
-      (member) => (this.#links.peer(member.node)?.minor ?? protocolMinor(member) ?? Infinity) < spaceChangesMinor,
-    )
+    const outdated = this.#outdatedMember()
     if (outdated === undefined && this.replicaSets.buckets.size === 0) return
     const reason =
-      outdated === undefined
-        ? 'it joins a bucket'
-        : `member ${outdated.node} runs Skein 0.3: upgrade or forget that member`
+      outdated === undefined ? 'it joins a bucket' : `member ${outdated} runs Skein 0.3: upgrade or forget that member`
     throw new SkeinError('too_large', `a node can have at most ${limit} spaces while ${reason}`, { limit })
   }
 
@@ -521,7 +525,7 @@ export class Machine {
 
   get links(): Pick<
     Links,
-    'count' | 'hasPeerAnnouncement' | 'isDiallingSeeds' | 'peer' | 'peers' | 'unreachableSeeds'
+    'count' | 'hasPeerAnnouncement' | 'hasForeignSeeds' | 'isDiallingSeeds' | 'peer' | 'peers' | 'unreachableSeeds'
   > {
     return this.#links
   }
@@ -1073,8 +1077,8 @@ export class Machine {
     this.#guarded(() => this.rights.serve(peer.node, space, request, nowMs, this.#wall(nowMs)))
   }
 
-  present(space: Space, wallMs: number): readonly Present[] {
-    return this.presence.list(space.id, wallMs + this.#aheadMs)
+  present(space: Space, wallMs: number, topic?: string): readonly Present[] {
+    return this.presence.list(space.id, wallMs + this.#aheadMs, topic)
   }
 
   #stepPresence(input: PresenceInput, nowMs: number): void {

@@ -23,6 +23,7 @@ import { rescuedPrefix, rulesKey } from '../../conflicts/system-keys.ts'
 import { nodeOf } from '../../crdt/version-vector.ts'
 import { migrateToGeneration, maxMigrationAgeMs, type SystemKeys } from '../../replica/generation-migration.ts'
 import type { Replica } from '../../replica/replica.ts'
+import { indexesKey } from '../../replica/field-indexes.ts'
 import type { Space } from '../../replica/space.ts'
 import { deletionMinor } from '../../wire/codec.ts'
 import type {
@@ -38,10 +39,10 @@ import type { AnnouncementObserver } from './input-output.ts'
 import { splitForFrames, type ListUpdate } from './space-lists.ts'
 
 /**
- * How system entries are treated when a space's content moves to its next generation. The rules move with it, because
- * they are declared for the name of the space.
+ * How system entries are treated when a space's content moves to its next generation. The rules and indexes move with it,
+ * because they are declared for the name of the space.
  */
-const systemKeysMoved: SystemKeys = { moved: [rulesKey], pinningPrefix: rescuedPrefix }
+const systemKeysMoved: SystemKeys = { moved: [rulesKey, indexesKey], pinningPrefix: rescuedPrefix }
 
 /**
  * A node with an older generation of a space gets this long to switch to the new generation. After that, the mismatch

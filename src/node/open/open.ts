@@ -29,6 +29,7 @@ import { openMemoryStore } from '../../store/memory-store.ts'
 import type { Store } from '../../store/store-interface.ts'
 import { isDnsAddress, withDnsAddresses } from '../../transport/dns.ts'
 import { parseWsAddress } from '../../transport/ws-address.ts'
+import type { Libp2pNode, Libp2pTransportOptions } from '../../transport/libp2p-options.ts'
 import { isMultiaddress, multiaddressText, parseMultiaddress } from '../../transport/multiaddress.ts'
 import type { Identity, Transport, TransportEvent } from '../../transport/transport-interface.ts'
 import type { Arbiter } from '../arbiter/arbiter-interface.ts'
@@ -65,6 +66,10 @@ export interface OpenOptions {
   readonly log?: Partial<Retention> & { readonly auditMs?: number; readonly tasksMs?: number }
   /** Memory for the cache of entries, for all spaces together. */
   readonly cacheBytes?: number
+  /** Memory for the documents that editors have open or that are pinned, in addition to `cacheBytes`. */
+  readonly documentCacheBytes?: number
+  /** The memory that one `text` or `doc` may take: 64 MiB by default. Use the same value on every node. */
+  readonly documentBytes?: number
   /** What to do with a corrupt directory: `fail` to open it (the default), or `quarantine` it and start empty. */
   readonly onCorruption?: 'fail' | 'quarantine'
   /**
@@ -89,7 +94,10 @@ export interface OpenOptions {
    * profile, or the role of the pod, task or instance.
    */
   readonly credentials?: () => Promise<Credentials> | Credentials
-  /** Nodes to contact first. This node learns of the other members from them, and remembers their addresses. */
+  /**
+   * Nodes to contact first, such as `host-a:7400`. This node learns of the other members from them, and remembers their
+   * addresses.
+   */
   readonly join?: string | readonly string[]
   /**
    * Waits until this node and the live members have each other's changes, for this many
@@ -114,11 +122,21 @@ export interface OpenOptions {
    * `ws`.
    */
   readonly transport?: 'ws' | 'libp2p'
-  /**
-   * `relay`: other members can be reached through this node. `discover`: looks for nodes on the local network by mDNS.
-   * Both use libp2p.
-   */
-  readonly libp2p?: { readonly relay?: boolean; readonly discover?: boolean }
+  /** Settings for libp2p, which requires `libp2pPlugin` of `skein-libp2p`. */
+  readonly libp2p?: {
+    /**
+     * Mounts Skein as a protocol on this libp2p node, with its peer id, transports, relays and discovery. Requires
+     * `fleetKey`. Closing Skein leaves the node running.
+     */
+    readonly node?: Libp2pNode
+    /** Lets other members be reached through this node. Cannot be used with `node`. */
+    readonly relay?: boolean
+    /**
+     * Looks for members among the peers that `node` finds, which is the default if it is set. Without `node`, looks for
+     * them on the local network by mDNS.
+     */
+    readonly discover?: boolean
+  }
   /** The node's display name: its host name by default. */
   readonly name?: string
   /**
@@ -201,6 +219,8 @@ export const openOptionsSchema = object({
   'durability?': oneOf(['memory', 'os', 'disk']),
   'log?': object({ 'retentionMs?': amount, 'retentionBytes?': amount, 'auditMs?': amount, 'tasksMs?': amount }),
   'cacheBytes?': amount,
+  'documentCacheBytes?': amount,
+  'documentBytes?': amount,
   'onCorruption?': oneOf(['fail', 'quarantine']),
   'listen?': anything,
   'advertise?': anything,
@@ -213,7 +233,7 @@ export const openOptionsSchema = object({
   'keyRotation?': boolean,
   'tls?': anything,
   'transport?': oneOf(['ws', 'libp2p']),
-  'libp2p?': object({ 'relay?': boolean, 'discover?': boolean }),
+  'libp2p?': object({ 'node?': anything, 'relay?': boolean, 'discover?': boolean }),
   'name?': string,
   'uniqueName?': boolean,
   'zone?': string,
@@ -326,15 +346,21 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
   const plugins = checkPlugins(options.plugins ?? [])
   const hooks = await Promise.all(plugins.flatMap((plugin) => plugin.loadHooks?.() ?? []))
   let opened: SkeinNode | undefined
+  const whenOpened = Promise.withResolvers<SkeinNode>()
   const store = dir === undefined ? openMemoryStore() : await openDataDir(dir, onCorruption, networking !== undefined)
   try {
     // Opening the store has locked the directory and confirmed that it holds a Skein store, so it is now safe to create
     // an identity key there.
     const identity = dir === undefined ? ephemeralIdentity() : await openIdentity(dir, readNodeId(store))
     if (dir !== undefined) await keyring?.load(dir)
-    const network = await networking?.(identity, (node, address) =>
-      opened?.driver.feed({ kind: 'discovered', node, address }),
-    )
+    const network = await networking?.(identity, {
+      // The transports start before the node does, so a discovery may have to wait for it.
+      found: (node, address) =>
+        void whenOpened.promise.then(({ driver }) =>
+          driver.feed({ kind: 'discovered', node: node as NodeId, address }),
+        ),
+      isAlive: (node) => opened?.machine.membership.member(node as NodeId)?.state === 'alive',
+    })
     const id = network?.name ?? identity.node
     opened = await SkeinNode.open({
       store,
@@ -345,6 +371,8 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
       ...(auditMs !== undefined && { auditMs }),
       ...(tasksMs !== undefined && { tasksMs }),
       cacheBytes,
+      documentCacheBytes: options.documentCacheBytes,
+      documentBytes: options.documentBytes,
       // Ids are never derived from stored state, because a restored or cloned disk would then repeat the ids of the
       // original.
       randomId: () => randomBytes(8).toString('hex'),
@@ -360,6 +388,7 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
       ...(sessionMs !== undefined && { sessionMs }),
       ...(observer && { observer: isolateObserver(typeof observer === 'function' ? observer(id) : observer) }),
     })
+    whenOpened.resolve(opened)
     if (network?.name !== undefined) await resumeInheritedOrigin(opened, network.name)
     else if (dir === undefined && opened.hasSeeds) await awaitWriterName(opened)
     if (dir !== undefined) writeOwner(dir, { pid: process.pid, since: new Date().toISOString() })
@@ -490,7 +519,7 @@ function checkNodeName(name: string): string {
   return name
 }
 
-type OnDiscovered = (node: NodeId, address: string) => void
+type DiscoveryHooks = Omit<NonNullable<Libp2pTransportOptions['discover']>, 'name'>
 
 interface Networking extends NetworkConfig {
   /**
@@ -507,18 +536,27 @@ function networkingOf(
   options: OpenOptions,
   keyring: Keyring | undefined,
   bucket: BucketStoreOptions | undefined,
-): ((identity: Identity & { readonly node: string }, found: OnDiscovered) => Promise<Networking>) | undefined {
+): ((identity: Identity & { readonly node: string }, discovery: DiscoveryHooks) => Promise<Networking>) | undefined {
   const fleetKeys = keyring?.linkKeys ?? []
-  const join = listOf('join', options.join)
+  // Custom transports define their own address syntax.
+  const join = listOf('join', options.join).map((at) =>
+    options.transports === undefined && isPlain(at)
+      ? plainAddress(at, options.transport, options.tls !== undefined)
+      : at,
+  )
   const addresses = (name: 'listen' | 'advertise', fallback?: string): readonly string[] =>
-    listOf(name, options[name] ?? fallback).map((at) => (isPlain(at) ? plainAddress(at, options) : at))
+    listOf(name, options[name] ?? fallback).map((at) =>
+      isPlain(at) ? plainAddress(at, options.transport, options.tls?.cert !== undefined) : at,
+    )
   const advertise = addresses('advertise')
   const { fleet = 'default', zone = '', spaces = 'all', roster = 'auto', transports, transport = 'ws' } = options
+  const isMounted = options.libp2p?.node !== undefined
   // Validate the addresses now. An invalid address would otherwise be retried forever without an error, by this node or
   // by the members that learn the address from it.
   for (const address of transports === undefined ? [...join.filter((at) => !isDnsAddress(at)), ...advertise] : []) {
-    if (isMultiaddress(address)) parseMultiaddress(address)
-    else parseWsAddress(address)
+    if (!isMultiaddress(address)) parseWsAddress(address)
+    // The application's libp2p node may have any transport, so the plugin validates the addresses for it.
+    else if (!isMounted) parseMultiaddress(address)
   }
   const dialsWs = join.some((address) => kindOf(address, transport) === 'ws')
   // If `listen` is not set and there is no fleet key, listen on a loopback address by default. Two nodes that only dial
@@ -531,10 +569,11 @@ function networkingOf(
   }
   if (utf8Length(zone) > limits.zoneBytes) throw invalid(`zone must be at most ${limits.zoneBytes} bytes`)
   const names = spaces === 'all' ? ['*'] : listOf('spaces', spaces)
-  const discovers = options.libp2p?.discover === true
+  if (isMounted) checkMountOptions(options, listen)
+  const needsLibp2p = isMounted || options.libp2p?.discover === true
   // The node has no network only if none of the network options is set. `listen: []` counts as set: such a node does
   // not listen, but still dials the peers that it remembers.
-  if (options.listen === undefined && join.length === 0 && transports === undefined && !discovers && !bucket) {
+  if (options.listen === undefined && join.length === 0 && transports === undefined && !needsLibp2p && !bucket) {
     return undefined
   }
   const holds = (space: string): boolean => matchesSpacePattern(names, space)
@@ -552,18 +591,31 @@ function networkingOf(
   }
   const { dir, onTransportEvent: onEvent } = options
   const common = { fleet: base.fleet, holds, isHost: dir !== undefined, ...(onEvent && { onEvent }) }
-  const hasOnlyBucket = dir === undefined && transports === undefined && listen.length + join.length === 0 && !discovers
-  return async (identity, found) => {
+  const hasOnlyBucket =
+    dir === undefined && transports === undefined && listen.length + join.length === 0 && !needsLibp2p
+  return async (identity, discovery) => {
     if (bucket !== undefined && hasOnlyBucket) {
       const bucketTransport = await openBucket({ ...common, ...bucket, member: { id: identity.node as NodeId } })
       return { ...base, transports: [bucketTransport], join: [bucket.name], name: await bucketTransport.takeName() }
     }
     const networkTransports =
-      transports ?? (await openTransports({ listen, join, advertise, fleetKeys, identity, found }, options))
+      transports ?? (await openTransports({ listen, join, advertise, fleetKeys, identity, discovery }, options))
     if (bucket === undefined) return { ...base, transports: networkTransports, join }
     const bucketTransport = await openBucket({ ...common, ...bucket })
     return { ...base, transports: [...networkTransports, bucketTransport], join: [...join, bucket.name] }
   }
+}
+
+/** Rejects the options that only apply to a libp2p node that Skein creates. */
+function checkMountOptions({ libp2p, transports }: OpenOptions, listen: readonly string[]): void {
+  if (libp2p?.node?.status !== 'started')
+    throw invalid('libp2p.node must be a started node, as createLibp2p returns it')
+  if (transports !== undefined) throw invalid('libp2p.node cannot be used with transports')
+  if (libp2p.relay === true)
+    throw invalid('libp2p.relay cannot be used with libp2p.node: add circuitRelayServer() to that node')
+  const address = listen.find(isMultiaddress)
+  if (address !== undefined)
+    throw invalid(`listen cannot have ${address} with libp2p.node: make that node listen on it`)
 }
 
 function checkPlugins(plugins: readonly NodePlugin[]): readonly NodePlugin[] {
@@ -606,11 +658,11 @@ function isPlain(address: string): boolean {
   return /^(?:\[[^\]]+\]|[^/:[\]]+):\d{1,5}$/.test(address)
 }
 
-function plainAddress(address: string, { transport, tls }: OpenOptions): string {
+function plainAddress(address: string, transport: TransportKind | undefined, usesTls: boolean): string {
   const at = address.lastIndexOf(':')
   const host = address.slice(0, at).replace(/^\[|\]$/g, '')
   if (transport === 'libp2p') return multiaddressText(host, Number(address.slice(at + 1)))
-  return `${tls?.cert === undefined ? 'ws' : 'wss'}://${address}`
+  return `${usesTls ? 'wss' : 'ws'}://${address}`
 }
 
 interface TransportSetup {
@@ -619,7 +671,7 @@ interface TransportSetup {
   readonly advertise: readonly string[]
   readonly fleetKeys: readonly Uint8Array[]
   readonly identity: Identity
-  readonly found: OnDiscovered
+  readonly discovery: DiscoveryHooks
 }
 
 type TransportKind = NonNullable<OpenOptions['transport']>
@@ -639,7 +691,7 @@ async function openTransports(
   const defaultKind = transport ?? 'ws'
   const kinds = new Set([...listen, ...join].map((address) => kindOf(address, defaultKind)))
   if (transport !== undefined) kinds.add(defaultKind)
-  if (libp2p?.discover === true || libp2p?.relay === true) kinds.add('libp2p')
+  if (libp2p?.node !== undefined || libp2p?.discover === true || libp2p?.relay === true) kinds.add('libp2p')
   // Always open a ws transport. Members that only use ws cannot dial a node that listens over libp2p, so that node must
   // be able to dial them.
   kinds.add('ws')
@@ -680,7 +732,7 @@ async function openWs(
 }
 
 async function openLibp2p(
-  { listen, advertise, fleetKeys, identity, found }: TransportSetup,
+  { listen, join, advertise, fleetKeys, identity, discovery }: TransportSetup,
   { plugins = [], libp2p = {}, fleet = 'default', onTransportEvent: onEvent }: OpenOptions,
 ): Promise<Transport> {
   const plugin = plugins.find((candidate) => candidate.openLibp2p !== undefined)
@@ -690,18 +742,16 @@ async function openLibp2p(
       "Then add `import { libp2pPlugin } from 'skein-libp2p'`, and pass `plugins: [libp2pPlugin]` to openNode"
     throw new SkeinError('transport_missing', message, { transport: 'libp2p' })
   }
+  const { node, relay = false, discover = node !== undefined } = libp2p
   return plugin.openLibp2p({
+    ...(node && { node }),
     listen,
+    join: join.filter(isMultiaddress),
     ...(advertise.length > 0 && { advertise }),
     fleetKeys,
     identity,
-    relay: libp2p.relay === true,
-    ...(libp2p.discover === true && {
-      discover: {
-        name: `_skein-${fleetIdOf(fleet)}._udp.local`,
-        found: (node: string, address: string) => found(node as NodeId, address),
-      },
-    }),
+    relay,
+    ...(discover && { discover: { name: `_skein-${fleetIdOf(fleet)}._udp.local`, ...discovery } }),
     ...(onEvent && { onEvent }),
   })
 }

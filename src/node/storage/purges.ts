@@ -5,8 +5,10 @@
  * in a local row, so that a data directory restored from an older backup repeats the purge.
  */
 import { SkeinError } from '../../base/errors.ts'
-import { decodeValue, encodeValue } from '../../base/encoding/msgpack.ts'
-import type { Dot } from '../../crdt/version-vector.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
+import { decodeValue } from '../../base/encoding/msgpack.ts'
+import { covers, type Dot } from '../../crdt/version-vector.ts'
+import { journalKey, journalType } from '../../crdt/types/text-journal.ts'
 import { purgeKey, purgePrefix, purgeType, type Purge, type PurgeReading } from '../../replica/purge-record.ts'
 import { caseKey, queueKey, rescuedPrefix } from '../../conflicts/system-keys.ts'
 import { hasRescued, hasUndecidedValues, isDeletedSpace } from '../../conflicts/record/deleted-space-writes.ts'
@@ -22,6 +24,7 @@ import type { NodeCore } from '../node-core-interface.ts'
 import type { Driver } from '../driver/driver.ts'
 import type { EntryScans } from '../api/entry-scans.ts'
 import type { NodeConflicts } from '../conflicts/conflicts-api.ts'
+import { removeDroppedIndexes } from '../conflicts/secondary-index-builder.ts'
 import type { NodeHooks } from '../lifecycle-hooks.ts'
 import { listOf, object, string, type ValueOf } from '../../base/schema.ts'
 
@@ -230,10 +233,13 @@ export class Purges implements NodeHooks {
       // Remove the purged values from the conflicts only after the log has been purged. Until then, a newly detected
       // conflict could copy the values from the log again.
       node.conflicts.purged(space, purge)
+      this.#purgeJournal(space, purge)
     }
+    const { replica, store, id } = node
+    // A dropped index is no longer updated, so its rows may still contain the purged values.
+    await removeDroppedIndexes({ replica, store, flush: () => this.#flush() }, space)
     await this.#flush()
-    if (due.length > 0) await node.store.compact()
-    const { replica, id } = node
+    if (due.length > 0) await store.compact()
     node.checkWritable()
     for (const { dot } of due) replica.putLocal(doneKey(space, dot), encodeValue(node.now()))
     const done = open.map((record) => {
@@ -247,6 +253,19 @@ export class Purges implements NodeHooks {
       )
     }
     await node.flush()
+  }
+
+  /** Purges the edit journal of a text if a purge left it out, as one that a node of version 0.3 began does. */
+  #purgeJournal(space: Space, { keys, upTo }: Purge): void {
+    const node = this.#node
+    const key = journalKey(keys[0] ?? '')
+    if (keys.includes(key) || !space.mayHold(key)) return
+    const siblings = [...space.entry(key).cells(journalType.id).all()].flatMap(([, all]) => all)
+    if (!siblings.some((sibling) => covers(upTo, sibling))) return
+    node.requestCommit(
+      beginPurge(node.replica, space, key, [], { nowMs: node.now(), agent: 'skein', reason: undefined }).batch,
+      'os',
+    )
   }
 
   /**

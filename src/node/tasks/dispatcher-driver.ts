@@ -5,11 +5,9 @@
  */
 import type { DriftMetrics } from '../metrics/reconciler-drift.ts'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { compareUtf8 } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { roughSize } from '../../base/encoding/value.ts'
-import { record } from '../../crdt/types/record.ts'
 import { escalationCaseId } from '../../conflicts/resolve/task-escalations.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import type { Space } from '../../replica/space.ts'
@@ -31,26 +29,18 @@ import { holderOf, phaseOf } from '../../tasks/task-state.ts'
 import type { Clocks, KindCounts, UntakenTasks } from '../../tasks/task-index.ts'
 import type { Breaker, TakenTask, TaskPage, TaskQuery } from '../../tasks/task-operations.ts'
 import { graceMs, rendezvousRank } from '../../tasks/rendezvous.ts'
-import {
-  idOfTask,
-  isSystemTaskId,
-  keyOfTask,
-  parseTask,
-  taskName,
-  taskPrefix,
-  type Task,
-} from '../../tasks/task-record.ts'
+import { idOfTask, isSystemTaskId, keyOfTask, taskName, taskPrefix, type Task } from '../../tasks/task-record.ts'
+import { taskOf } from '../../tasks/dispatcher/task-listing-index.ts'
 import { kindOf, stuckView, taskTitle, viewOf, type SchedulingState, type TaskView } from '../../tasks/task-view.ts'
 import type { Receipt } from '../api/receipt.ts'
 import type { SpaceHandle } from '../api/space-handle.ts'
 import type { Transaction } from '../api/transaction.ts'
 import { monotonicMs } from './suspend-aware-clock.ts'
-import { latestTasks } from './latest-tasks.ts'
 import { deleteExpiredTasks, isPastRetention, isTaskOver } from './retention.ts'
 import { pauseOf } from './pause-flags.ts'
 import { runOperation } from '../../base/async/run-generator.ts'
 import { addRuns, addTaskOrSchedule, nextScheduleCheck, scheduleState } from './schedules.ts'
-import type { StoredRows, UnfinishedTasks } from './unfinished-task-index.ts'
+import { TaskListing } from './task-listing.ts'
 import { Waits } from './keyed-waits.ts'
 
 /** A task with a running attempt. */
@@ -86,12 +76,9 @@ const deletionDelayMs = 60_000
 /** How long a node that was suspended waits to catch up with a peer. */
 const catchUpTimeoutMs = 3_000
 
-export interface SpaceTasksHost extends Pick<
-  NodeCore,
-  'id' | 'replica' | 'machine' | 'scheduler' | 'hasSeeds' | 'now' | 'yieldToScheduler'
-> {
+export interface SpaceTasksHost extends Pick<NodeCore, 'id' | 'replica' | 'machine' | 'hasSeeds' | 'now'> {
   readonly tasks: Pick<NodeTasks, 'run' | 'retentionMs'>
-  readonly scans: Pick<EntryScans, 'entries'>
+  readonly scans: Pick<EntryScans, 'entries' | 'view'>
   readonly fleet: Pick<Fleet, 'isStoredEverywhere' | 'countPromptReplicas'>
   readonly peers: Pick<Peers, 'isMember' | 'roster' | 'list'>
   readonly exclusive: Pick<ExclusiveWork, 'locks' | 'request'>
@@ -118,7 +105,7 @@ export class SpaceTasks {
   readonly #loaded: Promise<void>
   /** Monotonic time of the next full scan. */
   #nextFullScanMs = monotonicMs() + fullScanIntervalMs
-  readonly #unfinished: UnfinishedTasks
+  readonly #listing: TaskListing
   /** Caches the last task read, because one step reads the same task many times. */
   #lastRead: { readonly version: number; readonly task?: Task | undefined } = { version: 0 }
   /**
@@ -128,15 +115,9 @@ export class SpaceTasks {
   #lastCatchUp: { readonly absence: number; readonly done: Promise<void> } | undefined
   readonly #ticker = setInterval(() => this.#tick(), tickMs).unref()
 
-  constructor(
-    node: SpaceTasksHost,
-    of: Space,
-    observer: Observer | undefined,
-    unfinished: UnfinishedTasks,
-    stored: StoredRows,
-  ) {
+  constructor(node: SpaceTasksHost, of: Space, observer: Observer | undefined) {
     const space = node.handleOf(of)
-    this.#unfinished = unfinished
+    this.#listing = new TaskListing(node.scans, of)
     this.#node = node
     this.#of = of
     this.#space = space
@@ -175,7 +156,7 @@ export class SpaceTasks {
       wake: (waiter) => this.#waits.end(waiter),
       seen: (key, task) => this.#waits.has(key) && endsWait(task) && this.#waits.end(key),
     })
-    this.#loaded = this.#loadUnfinished(stored)
+    this.#loaded = this.#loadUnfinished()
     this.#loaded.catch(() => undefined)
   }
 
@@ -192,17 +173,15 @@ export class SpaceTasks {
     return rendezvousRank(this.#node.id, this.#replicaPeers, key)
   }
 
-  async #loadUnfinished(stored: StoredRows): Promise<void> {
-    const keys = await this.#unfinished.read(stored).catch(() => undefined)
-    if (keys === undefined) return this.#load()
-    this.#nextFullScanMs = monotonicMs() + firstFullScanDelayMs
-    const { scheduler } = this.#node
+  async #loadUnfinished(): Promise<void> {
     this.dispatcher.load()
-    for (const key of keys) {
-      if (!scheduler.tryContinue()) await scheduler.enter()
-      this.dispatcher.loaded(key, this.#read(key))
-      this.#unfinished.set(key, this.dispatcher.isUnfinished(key))
-    }
+    const unfinished = this.#listing.unfinished((key, task) => {
+      this.dispatcher.loaded(key, task)
+      return true
+    })
+    // Scan all tasks if the index is not built or cannot be read.
+    if (!(await unfinished.catch(() => false))) return this.#load()
+    this.#nextFullScanMs = monotonicMs() + firstFullScanDelayMs
     this.dispatcher.hasLoaded()
   }
 
@@ -212,7 +191,7 @@ export class SpaceTasks {
     const dependencies = new Set<string>()
     const nowMs = this.#node.now()
     const read = (entry: StoredEntry): readonly [key: string, task: Task | undefined, isOld: boolean] => {
-      const task = parseTask(record.read(entry.cells(record.id)))
+      const task = taskOf(entry)
       return [
         entry.key,
         task,
@@ -222,12 +201,10 @@ export class SpaceTasks {
     this.dispatcher.load()
     for await (const [key, task, seemsOld] of this.#node.scans.entries(this.#of, taskPrefix, '', read)) {
       if (!this.dispatcher.loaded(key, task) || task === undefined) continue
-      this.#unfinished.set(key, this.dispatcher.isUnfinished(key))
       if (seemsOld) old.push(key)
       else if (!isTaskOver(task)) for (const id of task.after) dependencies.add(keyOfTask(id))
     }
     this.dispatcher.hasLoaded()
-    this.#unfinished.complete()
     this.#deletionCandidates = old.filter((key) => !dependencies.has(key))
     this.#nextDeletionMs = monotonicMs() + deletionDelayMs
   }
@@ -244,7 +221,6 @@ export class SpaceTasks {
   /** Notifies the dispatcher that a delta changed these tasks. */
   changed(keys: ReadonlySet<string>): void {
     this.dispatcher.changed(keys)
-    for (const key of keys) this.#unfinished.set(key, this.dispatcher.isUnfinished(key))
   }
 
   #tick(): void {
@@ -405,68 +381,34 @@ export class SpaceTasks {
     return { ...view, spend: { ...spend, isReserved } }
   }
 
-  async list(space: SpaceHandle, query: TaskQuery): Promise<TaskPage> {
+  async list(query: TaskQuery): Promise<TaskPage> {
     await this.#loaded
     const { name, state, kind, by, limit = 100, after, order = 'id' } = query
     const prefix = name === undefined ? taskPrefix : `${taskPrefix}${name}/`
-    const from = after === undefined ? '' : taskPrefix + after
-    const read = (key: string, task: Task | undefined): readonly [string, TaskView | undefined] => {
-      const matches =
-        task !== undefined &&
-        (kind === undefined || kindOf(task) === kind) &&
-        (by === undefined || task.attempts.some((attempt) => attempt.by === by))
-      return [key, matches ? this.#view(key, task) : undefined]
-    }
-    // List running and escalated tasks from the index instead of scanning: they are few, whereas finished tasks can be
-    // very numerous.
-    const candidates =
-      order === 'latest'
-        ? this.#recentlyChanged(prefix, space.agent, read)
-        : state === 'running' || state === 'escalated'
-          ? this.#inState(state, prefix, from, read)
-          : space.scan(
-              prefix,
-              from,
-              (entry) => read(entry.key, parseTask(record.read(entry.cells(record.id)))),
-              'tasks',
-            )
     const waitingMs = this.dispatcher.index.waitingMs(name ?? '', this.#clocks())
     const shared = after === undefined ? { breakers: this.breakers(name ?? ''), waitingMs } : {}
     const tasks: TaskView[] = []
-    let [scanned, sizeBytes, last] = [0, 0, '']
-    for await (const [key, view] of candidates) {
+    let [scanned, sizeBytes, last, hasMore] = [0, 0, '', false]
+    const visit = (key: string, task: Task | undefined): boolean => {
+      const isWanted =
+        task !== undefined &&
+        (kind === undefined || kindOf(task) === kind) &&
+        (by === undefined || task.attempts.some((attempt) => attempt.by === by))
+      const view = isWanted ? this.#view(key, task) : undefined
       const isVisible = (name ?? by) !== undefined || view?.state === 'escalated' || !isSystemTaskId(idOfTask(key))
       const matches = view !== undefined && isVisible && (state === undefined || view.state === state)
-      const isFull = matches && (tasks.length === limit || sizeBytes > limits.pageBytes)
-      if (isFull || scanned === limits.pageScanned)
-        return { tasks, ...(order === 'id' && { next: idOfTask(last) }), ...shared }
+      hasMore = (matches && (tasks.length === limit || sizeBytes > limits.pageBytes)) || scanned === limits.pageScanned
+      if (hasMore) return false
       scanned++
       last = key
-      if (!matches) continue
+      if (!matches) return true
       sizeBytes += roughSize(view)
       tasks.push(view)
+      return true
     }
-    return { tasks, ...shared }
-  }
-
-  async *#recentlyChanged<T>(
-    prefix: string,
-    caller: string,
-    read: (key: string, task: Task | undefined) => T,
-  ): AsyncGenerator<T, void, void> {
-    for await (const key of latestTasks(this.#of, () => this.#node.yieldToScheduler(caller)))
-      if (key.startsWith(prefix)) yield read(key, this.#read(key))
-  }
-
-  *#inState<T>(
-    state: 'running' | 'escalated',
-    prefix: string,
-    after: string,
-    read: (key: string, task: Task | undefined) => T,
-  ): Generator<T, void, void> {
-    const isNext = (key: string): boolean => key.startsWith(prefix) && (after === '' || compareUtf8(key, after) > 0)
-    for (const key of this.dispatcher.index.keysOf(state).filter(isNext).sort(compareUtf8))
-      yield read(key, this.#read(key))
+    if (order === 'latest') await this.#listing.latest(prefix, visit)
+    else await this.#listing.byKey(prefix, state, after === undefined ? undefined : taskPrefix + after, visit)
+    return { tasks, ...(hasMore && order === 'id' && { next: idOfTask(last) }), ...shared }
   }
 
   /** Yields the running tasks. The caller should yield to other work between items. */
@@ -505,7 +447,7 @@ export class SpaceTasks {
   #read(key: string): Task | undefined {
     const entry = this.#space.entry(key)
     if (this.#lastRead.version !== entry.version) {
-      this.#lastRead = { version: entry.version, task: parseTask(record.read(entry.cells(record.id))) }
+      this.#lastRead = { version: entry.version, task: taskOf(entry) }
     }
     return this.#lastRead.task
   }

@@ -31,6 +31,6 @@ export function embeddedTasks(currentTasks: () => SpaceTasks, space: SpaceHandle
     decide: async (...decision) => currentTasks().decide(space, ...decision),
     compensate: async (id, workflow) => currentTasks().compensate(space, id, workflow),
     get: async (id, options) => currentTasks().get(id, options),
-    list: async (query = {}) => currentTasks().list(space, query),
+    list: async (query = {}) => currentTasks().list(query),
   }
 }

@@ -3,8 +3,6 @@ import { SkeinError } from '../../base/errors.ts'
 import type { OriginId } from '../../crdt/version-vector.ts'
 import type { AppliedDelta } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
-import type { Row, RowRange } from '../../base/row-interfaces.ts'
-import type { Store } from '../../store/store-interface.ts'
 import type { NodeCore } from '../node-core-interface.ts'
 import type { Observer } from '../metrics/observer-interface.ts'
 import { taskPrefix } from '../../tasks/task-record.ts'
@@ -13,20 +11,20 @@ import type { SpaceHandle } from '../api/space-handle.ts'
 import type { Transaction } from '../api/transaction.ts'
 import { embeddedTasks } from './embedded-tasks.ts'
 import { SpaceTasks, type SpaceTasksHost } from './dispatcher-driver.ts'
-import { UnfinishedTasks } from './unfinished-task-index.ts'
 
 /** The default retention of finished tasks. Tasks with a receipt for their effect are kept much longer. */
 const defaultRetentionMs = 30 * 86_400_000
 
-interface TasksHost extends SpaceTasksHost, Pick<NodeCore, 'checkReadable' | 'flush'> {}
+interface TasksHost extends SpaceTasksHost, Pick<NodeCore, 'checkReadable'> {
+  readonly isPointInTime: boolean
+  readonly driver: { wrote(): void }
+}
 
 export class NodeTasks {
   /** The task state of each space whose tasks have been loaded on this node. */
   readonly inUse: Map<Space, SpaceTasks> = new Map()
   readonly #node: TasksHost
   readonly #observer: Observer | undefined
-  readonly #store: Store
-  readonly #unfinished = new Map<Space, UnfinishedTasks>()
   readonly retentionMs: number
   /**
    * This node's origin at startup, which identifies the current run of the process. It stays fixed even if the node
@@ -34,8 +32,7 @@ export class NodeTasks {
    */
   readonly run: OriginId
 
-  constructor(node: TasksHost, observer: Observer | undefined, store: Store, retentionMs: number = defaultRetentionMs) {
-    this.#store = store
+  constructor(node: TasksHost, observer: Observer | undefined, retentionMs: number = defaultRetentionMs) {
     this.retentionMs = retentionMs
     this.#node = node
     this.run = node.replica.ownOrigin
@@ -48,8 +45,8 @@ export class NodeTasks {
     if (space.deleted) throw new SkeinError('space_deleted', `space ${space.name} was deleted`)
     const existing = this.inUse.get(space)
     if (existing !== undefined) return existing
-    const unfinished = this.#unfinishedOf(space, space.history.lastLocalSeq)
-    const tasks = new SpaceTasks(node, space, this.#observer, unfinished, (range) => this.#stored(range))
+    if (!node.isPointInTime && node.machine.conflicts.of(space).indexTasks()) queueMicrotask(() => node.driver.wrote())
+    const tasks = new SpaceTasks(node, space, this.#observer)
     this.inUse.set(space, tasks)
     return tasks
   }
@@ -61,23 +58,6 @@ export class NodeTasks {
 
   workflowNames(space: Space): Iterable<string> {
     return this.of(space).dispatcher.index.workflows
-  }
-
-  /**
-   * Returns the space's index of unfinished tasks, creating it if needed. `changes` is the number of changes that the
-   * space had when the node started. The stored index is up to date only if it was saved with that same number.
-   */
-  #unfinishedOf(space: Space, changes: number): UnfinishedTasks {
-    let unfinished = this.#unfinished.get(space)
-    if (unfinished === undefined)
-      this.#unfinished.set(space, (unfinished = new UnfinishedTasks(this.#node.replica, this.#store, space, changes)))
-    return unfinished
-  }
-
-  /** Scans a range after a flush, so that it includes the most recent changes. */
-  async *#stored(range: RowRange): AsyncGenerator<readonly Row[]> {
-    await this.#node.flush()
-    yield* this.#store.range(range)
   }
 
   /** The number of exclusive tasks that are blocked on the arbiter. */
@@ -95,22 +75,16 @@ export class NodeTasks {
    * Updates the task state for an applied delta. `isOpen` is false while the node is closing; deltas from peers still
    * arrive during that time.
    */
-  applied({ space, delta, localSeq }: AppliedDelta, isOpen: boolean): void {
-    const unfinished = this.#unfinishedOf(space, localSeq - 1)
-    unfinished.changed()
+  applied({ space, delta }: AppliedDelta, isOpen: boolean): void {
+    const inUse = isOpen ? this.inUse.get(space) : undefined
+    if (inUse === undefined) return
     const changed = [...delta.clears, ...delta.writes].map(({ key }) => key)
     const keys = new Set(changed.filter((key) => key.startsWith(taskPrefix)))
-    if (keys.size === 0) return
-    const inUse = isOpen ? this.inUse.get(space) : undefined
-    if (inUse !== undefined) return inUse.changed(keys)
-    for (const key of keys) unfinished.add(key)
+    if (keys.size > 0) inUse.changed(keys)
   }
 
   /** Discards the task state of a space that was deleted or merged with a snapshot. */
   ended(space: Space): void {
-    this.#unfinishedOf(space, Number.NaN).end()
-    this.#unfinished.delete(space)
-    if (!space.deleted) this.#unfinishedOf(space, Number.NaN)
     this.inUse.get(space)?.end()
     this.inUse.delete(space)
   }

@@ -23,7 +23,7 @@ export interface Caller {
   readonly agent: string | undefined
   /** Undefined grants all permissions. */
   readonly grants: readonly Grant[] | undefined
-  /** Reports whether a space is a controller's, which restricts the grants in it. `Service.bind` sets it. */
+  /** Reports whether a space is a controller's, which restricts the grants in it. `bindCaller` sets it. */
   readonly isControllerSpace?: (space: string) => boolean
 }
 

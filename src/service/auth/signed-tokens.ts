@@ -164,6 +164,21 @@ function parseClaims(payload: JWTPayload, nowMs: number): Omit<VerifiedToken, 'k
   // A token from the future would outlive a revocation of all of its agent's tokens.
   if (iat > nowMs / 1000 + clockToleranceS) throw invalidClaims('"iat" is in the future; it must be in seconds')
   if (exp > maxExpiryS) throw invalidClaims('"exp" must be in seconds')
+  const caller = callerFromClaims(sub, grants)
+  try {
+    return {
+      caller,
+      id: jti === undefined ? undefined : checkName(jti, 'token id in "jti"', limits.agentBytes),
+      issuedMs: iat * 1000,
+      expiresMs: exp * 1000,
+    }
+  } catch (error) {
+    throw invalidClaims((error as Error).message)
+  }
+}
+
+/** Validates an agent name and its grants as an issuer states them. Throws `unauthenticated` if they are invalid. */
+export function callerFromClaims(sub: unknown, grants: unknown): VerifiedToken['caller'] {
   if (!Array.isArray(grants)) throw invalidClaims('"grants" must be an array of strings such as "read,write:tasks"')
   const parsed = grants.map((text: unknown) => {
     const grant = typeof text === 'string' ? parseGrant(text) : undefined
@@ -174,13 +189,8 @@ function parseClaims(payload: JWTPayload, nowMs: number): Omit<VerifiedToken, 'k
     const agent = checkName(sub, 'agent name in "sub"', limits.agentBytes)
     // Conflict detection exempts the writes of Skein's own agents, and an issuer may take `sub` from a user's input.
     if (isPolicyAgent(agent)) throw new Error(`the agent name ${agent} is reserved`)
-    return {
-      // All tokens of an agent share one id, so a renewed token keeps its rate limit and its idempotency keys.
-      caller: { id: `jwt:${agent}`, agent, grants: validateGrants(parsed) },
-      id: jti === undefined ? undefined : checkName(jti, 'token id in "jti"', limits.agentBytes),
-      issuedMs: iat * 1000,
-      expiresMs: exp * 1000,
-    }
+    // All tokens of an agent share one id, so a renewed token keeps its rate limit and its idempotency keys.
+    return { id: `jwt:${agent}`, agent, grants: validateGrants(parsed) }
   } catch (error) {
     throw invalidClaims((error as Error).message)
   }

@@ -5,7 +5,7 @@
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import type { Value } from '../../base/encoding/value.ts'
-import type { Receipt } from '../../node/api/receipt.ts'
+import { updatePending, type Receipt } from '../../node/api/receipt.ts'
 import { checkKey, checkName, type WriteSettings } from '../../crdt/handles/write-settings.ts'
 import type { SpaceHandle } from '../../node/api/space-handle.ts'
 import type { Transaction } from '../../node/api/transaction.ts'
@@ -160,6 +160,7 @@ export class Writes {
       }
       try {
         const [receipt, applied] = appliedTo(handle, row[0], combined?.[at] ?? run(handle, row))
+        if (receipt.isPending) throw updatePending()
         once?.session.retain(once.number + at, applied as unknown as Value)
         stored.add(receipt.durable)
         others[at] = applied
@@ -244,6 +245,8 @@ export class Writes {
     if (replay !== undefined) return this.#replayResponse(space, replay, wait)
     const settings = { agent, reason, durability, ttlMs, basedOn, local } as WriteSettings
     const [receipt, applied] = this.#inSpace(space, once, (handle) => write(handle.as(settings)))
+    // Do not retain a response, because the answer to a retry depends on whether the update still waits.
+    if (receipt.isPending) throw updatePending()
     if (idempotencyKey !== undefined) {
       // Choose whose quota the cached response counts against. With a token, the caller id already identifies one
       // agent. Without tokens, all requests have the same caller id, so append the agent name from the request to give
@@ -347,7 +350,7 @@ export function checkConditions(handle: SpaceHandle, key: string, { ifMatch, ifN
   throw new SkeinError('version_mismatch', `${key} ${problem}`, { key, version, exists })
 }
 
-type Written = Pick<Receipt<unknown>, 'result' | 'changed' | 'version' | 'durable'>
+type Written = Pick<Receipt<unknown>, 'result' | 'changed' | 'version' | 'durable' | 'isPending'>
 
 /**
  * Applies all rows as one delta, which takes a fifth less time than one delta per row. Returns undefined if a row is
@@ -358,11 +361,18 @@ function applyAsOneDelta(
   rows: readonly GroupRow[],
   run: (tx: Transaction, row: GroupRow) => Receipt<unknown>,
 ): readonly Written[] | undefined {
-  const hasTask = rows.some(([, type]) => type === 'task')
-  if (rows.length < 2 || hasTask || new Set(rows.map(([key]) => key)).size < rows.length) return undefined
+  // A Yjs update that turns out to be pending must not fail the other writes.
+  const needsOwnDelta = rows.some(([, type, op]) => type === 'task' || (type === 'text' && op === 'update'))
+  if (rows.length < 2 || needsOwnDelta || new Set(rows.map(([key]) => key)).size < rows.length) return undefined
   try {
     const { result: receipts, version, durable } = handle.transact((tx) => rows.map((row) => run(tx, row)))
-    return receipts.map(({ result, changed }) => ({ result, changed, durable, version: changed ? version : '' }))
+    return receipts.map(({ result, changed }) => ({
+      result,
+      changed,
+      durable,
+      version: changed ? version : '',
+      isPending: false,
+    }))
   } catch {
     return undefined
   }

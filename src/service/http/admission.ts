@@ -18,6 +18,7 @@ import type { HttpOptions } from './create-http-api.ts'
 import { isJwt, type SignedTokens, type VerifiedToken } from '../auth/signed-tokens.ts'
 import type { TokenStore } from '../auth/tokens.ts'
 import { trustedCaller, type Caller } from '../auth/authorize.ts'
+import { TokenBuckets } from '../token-buckets.ts'
 
 interface AdmissionOptions extends Required<Pick<HttpOptions, 'auth' | 'names' | 'origins' | 'requestsPerSecond'>> {
   readonly tokens: TokenStore | undefined
@@ -36,9 +37,9 @@ export class RequestAdmission {
   /** The signed tokens that `verify` has accepted, by request. */
   readonly #verified = new WeakMap<IncomingMessage, VerifiedToken>()
   /** Limits the requests of each token. */
-  readonly #requests: RateLimiter
+  readonly #requests: TokenBuckets
   /** Limits authentication failures per address. */
-  readonly #authFailures: RateLimiter
+  readonly #authFailures: TokenBuckets
   /** The last Host header that was accepted. Nearly all requests repeat it, so they skip the check. */
   #lastHost: string | undefined = undefined
 
@@ -48,8 +49,8 @@ export class RequestAdmission {
     this.#origins = new Set(origins)
     this.#tokens = tokens
     this.#signedTokens = signedTokens
-    this.#requests = new RateLimiter('requests', requestsPerSecond, limits.agentTokens, now)
-    this.#authFailures = new RateLimiter(
+    this.#requests = new TokenBuckets('requests', requestsPerSecond, limits.agentTokens, now)
+    this.#authFailures = new TokenBuckets(
       'invalid tokens',
       limits.invalidTokensPerSecond,
       limits.invalidTokenAddresses,
@@ -102,16 +103,32 @@ export class RequestAdmission {
    * nothing to wait for.
    */
   verify(request: IncomingMessage, owner: Caller | undefined): Promise<void> | undefined {
-    const token = tokenOf(request, owner)
-    if (token === undefined || !isJwt(token)) return undefined
-    const address = request.socket.remoteAddress ?? ''
-    return this.#signedTokens?.verify(token, address).then(
+    return this.#verify(request, tokenOf(request, owner))?.then(
       (verified) => void this.#verified.set(request, verified),
-      (error: unknown) => {
-        this.#authFailures.spend(address, 1)
-        throw error
-      },
     )
+  }
+
+  #verify({ socket }: IncomingMessage, token: string | undefined): Promise<VerifiedToken> | undefined {
+    if (token === undefined || !isJwt(token)) return undefined
+    const address = socket.remoteAddress ?? ''
+    return this.#signedTokens?.verify(token, address).catch((error: unknown) => {
+      this.#authFailures.spend(address, 1)
+      throw error
+    })
+  }
+
+  /**
+   * Like `verify` and `callerOf` together, for protocols that send their token outside the headers. Without `offered`,
+   * the headers apply.
+   */
+  async authenticate(
+    request: IncomingMessage,
+    owner: Caller | undefined,
+    offered: string | undefined,
+  ): Promise<(requests: number) => Caller> {
+    const token = tokenOf(request, owner, offered)
+    const verified = await this.#verify(request, token)
+    return (requests) => this.#identify(request, owner, token, verified, requests)
   }
 
   /**
@@ -122,8 +139,16 @@ export class RequestAdmission {
    * which that socket belongs.
    */
   callerOf(request: IncomingMessage, owner: Caller | undefined, requests: number): Caller {
-    const { socket } = request
-    const token = tokenOf(request, owner)
+    return this.#identify(request, owner, tokenOf(request, owner), this.#verified.get(request), requests)
+  }
+
+  #identify(
+    { socket }: IncomingMessage,
+    owner: Caller | undefined,
+    token: string | undefined,
+    verified: VerifiedToken | undefined,
+    requests: number,
+  ): Caller {
     if (token === undefined) {
       if (owner !== undefined) {
         if (requests > 0 && owner.grants !== undefined) this.#requests.spend(owner.id, requests)
@@ -132,7 +157,6 @@ export class RequestAdmission {
       if (this.#auth === 'none' && isLoopback(socket.remoteAddress ?? '')) return localCaller
       throw new SkeinError('unauthenticated', 'an agent token is required')
     }
-    const verified = this.#verified.get(request)
     const caller = verified === undefined ? this.#tokens?.find(token) : this.#signedTokens?.callerOf(verified)
     if (caller === undefined) {
       if (requests > 0) this.#authFailures.spend(socket.remoteAddress ?? '', 1)
@@ -147,50 +171,13 @@ export class RequestAdmission {
 }
 
 /** Returns the request's token, or undefined if it offers none. Credentials of another scheme yield an empty token. */
-function tokenOf({ headers }: IncomingMessage, owner: Caller | undefined): string | undefined {
+export function tokenOf({ headers }: IncomingMessage, owner: Caller | undefined, offered?: string): string | undefined {
   // An agent's socket ignores tokens, so that a sandboxed agent gains nothing from one that has leaked to it.
   if (owner?.grants !== undefined) return undefined
+  if (offered !== undefined) return offered
   if (headers.authorization !== undefined) return /^Bearer +(\S+)$/i.exec(headers.authorization)?.[1] ?? ''
   // A web page cannot set the Authorization header of a WebSocket, so it offers its token as a subprotocol.
   return /(?:^|, *)skein\.token\.([^ ,]+)/.exec(headers['sec-websocket-protocol'] ?? '')?.[1]
-}
-
-/** A rate limiter with one token bucket per id. Each bucket holds one second's worth of requests. */
-class RateLimiter {
-  readonly #unit: string
-  readonly #perSecond: number
-  readonly #maxIds: number
-  readonly #now: () => number
-  readonly #buckets = new Map<string, { left: number; atMs: number }>()
-
-  constructor(unit: string, perSecond: number, maxIds: number, now: () => number) {
-    this.#unit = unit
-    this.#perSecond = perSecond
-    this.#maxIds = maxIds
-    this.#now = now
-  }
-
-  /** Throws if the bucket is empty. */
-  spend(id: string, count: number): void {
-    const nowMs = this.#now()
-    const capacity = this.#perSecond
-    let bucket = this.#buckets.get(id)
-    if (bucket === undefined) {
-      const [oldest] = this.#buckets.size >= this.#maxIds ? this.#buckets.keys() : []
-      if (oldest !== undefined) this.#buckets.delete(oldest)
-      this.#buckets.set(id, (bucket = { left: capacity, atMs: nowMs }))
-    }
-    bucket.left = Math.min(capacity, bucket.left + (Math.max(0, nowMs - bucket.atMs) * capacity) / 1000)
-    bucket.atMs = nowMs
-    if (bucket.left < 1) {
-      throw new SkeinError('rate_limited', `more than ${capacity} ${this.#unit} per second`, {
-        retryAfterMs: Math.ceil((1000 * (1 - bucket.left)) / capacity),
-      })
-    }
-    // A stream frame with many requests may take the bucket below zero. Further requests are then limited until the
-    // bucket has refilled.
-    bucket.left -= count
-  }
 }
 
 /** Counts the Host headers. `rawHeaders` alternates names and values. */

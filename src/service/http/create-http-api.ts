@@ -28,6 +28,7 @@ import { Sessions } from '../dedup/sessions.ts'
 import { ServerSlots } from '../fair-quota.ts'
 import { loadOperations } from '../operations/all-operations.ts'
 import { allRoutes } from './routes/all-routes.ts'
+import { SyncSockets, type SyncObserver } from '../sync/sync-sockets.ts'
 import { Streams } from './websocket-streams.ts'
 
 export interface HttpOptions {
@@ -67,6 +68,8 @@ export interface HttpOptions {
   readonly onRequest?: (caller: Caller, requests: number) => void
   /** Called for each rejection that `onResponse` does not report. */
   readonly onRejected?: (rejection: RejectedRequest) => void
+  /** Receives the events of the endpoints for document clients. */
+  readonly syncObserver?: SyncObserver
   /** A pino logger or a compatible one. Without it nothing is logged. */
   readonly logger?: FastifyBaseLogger
   /** Creates the server for an MCP client. Protocol tests override it to supply their own tools. */
@@ -101,7 +104,7 @@ export interface RejectedRequest {
 
 interface ResourceUsage {
   /** `responses` are those cached for Idempotency-Keys. */
-  readonly resource: 'connections' | 'streams' | 'watches' | 'responses'
+  readonly resource: 'connections' | 'streams' | 'watches' | 'documents' | 'responses'
   /** The caller's id. Without tokens, the name of the agent may follow it. */
   readonly caller: string
   readonly count: number
@@ -174,8 +177,16 @@ export async function createHttp(options: HttpOptions): Promise<HttpServer> {
   }
   service.writes.onRejected = onRejected
   const streams = new Streams({ service, sessions, slots, timing, onRejected })
+  const observer: SyncObserver = {
+    ...options.syncObserver,
+    closed(endpoint, code, error) {
+      if (!(error instanceof SkeinError)) options.logger?.error(error)
+      options.syncObserver?.closed?.(endpoint, code, error)
+    },
+  }
+  const sync = new SyncSockets({ node, sockets: slots.streams, heartbeatMs: timing.heartbeatMs, observer })
   const connections = new Connections(slots.connections)
-  const parts = { service, routes: allRoutes(operations), admission, connections, slots, events, streams }
+  const parts = { service, routes: allRoutes(operations), admission, connections, slots, events, streams, sync }
   const { app, servers, enter } = await createApp(parts, options, timing.stalledMs)
   const { port: main, socket: admin } = servers
   /** On Windows, the socket is a named pipe, which has no file in the file system. */
@@ -214,7 +225,7 @@ export async function createHttp(options: HttpOptions): Promise<HttpServer> {
   const close = async (): Promise<void> => {
     const ended = Promise.all([closeServer(main), closeServer(admin), closeAgents()])
     service.close()
-    await Promise.all([events.close(), streams.close(graceMs)])
+    await Promise.all([events.close(), streams.close(graceMs), sync.close()])
     // While the server closes, keep closing connections that have become idle. Otherwise each would stay open after its
     // last response until its client closed it.
     const sweep = setInterval(() => {
@@ -252,6 +263,7 @@ export async function createHttp(options: HttpOptions): Promise<HttpServer> {
           ['connections', slots.connections.taken()],
           ['streams', slots.streams.taken()],
           ['watches', service.watches.taken()],
+          ['documents', sync.documents.taken()],
           ['responses', idempotency.sizes()],
         ] as const
       ).flatMap(([resource, sizes]) => [...sizes].map(([caller, count]) => ({ resource, caller, count }))),

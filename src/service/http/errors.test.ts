@@ -6,6 +6,7 @@ import { json } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { gzipSync } from 'node:zlib'
 import { afterAll, expect, test } from 'vitest'
+import * as Y from 'yjs'
 import type { ErrorCode } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { originId } from '../../crdt/version-vector.ts'
@@ -114,6 +115,9 @@ const cases: readonly [code: ErrorCode, method: string, path: string, init?: Tes
   ['stale_fence', 'POST', op('lock'), { body: { type: 'claim', op: 'renew', fence: 9, ttlMs: 1000 } }],
   ['out_of_range', 'POST', op('list'), { body: { type: 'list', op: 'remove', at: 5, count: 1 } }],
   ['document_invalid', 'POST', op('text'), { body: { type: 'text', op: 'update', update: '////' } }],
+  // The second character of the Yjs client 7, and a deletion of the second character of the client 8.
+  ['update_pending', 'POST', op('text'), { body: { type: 'text', op: 'update', update: 'AQEHAYQHAAF4AA==' } }],
+  ['update_incomplete', 'POST', op('typed'), { body: { type: 'text', op: 'update', update: 'AAEIAQEB' } }],
   ['version_mismatch', 'POST', op('there'), { ...set(2), headers: { 'if-none-match': '*' } }],
   ['version_mismatch', 'POST', op('nowhere'), { ...set(2), headers: { 'if-match': '*' } }],
   ['invalid_token', 'POST', op('there'), { ...set(2), headers: { 'if-match': '"x"' } }],
@@ -165,6 +169,7 @@ async function filled(it: ServedNode): Promise<void> {
   space.budget('b').grant(10)
   space.as({ agent: 'a' }).claim('lock').acquire(60_000)
   space.list('list').insert(0, 1)
+  space.as({ agent: 'a' }).text('typed').update(Buffer.from('AQEIAAQBBHRleHQBeAA=', 'base64'))
   await it.node.flush()
 }
 
@@ -432,6 +437,15 @@ test('an entry cannot be read at a time that the log no longer covers', async ()
   await request('POST', op('k'), set(2))
   await it.node.prune({ retentionMs: 0 })
   check(await request('GET', `/v1/spaces/s/entries/k?at=${atMs}`), 'history_pruned')
+})
+
+test("a person's typing cannot be undone", async () => {
+  await using it = await serveNode(await memory())
+  const typed = new Y.Doc()
+  typed.getText('text').insert(0, 'mine')
+  it.node.space('s').as({ agent: 'ada', reason: 'editor' }).text('k').update(Y.encodeStateAsUpdate(typed))
+  const body = { type: 'text', op: 'undo', agent: 'ada' }
+  check(await requesterOf(it.server.url)('POST', op('k'), { body }), 'undo_unavailable')
 })
 
 /** Sends a request over the node's socket, which `fetch` cannot do. */

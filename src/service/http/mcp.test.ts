@@ -1,6 +1,7 @@
 /** `/mcp`, called by the SDK's client. */
 import { once } from 'node:events'
 import { request } from 'node:http'
+import type { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { Client, StreamableHTTPClientTransport } from '@modelcontextprotocol/client'
 import { afterEach, expect, test, vi } from 'vitest'
@@ -413,6 +414,21 @@ test('an agent waits for changes by others, and misses none between two calls', 
   expect(await wait({ waitMs: 0 })).toMatchObject({ changes: [] })
 })
 
+test('an agent queries and counts records', async () => {
+  const it = await node()
+  const client = await agent(it, { path: '/mcp?tools=query' })
+  const fleet = it.node.space('fleet')
+  await fleet.createIndex({ fields: ['at'] })
+  for (const at of [1, 2, 3]) fleet.record(`job/${at}`).set({ status: 'failed', at })
+  const where = { at: { gte: 2 } }
+  expect(await call(client, 'query_records', { where, orderBy: ['at'], order: 'desc', select: ['at'] })).toMatchObject({
+    rows: [3, 2].map((at) => ({ key: `job/${at}`, value: { at } })),
+    index: '(at)',
+  })
+  expect(await call(client, 'count_records', { where })).toMatchObject({ count: 2 })
+  expect(await call(client, 'list_indexes', {})).toMatchObject({ indexes: [{ name: '(at)', state: 'ready' }] })
+})
+
 test('an escalation is forwarded to the user, if the client supports elicitation', async () => {
   const it = await node()
   const client = await agent(it)
@@ -448,4 +464,14 @@ test('a client behind `skein mcp` passes through the scheduler with each message
   socket.write(`${JSON.stringify({ jsonrpc: '2.0', id: 1, method: 'initialize', params })}\n`)
   expect(String(((await once(socket, 'data')) as [Buffer])[0])).toContain('"id":1')
   expect(enter).toHaveBeenCalledOnce()
+})
+
+test('a `skein mcp` process that resets its connection does not crash the node', async () => {
+  const it = await node()
+  const headers = { connection: 'upgrade', upgrade: 'mcp' }
+  const upgraded = once(request(`${it.server.url}/mcp?suffix=a`, { headers }).end(), 'upgrade')
+  const [, socket] = (await upgraded) as [unknown, Socket]
+  socket.resetAndDestroy()
+  // An unhandled `error` event in the meantime fails the test run.
+  expect((await (await agent(it)).listTools()).tools).not.toEqual([])
 })

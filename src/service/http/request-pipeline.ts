@@ -9,6 +9,9 @@ import type { FastifyError, FastifyInstance, FastifyReply, FastifyRequest } from
 import { SkeinError, type ErrorCode } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { trustedCaller, type Caller } from '../auth/authorize.ts'
+import { bindCaller } from '../auth/bind-caller.ts'
+import type { SocketAccess } from '../sync/client-socket.ts'
+import type { SyncSockets } from '../sync/sync-sockets.ts'
 import type { Connections } from './connection-tracker.ts'
 import { serveConsole } from './console-files.ts'
 import type { EventStreams } from './server-sent-events.ts'
@@ -33,6 +36,7 @@ interface AppDeps {
   readonly slots: ServerSlots
   readonly events: EventStreams
   readonly streams: Streams
+  readonly sync: SyncSockets
   readonly routes: readonly Route[]
 }
 
@@ -53,7 +57,7 @@ const noSchemas = (): never => {
 }
 
 export async function createApp(
-  { service, routes, admission, connections, slots, events, streams }: AppDeps,
+  { service, routes, admission, connections, slots, events, streams, sync }: AppDeps,
   { logger, onResponse, onRequest, onRejected, tls, mcpServer }: HttpOptions,
   stalledMs: number,
 ): Promise<{
@@ -69,12 +73,17 @@ export async function createApp(
    * Authenticates a request and returns its caller. `requests` is the number of requests to count against the caller's
    * rate limit. Pass 0 to check only that the caller is still authorized.
    */
-  const callerOf = (request: IncomingMessage, requests: number): Caller => {
-    const owner = owners.get(request.socket)
-    const caller = service.bind(admission.callerOf(request, owner, requests))
+  const callerOf = (request: IncomingMessage, requests: number): Caller =>
+    admitted(request, admission.callerOf(request, owners.get(request.socket), requests), requests)
+  const admitted = ({ socket }: IncomingMessage, identified: Caller, requests: number): Caller => {
+    const caller = bindCaller(service.node, identified)
     if (requests > 0) onRequest?.(caller, requests)
-    if (requests > 0 && owner !== adminSocketCaller) connections.assign(request.socket, caller)
+    if (requests > 0 && owners.get(socket) !== adminSocketCaller) connections.assign(socket, caller)
     return caller
+  }
+  const authenticate = async (request: IncomingMessage, token: string | undefined): Promise<SocketAccess> => {
+    const identify = await admission.authenticate(request, owners.get(request.socket), token)
+    return (requests = 0) => admitted(request, identify(requests), requests)
   }
   const onClientError = (error: NodeJS.ErrnoException, socket: Socket): void => {
     const rejection = socket.writable ? toClientError(error) : undefined
@@ -87,6 +96,11 @@ export async function createApp(
       if (!owners.has(request.socket)) admission.checkSource(request)
       // Node removes its own error listener from an upgraded socket, and the client may disconnect during the wait.
       socket.on('error', () => undefined)
+      const url = request.url?.startsWith('/v1/') === true ? request.url.slice('/v1/'.length) : ''
+      if (sync.serves(url)) {
+        service.closing.throwIfAborted()
+        return sync.upgrade(url, request, socket, head, (token) => authenticate(request, token))
+      }
       await admission.verify(request, owners.get(request.socket))
       if (socket.destroyed) return
       // A shutdown closes only the streams that were open when it began.
@@ -97,7 +111,7 @@ export async function createApp(
         socket.unshift(head)
         return await mcp.relay(request, request.socket, admit)
       }
-      if (path !== '/v1/stream') throw new SkeinError('not_found', 'only /v1/stream and /mcp can be upgraded')
+      if (path !== '/v1/stream') throw new SkeinError('not_found', `there is no WebSocket endpoint at ${path}`)
       // `upgrade` returns false if the request is not a valid WebSocket handshake. The `ws` library has then already
       // sent the error response, so only report the rejection.
       if (!streams.upgrade(request, socket, head, admit)) onRejected?.({ at: 'upgrade', code: 'invalid_argument' })

@@ -15,12 +15,18 @@ import { whileAuthorized } from '../auth/authorization-timer.ts'
 import { authorize, type Caller } from '../auth/authorize.ts'
 import type { EventTiming } from './server-sent-events.ts'
 import { EventRows } from '../entries/encode-event-rows.ts'
+import { watchText } from '../entries/watch-text.ts'
+import { mayWrite } from '../sync/document-access.ts'
+import { checkKey } from '../../crdt/handles/write-settings.ts'
 import { jsonOf, parseUntrustedJson } from '../../base/encoding/json.ts'
 import { admit, type Operation } from '../operation.ts'
 import { ConnectionTasks } from '../tasks-by-connection.ts'
 import { Outbox } from './stream-outbox.ts'
 import { problemOf } from './problem-details.ts'
-import { check, count, invalid, object, string, boolean, type Schema } from '../../base/schema.ts'
+import { isLiveQuery } from '../../crdt/handles/live-query.ts'
+import { liveQueryParameters } from '../common-parameters.ts'
+import { EventCredit } from '../entries/event-credit.ts'
+import { anyFields, check, count, invalid, object, string, boolean, type Schema } from '../../base/schema.ts'
 import type { Service } from '../service.ts'
 import type { StreamSession, Sessions } from '../dedup/sessions.ts'
 import type { ServerSlots } from '../fair-quota.ts'
@@ -67,8 +73,13 @@ const controlParameters = {
     'values?': boolean,
     'remote?': boolean,
     'groups?': boolean,
+    'where?': anyFields,
+    ...liveQueryParameters,
+    'credit?': count('In a live query: the number of events that may be sent. The default is no limit.'),
   }),
+  credit: object({ watch: count('The id of a live query.'), events: count('How many more events may be sent.') }),
   watchConflicts: object({ 'space?': string }),
+  watchText: object({ space: string, key: string, stateVector: string }),
   confirm: object({ upTo: count('The last write whose response the client has received.') }),
   unwatch: object({ watch: count('The id of the request that started the watch.') }),
   cancel: object({ request: count('The id of a pending long-poll request.') }),
@@ -104,6 +115,7 @@ export class StreamConnection {
   /** The caller as of the last admitted frame. */
   #caller: Caller
   readonly #watches = new Map<number, AbortController>()
+  readonly #credits = new Map<number, EventCredit>()
   /** Watches with changes that were not sent yet. */
   readonly #ready = new Map<number, WatchQueue>()
   /** In-flight requests that may block for a long time, by id. */
@@ -329,11 +341,15 @@ export class StreamConnection {
         return () => this.#watch(id, args as ArgumentsOf<'watch'>)
       case 'watchConflicts':
         return () => this.#watchConflicts(id, args as ArgumentsOf<'watchConflicts'>)
+      case 'watchText':
+        return () => this.#watchText(id, args as ArgumentsOf<'watchText'>)
       case 'confirm':
         return () => {
           this.#session?.confirm((args as ArgumentsOf<'confirm'>).upTo)
           return noResponse
         }
+      case 'credit':
+        return () => this.#grantCredit(args as ArgumentsOf<'credit'>)
       case 'unwatch':
         return () => this.#unwatch(args as ArgumentsOf<'unwatch'>)
       case 'cancel':
@@ -419,6 +435,8 @@ export class StreamConnection {
   #watch(id: number, { presence = false, groups = false, ...args }: ArgumentsOf<'watch'>): object {
     authorize(this.#caller, 'read', args)
     const { service } = this.#host
+    if (!presence && isLiveQuery(args)) return this.#watchQuery(id, args)
+    for (const name of ['select', 'credit']) if (name in args) throw invalid(name, 'requires where or initial')
     if (!presence)
       return { watching: true, token: this.#startWatch(id, (signal) => service.watch(args, signal), groups).token }
     if (Object.keys(args).length > 1) throw invalid('presence', 'must not be combined with prefix, key or since')
@@ -426,9 +444,30 @@ export class StreamConnection {
     return { watching: true }
   }
 
+  #watchQuery(id: number, { credit: events = Infinity, ...query }: ArgumentsOf<'watch'>): object {
+    const credit = new EventCredit(events)
+    this.#startWatch(id, (signal) => credit.limit(this.#host.service.liveQuery(this.#caller, query, signal), signal))
+    this.#credits.set(id, credit)
+    return { watching: true }
+  }
+
+  #grantCredit({ watch, events }: ArgumentsOf<'credit'>): object {
+    this.#credits.get(watch)?.grant(events)
+    return {}
+  }
+
   #watchConflicts(id: number, args: ArgumentsOf<'watchConflicts'>): object {
     authorize(this.#caller, 'read', args)
     this.#startWatch(id, (signal) => this.#host.service.conflicts.watch(args.space, signal))
+    return { watching: true }
+  }
+
+  #watchText(id: number, args: ArgumentsOf<'watchText'>): object {
+    authorize(this.#caller, 'read', args)
+    const { node } = this.#host.service
+    node.held.check(args.space)
+    const mayCreateSpace = mayWrite(this.#caller, args.space, checkKey(args.key))
+    this.#startWatch(id, (signal) => watchText(node, args, mayCreateSpace, signal))
     return { watching: true }
   }
 
@@ -521,6 +560,7 @@ export class StreamConnection {
     // Aborting also stops counting the watch against the server's watch limit.
     stop.abort()
     this.#watches.delete(id)
+    this.#credits.delete(id)
     this.#send(
       failure !== undefined || reason instanceof SkeinError
         ? { watch: id, end: 'failed', problem: problemOf(reason) }

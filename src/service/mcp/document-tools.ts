@@ -2,7 +2,7 @@
  * Tools for documents that agents and people edit together. Edits quote the text to replace rather than an offset,
  * because models count poorly.
  */
-import { object, string } from '../../base/schema.ts'
+import { invalid, object, string } from '../../base/schema.ts'
 import { tool, type Tool } from './tool.ts'
 
 const defaultSpace = 'docs'
@@ -12,7 +12,7 @@ export const documentTools: readonly Tool[] = [
     name: 'read_document',
     access: 'read',
     description:
-      'Read a document that agents and people edit together. `roots` holds texts that an editor stores under other names.',
+      'Read a document that agents and people edit together. `roots` holds what an editor stores under other names, one line per paragraph.',
     input: object({ key: string, 'space?': string }),
     run: (context, { key, space = defaultSpace }) => context.read('get', { space, key }),
   }),
@@ -20,12 +20,43 @@ export const documentTools: readonly Tool[] = [
     name: 'edit_document',
     access: 'add',
     isIdempotent: false,
-    description: 'Replace a passage of a document. `find` must occur exactly once; without it, the text is appended.',
-    input: object({ key: string, 'find?': string, replace: string, 'space?': string }),
-    async run(context, { key, find = '', replace, space = defaultSpace }) {
-      const operation = { type: 'text', op: 'replace', find, text: replace }
+    description:
+      'Replace a passage of a document, keeping its formatting. `find` must occur exactly once; without it, the text is appended. To start a document for Tiptap, pass `fragment: "default"`.',
+    input: object({ key: string, 'find?': string, replace: string, 'fragment?': string, 'space?': string }),
+    async run(context, { key, find = '', replace, fragment, space = defaultSpace }) {
+      const operation = {
+        type: 'text',
+        op: 'replace',
+        find,
+        text: replace,
+        ...(fragment !== undefined && { fragment }),
+      }
       await context.write('op', { space, key, operation, idempotencyKey: crypto.randomUUID() })
       return { edited: true }
+    },
+  }),
+  tool({
+    name: 'document_authors',
+    access: 'read',
+    description: 'Show who wrote which part of a document.',
+    input: object({ key: string, 'space?': string }),
+    run: (context, { key, space = defaultSpace }) => context.read('authors', { space, key }),
+  }),
+  tool({
+    name: 'undo_document_edits',
+    access: 'delete',
+    description: "Undo one agent's edits of a document, and keep everyone else's.",
+    input: object({
+      key: string,
+      agent: { ...string, description: 'Whose edits' },
+      'since?': { ...string, description: 'Only edits from this time on: ISO 8601, or milliseconds since 1970' },
+      'space?': string,
+    }),
+    async run(context, { key, agent, since, space = defaultSpace }) {
+      const sinceMs = since === undefined || /^\d{13}$/.test(since) ? Number(since ?? 0) : Date.parse(since)
+      if (Number.isNaN(sinceMs)) throw invalid('since', 'must be an ISO 8601 time')
+      const operation = { type: 'text', op: 'undo', agent, since: sinceMs }
+      return (await context.write('op', { space, key, operation, idempotencyKey: crypto.randomUUID() })).result
     },
   }),
 ]

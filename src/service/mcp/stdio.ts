@@ -42,6 +42,8 @@ export async function serveJsonLines({
   const ended = new Promise<boolean>((resolve) => {
     input.once('end', () => resolve(true)).once('close', () => resolve(false))
   })
+  // The SDK removes its listener as soon as the output fails. A broken socket then fails the input too.
+  input.on('error', () => undefined)
   const tasks = new AgentTasks(options.call)
   let served: McpServer | undefined
   const subscriptions = new Subscriptions(watch, (uri) => void served?.server.sendResourceUpdated({ uri }))

@@ -14,6 +14,7 @@ const coreSets: Readonly<Record<string, ToolSet>> = {
   },
   decide: { list: async () => (await import('./conflict-tools.ts')).conflictTools.map(toolOf) },
   docs: { list: async () => (await import('./document-tools.ts')).documentTools },
+  query: { list: async () => (await import('./query-tools.ts')).queryTools.map(toolOf) },
   wait: { list: async () => (await import('./wait-tool.ts')).waitTools },
 }
 

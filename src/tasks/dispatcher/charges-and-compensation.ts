@@ -40,10 +40,6 @@ export class Settlement {
     if (isUnbalanced(task, this.#node)) this.#unbalanced.add(key)
   }
 
-  owes(key: string): boolean {
-    return this.#unbalanced.has(key)
-  }
-
   changed(key: string, task: Task | undefined): void {
     this.#balance(key, task)
     if (task !== undefined) this.#compensateLate(key, task)

@@ -197,11 +197,6 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     this.#host.seen(key, task)
   }
 
-  /** Reports whether the task may still need work, or this node still has a budget payment or refund to make for it. */
-  isUnfinished(key: string): boolean {
-    return this.index.knows(key) || this.#settlement.owes(key)
-  }
-
   /** Advances timers. Call it four times a second. */
   tick(): void {
     // Call `#isCurrent` only for its side effect of recording the current time. The dispatcher treats a long gap

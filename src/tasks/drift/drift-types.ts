@@ -1,6 +1,6 @@
 /** Types for external resources and their drift from the desired state. */
 import { equalBytes } from '../../base/encoding/bytes.ts'
-import { encodeValue } from '../../base/encoding/msgpack.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
 import type { Value, Fields } from '../../base/encoding/value.ts'
 import { anyFields, listOf, number, object, oneOf, string, boolean, integer, type ValueOf } from '../../base/schema.ts'
 

@@ -10,7 +10,7 @@
  * so that concurrent observations by two processes do not interleave.
  */
 import { limits } from '../../base/limits.ts'
-import { encodeValue } from '../../base/encoding/msgpack.ts'
+import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { asFields, asList, type Value, type Fields } from '../../base/encoding/value.ts'
 import {
   difference,

@@ -48,6 +48,29 @@ describeWithFleet('data', (stage) => {
     expect(tab.errors).toEqual([])
   })
 
+  test('records are filtered, sorted and counted, and the page names the index', async () => {
+    const space = stage.fleet.one.space('jobs')
+    await space.createIndex({ fields: ['status', 'at'] })
+    for (const at of [1, 2, 3, 4]) space.record(`j-${at}`).set({ status: at < 4 ? 'failed' : 'done', at })
+    await using tab = await openTab(stage.browser, `${stage.fleet.urls[0]}#/data/jobs`)
+    const { page } = tab
+    const enter = async (label: RegExp, text: string): Promise<void> => {
+      await page.getByLabel(label).fill(text)
+      await page.keyboard.press('Enter')
+    }
+    await enter(/^Filter by/, 'status = failed and at > 1')
+    await page.getByRole('heading', { name: 'jobs holds 2 records with status = failed and at > 1' }).waitFor()
+    await page.getByText('Index (status,at) was used').waitFor()
+    await enter(/^Sort by/, 'at desc')
+    const keys = (): Promise<string[]> => page.locator('.row-link').allTextContents()
+    await expect.poll(keys, { timeout: 60_000 }).toEqual(['j-3', 'j-2'])
+    space.record('j-4').set({ status: 'failed' })
+    await expect.poll(keys, { timeout: 60_000 }).toEqual(['j-4', 'j-3', 'j-2'])
+    await enter(/^Filter by/, 'status == failed')
+    await page.getByRole('alert').getByText('invalid condition').waitFor()
+    expect(tab.errors).toEqual([])
+  })
+
   test('a long list is paginated, and updates live', async () => {
     const space = stage.fleet.one.space('orders')
     space.transact((tx) => {

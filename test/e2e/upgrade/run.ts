@@ -11,7 +11,7 @@ import { isDeepStrictEqual, parseArgs } from 'node:util'
 import { prng } from '../../../src/base/prng.ts'
 import { stackOf } from '../../cluster/campaign.ts'
 import { check } from '../../cluster/checker.ts'
-import { TestCluster } from '../../cluster/cluster.ts'
+import { TestCluster, type TransportKind } from '../../cluster/cluster.ts'
 import { History } from '../../cluster/history.ts'
 import type { TestMember } from '../../cluster/member.ts'
 import { Client, budgets, readAll, type SharedKeys } from '../../cluster/workload.ts'
@@ -19,11 +19,9 @@ import { hangTimeoutMs, requesterOf, type Requester } from './api.ts'
 import { Applications } from './applications.ts'
 import { checkHandovers } from './handovers.ts'
 import { fill, readState, save, savedDir } from './saved.ts'
-import { current, runCommand, versionAt, type CommandResult, type Version } from './versions.ts'
+import { current, previousReleaseCommit, runCommand, versionAt, type CommandResult, type Version } from './versions.ts'
 import { skippedExitCode } from '../../support/exit-codes.ts'
 
-/** The last commit of version 0.3.0. */
-const defaultCommit = '71b33341'
 const nodes = 3
 const propagationMs = 40_000
 /** How long the applications work between two steps. */
@@ -32,7 +30,8 @@ const maxPrinted = 12
 
 const help = `npm run test:suite -- upgrade [options]
 
-  --from COMMIT  the previous version (${defaultCommit}, which is 0.3.0)
+  --from COMMIT  the previous version (${previousReleaseCommit}, which is 0.3.0)
+  --transport T  ws or libp2p (ws)
   --keep         keep the directories and logs even if the run passes
   --save         only write a data directory of this version to test/e2e/upgrade/data, for later versions to read
   --help
@@ -42,13 +41,28 @@ Exit codes: 0 no findings, 1 findings, 2 usage error, ${skippedExitCode} the com
 
 const print = (line: string): void => void process.stdout.write(`${line}\n`)
 
-function settings(): { readonly from: string; readonly keep: boolean; readonly save: boolean } {
+interface Settings {
+  readonly from: string
+  readonly transport: TransportKind
+  readonly keep: boolean
+  readonly save: boolean
+}
+
+function settings(): Settings {
   const flag = { type: 'boolean', default: false } as const
   try {
     const { values } = parseArgs({
-      options: { from: { type: 'string', default: defaultCommit }, keep: flag, save: flag, help: flag },
+      options: {
+        from: { type: 'string', default: previousReleaseCommit },
+        transport: { type: 'string', default: 'ws' },
+        keep: flag,
+        save: flag,
+        help: flag,
+      },
     })
-    if (!values.help) return values
+    const { transport } = values
+    if (transport !== 'ws' && transport !== 'libp2p') throw new TypeError('--transport must be ws or libp2p')
+    if (!values.help) return { ...values, transport }
     process.stdout.write(help)
     process.exit(0)
   } catch (error) {
@@ -197,9 +211,9 @@ class Upgrade {
   }
 }
 
-async function upgrade(before: Version, home: string): Promise<readonly string[]> {
+async function upgrade(before: Version, home: string, transport: TransportKind): Promise<readonly string[]> {
   const random = prng(1)
-  const cluster = await TestCluster.open({ count: nodes, home, random: random.fork(1) })
+  const cluster = await TestCluster.open({ count: nodes, home, transport, random: random.fork(1) })
   const history = new History(join(home, 'history.jsonl'))
   const shared: SharedKeys = { registers: [] }
   const [reader, ...clients] = Array.from(
@@ -268,7 +282,7 @@ async function saveCurrent(home: string): Promise<void> {
 }
 
 async function main(): Promise<number> {
-  const { from, keep, save: isSaving } = settings()
+  const { from, transport, keep, save: isSaving } = settings()
   const home = mkdtempSync(join(tmpdir(), 'skein-upgrade-'))
   let problems: readonly string[] = []
   try {
@@ -281,7 +295,7 @@ async function main(): Promise<number> {
       print(`skipped: commit ${from} is not in this checkout. To fetch the whole history, run: git fetch --unshallow`)
       return skippedExitCode
     }
-    problems = await upgrade(before, home)
+    problems = await upgrade(before, home, transport)
     for (const problem of problems.slice(0, maxPrinted)) print(`\nPROBLEM ${problem}`)
     print(`\n${problems.length} found`)
     return problems.length === 0 ? 0 : 1

@@ -1,10 +1,12 @@
 /** Other versions of Skein, checked out from the repository's history. */
 import { execFile, execFileSync } from 'node:child_process'
-import { existsSync, mkdirSync, readFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { linkNodeModules } from '../../support/link-modules.ts'
 
 const root = join(import.meta.dirname, '../../..')
+/** The last commit of version 0.3.0. */
+export const previousReleaseCommit = '71b33341'
 /** Untuned: an installation takes about 20 s. */
 const installTimeoutMs = 120_000
 
@@ -61,6 +63,9 @@ export function versionAt(commit: string, home: string): Version | undefined {
     const args = ['ci', '--omit=dev', '--prefer-offline', '--no-audit', '--no-fund']
     execFileSync('npm', args, { cwd: home, timeout: installTimeoutMs })
   }
+  // Version 0.3 imports the Prometheus client, a development dependency, under its former name.
+  const formerClient = join(home, 'node_modules/prom-client')
+  if (!existsSync(formerClient)) symlinkSync(join(root, 'node_modules/@prometheus-io/client'), formerClient)
   return readVersion(home)
 }
 

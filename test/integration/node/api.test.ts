@@ -109,6 +109,11 @@ describe('[A2] every operation, in memory and on disk', () => {
       text.update(Y.encodeStateAsUpdate(client))
       expect(text.asDoc().getText('text').toJSON()).toBe(text.get().value)
       expect(text.asUpdate(Y.encodeStateVector(client)).length).toBeLessThan(text.asUpdate().length)
+      expect(text.stateVector()).toEqual(Y.encodeStateVector(client))
+      text.subscribe({ update: () => {}, end: () => {} }).close()
+      text.pin().release()
+      expect(text.authors()).toMatchObject([{ agent: 'agent-7', text: 'world!' }])
+      expect(text.undo({ agent: 'another' }).result).toEqual({ edits: 0 })
     },
     doc: (doc) => {
       doc.set(['title'], 'a plan')
@@ -119,6 +124,7 @@ describe('[A2] every operation, in memory and on disk', () => {
       })
       for (const change of Automerge.getChanges(before, after)) doc.change(change)
       doc.unset(['title'])
+      doc.pin().release()
     },
   }
 
@@ -164,8 +170,10 @@ describe('[A2] every operation, in memory and on disk', () => {
       doomed.delete()
       expect(doomed.get().exists).toBe(kind === 'claim')
     }
-    // `hold` is a helper made of several operations, and has tests of its own.
-    expect([...called].sort()).toEqual(methodsOf(handleOf(space, kind, kind)).filter((name) => name !== 'hold'))
+    // `hold` and `bind` are helpers made of several operations, and have tests of their own.
+    expect([...called].sort()).toEqual(
+      methodsOf(handleOf(space, kind, kind)).filter((name) => name !== 'hold' && name !== 'bind'),
+    )
   }
 
   test.each(kinds)('%s', async (kind) => {
@@ -792,7 +800,13 @@ test('a node accepts host:port addresses, as the command line does', async () =>
   expect(a.status().listening).toEqual([expect.stringMatching(/^ws:\/\/127\.0\.0\.1:\d+$/)])
   await using b = await openNode({ memory: true, listen: '127.0.0.1:0', advertise: 'host-b:7400' })
   expect(b.status().addresses).toEqual(['ws://host-b:7400'])
-  for (const wrong of [{ listen: '127.0.0.1' }, { join: 'localhost:7400' }])
+  await using c = await openNode({
+    memory: true,
+    join: a.status().listening[0]?.slice('ws://'.length) ?? '',
+    synced: 60_000,
+  })
+  expect(c.peers.list().map(({ node }) => node)).toEqual([a.id])
+  for (const wrong of [{ listen: '127.0.0.1' }, { join: 'localhost' }])
     await expect(openNode({ memory: true, ...wrong })).rejects.toMatchObject({ code: 'invalid_address' })
 })
 

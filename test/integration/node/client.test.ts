@@ -174,7 +174,7 @@ test('skein/client loads no code of the node, and an idle client does not keep i
     .filter((url) => !url.startsWith('node:'))
     .map(
       (url) =>
-        /\/(src\/(?:conflicts|node)\/.*|src\/crdt\/handles|(?:src|packages|node_modules)\/[\w-]+(?=\/))/.exec(
+        /\/(src\/(?:conflicts|node)\/.*|src\/crdt\/(?:handles|.*)|(?:src|packages|node_modules)\/[\w-]+(?=\/))/.exec(
           url,
         )?.[1] ?? url,
     )
@@ -185,6 +185,8 @@ test('skein/client loads no code of the node, and an idle client does not keep i
     // Decodes the stored form of escalation policies, and imports only src/base.
     'src/conflicts/resolve/escalation-policy-codec.ts',
     'src/crdt/handles',
+    // Runs the function of `doc.change`, and imports only src/base.
+    'src/crdt/types/automerge-change.ts',
     'src/entry-points',
     // These find the socket of the user's own node, and import only src/base.
     'src/node/package-version.ts',

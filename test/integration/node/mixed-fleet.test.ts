@@ -48,10 +48,10 @@ test('[FL9] nodes over libp2p and nodes over ws replicate through a node that sp
   )
 })
 
-test('[FL9] a node that speaks libp2p can join by a DNS name', async () => {
+test.for(['dns:127.0.0.1', '127.0.0.1'])('[FL9] a node that speaks libp2p can join at %s:PORT', async (host) => {
   const one = await open({ listen: '/ip4/127.0.0.1/tcp/0' })
   const port = one.status().addresses[0]?.split('/').at(-1)
-  const other = await open({ transport: 'libp2p', join: `dns:127.0.0.1:${port}` })
+  const other = await open({ transport: 'libp2p', join: `${host}:${port}` })
   await until(() => linked(other) === 1)
   expect(other.peers.list().map(({ node }) => node)).toEqual([one.id])
 })
@@ -81,7 +81,7 @@ test('[FL10] an embedded node over ws loads neither libp2p nor the code of the H
     const { openNode } = await import(${JSON.stringify(join(root, 'src/index.ts'))})
     const node = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
     await node.close()
-    process.stdout.write(String(seen.filter((url) => /node_modules\\/(libp2p|@libp2p|@chainsafe|@multiformats|fastify|pino|prom-client)\\//.test(url)).length) + ' of ' + String(seen.length > 100))
+    process.stdout.write(String(seen.filter((url) => /node_modules\\/(libp2p|@libp2p|@chainsafe|@multiformats|fastify|pino|@prometheus-io)\\//.test(url)).length) + ' of ' + String(seen.length > 100))
   `
   const child = spawn(process.execPath, ['--input-type=module', '-e', script], { cwd: root })
   let output = ''

@@ -349,6 +349,20 @@ export const conflictFaults: readonly Fault[] = [
     tests: ['src/conflicts/invariants'],
   },
   {
+    name: 'queries: an update leaves the old posting',
+    file: 'src/replica/sorted-index.ts',
+    find: 'else sink.del(rowKey)',
+    replace: '',
+    tests: ['src/node/query'],
+  },
+  {
+    name: 'queries: an index is used while it is being built',
+    file: 'src/node/query/queries.ts',
+    find: 'candidates.find(({ index }) => index.isReadable)',
+    replace: 'best',
+    tests: ['src/node/query'],
+  },
+  {
     name: 'invariants: writes of an earlier version go unnoticed',
     file: 'src/replica/space-indexes.ts',
     find: 'equalBytes(root, this.#root())',
@@ -441,9 +455,9 @@ export const conflictFaults: readonly Fault[] = [
   },
   {
     name: 'conflicts: an insertion into a concurrently deleted passage is not detected',
-    file: 'src/conflicts/rules/text.ts',
-    find: 'insertedInto(a, b) || insertedInto(b, a) || deletedDifferently(a, b)',
-    replace: 'deletedDifferently(a, b)',
+    file: 'src/crdt/types/yjs-footprint.ts',
+    find: 'deleted.has(left) && (isTyped || deleted.has(right))',
+    replace: 'false',
     tests,
   },
   {
@@ -455,9 +469,23 @@ export const conflictFaults: readonly Fault[] = [
   },
   {
     name: 'conflicts: two insertions after the same character do not conflict',
-    file: 'src/conflicts/rules/text.ts',
+    file: 'src/crdt/types/yjs-footprint.ts',
     find: 'if (left !== undefined) positions.add(',
     replace: 'if (left !== undefined) positions.has(',
     tests,
+  },
+  {
+    name: 'conflicts: people who see each other type conflict',
+    file: 'src/conflicts/rules/document.ts',
+    find: 'apartMs <= limits.typingTogetherMs',
+    replace: 'false',
+    tests: ['src/conflicts/conflicts-editors'],
+  },
+  {
+    name: 'conflicts: an undo ignores edits that have no record',
+    file: 'src/crdt/types/text-undo.ts',
+    find: 'if (untilMs === 0 || untilMs < sinceMs) return',
+    replace: 'return',
+    tests: ['src/crdt/types/text-undo'],
   },
 ]

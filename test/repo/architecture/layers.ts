@@ -58,6 +58,10 @@ export const layers: readonly Layer[] = [
   {
     path: 'src/base/',
     pure: true,
+    packages: [
+      { name: 'msgpackr/pack', under: 'src/base/encoding/', reason: 'encodes values' },
+      { name: 'msgpackr', under: 'src/base/encoding/', reason: 'types' },
+    ],
     purpose: 'Encodings, hashes, schemas, seeded random numbers, assertions, limits and the error registry.',
   },
   {
@@ -201,6 +205,9 @@ export const layers: readonly Layer[] = [
     packages: [
       { name: 'fastify', under: 'src/service/http/', reason: 'the HTTP server: routes, bodies, hooks and errors' },
       { ...ws, under: 'src/service/http/' },
+      { ...ws, under: 'src/service/sync/' },
+      { name: 'y-protocols/*', under: 'src/service/sync/yjs/', reason: 'the messages of Yjs clients' },
+      { name: 'lib0/*', under: 'src/service/sync/yjs/', reason: 'the byte codec that y-protocols writes with' },
       { name: 'jose', under: 'src/service/auth/', reason: 'verifies signed tokens' },
       { name: '@modelcontextprotocol/server', under: 'src/service/mcp/', reason: 'the MCP server' },
       {
@@ -233,7 +240,11 @@ export const layers: readonly Layer[] = [
     path: 'packages/client/',
     // Only the entry point for Node.js imports `data-dir.ts`, to find the socket of its user's node.
     runtimeImports: [...browserSafe, 'src/base/node-version.ts', 'src/entry-points/data-dir.ts'],
-    packages: [ws],
+    packages: [
+      ws,
+      { name: 'yjs', reason: 'applies updates to a bound Y.Doc, loaded on demand' },
+      { name: '@automerge/automerge', reason: 'runs the change function of a doc, loaded on demand' },
+    ],
     purpose: 'The client for a node in another process. It uses the stream, and loads no code of the node.',
   },
   {
@@ -296,6 +307,7 @@ export const layers: readonly Layer[] = [
     runtimeImports: [
       ...browserSafe,
       'src/crdt/handles/describe-entry-history.ts',
+      'src/crdt/handles/where-text.ts',
       'src/entry-points/views.ts',
       'packages/client/session-entry-point.ts',
       'packages/health/event-text-and-forecasts.ts',
@@ -308,14 +320,20 @@ export const layers: readonly Layer[] = [
     path: 'packages/cli/telemetry/',
     packages: [
       { name: 'pino', reason: 'writes the log' },
-      { name: 'prom-client', reason: 'keeps the metrics and writes their text format' },
+      { name: '@prometheus-io/client', reason: 'keeps the metrics and writes their text format' },
       { name: '@opentelemetry/api', reason: 'the tracing API; the application supplies an SDK' },
     ],
     purpose: 'Metrics, logs and traces of `skein up`.',
   },
   {
     path: 'packages/cli/',
-    packages: [yaml, { name: 'jose', reason: 'signs tokens' }],
+    packages: [
+      yaml,
+      { name: 'jose', reason: 'signs tokens' },
+      { name: 'jsonc-parser', reason: 'parses the settings file' },
+      { name: 'get-east-asian-width', reason: 'the columns that a character takes in a terminal' },
+      { name: '@bomb.sh/tab', reason: 'shell completion' },
+    ],
     purpose: 'The command line: argument parsing, the HTTP client, output formatting, and the daemon.',
   },
   {

@@ -4,7 +4,8 @@
  * read. The laws compare both after every step of random histories.
  */
 import { compareUtf8, binaryString, compareBytes } from '../../../src/base/encoding/bytes.ts'
-import { decodeValue, encodeValue } from '../../../src/base/encoding/msgpack.ts'
+import { encodeValue } from '../../../src/base/encoding/encode-value.ts'
+import { decodeValue } from '../../../src/base/encoding/msgpack.ts'
 import type { OriginId } from '../../../src/crdt/version-vector.ts'
 import type { TypeName } from '../../../src/crdt/types/all-types.ts'
 

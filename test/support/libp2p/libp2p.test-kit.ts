@@ -1,11 +1,15 @@
-/** Shared parts of the libp2p tests: a proxy that can freeze, and a libp2p peer that can send any bytes. */
+/** Shared parts of the libp2p tests: a proxy that can freeze, stock libp2p nodes, and peers that send any bytes. */
 import { noise } from '@chainsafe/libp2p-noise'
 import { yamux } from '@chainsafe/libp2p-yamux'
+import { circuitRelayTransport } from '@libp2p/circuit-relay-v2'
 import { publicKeyFromRaw } from '@libp2p/crypto/keys'
-import type { MessageStream } from '@libp2p/interface'
+import { identify } from '@libp2p/identify'
+import type { Libp2p, MessageStream } from '@libp2p/interface'
 import { tcp } from '@libp2p/tcp'
+import { webSockets } from '@libp2p/websockets'
 import { multiaddr } from '@multiformats/multiaddr'
-import { createLibp2p } from 'libp2p'
+import { createLibp2p, type Libp2pOptions } from 'libp2p'
+import { onTestFinished } from 'vitest'
 import { multiaddressText, parseMultiaddress } from '../../../src/transport/multiaddress.ts'
 import { encodeMessageHeader, streamMarkers } from '../../../packages/libp2p/message-framing.ts'
 import type { Identity } from '../../../src/transport/transport-interface.ts'
@@ -20,6 +24,21 @@ export async function openFreezableMultiway(
   const { host, port } = parseMultiaddress(address)
   const way = await openFreezableProxy(`ws://${host}:${port}`, pass)
   return { ...way, address: multiaddressText('127.0.0.1', Number(new URL(way.address).port)) }
+}
+
+/** Starts a js-libp2p node that knows nothing of Skein, and stops it after the test. */
+export async function stockNode(options: Libp2pOptions = {}): Promise<Libp2p> {
+  const node = await createLibp2p({
+    transports: [tcp(), webSockets(), circuitRelayTransport()],
+    connectionEncrypters: [noise()],
+    streamMuxers: [yamux()],
+    services: { identify: identify() },
+    // All nodes of a test share one host, from which libp2p accepts only five connections per second by default.
+    connectionManager: { inboundConnectionThreshold: 1000 },
+    ...options,
+  })
+  onTestFinished(() => node.stop())
+  return node
 }
 
 /** A libp2p peer without a fleet key that sends these bytes on a Skein stream. */

@@ -156,6 +156,8 @@ export function storeSuite(name: string, open: () => Promise<StoreUnderTest>): v
         const expected = sorted.filter((key) => compareBytes(key, gte) >= 0 && compareBytes(key, lt) < 0)
         const forwards = (await collect(store.range({ gte, lt }))).map(([key]) => Buffer.from(key).toString('hex'))
         expect(forwards).toEqual(expected.map((key) => Buffer.from(key).toString('hex')))
+        const backwards = await collect(store.range({ gte, lt, isReversed: true, expectedRows: 3 }))
+        expect(backwards.map(([key]) => Buffer.from(key).toString('hex'))).toEqual(forwards.toReversed())
       }
       let pages = 0
       for await (const _page of store.range(everything)) pages++

@@ -1,6 +1,6 @@
 /** Arbitrary frames of every kind, in the form that decoding returns: sets of dots are sorted by origin. */
 import { toHex } from '../../../src/base/encoding/bytes.ts'
-import { encodeValue } from '../../../src/base/encoding/msgpack.ts'
+import { encodeValue } from '../../../src/base/encoding/encode-value.ts'
 import type { Dot, OriginId } from '../../../src/crdt/version-vector.ts'
 import type {
   Fork,

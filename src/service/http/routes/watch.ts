@@ -1,33 +1,54 @@
 /** Watching over HTTP, with server-sent events. See `server-sent-events.ts`. */
 import { jsonOf } from '../../../base/encoding/json.ts'
+import { tryParseJson } from '../../../base/encoding/value.ts'
+import { SkeinError } from '../../../base/errors.ts'
+import { isLiveQuery } from '../../../crdt/handles/live-query.ts'
+import type { LiveQuery } from '../../../node/watch/live-query.ts'
+import { problemOf } from '../problem-details.ts'
 import type { Watch } from '../../../node/watch/watch.ts'
 import type { ServerSentEvent } from '../server-sent-events.ts'
 import { httpRoute, type Route } from '../route.ts'
-import { watchParameters } from '../../common-parameters.ts'
-import { object, string } from '../../../base/schema.ts'
+import { liveQueryParameters, watchParameters } from '../../common-parameters.ts'
+import { invalid, object, string } from '../../../base/schema.ts'
 
 const media = 'text/event-stream'
 
 export const watchRoutes: readonly Route[] = [
   httpRoute({
     http: 'GET /v1/watch',
-    summary: 'Streams changes as server-sent events, starting now or after a token. A `gap` reports missing events.',
+    summary:
+      'Streams changes as server-sent events, starting now or after a token. A `gap` reports missing events. With `where` or `initial`, streams a live query.',
     permission: 'read',
     parameters: object({
       space: string,
       ...watchParameters,
+      'where?': {
+        ...string,
+        description: 'Makes the watch a live query over the records that match this filter, given as JSON.',
+        examples: ['{"status":"failed"}'],
+      },
+      ...liveQueryParameters,
       'since?': {
         ...string,
-        description: 'Resume after this token. If that is impossible, a `gap` event gives the reason.',
+        description: 'Resume after this token. If that is impossible, the first event is `gap` or `reset`.',
       },
       'lastEventId?': { ...string, description: 'The token of the last event. Browsers send it when they reconnect.' },
     }),
-    response: { ...string, description: 'Events: `change`, `gap` and, before the server closes, `end`.' },
+    response: {
+      ...string,
+      description:
+        'Events: `change`, `gap` and, before the server closes, `end`. A live query has `row`, `ready`, `enter`, `update`, `leave`, `reset`, `failed` and `end`.',
+    },
     media,
-    codes: ['invalid_key', 'not_found', 'invalid_token'],
+    codes: ['invalid_key', 'not_found', 'invalid_token', 'too_large'],
     respond(call, { lastEventId: since, ...args }) {
       const query = { ...args, ...(since !== undefined && { since }) }
-      return call.events.send(call, (signal) => changes(call.service.watch(query, signal)))
+      if (!isLiveQuery(query)) {
+        if (query.select !== undefined) throw invalid('select', 'requires where or initial')
+        return call.events.send(call, (signal) => changes(call.service.watch(query, signal)))
+      }
+      const live = { ...query, where: tryParseJson(query.where ?? '{}') ?? query.where }
+      return call.events.send(call, (signal) => liveEvents(call.service.liveQuery(call.caller, live, signal)))
     },
   }),
   httpRoute({
@@ -62,6 +83,16 @@ async function* changes(events: Watch): AsyncGenerator<ServerSentEvent, void, vo
   // resume from the start of this watch.
   yield { id: events.token }
   for await (const event of events) yield { name: event.kind, id: event.token, data: jsonOf(event) }
+}
+
+async function* liveEvents(query: LiveQuery): AsyncGenerator<ServerSentEvent, void, void> {
+  try {
+    for await (const event of query) yield { name: event.kind, id: event.token, data: jsonOf(event) }
+  } catch (error) {
+    // Report the error in the stream. A client that merely lost its connection would start the same query again.
+    if (!(error instanceof SkeinError) || error.code === 'closed') throw error
+    yield { name: 'failed', data: { kind: 'failed', problem: problemOf(error) } }
+  }
 }
 
 async function* named<Event>(

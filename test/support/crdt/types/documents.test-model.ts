@@ -1,7 +1,7 @@
 /** A replica for tests of the document types: a state, a clock, an entry of one type, and the deltas that it wrote. */
 import { assert } from '../../../../src/base/assert.ts'
 import { SkeinError } from '../../../../src/base/errors.ts'
-import { encodeValue } from '../../../../src/base/encoding/msgpack.ts'
+import { encodeValue } from '../../../../src/base/encoding/encode-value.ts'
 import { pathOf } from '../../../../src/crdt/cell-model-and-merge.ts'
 import type { ChangeSet } from '../../../../src/crdt/change-set.ts'
 import { ticksPerMs } from '../../../../src/crdt/hybrid-clock.ts'
@@ -25,6 +25,8 @@ export class Replica<T> {
   readonly state: State = new State()
   readonly origin: OriginId
   readonly log: Delta[]
+  /** The agent of the following writes. */
+  agent = 'agent'
   #now: number
 
   constructor(type: CrdtType<T>, name: number, log: Delta[] = [], aheadMs: number = 0) {
@@ -34,8 +36,8 @@ export class Replica<T> {
     this.#now = start + aheadMs
   }
 
-  write(): { origin: OriginId; time: number } {
-    return { origin: this.origin, time: this.#now++ * ticksPerMs }
+  write(): { origin: OriginId; time: number; agent: string } {
+    return { origin: this.origin, time: this.#now++ * ticksPerMs, agent: this.agent }
   }
 
   #logged(delta: Delta | undefined): Delta | undefined {

@@ -1,7 +1,7 @@
 /** Writers of one entry, for tests of a single type. Short to use and deterministic, with one state each. */
 import type { SkeinError } from '../../../../src/base/errors.ts'
 import type { Path } from '../../../../src/crdt/cell-model-and-merge.ts'
-import { encodeValue } from '../../../../src/base/encoding/msgpack.ts'
+import { encodeValue } from '../../../../src/base/encoding/encode-value.ts'
 import type { Value } from '../../../../src/base/encoding/value.ts'
 import type { Delta } from '../../../../src/crdt/delta.ts'
 import { originId, type OriginId } from '../../../../src/crdt/version-vector.ts'

@@ -3,7 +3,7 @@
  * so the units that an update inserted or deleted form a few ranges of numbers.
  */
 import { firstIndex } from '../../base/collections/binary-search.ts'
-import type { UnitId, Update } from '../../crdt/types/yjs-check.ts'
+import type { UnitId, Update } from './yjs-check.ts'
 
 /** A range of clock numbers of one Yjs client. `to` is exclusive. */
 export type UnitRange = readonly [client: number, from: number, to: number]
@@ -38,6 +38,11 @@ export class UnitRanges {
     return from < (intervals[countUpTo(intervals, to - 1) - 1]?.[1] ?? 0)
   }
 
+  /** The parts of a range that are in this set. */
+  within(range: UnitRange): UnitRange[] {
+    return this.overlaps(range) ? new UnitRanges(this.without(range)).without(range) : []
+  }
+
   /** The parts of a range that are not in this set. */
   without([client, start, end]: UnitRange): UnitRange[] {
     const intervals = this.#byClient.get(client) ?? []
@@ -63,7 +68,7 @@ function countUpTo(ranges: readonly (readonly [number, number])[], clock: number
  * Returns the ranges of Yjs ids that the updates inserted and deleted. `removed` is `deleted` without the ids that
  * these same updates inserted, because no other writer has seen those ids.
  */
-export function rangesOf(updates: readonly Update[]): {
+export function editedRanges(updates: readonly Update[]): {
   readonly inserted: UnitRanges
   readonly deleted: UnitRanges
   readonly removed: readonly UnitRange[]

@@ -4,7 +4,9 @@ import { join } from 'node:path'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { prng } from '../../base/prng.ts'
 import { openNode } from '../open/open.ts'
-import { UnfinishedTasks } from './unfinished-task-index.ts'
+import { ReadSnapshot } from '../../replica/read-snapshot.ts'
+import type { TaskQuery } from '../../tasks/task-operations.ts'
+import { SpaceIndexes } from '../../replica/space-indexes.ts'
 import { EntryScans } from '../api/entry-scans.ts'
 import type { Space } from '../../replica/space.ts'
 import type { SkeinNode } from '../node.ts'
@@ -36,7 +38,7 @@ test('startup loads only the unfinished tasks, and misses none', async () => {
       .set({ input: [1] })
     scans.mockClear()
     const all = (await counts(node)) as { readonly all: object }
-    expect(scans).toHaveBeenCalledTimes(start === 0 ? 1 : 0)
+    expect(scans.mock.calls.filter(([, prefix]) => prefix === 'task/').length > 0).toBe(start === 0)
     expect(all.all).toMatchObject(await countsFromRecords(node))
     for (let i = 0; i < 20; i++) {
       await tasks.add(`mail/${start}-${i}`, { input: i })
@@ -46,7 +48,7 @@ test('startup loads only the unfinished tasks, and misses none', async () => {
   }
 })
 
-test('tasks added by version 0.2, which keeps no index, are found immediately', async () => {
+test('tasks added by a version without indexes are found immediately', async () => {
   const dir = mkdtempSync(join(tmpdir(), 'skein-unfinished-'))
   onTestFinished(() => rmSync(dir, { recursive: true, force: true }))
   const run = async (id: string): Promise<void> => {
@@ -55,11 +57,40 @@ test('tasks added by version 0.2, which keeps no index, are found immediately', 
     await counts(node)
   }
   await run('mail/new')
-  const old = (['changed', 'add', 'set', 'complete'] as const).map((name) =>
-    vi.spyOn(UnfinishedTasks.prototype, name).mockReturnValue(undefined),
+  const old = (['cellChanging', 'flush'] as const).map((name) =>
+    vi.spyOn(SpaceIndexes.prototype, name).mockReturnValue(undefined),
   )
   await run('mail/old')
   for (const spy of old) spy.mockRestore()
   await using node = await openNode({ dir, agent: 'ann', durability: 'os' })
   expect(await counts(node)).toMatchObject({ all: { ready: 2 } })
+})
+
+test('listings are the same while the index is being built, and afterwards read only the tasks of their state', async () => {
+  await using node = await openNode({ memory: true, agent: 'ann' })
+  const space = node.space('shop')
+  for (let at = 100; at < 400; at++) space.record(`task/mail/${at}`).set({ input: [at] })
+  const ids = async (query: TaskQuery): Promise<string[]> => (await space.tasks.list(query)).tasks.map(({ id }) => id)
+  const isBuilt = (): boolean | undefined => node.replica.find('shop')?.indexes.sorted[0]?.isReadable
+  const listings = (): Promise<string[][]> =>
+    Promise.all([ids({ order: 'latest', limit: 2 }), ids({ state: 'ready', after: 'mail/397' })])
+  const expected = [
+    ['mail/399', 'mail/398'],
+    ['mail/398', 'mail/399'],
+  ]
+  const build = vi.spyOn(SpaceIndexes.prototype, 'nextScan').mockReturnValue(undefined)
+  onTestFinished(() => build.mockRestore())
+  expect([await listings(), isBuilt()]).toEqual([expected, false])
+  build.mockRestore()
+  await space.createIndex({ fields: ['n'] })
+  await space.dropIndex({ fields: ['n'] })
+  await expect.poll(isBuilt, { timeout: 60_000 }).toBe(true)
+  expect(await listings()).toEqual(expected)
+  await space.tasks.finish('mail/250', (await space.tasks.next(['mail'], { id: 'mail/250' }))?.attempt ?? '', {
+    result: 1,
+  })
+  await node.flush()
+  const read = vi.spyOn(ReadSnapshot.prototype, 'stored')
+  onTestFinished(() => read.mockRestore())
+  expect([await ids({ state: 'done' }), read.mock.calls.length]).toEqual([['mail/250'], 1])
 })

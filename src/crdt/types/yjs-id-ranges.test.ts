@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { prng } from '../../base/prng.ts'
-import type { Update } from '../../crdt/types/yjs-check.ts'
-import { UnitRanges, rangesOf } from './yjs-id-ranges.ts'
+import type { Update } from './yjs-check.ts'
+import { UnitRanges, editedRanges } from './yjs-id-ranges.ts'
 
 test('characters that several updates delete are counted once', () => {
   const updates = Array.from({ length: 300 }, (_, at): Update => {
@@ -9,7 +9,7 @@ test('characters that several updates delete are counted once', () => {
     const deletions = [0, 1, 2].map((from) => ({ client: 7, clock: from, length: 3_000 }))
     return { sections: [section], deletions } as unknown as Update
   })
-  const { removed } = rangesOf(updates)
+  const { removed } = editedRanges(updates)
   expect(removed).toHaveLength(300)
   expect(removed.reduce((sum, [, from, to]) => sum + to - from, 0)).toBe(3_002 - 300)
 })

@@ -1,0 +1,175 @@
+/** The cost of storing Yjs documents on one node: a long editing session, many open documents, and a busy whiteboard. */
+import { createHash } from 'node:crypto'
+import { readFile, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import * as Y from 'yjs'
+import { assert } from '../../src/base/assert.ts'
+import { openNode, SkeinError, type SkeinNode, type TextHandle } from '../../src/index.ts'
+import { directoryBytes } from '../../src/node/storage/data-dir-files.ts'
+import { parseSession, type Edit } from '../convergence/edits.ts'
+import { exactly } from '../harness/measure.ts'
+import type { Figure, Outcome, Plan, Scenario } from '../harness/scenario.ts'
+import { inFolder } from '../harness/temp-dir.ts'
+
+/** The session in which Martin Kleppmann wrote a paper. It has no licence, so it is downloaded and not committed. */
+const trace = {
+  url: 'https://raw.githubusercontent.com/josephg/editing-traces/762fa6c51605c88a05ebe5c4b9d4540caca30b97/sequential_traces/automerge-paper.json.gz',
+  sha256: '42c0ff1720c0cad77077e190e36135c9cab9f7bbc266351c0a7fe4981c6a1546',
+  path: join(tmpdir(), 'skein-automerge-paper.json.gz'),
+}
+
+/** This many keys share one synced commit, as on a node with many editors. */
+const keysPerCommit = 50
+
+async function readTrace(): Promise<Uint8Array | undefined> {
+  const isTrace = (bytes: Uint8Array): boolean => createHash('sha256').update(bytes).digest('hex') === trace.sha256
+  const cached = await readFile(trace.path).catch(() => undefined)
+  if (cached !== undefined && isTrace(cached)) return cached
+  const bytes = await (await fetch(trace.url).catch(() => undefined))?.bytes()
+  if (bytes === undefined || !isTrace(bytes)) return undefined
+  await writeFile(trace.path, bytes)
+  return bytes
+}
+
+async function processorMsOf(work: () => void | Promise<void>): Promise<number> {
+  const before = process.cpuUsage()
+  await work()
+  const { user, system } = process.cpuUsage(before)
+  return (user + system) / 1000
+}
+
+function editorText(node: SkeinNode, key: string): TextHandle {
+  return node.space('docs').as({ agent: 'ada', reason: 'editor' }).text(key)
+}
+
+/** Returns the update that an edit produces. */
+function updateOf(doc: Y.Doc, edit: () => void): Uint8Array {
+  let update: Uint8Array = new Uint8Array(0)
+  doc.once('update', (emitted: Uint8Array) => (update = emitted))
+  doc.transact(edit)
+  return update
+}
+
+function type(doc: Y.Doc, ...edits: readonly Edit[]): Uint8Array {
+  return updateOf(doc, () => {
+    for (const { at, removed, inserted } of edits) {
+      doc.getText('text').delete(at, removed)
+      doc.getText('text').insert(at, inserted)
+    }
+  })
+}
+
+async function replayTrace({ quick }: Plan): Promise<Outcome> {
+  const bytes = await readTrace()
+  if (bytes === undefined) return { figures: [], notes: [`Not measured: download ${trace.url} to ${trace.path}.`] }
+  const edits = parseSession(bytes).edits.slice(0, quick ? 50_000 : undefined)
+  const figures: Figure[] = []
+  for (const keysPerUpdate of [1, 10]) figures.push(...(await inFolder((dir) => replay(edits, keysPerUpdate, dir))))
+  const notes = [
+    `${edits.length} keys, with ${keysPerCommit} in a commit. Each update is a delta, and the disk holds the history of all.`,
+    'The aim is 100 ms for 1,000 keys. It is not checked, because it depends on the machine.',
+  ]
+  return { figures, notes }
+}
+
+async function replay(edits: readonly Edit[], keysPerUpdate: number, dir: string): Promise<Figure[]> {
+  const editor = new Y.Doc()
+  const updates = Array.from({ length: Math.ceil(edits.length / keysPerUpdate) }, (_, at) =>
+    type(editor, ...edits.slice(at * keysPerUpdate, (at + 1) * keysPerUpdate)),
+  )
+  const plainMs = await processorMsOf(() => {
+    const plain = new Y.Doc()
+    for (const update of updates) Y.applyUpdate(plain, update)
+  })
+
+  await using writer = await openNode({ dir })
+  const skeinMs = await processorMsOf(async () => {
+    const text = editorText(writer, 'paper')
+    text.pin()
+    for (const [at, update] of updates.entries()) {
+      const receipt = text.update(update)
+      if ((at * keysPerUpdate) % keysPerCommit === 0) await receipt.durable
+    }
+    await writer.close()
+  })
+
+  await using reader = await openNode({ dir })
+  const loadMs = await processorMsOf(() => {
+    assert(editorText(reader, 'paper').get().value === editor.getText('text').toJSON(), 'the node has the final text')
+  })
+  await reader.close()
+  const diskBytes = await directoryBytes(dir)
+  const figures: Figure[] = [
+    { name: 'processor time for 1,000 keys', unit: 'ms', value: exactly((1000 * skeinMs) / edits.length) },
+    { name: 'the same in plain Yjs', unit: 'ms', value: exactly((1000 * plainMs) / edits.length) },
+    { name: 'processor time to load', unit: 'ms', value: exactly(loadMs) },
+    { name: 'disk after a restart', unit: 'MB', value: exactly(diskBytes / 1e6), goal: { atMost: 10 } },
+  ]
+  return figures.map((figure) => ({ ...figure, name: `${keysPerUpdate} per update: ${figure.name}` }))
+}
+
+async function typeIntoOpenDocuments({ quick }: Plan): Promise<Outcome> {
+  const count = quick ? 200 : 1000
+  const rounds = 10
+  // A text of 10 KB, written in 500 pieces.
+  const editor = new Y.Doc()
+  for (let piece = 0; piece < 500; piece++)
+    type(editor, { at: 10 * piece, removed: 0, inserted: 'twenty more letters ' })
+  const state = Y.encodeStateAsUpdate(editor)
+  const keys = Array.from({ length: rounds }, (_, at) => type(editor, { at, removed: 0, inserted: 'x' }))
+
+  return inFolder(async (dir) => {
+    await using node = await openNode({ dir })
+    const { cache } = node.replica.shared
+    const texts = Array.from({ length: count }, (_, at) => editorText(node, `doc-${at}`))
+    for (const text of texts) {
+      text.subscribe({ update: () => {}, end: () => {} })
+      text.update(state)
+    }
+    await node.flush()
+    const before = cache.documentRebuilds
+    for (const key of keys) await Promise.all(texts.map((text) => text.update(key).durable))
+    const figures: Figure[] = [
+      { name: 'rebuilds', unit: 'copies', value: exactly(cache.documentRebuilds - before), goal: { atMost: 0 } },
+      { name: 'estimated memory', unit: 'MB', value: exactly(cache.pinnedBytes / 1e6) },
+    ]
+    return { figures, notes: [`${count} documents of 10 KB with default settings, ${rounds} keys into each in turn.`] }
+  })
+}
+
+async function moveOneShape({ quick, progress }: Plan): Promise<Outcome> {
+  const moves = quick ? 30_000 : 1_000_000
+  const props = { geo: 'rectangle', w: 200.5, h: 100.25, color: 'black', fill: 'none', text: 'a label', url: '' }
+  const shape = (x: number): object => ({ id: 'shape:1', type: 'geo', x, y: 120.5, parentId: 'page:page', props })
+
+  return inFolder(async (dir) => {
+    await using node = await openNode({ dir })
+    const text = editorText(node, 'board')
+    const editor = new Y.Doc()
+    let refused = 0
+    for (let x = 0; x < moves; x++) {
+      try {
+        const receipt = text.update(updateOf(editor, () => editor.getMap('shapes').set('one', shape(x))))
+        if (x % (10 * keysPerCommit) === 0) await receipt.durable
+      } catch (error) {
+        if (!(error instanceof SkeinError)) throw error
+        refused++
+      }
+      if (x % 10_000 === 0) progress(`${x} moves`)
+    }
+    assert(Buffer.compare(text.asUpdate(), Y.encodeStateAsUpdate(editor)) === 0, 'the node shows the last move')
+    const figures: Figure[] = [{ name: 'refused', unit: 'requests', value: exactly(refused), goal: { atMost: 0 } }]
+    return { figures, notes: [`${moves} moves.`] }
+  })
+}
+
+export const storageScenarios: readonly Scenario[] = [
+  {
+    name: 'trace',
+    measures: 'a recorded session of 259,778 keys, written to one node key by key, and ten keys at a time',
+    run: replayTrace,
+  },
+  { name: 'open documents', measures: 'rebuilds while editors type into 1,000 documents', run: typeIntoOpenDocuments },
+  { name: 'moves', measures: 'refusals in a million moves of one shape of a whiteboard', run: moveOneShape },
+]

@@ -1,0 +1,256 @@
+/** Queries with and without an index, and what an index adds to a write. */
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { join } from 'node:path'
+import { createInterface } from 'node:readline'
+import { Level } from 'level'
+import { connect } from '../../packages/client/index.ts'
+import { assert } from '../../src/base/assert.ts'
+import { defineSpace, openNode, type AnySpace, type SpaceDefinition, type Where } from '../../src/index.ts'
+import { spaceRange, table } from '../../src/replica/row-keys.ts'
+import { spread } from '../harness/measure.ts'
+import type { Figure, Outcome, Plan, Spread, Suite } from '../harness/scenario.ts'
+import { inFolder } from '../harness/temp-dir.ts'
+
+const indexed = defineSpace({ indexes: [{ prefix: 'job/', fields: ['status', 'at'] }] })
+const smallSize = 10_000
+const pageRows = 100
+const writesInBatch = 1_000
+
+/** A record of about 200 bytes. One in fifty has failed, and the order of `at` is unrelated to that of the keys. */
+function job(number: number): { status: string; at: number; owner: string; note: string } {
+  return {
+    status: number % 50 === 0 ? 'failed' : 'done',
+    at: 1_700_000_000_000 + (Math.imul(number, 0x9e3779b1) >>> 0),
+    owner: `agent-${number % 1_000}`,
+    note: `${number} `.padEnd(150, 'the quick brown fox '),
+  }
+}
+
+const keyOf = (number: number): string => `job/${String(number).padStart(8, '0')}`
+
+/**
+ * Writes records into a new directory, and returns the time that the writes took. Each filter is a live query that
+ * none of the records matches.
+ */
+async function fill(
+  dir: string,
+  size: number,
+  definition?: SpaceDefinition,
+  filters: readonly Where[] = [],
+): Promise<Timing> {
+  await using node = await openNode({ dir, durability: 'os' })
+  const space = node.space('jobs', definition)
+  const live = filters.map((where) => space.watch({ prefix: 'job/', where, initial: true }))
+  await Promise.all(live.map((query) => query.next()))
+  const firstEvent = Promise.race(live.map((query) => query.next()))
+  return await timed(1, async () => {
+    for (let number = 0; number < size; number++) {
+      space.record(keyOf(number)).set(job(number))
+      if (number % writesInBatch === writesInBatch - 1) await node.flush()
+    }
+    await node.flush()
+    if (filters.length === 0) return
+    // Writes are matched in order, after they return. The event of a last write shows that all have been matched.
+    space.record(keyOf(size)).set({ ...job(1), owner: 'reader-0' })
+    const { value } = await firstEvent
+    assert(value?.kind === 'enter' && value.key === keyOf(size), 'only the last write matches')
+  })
+}
+
+async function newestFailed(space: AnySpace): Promise<string> {
+  const { rows, index } = await space.query({
+    prefix: 'job/',
+    where: { status: 'failed' },
+    orderBy: 'at',
+    order: 'desc',
+    limit: pageRows,
+  })
+  assert(rows.length === pageRows && index !== null, 'the query reads a full page by index')
+  return rows.at(-1)?.key ?? ''
+}
+
+interface Timing {
+  readonly wallMs: number
+  /** Of all threads of this process. Other processes hardly affect it. */
+  readonly processorMs: number
+}
+
+/** Returns the mean time of one call. */
+async function timed(calls: number, work: () => unknown): Promise<Timing> {
+  const startMs = performance.now()
+  const usage = process.cpuUsage()
+  for (let call = 0; call < calls; call++) await work()
+  const { user, system } = process.cpuUsage(usage)
+  return { wallMs: (performance.now() - startMs) / calls, processorMs: (user + system) / 1_000 / calls }
+}
+
+type Contender = readonly [name: string, measure: () => Promise<Timing>]
+
+const processorRatio = 'the same in processor time'
+
+/** Measures two contenders in turns, after one warm-up each. Returns the ratio of their times, and the times. */
+async function compare(rounds: number, atMost: number, first: Contender, second: Contender): Promise<Figure[]> {
+  const times: (readonly [Timing, Timing])[] = []
+  for (let round = 0; round <= rounds; round++) times.push([await first[1](), await second[1]()])
+  times.shift()
+  const ratio = (clock: keyof Timing): Spread => spread(times.map(([a, b]) => a[clock] / b[clock]))
+  return [
+    { name: `${first[0]} / ${second[0]}`, unit: 'x', value: ratio('wallMs'), goal: { atMost } },
+    { name: processorRatio, unit: 'x', value: ratio('processorMs') },
+    { name: first[0], unit: 'ms', value: spread(times.map(([{ wallMs }]) => wallMs)) },
+    { name: second[0], unit: 'ms', value: spread(times.map(([, { wallMs }]) => wallMs)) },
+  ]
+}
+
+async function besideSqlite(dir: string, file: string, size: number): Promise<Figure[]> {
+  const { DatabaseSync } = await import('node:sqlite')
+  using database = new DatabaseSync(file)
+  database.exec(`
+    PRAGMA journal_mode = WAL;
+    CREATE TABLE jobs (key TEXT PRIMARY KEY, status TEXT, at INTEGER, owner TEXT, note TEXT);
+    BEGIN`)
+  const insert = database.prepare('INSERT INTO jobs VALUES (:key, :status, :at, :owner, :note)')
+  for (let number = 0; number < size; number++) insert.run({ key: keyOf(number), ...job(number) })
+  database.exec('CREATE INDEX by_status ON jobs (status, at); COMMIT')
+  const select = database.prepare(`SELECT * FROM jobs WHERE status = ? ORDER BY at DESC LIMIT ${pageRows}`)
+  await using node = await openNode({ dir, durability: 'os' })
+  const space = node.space('jobs')
+  assert((await newestFailed(space)) === select.all('failed').at(-1)?.['key'], 'both return the same rows')
+  return await compare(
+    9,
+    5,
+    ['by index', () => timed(100, () => newestFailed(space))],
+    ['SQLite', () => timed(100, () => select.all('failed'))],
+  )
+}
+
+/** Starts a daemon on a data directory, and connects to it. */
+async function daemon(dir: string): Promise<{ readonly space: AnySpace } & AsyncDisposable> {
+  const program = new URL('../../bin/skein.js', import.meta.url).pathname
+  const flags = ['up', '--dir', dir, '--json', '--http', '127.0.0.1:0', '--listen', 'ws://127.0.0.1:0']
+  const child = spawn(process.execPath, [program, ...flags], { stdio: ['ignore', 'pipe', 'ignore'] })
+  const exited = once(child, 'exit')
+  const [line] = (await Promise.race([once(createInterface(child.stdout), 'line'), exited])) as unknown[]
+  if (typeof line !== 'string') throw new Error(`the daemon exited with ${String(line)}`)
+  const client = await connect({ node: `unix:${(JSON.parse(line) as { socket: string }).socket}` })
+  return {
+    space: client.space('jobs'),
+    async [Symbol.asyncDispose]() {
+      await client.close()
+      child.kill()
+      await exited
+    },
+  }
+}
+
+async function throughClient(largeDir: string, smallDir: string, size: number): Promise<Figure[]> {
+  await fill(smallDir, smallSize, indexed)
+  await using large = await daemon(largeDir)
+  await using small = await daemon(smallDir)
+  const contender = (records: number, { space }: typeof large): Contender => [
+    `client at ${records.toLocaleString('en')}`,
+    () => timed(30, () => newestFailed(space)),
+  ]
+  const figures = await compare(9, 2, contender(size, large), contender(smallSize, small))
+  // The processor time of this process omits that of the daemons.
+  return figures.filter(({ name }) => name !== processorRatio)
+}
+
+/** Only one of the two can have the database open, so each round opens it anew. Opening is not timed. */
+async function besideBareScan(dir: string, size: number): Promise<Figure[]> {
+  let range = spaceRange(table.entry, 0)
+  const scan = async (): Promise<Timing> => {
+    await using node = await openNode({ dir, durability: 'os' })
+    range = spaceRange(table.entry, node.replica.find('jobs')?.number ?? 0)
+    return await timed(1, async () => {
+      const query = { prefix: 'job/', where: { owner: 'agent-7' }, orderBy: 'at', limit: pageRows }
+      const { index, scanned } = await node.space('jobs').query(query)
+      assert(index === null && scanned === size, 'the query scans every record')
+    })
+  }
+  const bare = async (): Promise<Timing> => {
+    await using database = new Level<Uint8Array, Uint8Array>(join(dir, 'db'), {
+      keyEncoding: 'view',
+      valueEncoding: 'view',
+    })
+    await database.open()
+    return await timed(1, async () => {
+      await using rows = database.iterator({ ...range, highWaterMarkBytes: 2 ** 18 })
+      while ((await rows.nextv(512)).length > 0) continue
+      assert(rows.count >= size, 'the bare scan reads every record')
+    })
+  }
+  return compare(3, 2, ['scan', scan], ['bare LevelDB scan', bare])
+}
+
+async function reads(dir: string, { quick, size = quick ? 30_000 : 1_000_000, progress }: Plan): Promise<Outcome> {
+  assert(size >= smallSize, `the size is at least ${smallSize}`)
+  const large = join(dir, 'large')
+  progress(`writing ${size} records`)
+  await fill(large, size, indexed)
+  progress('beside SQLite')
+  const figures = await besideSqlite(large, join(dir, 'sqlite'), size)
+  progress('through the client')
+  figures.push(...(await throughClient(large, join(dir, 'small'), size)))
+  progress('beside a bare scan')
+  figures.push(...(await besideBareScan(large, size)))
+  const notes = [
+    `${size.toLocaleString('en')} records of four fields and 200 bytes; wall time`,
+    'by index: the same 100 whole records again and again, so both systems read from their caches',
+    'scan: one record in a thousand matches; the bare scan only fetches the rows, without checksums',
+  ]
+  return { figures, notes }
+}
+
+async function writes({ quick }: Plan): Promise<Outcome> {
+  const count = quick ? 10_000 : 50_000
+  const contender = (name: string, definition?: SpaceDefinition): Contender => [
+    name,
+    () => inFolder((dir) => fill(dir, count, definition)),
+  ]
+  const figures = await compare(quick ? 5 : 7, 1.3, contender('one index', indexed), contender('no index'))
+  return {
+    figures,
+    notes: [`${count.toLocaleString('en')} new records a round, embedded, on LevelDB with durability os; wall time`],
+  }
+}
+
+async function writesBesideLiveQueries({ quick }: Plan): Promise<Outcome> {
+  const count = quick ? 10_000 : 50_000
+  const filters = Array.from({ length: 1_000 }, (_, number): Where =>
+    number % 2 === 0 ? { owner: `reader-${number}`, status: 'done' } : { at: { gte: number, lt: number + 10 } },
+  )
+  const contender = (name: string, live: readonly Where[]): Contender => [
+    name,
+    () => inFolder((dir) => fill(dir, count, undefined, live)),
+  ]
+  const figures = await compare(quick ? 5 : 7, 1.2, contender('1,000 live queries', filters), contender('none', []))
+  const notes = [
+    `${count.toLocaleString('en')} new records a round, embedded, on LevelDB with durability os; wall time, including the matching`,
+    'all queries have the prefix of the writes and a waiting reader; half test two equalities, and half a range',
+  ]
+  return { figures, notes }
+}
+
+export const queries: Suite = {
+  name: 'queries',
+  description: 'queries by index beside SQLite, scans beside LevelDB, and writes with an index or live queries',
+  scenarios: [
+    {
+      name: 'reads',
+      measures: 'The newest 100 records of one status by a compound index, and a filter that no index serves.',
+      run: (plan) => inFolder((dir) => reads(dir, plan)),
+    },
+    {
+      name: 'writes with an index',
+      measures: 'The time to write and store records, with and without an index.',
+      run: writes,
+    },
+    {
+      name: 'writes beside live queries',
+      measures: 'The time to write and store records, with and without 1,000 live queries that they do not match.',
+      run: writesBesideLiveQueries,
+    },
+  ],
+}

@@ -1,0 +1,123 @@
+/**
+ * A live query that survives reconnection. It resumes from the last token. If the node cannot resume, for instance
+ * after a restart, it sends all rows again. The client compares them with the digests of the rows that it has delivered,
+ * so the reader still sees only what changed.
+ *
+ * The node sends only as many events as the client has granted credit for. The changes for a slow reader therefore wait
+ * in the node, where those of one row are coalesced.
+ */
+import type { LiveEvent, LiveRow } from '@skein/core'
+import { restartToken, type AnyFields, type LiveQueryRequest } from '@skein/core/handles'
+import { LinkWatch, type WatchHost } from './reconnecting-watch.ts'
+
+/** Maximum events that are queued here or in transit. Untuned. */
+const windowEvents = 512
+
+export class ClientLiveQuery<Value = AnyFields, Key extends string = string> extends LinkWatch<LiveEvent<Value, Key>> {
+  readonly #space: string
+  readonly #request: LiveQueryRequest
+  #token: string | undefined
+  /**
+   * The digest of each row that the reader holds. Undefined if that is unknown, because the reader asked for no initial
+   * rows or resumed from its own token.
+   */
+  #digests: Map<string, string> | undefined
+  /** While the node sends all rows again: the rows that the reader holds and the node has not mentioned yet. */
+  #unconfirmed: Set<string> | undefined = undefined
+  #hasDeliveredReady = false
+  /** The number of events that the node may still send. */
+  #credit = 0
+  /** Whether the node has confirmed the current request. Until then it would ignore credit. */
+  #isStarted = false
+
+  constructor(host: WatchHost, space: string, request: LiveQueryRequest, signal: AbortSignal | undefined) {
+    super(host, signal)
+    this.#space = space
+    this.#request = request
+    this.#token = request.since
+    this.#digests = request.initial && request.since === undefined ? new Map() : undefined
+    this.begin()
+  }
+
+  protected watchRequest(): Readonly<Record<string, unknown>> {
+    this.#isStarted = false
+    this.#credit = Math.max(0, windowEvents - this.queue.length)
+    const initial = this.#request.initial || this.#digests !== undefined
+    return { do: 'watch', space: this.#space, ...this.#request, initial, since: this.#token, credit: this.#credit }
+  }
+
+  protected override started(): void {
+    this.#isStarted = true
+    this.#grantCredit()
+  }
+
+  /** A new query without initial rows reports changes only once the node has found the rows, and has sent `ready`. */
+  protected override markReady(): void {
+    const { initial, since } = this.#request
+    if (initial || since !== undefined || this.#hasDeliveredReady) super.markReady()
+  }
+
+  /** A space that does not exist has no rows. */
+  protected override missing(): void {
+    if (this.#token !== undefined) this.#onReset()
+    this.#digests ??= new Map()
+    this.#onReady(restartToken)
+    this.#token = restartToken
+  }
+
+  protected override take(): LiveEvent<Value, Key> | undefined {
+    const event = super.take()
+    this.#grantCredit()
+    return event
+  }
+
+  #grantCredit(): void {
+    const events = windowEvents - this.queue.length - this.#credit
+    if (!this.#isStarted || events < windowEvents / 2) return
+    this.#credit += events
+    this.sendToWatch({ do: 'credit', events })
+  }
+
+  onEvent(value: unknown): void {
+    if (this.isOver) return
+    const event = value as LiveEvent<Value, Key>
+    this.#credit--
+    this.#token = event.token
+    if (event.kind === 'reset') this.#onReset()
+    else if (event.kind === 'ready') this.#onReady(event.token)
+    else if (event.kind === 'leave') this.#onLeave(event.key, event.token)
+    else this.#onRow(event)
+    this.#grantCredit()
+  }
+
+  #onReset(): void {
+    if (this.#digests !== undefined) {
+      this.#unconfirmed = new Set(this.#digests.keys())
+      return
+    }
+    if (this.#request.initial) this.#digests = new Map()
+    this.#hasDeliveredReady = false
+    this.push({ kind: 'reset', token: restartToken })
+  }
+
+  #onReady(token: string): void {
+    for (const key of this.#unconfirmed ?? []) this.#onLeave(key as Key, restartToken)
+    this.#unconfirmed = undefined
+    if (!this.#hasDeliveredReady) this.push({ kind: 'ready', token })
+    this.#hasDeliveredReady = true
+    this.markReady()
+  }
+
+  #onLeave(key: Key, token: string): void {
+    this.#digests?.delete(key)
+    this.push({ kind: 'leave', key, token })
+  }
+
+  #onRow(row: LiveRow<Value, Key>): void {
+    const before = this.#digests?.get(row.key)
+    this.#digests?.set(row.key, row.digest)
+    this.#unconfirmed?.delete(row.key)
+    if (row.kind !== 'row' || (before === undefined && !this.#hasDeliveredReady)) this.push(row)
+    else if (before !== row.digest) this.push({ ...row, kind: before === undefined ? 'enter' : 'update' })
+  }
+}

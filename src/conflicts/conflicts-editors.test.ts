@@ -1,0 +1,261 @@
+/** Conflicts between agents and people who edit one text. */
+import { describe, expect, test } from 'vitest'
+import { History, type Site } from '../../test/support/conflicts/conflicts.test-kit.ts'
+import {
+  compact,
+  documentAt,
+  key,
+  paragraph,
+  run,
+  textOfParagraph,
+  YjsClient,
+} from '../../test/support/conflicts/editors.test-kit.ts'
+import { limits } from '../base/limits.ts'
+import { text } from '../crdt/types/text.ts'
+import type { Conflict } from './resolve/evidence.ts'
+
+const contract = 'Terms\nPay within 7 days.\nSigned'
+
+function start(initial: string = contract): [History, Site, Site] {
+  const history = new History(3)
+  const [a, b] = history.sites as [Site, Site]
+  a.declare([{ rule: 'text' }, { rule: 'document' }])
+  if (initial !== '') run(history, a, 'owner', 'insert', { at: 0, text: initial })
+  history.heal()
+  return [history, a, b]
+}
+
+function replace(history: History, site: Site, find: string, replacement: string, agent: string = 'bot'): void {
+  run(history, site, agent, 'replace', { find, text: replacement })
+}
+
+/** Returns the only open conflict, after checking that every node has it and no other. */
+function onlyConflict(history: History): Conflict {
+  history.heal()
+  const [site] = history.sites as [Site]
+  const [{ id }] = site.open() as [Conflict]
+  const read = (at: Site): unknown => at.conflicts.cases(at.space).evidenceWithPassages(id, history.nowMs)?.passages
+  for (const each of history.sites) {
+    expect(each.open().map((conflict) => conflict.id)).toEqual([id])
+    expect(read(each)).toEqual(read(site))
+  }
+  return site.conflicts.cases(site.space).evidenceWithPassages(id, history.nowMs) as Conflict
+}
+
+function versionsOf({ passages = [] }: Conflict): object[] {
+  return passages.map(({ sides }) => Object.fromEntries(sides.map((side) => [side.agent, side.text])))
+}
+
+function keep(site: Site, { id, passages }: Conflict, agent: string): void {
+  const branch = passages?.[0]?.sides.find((side) => side.agent === agent)?.dots[0]
+  site.resolve(id, { kind: 'pick', branch })
+}
+
+function expectEverywhere(history: History, expected: string): void {
+  history.heal()
+  for (const site of history.sites) expect([site.read(key, text), site.open()]).toEqual([expected, []])
+}
+
+type Separation = (history: History, a: Site, b: Site, ada: YjsClient, edit: () => void) => void
+
+/** Ways in which Ada, an editor at node b, is apart from an agent at node a while both edit. */
+const separations: Record<string, Separation> = {
+  "reconnects at the agent's node": (_, a, __, ada, edit) => {
+    ada.disconnect()
+    edit()
+    ada.connect(a)
+  },
+  'reconnects at another node': (history, _, b, ada, edit) => {
+    ada.disconnect()
+    edit()
+    history.heal()
+    ada.connect(b)
+  },
+  "reconnects at a node that lacks the agent's edit": (_, __, b, ada, edit) => {
+    ada.disconnect()
+    edit()
+    ada.connect(b)
+  },
+  'reconnects after a compaction and a restart': (history, a, b, ada, edit) => {
+    ada.disconnect()
+    edit()
+    compact(history, a)
+    history.heal()
+    b.restart()
+    ada.connect(b)
+  },
+  'reconnects at one node, and then at another that lacks her edit': (history, a, b, ada, edit) => {
+    ada.disconnect()
+    edit()
+    history.heal()
+    ada.connect(a)
+    ada.connect(b)
+  },
+  'is online at a partitioned node': (_, __, ___, ____, edit) => edit(),
+  'is online at a partitioned node, and both nodes compact': (history, a, b, _, edit) => {
+    edit()
+    compact(history, b)
+    ;[a, b].forEach((site) => site.restart())
+    history.heal()
+    compact(history, a)
+  },
+}
+
+describe.each(Object.entries(separations))('an editor that %s', (_, separate) => {
+  describe.each([
+    ['the same words', '7 days', '30 days', '7 days', 'two weeks', 'Pay within two weeks.'],
+    ['more words than the agent', '7', '30', 'within 7 days', 'by May', 'Pay by May.'],
+  ])('and retypes %s', (__, find, replacement, passage, typed, adasVersion) => {
+    test.each(['ada', 'bot'])('[M60] [M61] opens one conflict, and keeping %s undoes nothing else', (winner) => {
+      const [history, a, b] = start()
+      const ada = new YjsClient(history, b, 'ada')
+      separate(history, a, b, ada, () => {
+        replace(history, a, find, replacement)
+        replace(history, a, 'Signed', 'Signed by us')
+        ada.retype(passage, typed)
+        ada.retype('Terms', 'Conditions')
+      })
+      const conflict = onlyConflict(history)
+      const versions = { ada: adasVersion, bot: 'Pay within 30 days.' }
+      expect(versionsOf(conflict)).toEqual([versions])
+
+      ada.pull()
+      ada.retype('Pay', 'Please pay')
+      history.heal()
+      expect(onlyConflict(history).revision).toBe(conflict.revision)
+      keep(a, conflict, winner)
+      expectEverywhere(history, `Conditions\n${versions[winner as 'ada'].replace('Pay', 'Please pay')}\nSigned by us`)
+    })
+  })
+
+  test("[M60] opens no conflict if it changes other words than the agent's", () => {
+    const [history, a, b] = start()
+    const ada = new YjsClient(history, b, 'ada')
+    separate(history, a, b, ada, () => {
+      replace(history, a, '7 days', '30 days')
+      ada.retype('Pay', 'Settle')
+    })
+    expectEverywhere(history, 'Terms\nSettle within 30 days.\nSigned')
+  })
+
+  test.each([
+    ['ada', '<paragraph>Pay within <bold>two weeks</bold>.</paragraph><paragraph>End</paragraph>'],
+    ['bot', '<paragraph>End</paragraph>'],
+  ])('[M61] and types into a paragraph that the agent deletes: keeping %s', (winner, expected) => {
+    const [history, a, b] = start('')
+    const ada = new YjsClient(history, b, 'ada')
+    const days = { insert: '7 days', attributes: { bold: {} } }
+    ada.fragment.insert(0, [paragraph({ insert: 'Pay within ' }, days, { insert: '.' }), paragraph({ insert: 'End' })])
+    history.heal()
+    const bot = new YjsClient(history, a, 'bot', true)
+    separate(history, a, b, ada, () => {
+      bot.fragment.delete(0, 1)
+      textOfParagraph(ada, 0).insert(12, 'two week')
+      textOfParagraph(ada, 0).delete(20, 4)
+      textOfParagraph(ada, 0).delete(11, 1)
+    })
+    const conflict = onlyConflict(history)
+    expect(versionsOf(conflict)).toEqual([{ ada: 'Pay within two weeks.', bot: '' }])
+    keep(b, conflict, winner)
+    history.heal()
+    expect(documentAt(a).getXmlFragment('default').toJSON()).toBe(expected)
+  })
+})
+
+test("[M60] an editor that saw the agent's edit before it went offline opens no conflict, even if it resends that edit", () => {
+  const [history, a, b] = start()
+  replace(history, a, '7 days', '30 days')
+  const ada = new YjsClient(history, a, 'ada')
+  ada.disconnect()
+  ada.retype('within 30 days', 'by May')
+  ada.connect(b)
+  expectEverywhere(history, 'Terms\nPay by May.\nSigned')
+})
+
+test("[M60] an editor that deletes the sentence around the agent's edit opens a conflict", () => {
+  const [history, a] = start()
+  const ada = new YjsClient(history, a, 'ada')
+  ada.disconnect()
+  run(history, a, 'bot', 'insert', { at: 17, text: 'about ' })
+  ada.retype(' within 7 days', '')
+  ada.connect(a)
+  expect(versionsOf(onlyConflict(history))).toEqual([{ ada: 'Pay.', bot: 'Pay within about 7 days.' }])
+})
+
+test('[M60] a stale update without a state vector opens a conflict too', () => {
+  const [history, a] = start()
+  const ada = new YjsClient(history, a, 'ada')
+  replace(history, a, '7 days', '30 days')
+  ada.doc.transact(() => ada.retype('7 days', 'two weeks'))
+  expect(versionsOf(onlyConflict(history))).toEqual([{ ada: 'Pay within two weeks.', bot: 'Pay within 30 days.' }])
+})
+
+test('[M61] two nodes that keep the same version concurrently restore its text once', () => {
+  const [history, a, b] = start()
+  const ada = new YjsClient(history, b, 'ada')
+  replace(history, a, '7', '30')
+  ada.retype('within 7 days', 'by May')
+  const conflict = onlyConflict(history)
+  for (const site of [a, b]) keep(site, conflict, 'bot')
+  expectEverywhere(history, 'Terms\nPay within 30 days.\nSigned')
+})
+
+test('[M61] a version whose text is no longer stored cannot be kept, and nothing changes', () => {
+  const tail = ' and so on'.repeat(200)
+  const [history, a, b] = start(`Pay within 7 days${tail}`)
+  compact(history, a)
+  history.heal()
+  const ada = new YjsClient(history, b, 'ada')
+  replace(history, a, '7', '30')
+  ada.text.delete(4, ada.text.length - 4)
+  history.heal()
+  compact(history, b)
+  const conflict = onlyConflict(history)
+  expect(() => keep(a, conflict, 'bot')).toThrow(expect.objectContaining({ code: 'undo_unavailable' }))
+  expect(a.read(key, text)).toBe('Pay 30')
+  keep(a, conflict, 'ada')
+  expectEverywhere(history, 'Pay ')
+})
+
+test.each([
+  ['ada', 'Terms\nPay within two weeks.\nSigned'],
+  ['bot', contract],
+])("[M63] undoing the agent after keeping %s's version", (winner, expected) => {
+  const [history, a, b] = start()
+  const ada = new YjsClient(history, b, 'ada')
+  ada.disconnect()
+  replace(history, a, '7 days', '30 days')
+  ada.retype('7 days', 'two weeks')
+  ada.connect(a)
+  keep(a, onlyConflict(history), winner)
+  run(history, a, 'owner', 'undo', { agent: 'bot' })
+  expectEverywhere(history, expected)
+})
+
+describe('[M62] two people', () => {
+  const steps: Record<string, (client: YjsClient, round: number) => void> = {
+    'type at one place': ({ text: own }) => own.insert(3, 'x'),
+    'drag one shape': ({ doc }, round) => void doc.getMap('board').set('shape', { x: round, by: doc.clientID }),
+  }
+
+  test.each(Object.entries(steps))('who %s and see each other open no conflict', (_, step) => {
+    const [history, a, b] = start()
+    const people = [new YjsClient(history, a, 'ada'), new YjsClient(history, b, 'bob'), new YjsClient(history, b, 'cy')]
+    replace(history, a, 'Signed', 'Sealed')
+    for (let round = 0; round < 20; round++) {
+      for (const person of people) step(person, round)
+      history.heal()
+      for (const person of people) person.pull()
+    }
+    for (const site of history.sites) expect(site.ids()).toEqual([])
+  })
+
+  test.each(Object.entries(steps))('who %s seconds apart, at partitioned nodes, open one', (_, step) => {
+    const [history, a, b] = start()
+    const [ada, bob] = [new YjsClient(history, a, 'ada'), new YjsClient(history, b, 'bob')]
+    step(ada, 0)
+    history.nowMs += limits.typingTogetherMs + 1
+    step(bob, 0)
+    onlyConflict(history)
+  })
+})

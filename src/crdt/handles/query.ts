@@ -1,0 +1,242 @@
+/** The queries and index declarations that an embedded node and a client share: their types and their validation. */
+import { checkOptions } from '../../base/check-options.ts'
+import { isObject } from '../../base/encoding/value.ts'
+import { limits } from '../../base/limits.ts'
+import { invalid } from '../../base/schema.ts'
+import { recordFieldsUnder, suggestField } from './schema-validation.ts'
+import type {
+  AnyFields,
+  DottedField,
+  DottedValue,
+  KeyUnder,
+  Projection,
+  RecordUnder,
+  SpaceSchemas,
+} from './space-schema-types.ts'
+import { checkFieldName, checkWhere, valueAt, type Operators, type Scalar, type Where } from './where-filter.ts'
+
+/** The fields of the records under `Prefix`, or any string if they have no schema. */
+export type QueryField<Schemas, Prefix extends string> = DottedField<RecordUnder<Schemas, Prefix>>
+
+/** A filter that may name only the fields of the records under `Prefix`, with values of their types. */
+export type TypedWhere<Schemas, Prefix extends string> =
+  string extends QueryField<Schemas, Prefix>
+    ? Where
+    : { readonly [Field in QueryField<Schemas, Prefix>]?: Comparison<DottedValue<RecordUnder<Schemas, Prefix>, Field>> }
+
+type Comparison<T> = Extract<T, Scalar> | (Operators<Extract<T, Scalar>> & object)
+
+/** `Filtered` is the fields that `where` names. The compiler infers it. */
+export interface CountQuery<Prefix extends string = string, Filtered extends string = string> {
+  /** Only records whose keys begin with this prefix. */
+  readonly prefix?: Prefix
+  readonly where?: { readonly [Field in Filtered]: Where[string] }
+  readonly signal?: AbortSignal
+}
+
+export interface Query<
+  Prefix extends string = string,
+  Filtered extends string = string,
+  Selected extends string = string,
+> extends CountQuery<Prefix, Filtered> {
+  /** The fields to sort by. Ties are sorted by key, and so are the rows of a query without `orderBy`. */
+  readonly orderBy?: string | readonly string[]
+  /** The direction of the whole order. The default is `asc`. */
+  readonly order?: 'asc' | 'desc'
+  /** The maximum number of rows in the page. The default is 100. */
+  readonly limit?: number
+  /** The `cursor` of the previous page. */
+  readonly cursor?: string | undefined
+  /** Returns only these fields of each record. */
+  readonly select?: readonly Selected[]
+}
+
+/**
+ * What the schemas of a space additionally require of a query. It is separate from `Query`, so that a space with
+ * schemas is assignable to one without.
+ */
+export type SchemaRestrictions<
+  Schemas,
+  Prefix extends string,
+  Filtered extends string,
+  Selected extends string = never,
+> = string extends keyof Schemas
+  ? unknown
+  : NoInfer<
+      {
+        readonly where?: TypedWhere<Schemas, Prefix> & UnknownFields<Filtered, QueryField<Schemas, Prefix>>
+        readonly orderBy?: QueryField<Schemas, Prefix> | readonly QueryField<Schemas, Prefix>[]
+      } & KnownSelection<Selected, QueryField<Schemas, Prefix>>
+    >
+
+/** Restricts `select` only if it is wrong. Otherwise the compiler would infer `Selected` from the restriction. */
+type KnownSelection<Selected, Known> = [Selected] extends [Known] ? unknown : { readonly select?: readonly Known[] }
+
+type UnknownFields<Named extends string, Known> = string extends Named
+  ? unknown
+  : { readonly [Field in Exclude<Named, Known>]: never }
+
+/** The result of a query under `Prefix`. */
+export type TypedResult<Schemas, Prefix extends string, Selected extends string> = QueryPage<
+  QueryRow<
+    KeyUnder<Prefix>,
+    string extends keyof Schemas ? AnyFields : Extract<Projection<RecordUnder<Schemas, Prefix>, Selected>, AnyFields>
+  >
+>
+
+/** How a query was answered. */
+export interface QueryPlanReport {
+  /** The name of the index that was used, or null if the query scanned the entries under its prefix. */
+  readonly index: string | null
+  /** The number of entries or index rows that were examined. */
+  readonly scanned: number
+  /** An index that suits the query better, but is still being built. */
+  readonly building?: string
+}
+
+export interface QueryRow<Key extends string = string, Fields = AnyFields> {
+  readonly key: Key
+  readonly value: Fields
+}
+
+export interface QueryPage<Row = QueryRow> extends QueryPlanReport {
+  readonly rows: readonly Row[]
+  /** Where the next page begins. Absent on the last page. */
+  readonly cursor?: string
+}
+
+export interface CountResult extends QueryPlanReport {
+  readonly count: number
+}
+
+/** An index of the records under a prefix, sorted by these fields. The prefix and the fields identify it. */
+export interface IndexDeclaration<Prefix extends string = string, Field extends string = string> {
+  readonly prefix?: Prefix
+  readonly fields: readonly Field[]
+}
+
+export interface IndexStatus extends Required<IndexDeclaration> {
+  /** The prefix and the fields, as in `order/(status,at)`. */
+  readonly name: string
+  /** Each node builds its own copy. Until that is `ready`, its queries do not use the index. */
+  readonly state: 'building' | 'ready'
+  /** While building: the number of entries indexed so far. */
+  readonly indexed?: number
+  /** While building: the number of entries in the space, which is an upper bound for `indexed`. */
+  readonly total?: number
+}
+
+export interface CheckedFilter {
+  readonly prefix: string
+  readonly where: Where
+}
+
+export interface CheckedQuery extends CheckedFilter {
+  readonly orderBy: readonly string[]
+  readonly order: 'asc' | 'desc'
+  readonly limit: number
+  readonly cursor: string | undefined
+  readonly select: readonly string[] | undefined
+}
+
+const defaultLimit = 100
+
+/** Validates the options of `count`, and its field names if the space has schemas. */
+export function checkCountQuery(input: object, schemas?: SpaceSchemas): CheckedFilter {
+  const { prefix = '', where = {} } = checkOptions(input as CountQuery, ['prefix', 'where', 'signal'])
+  const filter = { prefix: checkPrefix(prefix), where: checkWhere(where) }
+  checkQueryFields(schemas, filter)
+  return filter
+}
+
+/** Validates the options of `query`, and its field names if the space has schemas. */
+export function checkQuery(input: object, schemas?: SpaceSchemas): CheckedQuery {
+  const allowed = ['prefix', 'where', 'orderBy', 'order', 'limit', 'cursor', 'select', 'signal'] as const
+  const options = checkOptions(input as Query, allowed)
+  const { prefix = '', where = {}, orderBy = [], order = 'asc', limit = defaultLimit, cursor, select } = options
+  if (order !== 'asc' && order !== 'desc') throw invalid('order', 'must be asc or desc')
+  if (!Number.isSafeInteger(limit) || limit < 1 || limit > limits.pageItems)
+    throw invalid('limit', `must be an integer from 1 to ${limits.pageItems}; continue with the cursor for more rows`)
+  if (cursor !== undefined && typeof cursor !== 'string') throw invalid('cursor', 'must be a string')
+  const query = {
+    prefix: checkPrefix(prefix),
+    where: checkWhere(where),
+    orderBy: checkFields(typeof orderBy === 'string' ? [orderBy] : orderBy, 'orderBy', limits.indexFields),
+    order,
+    limit,
+    cursor,
+    select: select === undefined ? undefined : checkFields(select, 'select', limits.selectedFields),
+  }
+  checkQueryFields(schemas, query)
+  return query
+}
+
+export function checkIndex(input: object, schemas?: SpaceSchemas): Required<IndexDeclaration> {
+  const { prefix = '', fields } = checkOptions(input as IndexDeclaration, ['prefix', 'fields'])
+  const index = { prefix: checkPrefix(prefix), fields: checkFields(fields, 'fields', limits.indexFields) }
+  if (index.fields.length === 0) throw invalid('fields', 'must name at least one field')
+  checkKnownFields(schemas, prefix, 'fields', fields)
+  return index
+}
+
+export function indexName({ prefix, fields }: Required<IndexDeclaration>): string {
+  return `${prefix}(${fields.join(',')})`
+}
+
+function checkPrefix(prefix: unknown): string {
+  if (typeof prefix === 'string' && prefix.length <= limits.keyBytes && prefix.isWellFormed()) return prefix
+  throw invalid('prefix', `must be a string of at most ${limits.keyBytes} characters`)
+}
+
+function checkFields(fields: unknown, argument: string, max: number): readonly string[] {
+  if (!Array.isArray(fields) || fields.length > max) throw invalid(argument, `must be a list of at most ${max} fields`)
+  if (new Set(fields).size < fields.length) throw invalid(argument, 'must not name a field twice')
+  return fields.map((field) => checkFieldName(field, argument))
+}
+
+/** Rejects a field that no schema of the queried records has. Such a query would silently match nothing. */
+export function checkQueryFields(
+  schemas: SpaceSchemas | undefined,
+  { prefix, where, orderBy = [], select = [] }: CheckedFilter & Partial<Pick<CheckedQuery, 'orderBy' | 'select'>>,
+): void {
+  checkKnownFields(schemas, prefix, 'where', Object.keys(where))
+  checkKnownFields(schemas, prefix, 'orderBy', orderBy)
+  checkKnownFields(schemas, prefix, 'select', select)
+}
+
+function checkKnownFields(
+  schemas: SpaceSchemas | undefined,
+  prefix: string,
+  argument: string,
+  fields: readonly string[],
+): void {
+  if (schemas === undefined || fields.length === 0) return
+  const root = recordFieldsUnder(schemas, prefix)
+  for (const field of fields) {
+    let known = root
+    for (const name of field.split('.')) {
+      if (known?.has(name) === false) {
+        const keys = prefix === '' ? 'the records' : `the prefix ${prefix}`
+        const hint = known.size === 0 ? '' : suggestField(name, [...known.keys()])
+        throw invalid(argument, `must name a field of the schema for ${keys}, not ${field}.${hint}`)
+      }
+      known = known?.get(name)
+    }
+  }
+}
+
+/** Returns an object with only these fields, each under its enclosing objects. `read` returns a top-level field. */
+export function project(read: (name: string) => unknown, select: readonly string[]): AnyFields {
+  const result: Record<string, unknown> = {}
+  for (const field of select) {
+    const [first = '', ...rest] = field.split('.')
+    const value = valueAt(read(first), rest)
+    if (value !== undefined) result[first] = withField(valueAt(result, [first]), rest, value)
+  }
+  return result as AnyFields
+}
+
+function withField(target: unknown, [name, ...rest]: readonly string[], value: unknown): unknown {
+  if (name === undefined) return value
+  return { ...(isObject(target) && target), [name]: withField(valueAt(target, [name]), rest, value) }
+}

@@ -1,0 +1,69 @@
+/** What a synchronisation protocol needs to know about a text: its state vector, and which updates it contains. */
+import type { Cells } from '../crdt-type-interface.ts'
+import type { Delta } from '../delta.ts'
+import { yjs } from './document-libraries.ts'
+import { materializeDocument } from './materialized-document.ts'
+import { isCompactedPath, MaterializedText, text } from './text.ts'
+import { updatesIn } from './yjs-cells.ts'
+import type { Update } from './yjs-check.ts'
+
+/** The effect of one delta on one text. */
+interface TextChange {
+  /** The Yjs updates that the delta added. Undefined if it also removed cells, as an expiry does. */
+  readonly updates: readonly Uint8Array[] | undefined
+  readonly isDeletion: boolean
+}
+
+/** Describes what a delta did to the text at `key`. Compacted cells are omitted, because they hold nothing new. */
+export function textChangeOf({ writes, clears }: Delta, key: string): TextChange {
+  const cells = writes.filter((write) => write.key === key && write.type === text.id)
+  const edits = cells.filter(({ path }) => !isCompactedPath(path))
+  const values = edits.flatMap(({ value }) => value ?? [])
+  const isCleared = clears.some((clear) => clear.key === key && (clear.type === 0 || clear.type === text.id))
+  return {
+    // Copy the bytes, because they are a view of a buffer that may be reused.
+    updates: values.length < edits.length ? undefined : updatesIn(values).map(({ bytes }) => new Uint8Array(bytes)),
+    // A compaction clears the entry too.
+    isDeletion: isCleared && edits.length === cells.length,
+  }
+}
+
+export function stateVectorOf(cells: Cells): Uint8Array {
+  return yjs().encodeStateVector(materializeDocument(cells, MaterializedText).doc)
+}
+
+/** Returns the state vector for a Yjs client. See `MaterializedText.stateVector`. */
+export function confirmedVectorOf(cells: Cells): Uint8Array {
+  return materializeDocument(cells, MaterializedText).stateVector()
+}
+
+/** Reports whether some cell is not fully in the document, because it is faulty or waits for a predecessor. */
+export function hasUnreadCells(cells: Cells): boolean {
+  return materializeDocument(cells, MaterializedText).hasUnappliedCells
+}
+
+/** Reports whether an update that was written is fully in the document, rather than waiting for a predecessor. */
+export function isIntegrated(cells: Cells, { sections, deletions }: Update): boolean {
+  const { store } = materializeDocument(cells, MaterializedText).doc
+  const ranges = [...sections.flatMap(({ structs }) => structs.slice(-1)), ...deletions]
+  return ranges.every(({ client, clock, length }) => clock + length <= yjs().getState(store, client))
+}
+
+export function completePartOf(cells: Cells, update: Update): Update {
+  return materializeDocument(cells, MaterializedText).completePart(cells, update)
+}
+
+export function checkApplicable(cells: Cells, update: Update): void {
+  materializeDocument(cells, MaterializedText).checkApplicable(cells, update)
+}
+
+/** Reports whether an update would leave the document unchanged. */
+export function containsUpdate(cells: Cells, { bytes }: Update): boolean {
+  return yjs().snapshotContainsUpdate(yjs().snapshot(materializeDocument(cells, MaterializedText).doc), bytes)
+}
+
+/** Reports whether the state vector `later` includes everything in `earlier`. */
+export function coversVector(later: Uint8Array, earlier: Uint8Array): boolean {
+  const clocks = yjs().decodeStateVector(later)
+  return [...yjs().decodeStateVector(earlier)].every(([client, clock]) => clock <= (clocks.get(client) ?? 0))
+}

@@ -1,0 +1,186 @@
+/**
+ * Range scans over one snapshot of a space, in the order of the keys or of a sorted index. The store snapshot supplies
+ * most rows. Entries with unstored changes replace their stored rows, so a scan sees every write that preceded it.
+ */
+import { binaryString, compareBytes, fromBinaryString, utf8Binary } from '../../base/encoding/bytes.ts'
+import { SkeinError } from '../../base/errors.ts'
+import type { Row, RowScanner, ScanRange } from '../../base/row-interfaces.ts'
+import type { StoredEntry } from '../../replica/entry.ts'
+import type { ReadSnapshot } from '../../replica/read-snapshot.ts'
+import { entryKeyOf, spaceRange, table } from '../../replica/row-keys.ts'
+import { postedKeyOf, type SortedIndex } from '../../replica/sorted-index.ts'
+import type { Space } from '../../replica/space.ts'
+import { isSystemKey } from '../../replica/system-keys.ts'
+
+/** A range of binary strings: of entry keys, or of sort keys that are followed by an entry key. */
+export interface SortRange {
+  readonly gte: string
+  readonly lt: string
+}
+
+/** No entry key or sort value begins with the byte 0xff, so it ends the range. */
+export function startingWith(head: string): SortRange {
+  return { gte: head, lt: `${head}\xff` }
+}
+
+/** Returns the part of a range that a scan reaches after `position`. */
+export function rangeAfter({ gte, lt }: SortRange, position: string | undefined, isReversed: boolean): SortRange {
+  if (position === undefined) return { gte, lt }
+  return isReversed ? { gte, lt: position < lt ? position : lt } : { gte: position < gte ? gte : `${position}\x00`, lt }
+}
+
+export interface ScanOptions {
+  /** Without an index, the ranges are those of entry keys. */
+  readonly index?: SortedIndex | undefined
+  /** Disjoint, and in ascending order. */
+  readonly ranges: readonly SortRange[]
+  readonly isReversed?: boolean
+  /** How many rows the visitor is likely to need. */
+  readonly expectedRows?: number | undefined
+  /** Without an index: lets the scan skip an entry by the bytes of its row. */
+  readonly mayMatch?: ((row: Uint8Array) => boolean) | undefined
+}
+
+/** Returns false to end the scan. The entry that `read` returns does not change, and is valid until the view closes. */
+export type Visitor = (key: string, read: () => StoredEntry) => boolean
+
+interface ViewParts {
+  readonly space: Space
+  /** The view shows only entries under this prefix, and no system entries. */
+  readonly prefix: string
+  readonly rows: RowScanner
+  readonly entries: ReadSnapshot
+  /** Returns a promise if other callers must run first. Throws if the scan must end. */
+  readonly pause: () => Promise<void> | undefined
+}
+
+/** Rows that are rejected by their bytes take less time than reading the clock, which is thus done once for so many. */
+const rowsPerPause = 64
+
+export class SortedView {
+  /** The number of rows under the prefix that the scans have examined. */
+  scanned = 0
+  readonly #parts: ViewParts
+  readonly #unstored: ReadonlyMap<string, StoredEntry>
+
+  constructor(parts: ViewParts) {
+    this.#parts = parts
+    this.#unstored = new Map(parts.entries.unstored.map((entry) => [entry.key, entry]))
+  }
+
+  /** The range of the keys under the prefix. System keys begin with the byte 0. */
+  get keys(): SortRange {
+    return rangeAfter(startingWith(utf8Binary(this.#parts.prefix)), '\x00\xff', false)
+  }
+
+  /** Lets other callers run if it is their turn. A scan does this itself. */
+  pause(): Promise<void> | undefined {
+    return this.#parts.pause()
+  }
+
+  /**
+   * An index must have been readable when the view was created. If its scan meets a corrupt row, the indexes are
+   * rebuilt, so that a retry does not read that row.
+   */
+  async scan(options: ScanOptions, visit: Visitor): Promise<void> {
+    try {
+      await this.#scan(options, visit)
+    } catch (error) {
+      const { indexes } = this.#parts.space
+      const isCorrupt = error instanceof SkeinError && error.code === 'store_corrupt'
+      if (isCorrupt && indexes.sorted.some((index) => index === options.index)) indexes.rebuild()
+      throw error
+    }
+  }
+
+  async #scan(options: ScanOptions, visit: Visitor): Promise<void> {
+    const { index, ranges, isReversed = false, expectedRows } = options
+    const head = index?.rowPrefix ?? binaryString(spaceRange(table.entry, this.#parts.space.number).gte)
+    const unstored = [...this.#unstored.values()]
+      .filter((entry) => !entry.empty && !isSystemKey(entry.key))
+      .flatMap((entry) => {
+        const rowKeys = index?.rowKeys(entry) ?? [fromBinaryString(head + utf8Binary(entry.key))]
+        return rowKeys.map((rowKey): UnstoredRow => ({ rowKey, entry }))
+      })
+      .sort((a, b) => (isReversed ? compareBytes(a.rowKey, b.rowKey) : compareBytes(b.rowKey, a.rowKey)))
+    for (const range of isReversed ? ranges.toReversed() : ranges) {
+      const gte = fromBinaryString(head + range.gte)
+      const lt = fromBinaryString(head + range.lt)
+      const inRange = unstored.filter(({ rowKey }) => compareBytes(rowKey, gte) >= 0 && compareBytes(rowKey, lt) < 0)
+      if (!(await this.#scanRange({ gte, lt, isReversed, expectedRows }, inRange, options, visit))) return
+    }
+  }
+
+  /** `unstored` is a stack: its last row comes first in the scan. Returns false if the visitor ended the scan. */
+  async #scanRange(range: ScanRange, unstored: UnstoredRow[], options: ScanOptions, visit: Visitor): Promise<boolean> {
+    const { rows, pause } = this.#parts
+    const { index, mayMatch, isReversed } = options
+    const direction = isReversed === true ? -1 : 1
+    const visitUnstored = async (isDue: (rowKey: Uint8Array) => boolean): Promise<boolean> => {
+      for (let next = unstored.at(-1); next !== undefined && isDue(next.rowKey); next = unstored.at(-1)) {
+        const { entry } = next
+        unstored.pop()
+        this.scanned++
+        if (!visit(entry.key, () => entry)) return false
+        await pause()
+      }
+      return true
+    }
+    for await (const page of rows.range(range)) {
+      for (const row of page) {
+        const next = unstored.at(-1)
+        if (next !== undefined && direction * compareBytes(next.rowKey, row[0]) <= 0) {
+          if (!(await visitUnstored((rowKey) => direction * compareBytes(rowKey, row[0]) <= 0))) return false
+        }
+        if (index === undefined && mayMatch?.(row[1]) === false) {
+          if (++this.scanned % rowsPerPause !== 0) continue
+        } else if (!this.#visitStored(row, index !== undefined, visit)) return false
+        const paused = pause()
+        if (paused !== undefined) await paused
+      }
+    }
+    return visitUnstored(() => true)
+  }
+
+  #visitStored(row: Row, isPosting: boolean, visit: Visitor): boolean {
+    const { prefix, entries } = this.#parts
+    const key = isPosting ? postedKeyOf(row) : entryKeyOf(row[0])
+    if (!key.startsWith(prefix) || this.#unstored.has(key)) return true
+    this.scanned++
+    return visit(key, () => entries.stored(key, isPosting ? undefined : row[1]))
+  }
+}
+
+interface UnstoredRow {
+  readonly rowKey: Uint8Array
+  readonly entry: StoredEntry
+}
+
+/** Keeps the first `count` items of an order, in memory proportional to `count`. Positions must be distinct. */
+export class FirstItems<Item> {
+  readonly #count: number
+  readonly #isReversed: boolean
+  #items: (readonly [position: string, item: Item])[] = []
+  /** The last position that was kept when the list was last cut to `count` items. */
+  #bound: string | undefined
+
+  constructor(count: number, isReversed: boolean) {
+    this.#count = count
+    this.#isReversed = isReversed
+  }
+
+  /** Returns false if `count` items are known to precede this position. */
+  wants(position: string): boolean {
+    return this.#bound === undefined || position < this.#bound !== this.#isReversed
+  }
+
+  add(position: string, item: Item): void {
+    if (!this.wants(position) || this.#items.push([position, item]) < 2 * this.#count) return
+    this.#items = this.sorted()
+    this.#bound = this.#items.at(-1)?.[0]
+  }
+
+  sorted(): (readonly [position: string, item: Item])[] {
+    return this.#items.toSorted(([a], [b]) => (a < b !== this.#isReversed ? -1 : 1)).slice(0, this.#count)
+  }
+}
