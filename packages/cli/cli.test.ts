@@ -836,6 +836,12 @@ test("authors shows who wrote a text, and undo reverts one agent's edits", async
   expect((await run(['authors', 'docs', 'nothing'])).code).toBe(1)
 })
 
+test('get shows the roots of a document that an editor wrote', async () => {
+  await using client = await connect({ node: node.ready.http })
+  await client.space('docs').text('agreement').replace('', 'Agreement\nPay within 7 days.', 'default').durable
+  expect(await succeed(['get', 'docs', 'agreement'])).toContain('[default]\nAgreement\nPay within 7 days.')
+})
+
 test('find searches all spaces, and health summarizes the last hours', async () => {
   await succeed(['set', 'orders', 'order-00311', 'customer=acme'])
   expect(await succeed(['find', '0311'])).toContain('order-00311')

@@ -106,7 +106,7 @@ export const entryCommands: readonly Command[] = [
         ({ value, agent, at }) => `also: ${valueText(value)}  (${agent}, ${new Date(at).toISOString()})`,
       )
       const conflicts = (entry.conflicts ?? []).map((id) => `in conflict: ${programName} conflicts show ${short(id)}`)
-      return { data: entry, text: [valueText(entry.value), ...others, ...conflicts].join('\n') }
+      return { data: entry, text: [contentText(entry), ...others, ...conflicts].join('\n') }
     },
   },
   {
@@ -301,6 +301,12 @@ export const entryCommands: readonly Command[] = [
     },
   },
 ]
+
+/** An editor keeps its content in named roots, and usually leaves the entry's own value empty. */
+function contentText({ value, roots = {} }: Entry): string {
+  const named = Object.entries(roots).map(([name, content]) => `[${name}]\n${valueText(content)}`)
+  return (value === '' ? named : [valueText(value), ...named]).join('\n\n')
+}
 
 function row({ key: name, type, value, concurrent, failure }: Entry): readonly string[] {
   const text = failure === undefined ? valueText(value) : `unreadable: ${failure}`

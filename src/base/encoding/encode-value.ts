@@ -3,7 +3,7 @@
  * put into the canonical form that msgpack.ts defines. This is where application data enters that form.
  */
 import type * as Msgpackr from 'msgpackr'
-import * as withoutAddOn from 'msgpackr/pack'
+import { Packr as UntypedPackr } from 'msgpackr/pack'
 import { SkeinError } from '../errors.ts'
 import { limits } from '../limits.ts'
 import { compareUtf8 } from './bytes.ts'
@@ -16,7 +16,7 @@ import { Writer } from './msgpack.ts'
 type Canonical = null | boolean | number | string | Uint8Array | Canonical[] | Map<string, Canonical>
 
 // This entry point does not load the native add-on, but its own declarations do not resolve.
-const { Packr } = withoutAddOn as unknown as typeof Msgpackr
+const Packr = UntypedPackr as unknown as typeof Msgpackr.Packr
 const packr = new Packr({ useRecords: false })
 const output = new Writer()
 

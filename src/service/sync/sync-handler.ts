@@ -26,6 +26,15 @@ export interface SyncIdentity {
   readonly expiresMs?: number
 }
 
+/** An `IncomingMessage` of Node.js. It is described here so that Skein's declarations do not need `@types/node`. */
+export interface UpgradeRequest {
+  readonly url?: string | undefined
+  readonly headers: {
+    readonly cookie?: string | undefined
+    readonly [name: string]: string | readonly string[] | undefined
+  }
+}
+
 export interface SyncHandlerOptions {
   readonly node: SkeinNode
   /**
@@ -33,7 +42,7 @@ export interface SyncHandlerOptions {
    * `authenticate` and `jwt` is required.
    */
   readonly authenticate?: (client: {
-    readonly request: IncomingMessage
+    readonly request: UpgradeRequest
     readonly token: string | undefined
   }) => SyncIdentity | undefined | Promise<SyncIdentity | undefined>
   /** Accepts signed tokens, as the daemon does with `--jwt-keys` and `--jwt-audience`. */
@@ -50,7 +59,7 @@ export interface SyncHandler extends AsyncDisposable {
    * Handles the `upgrade` event of a Node.js HTTP server. Returns false, and leaves the socket alone, if the path is
    * not one of the endpoints.
    */
-  readonly upgrade: (request: IncomingMessage, socket: Duplex, head: Buffer) => boolean
+  readonly upgrade: (request: UpgradeRequest, socket: object, head: Uint8Array) => boolean
   /** Closes all sockets. The node stays open. */
   close(): Promise<void>
 }
@@ -93,7 +102,7 @@ export function openSyncHandler(options: SyncHandlerOptions): SyncHandler {
     return true
   }
   const close = (): Promise<void> => (closing ??= sockets.close())
-  return { upgrade, close, [Symbol.asyncDispose]: close }
+  return { upgrade: upgrade as SyncHandler['upgrade'], close, [Symbol.asyncDispose]: close }
 }
 
 function identifierOf({ node, authenticate, jwt }: SyncHandlerOptions): Identify {

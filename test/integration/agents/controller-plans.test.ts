@@ -152,15 +152,15 @@ test.concurrent('an orphaned machine is reported, and a mass disappearance is es
     (await fleet.ask('GET', '/v1/drift/cloud?kind=outside-machine')).body['resources']
   await expect.poll(drift, soon).toMatchObject([{ id: 'zoe', differences: [{ class: 'extra', externalId: 'vm-9' }] }])
   // A faulty provider response looks the same, so this is escalated, and the diagnosis shows it.
-  // First let the repairs and their verification end. An observation of bea alone would find one resource missing, and
-  // repair it. The sweep would then miss only one, too.
-  const unfinished = async (): Promise<unknown> =>
-    (await space.tasks.list({})).tasks.filter(
-      ({ id, state }) => id.startsWith('skein:outside-crm:') && state !== 'done',
-    )
-  await expect.poll(unfinished, soon).toEqual([])
-  await observe(space, 'outside-crm')
-  await expect.poll(unfinished, soon).toEqual([])
+  // First wait for the observation that verifies bea's creation, which is added some time after the repair has ended. It
+  // would find bea alone missing, and repair it. The sweep would then miss only one resource, too.
+  const isVerified = async (): Promise<boolean> => {
+    const repair = await space.tasks.get('skein:outside-crm:repair/bea/missing/outside-crm/1')
+    const { tasks } = await space.tasks.list({ name: 'skein:outside-crm:look' })
+    const hasVerification = tasks.some(({ id }) => id === `skein:outside-crm:look/bea/${repair?.idempotencyKey}`)
+    return hasVerification && tasks.every(({ state }) => state === 'done')
+  }
+  await expect.poll(isVerified, soon).toBe(true)
   crm.resources.clear()
   await observe(space, 'outside-crm')
   const cause = async (): Promise<unknown> => (await fleet.ask('GET', '/v1/agents/cloud/ada/why')).body['cause']
