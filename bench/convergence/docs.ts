@@ -16,7 +16,7 @@ import {
   valueOf,
 } from './results.ts'
 import type { Results } from './results.ts'
-import { metrics } from './sample.ts'
+import { metrics, type MetricName } from './sample.ts'
 import type { Scenario } from './scenario.ts'
 
 function row(cells: readonly string[]): string {
@@ -75,11 +75,15 @@ export function markdown(results: Results, scenarios: readonly Scenario[]): stri
   ].join('\n\n')
 }
 
+/** The heading of a metric's column. */
+export function headingOf(metric: MetricName): string {
+  const { says, unit } = metrics[metric]
+  return unit === '' ? says : `${says}, ${unit}`
+}
+
 function section(results: Results, { letter, name, measures, shows }: Scenario): string {
   const tables = settingsOf(results, letter).map((setting) => {
-    const heads = shows.map(
-      (metric) => `${metrics[metric].says}${metrics[metric].unit === '' ? '' : `, ${metrics[metric].unit}`}`,
-    )
+    const heads = shows.map(headingOf)
     const rows = results.systems.flatMap(({ id }) => {
       const samples = samplesOf(results, letter, setting, id)
       if (samples.length === 0) return []

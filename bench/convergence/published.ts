@@ -1,19 +1,35 @@
 /**
  * The published run, whose record is the generated tables in bench/results.md. It is the baseline of `--check`, and the
- * source of the lag plot in the README.
+ * source of the plots.
  */
 import { readFileSync } from 'node:fs'
-import { standaloneSvg, strips, type StripRow } from '../../packages/cli/bench/charts.ts'
 import { number } from '../harness/report.ts'
 import { verdict } from '../harness/scenario.ts'
-import { colours } from './charts.ts'
+import { headingOf } from './docs.ts'
 import { measuredText, type Judged } from './results.ts'
-import type { Kind } from './system.ts'
+import type { MetricName } from './sample.ts'
 
 /** Returns the generated section on convergence. */
 export function readPublished(): string {
   const results = readFileSync(new URL('../results.md', import.meta.url), 'utf8')
   return between(results, '<!-- figures: convergence -->', '<!-- end of figures: convergence -->')
+}
+
+/**
+ * Returns a reader for the table of one setting. It gives undefined where a system has no figure: it did not run, or
+ * its row holds the reason why it failed.
+ */
+export function tableOf(
+  published: string,
+  letter: string,
+  setting: string,
+): (system: string, metric: MetricName) => number | undefined {
+  const section = between(published, `#### ${letter}. `, '\n#### ')
+  const [headings = [], ...rows] = rowsOf(between(section, `**${setting}**`, '\n**'))
+  return (system, metric) => {
+    const cell = rows.find(([id]) => id === system)?.[headings.indexOf(headingOf(metric))] ?? ''
+    return /^[\d,.]+$/.test(cell) ? numbersIn(cell)[0] : undefined
+  }
 }
 
 function between(text: string, start: string, end: string): string {
@@ -69,53 +85,4 @@ export function regressions(goals: readonly Judged[], published: string, isQuick
         : value.median <= Math.max(...before) * tolerance
     return isTolerated ? [] : [`${line}, published ${number(before[0], unit)}`]
   })
-}
-
-/** The systems in the plot. Each is shown in the variant that the summary in docs/internals/benchmarks.md quotes. */
-const plotted: readonly (readonly [id: string, label: string, kind: Kind])[] = [
-  ['skein os', 'Skein', 'skein'],
-  ['redis memory', 'Redis', 'server'],
-  ['nats kv os', 'NATS KV', 'server'],
-  ['y-websocket', 'Yjs (y-websocket)', 'crdt'],
-  ['automerge-repo', 'automerge-repo', 'crdt'],
-  ['gossipsub', 'libp2p gossipsub', 'broadcast'],
-]
-
-/** Draws the published lag of three nodes, on one host and over slow links, as an SVG file. */
-export function lagPlot(published: string): string {
-  const panel = (heading: string, letter: string, setting: string) => {
-    const section = between(published, `#### ${letter}. `, '\n#### ')
-    const [columns = [], ...rows] = rowsOf(between(section, `**${setting}**`, '\n**'))
-    const systems = plotted.map(([id, name, kind]): StripRow => {
-      const figure = (column: string): number => {
-        const [value] = numbersIn(rows.find(([system]) => system === id)?.[columns.indexOf(column)] ?? '')
-        if (value === undefined) throw new Error(`bench/results.md has no "${column}" for ${id} in ${setting}`)
-        return value
-      }
-      return {
-        name,
-        colour: colours[kind],
-        isBold: kind === 'skein',
-        p50: figure('median lag, ms'),
-        p90: figure('lag, 90 %, ms'),
-        p99: figure('lag, 99 %, ms'),
-        max: figure('maximum lag, ms'),
-      }
-    })
-    return {
-      heading,
-      chart: strips(
-        heading,
-        systems.sort((a, b) => a.p50 - b.p50),
-      ),
-    }
-  }
-  return standaloneSvg(
-    'Replication lag of Skein and other systems',
-    [
-      panel('Three nodes on one host', 'a', 'N = 3'),
-      panel('Three nodes over links with 40 ms of delay and 1 % packet loss', 'i', '40 ms, 1 % loss'),
-    ],
-    'Time until another node can read a write, at 50 writes/s. Dot: p50. Thick line: to p90. Thin line: to p99. Tick: max. Logarithmic scale.',
-  )
 }

@@ -20,7 +20,7 @@ const sizes: readonly MetricName[] = ['bytes', 'overhead', 'exchanged']
 
 const isServer = ({ kind }: SystemFacts): boolean => kind === 'server'
 const isBroadcast = ({ kind }: SystemFacts): boolean => kind === 'broadcast'
-/** Replicas in memory around a hub: every CRDT peer except OrbitDB. */
+/** Replicas in memory around a hub: every CRDT peer except OrbitDB and Corrosion. */
 const isReplica = ({ kind, topology }: SystemFacts): boolean => kind === 'crdt' && topology === 'hub'
 
 const reasons: readonly Reason[] = [
@@ -33,6 +33,11 @@ const reasons: readonly Reason[] = [
     says: 'One server keeps the state, so its clients have nothing to merge or store',
     metrics: [...lags, ...work, 'acked', 'equal', 'first', 'transfer', 'overhead', 'flows'],
     fits: isServer,
+  },
+  {
+    says: 'Its daemon is a native program, but Skein runs on Node, which needs more memory and starts more slowly',
+    metrics: ['peak', 'flows'],
+    fits: ({ id }) => id === 'corrosion',
   },
   {
     says: 'It sends messages without state, so nothing is merged, stored or sent again',

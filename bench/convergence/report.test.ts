@@ -2,14 +2,17 @@
 import { mkdtempDisposable, readFile, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { pathToFileURL } from 'node:url'
 import { expect, test, vi } from 'vitest'
 import { differences } from '../harness/baseline.ts'
+import { putInto } from '../harness/report.ts'
 import { compare, compared, ratioOf, verdictOf } from './compare.ts'
 import { markdown } from './docs.ts'
 import { asRounds, joined } from './files.ts'
 import { Histogram, percentilesMs } from '../../packages/cli/bench/histogram.ts'
 import { page } from './page.ts'
-import { lagPlot, numbersIn, readPublished, regressions, rowsOf } from './published.ts'
+import { plots } from './plots.ts'
+import { numbersIn, readPublished, regressions, rowsOf, tableOf } from './published.ts'
 import { ahead, judged, ownFailures, repeatability, valueOf } from './results.ts'
 import type { Judged, Results, SystemFacts } from './results.ts'
 import { convergence } from './run.ts'
@@ -229,18 +232,22 @@ test('the terminal and the page show the same percentiles, those of all rounds t
 })
 
 test('--check passes a missed goal that is no worse than published, and fails on a regression', async () => {
-  // The goal is 1.5 times the floor, and the published run has about 3 times.
+  const [, , ratio = ''] =
+    rowsOf(readPublished()).find(([, name]) => name === 'skein os / the raw WebSocket mesh: median lag') ?? []
+  const [published = NaN] = numbersIn(ratio)
+  // The goal is 1.5 times the floor.
+  const missed = Math.max(published, 1.51)
   const run = (p50: number): Results =>
     results([...samples('skein os', [{ p50, p99: 9 }]), ...samples('raw ws', [{ p50: 1, p99: 9 }])])
-  expect(await reportOf(run(3), '--check')).toMatchObject({
+  expect(await reportOf(run(missed), '--check')).toMatchObject({
     code: 0,
     printed: expect.stringContaining('Missed goals') as string,
   })
-  expect(await reportOf(run(6), '--check')).toMatchObject({
+  expect(await reportOf(run(60), '--check')).toMatchObject({
     code: 1,
-    printed: expect.stringContaining('6.00 x, published') as string,
+    printed: expect.stringContaining('60.00 x, published') as string,
   })
-  expect(await reportOf({ ...run(6), quick: true }, '--check')).toMatchObject({ code: 0 })
+  expect(await reportOf({ ...run(60), quick: true }, '--check')).toMatchObject({ code: 0 })
 })
 
 test('the published figures pass --check, unless they are made worse', () => {
@@ -256,7 +263,7 @@ test('the published figures pass --check, unless they are made worse', () => {
         unit: 'x',
         value: { median, low: median, high: median, rounds: 1 },
         goal: goal.startsWith('at most') ? { atMost: bound } : { atLeast: bound },
-        isRatio: name.startsWith('skein os / ') || name.startsWith('skein memory / '),
+        isRatio: /^skein [a-z ]+ \/ /.test(name),
       },
     ]
   })
@@ -269,8 +276,39 @@ test('the published figures pass --check, unless they are made worse', () => {
   expect(regressions(worse, published, false)).toHaveLength(goals.length)
 })
 
-test('docs/guide/lag.svg shows the published figures; `npm run bench -- convergence --plot` redraws it', async () => {
-  expect(await readFile(new URL('../../docs/guide/lag.svg', import.meta.url), 'utf8')).toBe(lagPlot(readPublished()))
+test('the plots show the published figures; `npm run bench -- convergence --plot` redraws them', async () => {
+  for (const { file, draw } of plots) expect(await readFile(file, 'utf8'), file.href).toBe(draw(readPublished()))
+})
+
+test('a plot reads the figures that the docs show, and takes no figure from the text of a failure', () => {
+  const failed: Sample = { scenario: 'a', setting: 'N = 3', system: 'peer', round: 0, figures: {}, failed: '7 of 9' }
+  const docs = markdown(results([...samples('skein os', [{ p50: 1234.2 }]), failed]), scenarios)
+  const figure = tableOf(docs, 'a', 'N = 3')
+  expect(['skein os', 'peer', 'other'].map((id) => figure(id, 'p50'))).toEqual([1234, undefined, undefined])
+})
+
+test('a later file without Skein cannot replace a scenario in the docs', async () => {
+  await using folder = await mkdtempDisposable(join(tmpdir(), 'skein-report-'))
+  const [whole, later] = [join(folder.path, 'whole.json'), join(folder.path, 'later.json')]
+  const all = scenarios.flatMap(({ letter }) =>
+    samples('skein os', [{ p50: 1 }]).map((sample) => ({ ...sample, scenario: letter })),
+  )
+  await writeFile(whole, JSON.stringify(results(all)))
+  await writeFile(later, JSON.stringify(results(samples('peer', [{ p50: 1 }]))))
+  using warned = vi.spyOn(process.stderr, 'write').mockReturnValue(true)
+  expect(await convergence([whole, later, '--docs'])).toBe(2)
+  expect(warned.mock.calls.join()).toContain('scenario a must include skein os')
+})
+
+test('the figures of a suite replace its earlier ones, and a new suite gets a section', async () => {
+  await using folder = await mkdtempDisposable(join(tmpdir(), 'skein-report-'))
+  const file = pathToFileURL(join(folder.path, 'results.md'))
+  await writeFile(file, '# Results\n')
+  putInto(file, 'hop', 'old')
+  putInto(file, 'hop', 'new')
+  expect(await readFile(file, 'utf8')).toBe(
+    '# Results\n\n## hop\n\n<!-- figures: hop -->\n\nnew\n\n<!-- end of figures: hop -->\n',
+  )
 })
 
 test('systems ahead of Skein are listed under the reason, or under "No reason is known"', () => {

@@ -17,7 +17,8 @@ import { markdown } from './docs.ts'
 import { joined, readResults } from './files.ts'
 import { page } from './page.ts'
 import { minutesText, maxSeconds, notRunText, planned, type Step } from './plan.ts'
-import { lagPlot, readPublished, regressions } from './published.ts'
+import { plots } from './plots.ts'
+import { readPublished, regressions } from './published.ts'
 import {
   factsOf,
   failureOf,
@@ -38,7 +39,7 @@ import { scenarios } from './scenarios.ts'
 const help = `npm run bench -- convergence [options] [FILE.json …]
 
 With files written by --json, it measures nothing and reports their figures. Each scenario is taken from the last file
-that has it.
+that has it, with only the systems of that file: ratios need figures that were measured together.
 
 Scenarios:
 ${scenarios.map(({ letter, name }) => `  ${letter}  ${name}`).join('\n')}
@@ -51,8 +52,8 @@ Options:
   --seed NUMBER    the seed for packet loss and jitter; 1 by default
   --json FILE      write all measurements
   --html FILE      write the report as one page for people
-  --docs           publish the figures in bench/results.md, and draw docs/guide/lag.svg from them
-  --plot           only draw docs/guide/lag.svg, from the published figures
+  --docs           publish the figures in bench/results.md, and draw its plots and docs/guide/lag.svg from them
+  --plot           only draw the plots, from the published figures
   --check          exit with 1 if Skein fails a scenario, or if a figure misses its goal and is clearly worse than
                    the published one; with --quick, ratios to other systems are not checked
   --install        only install the other systems; by default this happens before measuring
@@ -148,8 +149,9 @@ type Options = ReturnType<typeof parsed>['values']
 
 const docs = new URL('../results.md', import.meta.url)
 
-function writePlot(): void {
-  writeFileSync(new URL('../../docs/guide/lag.svg', import.meta.url), lagPlot(readPublished()))
+function writePlots(): void {
+  const published = readPublished()
+  for (const { file, draw } of plots) writeFileSync(file, draw(published))
 }
 
 function textOf(error: unknown): string {
@@ -199,6 +201,14 @@ function reportedFrom(files: readonly string[], values: Options): number {
       `The docs show complete runs. ${results.quick ? 'One of these is a quick run.' : notRunText(missing).join()}`,
     )
   }
+  const hasSkein = (letter: string): boolean =>
+    results.samples.some(({ scenario, system }) => scenario === letter && system === 'skein os')
+  const withoutSkein = there.filter((letter) => !hasSkein(letter))
+  if (values.docs && withoutSkein.length > 0) {
+    throw new Error(
+      `The last file with scenario ${withoutSkein.join(', ')} must include skein os. Measure it together with the other systems.`,
+    )
+  }
   return report(results, values)
 }
 
@@ -215,7 +225,7 @@ export async function convergence(args: readonly string[]): Promise<number> {
     process.stdout.write(help)
     return 0
   }
-  if (values.plot) return runAll([writePlot]) ? 0 : 1
+  if (values.plot) return runAll([writePlots]) ? 0 : 1
   const letters = values.only.split(',').filter((letter) => letter !== '')
   const isPart = values.quick || values.only !== '' || values.systems !== ''
   if (isPart && (values.docs || files.length > 0)) {
@@ -332,7 +342,7 @@ function report(results: Results, values: Options): number {
   const regressed = regressions(goals, readPublished(), results.quick)
   const isKept = runAll([
     () => values.docs && putInto(docs, 'convergence', markdown(results, scenarios)),
-    () => values.docs && writePlot(),
+    () => values.docs && writePlots(),
     () => json !== undefined && writeFileSync(json, `${JSON.stringify(results)}\n`),
     () => html !== undefined && writeFileSync(html, page(results, scenarios)),
   ])

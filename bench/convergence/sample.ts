@@ -143,6 +143,7 @@ export function lagOf(
 
 /** The usage of a fleet between two measurements. */
 export function takenFigures(before: Taken, after: Taken, writes: number): Figures {
+  const bytes = sentBytes(before, after) / writes
   return {
     cpu:
       grown(before, after, ({ cpuSeconds }) => cpuSeconds) +
@@ -150,7 +151,7 @@ export function takenFigures(before: Taken, after: Taken, writes: number): Figur
       (before.hub?.cpuSeconds ?? 0),
     peak: Math.max(...after.nodes.map(({ peakBytes }) => peakBytes)) / 1e6,
     ...(after.hub && { hubPeak: after.hub.peakBytes / 1e6 }),
-    bytes: sentBytes(before, after) / writes,
+    ...(!Number.isNaN(bytes) && { bytes }),
   }
 }
 

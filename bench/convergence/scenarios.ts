@@ -29,18 +29,31 @@ function oneOfEach(contestant: Contestant): string | undefined {
   return system.kind === 'floor' && id !== 'raw ws' ? 'one floor is enough' : oneVariant(contestant)
 }
 
+/** For further settings of a scenario in which Corrosion is compared with `skein client os`. */
+function withoutCorrosion(excludes: Scenario['excludes']): Scenario['excludes'] {
+  return (contestant) =>
+    contestant.id === 'corrosion' ? 'its counterpart, skein client os, is left out too' : excludes(contestant)
+}
+
 /** Includes `skein disk`, to show the cost of a disk with eight nodes as well. */
 function syncedToo(contestant: Contestant): string | undefined {
   return contestant.id === 'skein disk' ? undefined : oneOfEach(contestant)
 }
 
 function only(...ids: readonly string[]): NonNullable<Setting['excludes']> {
-  return ({ id }) => (ids.includes(id) ? undefined : `it takes long, so only ${ids.join(' and ')} runs`)
+  return ({ id }) => (ids.includes(id) ? undefined : `it takes long, so it is limited to ${ids.join(', ')}`)
 }
 
 function documented(contestant: Contestant): string | undefined {
-  const { kind } = contestant.system
-  return kind === 'skein' || kind === 'crdt' ? oneOfOurs(contestant) : 'it has no documents that merge'
+  const { id, system } = contestant
+  const hasDocuments = system.kind === 'skein' || (system.kind === 'crdt' && id !== 'corrosion')
+  return hasDocuments ? oneOfOurs(contestant) : 'it has no documents that merge'
+}
+
+/** For scenarios whose links go through the shaper, in addition to their own exclusions. */
+function shaped(excludes: Scenario['excludes']): Scenario['excludes'] {
+  return (contestant) =>
+    contestant.system.usesUdp === true ? 'its links use UDP, and the shaper forwards only TCP' : excludes(contestant)
 }
 
 function restarts(contestant: Contestant): string | undefined {
@@ -83,7 +96,7 @@ function lagAt({ nodes, slices, sliceWrites, warming, used = 0, seconds, smaller
     withinSeconds: 30,
     seconds,
     ...(smaller !== undefined && { after: { setting: `N = ${smaller}` } }),
-    ...(nodes > 3 && { excludes: nodes > 8 ? oneOfEach : syncedToo }),
+    ...(nodes > 3 && { excludes: withoutCorrosion(nodes > 8 ? oneOfEach : syncedToo) }),
     run: {
       kind: 'lag',
       nodes,
@@ -100,6 +113,8 @@ function lagAt({ nodes, slices, sliceWrites, warming, used = 0, seconds, smaller
 const crdts = { kinds: ['crdt'], says: 'the best CRDT peer' } as const
 const floor = { ids: ['raw ws'], says: 'the raw WebSocket mesh' } as const
 const nats = { ids: ['nats kv os', 'nats kv memory'], says: 'NATS KV' } as const
+const corrosion = { ids: ['corrosion'], says: 'Corrosion' } as const
+const yWebsocket = { ids: ['y-websocket'], says: 'y-websocket' } as const
 const composite = { ids: ['raw ws + leveldb'], says: 'raw WebSockets with raw LevelDB batches' } as const
 
 const heldBack = '100 kB a second for one of 4, values of 16 kB'
@@ -120,7 +135,10 @@ export const scenarios: readonly Scenario[] = [
         lagAt({ nodes: 8, slices: 3, sliceWrites: 96, warming: 960, used: 3_600, seconds: 22, smaller: 3 }),
         lagAt({ nodes: 16, slices: 1, sliceWrites: 96, warming: 320, seconds: 16, smaller: 8 }),
         // V8 compiles the code of a process after some thousand writes. With 256, the processes of 32 nodes compiled all the time.
-        lagAt({ nodes: 32, slices: 1, sliceWrites: 96, warming: 2_400, seconds: 85, smaller: 16 }),
+        {
+          ...lagAt({ nodes: 32, slices: 1, sliceWrites: 96, warming: 2_400, seconds: 85, smaller: 16 }),
+          excludes: only('skein os', 'raw ws', 'y-websocket', 'redis memory'),
+        },
       ],
       quick: [lagAt({ nodes: 3, slices: 2, sliceWrites: 60, warming: 300, seconds: 6 })],
     },
@@ -140,6 +158,7 @@ export const scenarios: readonly Scenario[] = [
               over: { ids: ['redis memory', 'redis disk'], says: 'Redis' },
               atMost: 1,
             },
+            { setting: 'N = 3', metric: 'p50' as const, of: 'skein client os', over: corrosion, atMost: 1 },
           ]
         : []),
     ]),
@@ -199,7 +218,7 @@ export const scenarios: readonly Scenario[] = [
           rounds: 1,
           withinSeconds: 30,
           seconds: 5,
-          excludes: oneOfEach,
+          excludes: withoutCorrosion(oneOfEach),
           run: { kind: 'burst', nodes: 3, valueBytes, warming: 8_000, count: 3_000, keys: 'one' },
         },
       ],
@@ -217,7 +236,10 @@ export const scenarios: readonly Scenario[] = [
       { setting: '3 x 10,000 distinct keys', metric: 'rate', of: 'skein os', over: crdts, atLeast: 1.3 },
       { setting: '3 x 10,000 distinct keys', metric: 'rate', of: 'skein memory', over: crdts, atLeast: 2 },
       { setting: '3 x 10,000 distinct keys', metric: 'rate', of: 'skein os', over: composite, atLeast: 0.4 },
+      { setting: '3 x 10,000 distinct keys', metric: 'rate', of: 'skein client os', over: yWebsocket, atLeast: 1.5 },
+      { setting: '3 x 10,000 distinct keys', metric: 'rate', of: 'skein client os', over: corrosion, atLeast: 1 },
       { setting: '3 x 10,000 distinct keys', metric: 'peak', of: 'skein os', over: crdts, atMost: 1 },
+      { setting: '3 x 3,000 writes to one key', metric: 'rate', of: 'skein os', over: crdts, atLeast: 1 },
     ],
   },
   {
@@ -228,7 +250,7 @@ export const scenarios: readonly Scenario[] = [
     measures:
       'One node of three is partitioned while the others write, then its links heal. Measured: seconds until it has caught up, and the bytes that this takes.',
     shows: ['equal', 'first', 'transfer', 'overhead', 'encoded', 'cpu', 'peak'],
-    excludes: quickEnough,
+    excludes: shaped(quickEnough),
     settings: {
       full: [
         {
@@ -271,7 +293,7 @@ export const scenarios: readonly Scenario[] = [
     measures:
       'Two nodes with the same entries are partitioned, receive 10 writes and are reconnected, five times. Measured: seconds until they converge, and the bytes in addition to these entries. The bytes of a reconnection without differences are subtracted.',
     shows: ['equal', 'first', 'exchanged', 'envelope', 'trips', 'fill'],
-    excludes: muchState,
+    excludes: shaped(muchState),
     settings: {
       full: [
         {
@@ -317,7 +339,7 @@ export const scenarios: readonly Scenario[] = [
     measures:
       'Four nodes write 100 times a second in total. Two of them are partitioned from the other two, and the network holds back their messages. Then the links heal and the writes stop. Measured: seconds until all nodes converge.',
     shows: ['equal', 'lost', 'refused', 'bytes', 'peak'],
-    excludes: healing,
+    excludes: shaped(healing),
     settings: {
       full: [
         {
@@ -354,7 +376,7 @@ export const scenarios: readonly Scenario[] = [
     measures:
       'Three nodes write 300 times a second in all. The links of a fourth node have bandwidth for a third of this. Measured: the lag among the three compared with that before and after, and their memory. A slow node leaves more processor time to the others, so they may even be faster.',
     shows: ['p99Before', 'p99', 'moved', 'p50', 'max', 'held', 'equal', 'peak', 'hubPeak'],
-    excludes: oneOfEach,
+    excludes: shaped(oneOfEach),
     settings: {
       full: [
         {
@@ -442,7 +464,7 @@ export const scenarios: readonly Scenario[] = [
     measures:
       'Like (a) with three nodes, but each link has a delay of 40 ms one way, 5 ms of jitter, and 1 % packet loss. The content of a lost packet arrives when TCP resends it.',
     shows: ['p50', 'p90', 'p99', 'max', 'seen', 'bytes'],
-    excludes: oneOfEach,
+    excludes: shaped(oneOfEach),
     settings: {
       full: [wide(2, 150, 14)],
       quick: [wide(1, 30, 6)],
@@ -457,7 +479,7 @@ export const scenarios: readonly Scenario[] = [
     measures:
       'A third node starts without state and joins two nodes that have all entries. Measured: seconds from its opening until it has them too.',
     shows: ['equal', 'overhead', 'cpu', 'peak'],
-    excludes: muchState,
+    excludes: shaped(muchState),
     // Measured in the runs of (e), with the same fleets.
     settings: { full: [], quick: [] },
     goals: [],

@@ -59,7 +59,7 @@ export interface OpenNode {
   close(): void | Promise<void>
   /** Processes that the node has started. Their usage counts for the node, and they are killed with it. */
   readonly pids?: readonly number[]
-  /** Bytes on the sockets between nodes, if they belong to another process. */
+  /** Bytes on the sockets between nodes, if they belong to another process. NaN if they cannot be counted. */
   wire?(): Promise<Wire>
   stats?(): NodeStats
   /** Documents, where the system has them. */
@@ -138,6 +138,8 @@ export interface System {
    * measured.
    */
   readonly restarts: boolean
+  /** Its nodes talk over UDP, which the shaper does not forward. Scenarios with shaped links leave it out. */
+  readonly usesUdp?: true
   /** Facts that a reader needs before comparing, one sentence each. */
   readonly notComparable: readonly string[]
   /** Why the system cannot run here. Undefined if it can. */

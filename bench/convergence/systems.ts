@@ -25,6 +25,7 @@ const peers = [
   'tinybase',
   'loro',
   'orbitdb',
+  'corrosion',
   'redis',
   'nats',
   'gossipsub',

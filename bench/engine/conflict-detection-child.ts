@@ -5,7 +5,7 @@
  */
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import { limitYoungGeneration } from '../../packages/cli/daemon/v8-heap.ts'
+import { limitHeapGrowth } from '../../packages/cli/daemon/v8-heap.ts'
 import { defineSpace, openNode, type RuleDeclaration, type SkeinNode } from '../../src/index.ts'
 import { keyOf } from '../harness/data.ts'
 import { indexed } from './conflict-detection-rules.ts'
@@ -71,7 +71,7 @@ function isWhole(node: SkeinNode): boolean {
 
 async function heal(): Promise<void> {
   // `skein up` does the same.
-  limitYoungGeneration()
+  limitHeapGrowth()
   // Open the node once before, so that code and caches are loaded before memory is first measured.
   await (await openNode({ dir, agent: 'bench' })).close()
   const heldBefore = heldBytes()

@@ -1,17 +1,15 @@
 /** Measures the start and the resident memory of an empty `skein up`, beside version 0.3. Both are built packages. */
-import { execFile, spawn } from 'node:child_process'
-import { once } from 'node:events'
+import { execFile } from 'node:child_process'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { promisify } from 'node:util'
-import { projectWithSkein } from '../../scripts/release/npm.ts'
 import { previousReleaseCommit, versionAt } from '../../test/e2e/upgrade/versions.ts'
 import { usageOf } from '../convergence/usage.ts'
 import { spread } from '../harness/measure.ts'
 import type { Figure, Outcome, Plan, Scenario } from '../harness/scenario.ts'
 import { inFolder } from '../harness/temp-dir.ts'
+import { installedLauncher, startDaemon } from './installed-daemon.ts'
 
 interface Start {
   readonly readyMs: number
@@ -33,27 +31,19 @@ async function buildPrevious(home: string): Promise<string | undefined> {
 }
 
 async function startOnce(launcher: string, dir: string): Promise<Start> {
-  const data = join(dir, 'data')
-  await rm(data, { recursive: true, force: true })
-  const args = [launcher, 'up', '--json', '--dir', data, '--listen', '127.0.0.1:0', '--http', '127.0.0.1:0']
+  await rm(join(dir, 'data'), { recursive: true, force: true })
   const startMs = performance.now()
-  const child = spawn(process.execPath, args, { env: { HOME: dir }, cwd: dir, stdio: ['ignore', 'pipe', 'ignore'] })
-  const exited = once(child, 'exit')
-  const { done } = await createInterface(child.stdout)[Symbol.asyncIterator]().next()
+  await using daemon = await startDaemon(launcher, dir, 'data')
   const readyMs = performance.now() - startMs
-  if (done === true) throw new Error(`${launcher} exited before it was ready`)
   await sleep(settleMs)
-  const residentMb = usageOf([child.pid ?? 0]).residentBytes / 1e6
-  child.kill()
-  await exited
-  return { readyMs, residentMb }
+  return { readyMs, residentMb: usageOf([daemon.pid]).residentBytes / 1e6 }
 }
 
 async function measure(dir: string, { quick, progress }: Plan): Promise<Outcome> {
   progress('building both versions')
   const previous = await buildPrevious(join(dir, 'previous'))
   if (previous === undefined) return { figures: [], notes: ['skipped: this checkout does not contain version 0.3'] }
-  const current = join(await projectWithSkein(dir), 'node_modules/skein/bin/skein.js')
+  const current = await installedLauncher(dir)
   const rounds: (readonly [now: Start, before: Start])[] = []
   for (let round = 0; round <= (quick ? 3 : 11); round++) {
     progress(`round ${round}`)

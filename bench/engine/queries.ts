@@ -29,33 +29,41 @@ function job(number: number): { status: string; at: number; owner: string; note:
 
 const keyOf = (number: number): string => `job/${String(number).padStart(8, '0')}`
 
-/**
- * Writes records into a new directory, and returns the time that the writes took. Each filter is a live query that
- * none of the records matches.
- */
-async function fill(
-  dir: string,
-  size: number,
-  definition?: SpaceDefinition,
-  filters: readonly Where[] = [],
-): Promise<Timing> {
-  await using node = await openNode({ dir, durability: 'os' })
+interface Writer extends AsyncDisposable {
+  /** Writes the next `writesInBatch` records, and waits until they are stored and matched. */
+  writeBatch(): Promise<void>
+}
+
+interface WriterOptions {
+  readonly definition?: SpaceDefinition
+  /** Each filter is a live query that none of the records matches. The first must match the owner `reader-0`. */
+  readonly filters?: readonly Where[]
+}
+
+async function openWriter(dir: string, { definition, filters = [] }: WriterOptions): Promise<Writer> {
+  const node = await openNode({ dir, durability: 'os' })
   const space = node.space('jobs', definition)
   const live = filters.map((where) => space.watch({ prefix: 'job/', where, initial: true }))
   await Promise.all(live.map((query) => query.next()))
-  const firstEvent = Promise.race(live.map((query) => query.next()))
-  return await timed(1, async () => {
-    for (let number = 0; number < size; number++) {
-      space.record(keyOf(number)).set(job(number))
-      if (number % writesInBatch === writesInBatch - 1) await node.flush()
-    }
-    await node.flush()
-    if (filters.length === 0) return
-    // Writes are matched in order, after they return. The event of a last write shows that all have been matched.
-    space.record(keyOf(size)).set({ ...job(1), owner: 'reader-0' })
-    const { value } = await firstEvent
-    assert(value?.kind === 'enter' && value.key === keyOf(size), 'only the last write matches')
-  })
+  const [first, ...others] = live
+  for (const query of others) void query.next()
+  let number = 0
+  return {
+    async writeBatch() {
+      for (const end = number + writesInBatch; number < end; number++) space.record(keyOf(number)).set(job(number))
+      // Writes are matched in order, after they return. The event of a last write shows that all have been matched.
+      const last = `job/last-${number}`
+      if (first !== undefined) space.record(last).set({ ...job(1), owner: 'reader-0' })
+      const [event] = await Promise.all([first?.next(), node.flush()])
+      if (event !== undefined) assert(event.value?.kind === 'enter' && event.value.key === last, 'one write matches')
+    },
+    [Symbol.asyncDispose]: () => node[Symbol.asyncDispose](),
+  }
+}
+
+async function fill(dir: string, size: number): Promise<void> {
+  await using writer = await openWriter(dir, { definition: indexed })
+  for (let written = 0; written < size; written += writesInBatch) await writer.writeBatch()
 }
 
 async function newestFailed(space: AnySpace): Promise<string> {
@@ -89,11 +97,30 @@ type Contender = readonly [name: string, measure: () => Promise<Timing>]
 
 const processorRatio = 'the same in processor time'
 
-/** Measures two contenders in turns, after one warm-up each. Returns the ratio of their times, and the times. */
-async function compare(rounds: number, atMost: number, first: Contender, second: Contender): Promise<Figure[]> {
+interface Comparison {
+  readonly rounds: number
+  /** How often each contender is measured in a round. Short turns expose both to the same noise. */
+  readonly turns: number
+  readonly atMost: number
+}
+
+function mean(timings: readonly Timing[]): Timing {
+  const of = (clock: keyof Timing): number => timings.reduce((sum, timing) => sum + timing[clock], 0) / timings.length
+  return { wallMs: of('wallMs'), processorMs: of('processorMs') }
+}
+
+/** Measures two contenders in turns, after one round of warm-up. Returns the ratio of their times, and the times. */
+async function compare({ rounds, turns, atMost }: Comparison, first: Contender, second: Contender): Promise<Figure[]> {
   const times: (readonly [Timing, Timing])[] = []
-  for (let round = 0; round <= rounds; round++) times.push([await first[1](), await second[1]()])
-  times.shift()
+  for (let round = 0; round <= rounds; round++) {
+    const ofFirst: Timing[] = []
+    const ofSecond: Timing[] = []
+    for (let turn = 0; turn < turns; turn++) {
+      ofFirst.push(await first[1]())
+      ofSecond.push(await second[1]())
+    }
+    if (round > 0) times.push([mean(ofFirst), mean(ofSecond)])
+  }
   const ratio = (clock: keyof Timing): Spread => spread(times.map(([a, b]) => a[clock] / b[clock]))
   return [
     { name: `${first[0]} / ${second[0]}`, unit: 'x', value: ratio('wallMs'), goal: { atMost } },
@@ -118,10 +145,9 @@ async function besideSqlite(dir: string, file: string, size: number): Promise<Fi
   const space = node.space('jobs')
   assert((await newestFailed(space)) === select.all('failed').at(-1)?.['key'], 'both return the same rows')
   return await compare(
-    9,
-    5,
-    ['by index', () => timed(100, () => newestFailed(space))],
-    ['SQLite', () => timed(100, () => select.all('failed'))],
+    { rounds: 9, turns: 10, atMost: 5 },
+    ['by index', () => timed(50, () => newestFailed(space))],
+    ['SQLite', () => timed(50, () => select.all('failed'))],
   )
 }
 
@@ -145,14 +171,14 @@ async function daemon(dir: string): Promise<{ readonly space: AnySpace } & Async
 }
 
 async function throughClient(largeDir: string, smallDir: string, size: number): Promise<Figure[]> {
-  await fill(smallDir, smallSize, indexed)
+  await fill(smallDir, smallSize)
   await using large = await daemon(largeDir)
   await using small = await daemon(smallDir)
   const contender = (records: number, { space }: typeof large): Contender => [
     `client at ${records.toLocaleString('en')}`,
-    () => timed(30, () => newestFailed(space)),
+    () => timed(10, () => newestFailed(space)),
   ]
-  const figures = await compare(9, 2, contender(size, large), contender(smallSize, small))
+  const figures = await compare({ rounds: 9, turns: 3, atMost: 2 }, contender(size, large), contender(smallSize, small))
   // The processor time of this process omits that of the daemons.
   return figures.filter(({ name }) => name !== processorRatio)
 }
@@ -181,14 +207,14 @@ async function besideBareScan(dir: string, size: number): Promise<Figure[]> {
       assert(rows.count >= size, 'the bare scan reads every record')
     })
   }
-  return compare(3, 2, ['scan', scan], ['bare LevelDB scan', bare])
+  return compare({ rounds: 3, turns: 1, atMost: 2 }, ['scan', scan], ['bare LevelDB scan', bare])
 }
 
 async function reads(dir: string, { quick, size = quick ? 30_000 : 1_000_000, progress }: Plan): Promise<Outcome> {
-  assert(size >= smallSize, `the size is at least ${smallSize}`)
+  assert(size >= smallSize && size % writesInBatch === 0, `the size is a multiple of 1,000, and at least ${smallSize}`)
   const large = join(dir, 'large')
   progress(`writing ${size} records`)
-  await fill(large, size, indexed)
+  await fill(large, size)
   progress('beside SQLite')
   const figures = await besideSqlite(large, join(dir, 'sqlite'), size)
   progress('through the client')
@@ -203,34 +229,38 @@ async function reads(dir: string, { quick, size = quick ? 30_000 : 1_000_000, pr
   return { figures, notes }
 }
 
-async function writes({ quick }: Plan): Promise<Outcome> {
-  const count = quick ? 10_000 : 50_000
-  const contender = (name: string, definition?: SpaceDefinition): Contender => [
-    name,
-    () => inFolder((dir) => fill(dir, count, definition)),
-  ]
-  const figures = await compare(quick ? 5 : 7, 1.3, contender('one index', indexed), contender('no index'))
-  return {
-    figures,
-    notes: [`${count.toLocaleString('en')} new records a round, embedded, on LevelDB with durability os; wall time`],
-  }
+/** Compares the writes of a node that has these options with those of one that has none. */
+function compareWrites(
+  { quick }: Plan,
+  atMost: number,
+  [name, plainName]: readonly [string, string],
+  options: WriterOptions,
+): Promise<Outcome> {
+  const comparison = { rounds: quick ? 5 : 9, turns: quick ? 10 : 30, atMost }
+  return inFolder(async (dir) => {
+    await using writer = await openWriter(join(dir, 'subject'), options)
+    await using plain = await openWriter(join(dir, 'plain'), {})
+    const figures = await compare(
+      comparison,
+      [name, () => timed(1, () => writer.writeBatch())],
+      [plainName, () => timed(1, () => plain.writeBatch())],
+    )
+    const notes = [
+      `wall time to write and store ${writesInBatch.toLocaleString('en')} new records, embedded, on LevelDB with durability os`,
+      `two nodes in one process take turns, ${comparison.turns} times a round, so each also bears some of the other's compaction and garbage collection`,
+    ]
+    return { figures, notes }
+  })
 }
 
-async function writesBesideLiveQueries({ quick }: Plan): Promise<Outcome> {
-  const count = quick ? 10_000 : 50_000
+async function writesBesideLiveQueries(plan: Plan): Promise<Outcome> {
   const filters = Array.from({ length: 1_000 }, (_, number): Where =>
     number % 2 === 0 ? { owner: `reader-${number}`, status: 'done' } : { at: { gte: number, lt: number + 10 } },
   )
-  const contender = (name: string, live: readonly Where[]): Contender => [
-    name,
-    () => inFolder((dir) => fill(dir, count, undefined, live)),
-  ]
-  const figures = await compare(quick ? 5 : 7, 1.2, contender('1,000 live queries', filters), contender('none', []))
-  const notes = [
-    `${count.toLocaleString('en')} new records a round, embedded, on LevelDB with durability os; wall time, including the matching`,
-    'all queries have the prefix of the writes and a waiting reader; half test two equalities, and half a range',
-  ]
-  return { figures, notes }
+  const { figures, notes = [] } = await compareWrites(plan, 1.2, ['1,000 live queries', 'none'], { filters })
+  const note =
+    'the time includes the matching; all queries have the prefix of the writes and a waiting reader; half test two equalities, and half a range'
+  return { figures, notes: [...notes, note] }
 }
 
 export const queries: Suite = {
@@ -245,7 +275,7 @@ export const queries: Suite = {
     {
       name: 'writes with an index',
       measures: 'The time to write and store records, with and without an index.',
-      run: writes,
+      run: (plan) => compareWrites(plan, 1.3, ['one index', 'no index'], { definition: indexed }),
     },
     {
       name: 'writes beside live queries',

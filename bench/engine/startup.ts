@@ -4,6 +4,7 @@ import { rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { projectWithSkein } from '../../scripts/release/npm.ts'
+import { daemonMemory } from './daemon-memory.ts'
 import { daemonStart } from './daemon-start.ts'
 import { spread } from '../harness/measure.ts'
 import type { Figure, Goal, Outcome, Plan, Suite } from '../harness/scenario.ts'
@@ -75,5 +76,6 @@ export const startup: Suite = {
       run: (plan) => inFolder((dir) => measure(dir, plan)),
     },
     daemonStart,
+    daemonMemory,
   ],
 }

@@ -97,7 +97,7 @@ export function printed({ scenario, measures, figures, notes = [] }: Measured): 
   return [`\n${scenario}`, `  ${measures}`, '', ...lines, '', ...notes.map((note) => `  - ${note}`)].join('\n')
 }
 
-export function requestRights(report: Report): string[] {
+export function missedGoals(report: Report): string[] {
   return report.results.flatMap(({ scenario, figures }) =>
     figures.filter((figure) => verdict(figure) === 'short').map((figure) => `${scenario}: ${figure.name}`),
   )
@@ -126,12 +126,14 @@ export function writeInto(page: URL, report: Report): void {
   putInto(page, report.suite, markdown(report))
 }
 
+/** Replaces the text between the markers of `name`. If the page has none, a section is appended. */
 export function putInto(page: URL, name: string, figures: string): void {
   const begin = `<!-- figures: ${name} -->`
   const end = `<!-- end of figures: ${name} -->`
-  const text = readFileSync(page, 'utf8')
+  const before = readFileSync(page, 'utf8')
+  const text = before.includes(begin) ? before : `${before}\n## ${name}\n\n${begin}\n${end}\n`
   const from = text.indexOf(begin)
   const to = text.indexOf(end)
-  if (from < 0 || to < from) throw new Error(`${page.pathname} has no place for the figures of ${name}`)
+  if (to < from) throw new Error(`${page.pathname} has no ${end}`)
   writeFileSync(page, `${text.slice(0, from + begin.length)}\n\n${figures}\n\n${text.slice(to)}`)
 }

@@ -25,7 +25,7 @@ import { memory } from '../engine/large-space.ts'
 import { merge } from '../engine/conflict-detection.ts'
 import { pairs } from './compare-commits.ts'
 import { svgOf } from './plot.ts'
-import { machineLines, printed, requestRights, writeInto, type Measured, type Report } from './report.ts'
+import { machineLines, printed, missedGoals, writeInto, type Measured, type Report } from './report.ts'
 import { queries } from '../engine/queries.ts'
 import { recallSuite } from '../integrations/recall/suite.ts'
 import { scale } from '../replication/scale.ts'
@@ -81,7 +81,7 @@ Other commands, each with its own --help:
 Options:
   --quick        smaller, each suite within a minute: to check that it works, not for figures to quote
   --only TEXT    only scenarios whose name contains the text
-  --size N       the number of records of the queries suite; the default is 1000000
+  --size N       the number of records of the queries suite (default 1000000) and of the memory rule (200000)
   --json FILE    write the figures as JSON
   --plot FILE    draw the curves as SVG, for suites that have any
   --docs         put the figures into bench/results.md
@@ -177,9 +177,9 @@ if (values.json !== undefined) writeFileSync(values.json, `${JSON.stringify(repo
 if (values.plot !== undefined) {
   writeFileSync(values.plot, svgOf(reports.flatMap(({ results }) => results.flatMap(({ series = [] }) => series))))
 }
-const short = reports.flatMap(requestRights)
+const short = reports.flatMap(missedGoals)
 process.stdout.write(
   short.length === 0 ? '\nAll goals are met.\n' : `\nMissed goals:\n${short.map((line) => `  ${line}\n`).join('')}`,
 )
 const strict = reports.filter(({ suite }) => suites.some(({ name, isStrict }) => name === suite && isStrict === true))
-process.exitCode = (values.check ? short : strict.flatMap(requestRights)).length > 0 ? 1 : 0
+process.exitCode = (values.check ? short : strict.flatMap(missedGoals)).length > 0 ? 1 : 0

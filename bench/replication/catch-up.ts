@@ -5,6 +5,7 @@
 import { createHash } from 'node:crypto'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { Level } from 'level'
 import { openNode } from '../../src/index.ts'
 import { spread } from '../harness/measure.ts'
@@ -15,6 +16,8 @@ const recordsPerTransaction = 100
 /** The first byte of the keys of entry rows; see docs/internals/storage.md. */
 const entryTable = 5
 const syncTimeoutMs = 600_000
+const idleCheckMs = 100
+const maxIdleChecks = 100
 
 async function fill(dir: string, count: number): Promise<void> {
   await using node = await openNode({ dir, durability: 'os' })
@@ -35,8 +38,16 @@ async function processorMs(work: () => Promise<void>): Promise<number> {
   return (user + system) / 1_000
 }
 
+/** Waits for the background work that follows the opening of a store, which is not part of either contender. */
+async function untilIdle(): Promise<void> {
+  for (let left = maxIdleChecks; left > 0; left--) {
+    if ((await processorMs(() => sleep(idleCheckMs))) < idleCheckMs / 10) return
+  }
+}
+
 async function catchUpMs(source: string, target: string, count: number): Promise<number> {
   await using sender = await openNode({ dir: source, listen: 'ws://127.0.0.1:0' })
+  await untilIdle()
   return await processorMs(async () => {
     await using receiver = await openNode({ dir: target, join: sender.status().listening, synced: syncTimeoutMs })
     const entries = receiver.status().spaces.find(({ name }) => name === 'tasks')?.entries
@@ -49,6 +60,7 @@ async function copyMs(source: string, target: string): Promise<number> {
   await using from = new Level<Buffer, Buffer>(join(source, 'db'), binary)
   await using to = new Level<Buffer, Buffer>(target, { ...binary, writeBufferSize: 24 * 2 ** 20 })
   await Promise.all([from.open(), to.open()])
+  await untilIdle()
   return await processorMs(async () => {
     const rows = from.iterator({ gte: Buffer.of(entryTable), lt: Buffer.of(entryTable + 1) })
     for (let page = await rows.nextv(1_000); page.length > 0; page = await rows.nextv(1_000)) {

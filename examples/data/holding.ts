@@ -20,8 +20,9 @@ const held = tasks.claim('deploy').hold(async (signal) => {
 })
 await held.catch((error: unknown) => console.log('lost:', error instanceof SkeinError && error.code))
 
-// List tasks by a field.
-for await (const { key } of tasks.entries({ where: { status: 'done' } })) if (key === 't-4') console.log('done:', key)
+// Find tasks by a field.
+const { rows } = await tasks.query({ where: { status: 'done' } })
+for (const { key } of rows) if (key === 't-4') console.log('done:', key)
 
 // prints:
 // worked, and still held: true

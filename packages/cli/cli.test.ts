@@ -76,7 +76,6 @@ describe('entries', () => {
     expect(await succeed(['ls', 'tasks', 't-'])).toBe(
       't-1\trecord\t{"tag":"5","status":"done","priority":2}\nt-2\trecord\t{"status":"todo"}\n',
     )
-    expect(await json(['ls', 'tasks', '--where', 'status:todo'])).toMatchObject([{ key: 't-2' }])
     expect(await json(['ls', 'tasks', '--limit', '1'])).toMatchObject([{ key: 't-1' }])
     const history = (await json(['log', 'tasks', 't-1'])) as { agent: string; reason?: string }[]
     expect(history.map(({ agent, reason }) => [agent, reason])).toEqual([
@@ -101,7 +100,13 @@ describe('entries', () => {
     expect(await json([...query, '--cursor', cursor])).toMatchObject({ rows: [{ key: 'j-2' }] })
     expect(await succeed(['indexes', 'drop', 'jobs', 'status', 'at'])).toBe('dropped\n')
     expect(await run(['count', ...failed])).toEqual({ code: 0, out: '2\n', err: 'no index, 3 rows examined\n' })
-    expect(await json(['ls', ...failed, '--limit', '1'])).toMatchObject([{ key: 'j-2' }])
+    const misspelt = ['jobs', '--where', 'stauts=failed']
+    for (const argv of [
+      ['query', ...misspelt],
+      ['count', ...misspelt],
+      ['watch', ...misspelt, '--count', '1'],
+    ])
+      expect((await run(argv)).err).toContain('no examined record has the field stauts')
     expect(await succeed(['watch', ...failed, '--initial', '--select', 'at', '--count', '3'])).toBe(
       'row     j-2  {"at":2}\nrow     j-3  {"at":3}\nready\n',
     )
@@ -692,7 +697,7 @@ describe('errors', () => {
     ['stauts', /unknown command stauts\. Did you mean status\?/],
     ['key agent nwe x', /unknown command `key agent nwe`\. Did you mean new\?/],
     ['key agent', /key agent requires a subcommand/],
-    ['ls tasks --wehre a:b', /unknown option --wehre\. Did you mean --where\?/],
+    ['query tasks --wehre a:b', /unknown option --wehre\. Did you mean --where\?/],
     ['get tasks', /KEY is missing\nusage: skein get SPACE KEY/],
     ['get tasks a b', /unexpected argument b/],
     ['incr stats runs many', /BY must be an integer, not many/],

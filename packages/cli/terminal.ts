@@ -204,7 +204,7 @@ const minColumnWidth = 20
 
 /**
  * Fits columns into `available`, with two spaces between them. The widest columns are narrowed first. If that is not
- * enough, the table is cut off on the right, and the result has fewer columns.
+ * enough, the table is truncated on the right, and the result has fewer columns.
  */
 function fitWidths(widths: readonly number[], available: number): number[] {
   const totalAt = (max: number): number => widths.reduce((sum, each) => sum + Math.min(each, max) + 2, -2)

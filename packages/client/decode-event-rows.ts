@@ -7,8 +7,8 @@ import type { EventHead, EventRow } from '@skein/core/plugin'
 
 export function eventOf({ space, type, agent, reason, local, origin, token }: EventHead, row: EventRow): EntryChanged {
   const [key, at, seq, localSeq] = row
-  const event = {
-    kind: 'change' as const,
+  const event: { -readonly [Field in keyof EntryChanged]: EntryChanged[Field] } = {
+    kind: 'change',
     space,
     key,
     type,
@@ -21,5 +21,6 @@ export function eventOf({ space, type, agent, reason, local, origin, token }: Ev
     conflict: false,
     token: `${token}${localSeq}.${origin}-${seq.toString(36)}`,
   }
-  return row.length > 4 ? { ...event, value: row[4] } : event
+  if (row.length > 4) event.value = row[4]
+  return event
 }

@@ -117,8 +117,29 @@ test('a record that is too large for a client is reported without its value', as
   record.set(failed)
   for (let bytes = 0; bytes <= limits.readBytes; bytes += 50_000) record.set({ [`f${bytes}`]: 'x'.repeat(50_000) })
   await using client = await connect({ node: it.server.url })
-  const [row] = await take(client.space('jobs').watch({ where, initial: true }), 1)
+  const jobs = client.space('jobs')
+  await it.node.flush()
+  const [row] = await take(jobs.watch({ where, initial: true }), 1)
   expect(row).toEqual({ ...row, key: 'large', value: {}, isLarge: true })
+  await expect(jobs.query({ where })).rejects.toMatchObject({ code: 'response_too_large' })
+  expect((await jobs.query({ where, select: ['status'] })).rows).toEqual([{ key: 'large', value: where }])
+  // Without initial rows, the first event after `ready` is that of the later change.
+  await using changes = jobs.watch({ where })
+  expect(await take(changes, 1)).toMatchObject([{ kind: 'ready' }])
+  it.node.space('jobs').record('small').set(failed)
+  record.set({ more: 1 })
+  expect(await take(changes, 2)).toMatchObject([{ key: 'small' }, { kind: 'update', key: 'large', isLarge: true }])
+})
+
+test('`ready` names the fields that no examined record has, and the query still follows them', async () => {
+  await using it = await serveNode(await openNode({ memory: true }))
+  const record = it.node.space('jobs').record('a')
+  record.set(failed)
+  await using client = await connect({ node: it.server.url })
+  await using query = client.space('jobs').watch({ where: { retries: 3 }, select: ['status', 'onwer'] })
+  expect(await take(query, 1)).toMatchObject([{ kind: 'ready', missingFields: ['retries', 'onwer'] }])
+  record.set({ retries: 3 })
+  expect(await take(query, 1)).toMatchObject([{ kind: 'enter', key: 'a' }])
 })
 
 test('a live query needs the read permission for its prefix, resumes only for its caller, and ends on revocation', async () => {

@@ -61,7 +61,7 @@ export class ClientLiveQuery<Value = AnyFields, Key extends string = string> ext
   protected override missing(): void {
     if (this.#token !== undefined) this.#onReset()
     this.#digests ??= new Map()
-    this.#onReady(restartToken)
+    this.#onReady({ kind: 'ready', token: restartToken })
     this.#token = restartToken
   }
 
@@ -84,7 +84,7 @@ export class ClientLiveQuery<Value = AnyFields, Key extends string = string> ext
     this.#credit--
     this.#token = event.token
     if (event.kind === 'reset') this.#onReset()
-    else if (event.kind === 'ready') this.#onReady(event.token)
+    else if (event.kind === 'ready') this.#onReady(event)
     else if (event.kind === 'leave') this.#onLeave(event.key, event.token)
     else this.#onRow(event)
     this.#grantCredit()
@@ -100,10 +100,10 @@ export class ClientLiveQuery<Value = AnyFields, Key extends string = string> ext
     this.push({ kind: 'reset', token: restartToken })
   }
 
-  #onReady(token: string): void {
+  #onReady(ready: LiveEvent<Value, Key>): void {
     for (const key of this.#unconfirmed ?? []) this.#onLeave(key as Key, restartToken)
     this.#unconfirmed = undefined
-    if (!this.#hasDeliveredReady) this.push({ kind: 'ready', token })
+    if (!this.#hasDeliveredReady) this.push(ready)
     this.#hasDeliveredReady = true
     this.markReady()
   }

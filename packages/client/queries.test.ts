@@ -54,10 +54,6 @@ describe.each(['node', 'client'] as const)('the space of a %s', (host) => {
       index: null,
       scanned: 5,
     })
-    const listed = await Array.fromAsync(
-      space.entries({ prefix: 'order/', where: { status: 'failed', at: { gt: 2 } } }),
-    )
-    expect(listed.map(({ key }) => key)).toEqual(['order/4'])
     await expect(space.query({ ...query, order: 'asc', cursor: first.cursor })).rejects.toMatchObject({
       code: 'invalid_token',
     })

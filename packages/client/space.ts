@@ -12,7 +12,6 @@ import type {
   IndexStatus,
   LiveQueryOptions,
   Query,
-  QueryRow,
   SpaceSchemas,
   TaskQueue,
   WatchOptions,
@@ -25,14 +24,10 @@ import {
   checkLiveQuery,
   checkName,
   checkQuery,
-  checkQueryFields,
   checkSettings,
-  checkWhere,
-  equalitiesOf,
   Handles,
   invalidOption,
   isLiveQuery,
-  matchesWhere,
   type KeyUnder,
   type LiveValue,
   type SchemaRestrictions,
@@ -150,25 +145,16 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
   }
 
   /**
-   * Yields the entries under a prefix in key order, fetching them page by page. `where` selects records by their
-   * fields. An entry that exists throughout the listing appears exactly once.
+   * Yields the entries under a prefix in key order, fetching them page by page. An entry that exists throughout the
+   * listing appears exactly once. To select records by their fields, use `query`.
    */
   async *entries<Prefix extends string = ''>(
     options: Prefix | EntriesQuery<Prefix> = {},
   ): AsyncGenerator<EntryRead & EntryRow<Schemas, KeyUnder<Prefix>>, void, void> {
     const query: EntriesQuery = typeof options === 'string' ? { prefix: options } : options
-    const { prefix = '', where = {}, limit, signal } = checkOptions(query, ['prefix', 'where', 'limit', 'signal'])
+    const { prefix = '', limit, signal } = checkOptions(query, ['prefix', 'limit', 'signal'])
     const maxEntries = checkLimit(limit)
-    checkQueryFields(this.access.schemas, { prefix, where: checkWhere(where) })
-    const fields = equalitiesOf(where)
-    if (fields.some(([field]) => field.includes(':')))
-      throw invalidOption('where: a client cannot filter by a field with a colon in its name')
-    const texts = fields.map(([field, value]) => `${field}:${value}`)
-    const listArgs = {
-      prefix,
-      limit: Math.min(maxEntries, limits.pageItems),
-      ...(texts.length > 0 && { where: texts }),
-    }
+    const listArgs = { prefix, limit: Math.min(maxEntries, limits.pageItems) }
     let count = 0
     for await (const { entries } of this.access.pages('list', listArgs, signal)) {
       for (const row of entries) {
@@ -176,9 +162,6 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
         // Skip a large entry that was deleted after the page was read, but before its value could be fetched.
         if (fetched === undefined) continue
         const { concurrent = [], ...entry } = fetched
-        // Apply the filter again here. The node tests only equalities, and compares values as text, so it treats the
-        // number 2 and the string "2" as equal.
-        if (!matchesWhere(where, entry.type, entry.value)) continue
         yield { ...entry, concurrent } as EntryRead & EntryRow<Schemas, KeyUnder<Prefix>>
         if (++count === maxEntries) return
       }
@@ -193,13 +176,12 @@ export class ClientSpace<Schemas extends SpaceSchemas = SpaceSchemas> extends Ha
     query: Query<Prefix, Filtered, Selected> & SchemaRestrictions<Schemas, Prefix, Filtered, Selected>,
   ): Promise<TypedResult<Schemas, Prefix, Selected>> {
     const page = await this.access.request('query', checkQuery(query, this.access.schemas), query.signal)
-    const rows: QueryRow[] = []
-    for (const { key, value, isLarge } of page?.rows ?? []) {
-      // A record that is too large for a page is too large for a read, whose error says what to do.
-      const whole = isLarge === true ? await this.access.get(key, 'record') : { value }
-      if (whole !== undefined) rows.push({ key, value: whole.value as QueryRow['value'] })
+    const large = page?.rows.find(({ isLarge }) => isLarge === true)
+    if (large !== undefined) {
+      const message = `the row of ${large.key} exceeds the limit of ${limits.readCells} fields or ${limits.readBytes} bytes in a response: select less`
+      throw new SkeinError('response_too_large', message, { key: large.key })
     }
-    return { index: null, scanned: 0, ...page, rows } as never
+    return { rows: [], index: null, scanned: 0, ...page } as never
   }
 
   /** Counts the records that match `where`. */

@@ -55,6 +55,8 @@ export async function bundleScripts(/** @type {string[]} */ entries, /** @type {
       },
       comments: { legal: true, annotation: false, jsdoc: false },
       minifyInternalExports: false,
+      // V8 keeps the source of a file in memory, at two bytes per character if any of them is beyond Latin-1.
+      minify: { compress: false, mangle: false, codegen: { removeWhitespace: false, asciiOnly: true } },
     })
     return { modules: chunks.flatMap(({ moduleIds }) => moduleIds), packages }
   } finally {

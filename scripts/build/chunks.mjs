@@ -8,6 +8,8 @@
 import { join } from 'node:path'
 import { root } from './manifests.mjs'
 
+/** @typedef {import('rolldown').OutputChunk} Chunk */
+
 /**
  * From the most to the least sensitive to startup time. A module of the node belongs to the first tier whose entry points
  * load it. A tier therefore imports only earlier tiers, and an entry point loads no later tier than its own.
@@ -30,9 +32,23 @@ const tiers = {
   'core-node': ['src/index.ts'],
 }
 
+/** What a daemon loads before it is ready. Most of these modules share one more file, `daemon`. */
+const daemonEntries = [
+  'packages/cli/daemon/up.ts',
+  'packages/agents/operations.ts',
+  'packages/cli/bench/operations.ts',
+  'packages/health/budget-operations.ts',
+  'packages/health/operations.ts',
+  'packages/health/timeline-operations.ts',
+  'packages/worker/reconciler/operations.ts',
+]
+
+/** The entry points of an embedded node. */
+const embeddedEntries = ['src/index.ts', 'packages/memory/index.ts']
+
 /**
- * Returns the name of the tier for each module of the node.
- * @param {import('rolldown').OutputChunk[]} chunks The bundler's default chunks, which show what each entry point loads
+ * Returns the name of the shared file for each module of the node and of the daemon.
+ * @param {Chunk[]} chunks The bundler's default chunks, which show what each entry point loads
  *   after tree-shaking.
  */
 export function tiersByModule(chunks) {
@@ -44,18 +60,40 @@ export function tiersByModule(chunks) {
       if (!names.has(id)) names.set(id, name)
     }
   }
+  for (const id of daemonModules(chunks, names)) names.set(id, 'daemon')
   return names
 }
 
-function modulesLoadedBy(/** @type {string[]} */ entries, /** @type {import('rolldown').OutputChunk[]} */ chunks) {
-  const loaded = new Set(entries.map((entry) => chunkOf(join(root, entry), chunks)))
-  for (const { imports } of loaded) {
-    for (const chunk of chunks) if (imports.includes(chunk.fileName)) loaded.add(chunk)
+/**
+ * The daemon's file imports the node and Fastify. It therefore takes no module that an embedded node can load, even on
+ * demand, and none that a command or a client needs without the node.
+ */
+function daemonModules(/** @type {Chunk[]} */ chunks, /** @type {Map<string, string>} */ tierNames) {
+  const withoutNode = chunks
+    .filter(({ isEntry, isDynamicEntry }) => isEntry || isDynamicEntry)
+    .map((chunk) => [...modulesOf([chunk], chunks)])
+    .filter((ids) => ids.every((id) => tierNames.get(id) !== 'core-node'))
+  return modulesLoadedBy(daemonEntries, chunks)
+    .difference(modulesLoadedBy(embeddedEntries, chunks, { onDemand: true }))
+    .difference(new Set(withoutNode.flat()))
+}
+
+function modulesLoadedBy(/** @type {string[]} */ entries, /** @type {Chunk[]} */ chunks, { onDemand = false } = {}) {
+  const roots = entries.map((entry) => chunkOf(join(root, entry), chunks))
+  return modulesOf(roots, chunks, { onDemand })
+}
+
+/** Returns the modules of `roots` and of all chunks that they import, with `onDemand` also through `import()`. */
+function modulesOf(/** @type {Chunk[]} */ roots, /** @type {Chunk[]} */ chunks, { onDemand = false } = {}) {
+  const loaded = new Set(roots)
+  for (const { imports, dynamicImports } of loaded) {
+    const files = onDemand ? [...imports, ...dynamicImports] : imports
+    for (const chunk of chunks) if (files.includes(chunk.fileName)) loaded.add(chunk)
   }
   return new Set(Array.from(loaded).flatMap(({ moduleIds }) => moduleIds))
 }
 
-function chunkOf(/** @type {string} */ id, /** @type {import('rolldown').OutputChunk[]} */ chunks) {
+function chunkOf(/** @type {string} */ id, /** @type {Chunk[]} */ chunks) {
   const chunk =
     chunks.find(({ facadeModuleId }) => facadeModuleId === id) ?? chunks.find(({ moduleIds }) => moduleIds.includes(id))
   if (chunk === undefined)

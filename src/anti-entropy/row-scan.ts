@@ -7,20 +7,20 @@
  * disk.
  */
 import type { Row, RowReader } from '../base/row-interfaces.ts'
-import { utf8Length } from '../base/encoding/bytes.ts'
-import type { Path, Sibling, Siblings, TypeId } from '../crdt/cell-model-and-merge.ts'
-import type { OriginId, ReadonlyVector, Vector } from '../crdt/version-vector.ts'
-import { encodeSnapshot } from '../crdt/canonical-snapshot.ts'
+import type { EncodedSibling } from '../crdt/encoded-sibling.ts'
+import type { ReadonlyVector, Vector } from '../crdt/version-vector.ts'
+import { SnapshotWriter } from '../crdt/canonical-snapshot.ts'
 import type { LeafRanges } from '../replica/snapshot-merge.ts'
 import { StoredEntry } from '../replica/entry.ts'
 import { entryKeyOf } from '../replica/row-keys.ts'
 import type { Space } from '../replica/space.ts'
-import { addDigest, digestSibling, keyHash, leafCount, type Sum } from '../replica/merkle-tree.ts'
+import { addDigest, digestEncoded, keyHash, leafCount, type Sum } from '../replica/merkle-tree.ts'
 import type { SyncOutput } from './outputs-and-limits.ts'
 
 /** Receives the entries of a scan in key order. */
 interface Visitor {
-  entry(entry: StoredEntry): void
+  /** `siblings` are all live siblings of the entry, in snapshot order. */
+  entry(entry: StoredEntry, siblings: readonly EncodedSibling[]): void
   /** Called after each page. `done` is true for the last one. */
   page(done: boolean, nowMs: number): void
   /**
@@ -72,14 +72,15 @@ export class Scans {
     for (const [key, bytes] of rows) {
       const name = entryKeyOf(key)
       const entry = new StoredEntry(owner, name, keyHash(name))
+      const siblings: EncodedSibling[] = []
       try {
         entry.decode(bytes)
         // Decode all of the entry's siblings now, so that corrupt rows fail here rather than inside the visitor.
-        entry.siblings()
+        entry.eachEncoded((sibling) => siblings.push(sibling))
       } catch (error) {
         return this.fail(scan, `cannot read an entry: ${error instanceof Error ? error.message : String(error)}`)
       }
-      visitor.entry(entry)
+      visitor.entry(entry, siblings)
       if (!this.#running.has(scan)) return
     }
     if (done) this.end(scan)
@@ -95,17 +96,6 @@ export class Scans {
   }
 }
 
-/**
- * Calls `visit` for every sibling of an entry. During each call, the shared buffer `lanes` holds the sibling's hash.
- */
-export function eachSibling(entry: StoredEntry, visit: (type: TypeId, path: Path, sibling: Sibling) => void): void {
-  for (const sibling of entry.siblings()) {
-    const { name } = sibling
-    digestSibling(entry.key, name, sibling)
-    visit(name.charCodeAt(0), name.slice(1), sibling)
-  }
-}
-
 const width = 5
 
 /** The leaves and root of a Merkle tree, recomputed from cells. */
@@ -113,10 +103,13 @@ export class MerkleSums {
   readonly root: Sum = new Uint32Array(width)
   readonly #leaves = new Uint32Array(width * leafCount)
 
-  /** Adds the sibling hash that is currently in the shared buffer `lanes` to the leaf and to the root. */
-  add(leaf: number): void {
-    addDigest(this.#leaves, width * leaf, 1)
-    addDigest(this.root, 0, 1)
+  /** Adds the digests of an entry's siblings to its leaf and to the root. */
+  add(leaf: number, siblings: readonly EncodedSibling[]): void {
+    for (const sibling of siblings) {
+      digestEncoded(sibling)
+      addDigest(this.#leaves, width * leaf, 1)
+      addDigest(this.root, 0, 1)
+    }
   }
 
   leaf(leaf: number): Sum {
@@ -177,15 +170,11 @@ export function differingRanges(mine: Uint8Array, theirs: Uint8Array): Uint8Arra
   return bits
 }
 
-type CellRow = [key: string, type: TypeId, path: Path, siblings: Siblings]
-
 /** Packs siblings, in snapshot order, into chunks of about `maxBytes`. */
 export class CellPacker {
   readonly #vector: ReadonlyVector
   readonly #maxBytes: number
-  #rows: CellRow[] = []
-  #origins = new Set<OriginId>()
-  #agents = new Set<string>()
+  #writer = new SnapshotWriter()
   #sizeBytes = 0
   siblings = 0
   readonly chunks: Uint8Array[] = []
@@ -195,37 +184,24 @@ export class CellPacker {
     this.#maxBytes = maxBytes
   }
 
-  add(key: string, type: TypeId, path: Path, sibling: Sibling): void {
-    const last = this.#rows.at(-1)
-    const sameKey = last?.[0] === key
-    // Estimate the encoded size of the sibling. The actual size can only be smaller, because the encoding omits
-    // whatever the sibling has in common with the previous one.
-    let sizeBytes = 28 + (sameKey ? 0 : utf8Length(key) + 6) + path.length + sibling.value.length
-    if (!this.#origins.has(sibling.origin)) sizeBytes += 27
-    if (!this.#agents.has(sibling.agent)) sizeBytes += utf8Length(sibling.agent) + 5
-    if (this.#rows.length > 0 && this.#sizeBytes + sizeBytes > this.#maxBytes) {
+  add(sibling: EncodedSibling): void {
+    const sizeBytes = this.#writer.maxBytesOf(sibling)
+    if (this.#sizeBytes > 0 && this.#sizeBytes + sizeBytes > this.#maxBytes) {
       this.flush()
-      this.add(key, type, path, sibling)
-      return
+      return this.add(sibling)
     }
     this.#sizeBytes += sizeBytes
-    this.#origins.add(sibling.origin)
-    this.#agents.add(sibling.agent)
     this.siblings++
-    const current = this.#rows.at(-1)
-    if (current?.[0] === key && current[1] === type && current[2] === path) current[3] = [...current[3], sibling]
-    else this.#rows.push([key, type, path, [sibling]])
+    this.#writer.add(sibling)
   }
 
   /** Ends the current chunk, if it holds anything. */
   flush(): void {
-    if (this.#rows.length === 0) return
+    if (this.#sizeBytes === 0) return
     const vector: Vector = new Map()
-    for (const origin of this.#origins) vector.set(origin, this.#vector.get(origin) as number)
-    this.chunks.push(encodeSnapshot(vector, this.#rows))
-    this.#rows = []
-    this.#origins = new Set()
-    this.#agents = new Set()
+    for (const origin of this.#writer.origins) vector.set(origin, this.#vector.get(origin) as number)
+    this.chunks.push(this.#writer.finish(vector))
+    this.#writer = new SnapshotWriter(this.#sizeBytes)
     this.#sizeBytes = 0
   }
 }

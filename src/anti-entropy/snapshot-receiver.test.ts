@@ -5,10 +5,12 @@ import { counter } from '../crdt/types/counter.ts'
 import { record } from '../crdt/types/record.ts'
 import { register } from '../crdt/types/register.ts'
 import { set } from '../crdt/types/set.ts'
+import { Writer } from '../base/encoding/msgpack.ts'
+import { rootPath } from '../crdt/cell-model-and-merge.ts'
 import { table } from '../replica/row-keys.ts'
 import { rowsIn } from '../../test/support/replica/rows.test-kit.ts'
 import { positionsOf } from '../replica/origin-position-codec.ts'
-import type { OriginId } from '../crdt/version-vector.ts'
+import { writeOrigin, type OriginId } from '../crdt/version-vector.ts'
 import { encodePacket } from '../wire/codec.ts'
 import type { Frame, Head, SnapshotChunk, SnapshotBegin } from '../wire/frame-types.ts'
 import { Fleet, differences, type Member } from '../../test/support/anti-entropy/fleet.test-kit.ts'
@@ -62,6 +64,68 @@ describe('snapshot transfer', () => {
     b.write('k1', register, 'set', { value: 'b' })
     fleet.pass(3000)
     expect(differences(fleet)).toEqual([])
+  })
+
+  test('[AE5] a new node copies plain entries, and merges those that expire, conflict or are large', () => {
+    const fleet = new Fleet({ members: 3, limits: { bootstrapSiblings: 20 } })
+    const [a, b, c] = fleet.members as readonly [Member, Member, Member]
+    fill(a, 0, 30)
+    a.write('größe', record, 'set', { fields: { short: 1, long: 'x'.repeat(2000) } })
+    a.write('large', set, 'add', { values: Array.from({ length: 400 }, (_, i) => `element ${i}`) })
+    a.replica.transact(a.space, { nowMs: fleet.nowMs, agent: 'agent-8', reason: undefined }, (change) =>
+      change.run(a.space.entry('expiring'), register, register.operations['set'] as never, { value: 1 }, 1e9),
+    )
+    for (const member of [a, b]) member.write('conflict', register, 'set', { value: member.node })
+    fleet.link(a, b)
+    fleet.pass(5000)
+    const merged: string[] = []
+    c.space.observer = { merged: ({ key, isCopy }) => void (isCopy || merged.push(key)) }
+    fleet.link(a, c)
+    fleet.pass(5000)
+    expect(differences(fleet)).toEqual([])
+    expect(c.events).toEqual([])
+    expect(merged).toEqual(['conflict', 'expiring', 'large'])
+    expect(c.space.entries.count).toBe(34)
+    expect(rowsIn(c.rows, table.expiry)).toBe(1)
+    expect(rowsIn(c.rows, table.chunk)).toBeGreaterThan(1)
+  })
+
+  // An item starts with flags that say what it shares with the previous one: 1 the key, 2 the cell.
+  test.each([
+    ['no path', 2, ['k'], 'malformed encoding: the first item must have a path'],
+    ['an empty key', 0, [''], 'snapshot has an invalid key'],
+    ['half a surrogate pair in its key', 0, ['\u{1f600}', 'a'], 'snapshot has an invalid key'],
+  ])('[AE5] a snapshot is rejected if a cell has %s', (_, flags, keySuffixes, fault) => {
+    const [fleet, a, b] = pair(tiny)
+    fill(a, 0, 60)
+    const hasPath = flags === 0
+    const chunk = new Writer()
+    chunk.array(4)
+    chunk.array(1)
+    writeOrigin(chunk, a.replica.origin)
+    chunk.array(1)
+    chunk.number(60)
+    chunk.array(1)
+    chunk.string('agent')
+    chunk.array(keySuffixes.length * (hasPath ? 10 : 9))
+    for (const [sharedUnits, suffix] of keySuffixes.entries()) {
+      chunk.number(flags)
+      chunk.number(sharedUnits)
+      chunk.string(suffix)
+      chunk.number(register.id)
+      if (hasPath) chunk.rawBinary(rootPath)
+      // The origin, sequence, time, agent and value.
+      for (const number of [0, 1, 1, 0, 7]) chunk.number(number)
+    }
+    const cells = chunk.finish()
+    fleet.filter = ({ frame }) => {
+      if (frame.kind === 'snapshot-chunk') Object.assign(frame, { cells })
+      return true
+    }
+    fleet.greet(a, b)
+    fleet.settle()
+    expect(b.faults[0]).toBe(fault)
+    expect([b.space.vector.size, b.space.entries.count]).toEqual([0, 0])
   })
 
   test('[AE5] a snapshot with nearly as many origins as a space may have fits into a few frames', () => {

@@ -22,25 +22,24 @@
  */
 import { compareUtf8 } from '../base/encoding/bytes.ts'
 import { SkeinError } from '../base/errors.ts'
-import { lanes } from '../base/encoding/murmur-hash.ts'
 import { limits } from '../base/limits.ts'
-import { cellKey } from '../crdt/change-set.ts'
-import { compareSiblings, type Sibling } from '../crdt/cell-model-and-merge.ts'
+import { compareSiblings } from '../crdt/cell-model-and-merge.ts'
 import { decodeDelta, chainHashBytes } from '../crdt/delta.ts'
+import { compareCells, type EncodedSibling } from '../crdt/encoded-sibling.ts'
 import { covers, type OriginId, type ReadonlyVector, type Vector } from '../crdt/version-vector.ts'
-import { decodeSnapshot } from '../crdt/canonical-snapshot.ts'
+import { readSnapshot } from '../crdt/canonical-snapshot.ts'
 import { LeafRanges, SnapshotStaging, noCells, type SnapshotMerge, type SpaceState } from '../replica/snapshot-merge.ts'
 import { compareHeads, chainHashesBefore } from '../replica/fork-detection.ts'
 import { isOverloaded, mayBeLost, recoverFromFork } from '../replica/fork-recovery.ts'
 import type { LeafCorrection, Space } from '../replica/space.ts'
 import { positionsOf } from '../replica/origin-position-codec.ts'
-import { digestSibling, leafOf, type Sum } from '../replica/merkle-tree.ts'
+import { addDigest, digestEncoded, leafOf, type Sum } from '../replica/merkle-tree.ts'
 import type { Head, NodeId, SnapshotAck, SnapshotRequest, SnapshotChunk, SnapshotBegin } from '../wire/frame-types.ts'
 import { replaceInSum, sameSum, decodeSum } from './merkle-digest-arithmetic.ts'
 import type { Forks } from './fork-resolution.ts'
 import type { StoredStates } from './await-stored-state.ts'
 import { SessionStats, type SessionReport, type SyncContext } from './outputs-and-limits.ts'
-import { MerkleSums, leafRangeCount, eachSibling, type Scans } from './row-scan.ts'
+import { MerkleSums, leafRangeCount, type Scans } from './row-scan.ts'
 
 /**
  * Maximum number of dots in the causal contexts of a snapshot, across all its `snapshot-begin` frames. Enough for two
@@ -122,7 +121,7 @@ export class SnapshotReceiver {
   #vector: Vector = new Map()
   #ranges = new LeafRanges(new Uint8Array(0))
   #received = 0
-  #last: { readonly key: string; readonly name: string; readonly sibling: Sibling } | undefined
+  #last: EncodedSibling | undefined
   readonly #sum: Sum = new Uint32Array(5)
   readonly #lastKeys: string[] = []
   #staging: SnapshotStaging | undefined
@@ -185,9 +184,9 @@ export class SnapshotReceiver {
       const sums = new MerkleSums()
       let entries = 0
       this.#scan = this.#scans.start(this.space, {
-        entry: (entry) => {
+        entry: ({ leaf }, siblings) => {
           entries++
-          eachSibling(entry, () => sums.add(entry.leaf))
+          sums.add(leaf, siblings)
         },
         page: (done, nowMs) => {
           this.progressMs = nowMs
@@ -369,24 +368,26 @@ export class SnapshotReceiver {
   }
 
   #stageCells(cells: Uint8Array): void {
-    let { key: lastKey = '' } = this.#last ?? {}
-    decodeSnapshot(cells, new Map(), (key, type, path, sibling) => {
-      const name = cellKey(type, path)
-      if (!isAfter(this.#last, key, name, sibling)) malformed('snapshot cells out of order')
-      this.#last = { key, name, sibling }
-      const leaf = key === lastKey ? -1 : leafOf(key)
-      if (leaf >= 0 && !this.#ranges.has(leaf)) malformed('snapshot has cells outside the requested leaf ranges')
-      lastKey = key
+    readSnapshot(cells, new Map(), (sibling) => {
+      if (sibling.key !== this.#last?.key) this.#checkKey(sibling.key)
+      if (!isAfter(this.#last, sibling)) malformed('snapshot cells out of order')
+      this.#last = sibling
       if (!covers(this.#vector, sibling)) malformed('snapshot has a dot beyond its version vector')
-      digestSibling(key, cellKey(type, path), sibling)
-      for (let i = 0; i < 4; i++) this.#sum[i] = (this.#sum[i] as number) + (lanes[i] as number)
-      this.#sum[4] = (this.#sum[4] as number) + 1
+      digestEncoded(sibling)
+      addDigest(this.#sum, 0, 1)
     })
     if ((this.#sum[4] as number) > (this.#root?.[4] ?? 0)) malformed('snapshot has more cells than announced')
     this.#stats.bytesIn += cells.length
-    this.#lastKeys.push(lastKey)
+    this.#lastKeys.push(this.#last?.key ?? '')
     this.#staging?.add(cells)
     this.space.touch()
+  }
+
+  #checkKey(key: string): void {
+    // The prefix that a key shares with the previous key could end inside a surrogate pair.
+    if (key === '' || !key.isWellFormed()) malformed('snapshot has an invalid key')
+    if (this.#ranges.width > 0 && !this.#ranges.has(leafOf(key)))
+      malformed('snapshot has cells outside the requested leaf ranges')
   }
 
   /** Acknowledges the chunks that have been stored, which lets the peer send more. */
@@ -423,12 +424,8 @@ export class SnapshotReceiver {
     const isLost = mayBeLost(space, this.#heads)
     this.#keys.push(...space.entries.unstored(''))
     this.#scan = this.#scans.start(space, {
-      entry: (entry) => {
-        let isAtRisk = false
-        eachSibling(entry, (_, __, sibling) => {
-          isAtRisk ||= isLost(sibling)
-        })
-        if (isAtRisk) this.#keys.push(entry.key)
+      entry: ({ key }, siblings) => {
+        if (siblings.some((sibling) => isLost(sibling))) this.#keys.push(key)
       },
       page: (done) => {
         if (!done) return
@@ -635,14 +632,8 @@ function isEqual(vector: ReadonlyVector, other: ReadonlyVector): boolean {
   return vector.size === other.size && isCovered(vector, other) && isCovered(other, vector)
 }
 
-function isAfter(
-  last: { readonly key: string; readonly name: string; readonly sibling: Sibling } | undefined,
-  key: string,
-  name: string,
-  sibling: Sibling,
-): boolean {
+function isAfter(last: EncodedSibling | undefined, sibling: EncodedSibling): boolean {
   if (last === undefined) return true
-  if (key !== last.key) return compareUtf8(key, last.key) > 0
-  if (name !== last.name) return name > last.name
-  return compareSiblings(sibling, last.sibling) > 0
+  if (sibling.key !== last.key) return compareUtf8(sibling.key, last.key) > 0
+  return (compareCells(sibling, last) || compareSiblings(sibling, last)) > 0
 }

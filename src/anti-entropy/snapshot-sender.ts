@@ -10,19 +10,19 @@ import { equalBytes } from '../base/encoding/bytes.ts'
 import { limits } from '../base/limits.ts'
 import { Writer } from '../base/encoding/msgpack.ts'
 import { chainHashBytes } from '../crdt/delta.ts'
+import type { EncodedSibling } from '../crdt/encoded-sibling.ts'
 import { covers, type ReadonlyVector } from '../crdt/version-vector.ts'
 import { LeafRanges, type SpaceState } from '../replica/snapshot-merge.ts'
-import type { StoredEntry } from '../replica/entry.ts'
+import { addDigest, digestEncoded } from '../replica/merkle-tree.ts'
 import { chainHashesOf } from '../replica/fork-detection.ts'
 import type { Position } from '../replica/origin-delta-log.ts'
 import type { Space } from '../replica/space.ts'
 import { headOf } from '../replica/origin-position-codec.ts'
-import { lanes } from '../base/encoding/murmur-hash.ts'
 import { encodeFrame } from '../wire/codec.ts'
 import type { NodeId, SnapshotAck, SnapshotRequest, SnapshotBegin } from '../wire/frame-types.ts'
 import { rootBytes, sameSum } from './merkle-digest-arithmetic.ts'
 import { SessionStats, type SessionReport, type SyncContext } from './outputs-and-limits.ts'
-import { CellPacker, MerkleSums, differingRanges, eachSibling, type Scans } from './row-scan.ts'
+import { CellPacker, MerkleSums, differingRanges, type Scans } from './row-scan.ts'
 
 function fitsInPacket(frame: SnapshotBegin): boolean {
   if (frame.heads.reduce((sum, { context }) => sum + context.length, 0) > limits.frameDots) return false
@@ -115,7 +115,7 @@ export class SnapshotSender {
     if (!isAll) this.#compareSums(stored, peerSums)
     this.#cellScan = this.#scans.start(this.space, {
       isPaced: true,
-      entry: (entry) => this.#packEntry(entry, stored),
+      entry: ({ leaf }, siblings) => this.#packEntry(leaf, siblings, stored),
       page: (done, nowMs) => {
         this.progressMs = nowMs
         this.#isPageRequested = false
@@ -134,7 +134,7 @@ export class SnapshotSender {
   #compareSums(stored: SpaceState, peerSums: Uint8Array): void {
     const sums = new MerkleSums()
     const scan = this.#scans.start(this.space, {
-      entry: (entry) => eachSibling(entry, () => sums.add(entry.leaf)),
+      entry: ({ leaf }, siblings) => sums.add(leaf, siblings),
       page: (done, nowMs) => {
         this.progressMs = nowMs
         if (!done) return
@@ -193,16 +193,15 @@ export class SnapshotSender {
     return links.length === 0 ? undefined : links
   }
 
-  #packEntry(entry: StoredEntry, stored: SpaceState): void {
-    if (!this.#ranges.has(entry.leaf)) return
-    eachSibling(entry, (type, path, sibling) => {
-      if (this.ended) return
+  #packEntry(leaf: number, siblings: readonly EncodedSibling[], stored: SpaceState): void {
+    if (!this.#ranges.has(leaf)) return
+    for (const sibling of siblings) {
       if (!covers(stored.vector, sibling))
         return this.#failIntegrity('a cell on disk has a dot beyond the version vector')
-      for (let i = 0; i < 4; i++) this.#sentSum[i] = (this.#sentSum[i] as number) + (lanes[i] as number)
-      this.#sentSum[4] = (this.#sentSum[4] as number) + 1
-      this.#packer?.add(entry.key, type, path, sibling)
-    })
+      digestEncoded(sibling)
+      addDigest(this.#sentSum, 0, 1)
+      this.#packer?.add(sibling)
+    }
   }
 
   #finish(): void {

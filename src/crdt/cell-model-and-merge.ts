@@ -45,11 +45,14 @@ export interface Sibling {
   readonly expires: number
 }
 
+/** A sibling without its value. */
+export type Stamp = Omit<Sibling, 'value'>
+
 export type Siblings = readonly Sibling[]
 export const noSiblings: Siblings = []
 
 /** Orders siblings from oldest to newest: by time, then by dot. A plain read shows the last sibling. */
-export function compareSiblings(a: Sibling, b: Sibling): number {
+export function compareSiblings(a: Stamp, b: Stamp): number {
   if (a.time !== b.time) return a.time - b.time
   if (a.origin !== b.origin) return a.origin < b.origin ? -1 : 1
   return a.seq - b.seq

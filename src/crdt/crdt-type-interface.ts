@@ -39,6 +39,11 @@ export interface Cells {
   readonly count?: number | undefined
   /** Returns at least the last `count` cells, in path order, or undefined if that would require reading all cells. */
   last?(count: number): readonly (readonly [path: Path, siblings: Siblings])[] | undefined
+  /**
+   * A faster way to read every cell, if each has one sibling and a valid value. Returns false as soon as that is not
+   * so, or `visit` returns false.
+   */
+  everyValue?(visit: (path: Path, value: Value) => boolean): boolean
   /** A summary of all siblings, if known without visiting them. */
   latest?(): SiblingSummary | undefined
   /**

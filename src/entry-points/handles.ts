@@ -33,7 +33,6 @@ export {
   checkCountQuery,
   checkIndex,
   checkQuery,
-  checkQueryFields,
   type SchemaRestrictions,
   type TypedResult,
 } from '../crdt/handles/query.ts'
@@ -54,4 +53,4 @@ export {
 } from '../crdt/handles/text-binding.ts'
 export { changeOnce, type ChangeFunction } from '../crdt/types/automerge-change.ts'
 export { checkKey, checkName, checkSettings, invalidOption } from '../crdt/handles/write-settings.ts'
-export { checkLimit, checkWhere, equalitiesOf, matchesWhere } from '../crdt/handles/where-filter.ts'
+export { checkLimit } from '../crdt/handles/where-filter.ts'

@@ -711,3 +711,16 @@ describe('argument validation', () => {
     await expect(restore('no-backup', 'nowhere', { ident: 'identity.key' } as object)).rejects.toThrow('ident is not')
   })
 })
+
+test('a lone write is passed to the store before a watcher handles it', async () => {
+  const store = faulty()
+  await using node = await open(store)
+  const space = node.space('fleet')
+  await space.register('k').set(1).durable
+  await nextTurn()
+  const write = vi.spyOn(store, 'write')
+  await using watch = space.watch()
+  const writesAtEvent = watch.next().then(() => write.mock.calls.length)
+  space.register('k').set(2)
+  expect(await writesAtEvent).toBe(1)
+})

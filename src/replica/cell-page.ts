@@ -12,9 +12,12 @@
 import { assert } from '../base/assert.ts'
 import { interned } from '../base/encoding/bytes.ts'
 import { Reader, Writer, skipValue, tryDecodeValue } from '../base/encoding/msgpack.ts'
+import type { Value } from '../base/encoding/value.ts'
+import { SkeinError } from '../base/errors.ts'
 import { appended, none } from '../base/collections/short-lists.ts'
 import { cellKey } from '../crdt/change-set.ts'
-import type { Sibling, TypeId } from '../crdt/cell-model-and-merge.ts'
+import type { Path, Sibling, Stamp, TypeId } from '../crdt/cell-model-and-merge.ts'
+import type { EncodedSibling } from '../crdt/encoded-sibling.ts'
 import type { OriginId } from '../crdt/version-vector.ts'
 import type { InternTable } from './intern-table.ts'
 
@@ -135,6 +138,13 @@ export class CellPage {
     this.#searchFrom = 0
   }
 
+  /** Copies the content of another page, so that this page does not keep the other's buffer in memory. */
+  holdCopy(page: CellPage): void {
+    const into = allocate(page.sizeBytes, scratchSlab)
+    into.rawPart(page.#bytes, page.#from, page.#to)
+    this.#take(into)
+  }
+
   /**
    * Copies a short page into one of the small shared buffers for long-lived pages, so that its previous buffer can be
    * freed.
@@ -206,6 +216,27 @@ export class CellPage {
       if (test(tryDecodeValue(bytes.subarray(from, at)))) return true
     }
     return false
+  }
+
+  /** Implements `Cells.everyValue`, without creating siblings. Also returns false at a cell of another type. */
+  everyValue(type: TypeId, visit: (path: Path, value: Value) => boolean): boolean {
+    const bytes = this.#bytes
+    const reader = new Reader(bytes, this.#from, this.#to)
+    try {
+      while (!reader.done) {
+        if (reader.number() !== type) return false
+        const pathFrom = reader.at
+        const pathTo = (reader.at = skipValue(bytes, pathFrom))
+        const count = reader.number()
+        if (Math.abs(count) !== 1) return false
+        reader.at = skipStamp(bytes, reader.at, count < 0)
+        if (!visit(interned.of(bytes, pathFrom, pathTo), reader.value())) return false
+      }
+    } catch (error) {
+      if (error instanceof SkeinError) return false
+      throw error
+    }
+    return true
   }
 
   cell(name: string, numbers: NameTables): readonly StoredSibling[] {
@@ -287,6 +318,28 @@ export class CellPage {
       cells = appended(cells, this.#remember(next, readSiblings(bytes, next, numbers)))
     }
     return cells
+  }
+
+  /** Calls `visit` for every sibling, in order. `key` is the key of the page's entry. Throws if the page is corrupt. */
+  eachSibling(key: string, { origins, agents }: NameTables, visit: (sibling: EncodedSibling) => void): void {
+    const bytes = this.#bytes
+    const reader = new Reader(bytes, this.#from, this.#to)
+    while (!reader.done) {
+      const type = reader.uint(255)
+      const pathFrom = reader.at
+      const pathTo = (reader.at = skipValue(bytes, pathFrom))
+      const count = reader.number()
+      for (let left = Math.abs(count); left > 0; left--) {
+        const origin = origins.nameOf(reader.uint())
+        const seq = reader.uint()
+        const time = reader.uint()
+        const agent = agents.nameOf(reader.uint())
+        const expires = count < 0 ? reader.uint() : 0
+        const valueFrom = reader.at
+        const valueTo = (reader.at = skipValue(bytes, valueFrom))
+        visit({ key, type, origin, seq, time, agent, expires, bytes, pathFrom, pathTo, valueFrom, valueTo })
+      }
+    }
   }
 
   cellTypes(): readonly TypeId[] {
@@ -405,23 +458,33 @@ function readSiblings(bytes: Uint8Array, name: string, numbers: NameTables): Sto
   return siblings
 }
 
-function writeSiblings(
-  into: Writer,
-  name: string,
-  siblings: readonly Sibling[],
-  { origins, agents }: NameTables,
-): void {
+function writeSiblings(into: Writer, name: string, siblings: readonly Sibling[], numbers: NameTables): void {
   into.number(name.charCodeAt(0))
   into.rawBinary(name, 1)
   let isExpiring = false
   for (const { expires } of siblings) isExpiring ||= expires !== 0
   into.number(isExpiring ? -siblings.length : siblings.length)
-  for (const { origin, seq, time, agent, expires, value } of siblings) {
-    into.number(origins.numberOf(origin))
-    into.number(seq)
-    into.number(time)
-    into.number(agents.numberOf(agent))
-    if (isExpiring) into.number(expires)
-    into.raw(value)
+  for (const sibling of siblings) {
+    writeStamp(into, sibling, isExpiring, numbers)
+    into.raw(sibling.value)
   }
+}
+
+/** Encodes a cell that has only this sibling. */
+export function writeLoneSibling(into: Writer, sibling: EncodedSibling, numbers: NameTables): void {
+  const { bytes } = sibling
+  const isExpiring = sibling.expires !== 0
+  into.number(sibling.type)
+  into.rawPart(bytes, sibling.pathFrom, sibling.pathTo)
+  into.number(isExpiring ? -1 : 1)
+  writeStamp(into, sibling, isExpiring, numbers)
+  into.rawPart(bytes, sibling.valueFrom, sibling.valueTo)
+}
+
+function writeStamp(into: Writer, stamp: Stamp, isExpiring: boolean, { origins, agents }: NameTables): void {
+  into.number(origins.numberOf(stamp.origin))
+  into.number(stamp.seq)
+  into.number(stamp.time)
+  into.number(agents.numberOf(stamp.agent))
+  if (isExpiring) into.number(stamp.expires)
 }

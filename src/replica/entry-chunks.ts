@@ -10,6 +10,7 @@ import { Reader, type Writer } from '../base/encoding/msgpack.ts'
 import type { RowSink } from '../base/row-interfaces.ts'
 import { firstIndex } from '../base/collections/binary-search.ts'
 import type { Siblings, TypeId } from '../crdt/cell-model-and-merge.ts'
+import type { EncodedSibling } from '../crdt/encoded-sibling.ts'
 import { SiblingSummary } from '../crdt/sibling-summary.ts'
 import { assertIntact } from './assert-intact.ts'
 import type { EntryOwner } from './entry.ts'
@@ -168,6 +169,10 @@ export class Chunks {
       if (name !== '' && chunk.first.charCodeAt(0) > name.charCodeAt(0)) return
       yield* this.#load(chunk).from(name, this.#owner)
     }
+  }
+
+  eachSibling(visit: (sibling: EncodedSibling) => void): void {
+    for (const chunk of this.#list) this.#load(chunk).eachSibling(this.#key, this.#owner, visit)
   }
 
   last(type: TypeId, count: number): readonly (readonly StoredSibling[])[] {

@@ -11,7 +11,7 @@ export class EntryTable {
    * bits.
    */
   #hashes = new Int32Array(64)
-  #entries: (StoredEntry | undefined)[] = Array.from({ length: 64 })
+  #entries: (StoredEntry | undefined)[] = emptySlots(64)
   #size = 0
 
   get(key: string, hash: number): StoredEntry | undefined {
@@ -66,10 +66,18 @@ export class EntryTable {
   #grow(): void {
     const [hashes, entries] = [this.#hashes, this.#entries]
     this.#hashes = new Int32Array(2 * hashes.length)
-    this.#entries = Array.from({ length: 2 * hashes.length })
-    for (const [at, tag] of hashes.entries()) if (tag !== 0) this.#put(entries[at] as StoredEntry, tag)
+    this.#entries = emptySlots(2 * hashes.length)
+    for (let at = 0; at < hashes.length; at++) {
+      const tag = hashes[at] as number
+      if (tag !== 0) this.#put(entries[at] as StoredEntry, tag)
+    }
   }
 }
 
 /** Maps a hash to the value stored in the table. The hash 0 becomes 1, because 0 marks a free slot. */
 const tagOf = (hash: number): number => (hash === 0 ? 1 : hash)
+
+function emptySlots(count: number): (StoredEntry | undefined)[] {
+  // oxlint-disable-next-line unicorn/no-new-array -- `Array.from` is ten times slower, because it reads every index
+  return new Array<StoredEntry | undefined>(count).fill(undefined)
+}

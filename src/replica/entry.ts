@@ -4,9 +4,11 @@
  */
 import { limits } from '../base/limits.ts'
 import { Writer } from '../base/encoding/msgpack.ts'
+import type { Value } from '../base/encoding/value.ts'
 import type { RowReader, RowSink } from '../base/row-interfaces.ts'
 import { cellKey, nextVersion, type Entry } from '../crdt/change-set.ts'
 import type { Path, Siblings, TypeId } from '../crdt/cell-model-and-merge.ts'
+import type { EncodedSibling } from '../crdt/encoded-sibling.ts'
 import type { SiblingSummary } from '../crdt/sibling-summary.ts'
 import type { Cells } from '../crdt/crdt-type-interface.ts'
 import type { Ring } from './entry-cache.ts'
@@ -201,6 +203,22 @@ export class StoredEntry extends CellPage implements Entry {
     this.hold(emptyBytes)
   }
 
+  get isChunked(): boolean {
+    return this.#chunks !== undefined
+  }
+
+  /** Whether the entry has no cells, and nothing in memory that remains from earlier cells. */
+  get isBlank(): boolean {
+    return this.sizeBytes === 0 && this.#chunks === undefined && this.#memos === undefined
+  }
+
+  /** Gives a blank entry all its cells at once. They must fit in one row. The caller updates the Merkle tree. */
+  fill(page: CellPage): void {
+    this.version = nextVersion()
+    this.#types = undefined
+    this.holdCopy(page)
+  }
+
   get isLarge(): boolean {
     return this.#chunks?.isLarge ?? false
   }
@@ -227,6 +245,12 @@ export class StoredEntry extends CellPage implements Entry {
    */
   siblings(name: string = ''): StoredSibling[] {
     return [...this.cellsFrom(name)].flat()
+  }
+
+  /** Calls `visit` for every live sibling, in snapshot order. Throws if a row is corrupt. */
+  eachEncoded(visit: (sibling: EncodedSibling) => void): void {
+    if (this.#chunks === undefined) this.eachSibling(this.key, this.#owner, visit)
+    else this.#chunks.eachSibling(visit)
   }
 
   #rowKey(): Uint8Array {
@@ -317,6 +341,10 @@ class EntryCells implements Cells {
   all(from: Path = ''): Iterable<readonly [Path, Siblings]> {
     const cells = this.#entry.cellsFrom(cellKey(this.#type, from))
     return Array.isArray(cells) ? cells.map(withPath) : withPaths(cells)
+  }
+
+  everyValue(visit: (path: Path, value: Value) => boolean): boolean {
+    return !this.#entry.isChunked && this.#entry.everyValue(this.#type, visit)
   }
 
   get count(): number | undefined {

@@ -11,9 +11,8 @@ import type { Path } from '../crdt/cell-model-and-merge.ts'
 import type { Entry } from '../crdt/change-set.ts'
 import type { CrdtType } from '../crdt/crdt-type-interface.ts'
 import { checkIndex, type IndexDeclaration } from '../crdt/handles/query.ts'
-import { valueAt } from '../crdt/handles/where-filter.ts'
 import { valueOfPath } from '../crdt/types/cell-helpers.ts'
-import { readField, record } from '../crdt/types/record.ts'
+import { probeField, record } from '../crdt/types/record.ts'
 import { encodeIndexString, encodeIndexValue } from './index-value-codec.ts'
 import type { SortedIndexDefinition } from './sorted-index.ts'
 import type { Space } from './space.ts'
@@ -83,10 +82,9 @@ export function isRecord(entry: Entry): boolean {
   return entry.types().at(-1) === record.id
 }
 
-/** Returns the value of a possibly nested field of a record, without decoding the other fields. */
+/** Returns a possibly nested field of a record, for comparing and sorting. An object may lack its own fields. */
 export function fieldOf(entry: Entry, path: readonly string[]): unknown {
-  const value = readField(entry.cells(record.id), path[0] as string)
-  return path.length === 1 ? value : valueAt(value, path.slice(1))
+  return probeField(entry.cells(record.id), path)
 }
 
 /** Returns a binary string that sorts records by these fields. */

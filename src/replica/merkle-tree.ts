@@ -10,7 +10,8 @@
 import { checksum32, hash128, lanes } from '../base/encoding/murmur-hash.ts'
 import { Reader, Writer } from '../base/encoding/msgpack.ts'
 import type { RowReader, RowSink } from '../base/row-interfaces.ts'
-import type { Sibling } from '../crdt/cell-model-and-merge.ts'
+import type { Sibling, Stamp } from '../crdt/cell-model-and-merge.ts'
+import type { EncodedSibling } from '../crdt/encoded-sibling.ts'
 import { originToBytes } from '../crdt/version-vector.ts'
 import { assertIntact } from './assert-intact.ts'
 import { KeyWriter, Views, table } from './row-keys.ts'
@@ -58,12 +59,34 @@ export function digestSibling(key: string, name: string, sibling: Sibling): void
     digestedName = name
     cellBytes = digested.at
   }
-  digested.raw(originToBytes(sibling.origin))
-  digested.number(sibling.seq)
-  digested.number(sibling.time)
-  digested.string(sibling.agent)
-  digested.number(sibling.expires)
+  writeStamp(sibling)
   digested.raw(sibling.value)
+  hashDigested()
+}
+
+/** Computes the same digest as `digestSibling`, for a sibling that is still encoded. */
+export function digestEncoded(sibling: EncodedSibling): void {
+  const { bytes } = sibling
+  // No cell has an empty name, so the next call of `digestSibling` does not reuse the buffer's prefix.
+  digestedName = ''
+  digested.rewind()
+  digested.string(sibling.key)
+  digested.number(sibling.type)
+  digested.rawPart(bytes, sibling.pathFrom, sibling.pathTo)
+  writeStamp(sibling)
+  digested.rawPart(bytes, sibling.valueFrom, sibling.valueTo)
+  hashDigested()
+}
+
+function writeStamp({ origin, seq, time, agent, expires }: Stamp): void {
+  digested.raw(originToBytes(origin))
+  digested.number(seq)
+  digested.number(time)
+  digested.string(agent)
+  digested.number(expires)
+}
+
+function hashDigested(): void {
   hash128(digested.bytes, 0, digested.at, 0x736b6569, 0x6e2d6365, 0x6c6c2d31, 0)
 }
 

@@ -23,7 +23,7 @@
  * | trail | space, origin number | chain hashes from before the log; see origin-delta-log.ts |
  * | index | space, index number, row | a secondary index; see secondary-index.ts and sorted-index.ts |
  */
-import { fromUtf8, utf8 } from '../base/encoding/bytes.ts'
+import { binaryString, fromUtf8, isAscii, utf8 } from '../base/encoding/bytes.ts'
 import type { RowRange } from '../base/row-interfaces.ts'
 
 export const table = {
@@ -230,5 +230,6 @@ export function orderedAt(rowKey: Uint8Array, at: number): { value: number; next
 }
 
 export function entryKeyOf(rowKey: Uint8Array): string {
-  return fromUtf8(rowKey.subarray(spaceNumberOf(rowKey).next))
+  const { next } = spaceNumberOf(rowKey)
+  return isAscii(rowKey, next, rowKey.length) ? binaryString(rowKey, next) : fromUtf8(rowKey.subarray(next))
 }

@@ -21,15 +21,16 @@ import { compareBytes, compareUtf8, equalBytes } from '../base/encoding/bytes.ts
 import { Reader, Writer } from '../base/encoding/msgpack.ts'
 import type { RowSink } from '../base/row-interfaces.ts'
 import { firstIndex } from '../base/collections/binary-search.ts'
-import { cellKey } from '../crdt/change-set.ts'
+import { appended, none } from '../base/collections/short-lists.ts'
 import { compareSiblings, mergeCell, sameDot, type Sibling, type Siblings } from '../crdt/cell-model-and-merge.ts'
 import { covers, readOrigin, writeOrigin, type ReadonlyVector, type Vector } from '../crdt/version-vector.ts'
-import { decodeSnapshot } from '../crdt/canonical-snapshot.ts'
 import { winningSibling } from '../crdt/types/all-types.ts'
 import { assertIntact } from './assert-intact.ts'
+import { BloomFilter } from './bloom-filter.ts'
 import type { StoredEntry } from './entry.ts'
 import type { Position } from './origin-delta-log.ts'
 import { KeyWriter, table } from './row-keys.ts'
+import { cellsOfRows, rowsOfChunk, type SnapshotRow } from './snapshot-rows.ts'
 import type { Space } from './space.ts'
 import { leafCount, leafOf, type Sum } from './merkle-tree.ts'
 
@@ -42,7 +43,12 @@ export interface MergeRule {
    * The version vectors of both sides. Set only for the ordinary CRDT join (`joinRule`), not for the rules that repair
    * cells.
    */
-  readonly joins?: { readonly ownVector: ReadonlyVector; readonly theirVector: ReadonlyVector }
+  readonly joins?: JoinVectors
+}
+
+export interface JoinVectors {
+  readonly ownVector: ReadonlyVector
+  readonly theirVector: ReadonlyVector
 }
 
 /**
@@ -101,7 +107,7 @@ function markerKey(space: number, key: string): Uint8Array {
   return keys.start(table.staged).short(space).ordered(1).text(key).bytes
 }
 
-export function joinRule(mine: ReadonlyVector, theirs: ReadonlyVector): MergeRule {
+function joinRule(mine: ReadonlyVector, theirs: ReadonlyVector): MergeRule {
   const join = (ours: Siblings, others: Siblings): Siblings => mergeCell(ours, mine, others, theirs)
   return Object.assign(join, { joins: { ownVector: mine, theirVector: theirs } })
 }
@@ -179,6 +185,8 @@ export class SnapshotMerge {
   readonly #commit: SnapshotCommit
   readonly #merge: MergeRule
   #remainingSum: Sum | undefined
+  /** A buffer for the Merkle root before an entry is merged. */
+  readonly #rootBefore: Sum = new Uint32Array(5)
   /** All entries up to and including this key are merged. No key is empty, so the empty string means that none are. */
   #cursor = ''
   #firstChunk = 0
@@ -194,9 +202,14 @@ export class SnapshotMerge {
    */
   readonly #markersToWrite = new Set<string>()
   readonly #markersToDelete = new Set<string>()
+  /**
+   * The key hashes of the entries that were given a marker, which saves looking for the marker of every other entry.
+   * Undefined after a restart, when any entry may have one.
+   */
+  readonly #marked: BloomFilter | undefined
   #walking = false
   /** Caches the last decoded chunk, because neighbouring keys are usually needed next. */
-  #decoded: { readonly number: number; readonly entries: Map<string, Map<string, Sibling[]>> } | undefined
+  #decoded: { readonly number: number; readonly rows: Map<string, SnapshotRow> } | undefined
   /** The snapshot chunk that `advance` has reached, its keys, and the position among them. */
   #walk: { readonly number: number; readonly keys: readonly string[]; at: number } | undefined
   /** The keys of local entries that `advance` has yet to merge, in order. The caller supplies them through `feed`. */
@@ -207,6 +220,7 @@ export class SnapshotMerge {
     this.#owner = owner
     this.#commit = commit
     this.#isNew = isNew
+    this.#marked = isNew ? new BloomFilter() : undefined
     this.#remainingSum = commit.expectedSum?.slice()
     const { rule, mine, theirs } = commit
     this.#merge =
@@ -221,8 +235,9 @@ export class SnapshotMerge {
     }
     const theirs = this.#staged(entry.key)
     const { root } = this.#owner.tree
-    const before = root.slice()
-    const changed = this.#owner.mergeEntry(entry, theirs, this.#merge)
+    const before = this.#rootBefore
+    before.set(root)
+    const changed = this.#mergeRows(entry, theirs)
     // Mark the entry as merged only now, because `mergeEntry` throws without merging if the entry's rows are corrupt.
     entry.snapshotMerge = this
     const { rule } = this.#commit
@@ -231,7 +246,7 @@ export class SnapshotMerge {
     // join changed nothing. A marker is needed if the snapshot has cells for the entry under the `replace` rule,
     // because a second merge could restore overwritten values. Under `reconcile`, a second merge could drop a newer
     // concurrent value.
-    const mayRepeat = theirs.size === 0 && rule !== 'reconcile'
+    const mayRepeat = theirs.length === 0 && rule !== 'reconcile'
     if (!changed && (rule === 'join' || mayRepeat)) return
     if (this.#remainingSum !== undefined) {
       for (let i = 0; i < before.length; i++) {
@@ -239,46 +254,58 @@ export class SnapshotMerge {
       }
     }
     this.#isDirty = true
-    if (!mayRepeat && !this.#walking) this.#markersToWrite.add(entry.key)
+    if (!mayRepeat && !this.#walking) {
+      this.#markersToWrite.add(entry.key)
+      this.#marked?.add(entry.hash)
+    }
     this.#owner.touch()
   }
 
-  #isMerged({ key, leaf }: StoredEntry): boolean {
-    if (compareUtf8(key, this.#cursor) <= 0 || !this.#commit.ranges.has(leaf) || this.#markersToWrite.has(key))
-      return true
-    return this.#owner.rows.get(markerKey(this.#owner.number, key)) !== undefined
+  /** Returns whether the entry changed. */
+  #mergeRows(entry: StoredEntry, rows: readonly SnapshotRow[]): boolean {
+    const { joins } = this.#merge
+    const only = rows.length === 1 ? rows[0] : undefined
+    if (joins === undefined || only?.isCopyable !== true || !entry.isBlank)
+      return this.#owner.mergeEntry(entry, cellsOfRows(rows, this.#owner), this.#merge)
+    this.#owner.copyEntry(entry, only.page, joins)
+    return true
   }
 
-  /** Returns the snapshot's cells for one entry. They may span several chunks. */
-  #staged(key: string): EntryCells {
+  #isMerged(entry: StoredEntry): boolean {
+    const { key, leaf } = entry
+    if (compareUtf8(key, this.#cursor) <= 0 || !this.#commit.ranges.has(leaf)) return true
+    if (!this.#mayHaveMarker(entry)) return false
+    return this.#markersToWrite.has(key) || this.#owner.rows.get(markerKey(this.#owner.number, key)) !== undefined
+  }
+
+  #mayHaveMarker({ hash }: StoredEntry): boolean {
+    return this.#marked?.mayHave(hash) ?? true
+  }
+
+  /** Returns the snapshot's rows for one entry: one from each chunk that has cells of it. */
+  #staged(key: string): readonly SnapshotRow[] {
     const { lastKeys } = this.#commit
-    let merged: Map<string, Sibling[]> | undefined
     const isReached = (chunk: number): boolean => compareUtf8(lastKeys[chunk] as string, key) >= 0
-    for (let at = firstIndex(lastKeys.length, isReached, this.#firstChunk); at < lastKeys.length; at++) {
-      const cells = this.#chunk(at).get(key)
-      if (cells === undefined) break
-      if (merged === undefined) merged = cells
-      else {
-        merged = new Map(merged)
-        for (const [name, siblings] of cells) merged.set(name, [...(merged.get(name) ?? []), ...siblings])
-      }
+    const first = this.#firstChunk
+    // The walk finds its key in the first chunk that remains, so try that one before searching.
+    let at = first < lastKeys.length && isReached(first) ? first : firstIndex(lastKeys.length, isReached, first)
+    let rows: SnapshotRow[] = none
+    for (; at < lastKeys.length; at++) {
+      const found = this.#chunk(at).get(key)
+      if (found === undefined) break
+      rows = appended(rows, found)
       if (lastKeys[at] !== key) break
     }
-    return merged ?? noCells
+    return rows
   }
 
-  #chunk(number: number): Map<string, Map<string, Sibling[]>> {
-    if (this.#decoded?.number === number) return this.#decoded.entries
+  #chunk(number: number): Map<string, SnapshotRow> {
+    if (this.#decoded?.number === number) return this.#decoded.rows
     const bytes = this.#owner.rows.get(chunkKey(this.#owner.number, number))
     assertIntact(bytes !== undefined, 'a staged chunk has no row')
-    const entries = new Map<string, Map<string, Sibling[]>>()
-    decodeSnapshot(bytes, new Map(), (key, type, path, sibling) => {
-      const cells = entries.get(key) ?? new Map<string, Sibling[]>()
-      const name = cellKey(type, path)
-      entries.set(key, cells.set(name, [...(cells.get(name) ?? []), sibling]))
-    })
-    this.#decoded = { number, entries }
-    return entries
+    const rows = rowsOfChunk(bytes, this.#owner, this.#commit.mine)
+    this.#decoded = { number, rows }
+    return rows
   }
 
   /**
@@ -310,11 +337,10 @@ export class SnapshotMerge {
       if (!isStagedFirst) localAt++
       this.#walking = true
       try {
-        this.#owner.entry(key)
+        if (this.#mayHaveMarker(this.#owner.entry(key))) this.#dropMarker(key)
       } finally {
         this.#walking = false
       }
-      if (!this.#markersToWrite.delete(key)) this.#markersToDelete.add(key)
       this.#cursor = key
       this.#isDirty = true
       while (this.#firstChunk < lastKeys.length && compareUtf8(lastKeys[this.#firstChunk] as string, key) <= 0) {
@@ -324,6 +350,10 @@ export class SnapshotMerge {
     this.#local.splice(0, localAt)
     if (this.#isDirty) this.#owner.touch()
     return this.#localDone && this.#local.length === 0 && this.#firstChunk >= lastKeys.length
+  }
+
+  #dropMarker(key: string): void {
+    if (!this.#markersToWrite.delete(key)) this.#markersToDelete.add(key)
   }
 
   #nextStaged(): string | undefined {

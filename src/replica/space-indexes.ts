@@ -19,7 +19,7 @@ import { prefixRange } from './row-keys.ts'
 import { SecondaryIndex, indexKey, type IndexDefinition, type TermsChange } from './secondary-index.ts'
 import { SortedIndex, type SortedIndexDefinition } from './sorted-index.ts'
 import type { Space } from './space.ts'
-import type { StoredSibling } from './cell-page.ts'
+import type { CellPage, StoredSibling } from './cell-page.ts'
 import { isSystemKey } from './system-keys.ts'
 
 /**
@@ -219,6 +219,11 @@ export class SpaceIndexes {
     const sortKeys = this.guarded(() => this.#sorted.map((index) => index.sortKeys(entry))) ?? none
     const cells = this.#indexes.length > this.#sorted.length ? new Set([cell]) : undefined
     this.#changed.set(entry, { wasEmpty: entry.empty, cells, sortKeys })
+  }
+
+  /** Like `cellChanging`, for all cells of a page. */
+  cellsChanging(entry: StoredEntry, page: CellPage): void {
+    if (this.#indexes.length > 0) for (const cell of page.names()) this.cellChanging(entry, cell)
   }
 
   update(): void {

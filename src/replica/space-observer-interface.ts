@@ -22,7 +22,10 @@ export interface SpaceObserver {
 
 export interface MergedEntry {
   readonly key: string
+  /** If `isCopy` is set, the cells are decoded on first use, which must be during the call of `merged`. */
   readonly cells: readonly MergedCell[]
+  /** Set if this node had no cell of the entry, and took every sibling that the snapshot has for it. */
+  readonly isCopy?: true
   /** The version vectors of both sides at the time of the merge. */
   readonly ownVector: ReadonlyVector
   readonly theirVector: Seen

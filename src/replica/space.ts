@@ -1,4 +1,4 @@
-/** One space of a replica. `apply` and `mergeEntry` change it in memory; `flush` writes the changed rows. */
+/** One space of a replica. `apply`, `mergeEntry` and `copyEntry` change it in memory; `flush` writes the rows. */
 import { assert } from '../base/assert.ts'
 import { toHex } from '../base/encoding/bytes.ts'
 import { limits } from '../base/limits.ts'
@@ -11,7 +11,16 @@ import type { Sibling, Siblings, TypeId } from '../crdt/cell-model-and-merge.ts'
 import { advanceChain, voidReason, type CellWrite, type Delta } from '../crdt/delta.ts'
 import { covers, type OriginId, type ReadonlyVector, type Seen, type Vector } from '../crdt/version-vector.ts'
 import { SnapshotMerge, SnapshotStaging, snapshotMergePart } from './snapshot-merge.ts'
-import type { EntryCells, PendingCheckpoint, MergeRule, SpaceState, SnapshotCommit } from './snapshot-merge.ts'
+import type {
+  EntryCells,
+  JoinVectors,
+  PendingCheckpoint,
+  MergeRule,
+  SpaceState,
+  SnapshotCommit,
+} from './snapshot-merge.ts'
+import type { CellPage } from './cell-page.ts'
+import { CopiedEntry } from './snapshot-rows.ts'
 import type { EntryCache } from './entry-cache.ts'
 import { droppedSpaceName, writeDeletion, type SpaceDeletion } from './space-deletions.ts'
 import { Entries } from './space-entries.ts'
@@ -28,7 +37,7 @@ import type { SpaceBase, SpaceIdentity } from './space-base.ts'
 import { SpaceIndexes } from './space-indexes.ts'
 import type { MergedCell, SpaceObserver } from './space-observer-interface.ts'
 import { isSystemKey } from './system-keys.ts'
-import { MerkleTree, digestSibling, leafCount, writeSum, type Sum } from './merkle-tree.ts'
+import { MerkleTree, digestEncoded, digestSibling, leafCount, writeSum, type Sum } from './merkle-tree.ts'
 import { CausalBuffer, type BufferUsage } from './causal-buffer.ts'
 
 /** State shared by all spaces of a replica. */
@@ -291,8 +300,7 @@ export class Space implements SpaceBase {
     const wasEmpty = entry.empty
     const { joins } = merge
     const { observer } = this
-    const isObserved = observer.merged !== undefined && entry.key.startsWith(observer.mergedPrefix ?? '')
-    const cells: MergedCell[] | undefined = isObserved && joins !== undefined ? [] : undefined
+    const cells: MergedCell[] | undefined = this.#isObserved(entry) && joins !== undefined ? [] : undefined
     let hasChanged = false
     for (const name of names) {
       const before: Siblings = entry.at(name)
@@ -310,6 +318,30 @@ export class Space implements SpaceBase {
     if (hasChanged && isSystemKey(entry.key)) observer.mergedSystem?.(entry.key)
     if (cells !== undefined && joins !== undefined) observer.merged?.({ key: entry.key, cells, ...joins })
     return hasChanged
+  }
+
+  /**
+   * Does what `mergeEntry` does for a blank entry and a row that the join leaves unchanged (see `SnapshotRow`), but
+   * without decoding the cells.
+   */
+  copyEntry(entry: StoredEntry, page: CellPage, joins: JoinVectors): void {
+    const { tree, indexes, observer } = this
+    const { leaf } = entry
+    tree.touch(leaf)
+    indexes.cellsChanging(entry, page)
+    entry.fill(page)
+    entry.eachEncoded((sibling) => {
+      digestEncoded(sibling)
+      tree.add(leaf)
+    })
+    this.entries.changed(entry, true, this.#deps.batch)
+    indexes.update()
+    if (isSystemKey(entry.key)) observer.mergedSystem?.(entry.key)
+    if (this.#isObserved(entry)) observer.merged?.(new CopiedEntry(entry, joins))
+  }
+
+  #isObserved({ key }: StoredEntry): boolean {
+    return this.observer.merged !== undefined && key.startsWith(this.observer.mergedPrefix ?? '')
   }
 
   /**

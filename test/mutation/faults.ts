@@ -162,7 +162,7 @@ export const faults: readonly Fault[] = [
   {
     name: 'replica: the digest omits the sequence number of the dot',
     file: 'src/replica/merkle-tree.ts',
-    find: '  digested.number(sibling.seq)\n',
+    find: '  digested.number(seq)\n',
     replace: '',
     tests: replica,
   },

@@ -288,6 +288,26 @@ describe('the bundle', () => {
     expect(await filesLoadedBy(script)).toEqual(await filesLoadedBy("await import('skein')"))
   })
 
+  test('an embedded node with a store and a listener does not load the daemon', async () => {
+    const script = `
+      const node = await (await import('skein')).openNode({ dir: 'embedded', listen: 'ws://127.0.0.1:0' })
+      await node.close()`
+    const loaded = await filesLoadedBy(script)
+    expect(loaded).toContain('skein/dist/ws')
+    expect(loaded.filter((file) => /^(?:fastify|skein\/dist\/daemon)/.test(file))).toEqual([])
+  })
+
+  test('`skein up` is ready without the libraries of documents, MCP, metrics, tokens and libp2p', async () => {
+    const stopWhenReady = `
+      const write = process.stdout.write.bind(process.stdout)
+      process.stdout.write = (text) => (text.includes('readyMs') ? process.exit() : write(text))`
+    const up = commandScript('up', '--json', '--dir', 'light', '--listen', '127.0.0.1:0', '--http', '127.0.0.1:0')
+    const loaded = await filesLoadedBy(`${stopWhenReady}; ${up}`)
+    expect(loaded).toContain('skein/dist/daemon')
+    const onFirstUse = /yjs|y-protocols|lib0|automerge|mcp|dist\/server|prometheus|jose|yaml|ajv|libp2p/
+    expect(loaded.filter((file) => onFirstUse.test(file))).toEqual([])
+  })
+
   test.each([
     ['skein/client', "await import('skein/client')", ['core-client', 'core-common']],
     ['skein get', commandScript('get', 'tasks', 't-1', '--node', 'http://127.0.0.1:1'), ['core-common']],

@@ -19,7 +19,7 @@ const startWithinMs = 60_000
 /**
  * Starts the program from a shell that ends it when the shell's input closes. So it also ends if the hub is killed.
  */
-const script = '"$@" >/dev/null & echo $!; cat >/dev/null; kill -s "$SIGNAL" $!; wait'
+const script = '"$@" >/dev/null & echo $!; cat >/dev/null; kill -s "$SIGNAL" $! 2>/dev/null; wait'
 
 interface Running {
   /** Ends the program. */

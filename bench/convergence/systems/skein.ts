@@ -1,7 +1,19 @@
 /** Skein embedded in the writing process: registers in one space, read by a watcher. */
 import { versionOf } from '../../harness/host-info.ts'
-import { openNode, type SpaceHandle } from '../../../src/index.ts'
+import { openNode, SkeinError, type SpaceHandle } from '../../../src/index.ts'
 import type { Address, Durability, JsonDocument, OpenNode, Place, System, TextDocument } from '../system.ts'
+
+/** Reads every entry. A new node rejects listings until it has the whole space, so this retries until then. */
+async function readAll(space: SpaceHandle, read: (key: string) => void): Promise<void> {
+  for (;;) {
+    try {
+      for await (const { key } of space.entries()) read(key)
+      return
+    } catch (error) {
+      if (!(error instanceof SkeinError) || error.code !== 'catching_up') throw error
+    }
+  }
+}
 
 async function follow(space: SpaceHandle, changed: (key: string, value: string) => void): Promise<void> {
   const read = (key: string): void => {
@@ -11,14 +23,16 @@ async function follow(space: SpaceHandle, changed: (key: string, value: string) 
   for (let since: string | undefined = ''; since !== undefined;) {
     const from: string = since
     since = undefined
-    for await (const event of space.watch(from === '' ? {} : { since: from })) {
+    for await (const event of space.watch({ values: true, remote: true, ...(from !== '' && { since: from }) })) {
       if (event.kind === 'change') {
-        if (!event.local) read(event.key)
+        // A large value is not included in its event.
+        if (typeof event.value === 'string') changed(event.key, event.value)
+        else if (event.type === 'register') read(event.key)
         continue
       }
       // After a `slow` gap, the skipped events come again. After other gaps, read all entries once.
       since = event.token
-      if (event.cause !== 'slow') for await (const { key } of space.entries()) read(key)
+      if (event.cause !== 'slow') await readAll(space, read)
       break
     }
   }
@@ -119,7 +133,7 @@ export const system: System = {
   kind: 'skein',
   topology: 'mesh',
   version: `skein ${versionOf('skein')}`,
-  says: 'A node embedded in each process, replicating over WebSockets, with a register for each key, read by a watcher.',
+  says: 'A node embedded in each process, replicating over WebSockets, with a register for each key, and a watch of remote changes with their values.',
   variants: [
     { name: 'os', durability: 'os', says: 'a write is acknowledged when it survives the end of the process' },
     { name: 'disk', durability: 'disk', says: 'a write is acknowledged when it survives the loss of power' },

@@ -14,7 +14,7 @@ from uuid import uuid4
 from .discovery import default_address, prefer_own_socket
 from .http import JSON, Http, Request, SkeinError, Token, omit_none, path, pause
 from .memory import Memory
-from .queries import CountResult, Index, QueryResult, Where, live_events
+from .queries import CountResult, Index, QueryResult, Where, live_events, warn_of_missing_fields
 from .tasks import Tasks
 
 SCAN_WAIT_MS = 300_000
@@ -144,26 +144,12 @@ class Space:
         entry: Entry | None = self._http.find(path("spaces", self.name, "entries", key), _local_query(local))
         return entry
 
-    def list(
-        self,
-        prefix: str = "",
-        *,
-        where: Mapping[str, str | int | bool | None] | None = None,
-        page_size: int | None = None,
-        local: bool = False,
-    ) -> Iterator[Entry]:
+    def list(self, prefix: str = "", *, page_size: int | None = None, local: bool = False) -> Iterator[Entry]:
         """
-        Yields entries in key order. `where={"status": "todo"}` filters records by their fields. Pages of `page_size`
-        entries are fetched lazily. A listing tests only equality and uses no index: prefer `query` for records.
+        Yields entries in key order. Pages of `page_size` entries are fetched lazily. To select records by their fields,
+        use `query`.
         """
-        for field, value in (where or {}).items():
-            if not isinstance(value, (str, int, float, type(None))):
-                raise TypeError(f"where.{field} must be a string, a number, a boolean or None; use query for operators")
-        filters = [
-            f"{field}:{value if isinstance(value, str) else json.dumps(value)}"
-            for field, value in (where or {}).items()
-        ]
-        query = {"prefix": prefix, "where": filters, **omit_none(limit=page_size), **_local_query(local)}
+        query = {"prefix": prefix, **omit_none(limit=page_size), **_local_query(local)}
         return self._http.pages(path("spaces", self.name, "entries"), "entries", query)
 
     def query(
@@ -214,7 +200,9 @@ class Space:
     def _scan(self, operation: str, body: JSON, local: bool) -> Any:
         """Returns None if the space does not exist."""
         target = path("spaces", self.name, operation)
-        return self._http.execute_if_found(Request("POST", target, body, _local_query(local), wait_ms=SCAN_WAIT_MS))
+        result = self._http.execute_if_found(Request("POST", target, body, _local_query(local), wait_ms=SCAN_WAIT_MS))
+        warn_of_missing_fields(result, stacklevel=3)
+        return result
 
     def history(self, key: str) -> Iterator[dict[str, Any]]:
         """Yields who changed an entry, when and why, oldest change first."""

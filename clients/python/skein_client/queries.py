@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, TypedDict
 
@@ -33,10 +34,14 @@ class _QueryResult(_Plan):
 
 
 class QueryResult(_QueryResult, total=False):
-    """A page of records. `index` names the index that was used, and `building` a better one that is not ready."""
+    """
+    A page of records. `index` names the index that was used, and `building` a better one that is not ready.
+    `missingFields` are those that the query names, but that no examined record has.
+    """
 
     cursor: str
     building: str
+    missingFields: list[str]
 
 
 class _CountResult(_Plan):
@@ -45,6 +50,7 @@ class _CountResult(_Plan):
 
 class CountResult(_CountResult, total=False):
     building: str
+    missingFields: list[str]
 
 
 class _Index(TypedDict):
@@ -59,6 +65,12 @@ class Index(_Index, total=False):
 
     indexed: int
     total: int
+
+
+def warn_of_missing_fields(result: Mapping[str, Any] | None, stacklevel: int) -> None:
+    """Warns of the fields that a query names, but that no examined record has."""
+    for field in (result or {}).get("missingFields", ()):
+        warnings.warn(f"no examined record has the field {field}; check its spelling", stacklevel=stacklevel + 1)
 
 
 def live_events(events: Iterable[Any], is_initial: bool, is_resumed: bool) -> Iterator[Any]:
@@ -84,6 +96,7 @@ def live_events(events: Iterable[Any], is_initial: bool, is_resumed: bool) -> It
                 yield {"kind": "leave", "key": key, "token": RESTART_TOKEN}
             if not has_yielded_ready:
                 has_yielded_ready = True
+                warn_of_missing_fields(event, stacklevel=2)
                 yield event
         elif digests is None:
             yield event

@@ -23,7 +23,7 @@ class Entries(unittest.TestCase):
         first = space.set("t/1", {"status": "todo", "size": 1}, reason="für Ada")
         self.assertTrue(first["durable"])
         space.transact([{"key": "t/2", "type": "record", "op": "set", "fields": {"status": "done"}}])
-        self.assertEqual([entry["key"] for entry in space.list("t/", where={"status": "todo", "size": 1})], ["t/1"])
+        self.assertEqual([entry["key"] for entry in space.list("t/")], ["t/1", "t/2"])
         self.assertEqual([change["reason"] for change in space.history("t/1")], ["für Ada"])
         with self.assertRaises(SkeinError) as rejected:
             space.write("t/1", {"type": "counter", "op": "incr", "by": 1})
@@ -48,8 +48,8 @@ class Entries(unittest.TestCase):
         self.assertEqual(asyncio.run(connect_async().space("queried").count(where={"at": 1}))["count"], 1)
         with self.assertRaisesRegex(SkeinError, "is not an operator"):
             jobs.query(where={"at": {"over": 1}})
-        with self.assertRaisesRegex(TypeError, "use query for operators"):
-            jobs.list(where=json.loads('{"at": {"gt": 0}}'))
+        with self.assertWarnsRegex(UserWarning, "no examined record has the field stauts"):
+            self.assertEqual(jobs.query(where={"stauts": "failed"})["missingFields"], ["stauts"])
         jobs.drop_index(["at"])
         self.assertEqual(jobs.indexes(), [])
 

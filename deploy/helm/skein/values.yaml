@@ -38,7 +38,8 @@ persistence:
   # The default is the cluster's default class. Use block storage or a local disk, not NFS.
   storageClass: ''
 
-# Measured resident memory: 140 MB when empty, 310 MB with 100,000 entries, and 470 MB with a million.
+# A node needs 110 MB when empty. Under load it needs 300 MB, plus 200 MB per million records, plus its open documents
+# (docs/reference/operations.md). The request covers a million records.
 resources:
   requests: { cpu: 100m, memory: 512Mi }
   limits: { memory: 1Gi }

@@ -1,6 +1,5 @@
 /** Commands that read and write entries. */
 import { valueText } from '@skein/core/common'
-import type { Where } from '@skein/core'
 import type { ArgumentsOf, EntryResponse as Entry, TypedOperation, WriteOutcome } from '@skein/core/plugin'
 import { responseTimeoutMs, ifFound, pagesOf, type Client, type AsTyped } from '../http-client.ts'
 import {
@@ -12,7 +11,6 @@ import {
   toErrorReport,
   parseValue,
   parseIntegerArgument,
-  whereOption,
 } from '../command.ts'
 import type { CommandResult, Call, Command, Options, Table } from '../command.ts'
 import { duration } from '../parse-sizes-and-durations.ts'
@@ -214,14 +212,14 @@ export const entryCommands: readonly Command[] = [
   {
     name: 'ls',
     summary: 'list entries',
+    description: 'To select records by their fields, use `query`.',
     args: [space, { name: 'PREFIX', optional: true }],
     options: {
-      ...whereOption,
       limit: { placeholder: 'N', help: 'List at most N entries.' },
       after: { placeholder: 'VERSION', help: 'Wait until this node has that version.' },
       ...localOption,
     },
-    examples: ['skein ls tasks', 'skein ls tasks t- --where status=todo --limit 10'],
+    examples: ['skein ls tasks', 'skein ls tasks t- --limit 10'],
     async run(call) {
       const [inSpace = '', prefix] = call.args
       const maxEntries = countOption(call, 'limit')
@@ -234,7 +232,6 @@ export const entryCommands: readonly Command[] = [
       const entries: Entry[] = []
       for await (const entry of listEntriesPaged(call.client(), inSpace, {
         prefix,
-        where: call.has('where') ? (await import('./queries.ts')).whereOf(call) : undefined,
         after: call.text('after'),
         maxEntries,
         ...localOf(call),
@@ -325,40 +322,24 @@ export async function* listEntriesPaged(
   inSpace: string,
   {
     prefix,
-    where,
     after,
     maxEntries = Infinity,
     local,
   }: {
     readonly prefix?: string | undefined
-    readonly where?: Where | undefined
     readonly after?: string | undefined
     readonly maxEntries?: number
     readonly local?: true
   },
 ): AsyncGenerator<Entry, void, void> {
   let remaining = maxEntries
-  const filter = where && (await listingFilter(where))
-  const limit = filter === undefined ? Math.min(pageSize, maxEntries) : pageSize
-  const query = { space: inSpace, prefix, where: filter?.equalities ?? [], after, local, limit }
+  const query = { space: inSpace, prefix, after, local, limit: Math.min(pageSize, maxEntries) }
   for await (const { entries } of pagesOf(client, 'list', query)) {
     for (const entry of entries) {
       const { key, type, isLarge } = entry
-      const whole = isLarge === true ? await getPaged(client, { space: inSpace, key, type }) : entry
-      if (filter?.matches(whole) === false) continue
-      yield whole
+      yield isLarge === true ? await getPaged(client, { space: inSpace, key, type }) : entry
       if (--remaining === 0) return
     }
-  }
-}
-
-/** The node narrows a listing only by equalities, which it compares as text. The whole filter is applied here. */
-async function listingFilter(where: Where): Promise<{ equalities: string[]; matches(entry: Entry): boolean }> {
-  const { checkWhere, equalitiesOf, matchesWhere } = await import('@skein/core/handles')
-  const equalities = equalitiesOf(checkWhere(where)).filter(([field]) => !field.includes(':'))
-  return {
-    equalities: equalities.map(([field, value]) => `${field}:${value}`),
-    matches: ({ type, value }) => matchesWhere(where, type, value),
   }
 }
 

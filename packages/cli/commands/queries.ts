@@ -35,6 +35,10 @@ export function fieldsOption(call: Call, option: string): readonly string[] | un
   return call.has(option) ? call.texts(option).flatMap((text) => text.split(',')) : undefined
 }
 
+export function warnOfMissingFields(call: Call, fields: readonly string[] = []): void {
+  for (const field of fields) call.screen.warn(`warning: no examined record has the field ${field}; check its spelling`)
+}
+
 export const queryCommands: readonly Command[] = [
   {
     name: 'query',
@@ -57,6 +61,7 @@ export const queryCommands: readonly Command[] = [
     ],
     async run(call) {
       const result = await queryPages(call)
+      warnOfMissingFields(call, result.missingFields)
       const rows = result.rows.map(({ key, value, isLarge }) => [
         key,
         isLarge === true ? 'too large to show: use --select' : valueText(value),
@@ -77,6 +82,7 @@ export const queryCommands: readonly Command[] = [
     examples: ['skein count tasks --where status=failed'],
     async run(call) {
       const result = await call.client().call('count', filterOf(call), { timeoutMs: longRequestTimeoutMs })
+      warnOfMissingFields(call, result.missingFields)
       return { data: result, text: String(result.count), note: planText(call, result) }
     },
   },
@@ -153,13 +159,18 @@ async function queryPages(call: Call): Promise<ResponseOf<'query'>> {
   }
   const rows: ResponseOf<'query'>['rows'][number][] = []
   let scanned = 0
+  let missing: readonly string[] | undefined
   for (let cursor = call.text('cursor'); ;) {
     const limit = Math.min(maxRows - rows.length, limits.pageItems)
-    const page = await call.client().call('query', { ...query, limit, cursor }, { timeoutMs: longRequestTimeoutMs })
+    const { missingFields = [], ...page } = await call
+      .client()
+      .call('query', { ...query, limit, cursor }, { timeoutMs: longRequestTimeoutMs })
     rows.push(...page.rows)
     scanned += page.scanned
+    missing = missingFields.filter((field) => missing?.includes(field) !== false)
     ;({ cursor } = page)
-    if (cursor === undefined || rows.length === maxRows) return { ...page, rows, scanned }
+    if (cursor === undefined || rows.length === maxRows)
+      return { ...page, rows, scanned, ...(missing.length > 0 && { missingFields: missing }) }
   }
 }
 

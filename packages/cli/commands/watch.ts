@@ -2,7 +2,7 @@
 import { oneLine, valueText } from '@skein/core/common'
 import type { LiveEvent, WatchEvent } from '@skein/core'
 import { countOption, UsageError, whereOption, type Call, type Command } from '../command.ts'
-import { fieldsOption, selectOption, whereOf } from './queries.ts'
+import { fieldsOption, selectOption, warnOfMissingFields, whereOf } from './queries.ts'
 
 export const watchCommand: Command = {
   name: 'watch',
@@ -40,6 +40,7 @@ export const watchCommand: Command = {
       key === undefined ? watched.watch({ ...options, prefix }) : watched.watchKey(key, options)
     let eventCount = 0
     for await (const event of isLive ? watched.watch({ ...options, ...query }) : watchChanges()) {
+      if (event.kind === 'ready') warnOfMissingFields(call, event.missingFields)
       printEvent(call, event)
       if (++eventCount >= maxEvents) return undefined
       await call.screen.drained()

@@ -27,7 +27,7 @@ import { optionHashes, type NodeToStart } from '@skein/client/background-node'
 import { readFleetKey } from '@skein/client/discovery'
 import { startOtlpReceiver } from '@skein/coding-agents/daemon'
 import { start, stop, runFleetMember, pollUntilStop, type RunningNode } from './up.ts'
-import { limitYoungGeneration, releaseStartupMemory } from './v8-heap.ts'
+import { limitHeapGrowth, releaseStartupMemory } from './v8-heap.ts'
 
 /**
  * How long the background node keeps running after its last client leaves. The default is long enough for a user to
@@ -167,7 +167,7 @@ function rotateLog(path: string): void {
 const [, , dir = '', starter] = process.argv
 try {
   const node = deserialize(await buffer(process.stdin)) as NodeToStart
-  limitYoungGeneration()
+  limitHeapGrowth()
   startOtlpReceiver()
   while (await run(node, starter));
   process.exit(0)

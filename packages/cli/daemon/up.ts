@@ -62,7 +62,7 @@ import {
 import { embeddingsOf, type ConfigValues } from '../config.ts'
 import { formatConfigProblem, resolveSettings } from './resolve-settings.ts'
 import { openingLines, sizeText } from '../terminal.ts'
-import { limitYoungGeneration, releaseStartupMemory } from './v8-heap.ts'
+import { limitHeapGrowth, releaseStartupMemory } from './v8-heap.ts'
 
 /**
  * Time allowed for a graceful shutdown before it is forced. Untuned; enough to write a full batch to a slow disk and
@@ -90,7 +90,7 @@ export interface RunningNode {
 
 export async function up(call: Call): Promise<CommandResult | undefined> {
   const startedMs = performance.now()
-  limitYoungGeneration()
+  limitHeapGrowth()
   const { config, customRules, agentsFile, errors, warnings, sources } = await resolveSettings(call)
   if (errors.length > 0) {
     throw new UsageError(

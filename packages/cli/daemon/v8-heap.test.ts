@@ -7,8 +7,8 @@ const run = promisify(execFile)
 /** Allocates many medium-lived objects, so that V8 keeps growing the young generation. Prints its peak size in MB. */
 const program = `
   import { getHeapSpaceStatistics } from 'node:v8'
-  const { limitYoungGeneration } = await import(${JSON.stringify(new URL('v8-heap.ts', import.meta.url).href)})
-  limitYoungGeneration()
+  const { limitHeapGrowth } = await import(${JSON.stringify(new URL('v8-heap.ts', import.meta.url).href)})
+  limitHeapGrowth()
   let most = 0
   let kept = []
   for (let turn = 0; turn < 150; turn++) {
@@ -24,4 +24,13 @@ test('the young generation of V8 stays bounded under load', async () => {
   const { stdout } = await run(process.execPath, ['--input-type=module', '-e', program])
   // Without the limit, it reaches 67 or 134 MB on a machine with ample memory.
   expect(Number(stdout)).toBeLessThan(40)
+})
+
+// The trace is not a stable interface, so this test runs on only one version of Node.js.
+test.runIf(process.version.startsWith('v24.'))('under load, the old generation grows by half at a time', async () => {
+  const args = ['--trace-gc-verbose', '--input-type=module', '-e', program]
+  const { stdout } = await run(process.execPath, args, { maxBuffer: 2 ** 26 })
+  // V8 prints the factor that it chose after each full collection. Without the limit, that is up to 4.
+  const factors = Array.from(stdout.matchAll(/\[HeapController\] factor ([\d.]+)/g), ([, factor]) => factor)
+  expect(factors.at(-1)).toBe('1.5')
 })

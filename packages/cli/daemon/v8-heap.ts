@@ -1,6 +1,6 @@
 /**
- * Reduces the node's memory use by limiting the size of V8's young generation. On a machine with ample memory, the
- * young generation grows to 130 MB under load, although a node is just as fast with a quarter of that.
+ * Reduces the node's memory use by limiting the growth of V8's heap. On a machine with ample memory, the young
+ * generation grows to 130 MB under load, and the old one to four times its live data. A node is just as fast with less.
  *
  * The usual limit, `--max-semi-space-size`, can be set only when the process starts. An application that embeds a node
  * can pass that option. This module works at run time instead: after each garbage collection, it sets V8's growth
@@ -16,7 +16,11 @@ import { runInNewContext } from 'node:vm'
  */
 const targetBytes = 16 * 2 ** 20
 
-export function limitYoungGeneration(): void {
+/** How far the old generation may grow beyond its live data before the next collection. */
+const oldGrowthPercent = 50
+
+/** Sets no flag until the node is under load, because V8 rejects cached code that was compiled with other flags. */
+export function limitHeapGrowth(): void {
   let grows = true
   const gcObserver = new PerformanceObserver(() => {
     const young = getHeapSpaceStatistics().find(({ space_name }) => space_name === 'new_space')
@@ -24,6 +28,7 @@ export function limitYoungGeneration(): void {
     if (mayGrow === grows) return
     grows = mayGrow
     setFlagsFromString(`--semi-space-growth-factor=${grows ? 2 : 1}`)
+    setFlagsFromString(`--heap-growing-percent=${oldGrowthPercent}`)
   })
   gcObserver.observe({ entryTypes: ['gc'] })
 }

@@ -68,8 +68,14 @@ export function RecordResults({ space, query: { page, syntaxError, argv }, empty
   const indexes = useQuery('indexes', { space }, { everyMs: indexesEveryMs }).value?.indexes ?? []
   if (syntaxError !== undefined) return html`<div class="banner" role="alert">${syntaxError}</div>`
   return html`<${QueryResult} from=${page}>
-      ${({ rows, index, scanned }: ResponseOf<'query'>) =>
-        html`${rows.length === 0 ? empty : html`<${RecordList} space=${space} rows=${rows} />`}
+      ${({ rows, index, scanned, missingFields = [] }: ResponseOf<'query'>) =>
+        html`${missingFields.map(
+            (field) =>
+              html`<div class="banner" role="alert">
+                No examined record has the field ${field}. Check its spelling.
+              </div>`,
+          )}
+          ${rows.length === 0 ? empty : html`<${RecordList} space=${space} rows=${rows} />`}
           <p class="soft small">
             ${index === null ? 'No index was used' : `Index ${index} was used`}: ${count(scanned, 'row')} examined.
             ${indexes.length > 0 && ` Indexes of ${space}: ${indexes.map(indexText).join(', ')}.`}

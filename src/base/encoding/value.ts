@@ -47,3 +47,12 @@ export function roughSize(value: unknown): number {
   for (const name in value) size += name.length + roughSize((value as Readonly<Record<string, unknown>>)[name])
   return size
 }
+
+/** Returns the value that these names lead to, or undefined if there is none. */
+export function valueAt(value: unknown, path: readonly string[]): unknown {
+  for (const name of path) {
+    if (typeof value !== 'object' || value === null || !Object.hasOwn(value, name)) return undefined
+    value = (value as Readonly<Record<string, unknown>>)[name]
+  }
+  return value
+}

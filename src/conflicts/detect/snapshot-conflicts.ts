@@ -76,7 +76,7 @@ interface Sides {
 }
 
 export function detectSnapshotConflicts(
-  { key, cells, theirVector }: MergedEntry,
+  entry: MergedEntry,
   own: LocalDeltas,
   rules: readonly ConflictRule[],
   read: (dot: Dot) => Delta | undefined,
@@ -84,6 +84,7 @@ export function detectSnapshotConflicts(
   // Nothing is concurrent unless this node has a change that the snapshot's sender is missing. A node that is merely
   // catching up usually has none.
   if (own.isComplete && own.byKey.size === 0) return none
+  const { key, cells, theirVector } = entry
   const sides = cells.map((cell) => sidesOf(cell, key, theirVector, read))
   const logged = own.byKey.get(key) ?? none
   /**

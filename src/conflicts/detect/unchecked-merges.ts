@@ -98,11 +98,15 @@ export class UncheckedMerges {
   /**
    * Examines an entry merged from a snapshot. `hasConflict` is true if a rule has already detected a conflict in it.
    */
-  merged({ key, cells, theirVector }: MergedEntry, hasConflict: boolean): readonly UnnamedFinding[] {
+  merged(entry: MergedEntry, hasConflict: boolean): readonly UnnamedFinding[] {
     if (this.#rules.length === 0) return none
-    const merge = this.#snapshots.get(theirVector) ?? newMerge(false)
-    this.#snapshots.set(theirVector, merge)
+    const { key, theirVector } = entry
+    let merge = this.#snapshots.get(theirVector)
+    if (merge === undefined) this.#snapshots.set(theirVector, (merge = newMerge(false)))
     if (merge.isReported) return none
+    // A copied entry shows only that the remote side wrote, and one example of that is enough.
+    if (entry.isCopy && merge.theirs !== undefined && !merge.hasOurs) return none
+    const { cells } = entry
     const live = (select: (cell: MergedCell) => Siblings): LiveCell[] =>
       cells.map((cell) => ({ ...cell, key, siblings: select(cell) })).filter(({ siblings }) => siblings.length > 0)
     const removed = (side: 'mine' | 'theirs'): number[] =>

@@ -80,8 +80,9 @@ export class PendingGroups {
     }
   }
 
-  merged({ key, cells }: MergedEntry): void {
+  merged(entry: MergedEntry): void {
     if (this.rules.length === 0) return
+    const { key, cells } = entry
     for (const { type, mine, merged } of cells) {
       if (!comparedTypes.includes(type)) continue
       for (const sibling of merged) if (!hasDot(mine, sibling)) this.#changed(key, sibling.time)

@@ -35,6 +35,9 @@ export function dotPath(kind: CellKind, { origin, seq }: Dot): Path {
   return listOfThree + letters[kind] + originHeader + origin + (isShort ? shortSeq(seq) : pathOf(seq))
 }
 
+/** The paths of all decisions start with this. */
+export const decisionPrefix: Path = listOfThree + letters.decision
+
 export function isDecision(delta: Delta): boolean {
   return delta.writes.some(({ key, path }) => caseIdOf(key) !== undefined && path === dotPath('decision', delta))
 }

@@ -12,7 +12,7 @@ import { compareDots, covers, type Dot, type ReadonlyVector } from '../../crdt/v
 import type { Cells } from '../../crdt/crdt-type-interface.ts'
 import { typeNamed } from '../../crdt/types/all-types.ts'
 import { parseBranch, parseCaseDecision, parseCaseHead, valueOfCell } from './case-cells.ts'
-import { dotCellAt, headPath, morePath } from './case-paths.ts'
+import { decisionPrefix, dotCellAt, headPath, morePath } from './case-paths.ts'
 import { choiceDigest, type Choice } from './choice.ts'
 import { dotName, dotValue } from '../dot-codec.ts'
 import { evidenceAgent } from '../system-keys.ts'
@@ -210,6 +210,12 @@ function readState(cells: Cells): Pick<Case, 'state' | 'decisions'> {
     if (decision !== undefined) decisions.push(decision)
   }
   return { state: stateOf(branches, decisions).state, decisions }
+}
+
+/** Reports whether a case exists and has no decision, in which case it is open. Decodes no cell. */
+export function isUndecided(cells: Cells): boolean {
+  const [first] = cells.all(decisionPrefix)
+  return first?.[0].startsWith(decisionPrefix) !== true && cells.get(headPath).length > 0
 }
 
 /** Reports whether a case is closed and none of its decisions requires a compensating action. */

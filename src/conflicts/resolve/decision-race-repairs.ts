@@ -102,7 +102,10 @@ export class DecisionRepairs {
     }
   }
 
-  merged({ key, cells }: MergedEntry): void {
+  merged(entry: MergedEntry): void {
+    // Both repairs need a value from each side.
+    if (entry.isCopy) return
+    const { key, cells } = entry
     const fields = cells.filter(({ type }) => hasFields(type))
     const isConcurrent = ({ mine, theirs, merged }: (typeof fields)[number]): boolean =>
       merged.some((sibling) => !hasDot(theirs, sibling)) && merged.some((sibling) => !hasDot(mine, sibling))

@@ -13,7 +13,7 @@ import type { Committed, Replica } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import { isSystemKey } from '../../replica/system-keys.ts'
 import { decideTask } from '../../tasks/decisions.ts'
-import { isFull, keysOf, readCase, type Branch, type Case, type CaseDecision } from '../record/case.ts'
+import { isFull, isUndecided, keysOf, readCase, type Branch, type Case, type CaseDecision } from '../record/case.ts'
 import { valueOfCell } from '../record/case-cells.ts'
 import { dotPath, headPath } from '../record/case-paths.ts'
 import { caseType, hasBranches, type DecisionInput } from '../record/case-crdt-type.ts'
@@ -117,6 +117,11 @@ export class SpaceCases {
   /** The ids of the conflicts that this node has detected but not yet written into a case. */
   get pending(): readonly string[] {
     return [...this.#findings.ids()]
+  }
+
+  /** Cheaper than `read` for a case without a decision, which is what each write to a hot key finds. */
+  isOpen(id: string): boolean {
+    return isUndecided(this.#space.entry(caseKey(id)).cells(caseType.id)) || this.read(id)?.state === 'open'
   }
 
   /** Reads a case, including any branches that this node has detected but not yet written. */

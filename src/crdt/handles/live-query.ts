@@ -47,7 +47,7 @@ export interface LiveRow<Value = AnyFields, Key extends string = string> {
   readonly value: Value
   /** A short hash of `value`, the same on every node. */
   readonly digest: string
-  /** Set if `value` is empty because the record is too large to send to a client. Use `select`. */
+  /** Set if `value` is empty because it is too large to send to a client. Use `select`, or select less. */
   readonly isLarge?: true
   readonly token: string
 }
@@ -56,8 +56,11 @@ export type LiveEvent<Value = AnyFields, Key extends string = string> =
   | LiveRow<Value, Key>
   /** The record no longer matches, or was deleted. */
   | { readonly kind: 'leave'; readonly key: Key; readonly token: string }
-  /** The reader has the whole result: the initial rows or, after resuming, the changes that it missed. */
-  | { readonly kind: 'ready'; readonly token: string }
+  /**
+   * The reader has the whole result: the initial rows or, after resuming, the changes that it missed. `missingFields`
+   * are those that the query names, but that no examined record had when it started. They may be misspelt.
+   */
+  | { readonly kind: 'ready'; readonly missingFields?: readonly string[]; readonly token: string }
   /** The query could not be resumed and starts over. The reader must discard its rows. */
   | { readonly kind: 'reset'; readonly token: string }
 

@@ -1,6 +1,6 @@
 /** The queries and index declarations that an embedded node and a client share: their types and their validation. */
 import { checkOptions } from '../../base/check-options.ts'
-import { isObject } from '../../base/encoding/value.ts'
+import { isObject, valueAt } from '../../base/encoding/value.ts'
 import { limits } from '../../base/limits.ts'
 import { invalid } from '../../base/schema.ts'
 import { recordFieldsUnder, suggestField } from './schema-validation.ts'
@@ -13,7 +13,7 @@ import type {
   RecordUnder,
   SpaceSchemas,
 } from './space-schema-types.ts'
-import { checkFieldName, checkWhere, valueAt, type Operators, type Scalar, type Where } from './where-filter.ts'
+import { checkFieldName, checkWhere, type Operators, type Scalar, type Where } from './where-filter.ts'
 
 /** The fields of the records under `Prefix`, or any string if they have no schema. */
 export type QueryField<Schemas, Prefix extends string> = DottedField<RecordUnder<Schemas, Prefix>>
@@ -92,6 +92,8 @@ export interface QueryPlanReport {
   readonly scanned: number
   /** An index that suits the query better, but is still being built. */
   readonly building?: string
+  /** The fields that the query names, but that no examined record has. They may be misspelt. Absent if there are none. */
+  readonly missingFields?: readonly string[]
 }
 
 export interface QueryRow<Key extends string = string, Fields = AnyFields> {
@@ -195,7 +197,7 @@ function checkFields(fields: unknown, argument: string, max: number): readonly s
 }
 
 /** Rejects a field that no schema of the queried records has. Such a query would silently match nothing. */
-export function checkQueryFields(
+function checkQueryFields(
   schemas: SpaceSchemas | undefined,
   { prefix, where, orderBy = [], select = [] }: CheckedFilter & Partial<Pick<CheckedQuery, 'orderBy' | 'select'>>,
 ): void {
@@ -225,12 +227,12 @@ function checkKnownFields(
   }
 }
 
-/** Returns an object with only these fields, each under its enclosing objects. `read` returns a top-level field. */
-export function project(read: (name: string) => unknown, select: readonly string[]): AnyFields {
+/** Returns an object with only these fields, each under its enclosing objects. */
+export function project(read: (path: readonly string[]) => unknown, select: readonly string[]): AnyFields {
   const result: Record<string, unknown> = {}
   for (const field of select) {
     const [first = '', ...rest] = field.split('.')
-    const value = valueAt(read(first), rest)
+    const value = read([first, ...rest])
     if (value !== undefined) result[first] = withField(valueAt(result, [first]), rest, value)
   }
   return result as AnyFields
@@ -238,5 +240,7 @@ export function project(read: (name: string) => unknown, select: readonly string
 
 function withField(target: unknown, [name, ...rest]: readonly string[], value: unknown): unknown {
   if (name === undefined) return value
+  // The enclosing array or byte string is selected as a whole, and must not be replaced with an object.
+  if (Array.isArray(target) || target instanceof Uint8Array) return target
   return { ...(isObject(target) && target), [name]: withField(valueAt(target, [name]), rest, value) }
 }

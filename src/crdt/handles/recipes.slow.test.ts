@@ -190,18 +190,18 @@ describe.each(Object.entries(open))('%s', (_, begin) => {
     here.record('r-2').set({ n: '2', of: { who: 'y' } })
     here.register('r-3').set({ n: 2 })
     here.record('q-1').set({ n: 2 })
-    const keys = async (query: object) =>
-      (await Array.fromAsync(both.api.space('s').entries(query))).map(({ key }) => key)
-    expect(await keys({ where: { n: 2 } })).toEqual(['q-1', 'r-1'])
-    expect(await keys({ where: { n: '2' } })).toEqual(['r-2'])
-    expect(await keys({ prefix: 'r-', where: { n: 2 } })).toEqual(['r-1'])
-    expect(await keys({ where: { 'of.who': 'x', gone: null } })).toEqual(['r-1'])
-    expect(await keys({ where: { missing: null } })).toEqual([])
-    expect(await keys({ prefix: 'r-', where: {} })).toEqual(['r-1', 'r-2', 'r-3'])
+    const space = both.api.space('s')
+    const found = async (query: object) => (await space.query(query)).rows.map(({ key }) => key)
+    expect(await found({ where: { n: 2 } })).toEqual(['q-1', 'r-1'])
+    expect(await found({ where: { n: '2' } })).toEqual(['r-2'])
+    expect(await found({ prefix: 'r-', where: { n: 2 } })).toEqual(['r-1'])
+    expect(await found({ where: { 'of.who': 'x', gone: null } })).toEqual(['r-1'])
+    expect(await found({ where: { missing: null } })).toEqual([])
+    const keys = async (query: object) => (await Array.fromAsync(space.entries(query))).map(({ key }) => key)
+    expect(await keys({ prefix: 'r-' })).toEqual(['r-1', 'r-2', 'r-3'])
     expect(await keys({ limit: 1 })).toEqual(['q-1'])
-    expect(await keys({ prefix: 'r-', where: { n: '2' }, limit: 1 })).toEqual(['r-2'])
     expect(await keys({ limit: 9 })).toHaveLength(4)
-    for (const wrong of [{ where: { n: [1] } }, { limit: 0 }, { limit: 1.5 }]) {
+    for (const wrong of [{ where: { n: 2 } }, { limit: 0 }, { limit: 1.5 }]) {
       expect(await errorCode(keys(wrong))).toBe('invalid_argument')
     }
   })

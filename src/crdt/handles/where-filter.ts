@@ -1,6 +1,6 @@
 /**
  * Selects records by their fields: `{ status: 'todo', 'owner.name': 'agent-7', priority: { gte: 2 } }`. Dots lead into
- * nested fields. Listings, queries and live queries share this language.
+ * nested fields. Queries and live queries share this language.
  */
 import { compareUtf8 } from '../../base/encoding/bytes.ts'
 import { isObject } from '../../base/encoding/value.ts'
@@ -44,7 +44,7 @@ export function checkWhere(where: Where): Where {
   if (!isPlainObject(where)) throw invalid('where', 'must be an object of conditions by field name')
   const fields = Object.entries(where)
   if (fields.length > limits.filters) {
-    throw new SkeinError('too_large', `a listing must have at most ${limits.filters} filters`, {
+    throw new SkeinError('too_large', `where must name at most ${limits.filters} fields`, {
       limit: limits.filters,
     })
   }
@@ -162,24 +162,4 @@ export function satisfies({ operator, operand }: Condition, value: unknown): boo
 function compare(value: unknown, bound: string | number): number {
   if (typeof bound === 'number') return typeof value === 'number' ? value - bound : Number.NaN
   return typeof value === 'string' ? compareUtf8(value, bound) : Number.NaN
-}
-
-/** Returns a predicate on the value of a record. */
-export function compileWhere(where: Where): (record: unknown) => boolean {
-  const tests = conditionsOf(where).map((condition) => ({ condition, path: condition.field.split('.') }))
-  return (record) => tests.every(({ condition, path }) => satisfies(condition, valueAt(record, path)))
-}
-
-/** Reports whether an entry matches a filter. Only records can match a non-empty filter. */
-export function matchesWhere(where: Where, type: string, value: unknown): boolean {
-  return Object.keys(where).length === 0 || (type === 'record' && compileWhere(where)(value))
-}
-
-/** Returns the value that these names lead to, or undefined if there is none. */
-export function valueAt(value: unknown, path: readonly string[]): unknown {
-  for (const name of path) {
-    if (typeof value !== 'object' || value === null || !Object.hasOwn(value, name)) return undefined
-    value = (value as Readonly<Record<string, unknown>>)[name]
-  }
-  return value
 }

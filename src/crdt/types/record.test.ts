@@ -1,6 +1,8 @@
 import { describe, expect, test } from 'vitest'
+import { isObject, valueAt } from '../../base/encoding/value.ts'
+import { prng } from '../../base/prng.ts'
 import { pathOf } from '../cell-model-and-merge.ts'
-import { record } from './record.ts'
+import { probeField, readField, record } from './record.ts'
 import { Writer, meet } from '../../../test/support/crdt/types/writers.test-model.ts'
 
 const writers = (): [Writer<unknown>, Writer<unknown>, Writer<unknown>] => [
@@ -238,4 +240,21 @@ test('a record with more names than the cache holds is read correctly', () => {
   expect(Object.keys(a.value as object)).toHaveLength(5000)
   set(a, { 'name 0': 'again', 'name 4999': 'again' })
   expect(a.value).toMatchObject({ 'name 0': 'again', 'name 1': 1, 'name 4999': 'again' })
+})
+
+test('one field reads as it does in the whole record, also where scalars and objects are concurrent', () => {
+  const chance = prng(1)
+  const values = [1, [7], {}, { b: 2 }, { b: {} }, { b: { c: 3 } }, { b: [{ c: 4 }] }, { d: 5 }]
+  const paths = ['a', 'a.0', 'a.b', 'a.b.c', 'a.b.0.c', 'a.d', 'z.b'].map((field) => field.split('.'))
+  for (let round = 0; round < 200; round++) {
+    const [a, b, c] = writers()
+    for (const writer of [a, b, c, a]) set(writer, { a: values[chance.below(values.length)] })
+    meet(a, b, c)
+    for (const path of paths) {
+      const expected = valueAt(a.value, path)
+      expect(readField(a.cells, path)).toEqual(expected)
+      if (isObject(expected)) expect(probeField(a.cells, path)).toSatisfy(isObject)
+      else expect(probeField(a.cells, path)).toEqual(expected)
+    }
+  }
 })

@@ -17,7 +17,7 @@ import { binaryString } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { encodeValue } from '../../base/encoding/encode-value.ts'
-import type { Value, Fields } from '../../base/encoding/value.ts'
+import { valueAt, type Value, type Fields } from '../../base/encoding/value.ts'
 import { compareSiblings, newest, type Path, type Sibling, type Siblings } from '../cell-model-and-merge.ts'
 import { holdsOnly, lastsUntil } from '../change-set.ts'
 import type { Cells, Change, CrdtType, MemoValue } from '../crdt-type-interface.ts'
@@ -319,23 +319,64 @@ function resolveFields(node: Node, losers: Loser[]): Fields {
  */
 function readFlat(cells: Cells): Fields | undefined {
   const fields: Record<string, Value> = {}
-  for (const [path, siblings] of cells.all()) {
-    if (siblings.length !== 1 || path.charCodeAt(0) !== head.one) return undefined
-    const [name] = namesOf.get(path)
-    const value = valueOf(siblings[0] as Sibling)
+  const add = (path: Path, value: Value | undefined): boolean => {
+    if (path.charCodeAt(0) !== head.one) return false
+    const name = namesOf.get(path)[0]
     if (name !== undefined && value !== undefined) fields[name] = value
+    return true
   }
+  if (cells.everyValue?.(add) === true) return fields
+  for (const [path, siblings] of cells.all())
+    if (siblings.length !== 1 || !add(path, valueOf(siblings[0] as Sibling))) return undefined
   return fields
 }
 
-/** Returns one top-level field as `record.read` shows it, without decoding the others. */
-export function readField(cells: Cells, name: string): Value | undefined {
-  const path = topPaths.get(name)
+/**
+ * Follows `names` until their end, or until a field that holds a value other than an object. Only the cell at the
+ * returned path and those below it determine the value of the named field.
+ */
+function descend(cells: Cells, names: readonly string[]): Path {
+  const maxDepth = Math.min(names.length, limits.valueDepth)
+  let path = topPaths.get(names[0] as string)
+  for (let depth = 1; depth < maxDepth && cells.get(path).every(isMarker); depth++)
+    path = pathOfNames(depth + 1, path.slice(headLength(path)) + encodedNames.get(names[depth] as string))
+  return path
+}
+
+function* cellsAtAndBelow(cells: Cells, path: Path): Generator<readonly [Path, Siblings], void, void> {
+  yield [path, cells.get(path)]
+  for (const below of pathsBelow(cells, path)) yield [below, cells.get(below)]
+}
+
+/** Returns the cells that `readField` decodes. They are loaded as the caller iterates. */
+export function cellsOfField(cells: Cells, names: readonly string[]): Iterable<readonly [Path, Siblings]> {
+  return cellsAtAndBelow(cells, descend(cells, names))
+}
+
+/** Returns a possibly nested field as `record.read` shows it, without decoding the others. */
+export function readField(cells: Cells, names: readonly string[]): unknown {
+  return fieldAt(cells, names, true)
+}
+
+/** Like `readField`, but may return `{}` for an object, whose size then does not affect the time of the call. */
+export function probeField(cells: Cells, names: readonly string[]): unknown {
+  return fieldAt(cells, names, false)
+}
+
+function fieldAt(cells: Cells, names: readonly string[], needsSubfields: boolean): unknown {
+  const path = descend(cells, names)
+  const depth = depthOf(path)
   const siblings = cells.get(path)
-  const below = hasAny(cells.all(nestedPaths)) ? [...pathsBelow(cells, path)] : noPaths
-  if (below.length === 0 && siblings.length <= 1) return siblings[0] && valueOf(siblings[0])
-  const field = treeOf([path, ...below].map((at) => [at, cells.get(at)])).children.get(name)
-  return field && resolve(field, [])
+  if (siblings.length <= 1 && !(hasAny(cells.all(nestedPaths)) && hasAny(pathsBelow(cells, path)))) {
+    const value = siblings[0] && valueOf(siblings[0])
+    return depth === names.length ? value : valueAt(value, names.slice(depth))
+  }
+  if (!needsSubfields && depth === names.length && siblings.every(isMarker)) {
+    for (const [at, live] of cellsAtAndBelow(cells, path))
+      if (namesOf.get(at).length > 0 && live.some((sibling) => valueOf(sibling) !== undefined)) return {}
+    return undefined
+  }
+  return valueAt(resolveFields(treeOf(cellsAtAndBelow(cells, path)), []), names)
 }
 
 /**

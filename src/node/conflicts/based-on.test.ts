@@ -7,6 +7,7 @@ import { openMemoryStore } from '../../store/memory-store.ts'
 import { openWsTransport } from '../../transport/ws.ts'
 import { defineSpace } from '../api/define-space.ts'
 import type { SpaceHandle } from '../api/space-handle.ts'
+import { nextTurn } from '../driver/group-commit.ts'
 import type { SkeinNode } from '../node.ts'
 import { openNode } from '../open/open.ts'
 
@@ -155,6 +156,8 @@ test('[M36] every node has both values and one case, which a pick resolves', asy
 test('[M36] a change is compared even if its delta has been pruned from the log', async () => {
   const { node, ada } = await race(initial, set({ x: 1 }))
   await ada.register('flushed').set(1).durable
+  // A lone writer is notified before the replica learns that the batch is stored, and only stored deltas are pruned.
+  await nextTurn()
   node.replica.prune(Date.now() + 1e9, { retentionMs: 0, retentionBytes: 0 })
   expect(await ada.history('k')).toEqual([])
   set({ x: 2 })(node.space('s').as({ agent: 'ada', basedOn: '' }))

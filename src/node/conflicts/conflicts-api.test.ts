@@ -53,6 +53,22 @@ test('[M9] a decision on one node closes the conflict on all nodes', async () =>
   ])
 })
 
+test('a watch reports an open conflict without decoding its case', async () => {
+  const [left, right] = await clash()
+  // Wait until the case is written, and no longer only a pending finding.
+  await expect.poll(async () => (await left.conflicts.stats())[0]?.pending).toBe(0)
+  await expect.poll(async () => (await right.conflicts.stats())[0]?.pending).toBe(0)
+  const space = left.space('s')
+  await using watch = space.watch({ prefix: 't-1' })
+  // The write ends the concurrency, but the case stays open until the entry has been unchanged for a second.
+  space.record('t-1').set({ status: 'done' })
+  const read = vi.spyOn(SpaceCases.prototype, 'read')
+  onTestFinished(() => read.mockRestore())
+  const next = watch.next()
+  expect(read).not.toHaveBeenCalled()
+  expect((await next).value).toMatchObject({ key: 't-1', conflict: true })
+})
+
 test('[M9] spaces with equal deltas have different conflicts', async () => {
   const left = await open('agent-a', [])
   const right = await open('agent-b', [])

@@ -14,14 +14,18 @@ import {
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { prng } from '../../base/prng.ts'
+import { checkQuery, type Query } from '../../crdt/handles/query.ts'
+import type { StoredEntry } from '../../replica/entry.ts'
 import { table, tableRange } from '../../replica/row-keys.ts'
 import { Entries } from '../../replica/space-entries.ts'
 import { SpaceIndexes } from '../../replica/space-indexes.ts'
+import type { Space } from '../../replica/space.ts'
 import { defineSpace } from '../api/define-space.ts'
 import type { SpaceHandle } from '../api/space-handle.ts'
 import { IndexBuilder } from '../conflicts/secondary-index-builder.ts'
 import type { SkeinNode } from '../node.ts'
 import { openNode } from '../open/open.ts'
+import { isRowTooLarge, readRow } from './queries.ts'
 
 const patient = { timeout: 60_000 }
 const byStatus = { prefix: 'order/', fields: ['status', 'at'] }
@@ -81,7 +85,8 @@ test('a scan decodes only the rows whose bytes may match, lets other work run, a
   const decoded = vi.spyOn(Entries.prototype, 'fromRow')
   onTestFinished(() => decoded.mockRestore())
   expect(await space.count(failed)).toMatchObject({ count: 100 })
-  expect(decoded).toHaveBeenCalledTimes(100)
+  // The first match is decoded once more, to see that it has the field.
+  expect(decoded).toHaveBeenCalledTimes(101)
 
   // Every reading of this clock uses up most of the scheduler's tick.
   let nowMs = performance.now()
@@ -216,4 +221,56 @@ test('a space has a limited number of indexes', async () => {
   for (let at = 0; at < limits.indexes; at++) await node.space('shop').createIndex({ fields: [`f${at}`] })
   expect(await node.space('shop').createIndex({ fields: ['f0'] })).toBe(false)
   await expect(node.space('shop').createIndex({ fields: ['more'] })).rejects.toMatchObject({ code: 'too_large' })
+})
+
+test('a result names the fields that no examined record has', async () => {
+  await using node = await openNode({ memory: true })
+  const space = node.space('shop', defineSpace({ indexes: [byStatus] }))
+  expect(await space.count({ where: { stauts: 'failed' } })).not.toHaveProperty('missingFields')
+  addOrders(space, 100)
+  space.record('order/55').set({ owner: { name: 'ann' } })
+  space.register('order/register').set({ stauts: 'failed' })
+  await node.flush()
+  const missing = async (query: Query): Promise<unknown> => (await space.query(query)).missingFields
+  expect(await missing({ where: { stauts: 'failed', at: 1 } })).toEqual(['stauts'])
+  expect(await missing({ where: { 'owner.nme': { ne: 'ann' } } })).toEqual(['owner.nme'])
+  expect(await missing({ ...failed, orderBy: 'ta', select: ['at', 'note'] })).toEqual(['ta', 'note'])
+  // One record has the fields, although it does not match.
+  expect(await missing({ where: { 'owner.name': 'bob' }, select: ['owner'] })).toBeUndefined()
+  expect(await space.count({ where: { stauts: 'failed' } })).toMatchObject({ count: 0, missingFields: ['stauts'] })
+})
+
+test('a selected field stays whole if a part of it is selected too', async () => {
+  await using node = await openNode({ memory: true })
+  const space = node.space('shop')
+  const order = { items: ['nut', 'bolt'], total: 2 }
+  space.record('order/1').set({ order, orders: 1 })
+  const selected = async (...select: string[]): Promise<unknown> => (await space.query({ select })).rows[0]?.value
+  expect(await selected('order', 'order.items.0')).toEqual({ order })
+  expect(await selected('order.items.0', 'order', 'orders')).toEqual({ order, orders: 1 })
+})
+
+test('a filter and a selection load only the chunks of a large record that they need', async () => {
+  await using node = await openNode({ memory: true })
+  const space = node.space('shop')
+  const record = space.record('order/1')
+  for (let part = 0; part < 12; part++) {
+    const items = Object.fromEntries(Array.from({ length: 1_000 }, (_, at) => [`item-${part}-${at}`, at]))
+    record.set({ items })
+  }
+  await node.flush()
+  const stored = node.replica.find('shop') as Space
+  const loaded: number[] = []
+  const read = (entry: StoredEntry, select: readonly string[] | undefined): unknown => {
+    const row = isRowTooLarge(entry, select) ? 'too large' : readRow(entry, select).value
+    loaded.push(entry.heldBytes)
+    return row
+  }
+  const rows = async (query: object): Promise<unknown> =>
+    (await node.queries.page(stored, checkQuery(query), read)).rows
+  const where = { items: { exists: true }, 'items.item-3-7': 7 }
+  expect(await rows({ where, orderBy: 'items', select: ['items.item-9-5'] })).toEqual([{ items: { 'item-9-5': 5 } }])
+  expect(await rows({ where })).toEqual(['too large'])
+  expect(Math.max(...loaded)).toBeLessThan(10 * limits.chunkBytes)
+  expect(await rows({ where, select: ['items'] })).toEqual(['too large'])
 })

@@ -19,15 +19,16 @@ import type {
 } from '../../crdt/handles/query.ts'
 import { conditionsOf, equalitiesOf } from '../../crdt/handles/where-filter.ts'
 import { requireOperation } from '../../crdt/types/all-types.ts'
-import { readField, record } from '../../crdt/types/record.ts'
+import { cellsOfField, readField, record } from '../../crdt/types/record.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import { declaredIndexes, indexesKey, indexesType, isDeclared, sortKeyOf } from '../../replica/field-indexes.ts'
 import type { FieldIndex, FieldIndexDefinition } from '../../replica/field-indexes.ts'
 import type { SortedIndex } from '../../replica/sorted-index.ts'
 import type { Space } from '../../replica/space.ts'
 import type { EntryScans, ViewOptions } from '../api/entry-scans.ts'
-import { FirstItems, rangeAfter, type ScanOptions, type SortedView, type SortRange } from '../api/sorted-scan.ts'
+import { FirstItems, rangeAfter, type ScanOptions, type SortedView, type Visitor } from '../api/sorted-scan.ts'
 import type { NodeCore } from '../node-core-interface.ts'
+import { MissingFields } from './missing-fields.ts'
 import { planIndex, type IndexPlan } from './query-plan.ts'
 import { RecordFilter } from './record-filter.ts'
 
@@ -41,8 +42,13 @@ interface QueriesHost extends Pick<
 /** The rows that a query reads: those of an index, or the entries under its prefix. */
 interface Source extends Omit<IndexPlan, 'score'> {
   readonly index: SortedIndex | undefined
-  readonly report: Omit<QueryPlanReport, 'scanned'>
+  readonly report: Pick<QueryPlanReport, 'index' | 'building'>
+  /** The fields of the index. They are declared, and thus never reported as missing. */
+  readonly fields: readonly string[]
 }
+
+/** The fields that a query names. */
+type NamedFields = CheckedFilter & Partial<Pick<CheckedQuery, 'orderBy' | 'select'>>
 
 export class Queries {
   readonly #node: QueriesHost
@@ -64,56 +70,62 @@ export class Queries {
     const listing = ['q1', space.name, prefix, order, JSON.stringify(orderBy)]
     const after = cursor === undefined ? undefined : (decodeCursor(cursor, listing, 'string')[0] as string)
     return this.#node.scans.view(space, prefix, options, async (view) => {
-      const source = chooseSource(space, view, query, orderBy)
+      const scan = new QueryScan(view, chooseSource(space, view, query, orderBy), query)
       const paging = { orderBy, after, isReversed: order === 'desc', count: limit + 1 }
-      const matches = await firstMatches(view, source, new RecordFilter(where), paging)
+      const matches = await firstMatches(scan, paging)
       const rows: Row[] = []
       let sizeBytes = 0
       for (const entry of matches) {
         if (rows.length === limit || sizeBytes >= limits.pageBytes) break
+        if (entry.isChunked) await view.pause()
         const row = read(entry, select)
         rows.push(row)
         sizeBytes += roughSize(row)
       }
       const last = rows.length < matches.length ? matches[rows.length - 1] : undefined
       const next = last && { cursor: encodeCursor(listing, positionOf(last, pathsOf(orderBy))) }
-      return { rows, ...next, ...source.report, scanned: view.scanned }
+      return { rows, ...next, ...scan.report }
     })
   }
 
   count(space: Space, query: CheckedFilter, options: ViewOptions = {}): Promise<CountResult> {
     return this.#node.scans.view(space, query.prefix, options, async (view) => {
-      const source = chooseSource(space, view, query, undefined)
-      const filter = new RecordFilter(query.where)
+      const scan = new QueryScan(view, chooseSource(space, view, query, undefined), query)
       let count = 0
-      await view.scan(scanOf(source, source.ranges, filter), (_, read) => {
-        if (source.isExact || filter.matches(read())) count++
+      await scan.run((_, read) => {
+        if (scan.source.isExact || scan.filter.matches(read())) count++
         return true
       })
-      return { count, ...source.report, scanned: view.scanned }
+      return { count, ...scan.report }
     })
   }
 
   /**
-   * Visits every matching record of one snapshot, in any order. `onSnapshot` is called synchronously when the snapshot
-   * is taken.
+   * Visits every matching record of one snapshot, in any order. Large records come last, each after it has been loaded
+   * incrementally.
    */
   each(
     space: Space,
-    query: CheckedFilter,
+    query: NamedFields,
     visit: (entry: StoredEntry) => void,
-    options: ViewOptions & { readonly onSnapshot?: () => void } = {},
+    options: ViewOptions = {},
   ): Promise<QueryPlanReport> {
     return this.#node.scans.view(space, query.prefix, options, async (view) => {
-      options.onSnapshot?.()
-      const source = chooseSource(space, view, query, undefined)
-      const filter = new RecordFilter(query.where)
-      await view.scan(scanOf(source, source.ranges, filter), (_, read) => {
+      const scan = new QueryScan(view, chooseSource(space, view, query, undefined), query)
+      const large: (() => StoredEntry)[] = []
+      await scan.run((_, read) => {
         const entry = read()
-        if (filter.matches(entry)) visit(entry)
+        if (!scan.filter.matches(entry)) return true
+        if (entry.isLoaded) visit(entry)
+        else large.push(read)
         return true
       })
-      return { ...source.report, scanned: view.scanned }
+      for (const read of large) {
+        const entry = read()
+        while (!entry.preload(() => false)) await view.pause()
+        visit(entry)
+      }
+      return scan.report
     })
   }
 
@@ -158,8 +170,27 @@ export class Queries {
 
 export function readRow(entry: StoredEntry, select: CheckedQuery['select']): QueryRow {
   const cells = entry.cells(record.id)
-  const value = select === undefined ? record.read(cells).value : project((name) => readField(cells, name), select)
+  const value = select === undefined ? record.read(cells).value : project((path) => readField(cells, path), select)
   return { key: entry.key, value }
+}
+
+/**
+ * Reports whether `readRow` would exceed the limits of one response, and so block other callers. The check itself reads
+ * no more than those limits allow.
+ */
+export function isRowTooLarge(entry: StoredEntry, select: CheckedQuery['select']): boolean {
+  if (!entry.isChunked && entry.sizeBytes <= limits.chunkBytes) return false
+  const cells = entry.cells(record.id)
+  if (select === undefined && (cells.count ?? 0) > limits.readCells) return true
+  let count = 0
+  let sizeBytes = 0
+  for (const part of select?.map((field) => cellsOfField(cells, field.split('.'))) ?? [cells.all()]) {
+    for (const [path, siblings] of part) {
+      for (const { value } of siblings) sizeBytes += path.length + value.length
+      if (++count > limits.readCells || sizeBytes > limits.readBytes) return true
+    }
+  }
+  return false
 }
 
 function fieldIndexesOf(space: Space): { readonly index: SortedIndex; readonly definition: FieldIndexDefinition }[] {
@@ -183,11 +214,14 @@ function chooseSource(
   const [best] = candidates
   const chosen = candidates.find(({ index }) => index.isReadable)
   const building = best !== undefined && best !== chosen && { building: indexName(best.definition) }
-  if (chosen !== undefined)
-    return { ...chosen.plan, index: chosen.index, report: { index: indexName(chosen.definition), ...building } }
+  if (chosen !== undefined) {
+    const { plan, index, definition } = chosen
+    return { ...plan, index, fields: definition.fields, report: { index: indexName(definition), ...building } }
+  }
   const isSorted = orderBy?.length === 0
   return {
     index: undefined,
+    fields: [],
     head: '',
     ranges: [view.keys],
     isSorted,
@@ -196,11 +230,37 @@ function chooseSource(
   }
 }
 
-function scanOf({ index, head }: Source, ranges: readonly SortRange[], filter: RecordFilter): ScanOptions {
-  return {
-    index,
-    ranges: ranges.map(({ gte, lt }) => ({ gte: head + gte, lt: head + lt })),
-    mayMatch: (row) => filter.mayMatch(row),
+/** The scan of one query over its source. */
+class QueryScan {
+  readonly source: Source
+  readonly filter: RecordFilter
+  readonly #view: SortedView
+  readonly #missing: MissingFields
+
+  constructor(view: SortedView, source: Source, { where, orderBy = [], select = [] }: NamedFields) {
+    this.source = source
+    this.filter = new RecordFilter(where)
+    this.#view = view
+    const named = [...Object.keys(where), ...orderBy, ...select]
+    this.#missing = new MissingFields(named.filter((field) => !source.fields.includes(field)))
+  }
+
+  /** Visits a superset of the matching records. `part.ranges` must lie within those of the source. */
+  run(visit: Visitor, part: Partial<Pick<ScanOptions, 'ranges' | 'isReversed' | 'expectedRows'>> = {}): Promise<void> {
+    const { index, head } = this.source
+    const missing = this.#missing
+    const ranges = (part.ranges ?? this.source.ranges).map(({ gte, lt }) => ({ gte: head + gte, lt: head + lt }))
+    const mayMatch = (row: Uint8Array): boolean => this.filter.mayMatch(row) || missing.mayBeIn(row)
+    return this.#view.scan({ ...part, index, ranges, mayMatch }, (key, read) => {
+      if (!missing.areAllSeen) missing.examine(read())
+      return visit(key, read)
+    })
+  }
+
+  get report(): QueryPlanReport {
+    const { scanned } = this.#view
+    const missing = scanned > 0 && !this.#missing.areAllSeen && { missingFields: this.#missing.names }
+    return { ...this.source.report, scanned, ...missing }
   }
 }
 
@@ -214,26 +274,26 @@ interface Paging {
 
 /** Returns the first `count` matching records after the cursor, in the order of the query. */
 async function firstMatches(
-  view: SortedView,
-  source: Source,
-  filter: RecordFilter,
+  scan: QueryScan,
   { orderBy, after, isReversed, count }: Paging,
 ): Promise<readonly StoredEntry[]> {
+  const { source, filter } = scan
   if (source.isSorted) {
     const matches: StoredEntry[] = []
     const ranges = source.ranges.map((range) => rangeAfter(range, after, isReversed))
-    await view.scan({ ...scanOf(source, ranges, filter), isReversed, expectedRows: count }, (_, read) => {
+    const collect: Visitor = (_, read) => {
       const entry = read()
       if (source.isExact || filter.matches(entry)) matches.push(entry)
       return matches.length < count
-    })
+    }
+    await scan.run(collect, { ranges, isReversed, expectedRows: count })
     return matches
   }
   const paths = pathsOf(orderBy)
   const first = new FirstItems<StoredEntry>(count, isReversed)
   const isWanted = (position: string): boolean =>
     (after === undefined || (isReversed ? position < after : position > after)) && first.wants(position)
-  await view.scan(scanOf(source, source.ranges, filter), (key, read) => {
+  await scan.run((key, read) => {
     // In key order, the position is known without reading the record.
     if (paths.length === 0 && !isWanted(utf8Binary(key))) return true
     const entry = read()

@@ -10,19 +10,20 @@ import { fieldOf, isRecord } from '../../replica/field-indexes.ts'
 
 export class RecordFilter {
   readonly #tests: readonly { readonly condition: Condition; readonly path: readonly string[] }[]
-  readonly #rowTests: readonly ((page: CellPage) => boolean)[]
+  /** Compiled on first use, because a query by index needs none. */
+  #rowTests: readonly ((page: CellPage) => boolean)[] | undefined = undefined
   readonly #page = new CellPage()
 
   constructor(where: Where) {
     this.#tests = conditionsOf(where).map((condition) => ({ condition, path: condition.field.split('.') }))
-    this.#rowTests = this.#tests
-      .filter(({ condition: { operator } }) => operator !== 'ne' && operator !== 'exists')
-      .map(({ condition, path }) => rowTest(condition, path))
   }
 
   /** Tests the bytes of an entry's row. There are no false negatives, and few false positives. */
   mayMatch(row: Uint8Array): boolean {
     if (isChunkDirectory(row)) return true
+    this.#rowTests ??= this.#tests
+      .filter(({ condition: { operator } }) => operator !== 'ne' && operator !== 'exists')
+      .map(({ condition, path }) => rowTest(condition, path))
     this.#page.hold(row)
     for (const test of this.#rowTests) if (!test(this.#page)) return false
     return true

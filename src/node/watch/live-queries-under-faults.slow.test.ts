@@ -1,6 +1,6 @@
 /**
  * Holds live queries against a plain filter over the full listing, on every node of a fleet with faults. Each node has
- * embedded readers, and node 0 also has readers behind a connection that is cut.
+ * embedded readers, and node 0 also has readers behind a connection that is interrupted.
  */
 import { expect, test, vi } from 'vitest'
 import { connect } from '../../../packages/client/index.ts'
@@ -124,7 +124,7 @@ test.each(seeds(1, 30))(
         proxies.set(0, 1, { partition: 'blackhole' })
         spaceAt(0).delete('a/in-transit')
         writeRandomly(chance, spaceAt(0), 40)
-        await check(embedded, 'while the client is cut off')
+        await check(embedded, 'while the client is disconnected')
         const each = vi.spyOn(nodeAt(0).queries, 'each')
         proxies.set(0, 1, { partition: 'reset' })
         writeRandomly(chance, spaceAt(0), 20)

@@ -35,8 +35,8 @@ interface ManagerHost extends LiveQueryHost {
 export interface LiveQueryContext {
   /** The caller that is charged for the query's memory and time. Only the same caller can resume the query. */
   readonly caller?: string
-  /** A value whose JSON text is longer than this is omitted. */
-  readonly maxValueLength?: number
+  /** Whether a value that exceeds the limits of one response is omitted. */
+  readonly omitsLargeValues?: boolean
   readonly signal: AbortSignal | undefined
   /** Set during the first catch-up of the space. The query starts when it resolves. */
   readonly caughtUp?: ((signal: AbortSignal) => Promise<void>) | undefined
@@ -74,10 +74,10 @@ export class LiveQueries implements NodeHooks, ResultHost {
   }
 
   open(space: Space, request: LiveQueryRequest, context: LiveQueryContext): LiveQuery {
-    const { caller = nodeCaller, signal, caughtUp, maxValueLength = Infinity } = context
+    const { caller = nodeCaller, signal, caughtUp, omitsLargeValues = false } = context
     const resumed = request.since === undefined ? undefined : this.#resume(space, request, caller)
     const result =
-      resumed ?? new LiveResult(this, { id: this.#node.randomId(), space, caller, maxValueLength }, request)
+      resumed ?? new LiveResult(this, { id: this.#node.randomId(), space, caller, omitsLargeValues }, request)
     if (resumed === undefined) this.#register(result)
     const isReset = request.since !== undefined && resumed === undefined
     const query = new LiveQuery(this.#node, { result, isReset, signal, detach: () => this.#detach(result) })
@@ -149,7 +149,7 @@ export class LiveQueries implements NodeHooks, ResultHost {
 
   /** Finds the matching entries. If the space is due for another scan meanwhile, that one follows. */
   async #scan(result: LiveResult, caughtUp?: LiveQueryContext['caughtUp']): Promise<void> {
-    const { space, caller, prefix, where } = result
+    const { space, caller, prefix, where, select } = result
     const { scans } = this.#shares.get(caller) as CallerShare
     const scan = { stop: new AbortController(), isStale: true }
     const { signal } = scan.stop
@@ -159,12 +159,12 @@ export class LiveQueries implements NodeHooks, ResultHost {
     try {
       if (caughtUp !== undefined) await caughtUp(signal)
       while (scan.isStale) {
-        await scans.run(() => {
+        const { missingFields } = await scans.run(() => {
           signal.throwIfAborted()
           scan.isStale = false
-          return this.#node.queries.each(space, { prefix, where }, visit, { caller, signal })
+          return this.#node.queries.each(space, { prefix, where, select }, visit, { caller, signal })
         })
-        result.scanned()
+        result.scanned(missingFields)
       }
     } catch (error) {
       this.#close(result, error as Error)

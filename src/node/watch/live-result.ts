@@ -12,7 +12,8 @@ import { restartToken, type LiveEvent, type LiveQueryRequest, type LiveRow } fro
 import type { Where } from '../../crdt/handles/where-filter.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import type { Space } from '../../replica/space.ts'
-import { readRow } from '../query/queries.ts'
+import { entryVersion } from '../api/untyped-entry-read.ts'
+import { isRowTooLarge, readRow } from '../query/queries.ts'
 import { RecordFilter } from '../query/record-filter.ts'
 import type { UndoLog } from './live-undo-log.ts'
 
@@ -37,8 +38,8 @@ export interface ResultSettings {
   readonly id: string
   readonly space: Space
   readonly caller: string
-  /** A value whose JSON text is longer than this is omitted. */
-  readonly maxValueLength: number
+  /** Whether a value that exceeds the limits of one response is omitted. */
+  readonly omitsLargeValues: boolean
 }
 
 export class LiveResult {
@@ -47,6 +48,7 @@ export class LiveResult {
   readonly caller: string
   readonly prefix: string
   readonly where: Where
+  readonly select: readonly string[] | undefined
   readonly signature: string
   readonly filter: RecordFilter
   /** Undefined while the result waits for its reader to reconnect. */
@@ -56,8 +58,7 @@ export class LiveResult {
   /** The estimated memory of the result. The host maintains it. */
   sizeBytes = 0
   readonly #host: ResultHost
-  readonly #select: readonly string[] | undefined
-  readonly #maxValueLength: number
+  readonly #omitsLargeValues: boolean
   readonly #isInitial: boolean
   /** The digest of each row that the reader holds. A queued key that the reader does not hold maps to undefined. */
   readonly #rows = new Map<string, string | undefined>()
@@ -67,8 +68,10 @@ export class LiveResult {
   readonly #changed = new KeyQueue()
   #state: 'scanning' | 'catching-up' | 'live' | 'closed' = 'scanning'
   #token = restartToken
+  /** The fields that the first scan did not find. The first `ready` reports them. */
+  #missingFields: readonly string[] | undefined = undefined
 
-  constructor(host: ResultHost, { id, space, caller, maxValueLength }: ResultSettings, request: LiveQueryRequest) {
+  constructor(host: ResultHost, { id, space, caller, omitsLargeValues }: ResultSettings, request: LiveQueryRequest) {
     this.#host = host
     this.id = id
     this.space = space
@@ -77,8 +80,8 @@ export class LiveResult {
     this.where = request.where
     this.signature = signatureOf(request)
     this.filter = new RecordFilter(request.where)
-    this.#maxValueLength = maxValueLength
-    this.#select = request.select
+    this.#omitsLargeValues = omitsLargeValues
+    this.select = request.select
     this.#isInitial = request.initial
   }
 
@@ -98,8 +101,11 @@ export class LiveResult {
     if (!this.isClosed) this.#rows.set(key, this.#rowOf(entry)?.digest)
   }
 
-  scanned(): void {
-    if (this.#state === 'scanning') this.#state = 'catching-up'
+  scanned(missingFields: readonly string[] | undefined): void {
+    if (this.#state === 'scanning') {
+      this.#state = 'catching-up'
+      this.#missingFields = missingFields
+    }
     this.reader?.notify()
   }
 
@@ -124,7 +130,9 @@ export class LiveResult {
       this.oldestPosition = this.#host.undoLog.lastPosition
       this.#token = this.#tokenAt(this.oldestPosition)
     }
-    return { kind: 'ready', token: this.#token }
+    const missingFields = this.#missingFields
+    this.#missingFields = undefined
+    return { kind: 'ready', ...(missingFields && { missingFields }), token: this.#token }
   }
 
   /** The key whose entry must be passed to `examine` next. */
@@ -193,15 +201,20 @@ export class LiveResult {
 
   #rowOf(entry: StoredEntry): Pick<LiveRow, 'value' | 'digest' | 'isLarge'> | undefined {
     if (!this.filter.matches(entry)) return undefined
-    const { value } = readRow(entry, this.#select)
-    const text = JSON.stringify(jsonOf(value), withSortedFields)
-    const digest = hash('sha256', text, 'base64url').slice(0, digestLength)
-    return text.length > this.#maxValueLength ? { value: {}, digest, isLarge: true } : { value, digest }
+    // A value that is too large to read has the digest of the entry's version, which changes with every field.
+    if (this.#omitsLargeValues && isRowTooLarge(entry, this.select))
+      return { value: {}, digest: digestOf(entryVersion(entry)), isLarge: true }
+    const { value } = readRow(entry, this.select)
+    return { value, digest: digestOf(JSON.stringify(jsonOf(value), withSortedFields)) }
   }
 
   #tokenAt(position: number): string {
     return `q1.${this.id}.${position.toString(36)}`
   }
+}
+
+function digestOf(text: string): string {
+  return hash('sha256', text, 'base64url').slice(0, digestLength)
 }
 
 /** A replacer for `JSON.stringify`. Equal records can list their fields in different orders, depending on their cells. */

@@ -1,8 +1,9 @@
 import { expect, test } from 'vitest'
 import { isMatch, randomFields, randomWhere } from '../../../test/support/node/queries.test-model.ts'
 import { seeds } from '../../../test/support/random-runs.ts'
+import { valueAt } from '../../base/encoding/value.ts'
 import { prng } from '../../base/prng.ts'
-import { valueAt, type Where } from '../../crdt/handles/where-filter.ts'
+import type { Where } from '../../crdt/handles/where-filter.ts'
 import { PredicateIndex } from './predicate-index.ts'
 
 function candidates(index: PredicateIndex<Where>, record: unknown): Where[] {

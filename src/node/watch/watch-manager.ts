@@ -246,7 +246,7 @@ export class Watchers implements NodeHooks {
         at: timeToMs(delta.time),
         dot: { origin: delta.origin, seq: delta.seq },
         local: own,
-        conflict: this.#isInConflict(space, key) || (type !== undefined && hasConcurrent(space.entry(key), type)),
+        conflict: (type !== undefined && hasConcurrent(space.entry(key), type)) || this.#isInConflict(space, key),
         // The last change of a delta gets a token that points after the delta. Earlier changes get a token that points
         // before it, so a watcher that resumes in the middle of a transaction receives the whole transaction again.
         token: at === last ? this.#token(space, localSeq, delta) : this.#token(space, localSeq - 1, delta, true),
@@ -261,7 +261,7 @@ export class Watchers implements NodeHooks {
    */
   #isInConflict(space: Space, key: string): boolean {
     const { conflicts } = this.#node.machine
-    return this.#node.conflictsOn(space, key).some((id) => conflicts.cases(space).read(id)?.state === 'open')
+    return this.#node.conflictsOn(space, key).some((id) => conflicts.cases(space).isOpen(id))
   }
 
   /**

@@ -536,7 +536,22 @@ test('only the health probes support HEAD requests', async () => {
   await using it = await serveNode(await memory())
   expect(await it.request('HEAD', '/healthz')).toMatchObject({ status: 200, body: { text: '' } })
   expect(await it.request('HEAD', '/readyz')).toMatchObject({ status: 200, body: { text: '' } })
-  expect((await it.request('HEAD', '/v1/spaces')).status).toBe(404)
+  expect((await it.request('HEAD', '/v1/spaces')).status).toBe(405)
+})
+
+test('only an admitted request learns which methods a path allows', async () => {
+  await using folder = await temporaryDir()
+  const tokens = new TokenStore(folder.path('tokens.json'))
+  await using it = await serveNode(await memory(), { tokens })
+  const authorization = `Bearer ${tokens.create({ agent: 'ann' }).token}`
+  const answerTo = async (headers: Readonly<Record<string, string>>): Promise<unknown> => {
+    const response = await rawRequest({ port: it.server.port }, '/v1/spaces', headers, 'PATCH')
+    return [response.status, response.headers['allow']]
+  }
+  expect(await answerTo({})).toEqual([401, undefined])
+  expect(await answerTo({ authorization, host: 'evil.example' })).toEqual([421, undefined])
+  expect(await answerTo({ authorization, origin: 'https://evil.example' })).toEqual([403, undefined])
+  expect(await answerTo({ authorization })).toEqual([405, 'GET'])
 })
 
 test('closing immediately ends requests that wait for other nodes', async () => {

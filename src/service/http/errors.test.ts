@@ -65,7 +65,6 @@ const cases: readonly [code: ErrorCode, method: string, path: string, init?: Tes
   ['invalid_argument', 'GET', '/v1/spaces/s/entries?limit=0'],
   ['invalid_argument', 'GET', '/v1/spaces/s/entries?limit=many'],
   ['invalid_argument', 'GET', '/v1/spaces/s/entries?colour=red'],
-  ['invalid_argument', 'GET', '/v1/spaces/s/entries?where=status'],
   ['invalid_argument', 'GET', '/v1/spaces/s/entries/%ff'],
   ['invalid_argument', 'GET', '/v1/spaces/s/entries/%E0%A4%A'],
   ['invalid_argument', 'GET', '/v1/watch'],
@@ -97,7 +96,6 @@ const cases: readonly [code: ErrorCode, method: string, path: string, init?: Tes
   ['invalid_token', 'GET', '/v1/spaces/s/entries/large?cursor=W10'],
   ['invalid_argument', 'GET', '/v1/spaces/s/entries/there?limit=10'],
   ['invalid_argument', 'GET', '/v1/spaces/s/entries/large?limit=10&newest=10'],
-  ['invalid_argument', 'GET', `/v1/spaces/s/entries?where=a:1${'&where=a:1'.repeat(limits.filters)}`],
   ['unknown_type', 'POST', op('k'), { body: { type: 'register', op: 'fly' } }],
   ['unknown_type', 'POST', op('k'), { body: { type: 'register', op: 'constructor' } }],
   ['unknown_type', 'GET', '/v1/spaces/s/entries/there?type=tree'],
@@ -207,8 +205,6 @@ test('each invalid request gets its documented error code', async () => {
   const first = { headers: { 'idempotency-key': 'k' } }
   await it.request('POST', op('once'), { ...set(1), ...first })
   check(await it.request('POST', op('once'), { ...set(2), ...first }), 'idempotency_conflict')
-  const { body: many } = await it.request('GET', `/v1/spaces/s/entries?where=a:1${'&where=a:1'.repeat(limits.filters)}`)
-  expect(many['detail']).toBe(`where must have 0 to ${limits.filters} items`)
   const { body: unknown } = await it.request('POST', op('k'), { body: { type: 'set', op: 'fly' } })
   expect(unknown['detail']).toBe('set has no operation fly; use one of add, remove')
   const { body: noType } = await it.request('POST', op('k'), { body: { type: 'tree', op: 'set' } })

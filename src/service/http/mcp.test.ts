@@ -426,6 +426,7 @@ test('an agent queries and counts records', async () => {
     index: '(at)',
   })
   expect(await call(client, 'count_records', { where })).toMatchObject({ count: 2 })
+  expect(await call(client, 'count_records', { where: { ta: 1 } })).toMatchObject({ missingFields: ['ta'] })
   expect(await call(client, 'list_indexes', {})).toMatchObject({ indexes: [{ name: '(at)', state: 'ready' }] })
 })
 

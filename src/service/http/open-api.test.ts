@@ -312,6 +312,9 @@ test('an existing path rejects other methods, and lists those that it allows', a
     expect(await response.json()).toMatchObject({ code: 'method_not_allowed' })
   }
   expect((await fetch(`${it.server.url}/v1/nothing`, { method: 'PATCH' })).status).toBe(404)
+  // The method is rejected before the body is parsed.
+  const malformed = { method: 'PUT', headers: { 'content-type': 'application/json' }, body: '{' }
+  expect((await fetch(`${it.server.url}/v1/status?x=1`, malformed)).status).toBe(405)
 })
 
 test('the document and the server reject the same bodies', async () => {

@@ -216,6 +216,7 @@ export async function createApp(
     callers.set(raw, caller)
     const hasBody = Number(raw.headers['content-length'] ?? 0) > 0 || raw.headers['transfer-encoding'] !== undefined
     if (!hasBody) await waitForTurn(caller, 0)
+    if (request.is404) checkMethod(app, request, reply)
     return undefined
   })
   app.addHook('onSend', (request, { raw }, payload, done) => {
@@ -251,7 +252,6 @@ export async function createApp(
     return { service, events, reply, caller: callers.get(raw) ?? anonymous, recheck: () => callerOf(raw, 0) }
   }
   for (const route of routes) addRoute(app, route, callOf)
-  for (const [path, pathRoutes] of Map.groupBy(routes, urlOf)) rejectOtherMethods(app, path, pathRoutes.map(methodOf))
   const plugins: readonly Plugin[] = service.node.plugins
   for (const { loadConsole } of plugins) if (loadConsole !== undefined) serveConsole(app, loadConsole)
   const mcp = new McpRoute(service, slots.streams, mcpServer)
@@ -310,7 +310,7 @@ function addRoute(
   const argumentsOf = argumentReader(route)
   app.route({
     method: methodOf(route),
-    url: urlOf(route),
+    url: routePath(route).replaceAll(/\{(\w+)\}/g, ':$1'),
     // Also answer HEAD on routes that need no token, because many health probes send HEAD requests, for example `wget
     // --spider`.
     exposeHeadRoute: route.open === true,
@@ -319,25 +319,19 @@ function addRoute(
   })
 }
 
-function urlOf(route: Route): string {
-  return routePath(route).replaceAll(/\{(\w+)\}/g, ':$1')
+/**
+ * Rejects a request that matched no route if its path exists with other methods. Registering a rejecting route for each
+ * path instead would double the time to build the router.
+ */
+function checkMethod(app: FastifyInstance, { method, url }: FastifyRequest, reply: FastifyReply): void {
+  const allowed = routeMethods.filter((candidate) => app.findRoute({ method: candidate, url }) !== null)
+  if (allowed.length === 0) return
+  reply.header('allow', allowed.join(', '))
+  const message = `${method} is not allowed on ${url.split('?')[0]}: use ${allowed.join(' or ')}`
+  throw new SkeinError('method_not_allowed', message)
 }
 
-function rejectOtherMethods(app: FastifyInstance, url: string, allowed: readonly string[]): void {
-  const method = ['GET', 'PUT', 'POST', 'PATCH', 'DELETE', 'OPTIONS', 'TRACE', 'QUERY'].filter(
-    (candidate) => !allowed.includes(candidate),
-  )
-  const reject = (request: FastifyRequest, reply: FastifyReply): never => {
-    reply.header('allow', allowed.join(', '))
-    throw new SkeinError(
-      'method_not_allowed',
-      `${request.method} is not allowed on ${url}: use ${allowed.join(' or ')}`,
-    )
-  }
-  // Reject in `onRequest`, before the body is read.
-  app.route({ method, url, onRequest: async (request, reply) => reject(request, reply), handler: reject })
-}
-
+const routeMethods = ['GET', 'PUT', 'POST', 'DELETE'] as const
 const adminSocketCaller = trustedCaller('socket')
 /** The caller of a route that needs no authentication. It has no permissions. */
 const anonymous: Caller = { id: 'anonymous', agent: undefined, grants: [] }
@@ -362,7 +356,7 @@ const plainHeaders = [
 function preflight(reply: FastifyReply): FastifyReply {
   return reply
     .code(204)
-    .header('access-control-allow-methods', 'GET, PUT, POST, DELETE')
+    .header('access-control-allow-methods', routeMethods.join(', '))
     .header('access-control-allow-headers', [...plainHeaders, ...Object.values(headers)].join(', '))
     .header('access-control-max-age', '600')
     .send()

@@ -60,7 +60,7 @@ test('every operation gets a response, and every invalid request a problem', asy
   expect(await stream.request({ do: 'get', ...record, siblings: true, after: version })).toMatchObject({
     ok: { value: { a: 1 }, siblings: [{ path: ['a'], value: 1 }] },
   })
-  expect(await stream.request({ do: 'list', space: 's', where: ['a:1'] })).toMatchObject({
+  expect(await stream.request({ do: 'list', space: 's', prefix: 'k' })).toMatchObject({
     ok: { entries: [{ key: 'k' }] },
   })
   expect(await stream.request({ do: 'history', ...record })).toMatchObject({ ok: { items: [{ cleared: false }] } })

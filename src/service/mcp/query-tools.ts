@@ -7,7 +7,7 @@ const filter = {
   'where?': {
     type: 'object',
     description:
-      'Such as {"status": "failed", "owner.age": {"gte": 2}}. Operators: eq, ne, in, gt, gte, lt, lte, exists',
+      'Such as {"status": "failed", "owner.age": {"gte": 2}}. Operators: eq, ne, in, gt, gte, lt, lte, exists. `missingFields` in the result may be misspelt',
   } as Schema,
 }
 

@@ -6,12 +6,11 @@ import { anyFields, boolean, integer, listOf, object, oneOf, string, type Schema
 import { checkCountQuery, checkIndex, checkQuery, type CheckedQuery, type QueryRow } from '../../crdt/handles/query.ts'
 import type { Where } from '../../crdt/handles/where-filter.ts'
 import { checkName } from '../../crdt/handles/write-settings.ts'
-import { readRow } from '../../node/query/queries.ts'
+import { isRowTooLarge, readRow } from '../../node/query/queries.ts'
 import type { StoredEntry } from '../../replica/entry.ts'
 import { isDeclared, type FieldIndex } from '../../replica/field-indexes.ts'
 import { agentOf, requirePermission, type Caller } from '../auth/authorize.ts'
 import { afterVersion, authorship, localState, paging } from '../common-parameters.ts'
-import { isTooLargeToRead } from '../entries/large-entry-pages.ts'
 import { operation } from '../operation.ts'
 import type { Service } from '../service.ts'
 
@@ -32,6 +31,10 @@ const planReport = {
   } as Schema<string | null>,
   scanned: { ...integer, description: 'The number of entries or index rows that were examined.' },
   'building?': { ...string, description: 'An index that suits the query better, but is still being built.' },
+  'missingFields?': {
+    ...listOf(string),
+    description: 'The fields that the query names, but that no examined record has. They may be misspelt.',
+  },
 }
 
 const indexParameters = object({
@@ -44,9 +47,9 @@ const indexParameters = object({
 const readCodes: readonly ErrorCode[] = ['invalid_key', 'not_found', 'too_large', 'invalid_token', 'replica_behind']
 const writeCodes: readonly ErrorCode[] = ['invalid_key', 'too_large', 'busy', 'store_full', 'store_failed']
 
-/** Omits the value of a record that is too large for a response. The caller can select fields of it instead. */
+/** Omits a value that is too large for a response. The caller can select fewer fields instead. */
 function readResponseRow(entry: StoredEntry, select: CheckedQuery['select']): QueryRow & { readonly isLarge?: true } {
-  if (select === undefined && isTooLargeToRead(entry)) return { key: entry.key, value: {}, isLarge: true }
+  if (isRowTooLarge(entry, select)) return { key: entry.key, value: {}, isLarge: true }
   return jsonOf(readRow(entry, select))
 }
 
@@ -94,7 +97,10 @@ export const queryOperations = [
         object({
           key: string,
           value: anyFields,
-          'isLarge?': { ...boolean, description: '`value` is empty because the record is too large. Use `select`.' },
+          'isLarge?': {
+            ...boolean,
+            description: '`value` is empty because it is too large. Use `select`, or select less.',
+          },
         }),
       ),
       'cursor?': { ...string, description: 'Where the next page begins. Absent on the last page.' },

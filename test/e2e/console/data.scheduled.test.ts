@@ -66,6 +66,8 @@ describeWithFleet('data', (stage) => {
     await expect.poll(keys, { timeout: 60_000 }).toEqual(['j-3', 'j-2'])
     space.record('j-4').set({ status: 'failed' })
     await expect.poll(keys, { timeout: 60_000 }).toEqual(['j-4', 'j-3', 'j-2'])
+    await enter(/^Filter by/, 'stauts = failed')
+    await page.getByRole('alert').getByText('No examined record has the field stauts').waitFor()
     await enter(/^Filter by/, 'status == failed')
     await page.getByRole('alert').getByText('invalid condition').waitFor()
     expect(tab.errors).toEqual([])

@@ -82,6 +82,13 @@ export const replicaFaults: readonly Fault[] = [
     sim: { seeds: 300 },
   },
   {
+    name: 'sim replica: a snapshot restores an entry that the receiver has removed',
+    file: 'src/replica/snapshot-rows.ts',
+    find: 'sibling.expires !== 0 || covers(seen, sibling)',
+    replace: 'sibling.expires !== 0',
+    sim: { seeds: 300 },
+  },
+  {
     name: 'sim replica: a log that a snapshot skipped over keeps its rows',
     file: 'src/replica/origin-delta-log.ts',
     find: 'this.#toDelete.push(...this.#segments)\n    this.#segments = []\n    this.#closed = []',

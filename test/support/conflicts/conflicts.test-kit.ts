@@ -1,7 +1,6 @@
 /** In-memory replicas with conflict detection, between which a test delivers deltas by hand. */
 import { SkeinError } from '../../../src/base/errors.ts'
 import { cellKey, type ChangeSet } from '../../../src/crdt/change-set.ts'
-import type { Sibling } from '../../../src/crdt/cell-model-and-merge.ts'
 import type { OriginId, Vector } from '../../../src/crdt/version-vector.ts'
 import type { Delta } from '../../../src/crdt/delta.ts'
 import type { CrdtType } from '../../../src/crdt/crdt-type-interface.ts'
@@ -14,7 +13,8 @@ import { jobNames, roundOf, type ProposalInput } from '../../../src/conflicts/re
 import { declareRules, type RuleDeclaration } from '../../../src/conflicts/rule-set.ts'
 import type { CustomFunctions, ConflictCandidate } from '../../../src/conflicts/rules/custom.ts'
 import { caseIdOf } from '../../../src/conflicts/system-keys.ts'
-import { joinRule, noCells } from '../../../src/replica/snapshot-merge.ts'
+import { LeafRanges, SnapshotStaging } from '../../../src/replica/snapshot-merge.ts'
+import { encodeSnapshot } from '../../../src/crdt/canonical-snapshot.ts'
 import { Conflicts, findingRows, type ConflictWorkEvent } from '../../../src/conflicts/replica-conflict-manager.ts'
 import type { ConflictEvent } from '../../../src/conflicts/record/case-events.ts'
 import type { QueueChange } from '../../../src/conflicts/resolve/space-cases.ts'
@@ -275,19 +275,24 @@ export class Site {
     const { positions, vector } = other.space.state()
     // Convert through the wire form, because origin numbers are local to each replica.
     const heads = positions.map((position, at) => headOf(other.space, position, positions[at - 1]?.context))
-    const staged = new Map<string, Map<string, Sibling[]>>()
     other.commit()
-    for (const [key, type, path, siblings] of cellsOf(other.rows, other.space)) {
-      const cells = staged.get(key) ?? new Map<string, Sibling[]>()
-      staged.set(key, cells.set(cellKey(type, path), siblings.map(plain)))
-    }
+    const { space } = this
+    const cells = cellsOf(other.rows, other.space)
+    const lastKeys = cells.slice(-1).map(([key]) => key)
+    space.staging = new SnapshotStaging(space.number)
+    if (cells.length > 0) space.staging.add(encodeSnapshot(vector, cells))
+    space.touch()
     this.commit()
-    const keys = new Set([...staged.keys(), ...cellsOf(this.rows, this.space).map(([key]) => key)])
-    this.replica.merge(this.space, this.#history.nowMs, heads, () => {
-      for (const key of keys) {
-        this.space.mergeEntry(this.space.entry(key), staged.get(key) ?? noCells, joinRule(mine, vector))
-      }
-      this.space.history.raise(positionsOf(this.space, [heads]))
+    const localKeys = new Set(cellsOf(this.rows, space).map(([key]) => key))
+    const ranges = new LeafRanges(new Uint8Array(0))
+    this.replica.merge(space, this.#history.nowMs, heads, () => {
+      space.commitSnapshot(
+        { mine, theirs: vector, ranges, lastKeys, expectedSum: undefined, rule: 'join' },
+        positionsOf(space, [heads]),
+      )
+      space.snapshotMerge?.feed([...localKeys], true)
+      space.snapshotMerge?.advance(Infinity)
+      space.finishSnapshotMerge()
     })
     this.conflicts.merged(this.space, this.#history.nowMs)
     this.conflicts.repair(this.#history.nowMs)
@@ -412,11 +417,6 @@ export class History {
     this.exchange()
     return done
   }
-}
-
-/** Returns a sibling as it appears in a snapshot. */
-function plain({ origin, seq, time, agent, expires, value }: Sibling): Sibling {
-  return { origin, seq, time, agent, expires, value }
 }
 
 export type Work = (site: Site) => void

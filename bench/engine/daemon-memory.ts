@@ -1,0 +1,83 @@
+/** Checks the memory rule of docs/reference/operations.md against replicating daemons with the default settings. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { connect, type ClientSpace } from '../../packages/client/index.ts'
+import { usageOf } from '../convergence/usage.ts'
+import { spread } from '../harness/measure.ts'
+import type { Figure, Outcome, Plan, Scenario } from '../harness/scenario.ts'
+import { inFolder } from '../harness/temp-dir.ts'
+import { installedLauncher, startDaemon, type Daemon } from './installed-daemon.ts'
+
+/** The documented rule, in MB. Change both together. */
+const emptyRuleMb = 110
+const loadedRuleMb = (records: number): number => 300 + (200 * records) / 1_000_000
+
+const writesPerBatch = 500
+/** The memory of an empty node is read this long after it is ready, when its start has settled. */
+const settleMs = 1_000
+const pollMs = 200
+const replicationTimeoutMs = 600_000
+
+/** Writes the records from number `from` up to `to` at full speed, with keys in no particular order. */
+async function write(space: ClientSpace, from: number, to: number): Promise<void> {
+  const put = (at: number): PromiseLike<unknown> => {
+    const id = (Math.imul(at, 0x9e37_79b1) >>> 0).toString(16)
+    const record = { status: at % 10 === 0 ? 'failed' : 'done', owner: `agent-${at % 50}`, at, note: id.repeat(10) }
+    return space.record(`task/${id}`).set(record).durable
+  }
+  for (let first = from; first < to; first += writesPerBatch) {
+    await Promise.all(Array.from({ length: Math.min(writesPerBatch, to - first) }, (_, offset) => put(first + offset)))
+  }
+}
+
+async function waitForRecords({ socket }: Daemon, records: number): Promise<void> {
+  await using client = await connect({ node: `unix:${socket}`, agent: 'bench' })
+  for (let waitedMs = 0; waitedMs < replicationTimeoutMs; waitedMs += pollMs) {
+    if ((await client.spaces()).some(({ entries }) => entries >= records)) return
+    await sleep(pollMs)
+  }
+  throw new Error(`a node did not receive ${records} records within ${replicationTimeoutMs} ms`)
+}
+
+/** Compares the largest of the daemons with the rule. */
+function compare(name: string, daemons: Daemon[], field: 'residentBytes' | 'peakBytes', ruleMb: number): Figure[] {
+  const mb = Math.max(...daemons.map(({ pid }) => usageOf([pid])[field])) / 1e6
+  return [
+    { name: `${name}: measured / rule`, unit: 'x', value: spread([mb / ruleMb]), goal: { atMost: 1 } },
+    { name, unit: 'MB', value: spread([mb]) },
+  ]
+}
+
+async function measure(dir: string, { quick, size, progress }: Plan): Promise<Outcome> {
+  const total = size ?? (quick ? 50_000 : 200_000)
+  progress('building and installing the package')
+  const launcher = await installedLauncher(dir)
+  await using first = await startDaemon(launcher, dir, 'first')
+  const join = ['--join', first.advertise.join(',')]
+  await using second = await startDaemon(launcher, dir, 'second', ...join)
+  await sleep(settleMs)
+  const figures = compare('empty', [first, second], 'residentBytes', emptyRuleMb)
+
+  await using client = await connect({ node: `unix:${first.socket}`, agent: 'bench' })
+  let written = 0
+  for (const records of [Math.ceil(total / 4), total]) {
+    const count = records.toLocaleString('en')
+    progress(`writing ${count} records`)
+    await write(client.space('bench'), written, records)
+    written = records
+    await waitForRecords(second, records)
+    figures.push(...compare(`peak with ${count} records`, [first, second], 'peakBytes', loadedRuleMb(records)))
+  }
+
+  progress('a third node catches up')
+  await using third = await startDaemon(launcher, dir, 'third', ...join)
+  await waitForRecords(third, total)
+  figures.push(...compare('peak after a catch-up', [first, second, third], 'peakBytes', loadedRuleMb(total)))
+  return { figures }
+}
+
+export const daemonMemory: Scenario = {
+  name: 'memory rule',
+  measures:
+    'The resident memory of the largest node, compared with the documented rule. One node takes writes at full speed, a second replicates them, and a third then joins.',
+  run: (plan) => inFolder((dir) => measure(dir, plan)),
+}
