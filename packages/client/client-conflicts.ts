@@ -102,7 +102,7 @@ export class ClientConflicts {
   raise(options: RaiseOptions): ClientReceipt<string> {
     const input = checkOptions(options, ['space', 'keys', 'dots', 'severity', 'agent', 'reason', 'durability'])
     checkJson(input)
-    const write = new PendingWrite(this.#session, { space: input.space, key: undefined })
+    const write = new PendingWrite(this.#session, input.space)
     write.send({ do: 'raise', ...(this.#agent !== undefined && { agent: this.#agent }), ...input })
     return new ClientReceipt(write)
   }
@@ -163,9 +163,8 @@ export class ClientConflicts {
     ] as (keyof ConflictCallOptions)[])
     checkJson(call)
     const attribution = this.#agent === undefined ? {} : { agent: this.#agent }
-    const subject = { space: call.space ?? '', key: undefined, conflict: checkId(id) }
-    const write = new PendingWrite(this.#session, subject)
-    write.send({ do: operation, conflict: id, ...attribution, ...call })
+    const write = new PendingWrite(this.#session, call.space ?? '')
+    write.send({ do: operation, conflict: checkId(id), ...attribution, ...call })
     return new ClientReceipt(write)
   }
 }

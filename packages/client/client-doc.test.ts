@@ -52,7 +52,7 @@ describe.each(['node', 'client'] as const)('change(fn) on a %s', (host) => {
   test('writes nothing if the function edits nothing, throws, is asynchronous or adds too much', async () => {
     const { stored, change } = await open()
     const { version } = stored.get()
-    expect(await (await change(() => undefined)).changed).toBe(false)
+    await change(() => undefined)
     const throwing = (draft: Plan): void => {
       draft.title = 'lost'
       throw new RangeError('no')

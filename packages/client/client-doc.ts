@@ -5,6 +5,7 @@
 import type * as Automerge from '@automerge/automerge'
 import { SkeinError, type Value } from '@skein/core/common'
 import { AnyDoc, changeOnce, type ChangeFunction } from '@skein/core/handles'
+import type { PendingWrite } from './pending-writes.ts'
 import { ClientReceipt } from './receipt.ts'
 import type { Session } from './reconnecting-session.ts'
 import type { Remote } from './remote-handles.ts'
@@ -28,22 +29,23 @@ export class ClientDoc<T = Value> extends AnyDoc<Remote, T> {
 
   /**
    * Changes the document as Automerge's `change` does: all edits that the function makes to its argument become one
-   * change. The function runs once, after the document has been fetched. Resolves when the change is durable. Requires
-   * the package `@automerge/automerge`.
+   * change. The function runs once, after the document has been fetched. Requires the package
+   * `@automerge/automerge`. The argument can also be changes from an Automerge client.
    */
-  override change(change: ChangeFunction<T>): Promise<ClientReceipt>
-  /** Applies changes from an Automerge client. */
-  override change(change: Uint8Array): ClientReceipt
-  override change(change: ChangeFunction<T> | Uint8Array): Promise<ClientReceipt> | ClientReceipt {
+  override change(change: ChangeFunction<T> | Uint8Array): ClientReceipt {
     if (typeof change !== 'function') return super.change(change)
     const copy = useCopy(this.access, this.key)
-    const changed = copy.queue.then(() => this.#changeCopy(copy, change as ChangeFunction))
-    copy.queue = changed.catch(() => undefined)
+    const write = this.access.pending()
     copy.queued++
-    return changed.finally(() => copy.queued--)
+    copy.queue = copy.queue
+      .then(() => this.#changeCopy(copy, change as ChangeFunction, write))
+      .catch((error: SkeinError) => write.settle({ kind: 'failed', error }))
+      .finally(() => copy.queued--)
+    this.access.mainSession.unawaited.track(copy.queue)
+    return new ClientReceipt(write)
   }
 
-  async #changeCopy(copy: Copy, make: ChangeFunction): Promise<ClientReceipt> {
+  async #changeCopy(copy: Copy, make: ChangeFunction, write: PendingWrite): Promise<void> {
     const { access, key } = this
     const automerge = await loadAutomerge()
     try {
@@ -51,11 +53,11 @@ export class ClientDoc<T = Value> extends AnyDoc<Remote, T> {
       const exists = automerge.getHeads(before).length > 0
       const { doc, bytes } = changeOnce<Automerge.Doc<object>>(automerge, before, make, Date.now())
       copy.doc = doc
-      if (bytes === undefined) return unchangedReceipt(access, key)
+      if (bytes === undefined) return write.endUnchanged()
       // If the entry has been deleted since it was fetched, the change would wait forever for its dependencies.
-      const receipt = access.run(key, 'doc', 'change', { change: access.bytes(bytes) }, exists ? { ifMatch: '*' } : {})
-      await receipt.durable
-      return receipt as ClientReceipt
+      const operation = { type: 'doc', op: 'change', change: access.bytes(bytes) }
+      access.sendToEntry(write, key, { do: 'op', operation, ...(exists && { ifMatch: '*' }) })
+      await write.responseTo(0)
     } catch (error) {
       // The node may lack this change, so the next one must neither depend on it nor use its actor.
       discard(automerge, copy)
@@ -95,12 +97,6 @@ function useCopy({ mainSession, space }: RemoteSpaceAccess, key: string): Copy {
 function discard(automerge: typeof Automerge, copy: Copy): void {
   if (copy.doc !== undefined) automerge.free(copy.doc)
   copy.doc = undefined
-}
-
-function unchangedReceipt(access: RemoteSpaceAccess, key: string): ClientReceipt {
-  const write = access.pending(key)
-  write.endUnchanged()
-  return new ClientReceipt(write)
 }
 
 async function loadAutomerge(): Promise<typeof Automerge> {

@@ -49,8 +49,8 @@ test('a rejected write stays rejected when its group is resent to check durabili
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   const there = it.node.space('s')
   let responseCount = 0
-  const dial: Dial = (target, token, timeoutMs, handlers) =>
-    dialFromNode(target, token, timeoutMs, {
+  const dial: Dial = (target, token, handlers) =>
+    dialFromNode(target, token, {
       ...handlers,
       received(text) {
         const isGroup = text?.includes('"others"') === true
@@ -70,19 +70,4 @@ test('a rejected write stays rejected when its group is resent to check durabili
   expect(await done.version).toBe((await space.counter('n').get()).version)
   expect(there.budget('b').get().value).toMatchObject({ spent: 0, available: 10 })
   expect(there.counter('n').get().value).toBe(1)
-})
-
-test('a node of version 0.3.0 returns the versions of a group in compact form', async () => {
-  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
-  const [origin, ...digests] = ['a'.repeat(32), 'x'.repeat(14), 'y'.repeat(14)]
-  const response = JSON.stringify({ origin, seq: 35, digests: digests.join(''), durable: true })
-  const dial: Dial = (target, token, timeoutMs, handlers) =>
-    dialFromNode(target, token, timeoutMs, {
-      ...handlers,
-      received: (text) => handlers.received(text?.replace(/{"others":.*"durable":true}/, response)),
-    })
-  await using client = await connectOver(dial, { node: it.server.url })
-  const receipts = ['k', 'l'].map((key) => client.space('s').register(key).set(1))
-  const versions = await Promise.all(receipts.map(({ version }) => version))
-  expect(versions).toEqual([`${origin}-z~${digests[0]}`, `${origin}-10~${digests[1]}`])
 })

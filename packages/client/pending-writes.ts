@@ -7,6 +7,7 @@ import type { GroupResponse, GroupRow, TransactResult, WriteOutcome } from '@ske
 import { errorOf } from './stream-connection.ts'
 import { ClientReceipt } from './receipt.ts'
 import type { NewRequest, RequestOutcome } from './request-queue.ts'
+import type { AcknowledgedWrite } from './own-writes.ts'
 import type { Session } from './reconnecting-session.ts'
 
 export interface WriteResponse extends WriteOutcome, Partial<Pick<TransactResult, 'results' | 'entries'>> {
@@ -14,20 +15,15 @@ export interface WriteResponse extends WriteOutcome, Partial<Pick<TransactResult
   readonly space?: string
 }
 
-/** Identifies a write in the `write-failed` event, which reports a failure that the application is not awaiting. */
-export interface WriteSubject {
-  /** The write's space. Empty for an action on a conflict if the caller did not name the conflict's space. */
-  readonly space: string
-  readonly key: string | undefined
-  readonly conflict?: string
-}
-
 /** The response to a write that changed nothing. */
 const unchanged: WriteResponse = { version: '', durable: true, changed: false }
 
 export abstract class PendingWrites<Reply extends { readonly durable: boolean } = { readonly durable: boolean }> {
   readonly session: Session
-  #receipts: ClientReceipt<unknown>[] = []
+  /** The space of the writes. Empty for an action on a conflict if the caller did not name the conflict's space. */
+  abstract readonly space: string
+  /** The receipts of the writes that have not failed, by index. */
+  readonly #receipts: (ClientReceipt<unknown> | undefined)[] = []
   #response: Reply | undefined
   /**
    * The error with which the request failed. `#response` may be set too, because a request is resent if its first
@@ -36,6 +32,7 @@ export abstract class PendingWrites<Reply extends { readonly durable: boolean } 
    */
   #error: SkeinError | undefined
   #isSettled = false
+  /** Resolves at the next response. */
   #responded: PromiseWithResolvers<void> | undefined
 
   constructor(session: Session) {
@@ -49,11 +46,10 @@ export abstract class PendingWrites<Reply extends { readonly durable: boolean } 
   protected abstract resend(): void
   protected abstract errorAt(response: Reply, index: number): SkeinError | undefined
   protected abstract responseAt(response: Reply, index: number): WriteResponse
-  abstract subjectAt(index: number): WriteSubject
 
-  /** Registers a receipt to be notified when its write settles. */
-  register(receipt: ClientReceipt<unknown>): void {
-    this.#receipts.push(receipt)
+  /** Registers a receipt to be notified if its write fails. */
+  register(receipt: ClientReceipt<unknown>, index: number): void {
+    this.#receipts[index] = receipt
   }
 
   /** True once every write is durable or rejected, or the request has failed. */
@@ -61,60 +57,46 @@ export abstract class PendingWrites<Reply extends { readonly durable: boolean } 
     return this.#isSettled
   }
 
-  /** Reports whether the write is durable or has failed. A rejected write settles without waiting for the others. */
-  isSettled(index: number): boolean {
-    return this.#isSettled || this.rejectionOf(index) !== undefined
-  }
-
   settle(outcome: RequestOutcome): void {
     if (outcome.kind === 'failed') this.#error = outcome.error
     else this.#response = outcome.ok as Reply
     this.#responded?.resolve()
+    this.#responded = undefined
     this.#isSettled = this.#error !== undefined || this.#response?.durable !== false
-    const receipts = this.#receipts
-    this.#receipts = this.#isSettled ? [] : receipts.filter((receipt) => !receipt.isSettled)
-    for (const receipt of receipts) if (receipt.isSettled) receipt.onSettled()
+    for (const [index, receipt] of this.#receipts.entries()) {
+      const failure = receipt && this.#failureOf(index)
+      if (failure === undefined) continue
+      this.#receipts[index] = undefined
+      receipt?.onFailed(failure)
+    }
     if (!this.#isSettled) this.resend()
   }
 
-  /** Returns the reason why the node did not apply this write, if any. */
-  rejectionOf(index: number): SkeinError | undefined {
-    return this.#response === undefined ? this.#error : this.errorAt(this.#response, index)
-  }
-
-  /**
-   * Emits a `write-failed` event if the write was rejected. Called when the application is not awaiting the write's
-   * receipt.
-   */
-  reportRejection(index: number): void {
-    const error = this.rejectionOf(index)
-    if (error !== undefined) this.session.emit({ kind: 'write-failed', error, ...this.subjectAt(index) })
-  }
-
   /** Returns the reason why this write is not, or may not be, durable. */
-  failureOf(index: number): SkeinError | undefined {
-    return this.rejectionOf(index) ?? this.#error
+  #failureOf(index: number): SkeinError | undefined {
+    return (this.#response && this.errorAt(this.#response, index)) ?? this.#error
   }
 
+  /** Resolves once the write is durable. A rejected write fails without waiting for the others. */
   async responseTo(index: number): Promise<WriteResponse> {
-    if (this.#response === undefined && this.#error === undefined) {
+    for (;;) {
+      const failure = this.#failureOf(index)
+      if (failure !== undefined) throw failure
+      if (this.#isSettled) return this.responseAt(this.#response as Reply, index)
       await (this.#responded ??= Promise.withResolvers<void>()).promise
     }
-    const rejection = this.rejectionOf(index)
-    if (rejection !== undefined) throw rejection
-    return this.responseAt(this.#response as Reply, index)
   }
 }
 
 /** A write request with a single outcome: one write, one transaction, or one action on a conflict. */
 export class PendingWrite extends PendingWrites<WriteResponse> {
-  readonly #subject: WriteSubject
+  readonly space: string
   #request: Readonly<Record<string, unknown>> = {}
   #signal: AbortSignal | undefined
 
-  constructor(session: Session, subject: WriteSubject) {
+  constructor(session: Session, space: string) {
     super(session)
-    this.#subject = subject
+    this.space = space
   }
 
   /** Throws `busy` or `closed` if the write cannot be sent. */
@@ -146,10 +128,6 @@ export class PendingWrite extends PendingWrites<WriteResponse> {
 
   protected override responseAt(response: WriteResponse): WriteResponse {
     return response
-  }
-
-  override subjectAt(): WriteSubject {
-    return this.#subject
   }
 }
 
@@ -184,6 +162,10 @@ export class WriteGroup extends PendingWrites<GroupResponse> {
     this.first = first
   }
 
+  get space(): string {
+    return (JSON.parse(`{${this.head}}`) as { readonly space: string }).space
+  }
+
   add(row: string): ClientReceipt<unknown> {
     this.#rows += this.count === 0 ? row : `,${row}`
     this.characters += row.length
@@ -204,7 +186,8 @@ export class WriteGroup extends PendingWrites<GroupResponse> {
       ? JSON.stringify(this.#parsed.map((row, index) => (this.#rejections.has(index) ? ['', '', '', {}] : row)))
       : `[${this.#rows}]`
     const text = `{"id":${id},"do":"ops",${this.head},"once":${this.first},"rows":${rows}}`
-    return { id, text, kind: 'write', settle: (outcome) => this.settle(outcome), write: this.first, group: this }
+    const settle = (outcome: RequestOutcome): void => this.settle(outcome)
+    return { id, text, kind: 'write', settle, space: this.space, write: this.first, group: this }
   }
 
   get #parsed(): readonly GroupRow[] {
@@ -228,30 +211,28 @@ export class WriteGroup extends PendingWrites<GroupResponse> {
     return this.#rejections.get(index)
   }
 
-  protected override responseAt(response: GroupResponse, index: number): WriteResponse {
-    const { others, durable, origin, seq, digests } = response as LegacyGroupResponse
-    const other = others?.[index]
-    if (other !== undefined) return { ...(other as WriteResponse), durable }
-    const length = digests.length / this.count
-    const digest = digests.slice(length * index, length * (index + 1))
-    return { version: `${origin}-${(seq + index).toString(36)}~${digest}`, durable, changed: true }
-  }
-
-  override subjectAt(index: number): WriteSubject {
-    const { space } = JSON.parse(`{${this.head}}`) as { readonly space: string }
-    return { space, key: this.#parsed[index]?.[0] }
+  protected override responseAt({ others, durable }: GroupResponse, index: number): WriteResponse {
+    return { ...(others[index] as WriteResponse), durable }
   }
 }
 
-/** The compact form in which a version 0.3.0 node returns the versions of consecutive writes. */
-interface LegacyGroupResponse {
-  readonly others?: GroupResponse['others']
-  readonly durable: boolean
-  readonly origin: string
-  /** Sequence number of the first write's delta. */
-  readonly seq: number
-  /** The digest part of each write's version, concatenated in order. All digests have the same length. */
-  readonly digests: string
+/**
+ * Returns the writes that a response acknowledges. Of a group, these are the last write that changed anything, which
+ * depends on all earlier ones, and the writes after it.
+ */
+export function acknowledgedWritesOf(response: unknown, id: number): readonly AcknowledgedWrite[] {
+  const { others } = (response ?? {}) as Partial<GroupResponse>
+  const outcomes = (
+    others === undefined ? [response ?? {}] : Object.values(others)
+  ) as readonly Partial<WriteResponse>[]
+  return outcomes
+    .slice(
+      Math.max(
+        0,
+        outcomes.findLastIndex(({ changed }) => changed === true),
+      ),
+    )
+    .flatMap(({ version, changed = false }) => (typeof version === 'string' ? [{ version, changed, id }] : []))
 }
 
 /** Returns the errors of the writes that a group response rejects, by index. */

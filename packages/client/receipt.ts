@@ -1,22 +1,24 @@
 /**
- * The receipt that a write returns synchronously. Promises are created lazily, only for the properties that the
- * application reads.
+ * The receipt that a write returns synchronously. Awaiting it waits until the write is durable, and throws if the node
+ * rejects it. Promises are created lazily, only for the properties that the application reads.
  */
 import { limits, SkeinError } from '@skein/core/common'
 import { invalidOption } from '@skein/core/handles'
 import type { ReachOptions } from '@skein/core'
-import { awaitLocalDurability } from '@skein/core/util'
+import { AwaitableWrite, awaitLocalDurability } from '@skein/core/util'
 import { call } from './typed-requests.ts'
 import type { PendingWrites, WriteResponse } from './pending-writes.ts'
 
-export class ClientReceipt<Result = undefined> {
+export class ClientReceipt<Result = undefined> extends AwaitableWrite<Result> {
   readonly #writes: PendingWrites
   readonly #index: number
   readonly #pick: (response: WriteResponse) => unknown
   /** True for an operation within a transaction, which is durable only with the whole transaction. */
   readonly #isInTransaction: boolean
-  #durable: PromiseWithResolvers<void> | undefined = undefined
+  #durable: Promise<void> | undefined = undefined
   #isObserved = false
+  /** The unhandled rejection that reports a failure which the application has not awaited so far. */
+  #unhandled: Promise<never> | undefined = undefined
 
   /** @internal */
   constructor(
@@ -25,16 +27,21 @@ export class ClientReceipt<Result = undefined> {
     pick: (response: WriteResponse) => unknown = resultOf,
     isInTransaction: boolean = false,
   ) {
+    super()
     this.#writes = writes
     this.#index = index
     this.#pick = pick
     this.#isInTransaction = isInTransaction
-    if (!isInTransaction) writes.register(this)
+    if (!isInTransaction) writes.register(this, index)
   }
 
   /** The operation's result, if it has one, such as the id of a budget reservation or the fencing token of a claim. */
   get result(): Promise<Result> {
     return this.#observe((response) => this.#pick(response) as Result)
+  }
+
+  protected outcome(): Promise<Result> {
+    return this.#isInTransaction ? Promise.reject(notDurableAlone()) : this.result
   }
 
   /** False if the write changed nothing, and so wrote no delta. */
@@ -57,16 +64,9 @@ export class ClientReceipt<Result = undefined> {
 
   /** Resolves once the write has reached its configured durability. */
   get durable(): Promise<void> {
-    if (this.#durable === undefined) {
-      this.#durable = Promise.withResolvers<void>()
-      if (this.#isInTransaction)
-        fail(
-          this.#durable,
-          invalidOption('a write inside a transaction has no durability of its own: await the receipt of transact'),
-        )
-      else if (this.isSettled) this.onSettled()
-    }
-    return this.#durable.promise
+    return (this.#durable ??= this.#isInTransaction
+      ? Promise.reject(notDurableAlone())
+      : this.#observe(() => undefined))
   }
 
   /**
@@ -76,8 +76,11 @@ export class ClientReceipt<Result = undefined> {
   async reached(options: ReachOptions = {}): Promise<readonly string[]> {
     const timeoutMs = await awaitLocalDurability(() => this.durable, options)
     const { session } = this.#writes
-    const { space } = this.#writes.subjectAt(this.#index)
-    const { space: writeSpace = space, version: token, changed } = await this.#writes.responseTo(this.#index)
+    const {
+      space: writeSpace = this.#writes.space,
+      version: token,
+      changed,
+    } = await this.#writes.responseTo(this.#index)
     if (!changed) return []
     const { peers = 'all', signal } = options
     const wait = waitParameter(peers)
@@ -98,23 +101,18 @@ export class ClientReceipt<Result = undefined> {
     }
   }
 
-  /** @internal True once the write is durable or has failed. */
-  get isSettled(): boolean {
-    return this.#writes.isSettled(this.#index)
-  }
-
-  /** @internal Called when the write is durable or has failed. */
-  onSettled(): void {
-    if (this.#durable !== undefined) {
-      const failure = this.#writes.failureOf(this.#index)
-      if (failure === undefined) this.#durable.resolve()
-      else fail(this.#durable, failure)
-    } else if (!this.#isObserved) this.#writes.reportRejection(this.#index)
+  /** @internal Called when the write has failed. */
+  onFailed(error: SkeinError): void {
+    if (this.#isObserved || this.#writes.session.unawaited.add(this, error)) return
+    this.#unhandled = Promise.reject(error)
   }
 
   #observe<T>(select: (response: WriteResponse) => T): Promise<T> {
     this.#isObserved = true
+    this.#unhandled?.catch(() => undefined)
+    this.#writes.session.unawaited.delete(this)
     const promise = this.#writes.responseTo(this.#index).then(select)
+    // An application that reads several properties of a receipt need only await one of them.
     promise.catch(() => undefined)
     return promise
   }
@@ -124,13 +122,8 @@ function resultOf({ result }: WriteResponse): unknown {
   return result
 }
 
-/**
- * Rejects a promise and marks the rejection as handled. Applications often await receipts one after another, so a later
- * receipt may fail before anything awaits it. That must not crash the process with an unhandled rejection.
- */
-function fail({ promise, reject }: PromiseWithResolvers<void>, error: SkeinError): void {
-  promise.catch(() => undefined)
-  reject(error)
+function notDurableAlone(): SkeinError {
+  return invalidOption('a write inside a transaction has no durability of its own: await the receipt of transact')
 }
 
 /** Converts the `peers` option to the `wait` parameter of a request. */

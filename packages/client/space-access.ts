@@ -188,18 +188,23 @@ export class RemoteSpaceAccess implements Access<Remote> {
       const row = `[${JSON.stringify(key)},"${type}","${op}",${JSON.stringify(args)}]`
       if (row.length <= maxRowCharacters) return this.session.batch(this.#head, row)
     }
-    return this.#write({ do: 'op', key, operation: { ...args, type, op }, ...condition }, key)
+    return this.#write({ do: 'op', operation: { ...args, type, op }, ...condition }, key)
   }
 
   remove(key: string): ClientReceipt {
-    return this.#write({ do: 'delete', key }, key)
+    return this.#write({ do: 'delete' }, key)
   }
 
   #write<Result>(message: Arguments, key: string): ClientReceipt<Result> {
-    const write = this.pending(key)
-    const basedOn = this.#versionOf(key)
-    this.send(write, basedOn === undefined ? message : { ...message, basedOn })
+    const write = this.pending()
+    this.sendToEntry(write, key, message)
     return new ClientReceipt<Result>(write)
+  }
+
+  /** Sends a write of one entry, with the version that it is based on. */
+  sendToEntry(write: PendingWrite, key: string, message: Arguments): void {
+    const basedOn = this.#versionOf(key)
+    this.send(write, basedOn === undefined ? { ...message, key } : { ...message, key, basedOn })
   }
 
   #versionOf(key: string): string | undefined {
@@ -217,8 +222,8 @@ export class RemoteSpaceAccess implements Access<Remote> {
   }
 
   /** Creates a write that has not been sent yet. */
-  pending(key?: string): PendingWrite {
-    return new PendingWrite(this.session, { space: this.space, key })
+  pending(): PendingWrite {
+    return new PendingWrite(this.session, this.space)
   }
 
   send(write: PendingWrite, message: Arguments): void {

@@ -106,7 +106,7 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
   /**
    * Writes to the space in one transaction, which fails with `stale_fence` if another attempt has taken over the task.
    */
-  async write(write: (tx: Tx) => void): Promise<void> {
+  async write(write: (tx: Tx) => unknown): Promise<void> {
     await this.#whileHeld(() => this.#tasks.write(this.id, this.taken.attempt, write))
   }
 
@@ -137,7 +137,7 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
   }
 
   /** Completes the task. `write` runs in the same transaction, so either everything is recorded or nothing is. */
-  async finish(result: Result, write?: (tx: Tx) => void): Promise<void> {
+  async finish(result: Result, write?: (tx: Tx) => unknown): Promise<void> {
     const outcome = this.#outcomeOf(result)
     // If the provider has accepted the call but not completed it, skip `write`. The provider is polled later, and
     // `write` must only be recorded with a final result.
@@ -166,7 +166,7 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
   }
 
   /** @internal */
-  async end(outcome: Outcome, write?: (tx: Tx) => void): Promise<void> {
+  async end(outcome: Outcome, write?: (tx: Tx) => unknown): Promise<void> {
     await this.#whileHeld(() => this.#tasks.finish(this.id, this.taken.attempt, outcome, write))
     this.#markOver()
   }

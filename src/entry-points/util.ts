@@ -1,5 +1,6 @@
 /** The entry point `@skein/core/util`: timers, clocks and option checks. It runs in browsers. */
 export { awaitLocalDurability, maxTimerMs } from '../base/async/await-durable.ts'
+export { AwaitableWrite } from '../base/async/awaitable-write.ts'
 export { EventReader } from '../base/async/event-reader.ts'
 export { monotonicClock } from '../base/async/monotonic-clock.ts'
 export { randomId } from '../base/async/random-id.ts'

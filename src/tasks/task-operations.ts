@@ -156,9 +156,9 @@ export interface TaskQueue<Tx> {
    * Ends the attempt. Writes made by `write` are part of the same transaction. Throws `stale_fence` if the attempt does
    * not hold the task.
    */
-  finish(id: string, attempt: string, outcome: Outcome, write?: (tx: Tx) => void): Promise<void>
+  finish(id: string, attempt: string, outcome: Outcome, write?: (tx: Tx) => unknown): Promise<void>
   /** Writes on behalf of the attempt, once for each `request`. Throws `stale_fence` if the attempt does not hold the task. */
-  write(id: string, attempt: string, write: (tx: Tx) => void, request?: string): Promise<void>
+  write(id: string, attempt: string, write: (tx: Tx) => unknown, request?: string): Promise<void>
   /**
    * Decides an escalated task with one of its options. Any other task can be retried with `retry`, cancelled with
    * `drop`, or compensated with `undo`.

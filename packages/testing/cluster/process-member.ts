@@ -132,12 +132,16 @@ export class ProcessMember implements ClusterMember<SkeinClient> {
   }
 
   async stop(): Promise<void> {
-    await this.#client?.close()
-    await this.#end('SIGTERM')
+    try {
+      await this.#client?.close()
+    } finally {
+      await this.#end('SIGTERM')
+    }
   }
 
   async kill(): Promise<void> {
-    await Promise.all([this.#end('SIGKILL'), this.#client?.close({ timeoutMs: 0 })])
+    // Losing the writes that were not awaited is what a kill is meant to do.
+    await Promise.all([this.#end('SIGKILL'), this.#client?.close({ timeoutMs: 0 }).catch(() => undefined)])
   }
 
   /** Returns the launcher for the next start. `program` is the main module of the command line. */

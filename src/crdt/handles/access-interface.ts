@@ -17,7 +17,7 @@ import type { TypeName } from '../types/all-types.ts'
  * 'read', number>` is `Promise<number>`. There is also one member per CRDT type, which gives the type of its handle.
  */
 export interface HandleResults extends Readonly<Record<TypeName | 'of' | 'read' | 'watch', unknown>> {
-  readonly receipt: { readonly result: unknown; readonly durable: Promise<void> }
+  readonly receipt: PromiseLike<unknown>
   /** The types of the extra arguments that read methods accept. */
   readonly readOptions: readonly unknown[]
   readonly historyOptions: readonly unknown[]

@@ -28,6 +28,15 @@ import type {
 import { checkKey, invalidOption } from './write-settings.ts'
 import type { FieldName, FieldPath, SchemasByType, SchemaValue, SpaceSchemas } from './space-schema-types.ts'
 
+/**
+ * Throws if a write was passed more arguments than it takes. JavaScript would ignore them, and with them a condition
+ * that the caller relies on, as in `set(fields, { basedOn })`.
+ */
+function rejectOptions(method: string, extra: readonly unknown[]): void {
+  if (extra[0] !== undefined)
+    throw invalidOption(`${method} takes no options: pass settings such as basedOn or ttlMs to space.as()`)
+}
+
 abstract class AnyHandle<Kind extends HandleResults, T, Other = unknown, Watched = T> {
   readonly key: string
   protected readonly access: Access<Kind>
@@ -57,7 +66,8 @@ abstract class AnyHandle<Kind extends HandleResults, T, Other = unknown, Watched
   }
 
   /** Deletes the entry, with the values of all types under its key. */
-  delete(): HandleResult<Kind, 'receipt'> {
+  delete(...extra: []): HandleResult<Kind, 'receipt'> {
+    rejectOptions('delete', extra)
     return this.access.remove(this.key)
   }
 
@@ -69,7 +79,8 @@ abstract class AnyHandle<Kind extends HandleResults, T, Other = unknown, Watched
 export class AnyRegister<Kind extends HandleResults, T> extends AnyHandle<Kind, T | undefined, T> {
   protected readonly type = 'register'
 
-  set(value: T): HandleResult<Kind, 'receipt'> {
+  set(value: T, ...extra: []): HandleResult<Kind, 'receipt'> {
+    rejectOptions('set', extra)
     return this.run('set', { value })
   }
 }
@@ -86,12 +97,14 @@ export class AnyRecord<Kind extends HandleResults, T> extends AnyHandle<Kind, T 
   protected readonly type = 'record'
 
   /** Writes the given fields and leaves the others unchanged. */
-  set(fields: Fields<T>): HandleResult<Kind, 'receipt'> {
+  set(fields: Fields<T>, ...extra: []): HandleResult<Kind, 'receipt'> {
+    rejectOptions('set', extra)
     return this.run('set', { fields })
   }
 
   /** Writes the given fields and removes all others. Concurrent writes to other fields are kept. */
-  replace(fields: T): HandleResult<Kind, 'receipt'> {
+  replace(fields: T, ...extra: []): HandleResult<Kind, 'receipt'> {
+    rejectOptions('replace', extra)
     return this.run('replace', { fields })
   }
 
@@ -104,7 +117,8 @@ export class AnyRecord<Kind extends HandleResults, T> extends AnyHandle<Kind, T 
 export class AnyCounter<Kind extends HandleResults> extends AnyHandle<Kind, number> {
   protected readonly type = 'counter'
 
-  incr(by: number = 1): HandleResult<Kind, 'receipt'> {
+  incr(by: number = 1, ...extra: []): HandleResult<Kind, 'receipt'> {
+    rejectOptions('incr', extra)
     return this.run('incr', { by })
   }
 }
@@ -179,7 +193,8 @@ export class AnyClaim<Kind extends HandleResults> extends AnyHandle<Kind, ClaimS
   protected readonly type = 'claim'
 
   /** Fails with `claim_held` while another agent holds the claim. */
-  acquire(ttlMs: number): HandleResult<Kind, 'receipt', Held> {
+  acquire(ttlMs: number, ...extra: []): HandleResult<Kind, 'receipt', Held> {
+    rejectOptions('acquire', extra)
     return this.run('acquire', { ttlMs })
   }
 
@@ -219,21 +234,15 @@ export class AnyClaim<Kind extends HandleResults> extends AnyHandle<Kind, ClaimS
     const claim = {
       key,
       nowMs: () => access.monotonicMs(),
-      acquire: async (ttlMs: number) => durableResult<Held>(this.acquire(ttlMs)),
+      acquire: async (ttlMs: number) => (await this.acquire(ttlMs)) as Held,
       renew: async (fence: number, ttlMs: number, signal: AbortSignal) =>
-        durableResult<Held>(new AnyClaim(access.until(signal), key).renew(fence, ttlMs)),
-      release: async (fence: number) => this.release(fence).durable,
+        (await new AnyClaim(access.until(signal), key).renew(fence, ttlMs)) as Held,
+      release: async (fence: number) => void (await this.release(fence)),
       read: async () => (await (this.get() as Promise<Read<ClaimState>> | Read<ClaimState>)).value,
       changes: (signal: AbortSignal) => this.watch({ signal }) as AsyncIterable<unknown>,
     }
     return hold(claim, work, options)
   }
-}
-
-/** Resolves with the result of a write once the write is durable. */
-async function durableResult<Result>(receipt: HandleResults['receipt']): Promise<Result> {
-  await receipt.durable
-  return (await receipt.result) as Result
 }
 
 interface Reservation {
@@ -256,7 +265,8 @@ interface ReserveOptions {
 export class AnyBudget<Kind extends HandleResults> extends AnyHandle<Kind, BudgetValue, unknown, BudgetState> {
   protected readonly type = 'budget'
 
-  grant(amount: number): HandleResult<Kind, 'receipt'> {
+  grant(amount: number, ...extra: []): HandleResult<Kind, 'receipt'> {
+    rejectOptions('grant', extra)
     return this.run('grant', { amount })
   }
 
@@ -285,7 +295,7 @@ export class AnyBudget<Kind extends HandleResults> extends AnyHandle<Kind, Budge
 
   #runWithRights<Result>(operation: string, args: Arguments, waitMs: number): Promise<Result> {
     this.access.checkWaiting(`${operation} with waitMs`)
-    return withRights(async () => durableResult<Result>(this.run(operation, args)), waitMs)
+    return withRights(async () => (await this.run(operation, args)) as Result, waitMs)
   }
 
   /**
@@ -479,7 +489,8 @@ export class Handles<Schemas extends SpaceSchemas, Kind extends HandleResults> i
   }
 
   /** Deletes an entry, with the values of all types under its key. */
-  delete(key: string): HandleResult<Kind, 'receipt'> {
+  delete(key: string, ...extra: []): HandleResult<Kind, 'receipt'> {
+    rejectOptions('delete', extra)
     return this.access.remove(checkKey(key))
   }
 

@@ -11,11 +11,10 @@ import type { WatchEvent } from '../watch/watch.ts'
 import type { EntriesQuery, EntryRow } from './space-handle.ts'
 
 /**
- * A space of either an embedded node or a client. Await every read. Also await the `durable` of every write whose
- * error you need, because a node throws it from the call, whereas a client rejects the receipt.
+ * A space of either an embedded node or a client. Await every read and every write.
  *
  *     async function visit(space: AnySpace): Promise<number> {
- *       await space.counter('visits').incr().durable
+ *       await space.counter('visits').incr()
  *       return (await space.counter('visits').get()).value
  *     }
  */
@@ -56,7 +55,8 @@ type Public<Class> = { [Name in keyof Class]: Class[Name] }
 
 type WriteOnly<Handle> = Omit<Handle, 'get' | 'siblings' | 'newest' | 'history' | 'watch' | 'hold'>
 
-interface AnyReceipt<Result> {
+/** Awaiting it waits until the write is durable, and gives its result. */
+interface AnyReceipt<Result> extends Pick<Promise<Result>, 'then' | 'catch' | 'finally' | typeof Symbol.toStringTag> {
   readonly result: Awaitable<Result>
   /** False if the write was a no-op. */
   readonly changed: Awaitable<boolean>
