@@ -53,12 +53,14 @@ class StreamChannel extends LinkWatch<TextEvent> implements TextChannel {
     this.#listener = listener
     this.begin()
     void this.#forward()
+    // `bind` fails if no node is reachable. Once it has resolved, the binding outlasts any outage.
+    this.ready.catch((error: SkeinError) => this.fail(error))
   }
 
   async write(update: Uint8Array, stateVector: Uint8Array | undefined): Promise<void> {
     const args = { update: base64Of(update), ...(stateVector && { stateVector: base64Of(stateVector) }) }
     await this.#access.session.waitForCapacity()
-    await this.#access.run(this.#key, 'text', 'update', args).durable
+    await this.#access.run(this.#key, 'text', 'update', args)
   }
 
   resync(): void {

@@ -8,7 +8,7 @@ import { limits } from '../../src/base/limits.ts'
 import { jsonOf } from '../../src/base/encoding/json.ts'
 import { serveNode, temporaryDir, type ServedNode } from '../../test/support/service/http/server.test-kit.ts'
 import { handleOf } from '../../test/support/handle-of-type.ts'
-import { defineSpace } from '../../src/node/api/define-space.ts'
+import { defineSpace, type SpaceDefinition } from '../../src/node/api/define-space.ts'
 import { SkeinNode } from '../../src/node/node.ts'
 import { TokenStore } from '../../src/service/auth/tokens.ts'
 import { FaultyStore } from '../../test/support/store/faulty.test-kit.ts'
@@ -16,12 +16,12 @@ import type { Space } from '../../src/replica/space.ts'
 import { TaskDispatcher } from '../../src/tasks/dispatcher/task-dispatcher.ts'
 import type { TakenTask } from '../../src/tasks/task-operations.ts'
 import { openMemoryStore } from '../../src/store/memory-store.ts'
-import { begin } from './client.ts'
+import { begin, type SkeinClient } from './client.ts'
 import { errorCode, events } from '../../test/support/client/client.test-kit.ts'
 import { targetOf } from './stream-connection.ts'
 import { connect, dialFromNode } from './connect-from-node.ts'
 import type { ClientTransaction } from './transaction.ts'
-import type { ClientEvent, StreamAddress } from './reconnecting-session.ts'
+import type { StreamAddress } from './node-rotation.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
 /** Forces the connect timeout, but only after the first dial has failed, however slow this machine is. */
@@ -182,19 +182,6 @@ test('`reached` honours its timeout while the disk is stalled', async () => {
   expect(await errorCode(receipt.reached({ signal: AbortSignal.abort() }))).toBe('aborted')
   store.release()
   expect(await receipt.reached({ peers: 0 })).toEqual([])
-})
-
-test('a failed write whose receipt is not observed is reported', async () => {
-  await using it = await serveNode(await memory())
-  const failures: unknown[] = []
-  await using client = await connect({
-    node: it.server.url,
-    onEvent: (event) => event.kind === 'write-failed' && failures.push([event.space, event.key, event.error.code]),
-  })
-  client.space('s').budget('b').spend(1)
-  void client.space('s').budget('c').spend(1).durable
-  await client.flush()
-  expect(failures).toEqual([['s', 'b', 'budget_exceeded']])
 })
 
 test('a transaction is one change, and can have preconditions', async () => {
@@ -444,21 +431,21 @@ test('the rules of a definition are declared once, before the next write; an age
   const everywhere = { space: '*', prefix: '' }
   const owner = tokens.create({ agent: 'owner', grants: [{ ...everywhere, permissions: ['read', 'write', 'admin'] }] })
   const worker = tokens.create({ agent: 'worker', grants: [{ ...everywhere, permissions: ['read', 'write'] }] })
-  const failures: string[] = []
-  const onEvent = (event: ClientEvent): void => void (event.kind === 'write-failed' && failures.push(event.error.code))
-  await using second = await connect({ node: it.server.url, token: worker.token, onEvent })
-  await second.space('s', orders).register('k').set(1).durable
-  expect(failures).toEqual(['forbidden'])
-  await using first = await connect({ node: it.server.url, token: owner.token, onEvent })
-  await first.space('s', orders).register('k').set(2).durable
+  const declare = (client: SkeinClient, definition: SpaceDefinition): Promise<void> => {
+    client.space('s', definition).register('k').set(1)
+    return client.flush()
+  }
+  await using second = await connect({ node: it.server.url, token: worker.token })
+  expect(await errorCode(declare(second, orders))).toBe('forbidden')
+  await using first = await connect({ node: it.server.url, token: owner.token })
+  await declare(first, orders)
   expect(it.node.conflicts.rules('s')).toMatchObject({ version: 2, rules: [{ rule: 'field' }], approvers: ['ada'] })
-  await second.space('s', orders).register('k').set(3).durable
-  expect(failures).toEqual(['forbidden'])
-  await first
-    .space('s', defineSpace({ rules: [], version: 1 }))
-    .register('k')
-    .set(4).durable
-  expect(failures).toEqual(['forbidden', 'rules_superseded'])
+  await declare(second, orders)
+  expect(await errorCode(declare(first, defineSpace({ rules: [], version: 2 })))).toBe('rules_superseded')
+  // An agent of an older release keeps working under the newer rules.
+  await declare(first, defineSpace({ rules: [], version: 1 }))
+  await declare(second, defineSpace({ rules: [], version: 1 }))
+  expect(it.node.conflicts.rules('s').version).toBe(2)
 })
 
 test('rules are redeclared after the space is deleted, and on another node', async () => {
@@ -468,7 +455,7 @@ test('rules are redeclared after the space is deleted, and on another node', asy
   await using first = await serveNode(await memory())
   let { url } = first.server
   const resolveAddress = (): Promise<StreamAddress> => Promise.resolve({ target: targetOf(url), token: undefined })
-  await using client = await begin(dialFromNode, resolveAddress, { onEvent: () => undefined })
+  await using client = await begin(dialFromNode, [resolveAddress], {})
   const write = () => client.space('s', orders).register('k').set(1).durable
   await write()
   await client.deleteSpace('s')

@@ -10,6 +10,7 @@ import { call } from './typed-requests.ts'
 import { waitParameter } from './receipt.ts'
 import { checkJson } from './check-json.ts'
 import { targetOf, type Dial } from './stream-connection.ts'
+import type { ResolveAddress } from './node-rotation.ts'
 import { Session, type ClientEvent, type SessionOptions } from './reconnecting-session.ts'
 import { ClientConflicts } from './client-conflicts.ts'
 import { HolderRouter } from './holder-router.ts'
@@ -19,37 +20,37 @@ import { checkDefinition, decodeEscalation } from '@skein/core/handles'
 
 type TokenSource = string | (() => string | Promise<string>)
 
+/** A node's address, with the token for that node if it is not the client's `token`. */
+interface NodeOption {
+  readonly node: string
+  readonly token?: TokenSource
+}
+
 export interface ConnectOptions {
   /**
-   * `http://host:port`, `https:`, or `unix:/path/of/node.sock`. Defaults to `SKEIN_NODE`, or else the socket of this
-   * user's node. Required in a browser.
+   * `http://host:port`, `https:`, or `unix:/path/of/node.sock`, or several of them as a list or separated by commas. The
+   * client uses the first node that responds, and moves to the next when it fails or does not hold a space. Defaults to
+   * `SKEIN_NODE`, or else the socket of this user's node. Required in a browser.
    */
-  readonly node?: string
+  readonly node?: string | readonly (string | NodeOption)[]
   /**
    * An agent token, or a function that returns one. The function is called for each new connection. When a token
    * expires, the client connects again, and its watches and writes continue with the next token.
    */
   readonly token?: TokenSource
-  /**
-   * Further nodes, for the spaces that `node` does not hold. When a request fails with `not_held`, the client repeats it
-   * on one of these that holds the space. A node without a `token` of its own gets the client's token.
-   */
-  readonly otherNodes?: readonly (string | { readonly node: string; readonly token?: TokenSource })[]
   /** The default agent for writes. With a token it is the token's agent, and any other name is rejected. */
   readonly agent?: string
   /**
-   * How long `connect` waits for the node. With 0 it returns immediately, and requests wait until the node responds.
+   * How long `connect` and each later call wait for a node that can answer. With 0, `connect` returns immediately, and
+   * calls wait for the default time.
    */
   readonly timeoutMs?: number
   readonly signal?: AbortSignal
-  /**
-   * Called when a connection opens or closes. Also called when a write fails and the application is not awaiting the
-   * write's receipt, so that the failure does not go unnoticed.
-   */
+  /** Called when a connection opens or closes. */
   readonly onEvent?: (event: ClientEvent) => void
 }
 
-const defaultConnectTimeoutMs = 10_000
+const defaultTimeoutMs = 10_000
 const defaultSyncTimeoutMs = 10_000
 const defaultCloseTimeoutMs = 5_000
 const redeclareIntervalMs = 1_000
@@ -65,6 +66,8 @@ export class SkeinClient implements AsyncDisposable {
   readonly #declared = new Map<string, { readonly definition: Declarations; readonly atMs: number }>()
   /** The node to which the rules in `#declared` were sent. */
   #declaredNode: string | undefined = undefined
+  /** Whether a declaration has failed for want of a node. */
+  #isDeclarationDue = false
 
   /** @internal */
   constructor(session: Session, agent: string | undefined) {
@@ -91,7 +94,7 @@ export class SkeinClient implements AsyncDisposable {
   /**
    * Returns a handle to a space, without contacting the node. The first write creates the space. The schemas of `definition`
    * type the handles and validate their writes. If it has conflict rules or indexes, they are declared at the node unless the space already
-   * has them.
+   * has them, or has newer rules. If the node rejects them, that is reported like a failed write that was not awaited.
    */
   space<Schemas extends SpaceSchemas = SpaceSchemas>(
     name: string,
@@ -122,12 +125,21 @@ export class SkeinClient implements AsyncDisposable {
       ...(indexes ?? []).map((index) => ({ do: 'createIndex', ...index })),
     ]
     for (const request of requests) {
-      this.#session.request({ ...request, space: name, ...agent }, 'read').catch((error: unknown) => {
-        if (!(error instanceof SkeinError)) throw error
-        this.#declared.delete(name)
-        this.#session.emit({ kind: 'write-failed', error, space: name, key: undefined })
+      this.#session.send({ ...request, space: name, ...agent }, 'idempotent', (outcome) => {
+        if (outcome.kind === 'failed') this.#onDeclarationFailed(name, definition, outcome.error)
       })
     }
+  }
+
+  #onDeclarationFailed(name: string, { rules }: Declarations, error: SkeinError): void {
+    // Newer rules stay in force, as on an embedded node, so that old and new agents can run side by side.
+    if (error.code === 'rules_superseded' && Number(error.details['version']) > (rules?.version ?? 0)) return
+    if (this.state === 'disconnected') {
+      this.#isDeclarationDue = true
+      return
+    }
+    this.#declared.delete(name)
+    if (!this.#session.unawaited.add(error, error)) void Promise.reject(error)
   }
 
   /**
@@ -137,7 +149,8 @@ export class SkeinClient implements AsyncDisposable {
   connected(node: string): void {
     const isAnother = this.#declaredNode !== undefined && this.#declaredNode !== node
     this.#declaredNode = node
-    if (!isAnother) return
+    if (!isAnother && !this.#isDeclarationDue) return
+    this.#isDeclarationDue = false
     const declared = [...this.#declared]
     this.#declared.clear()
     for (const [name, { definition }] of declared) this.#declare(name, definition)
@@ -145,6 +158,7 @@ export class SkeinClient implements AsyncDisposable {
 
   /** The spaces of the node that this client may see. */
   async spaces(options: { readonly signal?: AbortSignal } = {}): Promise<readonly SpaceStatus[]> {
+    checkOptions(options, ['signal'])
     const spaces: SpaceStatus[] = []
     let cursor: string | undefined
     do {
@@ -174,6 +188,7 @@ export class SkeinClient implements AsyncDisposable {
       throw error
     }
     this.#declared.delete(name)
+    this.#session.ownWrites.forget(name)
     return true
   }
 
@@ -189,16 +204,14 @@ export class SkeinClient implements AsyncDisposable {
     return (await call(this.#session, 'dropSpace', { space: name, timeoutMs }, signal)).holder?.node
   }
 
-  /**
-   * @internal Runs an operation by name. It may be resent after a lost connection, so a write needs an idempotency key.
-   */
+  /** @internal Runs an operation by name. */
   request(operation: string, args: Readonly<Record<string, unknown>>, signal?: AbortSignal): Promise<unknown> {
-    return this.#session.request({ do: operation, ...args }, 'read', signal)
+    return call(this.#session, operation as CallName, args as never, signal)
   }
 
   /**
    * Runs any operation of the node by name, including those that have no method here; docs/reference/stream.md lists
-   * them. The request may be resent after a lost connection, so give a write an `idempotencyKey`.
+   * them.
    *
    *     const { agents } = await client.call('agents', { space: 'fleet' })
    */
@@ -210,12 +223,12 @@ export class SkeinClient implements AsyncDisposable {
 
   /** Returns this client's identity and permissions, as the node sees them. */
   async me(options: CallOptions = {}): Promise<Pick<Caller, 'id' | 'agent'> & { readonly grants: readonly Grant[] }> {
-    return call(this.#session, 'me', {}, options.signal)
+    return call(this.#session, 'me', {}, checkOptions(options, ['signal']).signal)
   }
 
   /** Returns the state of the node and its peers, including replication lag. */
   async status(options: CallOptions = {}): Promise<NodeView> {
-    return call(this.#session, 'status', {}, options.signal)
+    return call(this.#session, 'status', {}, checkOptions(options, ['signal']).signal)
   }
 
   /**
@@ -266,20 +279,25 @@ export class SkeinClient implements AsyncDisposable {
     return this.#session.waitForCapacity()
   }
 
-  /** Resolves when every request so far has succeeded or failed. */
-  async flush(): Promise<void> {
-    await this.#session.flush()
-    for (const holder of (await this.#session.router?.holders()) ?? []) await holder.flush()
+  /** Waits until every call so far has completed. Throws the error of the first failed write that was not awaited. */
+  flush(): Promise<void> {
+    return this.#session.unawaited.throwAfter(async () => {
+      await this.#session.flush()
+      for (const holder of (await this.#session.router?.holders()) ?? []) await holder.flush()
+    })
   }
 
   /**
    * Rejects new requests, ends watches, and waits for requests in flight, by default for 5 s. Requests that are still
    * pending then fail. A write that was already sent fails with `outcome_unknown`, and any other request with `closed`.
+   * Like `flush`, it throws the error of the first failed write that was not awaited. The client is closed either way.
    */
   async close(options: { readonly timeoutMs?: number } = {}): Promise<void> {
-    const { timeoutMs = defaultCloseTimeoutMs } = options
-    await this.#session.close(timeoutMs)
-    await this.#session.router?.close(timeoutMs)
+    const { timeoutMs = defaultCloseTimeoutMs } = checkOptions(options, ['timeoutMs'])
+    await this.#session.unawaited.throwAfter(async () => {
+      await this.#session.close(timeoutMs)
+      await this.#session.router?.close(timeoutMs)
+    })
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -289,22 +307,24 @@ export class SkeinClient implements AsyncDisposable {
 
 /** Implements `connect` over a runtime's WebSocket. */
 export async function connectOver(dial: Dial, options: ConnectOptions): Promise<SkeinClient> {
-  const {
-    node,
-    token,
-    otherNodes = [],
-    ...rest
-  } = checkOptions(options, ['node', 'token', 'otherNodes', 'agent', 'timeoutMs', 'signal', 'onEvent'])
-  if (node === undefined) throw new SkeinError('invalid_argument', 'connect: node is required', { argument: 'node' })
-  if (!Array.isArray(otherNodes as unknown))
-    throw new SkeinError('invalid_argument', 'otherNodes must be an array', { argument: 'otherNodes' })
-  const others = otherNodes.map((other) =>
-    typeof other === 'string' ? addressResolver(other, token) : addressResolver(other.node, other.token ?? token),
-  )
-  return begin(dial, addressResolver(node, token), rest, others)
+  const { node, token, ...rest } = checkOptions(options, ['node', 'token', 'agent', 'timeoutMs', 'signal', 'onEvent'])
+  const nodes = listOfNodes(node).map((item) => addressResolver(item.node, item.token ?? token))
+  return begin(dial, nodes, rest)
 }
 
-function addressResolver(node: string, token: ConnectOptions['token']): SessionOptions['resolveAddress'] {
+/** Validates the option `node`, and returns it as a list. */
+export function listOfNodes(option: ConnectOptions['node']): readonly NodeOption[] {
+  const items = typeof option === 'string' ? option.split(',').map((address) => address.trim()) : option
+  const nodes = (Array.isArray(items) ? (items as readonly (string | NodeOption)[]) : []).map((item) =>
+    typeof item === 'string' ? { node: item } : checkOptions(item, ['node', 'token']),
+  )
+  if (nodes.length > 0 && nodes.every(({ node }) => typeof node === 'string')) return nodes
+  throw new SkeinError('invalid_argument', 'connect: node must be an address or a list of addresses', {
+    argument: 'node',
+  })
+}
+
+function addressResolver(node: string, token: ConnectOptions['token']): ResolveAddress {
   const target = targetOf(node)
   return async () => ({ target, token: parseToken(typeof token === 'function' ? await token() : token) })
 }
@@ -323,51 +343,45 @@ type ConnectionOptions = {
 }
 
 /**
- * Creates a client and waits for its first connection, like `connect`. `resolveAddress` is called before each dial, so
- * that the caller can locate or start the node itself.
+ * Creates a client and waits for its first connection, like `connect`. Each of `nodes` is called before that node is
+ * dialled, so that the caller can locate or start the node itself.
  */
 export async function begin(
   dial: Dial,
-  resolveAddress: SessionOptions['resolveAddress'],
-  { agent, timeoutMs = defaultConnectTimeoutMs, signal, onEvent = warn }: ConnectionOptions,
-  otherNodes: readonly SessionOptions['resolveAddress'][] = [],
+  nodes: readonly ResolveAddress[],
+  { agent, timeoutMs = defaultTimeoutMs, signal, onEvent }: ConnectionOptions,
 ): Promise<SkeinClient> {
-  let lastError: SkeinError | undefined
+  if (!(timeoutMs >= 0)) throw new SkeinError('invalid_argument', 'timeoutMs must be a non-negative number')
   const failure = Promise.withResolvers<never>()
-  const createSession = (options: Pick<SessionOptions, 'resolveAddress' | 'onEvent'>): Session =>
-    new Session({ dial, session: toHex(crypto.getRandomValues(new Uint8Array(12))), random: Math.random, ...options })
-  const session = createSession({
-    resolveAddress,
+  const createSession = (options: Pick<SessionOptions, 'nodes' | 'main' | 'onEvent'>): Session =>
+    new Session({
+      dial,
+      session: toHex(crypto.getRandomValues(new Uint8Array(12))),
+      timeoutMs: timeoutMs === 0 ? defaultTimeoutMs : timeoutMs,
+      random: Math.random,
+      ...options,
+    })
+  const session: Session = createSession({
+    nodes,
     onEvent(event) {
-      if (event.kind === 'disconnected') {
-        lastError = event.error
-        if (!event.error.retryable) failure.reject(event.error)
-      }
       if (event.kind === 'connected') client.connected(event.node)
-      onEvent(event)
+      else if (session.isRejected) failure.reject(event.error)
+      onEvent?.(event)
     },
   })
-  const openOther = (resolveOther: SessionOptions['resolveAddress']): Session => {
-    // The events `connected` and `disconnected` describe the main node only.
-    const other = createSession({
-      resolveAddress: resolveOther,
-      onEvent: (event) => event.kind === 'write-failed' && onEvent(event),
-    })
-    other.router = session.router
-    other.dial()
-    return other
+  const openHolder = (node: ResolveAddress): Session => {
+    // The application's events describe the main session only.
+    const holder = createSession({ nodes: [node], main: session, onEvent: () => undefined })
+    holder.router = session.router
+    holder.dial()
+    return holder
   }
-  if (otherNodes.length > 0) session.router = new HolderRouter(session, () => otherNodes.map(openOther))
+  if (nodes.length > 1) session.router = new HolderRouter(session, () => nodes.map(openHolder))
   const client = new SkeinClient(session, agent)
   failure.promise.catch(() => undefined)
   session.dial()
   if (timeoutMs === 0) return client
-  const deadline = setTimeout(
-    () => {
-      failure.reject(lastError ?? new SkeinError('peer_unreachable', `no node responded within ${timeoutMs} ms`))
-    },
-    Math.min(timeoutMs, maxTimerMs),
-  )
+  const deadline = setTimeout(() => failure.reject(session.timeoutError()), Math.min(timeoutMs, maxTimerMs))
   const stop = (): void => failure.reject(new SkeinError('aborted', 'connecting was aborted', {}, signal?.reason))
   signal?.addEventListener('abort', stop)
   if (signal?.aborted === true) stop()
@@ -381,20 +395,6 @@ export async function begin(
     clearTimeout(deadline)
     signal?.removeEventListener('abort', stop)
   }
-}
-
-/**
- * The default for `onEvent`. Prints a warning if a write fails and the application has not awaited anything on the
- * write's receipt.
- */
-function warn(event: ClientEvent): void {
-  if (event.kind !== 'write-failed') return
-  const { space, key, conflict } = event
-  const subject = conflict === undefined ? (key === undefined ? space : `${key} in ${space}`) : `conflict ${conflict}`
-  const message = `a write to ${subject} failed: ${event.error.message}`
-  const { process } = globalThis as Partial<typeof globalThis>
-  if (process === undefined) console.warn(message)
-  else process.emitWarning(message, 'SkeinWarning', event.error.code)
 }
 
 /**

@@ -6,7 +6,7 @@ import { connect as connectTls } from 'node:tls'
 import { WebSocket } from 'ws'
 import { limits, SkeinError, streamProtocol } from '@skein/core/common'
 import { defaultNodeDir, preferOwnSocket, socketPath } from '@skein/core/data-dir'
-import { connectOver, type ConnectOptions, type SkeinClient } from './client.ts'
+import { connectOver, listOfNodes, type ConnectOptions, type SkeinClient } from './client.ts'
 import type { Dial } from './stream-connection.ts'
 
 const maxErrorBodyBytes = 65_536
@@ -18,15 +18,11 @@ const maxErrorBodyBytes = 65_536
  */
 export async function connect(options: ConnectOptions = {}): Promise<SkeinClient> {
   const resolved = options.node === undefined ? withDefaults(options) : options
-  const { node, token, otherNodes } = resolved
-  if (token !== undefined || typeof node !== 'string') return connectOver(dialFromNode, resolved)
-  const others = Array.isArray(otherNodes) && {
-    otherNodes: otherNodes.map((other: OtherNode) => (typeof other === 'string' ? preferOwnSocket(other) : other)),
-  }
-  return connectOver(dialFromNode, { ...resolved, ...others, node: preferOwnSocket(node) })
+  const { node, token } = resolved
+  if (token !== undefined) return connectOver(dialFromNode, resolved)
+  const nodes = listOfNodes(node).map((item) => (item.token === undefined ? preferOwnSocket(item.node) : item))
+  return connectOver(dialFromNode, { ...resolved, node: nodes })
 }
-
-type OtherNode = NonNullable<ConnectOptions['otherNodes']>[number]
 
 function withDefaults(options: ConnectOptions): ConnectOptions {
   const { SKEIN_NODE: node, SKEIN_DIR: dir, SKEIN_TOKEN: token, SKEIN_AGENT: agent } = process.env
@@ -40,7 +36,7 @@ function socketAddress(namedDir: string | undefined): string {
   throw new SkeinError('invalid_argument', `the path ${dir} is too long for a Unix socket`, { dir })
 }
 
-export const dialFromNode: Dial = (target, token, timeoutMs, handlers) => {
+export const dialFromNode: Dial = (target, token, handlers) => {
   let socket: NetSocket | undefined
   let isRef = true
   const open = (options: object): NetSocket => {
@@ -52,14 +48,13 @@ export const dialFromNode: Dial = (target, token, timeoutMs, handlers) => {
   }
   const web = new WebSocket(target.kind === 'file' ? 'ws://localhost/v1/stream' : target.url, streamProtocol, {
     perMessageDeflate: false,
-    handshakeTimeout: timeoutMs,
     maxPayload: limits.clientFrameBytes,
     followRedirects: false,
     ...(token !== undefined && { headers: { authorization: `Bearer ${token}` } }),
     createConnection: open as typeof connectSocket,
   })
   web.on('message', (data, isBinary) => handlers.received(isBinary ? undefined : (data as Buffer).toString()))
-  web.on('ping', () => handlers.heard())
+  web.on('open', () => socket?.on('data', () => handlers.heard()))
   web.on('unexpected-response', (_request, response) => {
     let text = ''
     response.setEncoding('utf8')

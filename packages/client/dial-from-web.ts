@@ -2,20 +2,10 @@
 import { SkeinError, streamProtocol } from '@skein/core/common'
 import type { Dial } from './stream-connection.ts'
 
-/**
- * A web page cannot observe the server's pings, so the client sends its own keepalive requests, as often as the server
- * pings.
- */
-const keepaliveIntervalMs = 15_000
-/**
- * The keepalive: a request that does nothing and gets an immediate response. Its id, 0, cannot collide with a real
- * request, because the session never uses that id.
- */
-const keepaliveRequest = '[{"id":0,"do":"unwatch","watch":0}]'
 /** Interval for polling the send buffer, since the WebSocket API has no drain event. Untuned. */
 const drainPollMs = 5
 
-export const dialFromWeb: Dial = (target, token, timeoutMs, handlers) => {
+export const dialFromWeb: Dial = (target, token, handlers) => {
   if (target.kind === 'file') throw new SkeinError('invalid_address', 'Unix sockets are supported only in Node.js')
   // A web page cannot set WebSocket headers, so pass the token as a subprotocol, which the node also accepts.
   const socket = new WebSocket(
@@ -23,19 +13,9 @@ export const dialFromWeb: Dial = (target, token, timeoutMs, handlers) => {
     token === undefined ? [streamProtocol] : [streamProtocol, `skein.token.${token}`],
   )
   let hasOpened = false
-  const deadline = setTimeout(() => socket.close(), timeoutMs)
-  const keepalive = setInterval(
-    () => socket.readyState === WebSocket.OPEN && socket.send(keepaliveRequest),
-    keepaliveIntervalMs,
-  )
-  socket.addEventListener('open', () => {
-    hasOpened = true
-    clearTimeout(deadline)
-  })
+  socket.addEventListener('open', () => (hasOpened = true))
   socket.addEventListener('message', ({ data }) => handlers.received(typeof data === 'string' ? data : undefined))
   socket.addEventListener('close', ({ code, reason }) => {
-    clearTimeout(deadline)
-    clearInterval(keepalive)
     if (hasOpened) handlers.closed(code, reason)
     else handlers.failed(new Error('it did not respond, or it rejected this origin or token'))
   })

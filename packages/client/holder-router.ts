@@ -4,9 +4,9 @@
  *
  * Each node has its own session, which is opened when it is first needed. A rejected request is repeated on the session
  * of a holder, in the order of the rejections. Once no earlier request can still be rejected, handles send the requests
- * for that space to the holder directly.
+ * for that space to the holder directly. If the holder fails, its requests return to the main session, and start over.
  */
-import { asFields, asList, SkeinError } from '@skein/core/common'
+import { asFields, asList, type SkeinError } from '@skein/core/common'
 import type { Session } from './reconnecting-session.ts'
 import type { NewRequest, Request, RequestOutcome } from './request-queue.ts'
 
@@ -93,12 +93,14 @@ export class HolderRouter {
   forward(from: Session, request: Request, error: SkeinError): void {
     this.follow(from, error, (holder) => {
       if (holder === undefined) return request.settle({ kind: 'failed', error })
-      try {
-        repeat(holder, request, () => this.#routes.delete(String(error.details['space'])))
-      } catch (failure) {
-        request.settle({ kind: 'failed', error: failure as SkeinError })
-      }
+      repeat(holder, request, true, () => this.#routes.delete(String(error.details['space'])))
     })
+  }
+
+  /** Stops using a holder that has failed, and repeats its requests on the main session. */
+  withdraw(holder: Session, requests: readonly Request[]): void {
+    for (const [space, { session }] of this.#routes) if (session === holder) this.#routes.delete(space)
+    for (const request of requests) repeat(this.#main, request, false, () => undefined)
   }
 
   /** Closes the sessions of the other nodes, after the requests that are still being forwarded. */
@@ -112,13 +114,11 @@ export class HolderRouter {
  * Sends a request on another session. Writes get sequence numbers of that session. The original session cannot resend
  * them under those numbers, so they are resent here until they are durable.
  */
-function repeat(holder: Session, { text, kind, write, weight, settle }: Request, onNotHeld: () => void): void {
+function repeat(holder: Session, request: Request, isForwarded: boolean, onNotHeld: () => void): void {
+  const { text, kind, space, write, weight, settle } = request
   const { id: _id, ...message } = JSON.parse(text) as Record<string, unknown>
-  if (write !== undefined) {
-    holder.check()
-    message['once'] = holder.nextWrite()
-    for (let count = 1; count < weight.requests; count++) holder.nextWrite()
-  }
+  // If the caller aborts the request from now on, its outcome is unknown.
+  request.wasSent = true
   const onOutcome = (outcome: RequestOutcome): void => {
     const isDurable = outcome.kind === 'failed' || write === undefined || asFields(outcome.ok)['durable'] !== false
     // The chosen node has dropped the space since. The next request looks for another holder.
@@ -132,12 +132,21 @@ function repeat(holder: Session, { text, kind, write, weight, settle }: Request,
       id,
       text: JSON.stringify({ id, ...message }),
       kind,
+      space,
       write: once,
       weight,
       settle: onOutcome,
-      isForwarded: true,
+      isForwarded,
     }
   }
-  if (holder.state === 'closed') throw new SkeinError('closed', 'the client is closed')
-  holder.resend(attempt)
+  try {
+    holder.check()
+    if (write !== undefined) {
+      message['once'] = holder.nextWrite()
+      for (let count = 1; count < weight.requests; count++) holder.nextWrite()
+    }
+    holder.resend(attempt)
+  } catch (error) {
+    settle({ kind: 'failed', error: error as SkeinError })
+  }
 }

@@ -1,6 +1,5 @@
 /** Connections that break at the worst moment: between a write and its response. */
 import { mkdtempDisposable } from 'node:fs/promises'
-import { connect as dial, createServer, type AddressInfo, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { expect, test } from 'vitest'
 import { limits } from '../../src/base/limits.ts'
@@ -10,61 +9,18 @@ import { StreamClient } from '../../test/support/service/http/stream.test-kit.ts
 import { TokenStore } from '../../src/service/auth/tokens.ts'
 import { connect, dialFromNode } from './connect-from-node.ts'
 import { errorCode } from '../../test/support/client/client.test-kit.ts'
+import { startProxy } from '../../test/support/client/proxy.test-kit.ts'
 import { targetOf } from './stream-connection.ts'
 import { Requests } from './request-queue.ts'
 import { Session } from './reconnecting-session.ts'
 import { openNodeWithPlugins } from '../../test/support/node-with-plugins.ts'
 
-/** Starts a proxy between a client and a node that can drop responses and break connections. */
-async function startProxy(
-  port: number,
-): Promise<AsyncDisposable & { readonly url: string; deaf: boolean; cut(): void; readonly swallowed: () => number }> {
-  const sockets = new Set<Socket>()
-  let swallowed = 0
-  const state = { deaf: false }
-  const server = createServer((client) => {
-    const node = dial(port, '127.0.0.1')
-    for (const socket of [client, node]) {
-      sockets.add(socket)
-      socket.on('error', () => undefined)
-      socket.on('close', () => {
-        sockets.delete(socket)
-        client.destroy()
-        node.destroy()
-      })
-    }
-    client.on('data', (data) => node.write(data))
-    node.on('data', (data) => {
-      if (state.deaf) swallowed += data.length
-      else client.write(data)
-    })
-  })
-  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
-  return {
-    url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`,
-    get deaf() {
-      return state.deaf
-    },
-    set deaf(is: boolean) {
-      state.deaf = is
-    },
-    cut() {
-      state.deaf = false
-      for (const socket of sockets) socket.destroy()
-    },
-    swallowed: () => swallowed,
-    async [Symbol.asyncDispose]() {
-      for (const socket of sockets) socket.destroy()
-      await new Promise((resolve) => server.close(resolve))
-    },
-  }
-}
-
 function sessionAt(url: () => string): Session {
   const session = new Session({
     dial: dialFromNode,
     session: 'session-1',
-    resolveAddress: () => Promise.resolve({ target: targetOf(url()), token: undefined }),
+    nodes: [() => Promise.resolve({ target: targetOf(url()), token: undefined })],
+    timeoutMs: 60_000,
     onEvent: () => undefined,
     random: () => 0,
   })
@@ -246,7 +202,7 @@ test('a write that is not yet durable is resent before those that wait for it', 
 const writeRequest = { kind: 'write', settle: () => undefined } as const
 
 test('a write that is resent after a crash precedes later ones', () => {
-  const requests = new Requests()
+  const requests = new Requests(() => 0)
   const add = (text: string, write: number) =>
     requests.add({ ...writeRequest, id: requests.nextId(), text: JSON.stringify(text), write })
   const first = add('first', requests.nextWrite())
@@ -259,7 +215,7 @@ test('a write that is resent after a crash precedes later ones', () => {
 })
 
 test('a client at its request limit still checks whether a write is durable', () => {
-  const requests = new Requests()
+  const requests = new Requests(() => 0)
   const add = (write: number) => requests.add({ ...writeRequest, id: requests.nextId(), text: '{}', write })
   const first = add(requests.nextWrite())
   requests.frame()

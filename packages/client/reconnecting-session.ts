@@ -1,18 +1,24 @@
 /**
- * The state of a client across connections. The session redials with jittered exponential backoff, batches queued
+ * The state of a client across connections. The session moves to the next of its nodes when one fails, batches queued
  * requests into as few frames as possible, delivers responses, and resumes watches where they left off.
  *
  * No write is applied twice. Writes carry sequence numbers. The node stores each response atomically with the write,
  * and keeps it until the client confirms that it will not resend the write. A resent write gets the stored response.
  * Only the node that received a write has that response. If the client reconnects to a different node, writes that were
  * sent but got no response therefore fail as `outcome_unknown`. Requests that were never sent go to the new node.
+ *
+ * No request waits forever for a node. A node sends something every second, so a silent one has failed, even if its
+ * connection is still open. A request fails once it has waited `timeoutMs` without any node that could answer it.
  */
 import { utf8Length } from '@skein/core/bytes'
 import { limits, SkeinError } from '@skein/core/common'
 import { afterPromises, afterTick, keepAlive, maxTimerMs, withEntryContext, type Timer } from '@skein/core/util'
-import { Link, errorOf, type Dial, type ServerMessage, type Target } from './stream-connection.ts'
+import { Link, errorOf, type Dial, type ServerMessage } from './stream-connection.ts'
 import { Requests, type NewRequest, type RequestOutcome, type Request, type RequestKind } from './request-queue.ts'
-import { WriteGroup, rejectedWritesOf, type WriteSubject } from './pending-writes.ts'
+import { NodeRotation, type ResolveAddress, type StreamAddress } from './node-rotation.ts'
+import { OwnWrites } from './own-writes.ts'
+import { UnawaitedFailures } from './unawaited-failures.ts'
+import { WriteGroup, acknowledgedWritesOf, rejectedWritesOf } from './pending-writes.ts'
 import type { ClientReceipt } from './receipt.ts'
 import { eventOf } from './decode-event-rows.ts'
 import type { HolderRouter } from './holder-router.ts'
@@ -20,39 +26,37 @@ import type { WatchHost, WatchListener } from './reconnecting-watch.ts'
 
 export type ClientEvent =
   | { readonly kind: 'connected'; readonly node: string }
-  /** The connection was lost. Requests keep waiting, and the client redials. */
+  /** The connection was lost, or a dial has failed. Requests keep waiting, and the client dials again. */
   | { readonly kind: 'disconnected'; readonly error: SkeinError }
-  | UnobservedFailure
-
-/** Reports that a write failed and that the application has not awaited anything on the write's receipt. */
-interface UnobservedFailure extends WriteSubject {
-  readonly kind: 'write-failed'
-  readonly error: SkeinError
-}
-
-export interface StreamAddress {
-  readonly target: Target
-  readonly token: string | undefined
-}
 
 export interface SessionOptions {
   readonly dial: Dial
   /** A unique id by which the node recognizes this client's writes on any connection. */
   readonly session: string
-  /** Called before each dial, since the address may change. */
-  resolveAddress(): Promise<StreamAddress>
+  /** The nodes, in the order in which they are tried. */
+  readonly nodes: readonly ResolveAddress[]
+  /** How long a request waits for a node that can answer it. */
+  readonly timeoutMs: number
+  /** Set on a session with a holder of spaces that the client's main session cannot serve. */
+  readonly main?: Session
   onEvent(event: ClientEvent): void
   /** Returns a number from 0 to 1. */
   random(): number
 }
 
 /**
- * The backoff between attempts to reconnect. It starts short, because a restarted node is back within tenths of a
- * second. It then grows, so that a dead host is not dialled constantly. Untuned.
+ * The session's clock advances by this much at each firing of a timer. It therefore stands still while the process is
+ * blocked or suspended, which must not count as silence of the node.
  */
-const initialBackoffMs = 50
-const maxBackoffMs = 1_000
-const dialTimeoutMs = 10_000
+const tickMs = 250
+/**
+ * A node has failed after this much silence, if the client has another to move to. That is one missed keepalive, with
+ * a margin. Without another node, the client waits for `timeoutMs`, within these bounds.
+ */
+const minSilenceMs = 2.25 * limits.streamKeepaliveMs
+const maxSilenceMs = 30_000
+/** How long a request waits for a node that is catching up, if the client has another to move to. Untuned. */
+const catchUpPatienceMs = 1_000
 /** How long to wait for the response to a cancelled request, which normally arrives immediately. Untuned. */
 const cancelTimeoutMs = 2_000
 /**
@@ -66,11 +70,16 @@ const maxRequestBytes = limits.streamMessageBytes - 512
 export class Session implements WatchHost {
   /** Set if the client has other nodes, to which requests can follow a `not_held` error. */
   router: HolderRouter | undefined = undefined
+  /** The client's main session. The failures and own writes below are shared with it. */
+  readonly main: Session
+  readonly unawaited: UnawaitedFailures
+  readonly ownWrites: OwnWrites
   /** Whether the first attempt to connect has succeeded or failed. */
   hasDialled = false
   readonly #firstDial: PromiseWithResolvers<void> = Promise.withResolvers<void>()
   readonly #options: SessionOptions
-  readonly #requests = new Requests()
+  readonly #nodes: NodeRotation
+  readonly #requests = new Requests(() => this.#nowMs)
   readonly #watches = new Set<WatchListener>()
   /** Watches by their ids on this connection. */
   readonly #watchesById = new Map<number, WatchListener>()
@@ -81,7 +90,13 @@ export class Session implements WatchHost {
   #node: string | undefined = undefined
   /** How far the node's clock is ahead of the local one. */
   #clockOffsetMs = 0
-  #failures = 0
+  #ticker: Timer | undefined = undefined
+  #nowMs = 0
+  /** When the current link was opened or last had traffic. */
+  #heardMs = 0
+  /** When a connected node last had traffic. */
+  #servedMs = 0
+  #connectedMs = 0
   #redial: Timer | undefined = undefined
   #isFlushScheduled = false
   /** True once the session id has been sent over the current connection. */
@@ -93,6 +108,10 @@ export class Session implements WatchHost {
 
   constructor(options: SessionOptions) {
     this.#options = options
+    this.#nodes = new NodeRotation(options.nodes)
+    this.main = options.main ?? this
+    this.unawaited = options.main?.unawaited ?? new UnawaitedFailures()
+    this.ownWrites = options.main?.ownWrites ?? new OwnWrites()
   }
 
   get state(): 'connected' | 'disconnected' | 'closed' {
@@ -113,11 +132,19 @@ export class Session implements WatchHost {
     return this.#firstDial.promise
   }
 
-  emit(event: ClientEvent): void {
-    if (event.kind !== 'write-failed') {
-      this.hasDialled = true
-      this.#firstDial.resolve()
-    }
+  /** True if all nodes have refused the client. Its next request dials them again. */
+  get isRejected(): boolean {
+    return this.#state === 'rejected'
+  }
+
+  /** The error for a call that has waited `timeoutMs` for a node. */
+  timeoutError(): SkeinError {
+    return this.#nodes.timeoutError(this.#options.timeoutMs)
+  }
+
+  #emit(event: ClientEvent): void {
+    this.hasDialled = true
+    this.#firstDial.resolve()
     this.#options.onEvent(event)
   }
 
@@ -130,32 +157,66 @@ export class Session implements WatchHost {
 
   dial(): void {
     if (this.#state !== 'disconnected' && this.#state !== 'rejected') return
+    if (this.#state === 'rejected') this.#nodes.reset()
     this.#state = 'dialling'
     clearTimeout(this.#redial)
-    this.#options
+    this.#ticker ??= setInterval(() => this.#tick(), tickMs)
+    keepAlive(this.#ticker, false)
+    this.#nodes
       .resolveAddress()
-      .then(({ target, token }) => {
-        if (this.#state === 'dialling') this.#open(target, token)
+      .then((address) => {
+        if (this.#state === 'dialling') this.#open(address)
       })
-      .catch((error: unknown) => this.#onDisconnected(asError(error)))
+      .catch((error: unknown) => this.#onDisconnected(asError(error), 'next node'))
   }
 
-  #open(target: Target, token: string | undefined): void {
-    const link: Link = new Link(this.#options.dial, target, token, dialTimeoutMs, {
+  #open({ target, token }: StreamAddress): void {
+    this.#heardMs = this.#nowMs
+    const link: Link = new Link(this.#options.dial, target, token, {
+      heard: () => this.#link === link && this.#onHeard(),
       received: (messages) => this.#link === link && this.#onMessages(messages),
       drained: () => this.#link === link && this.#scheduleFlush(),
-      ended: (error) => this.#link === link && this.#onLinkLost(error),
+      ended: (error) => this.#link === link && this.#onLinkEnded(error),
     })
     this.#link = link
     this.#isSessionAnnounced = false
     this.#updateKeepAlive()
   }
 
+  #onHeard(): void {
+    this.#heardMs = this.#nowMs
+    if (this.#state === 'connected') this.#servedMs = this.#nowMs
+  }
+
+  get #hasOtherNodes(): boolean {
+    return this.#nodes.size > 1 || this.main !== this
+  }
+
+  /** Gives up a silent node, and fails the requests that have waited too long for any node. */
+  #tick(): void {
+    const { timeoutMs } = this.#options
+    this.#nowMs += tickMs
+    // The limit grows with each round in which no node answered in time, because they may all be slow.
+    const patienceMs = this.#hasOtherNodes ? minSilenceMs * (1 + this.#nodes.rounds) : Math.max(minSilenceMs, timeoutMs)
+    const silenceMs = this.#nowMs - this.#heardMs
+    if (this.#link !== undefined && silenceMs > Math.min(patienceMs, maxSilenceMs)) {
+      const node = this.#link.address
+      this.#onLinkLost(new SkeinError('peer_lost', `${node} was silent for ${silenceMs} ms`, { node }), 'next node')
+    }
+    if (this.#state === 'connected' || this.#nowMs - this.#servedMs <= timeoutMs) return
+    const error = this.timeoutError()
+    for (const request of this.#requests.takeAll(({ queuedMs }) => this.#nowMs - queuedMs > timeoutMs))
+      fail(request, error)
+    for (const watch of this.#watches) watch.timedOut?.(error)
+    this.#wakeWaiters()
+  }
+
   #onConnected(node: string): void {
     if (this.#state === 'connected') return
     const isAnother = this.#node !== undefined && node !== this.#node
     this.#node = node
-    this.#failures = 0
+    this.#nodes.reset()
+    this.#connectedMs = this.#nowMs
     if (isAnother) {
       const message = `the client reconnected to a different node, ${node}, which may not have this write`
       for (const request of this.#requests.takeAll(({ kind, wasSent }) => kind === 'write' && wasSent)) {
@@ -168,37 +229,51 @@ export class Session implements WatchHost {
     // `connected`, which allows sending.
     this.#requests.requeue([])
     this.#state = 'connected'
-    this.emit({ kind: 'connected', node })
+    this.#emit({ kind: 'connected', node })
     this.#wakeWaiters()
     this.#scheduleFlush()
   }
 
-  #onLinkLost(error: SkeinError): void {
+  /**
+   * After an open connection has ended, the same node is dialled once more. If only the connection failed or the token
+   * expired, the writes in flight then get their responses, which no other node has.
+   */
+  #onLinkEnded(error: SkeinError): void {
+    this.#onLinkLost(error, this.#state === 'connected' ? 'same node' : 'next node')
+  }
+
+  #onLinkLost(error: SkeinError, next: NextDial): void {
     this.#link?.close()
     this.#link = undefined
     this.#requests.lost()
     this.#watchesById.clear()
     for (const watch of this.#watches) watch.down()
-    this.#onDisconnected(error)
+    this.#onDisconnected(error, next)
   }
 
-  #onDisconnected(error: SkeinError): void {
+  #onDisconnected(error: SkeinError, next: NextDial): void {
     if (this.#state === 'closed') return
-    // If an open stream loses its token, the token function may have a new one. Otherwise the next dial is rejected.
-    const hasLostToken = this.#state === 'connected' && error.code === 'unauthenticated'
-    const isPermanent = !error.retryable && !hasLostToken
-    this.#state = isPermanent ? 'rejected' : 'disconnected'
-    this.emit({ kind: 'disconnected', error })
-    if (isPermanent) {
+    if (next === 'next node') this.#nodes.skip(error)
+    const { isRejected } = this.#nodes
+    this.#state = isRejected ? 'rejected' : 'disconnected'
+    if (next === 'next node' && this.main !== this) this.#returnToMain(error)
+    if (isRejected) {
       for (const request of this.#requests.takeAll(() => true)) fail(request, error)
       for (const watch of this.#watches) watch.fail(error)
-      this.#wakeWaiters()
-      return
-    }
-    const backoffMs = Math.min(maxBackoffMs, initialBackoffMs * 2 ** Math.min(this.#failures++, 16))
-    const waitMs = backoffMs * (0.5 + 0.5 * this.#options.random())
-    this.#redial = setTimeout(() => this.dial(), waitMs)
-    this.#updateKeepAlive()
+    } else this.#redial = setTimeout(() => this.dial(), this.#nodes.backoffMs(this.#options.random()))
+    this.#wakeWaiters()
+    this.#emit({ kind: 'disconnected', error })
+  }
+
+  /** Passes the requests and watches of a failed holder to the main session, which finds another holder for them. */
+  #returnToMain(error: SkeinError): void {
+    for (const request of this.#requests.takeAll(({ kind, wasSent }) => kind === 'write' && wasSent))
+      fail(request, error)
+    this.router?.withdraw(
+      this,
+      this.#requests.takeAll(() => true),
+    )
+    for (const watch of this.#watches) watch.returnToMain?.()
   }
 
   // Requests
@@ -279,7 +354,13 @@ export class Session implements WatchHost {
       countJsonParts(text) > limits.requestParts
     )
       throw tooLarge(message, text)
-    const request = this.#requests.add({ id, text, kind, settle, write: message['once'] as number | undefined })
+    const { space, local, once } = message as {
+      readonly space?: string
+      readonly local?: boolean
+      readonly once?: number
+    }
+    const isLocalRead = kind === 'read' && local === true
+    const request = this.#requests.add({ id, text, kind, settle, space: isLocalRead ? undefined : space, write: once })
     this.#sendSoon(this.#requests.unsent >= eagerFlushRequests)
     return request
   }
@@ -326,11 +407,19 @@ export class Session implements WatchHost {
     const link = this.#link
     if (link === undefined || this.#state !== 'connected') return
     while (!link.isFull) {
-      const frame = this.#requests.frame()
+      const frame = this.#requests.frame(this.#withOwnWrites)
       if (frame === '') return
       const control = this.#controlMessage()
       link.send(control === '' ? frame : `[${control},${frame.slice(1)}`)
     }
+  }
+
+  /** Returns the text of a request. A read names the client's writes that the connected node may lack. */
+  readonly #withOwnWrites = (request: Request): string => {
+    const { kind, space, text } = request
+    if (kind !== 'read' || space === undefined) return text
+    request.ownWrites = this.ownWrites.missingAt(space, this.#node as string)
+    return request.ownWrites === '' ? text : `{"ownWrites":"${request.ownWrites}",${text.slice(1)}`
   }
 
   /**
@@ -353,14 +442,22 @@ export class Session implements WatchHost {
   #onMessages(messages: readonly ServerMessage[]): void {
     const retryIds: number[] = []
     let isClosing = false
+    let unready: SkeinError | undefined
     for (const message of messages) {
       const { id, problem, watch } = message
       if (id !== undefined) {
         const code = problem?.code
         const retryMs = retryDelayOf(problem)
+        const queuedMs = this.#requests.get(id)?.queuedMs ?? this.#nowMs
+        const hasTimedOut = code === 'catching_up' && this.#nowMs - queuedMs > this.#options.timeoutMs
         if (code === 'closed') isClosing = true
-        else if (retryMs !== undefined) {
+        else if (retryMs !== undefined && !hasTimedOut) {
           retryIds.push(id)
+          if (
+            problem?.code === 'catching_up' &&
+            this.#nowMs - Math.max(queuedMs, this.#connectedMs) > catchUpPatienceMs
+          )
+            unready = errorOf(problem)
           this.#throttledUntilMs = performance.now() + retryMs
         } else this.#onResponse(id, message)
       } else if (watch !== undefined) this.#onWatchMessage(watch, message)
@@ -372,7 +469,10 @@ export class Session implements WatchHost {
     }
     if (retryIds.length > 0) this.#requests.requeue(retryIds)
     this.#wakeWaiters()
-    if (isClosing) this.#onLinkLost(new SkeinError('peer_lost', 'the node is closing'))
+    if (isClosing) this.#onLinkEnded(new SkeinError('peer_lost', 'the node is closing'))
+    // Leave a node that is catching up only between writes, so that their outcomes stay known.
+    else if (unready !== undefined && this.#hasOtherNodes && !this.#requests.hasWriteInFlight)
+      this.#onLinkLost(unready, 'next node')
     else this.#scheduleFlush()
   }
 
@@ -381,16 +481,32 @@ export class Session implements WatchHost {
     const status = problem !== undefined ? 'rejected' : isDurable ? 'durable' : 'not durable yet'
     const request = this.#requests.onResponse(id, status, rejectedWritesOf(ok).size)
     if (request === undefined) return
+    if (status === 'durable' || problem?.code === 'not_found') this.#noteOwnWrites(request, ok)
     if (problem === undefined) request.settle({ kind: 'ok', ok })
     else this.#onRejected(request, errorOf(problem))
   }
 
+  #noteOwnWrites({ kind, space: requested, position, ownWrites = '' }: Request, response: unknown): void {
+    if (kind === 'connection') return
+    const node = this.#node as string
+    if (kind === 'read') {
+      if (requested !== undefined && ownWrites !== '') this.ownWrites.arrived(requested, node, ownWrites)
+      return
+    }
+    // An action on a conflict need not name its space, but the response does.
+    const space = requested ?? (response as { readonly space?: string } | undefined)?.space
+    if (space === undefined) return
+    for (const write of acknowledgedWritesOf(response, position))
+      this.ownWrites.add(space, node, write, this.#requests.lastId)
+  }
+
   #onRejected(request: Request, error: SkeinError): void {
-    if (error.code !== 'not_held' || request.kind === 'connection') return request.settle({ kind: 'failed', error })
-    // The node may have applied an earlier attempt of this write before it dropped the space.
-    if (request.kind === 'write' && request.isRepeated) return fail(request, error)
-    if (this.router === undefined || request.isForwarded === true) return request.settle({ kind: 'failed', error })
-    this.router.forward(this, request, error)
+    // With these errors the node has not looked for an earlier attempt of the write, which it may have applied.
+    const isUnserved = error.code === 'not_held' || error.code === 'catching_up'
+    if (isUnserved && request.kind === 'write' && request.isRepeated) return fail(request, error)
+    const mayFollow = error.code === 'not_held' && request.kind !== 'connection' && request.isForwarded !== true
+    if (mayFollow && this.router !== undefined) this.router.forward(this, request, error)
+    else request.settle({ kind: 'failed', error })
   }
 
   findHolder(error: SkeinError, use: (holder: WatchHost | undefined) => void): void {
@@ -509,6 +625,7 @@ export class Session implements WatchHost {
       if (control !== '') this.#link?.send(`[${control}]`)
       this.#state = 'closed'
       clearTimeout(this.#redial)
+      clearInterval(this.#ticker)
       this.#link?.close()
       this.#link = undefined
       this.#wakeWaiters()
@@ -517,12 +634,14 @@ export class Session implements WatchHost {
   }
 }
 
+type NextDial = 'same node' | 'next node'
+
 /**
- * Fails a request. If it is a write that was already sent, it fails with `outcome_unknown` regardless of `error`,
+ * Fails a request. If it is a change that was already sent, it fails with `outcome_unknown` regardless of `error`,
  * because the node may have applied it.
  */
 function fail({ kind, wasSent, settle }: Request, error: SkeinError): void {
-  const isOutcomeUnknown = kind === 'write' && wasSent && error.code !== 'outcome_unknown'
+  const isOutcomeUnknown = (kind === 'write' || kind === 'idempotent') && wasSent && error.code !== 'outcome_unknown'
   settle({
     kind: 'failed',
     error: isOutcomeUnknown

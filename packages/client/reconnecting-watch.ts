@@ -8,6 +8,9 @@ import type { RequestOutcome, RequestKind } from './request-queue.ts'
 
 /** The parts of a session that a watch uses. */
 export interface WatchHost {
+  /** The client's main session, which is this one unless it is the session of a holder. */
+  readonly main: WatchHost
+  readonly state: 'connected' | 'disconnected' | 'closed'
   addWatch(watch: WatchListener): void
   removeWatch(watch: WatchListener): void
   beginWatch(watch: WatchListener, message: Readonly<Record<string, unknown>>): number
@@ -29,28 +32,32 @@ export interface WatchListener {
   ended(how: string, error: SkeinError | undefined): void
   fail(error: SkeinError | undefined): void
   close(): void
+  /** Called repeatedly while no node has been reachable for the client's timeout. */
+  timedOut?(error: SkeinError): void
+  /** Called when the holder that serves the watch has failed. */
+  returnToMain?(): void
 }
 
-/** Retry interval for watching a space that the node does not have yet. Untuned. */
-const missingSpaceRetryMs = 250
+/** Retry interval for watching a space that does not exist yet, or whose holders are down. Untuned. */
+const retryMs = 250
 
 export abstract class LinkWatch<Event> extends EventReader<Event> implements WatchListener {
   /** The session that serves the watch. It changes if the watch follows a `not_held` error. */
   #host: WatchHost
-  /** The session on which the watch was created. It keeps the process alive while a reader waits. */
-  readonly #firstHost: WatchHost
+  /** Whether a holder has served the watch. The watch then waits if all holders are down. */
+  #hadHolder = false
   /** The watch's id on this connection. */
   #id: number | undefined = undefined
   #isUp = false
   /** Timer for retrying while the space does not exist. */
   #retryTimer: Timer | undefined = undefined
-  readonly #begun: PromiseWithResolvers<void> = Promise.withResolvers<void>()
+  /** Undefined until `ready` is read, and again after it has timed out. */
+  #begun: PromiseWithResolvers<void> | undefined = undefined
+  #start: { readonly error: SkeinError | undefined } | undefined = undefined
 
   constructor(host: WatchHost, signal: AbortSignal | undefined) {
     super(signal)
     this.#host = host
-    this.#firstHost = host
-    this.#begun.promise.catch(() => undefined)
   }
 
   /**
@@ -62,17 +69,37 @@ export abstract class LinkWatch<Event> extends EventReader<Event> implements Wat
     super.begin()
   }
 
-  /** Resolves once the node has started the watch. Every later change is reported. */
+  /**
+   * Resolves once the node has started the watch. Every later change is reported. Rejects if no node is reachable for
+   * the client's timeout. The watch then still starts when one is.
+   */
   get ready(): Promise<void> {
+    if (this.#begun === undefined) {
+      this.#begun = Promise.withResolvers<void>()
+      this.#begun.promise.catch(() => undefined)
+      if (this.#start !== undefined) this.#settleReady(this.#start.error)
+    }
     return this.#begun.promise
   }
 
   protected markReady(): void {
-    this.#begun.resolve()
+    this.#settleReady(undefined)
+  }
+
+  #settleReady(error: SkeinError | undefined): void {
+    this.#start ??= { error }
+    if (this.#start.error === undefined) this.#begun?.resolve()
+    else this.#begun?.reject(this.#start.error)
+  }
+
+  timedOut(error: SkeinError): void {
+    if (this.#start !== undefined) return
+    this.#begun?.reject(error)
+    this.#begun = undefined
   }
 
   protected override waits(isWaiting: boolean): void {
-    this.#firstHost.reading(isWaiting)
+    this.#host.main.reading(isWaiting)
   }
 
   /** The request that starts the watch. Undefined while the watch is paused. */
@@ -110,22 +137,44 @@ export abstract class LinkWatch<Event> extends EventReader<Event> implements Wat
     }
     this.#id = undefined
     if (outcome.error.code === 'not_held') return this.#moveToHolder(outcome.error)
+    // The session gave up the request, because the node was catching up for the client's whole timeout.
+    if (outcome.error.code === 'catching_up') {
+      this.timedOut(outcome.error)
+      return this.#retryLater(() => this.subscribe())
+    }
     if (outcome.error.code !== 'not_found') return this.fail(outcome.error)
     this.missing()
-    this.#retryTimer = setTimeout(() => this.subscribe(), missingSpaceRetryMs)
-    keepAlive(this.#retryTimer, false)
+    this.#retryLater(() => this.subscribe())
   }
 
   #moveToHolder(error: SkeinError): void {
-    // A watch moves only once, so that two nodes with outdated lists of holders cannot pass it back and forth.
-    if (this.#host !== this.#firstHost) return this.fail(error)
+    // A holder does not pass the watch on, so that two nodes with outdated lists cannot pass it back and forth.
+    if (this.#host !== this.#host.main) return this.fail(error)
     this.#host.removeWatch(this)
     this.#isUp = false
     this.#host.findHolder(error, (holder) => {
-      if (holder === undefined || this.isOver) return this.fail(error)
-      this.#host = holder
-      holder.addWatch(this)
+      if (holder !== undefined) this.#moveTo(holder)
+      else if (this.#hadHolder) this.#retryLater(() => this.#moveTo(this.#host.main))
+      else this.fail(error)
     })
+  }
+
+  returnToMain(): void {
+    this.#hadHolder = true
+    this.#host.removeWatch(this)
+    this.#moveTo(this.#host.main)
+  }
+
+  #moveTo(host: WatchHost): void {
+    if (this.isOver) return
+    if (host.state === 'closed') return this.close()
+    this.#host = host
+    host.addWatch(this)
+  }
+
+  #retryLater(retry: () => void): void {
+    this.#retryTimer = setTimeout(retry, retryMs)
+    keepAlive(this.#retryTimer, false)
   }
 
   ended(how: string, error: SkeinError | undefined): void {
@@ -155,8 +204,7 @@ export abstract class LinkWatch<Event> extends EventReader<Event> implements Wat
     if (this.isOver) return
     clearTimeout(this.#retryTimer)
     this.#host.removeWatch(this)
-    if (error === undefined) this.#begun.resolve()
-    else this.#begun.reject(error)
+    this.#settleReady(error)
     super.fail(error)
   }
 }

@@ -20,6 +20,8 @@ export interface NewRequest {
   readonly text: string
   readonly kind: RequestKind
   readonly settle: Settle
+  /** The space whose earlier writes a read must see, or that a write changes. */
+  readonly space?: string | undefined
   /** The sequence number of a write, or of the first write of a group. */
   readonly write?: number | undefined
   readonly group?: WriteGroup
@@ -41,18 +43,22 @@ export interface Request extends NewRequest {
   readonly weight: Weight
   /** Position in the send order: the request's id or, for a resent write, the id of its first attempt. */
   readonly position: number
-  /** True if the request was sent over this connection or an earlier one. */
+  /** When the request was queued, by the session's clock. */
+  readonly queuedMs: number
+  /** The version of the client's own writes that the read was sent with. */
+  ownWrites?: string
+  /** True if the node may have executed the request, over this connection or an earlier one. */
   wasSent: boolean
   /** True if an earlier attempt may have been executed, so that a rejection does not prove that nothing changed. */
   isRepeated: boolean
 }
 
 /**
- * Determines what happens to a request when its connection is lost. A `read` is resent. A `write` is resent under its
- * sequence number, but only to the node that it was first sent to. A `connection` request, such as a subscription, is
- * silently discarded; watches resubscribe by themselves.
+ * Determines what happens to a request when its connection is lost. A `read` and an `idempotent` change are resent to
+ * any node. A `write` is resent only to the node that it was first sent to, which alone can recognize it. A `connection`
+ * request, such as a subscription, is silently discarded; watches resubscribe by themselves.
  */
-export type RequestKind = 'read' | 'write' | 'connection'
+export type RequestKind = 'read' | 'idempotent' | 'write' | 'connection'
 
 /**
  * Maximum number of writes that are batched into one request. It is large enough to amortize the overhead of a request.
@@ -90,6 +96,11 @@ export class Requests {
    */
   #rejected = { after: 0, count: 0 }
   #lastConfirmed = -1
+  readonly #nowMs: () => number
+
+  constructor(nowMs: () => number) {
+    this.#nowMs = nowMs
+  }
 
   get size(): number {
     return this.#size
@@ -117,6 +128,18 @@ export class Requests {
     return Infinity
   }
 
+  get lastId(): number {
+    return this.#lastId
+  }
+
+  get hasWriteInFlight(): boolean {
+    return [...this.#inFlight].some((id) => this.#all.get(id)?.kind === 'write')
+  }
+
+  get(id: number): Request | undefined {
+    return this.#all.get(id)
+  }
+
   nextId(): number {
     return ++this.#lastId
   }
@@ -135,7 +158,7 @@ export class Requests {
 
   #enqueue(request: NewRequest, position: number, wasSent: boolean): Request {
     const { id, text, write, weight = { requests: 1, characters: text.length } } = request
-    const queued: Request = { ...request, weight, position, wasSent, isRepeated: wasSent }
+    const queued: Request = { ...request, weight, position, queuedMs: this.#nowMs(), wasSent, isRepeated: wasSent }
     // Mark the write as unconfirmed only here, after the capacity check has passed. A write that fails that check never
     // gets a response, so it would block the confirmation of all later writes forever.
     if (write !== undefined) this.#unconfirmed.set(write, position)
@@ -197,8 +220,11 @@ export class Requests {
     return this.#lastWrite + 1
   }
 
-  /** Builds the next frame. Returns an empty string if there is nothing to send or too much is in flight. */
-  frame(): string {
+  /**
+   * Builds the next frame. Returns an empty string if there is nothing to send or too much is in flight. `textOf` may
+   * add to a request what depends on the connection.
+   */
+  frame(textOf: (request: Request) => string = ({ text }) => text): string {
     this.endGroup()
     if (this.unsent === 0 || this.#inFlight.size >= limits.streamRequests) return ''
     let frame = ''
@@ -214,7 +240,7 @@ export class Requests {
       if (exceedsFrame && frame !== '') break
       this.#next++
       if (!this.#all.has(request.id)) continue
-      frame += frame === '' ? `[${request.text}` : `,${request.text}`
+      frame += frame === '' ? `[${textOf(request)}` : `,${textOf(request)}`
       request.wasSent = true
       this.#inFlight.add(request.id)
     }
@@ -279,7 +305,11 @@ export class Requests {
 
   /** Requeues requests that were not executed, in their original order. */
   requeue(ids: readonly number[]): void {
-    for (const id of ids) this.#inFlight.delete(id)
+    for (const id of ids) {
+      this.#inFlight.delete(id)
+      const request = this.#all.get(id)
+      if (request !== undefined) request.wasSent = request.isRepeated
+    }
     // Sort by original position, so that a resent write precedes later writes. If the node crashed and lost that write,
     // the writes are then reapplied in their original order.
     const unsent = [...this.#all.values()]

@@ -5,4 +5,5 @@
 export { dialFromWeb } from './dial-from-web.ts'
 export type { WatchListener } from './reconnecting-watch.ts'
 export { PendingWrite } from './pending-writes.ts'
-export { Session, type StreamAddress } from './reconnecting-session.ts'
+export type { StreamAddress } from './node-rotation.ts'
+export { Session } from './reconnecting-session.ts'

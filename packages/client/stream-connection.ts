@@ -6,7 +6,6 @@
  */
 import { asFields, errorTable, limits, SkeinError, tryParseJson, type ErrorCode } from '@skein/core/common'
 import type { EventHead, EventRow } from '@skein/core/plugin'
-import { keepAlive, type Timer } from '@skein/core/util'
 
 /** The address of a node's stream. */
 export type Target =
@@ -36,6 +35,8 @@ export interface ReceivedProblem {
 
 interface LinkHandlers {
   received(messages: readonly ServerMessage[]): void
+  /** Called on any traffic, which proves the node alive. */
+  heard(): void
   /** The send buffer has capacity again. */
   drained(): void
   /** Called exactly once, however the link ends. */
@@ -54,7 +55,7 @@ interface Socket {
 interface SocketHandlers {
   /** Undefined for a binary frame. */
   received(text: string | undefined): void
-  /** Called on any traffic that proves the peer alive, such as a ping. */
+  /** Called on any traffic that proves the peer alive, such as the start of a large frame. */
   heard(): void
   /** The node sent an HTTP response instead of upgrading to a stream. */
   rejected(status: number, body: string): void
@@ -63,41 +64,30 @@ interface SocketHandlers {
 }
 
 /** Opens the stream at a target. */
-export type Dial = (target: Target, token: string | undefined, timeoutMs: number, handlers: SocketHandlers) => Socket
+export type Dial = (target: Target, token: string | undefined, handlers: SocketHandlers) => Socket
 
-/**
- * The connection counts as lost after this long without any traffic. That is two intervals of the server's pings, which
- * come every 15 s.
- */
-const idleTimeoutMs = 30_000
 /** The WebSocket close code for a policy violation (RFC 6455). */
 const policyViolation = 1008
 
 export class Link {
   readonly #socket: Socket
   readonly #handlers: LinkHandlers
-  readonly #address: string
+  readonly address: string
   #isEnded = false
-  #lastReceivedMs: number = performance.now()
-  readonly #watchdog: Timer
 
-  constructor(dial: Dial, target: Target, token: string | undefined, timeoutMs: number, handlers: LinkHandlers) {
+  constructor(dial: Dial, target: Target, token: string | undefined, handlers: LinkHandlers) {
     this.#handlers = handlers
-    this.#address = textOf(target)
-    this.#socket = dial(target, token, timeoutMs, {
+    this.address = textOf(target)
+    this.#socket = dial(target, token, {
       received: (text) => this.#received(text),
-      heard: () => (this.#lastReceivedMs = performance.now()),
+      heard: () => handlers.heard(),
       rejected: (status, body) => this.#end(this.#rejection(body, status)),
       failed: (error) => this.#end(this.#unreachable(error)),
       closed: (code, reason) => {
         const isRejected = code === policyViolation && isCode(reason)
-        this.#end(isRejected ? new SkeinError(reason, `${this.#address} closed the stream: ${reason}`) : this.#lost())
+        this.#end(isRejected ? new SkeinError(reason, `${this.address} closed the stream: ${reason}`) : this.#lost())
       },
     })
-    this.#watchdog = setInterval(() => {
-      if (performance.now() - this.#lastReceivedMs > idleTimeoutMs) this.#end(this.#lost())
-    }, idleTimeoutMs / 3)
-    keepAlive(this.#watchdog, false)
   }
 
   /** Sends one frame. */
@@ -121,16 +111,15 @@ export class Link {
 
   close(): void {
     this.#isEnded = true
-    clearInterval(this.#watchdog)
     this.#socket.close()
   }
 
   #received(text: string | undefined): void {
     if (this.#isEnded) return
-    this.#lastReceivedMs = performance.now()
+    this.#handlers.heard()
     const messages = text === undefined ? undefined : tryParseJson(text)
     if (!Array.isArray(messages) || !messages.every((message) => typeof message === 'object' && message !== null)) {
-      const description = `${this.#address} does not respond like a Skein node: connect to the node's HTTP port, 7401 by default`
+      const description = `${this.address} does not respond like a Skein node: connect to the node's HTTP port, 7401 by default`
       this.#end(new SkeinError('peer_rejected', description))
       return
     }
@@ -141,19 +130,18 @@ export class Link {
   #end(error: SkeinError): void {
     if (this.#isEnded) return
     this.#isEnded = true
-    clearInterval(this.#watchdog)
     this.#handlers.ended(error)
   }
 
   #lost(): SkeinError {
-    return new SkeinError('peer_lost', `the connection to ${this.#address} was lost`, { node: this.#address })
+    return new SkeinError('peer_lost', `the connection to ${this.address} was lost`, { node: this.address })
   }
 
   #unreachable(cause: Error): SkeinError {
     return new SkeinError(
       'peer_unreachable',
-      `cannot reach the node at ${this.#address}: ${cause.message}`,
-      { node: this.#address },
+      `cannot reach the node at ${this.address}: ${cause.message}`,
+      { node: this.address },
       cause,
     )
   }
@@ -163,7 +151,7 @@ export class Link {
     if (isCode(problem.code)) return errorOf(problem)
     return new SkeinError(
       'peer_rejected',
-      `${this.#address} responded with status ${status}, and does not appear to be a Skein node`,
+      `${this.address} responded with status ${status}, and does not appear to be a Skein node`,
     )
   }
 }

@@ -1,6 +1,6 @@
 /** The tasks of a space, at the node that the client is connected to. */
 import type { Value } from '@skein/core/common'
-import { randomId } from '@skein/core/util'
+import { checkOptions, randomId } from '@skein/core/util'
 import type { NewTask, NextOptions, Outcome, TakenTask, TaskPage, TaskQuery, TaskQueue, TaskView } from '@skein/core'
 import type { BeginOptions } from '@skein/core/tasks'
 import type { CallInput, CallName, KeyedOperation, ResponseOf } from '@skein/core/plugin'
@@ -10,8 +10,8 @@ import type { RemoteSpaceAccess } from './space-access.ts'
 import { stageOperations, type ClientTransaction } from './transaction.ts'
 
 /**
- * The task queue of a space, for a client. Every task request is safe to resend after a lost connection, because the
- * node deduplicates it by its content or its request id.
+ * The task queue of a space, for a client. Every task request is safe to resend to the same node after a lost
+ * connection, because the node deduplicates it by its content or its request id.
  */
 export class ClientTasks implements TaskQueue<ClientTransaction> {
   readonly #access: RemoteSpaceAccess
@@ -45,13 +45,18 @@ export class ClientTasks implements TaskQueue<ClientTransaction> {
   async write(
     id: string,
     attempt: string,
-    write: (tx: ClientTransaction) => void,
+    write: (tx: ClientTransaction) => unknown,
     request: string = randomId(),
   ): Promise<void> {
     await this.#request('writeForTask', { task: id, attempt, operations: this.#staged(write), request })
   }
 
-  async finish(id: string, attempt: string, outcome: Outcome, write?: (tx: ClientTransaction) => void): Promise<void> {
+  async finish(
+    id: string,
+    attempt: string,
+    outcome: Outcome,
+    write?: (tx: ClientTransaction) => unknown,
+  ): Promise<void> {
     const operations = write === undefined ? [] : this.#staged(write)
     await this.#request('finishTask', { task: id, attempt, ...outcome, ...(operations.length > 0 && { operations }) })
   }
@@ -70,8 +75,9 @@ export class ClientTasks implements TaskQueue<ClientTransaction> {
 
   async get(
     id: string,
-    { waitMs, signal }: { readonly waitMs?: number; readonly signal?: AbortSignal } = {},
+    options: { readonly waitMs?: number; readonly signal?: AbortSignal } = {},
   ): Promise<TaskView | undefined> {
+    const { waitMs, signal } = checkOptions(options, ['waitMs', 'signal'])
     return this.#access.request('task', { task: id, waitMs }, signal)
   }
 
@@ -85,7 +91,7 @@ export class ClientTasks implements TaskQueue<ClientTransaction> {
    * Runs a transaction function and returns its operations without sending them, so that they can be included in a task
    * request.
    */
-  #staged(write: (tx: ClientTransaction) => void): readonly KeyedOperation[] {
+  #staged(write: (tx: ClientTransaction) => unknown): readonly KeyedOperation[] {
     return stageOperations(write, this.#access.pending(), this.#access.schemas)
   }
 

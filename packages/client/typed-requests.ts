@@ -4,9 +4,36 @@
  * include every type that a class mentions.
  */
 import type { CallInput, CallName, PagedCallName, ResponseOf } from '@skein/core/plugin'
+import { randomId } from '@skein/core/util'
 import type { Session } from './reconnecting-session.ts'
+import type { RequestKind } from './request-queue.ts'
 
-/** Sends a request. It may be resent after a lost connection, so a write needs an idempotency key. */
+/** The operations that change nothing. */
+const reads: ReadonlySet<string> = new Set(
+  `spaces space find list prefixes get docChanges history authors changes query count indexes purged listPresence
+  listTasks task taskCounts conflicts conflictStats conflictActions conflict conflictHistory audit verifyAudit
+  me status peers replication verify visibility synced barrier roster keyStatus health timeline budgets budget
+  memories searchMemories drift driftResource agents agent explainAgent agentHistory customers assignments benchProgress`.split(
+    /\s+/,
+  ),
+)
+
+/** The changes that do no harm if two nodes both execute them. */
+const idempotentChanges: ReadonlySet<string> = new Set(
+  'declare createIndex dropIndex setPresence sync addTask nextTask heartbeatTask finishTask'.split(' '),
+)
+
+/** The writes that even the same node applies again, unless they have an idempotency key. */
+const entryWrites: ReadonlySet<string> = new Set(['op', 'delete', 'transact'])
+
+/** Says where a request may be resent. An operation that is not listed above is never resent to another node. */
+export function kindOf(name: string, args: object): RequestKind {
+  if (reads.has(name)) return 'read'
+  // `finishTask` may carry the writes of a transaction.
+  return idempotentChanges.has(name) && !('operations' in args) ? 'idempotent' : 'write'
+}
+
+/** Sends a request, and resolves with its response. */
 export function call<Name extends CallName>(
   session: Session,
   name: Name,
@@ -14,8 +41,8 @@ export function call<Name extends CallName>(
   signal?: AbortSignal,
   isCancelled?: boolean,
 ): Promise<ResponseOf<Name>> {
-  const message = { do: name, ...(args as object) }
-  return session.request(message, 'read', signal, isCancelled) as Promise<ResponseOf<Name>>
+  const message = { do: name, ...(entryWrites.has(name) && { idempotencyKey: randomId() }), ...(args as object) }
+  return session.request(message, kindOf(name, message), signal, isCancelled) as Promise<ResponseOf<Name>>
 }
 
 /** Yields successive pages until a response has no cursor. */

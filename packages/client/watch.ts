@@ -7,7 +7,7 @@
  * `gap` only if the node's log has been pruned past the token, or if the client reconnects to a node with a different
  * history.
  */
-import { roughSize, SkeinError } from '@skein/core/common'
+import { roughSize, type SkeinError } from '@skein/core/common'
 import { checkOptions } from '@skein/core/util'
 import type { EntryChanged, WatchEvent, WatchOptions } from '@skein/core'
 import { LinkWatch, type WatchHost } from './reconnecting-watch.ts'
@@ -74,18 +74,21 @@ export class ClientWatch<Change = unknown> extends LinkWatch<WatchEvent<Change>>
   }
 
   /**
-   * Fetches an event's value. Returns undefined if the entry has since been deleted, or is too large for one response.
+   * Fetches an event's value, and waits for a node if necessary. Returns undefined if the entry has since been deleted,
+   * or is too large for one response.
    */
-  async #valueOf(event: EntryChanged): Promise<unknown> {
-    const { space, key, type } = event
-    try {
-      const entry = await this.#host.request({ do: 'get', space, key, type }, 'read')
-      return (entry as { readonly value?: unknown }).value
-    } catch (error) {
-      if (!(error instanceof SkeinError && error.code === 'busy')) return undefined
+  async #valueOf({ space, key, type }: EntryChanged): Promise<unknown> {
+    for (;;) {
+      try {
+        const entry = await this.#host.request({ do: 'get', space, key, type, local: true }, 'read')
+        return (entry as { readonly value?: unknown }).value
+      } catch (error) {
+        const { code } = error as SkeinError
+        if (['not_found', 'response_too_large', 'too_large', 'closed'].includes(code)) return undefined
+        if (code !== 'busy' && code !== 'peer_unreachable') throw error
+      }
+      await this.#host.waitForCapacity()
     }
-    await this.#host.waitForCapacity()
-    return this.#valueOf(event)
   }
 
   protected override started(response: unknown): void {

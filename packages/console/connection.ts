@@ -49,9 +49,11 @@ const pastIsReadOnly = toError({
   action: 'Return to the present.',
 })
 
-const session = new Session({
+const session: Session = new Session({
   dial: dialFromWeb,
-  resolveAddress,
+  nodes: [resolveAddress],
+  // The page shows that the connection is lost, and its requests complete when the node is back.
+  timeoutMs: Infinity,
   session: randomId(),
   random: Math.random,
   onEvent(event) {
@@ -59,7 +61,7 @@ const session = new Session({
     if (event.kind !== 'disconnected') return
     const { value: last } = connection
     const sinceMs = last.kind === 'lost' ? last.sinceMs : Date.now()
-    connection.value = event.error.retryable ? { kind: 'lost', sinceMs } : { kind: 'unauthenticated' }
+    connection.value = session.isRejected ? { kind: 'unauthenticated' } : { kind: 'lost', sinceMs }
   },
 })
 
@@ -176,7 +178,7 @@ export async function write<Name extends CallName>(
   if (pointInTime() !== undefined) throw pastIsReadOnly
   if (idempotentWrites.includes(operation)) return queryNode(operation, ...([args] as CallParameters<Name>))
   try {
-    const pending = new PendingWrite(session, { space: '', key: undefined })
+    const pending = new PendingWrite(session, '')
     pending.send({ do: operation, ...(args as object) })
     return (await pending.responseTo(0)) as unknown as ResponseOf<Name>
   } catch (error) {

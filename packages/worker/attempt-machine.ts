@@ -121,10 +121,10 @@ export class AttemptProtocol {
         yield { kind: 'end', outcome }
         return
       } catch (error) {
-        // A retryable error means that the node is busy or its disk is full, so the same outcome is sent again. Any
-        // other error means that the node will never accept this outcome, so a substitute is reported.
-        if (!this.isOver && !(error instanceof SkeinError && error.retryable))
-          yield* this.#reportUnstorable(outcome, error)
+        // If the node is busy, full or unreachable, the same outcome is sent again. Any other error means that the node
+        // will never accept this outcome, so a substitute is reported.
+        const mayRetry = error instanceof SkeinError && (error.retryable || error.code === 'outcome_unknown')
+        if (!this.isOver && !mayRetry) yield* this.#reportUnstorable(outcome, error)
         if (!this.isOver) yield { kind: 'time', ms: workerRetryMs }
       }
     }

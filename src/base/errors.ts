@@ -172,7 +172,7 @@ const rows = {
     meaning:
       'This node does not hold the space: its `spaces` setting excludes it, or it was dropped. `holders` in the details lists the live members that hold it.',
     action:
-      "Use a holder, or add one to the client's `otherNodes`. To hold the space here, add its name to `spaces` and restart the node.",
+      "Use a holder, or add one to the client's list of nodes. To hold the space here, add its name to `spaces` and restart the node.",
   },
   catching_up: {
     meaning:
@@ -188,7 +188,7 @@ const rows = {
   busy: {
     meaning: 'Too many writes are waiting for the disk, or a client has too many pending requests.',
     retry: true,
-    action: 'Await `durable` of an earlier write, then retry.',
+    action: 'Await an earlier write, then retry.',
   },
   closed: {
     meaning: 'The node or the client is closed or closing.',
@@ -294,7 +294,7 @@ const rows = {
   peer_unreachable: {
     meaning: 'No node responded at that address in time.',
     retry: true,
-    action: 'Check that a node is running there. This node retries automatically.',
+    action: 'Check that a node is running there. Nodes and clients keep dialling it.',
   },
   peer_rejected: {
     meaning:
@@ -404,13 +404,13 @@ const rows = {
     action: 'Stop the process that uses it, or choose another address.',
   },
   outcome_unknown: {
-    meaning:
-      'A write was sent but got no response: the caller aborted it, the client was closed, or a different node now serves that address.',
+    meaning: 'A write was sent but got no response: its node failed, the caller aborted it, or the client was closed.',
     state: 'unknown: the write was applied once, or not at all',
     action: 'Read the entry to find out whether the write was applied.',
   },
   replica_behind: {
-    meaning: 'This node has not yet applied the writes that the token names.',
+    meaning:
+      "This node has not yet applied the writes that the token names or, after a failover, the client's own writes.",
     retry: true,
     action: 'Wait longer, or use the node that wrote them.',
   },

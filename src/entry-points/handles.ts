@@ -3,6 +3,7 @@
  * browsers.
  */
 export { decodeEscalation } from '../conflicts/resolve/escalation-policy-codec.ts'
+export { dotsOf, versionOf } from '../crdt/entry-version.ts'
 export type { Access } from '../crdt/handles/access-interface.ts'
 export {
   AnyText,

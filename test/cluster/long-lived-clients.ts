@@ -46,7 +46,8 @@ export class LongLivedClient {
 
   static async open(member: TestMember, history: History, random: Prng, shared: SharedKeys): Promise<LongLivedClient> {
     const node = `unix:${member.socket}`
-    const client = await connect({ node, agent: 'long-lived', onEvent: () => undefined })
+    // Calls wait out every fault, so that writes are resent to the restarted node.
+    const client = await connect({ node, agent: 'long-lived', timeoutMs: Infinity })
     return new LongLivedClient(member, history, random, shared, client)
   }
 

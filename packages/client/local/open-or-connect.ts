@@ -6,7 +6,7 @@ import { resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { SkeinError } from '@skein/core/common'
 import type { ConnectOptions, SkeinClient } from '../client.ts'
-import type { StreamAddress } from '../reconnecting-session.ts'
+import type { StreamAddress } from '../node-rotation.ts'
 import { liveOwner, socketPath } from '@skein/core/data-dir'
 import { optionHashes, startNode, type NodeToStart } from './start-node.ts'
 
@@ -87,7 +87,7 @@ export async function shareNode(
     return { target: { kind: 'file', path }, token: undefined }
   }
   const combinedSignal = signal === undefined ? failed.signal : AbortSignal.any([signal, failed.signal])
-  return begin(dialFromNode, resolveAddress, { ...options, timeoutMs, signal: combinedSignal }).catch(
+  return begin(dialFromNode, [resolveAddress], { ...options, timeoutMs, signal: combinedSignal }).catch(
     (error: unknown) => {
       throw failed.signal.aborted ? failed.signal.reason : error
     },

@@ -36,7 +36,8 @@ export async function keepPresent(presence: PresenceTarget, options: KeepOptions
       await presence.set(ttlMs, signal)
       isPublished = true
     } catch (error) {
-      const isTransient = signal.aborted || (isPublished && error instanceof SkeinError && error.retryable)
+      const mayRetry = error instanceof SkeinError && (error.retryable || error.code === 'outcome_unknown')
+      const isTransient = signal.aborted || (isPublished && mayRetry)
       if (!isTransient) throw error
     }
     await sleep(ttlMs * renewAfter, signal).catch(() => undefined)

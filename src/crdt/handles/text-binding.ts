@@ -70,7 +70,9 @@ const maxBatchBytes = 512 * 1024
 /** A write that fails with one of these codes may succeed after a sync. Yjs updates can be repeated safely. */
 const recoverableCodes: ReadonlySet<string> = new Set([
   'aborted',
+  'catching_up',
   'outcome_unknown',
+  'peer_unreachable',
   'update_pending',
   'update_incomplete',
 ])

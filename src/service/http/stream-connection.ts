@@ -128,6 +128,7 @@ export class StreamConnection {
   #isEnded = false
   #onIdle: (() => void) | undefined = undefined
   readonly #heartbeat: NodeJS.Timeout
+  readonly #keepalive: NodeJS.Timeout
   readonly #stopRechecking: () => void
 
   constructor(host: StreamHost, socket: WebSocket, caller: Caller, admit: (requests: number) => Caller) {
@@ -150,6 +151,7 @@ export class StreamConnection {
     this.#heartbeat = setInterval(() => this.#sendHeartbeat(), timing.heartbeatMs)
     // The heartbeat alone must not keep the process running.
     this.#heartbeat.unref()
+    this.#keepalive = setInterval(() => this.#out.sendKeepalive(), limits.streamKeepaliveMs).unref()
     this.#stopRechecking = whileAuthorized(
       () => admit(0),
       (error) => this.#disconnect(error),
@@ -287,10 +289,10 @@ export class StreamConnection {
   /** Validates a message. Throws only if it has no id, because no error response is possible then. */
   #parseRequest(message: unknown): Request {
     const id = idOf(message)
-    const { id: _id, do: name, ...args } = message as Arguments
+    const { id: _id, do: name, ownWrites, ...args } = message as Arguments
     try {
       const operation = this.#host.service.operations.get(name)
-      if (operation !== undefined) return this.#requestOf(id, operation, args)
+      if (operation !== undefined) return this.#requestOf(id, operation, args, ownWrites)
       return { id, ready: undefined, begin: this.#controlRequest(id, name, args) }
     } catch (error) {
       const begin = (): never => {
@@ -300,9 +302,17 @@ export class StreamConnection {
     }
   }
 
-  #requestOf(id: number, operation: Operation, args: Arguments): Request {
+  #requestOf(id: number, operation: Operation, args: Arguments, ownWrites: unknown): Request {
     const { service } = this.#host
-    const call = { service, caller: this.#caller, recheck: this.#recheck, session: this.#session, requestId: id }
+    if (ownWrites !== undefined && typeof ownWrites !== 'string') throw invalid('ownWrites', 'must be a version')
+    const call = {
+      service,
+      caller: this.#caller,
+      recheck: this.#recheck,
+      session: this.#session,
+      requestId: id,
+      ownWrites,
+    }
     const { ready, run } = admit(operation, call, args, (make) => this.#whenWritable(make))
     const isLongPoll = operation.waits !== undefined
     const begin = (): unknown => (isLongPoll ? this.#untilCancelled(id, run) : run(this.#disconnected.signal))
@@ -607,6 +617,7 @@ export class StreamConnection {
     this.#tasks.leave()
     if (this.#session !== undefined) this.#host.sessions.leave(this.#session)
     clearInterval(this.#heartbeat)
+    clearInterval(this.#keepalive)
     this.#stopRechecking()
     for (const watch of this.#watches.values()) watch.abort()
     this.#out.end()

@@ -66,6 +66,11 @@ export class Outbox {
     }
   }
 
+  /** Sends an empty frame, from which the client can tell that this node is alive. Pending output does that too. */
+  sendKeepalive(): void {
+    if (this.#socket.readyState === this.#socket.OPEN && this.#socket.bufferedAmount === 0) this.#socket.send('[]')
+  }
+
   #sent(): void {
     if (this.isFull) return
     clearTimeout(this.#stalled)

@@ -24,11 +24,18 @@ const task = { ...string, description: 'NAME/ID, such as review/40' }
 const limit: Schema<number> = { type: 'integer', minimum: 1, maximum: 100 }
 const idempotencyKey = { ...string, description: 'Reuse it when retrying the call' }
 
+/** Omits the version of a task's record, for which a model has no use. */
+async function withoutVersion(_context: unknown, _args: unknown, response: object): Promise<object> {
+  const { version: _version, ...rest } = response as { readonly version?: string }
+  return rest
+}
+
 /** Tools that wrap one operation, with fewer arguments. */
 export const taskTools: readonly OperationTool[] = [
   {
     name: 'add_task',
     operation: 'addTask',
+    complete: withoutVersion,
     access: 'add',
     description: 'Add a task for an agent, or a question for an operator. Idempotent.',
     fields: {
@@ -65,6 +72,7 @@ export const taskTools: readonly OperationTool[] = [
   {
     name: 'finish_task',
     operation: 'finishTask',
+    complete: withoutVersion,
     access: 'add',
     description:
       'End an attempt with a result or an error. isRejected: no external effect. isNonRetryable: a retry would fail too. isUnknown: unknown outcome. laterMs: you did nothing, requeue. After stale_fence, stop: another agent has the task.',

@@ -15,7 +15,7 @@ export class Writers {
    */
   waitsForPeer = false
 
-  /** Writes to this address until the process exits. While the address is unreachable, one write is pending. */
+  /** Writes to this address until the process exits. While the address is unreachable, its writes time out. */
   async run(name: string, node: string, token: string): Promise<never> {
     const client = await connect({ node, token, timeoutMs: 0 })
     const space = client.space(progressSpace)

@@ -10,6 +10,9 @@ import { freePort } from '../../cluster/ports.ts'
 
 const temporary = () => mkdtempDisposable(join(tmpdir(), 'skein-client-'))
 
+/** Lets calls outlast the restart of a node on a busy machine. */
+const timeoutMs = 120_000
+
 /** Starts a node at a port that no other process takes while the node is down. */
 const first = async (dir: string): Promise<Daemon> => daemon(['--dir', dir, '--http', `127.0.0.1:${await freePort()}`])
 
@@ -26,7 +29,7 @@ async function untilDisconnected(client: SkeinClient): Promise<void> {
 test('if a node is killed during writes and returns, no acknowledged write is lost, and none is applied twice', async () => {
   await using folder = await temporary()
   let node = await first(join(folder.path, 'data'))
-  await using client = await connect({ node: node.ready.http, agent: 'agent-7' })
+  await using client = await connect({ node: node.ready.http, agent: 'agent-7', timeoutMs })
   const space = client.space('s')
   const count = 1000
   const writes: Promise<void>[] = []
@@ -59,7 +62,7 @@ test('if a node is killed during writes and returns, no acknowledged write is lo
 test('a watch reports every change in order and with its value, across restarts of the node', async () => {
   await using folder = await temporary()
   let node = await first(join(folder.path, 'data'))
-  await using watcher = await connect({ node: node.ready.http })
+  await using watcher = await connect({ node: node.ready.http, timeoutMs })
   await using writer = await connect({ node: node.ready.http, agent: 'writer' })
   const count = 900
   // The watch starts before the space exists.
@@ -91,7 +94,7 @@ test('a watch reports every change in order and with its value, across restarts 
 test('requests are queued while the node is down, up to a limit', async () => {
   await using folder = await temporary()
   const before = await first(join(folder.path, 'data'))
-  await using client = await connect({ node: before.ready.http, onEvent: () => undefined })
+  await using client = await connect({ node: before.ready.http, timeoutMs })
   const space = client.space('s')
   await space.counter('n').incr().durable
   await before.stop('SIGKILL')
@@ -118,7 +121,7 @@ test('requests are queued while the node is down, up to a limit', async () => {
 test('closing a client reports the writes that never reached its node', async () => {
   await using folder = await temporary()
   const node = await daemon(['--dir', join(folder.path, 'data')])
-  const client = await connect({ node: node.ready.http })
+  const client = await connect({ node: node.ready.http, timeoutMs })
   await client.space('s').counter('n').incr().durable
   await node.stop('SIGKILL')
   await untilDisconnected(client)
@@ -131,7 +134,7 @@ test('closing a client reports the writes that never reached its node', async ()
 test('another node at the same address gets only requests that were never sent to the first one', async () => {
   await using folder = await temporary()
   const before = await first(join(folder.path, 'one'))
-  await using client = await connect({ node: before.ready.http })
+  await using client = await connect({ node: before.ready.http, timeoutMs })
   const space = client.space('s')
   await space.counter('n').incr().durable
   const watch = space.watch()
@@ -146,7 +149,8 @@ test('another node at the same address gets only requests that were never sent t
   await using second = await daemon(['--dir', join(folder.path, 'two'), '--http', new URL(before.ready.http).host])
   await waits
   await expect(sent).rejects.toMatchObject({ code: 'outcome_unknown' })
-  expect((await space.counter('n').get()).value).toBe(5)
+  await expect(space.counter('n').get()).rejects.toMatchObject({ code: 'replica_behind' })
+  expect((await space.as({ local: true }).counter('n').get()).value).toBe(5)
   expect((await watch.next()).value).toMatchObject({ kind: 'gap', cause: 'restored' })
   await space.register('k').set(1).durable
   for await (const event of watch) if (event.kind === 'change' && event.key === 'k') break
@@ -199,13 +203,13 @@ test('a killed node can spend its budget share without peers, unless its directo
   await using folder = await temporary()
   const [dir, earlier] = [join(folder.path, 'data'), join(folder.path, 'earlier')]
   const spend = async (node: Daemon): Promise<void> => {
-    await using client = await connect({ node: node.ready.http })
+    await using client = await connect({ node: node.ready.http, timeoutMs })
     await client.space('s').budget('b').spend(40).durable
   }
   {
     await using other = await daemon(['--dir', join(folder.path, 'other')])
     await using node = await daemon(['--dir', dir, '--join', other.ready.listen[0] as string])
-    await using client = await connect({ node: node.ready.http })
+    await using client = await connect({ node: node.ready.http, timeoutMs })
     await client.space('s').budget('b').grant(100).reached({ peers: 1, timeoutMs: 100_000 })
   }
   await rm(join(dir, 'node.sock'))

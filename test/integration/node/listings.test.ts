@@ -48,7 +48,7 @@ class Site implements AsyncDisposable {
 
   async start(): Promise<void> {
     this.#daemon = await daemon(this.#words)
-    this.#client ??= await connect({ node: this.url, agent: 'teller', onEvent: () => undefined })
+    this.#client ??= await connect({ node: this.url, agent: 'teller', timeoutMs: 120_000 })
   }
 
   async kill(): Promise<void> {

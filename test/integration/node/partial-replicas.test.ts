@@ -104,7 +104,7 @@ describe('a space that is not held', () => {
     await full.synced()
     await using holder = await serve(full)
     await using main = await serve(other)
-    await using client = await connect({ node: main.url, otherNodes: ['http://127.0.0.1:9', main.url, holder.url] })
+    await using client = await connect({ node: [main.url, 'http://127.0.0.1:9', holder.url] })
 
     const orders = client.space('orders')
     const watch = orders.watch({ prefix: 'events' })
@@ -124,7 +124,7 @@ describe('a space that is not held', () => {
     await client.synced()
     await expect(client.space('nowhere').counter('n').get()).rejects.toMatchObject({ code: 'not_held' })
 
-    const closing = await connect({ node: main.url, otherNodes: [holder.url] })
+    const closing = await connect({ node: [main.url, holder.url] })
     closing.space('orders').counter('n').incr()
     await closing.close()
     expect(full.space('orders').counter('n').get().value).toBe(2)
@@ -255,7 +255,10 @@ describe('a first catch-up', () => {
     const later = client.space('orders').counter('n').incr().durable
     await client.space('other').counter('n').incr().durable
     stop.abort()
-    await expect(aborted).rejects.toMatchObject({ code: 'outcome_unknown' })
+    // The outcome is known if the abort falls between two attempts.
+    await expect(aborted).rejects.toMatchObject({
+      code: expect.stringMatching(/^(aborted|outcome_unknown)$/) as string,
+    })
     await later
   }, 60_000)
 

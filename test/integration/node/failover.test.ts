@@ -1,0 +1,258 @@
+/** A client with several nodes, some of which are killed, frozen, partitioned or behind. */
+import { setTimeout as sleep } from 'node:timers/promises'
+import { afterEach, describe, expect, test, vi } from 'vitest'
+import { connect, type SkeinClient } from '../../../packages/client/index.ts'
+import { kindOf } from '../../../packages/client/typed-requests.ts'
+import { cluster } from '../../../packages/testing/cluster/index.ts'
+import type { SkeinNode } from '../../../src/node/node.ts'
+import { openNode } from '../../../src/node/open/open.ts'
+import { Replica } from '../../../src/replica/replica.ts'
+import { createHttp } from '../../../src/service/http/create-http-api.ts'
+import { freePort } from '../../cluster/ports.ts'
+import { daemon, type Daemon } from '../../support/cli/cli.test-kit.ts'
+import { errorCode } from '../../support/client/client.test-kit.ts'
+import { startProxy } from '../../support/client/proxy.test-kit.ts'
+import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
+import { serveNode, temporaryDir } from '../../support/service/http/server.test-kit.ts'
+
+afterEach(() => void vi.restoreAllMocks())
+
+/** Starts daemons that keep their addresses when they restart. */
+async function daemons(count: number) {
+  const folder = await temporaryDir()
+  const freeAddresses = () => Array.fromAsync({ length: count }, async () => `127.0.0.1:${await freePort()}`)
+  const [listen, http] = [await freeAddresses(), await freeAddresses()]
+  const nodes: Daemon[] = []
+  const start = async (index: number): Promise<void> => {
+    const join = index === 0 ? [] : ['--join', `ws://${listen[0]}`]
+    const addresses = ['--listen', listen[index] as string, '--http', http[index] as string]
+    nodes[index] = await daemon(['--dir', folder.path(`node-${index}`), ...addresses, ...join])
+  }
+  for (let index = 0; index < count; index++) await start(index)
+  const urls = http.map((address) => `http://${address}`)
+  const synced = async (): Promise<void> => {
+    for (const node of urls) {
+      await using client = await connect({ node, timeoutMs: 60_000 })
+      await client.synced({ timeoutMs: 60_000 })
+    }
+  }
+  await synced()
+  const close = async (): Promise<void> => {
+    await Promise.all(nodes.map((node) => node.stop('SIGKILL')))
+    await folder[Symbol.asyncDispose]()
+  }
+  const serving = (client: SkeinClient): number => nodes.findIndex(({ ready }) => ready.node === client.node)
+  return { nodes, urls, start, synced, serving, [Symbol.asyncDispose]: close }
+}
+
+/** Serves each node behind a proxy, which a test closes to make that node fail for the client alone. */
+async function serveAll(nodes: readonly SkeinNode[]) {
+  const servers = await Promise.all(nodes.map((node) => createHttp({ node, auth: 'none', port: 0 })))
+  const proxies = await Promise.all(servers.map(({ port }) => startProxy(port)))
+  const fail = async (index: number): Promise<void> => proxies[index]?.[Symbol.asyncDispose]()
+  const close = async (): Promise<void> => {
+    await Promise.all(proxies.map((_, index) => fail(index)))
+    await Promise.all(servers.map((server) => server.close()))
+  }
+  return { proxies, urls: proxies.map(({ url }) => url), fail, [Symbol.asyncDispose]: close }
+}
+
+describe('with three daemons', () => {
+  test('a counter stays between the acknowledged and the attempted increments while each is killed in turn', async () => {
+    await using fleet = await daemons(3)
+    await using client = await connect({ node: fleet.urls })
+    const counter = client.space('s').counter('n')
+    const counts = { attempted: 0, acknowledged: 0 }
+    const failures = new Set<string>()
+    const stop = new AbortController()
+    const increment = async (): Promise<void> => {
+      while (!stop.signal.aborted) {
+        counts.attempted++
+        const code = await errorCode(counter.incr())
+        if (code === 'it did not fail') counts.acknowledged++
+        else failures.add(code)
+        await sleep(5)
+      }
+    }
+    const progress = async (): Promise<void> => {
+      const before = counts.acknowledged
+      await expect.poll(() => counts.acknowledged).toBeGreaterThan(before + 20)
+    }
+    const writers = Promise.all([increment(), increment(), increment()])
+    const killed = new Set<number>()
+    try {
+      for (let round = 0; round < 6 && killed.size < 3; round++) {
+        await progress()
+        const index = fleet.serving(client)
+        killed.add(index)
+        await fleet.nodes[index]?.stop('SIGKILL')
+        await progress()
+        await fleet.start(index)
+      }
+    } finally {
+      stop.abort()
+      await writers
+    }
+    await fleet.synced()
+    const { value } = await counter.get()
+    expect(killed.size).toBe(3)
+    expect(value).toBeGreaterThanOrEqual(counts.acknowledged)
+    expect(value).toBeLessThanOrEqual(counts.attempted)
+    expect([...failures].filter((code) => code !== 'outcome_unknown')).toEqual([])
+  })
+
+  test('a frozen node is left, watches and live queries resume, and calls fail once no node is left', async () => {
+    await using fleet = await daemons(2)
+    await using client = await connect({ node: fleet.urls.join(','), timeoutMs: 8_000 })
+    const space = client.space('s')
+    await space.record('card/1').set({ status: 'todo' }).reached({ peers: 1, timeoutMs: 60_000 })
+    const watch = space.watch()
+    const todo = space.watch({ prefix: 'card/', where: { status: 'todo' }, initial: true })
+    await watch.ready
+    expect([(await todo.next()).value, (await todo.next()).value]).toMatchObject([{ key: 'card/1' }, { kind: 'ready' }])
+
+    const frozen = fleet.serving(client)
+    fleet.nodes[frozen]?.child.kill('SIGSTOP')
+    const [inFlight, read] = [errorCode(space.counter('n').incr()), space.record('card/1').get()]
+    expect([await inFlight, (await read).value]).toEqual(['outcome_unknown', { status: 'todo' }])
+    expect((await space.counter('n').get()).value).toBe(0)
+    await space.record('card/1').set({ status: 'done' })
+    expect((await todo.next()).value).toMatchObject({ kind: 'leave', key: 'card/1' })
+    expect((await watch.next()).value).toMatchObject({ kind: 'gap' })
+    expect((await watch.next()).value).toMatchObject({ kind: 'change', key: 'card/1' })
+
+    await fleet.nodes[1 - frozen]?.stop('SIGKILL')
+    await expect.poll(() => client.state).toBe('disconnected')
+    const calls = [space.counter('n').get(), space.counter('n').incr(), space.watch().ready]
+    expect(await Promise.all(calls.map(errorCode))).toEqual(calls.map(() => 'peer_unreachable'))
+    fleet.nodes[frozen]?.child.kill('SIGCONT')
+    await expect.poll(() => client.state).toBe('connected')
+  })
+})
+
+test('a call to a single node fails if that node is frozen', async () => {
+  await using fleet = await daemons(1)
+  await using client = await connect({ node: fleet.urls, timeoutMs: 5_000 })
+  const counter = client.space('s').counter('n')
+  fleet.nodes[0]?.child.kill('SIGSTOP')
+  const codes = await Promise.all([counter.get(), counter.incr()].map(errorCode))
+  expect(codes).toEqual(['peer_unreachable', 'outcome_unknown'])
+})
+
+test('a long poll outlasts the timeout, because its node is alive', async () => {
+  await using it = await serveNode(await openNode({ memory: true }))
+  const events: string[] = []
+  const { url } = it.server
+  await using client = await connect({ node: [url, url], timeoutMs: 3_000, onEvent: ({ kind }) => events.push(kind) })
+  expect(await client.space('s').tasks.next(['review'], { waitMs: 4_000 })).toBeUndefined()
+  expect(events).toEqual(['connected'])
+})
+
+test('after a switch, an agent reads its own acknowledged writes or gets an error', async () => {
+  await using fleet = await cluster(2)
+  await using served = await serveAll(fleet.nodes)
+  await using client = await connect({ node: served.urls })
+  const [orders, jobs, other] = [client.space('orders'), client.space('jobs'), client.space('other')]
+  await other.counter('n').incr()
+  await fleet.converged()
+  await fleet.partition([0], [1])
+  await orders.record('o-1').set({ status: 'paid' })
+  await jobs.tasks.add('ship/1', { input: 1 })
+  await served.fail(0)
+
+  const reads = [
+    orders.record('o-1').get(),
+    orders.query({ where: { status: 'paid' } }),
+    orders.history('o-1'),
+    Array.fromAsync(orders.entries()),
+    jobs.tasks.get('ship/1'),
+  ]
+  expect(await Promise.all(reads.map(errorCode))).toEqual(reads.map(() => 'replica_behind'))
+  expect((await other.counter('n').get()).value).toBe(1)
+  expect((await orders.as({ local: true }).record('o-1').get()).exists).toBe(false)
+  // Writes are not held up, and do not make the client forget what the node lacks.
+  await orders.record('o-2').set({ status: 'new' })
+  expect(await errorCode(orders.record('o-1').get())).toBe('replica_behind')
+
+  await fleet.heal()
+  await fleet.converged()
+  expect((await orders.record('o-1').get()).value).toEqual({ status: 'paid' })
+})
+
+test('a request that writes is not repeated on another node', async () => {
+  await using fleet = await cluster(2)
+  const [first, second] = fleet.nodes
+  await using served = await serveAll(fleet.nodes)
+  await using client = await connect({ node: served.urls })
+  const space = client.space('s')
+  await space.tasks.add('ship/1', { input: 1 })
+  const { attempt = '' } = (await space.tasks.next(['ship'], { waitMs: 30_000 })) ?? {}
+  await fleet.converged()
+  await fleet.partition([0], [1])
+  Object.assign(served.proxies[0] as object, { deaf: true })
+  const writes = [
+    space.counter('n').incr(),
+    client.call('op', { space: 's', key: 'n', operation: { type: 'counter', op: 'incr', by: 1 } }),
+    space.tasks.finish('ship/1', attempt, { result: 1 }, (tx) => tx.counter('n').incr()),
+  ].map(errorCode)
+  await expect.poll(() => first.space('s').counter('n').get().value).toBe(3)
+  await served.fail(0)
+  expect(await Promise.all(writes)).toEqual(writes.map(() => 'outcome_unknown'))
+  await fleet.heal()
+  await fleet.converged()
+  expect(second.space('s').counter('n').get().value).toBe(3)
+})
+
+test('every operation that HTTP serves with GET is resent to another node, and no other but those that only read', async () => {
+  await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+  const readsWithBody = new Set(['query', 'count', 'searchMemories', 'synced'])
+  for (const [name, { http }] of it.server.service.operations) {
+    if (http === undefined) continue
+    expect.soft(kindOf(name, {}) === 'read', name).toBe(http.startsWith('GET ') || readsWithBody.has(name))
+  }
+})
+
+test('a client moves to another holder of a space that its node does not hold', async () => {
+  await using fleet = await cluster(3, { node: (index) => (index === 0 ? { spaces: ['mine'] } : {}) })
+  await fleet.nodes[1].space('orders').counter('n').incr()
+  await fleet.converged()
+  await using served = await serveAll(fleet.nodes)
+  await using client = await connect({ node: served.urls })
+  const orders = client.space('orders')
+  await orders.counter('n').incr().reached({ peers: 1 })
+  const watch = orders.watch()
+  await watch.ready
+  const holder = fleet.nodes.findIndex(({ id }) => id === orders.access.session.node)
+  await served.fail(holder)
+  expect((await orders.counter('n').get()).value).toBe(2)
+  expect((await watch.next()).value).toMatchObject({ kind: 'gap' })
+  await orders.counter('n').incr()
+  expect((await watch.next()).value).toMatchObject({ key: 'n' })
+})
+
+test('a node that is catching up is left for another, or else fails the call in time', async () => {
+  await using host = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
+  await host.space('s').counter('n').incr()
+  vi.spyOn(Replica.prototype, 'receive').mockReturnValue('full')
+  await using late = await openNode({ memory: true, join: host.status().addresses })
+  await using served = await serveAll([late, host])
+  await using client = await connect({ node: served.urls })
+  const space = client.space('s')
+  expect(await Promise.all([space.counter('n').get(), space.claim('c').acquire(1_000)])).toMatchObject([
+    { value: 1 },
+    { fence: 1 },
+  ])
+  await using alone = await connect({ node: served.urls.slice(0, 1), timeoutMs: 3_000 })
+  expect(await errorCode(alone.space('s').counter('n').get())).toBe('catching_up')
+})
+
+test('a node that rejects the token is skipped, and connecting fails only if all do', async () => {
+  await using open = await serveNode(await openNode({ memory: true }))
+  await using folder = await temporaryDir()
+  await using guarded = await daemon(['--dir', folder.path('data'), '--http-auth', 'token'])
+  const wrong = { node: guarded.ready.http, token: 'wrong' }
+  await using client = await connect({ node: [wrong, open.server.url] })
+  expect(client.node).toBe(open.node.id)
+  expect(await errorCode(connect({ node: [wrong, wrong] }))).toBe('unauthenticated')
+  expect(await errorCode(connect({ node: [] }))).toBe('invalid_argument')
+})
