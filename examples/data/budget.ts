@@ -27,8 +27,8 @@ tokens.refund(tokens.reserve(100).result.id)
 tokens.revoke(80)
 console.log('at the end:', show(), 'revoked', tokens.get().value.revoked)
 
-// Await `durable` before real money moves. From then on, the spend survives a power failure.
-await tokens.spend(1).durable
+// Await the spend before real money moves. From then on, it survives a power failure.
+await tokens.spend(1)
 
 function show(): string {
   const { granted, spent, held, available } = tokens.get().value

@@ -20,7 +20,7 @@ const receipt = tasks.record('t-1').set({ title: 'refund order 9', status: 'doin
 tasks.counter('seen').incr(2)
 const read = tasks.counter('seen').get()
 console.log('seen:', (await read).value)
-await receipt.durable
+await receipt
 for await (const event of events) {
   if (event.kind === 'change') console.log('changed:', event.key, 'by', event.agent)
   break
@@ -33,7 +33,7 @@ const conditional = tasks.transact((tx) => {
   tx.record('t-1').set({ status: 'done' })
   tx.expect('t-1', version)
 })
-await conditional.durable.catch((error: { readonly code: string }) => console.log('refused:', error.code))
+await conditional.catch((error: { readonly code: string }) => console.log('refused:', error.code))
 
 // prints:
 // a node is connected

@@ -18,8 +18,8 @@ const dir = temporary.path
   const receipt = tasks.record('t-42').set({ title: 'refund order 9', status: 'doing' })
   console.log(tasks.record('t-42').get().value)
 
-  // `durable` resolves once the write would survive a crash or a power failure.
-  await receipt.durable
+  // The receipt resolves once the write would survive a crash or a power failure.
+  await receipt
   console.log('durable:', receipt.changed)
 }
 

@@ -15,7 +15,7 @@ const refund = shop.transact(
   },
   { agent: 'refund-bot', reason: 'customer asked' },
 )
-await refund.durable
+await refund
 console.log('refunds inside:', refund.result, 'and outside:', shop.counter('refunds').get().value)
 console.log('by:', shop.record('order-9').get().by?.agent)
 

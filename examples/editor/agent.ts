@@ -8,7 +8,7 @@ export async function changePaymentTerm(docs: ClientSpace, key: string): Promise
   const text = String((await docs.read(key))?.roots?.['default'])
   const term = /within (.+?) of/.exec(text)?.[1]
   if (term === undefined) throw new Error('The agent looks for "within … of", and the document no longer has it.')
-  await docs.text(key).replace(term, term === '30 days' ? '60 days' : '30 days').durable
+  await docs.text(key).replace(term, term === '30 days' ? '60 days' : '30 days')
 }
 
 /** Edits through a live Y.Doc, which suits a model that streams its answer. */

@@ -94,7 +94,7 @@ class Backend {
       case '/agent/clause':
         return writeClause(this.#agentSpace(), key)
       case '/agent/undo':
-        return this.#agentSpace().as({ agent: 'reviewer' }).text(key).undo({ agent }).durable
+        return this.#agentSpace().as({ agent: 'reviewer' }).text(key).undo({ agent })
       case '/keep':
         return this.#keep(String(query.get('id')), String(query.get('revision')), String(query.get('author')))
       case '/cut':
@@ -140,7 +140,7 @@ class Backend {
     const sides = (await conflicts?.get(id, { space }))?.passages?.[0]?.sides
     const branch = sides?.find((side) => side.agent === author)?.dots[0]
     if (branch === undefined) throw new Error('This conflict is no longer open.')
-    await conflicts?.resolve(id, { space, revision, choice: { kind: 'pick', branch } }).durable
+    await conflicts?.resolve(id, { space, revision, choice: { kind: 'pick', branch } })
   }
 
   #anyNode(): SkeinClient | undefined {

@@ -28,7 +28,7 @@ const client = await connect({ node: oslo.address, agent: 'editor' })
 // A review says which version of the notes it is about. If they have changed since then, that is a conflict.
 const rules = [{ rule: 'stale', prefix: 'review/', field: 'basedOn' }] as const
 const space = client.space('fleet', defineSpace({ rules }))
-await space.budget('lines').grant(8).durable
+await space.budget('lines').grant(8)
 const world = createWorker(space)
 // Exclusive, so that two writers never add the same line, even if a node stalls.
 const describe = world.task('describe', { key: (change: string) => change, exclusive: true })

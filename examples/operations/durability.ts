@@ -10,18 +10,18 @@ const dir = join(temporary.path, 'data')
 await using node = await openNode({ dir }) // the default durability is 'disk'
 const space = node.space('work')
 
-// A write is readable at once. Once `durable` resolves, it also survives a power failure.
+// A write is readable at once. Once its receipt resolves, it also survives a power failure.
 const receipt = space.register('result').set('expensive')
 console.log('read before it is durable:', space.register('result').get().value)
-await receipt.durable
+await receipt
 
 // Durability `os` is faster. It survives a process crash, but not a power failure.
 const quick = space.as({ durability: 'os' })
-await quick.counter('progress').incr().durable
+await quick.counter('progress').incr()
 
 // Concurrent writes share one disk sync (group commit), so do not await each one separately.
 const receipts = Array.from({ length: 1_000 }, (_, i) => space.counter(`n-${i % 10}`).incr())
-await Promise.all(receipts.map((each) => each.durable))
+await Promise.all(receipts)
 console.log('a thousand writes, waiting:', node.status().waitingBytes)
 
 // Wait until all earlier writes are durable.

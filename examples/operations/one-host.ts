@@ -12,12 +12,12 @@ const first = await openOrConnect({ dir, agent: 'planner' })
 const second = await openOrConnect({ dir, agent: 'worker' })
 console.log('one node:', first.node === second.node)
 
-await first.space('tasks').record('t-1').set({ status: 'todo' }).durable
+await first.space('tasks').record('t-1').set({ status: 'todo' })
 console.log((await second.space('tasks').record('t-1').get()).value)
 
 // The other clients are unaffected when the first one closes.
 await first.close()
-await second.space('tasks').record('t-1').set({ status: 'doing' }).durable
+await second.space('tasks').record('t-1').set({ status: 'doing' })
 const { value, by } = await second.space('tasks').record('t-1').get()
 console.log(value, 'by', by?.agent)
 await second.close()

@@ -6,8 +6,8 @@ await test('both sides of a partition write, converge, and have one conflict', a
   await using fleet = await cluster(3)
   const [a, b, c] = fleet.nodes
   await fleet.partition([0], [1, 2])
-  await a.space('shop').record('order-7').set({ status: 'shipped' }).durable
-  await b.space('shop').record('order-7').set({ status: 'cancelled' }).durable
+  await a.space('shop').record('order-7').set({ status: 'shipped' })
+  await b.space('shop').record('order-7').set({ status: 'cancelled' })
   await fleet.heal()
   await fleet.converged()
   assert.equal((await Array.fromAsync(c.conflicts.list())).length, 1)
