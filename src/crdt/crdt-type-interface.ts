@@ -186,6 +186,8 @@ export interface Reading<T> {
 export interface TypeOperation {
   /** Names of the arguments, in the order of the TypeScript method. */
   readonly parameters: readonly string[]
+  /** Names of further arguments, which are optional. */
+  readonly options?: readonly string[]
   /** Whether the TypeScript method takes the last parameter, an array, as rest arguments: `add('x', 'y')`. */
   readonly spread?: boolean
   /**

@@ -15,8 +15,8 @@ test('a task goes through `add`, `next`, `heartbeat` and `finish`, which writes 
   await using it = await serveNode(await openNodeWithPlugins({ memory: true, agent: 'ann' }))
   const post: Requester = (_, path, request) => it.request('POST', tasks + path, request)
   const first = { task: 'review/40', input: { pr: 40 }, priority: 1 }
-  expect((await post('', '', { body: first })).body).toEqual({ task: 'review/40', added: true })
-  expect((await post('', '', { body: first })).body).toEqual({ task: 'review/40', added: false })
+  expect((await post('', '', { body: first })).body).toMatchObject({ task: 'review/40', added: true })
+  expect((await post('', '', { body: first })).body).toMatchObject({ task: 'review/40', added: false })
   expect((await post('', '', { body: { ...first, input: 1 } })).body).toMatchObject({ code: 'idempotency_conflict' })
   const taking = { body: { names: ['review'], request: 'r1', agent: 'bob' } }
   const { task } = (await post('', '/next', taking)).body as { readonly task: { readonly attempt: string } }
@@ -27,8 +27,8 @@ test('a task goes through `add`, `next`, `heartbeat` and `finish`, which writes 
   expect((await post('', '/heartbeat', { body: { ...held, note: 'read it' } })).status).toBe(200)
   const operations = [{ key: 'pr/40', type: 'record', op: 'set', fields: { state: 'approved' } }]
   const ending = { body: { ...held, result: 'merge', operations } }
-  expect((await post('', '/finish', ending)).body).toEqual({ finished: true })
-  expect((await post('', '/finish', ending)).body).toEqual({ finished: true })
+  expect((await post('', '/finish', ending)).body).toMatchObject({ finished: true })
+  expect((await post('', '/finish', ending)).body).toMatchObject({ finished: true })
   expect((await post('', '/finish', { body: { ...held, error: 'late' } })).body).toMatchObject({ code: 'stale_fence' })
   expect((await it.request('GET', `${tasks}/review%2F40`)).body).toMatchObject({ state: 'done', result: 'merge' })
   expect((await it.request('GET', `${tasks}?state=done&name=review`)).body).toMatchObject({

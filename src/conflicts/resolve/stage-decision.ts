@@ -8,7 +8,7 @@ import { cellKey, type ChangeSet } from '../../crdt/change-set.ts'
 import { hasDot, sameDot, type Sibling } from '../../crdt/cell-model-and-merge.ts'
 import { claim } from '../../crdt/types/claim.ts'
 import { record } from '../../crdt/types/record.ts'
-import { requireOperation, requireType, typeOf } from '../../crdt/types/all-types.ts'
+import { checkOperation, requireOperation, requireType, typeOf } from '../../crdt/types/all-types.ts'
 import { keysOf, type Case } from '../record/case.ts'
 import { areOperations, decisionKinds, type Choice, type EntryOperation } from '../record/choice.ts'
 import { checkRescueChoice, isDeletedSpace } from '../record/deleted-space-writes.ts'
@@ -85,11 +85,11 @@ function checkOperations(conflict: Case, operations: readonly EntryOperation[]):
   // For a dangling reference, the decision may also change the missing entry, whose key is in the case's subject. The
   // branches may not mention that key, because the deletion may have been pruned from the log.
   const keys: readonly unknown[] = [...keysOf(conflict), ...(conflict.kind === reference.name ? conflict.subject : [])]
-  for (const { key, type, op, ifMatch } of operations) {
+  for (const { key, type, op, ifMatch, ...args } of operations) {
     if (ifMatch !== undefined)
       throw invalidChoice('operations must not use ifMatch, because the decision already names a revision')
     if (!keys.includes(key)) throw invalidChoice(`${key} is not involved in this conflict`)
-    if (type !== undefined || op !== 'delete') requireOperation(requireType(type), op)
+    checkOperation(type, op, args)
   }
   encodeValue(operations)
 }

@@ -5,6 +5,7 @@
  */
 import { assert } from '../../base/assert.ts'
 import { SkeinError } from '../../base/errors.ts'
+import { invalid } from '../../base/schema.ts'
 import { newest, type Sibling, type Siblings, type TypeId } from '../cell-model-and-merge.ts'
 import type { CrdtType, TypeOperation } from '../crdt-type-interface.ts'
 import { budget } from './budget.ts'
@@ -69,6 +70,20 @@ export function requireOperation({ name, operations }: CrdtType, operationName: 
   const operation = Object.hasOwn(operations, operationName) ? operations[operationName] : undefined
   if (operation !== undefined) return operation
   throw unknownTypeError(`${name} has no operation ${operationName}`, Object.keys(operations))
+}
+
+/**
+ * Throws unless the operation exists and takes all these arguments. An operation reads only the arguments that it
+ * knows, so a misspelt or misplaced one, such as a precondition, would have no effect. Without a type, the only
+ * operation is the deletion of the entry.
+ */
+export function checkOperation(typeName: string | undefined, operationName: string, args: object): void {
+  const isDeletion = typeName === undefined && operationName === 'delete'
+  const { parameters = [], options = [] } = isDeletion ? {} : requireOperation(requireType(typeName), operationName)
+  const unknown = Object.keys(args).find((name) => !parameters.includes(name) && !options.includes(name))
+  if (unknown === undefined) return
+  const known = [...parameters, ...options].join(', ') || 'no arguments'
+  throw invalid(unknown, `is not an argument of ${typeName ?? 'entry'} ${operationName}, which takes ${known}`)
 }
 
 function unknownTypeError(problem: string, known: readonly string[]): SkeinError {

@@ -145,6 +145,7 @@ export const claim: CrdtType<ClaimState> = {
     /** Acquires the claim. If the same owner already holds it, renews it under the same fencing token. */
     acquire: {
       parameters: ['ttlMs'],
+      options: ['owner'],
       run(cells, change, args) {
         const ttlMs = ttlOf(change, args)
         const owner = ownerOf(change, args)
@@ -161,6 +162,7 @@ export const claim: CrdtType<ClaimState> = {
     /** An expired claim can be renewed as long as no other owner has acquired it. */
     renew: {
       parameters: ['fence', 'ttlMs'],
+      options: ['owner'],
       run(cells, change, args) {
         const fence = integerArgument(args, 'fence', { min: 1 })
         const ttlMs = ttlOf(change, args)
@@ -175,6 +177,7 @@ export const claim: CrdtType<ClaimState> = {
      */
     check: {
       parameters: ['fence'],
+      options: ['owner'],
       run(cells, change, args) {
         const fence = integerArgument(args, 'fence', { min: 1 })
         const owner = ownerOf(change, args)
@@ -185,6 +188,7 @@ export const claim: CrdtType<ClaimState> = {
     },
     release: {
       parameters: ['fence'],
+      options: ['owner'],
       run(cells, change, args) {
         const fence = integerArgument(args, 'fence', { min: 1 })
         const owner = ownerOf(change, args)

@@ -22,6 +22,7 @@ export const flag: CrdtType<boolean> = {
     },
     disable: {
       parameters: [],
+      options: ['wins'],
       run(cells, change, args) {
         const disable = choiceArgument(args, 'wins', ['enable', 'disable'], 'enable') === 'enable' ? drop : forbid
         disable(cells, change, rootPath)

@@ -167,6 +167,7 @@ export const log: CrdtType<readonly Value[]> = {
   operations: {
     append: {
       parameters: ['values'],
+      options: ['keep'],
       spread: true,
       run(cells, change, args) {
         const appended = valueArguments(args, 'values')

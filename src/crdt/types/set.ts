@@ -28,6 +28,7 @@ export const set: CrdtType<readonly Value[]> = {
     },
     remove: {
       parameters: ['values'],
+      options: ['wins'],
       spread: true,
       run(cells, change, args) {
         const remove = choiceArgument(args, 'wins', ['add', 'remove'], 'add') === 'add' ? drop : forbid

@@ -15,8 +15,9 @@ import type { FleetView } from '../fleet-view.ts'
 import type { DeferredWrites } from '../dedup/deferred-writes.ts'
 import { fingerprintOf, type Idempotency, type ReplayedResponse } from '../dedup/idempotency.ts'
 import { decodeBinaryArguments, jsonOf } from '../../base/encoding/json.ts'
+import { checkOperation } from '../../crdt/types/all-types.ts'
 import { newTask } from '../../tasks/task-spec.ts'
-import { check, invalid, object } from '../../base/schema.ts'
+import { check, object } from '../../base/schema.ts'
 import { matchesVersion, versionAfter } from './client-versions-and-etags.ts'
 import { problemOf } from '../http/problem-details.ts'
 import {
@@ -113,7 +114,7 @@ export class Writes {
     return this.write(caller, space, [key], ['op', operation], request, (handle) => {
       checkConditions(handle, key, request)
       const { type, op, ...args } = operation
-      rejectBasedOn(args)
+      checkOperation(type, op, args)
       return appliedTo(handle, key, handle.run(key, type, op, decodeBinaryArguments(type, op, args)))
     })
   }
@@ -147,6 +148,7 @@ export class Writes {
     const handle = this.#node.space(space).as(settings)
     const run = (on: SpaceHandle | Transaction, [key, type, op, args]: GroupRow): Receipt<unknown> => {
       requireWritePermission(caller, 'write', space, { key, ...(type === 'budget' && { type, op }) })
+      checkOperation(type, op, args)
       return on.run(checkKey(key), type, op, decodeBinaryArguments(type, op, args))
     }
     const areNew = rows.every((_, at) => once?.session.retained(once.number + at) === undefined)
@@ -384,23 +386,14 @@ function appliedTo<R extends Written>(handle: SpaceHandle, key: string, receipt:
   return [receipt, { version, changed: receipt.changed, ...(result !== undefined && { result }) }]
 }
 
-/**
- * Throws if `basedOn` was passed as an argument of an operation instead of the request. Operations ignore unknown
- * arguments, so the misplaced value would silently have no effect.
- */
-function rejectBasedOn(args: object): void {
-  if ('basedOn' in args) throw invalid('basedOn', 'must be a parameter of the request, not an argument of an operation')
-}
-
 export function runInTransaction(tx: Transaction, operation: KeyedOperation): unknown {
   const { key, type, op, ifMatch: _condition, ...args } = operation
-  rejectBasedOn(args)
-  if (type === undefined) {
-    if (op === 'delete') return tx.delete(key).result
+  if (type === undefined && op !== 'delete')
     throw new SkeinError('invalid_argument', `${key}: type is missing`, { argument: 'type', key })
-  }
   try {
     if (type === 'task') check(newTaskSchema, args)
+    else checkOperation(type, op, args)
+    if (type === undefined) return tx.delete(key).result
     return tx.run(key, type, op, decodeBinaryArguments(type, op, args)).result
   } catch (error) {
     if (!(error instanceof SkeinError && error.code === 'invalid_argument') || 'key' in error.details) throw error

@@ -202,7 +202,7 @@ const examples: Readonly<Record<string, { readonly path: string; readonly init?:
   'POST /v1/evictions': { path: '/v1/evictions', init: { body: { nodes: ['00000000000000bb'] } } },
   'POST /v1/leave': { path: '/v1/leave' },
   'POST /v1/arbiter/check': { path: '/v1/arbiter/check' },
-  'POST /v1/arbiter/accept': { path: '/v1/arbiter/accept', init: { body: { force: true } } },
+  'POST /v1/arbiter/accept': { path: '/v1/arbiter/accept?force=true' },
   'GET /v1/backup': { path: '/v1/backup' },
   'GET /healthz': { path: '/healthz' },
   'GET /readyz': { path: '/readyz?gaps=0&lag=0&queue=10000000' },

@@ -63,7 +63,9 @@ export function argumentReader(route: EndpointSpec): (request: FastifyRequest) =
     locations.filter((location) => location.in === 'query').map((location) => [location.name, location]),
   )
   const inBody = new Set(locations.filter((location) => location.in === 'body').map(({ argument }) => argument))
-  const isUnconditional = methodOf(route) !== 'GET' && !inHeaders.some(({ argument }) => argument === 'ifMatch')
+  const lacksHeader = (name: string): boolean =>
+    methodOf(route) !== 'GET' && !inHeaders.some(({ argument }) => argument === name)
+  const [isUnconditional, isUnkeyed] = [lacksHeader('ifMatch'), lacksHeader('idempotencyKey')]
   return ({ params, query, body, raw }) => {
     const args: Record<string, unknown> = {}
     for (const { argument, name } of inPath) args[argument] = (params as Record<string, unknown>)[name]
@@ -83,8 +85,10 @@ export function argumentReader(route: EndpointSpec): (request: FastifyRequest) =
         'this request does not support If-Match; in `transact`, set ifMatch on each operation',
       )
     }
+    if (isUnkeyed && raw.headers['idempotency-key'] !== undefined)
+      throw invalid('Idempotency-Key', 'is not supported by this route, so it would not prevent a second execution')
     if (typeof route.body === 'string') args[route.body] = body ?? undefined
-    else if (inBody.size > 0 && body !== undefined && body !== null) {
+    else if (body !== undefined && body !== null) {
       if (typeof body !== 'object' || Array.isArray(body)) throw invalid('the body', 'must be an object')
       for (const [name, value] of Object.entries(body)) {
         if (!inBody.has(name)) throw invalid(name, 'is not a field of this request body')

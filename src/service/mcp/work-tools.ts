@@ -39,6 +39,7 @@ export const taskTools: readonly OperationTool[] = [
       'approve?': { ...boolean, description: 'Require approval first' },
       'ask?': object({ question: string, 'options?': listOf(string) }),
     },
+    complete: async (_context, _args, response) => pickFields(['task', 'added'], response),
   },
   {
     name: 'next_task',
@@ -79,6 +80,7 @@ export const taskTools: readonly OperationTool[] = [
       'isUnknown?': boolean,
       'laterMs?': { type: 'integer', minimum: 0 },
     },
+    complete: async (_context, _args, response) => pickFields(['finished'], response),
   },
 ]
 

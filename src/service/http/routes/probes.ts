@@ -41,6 +41,10 @@ export const probeRoutes: readonly Route[] = [
     }),
     response: object({
       ready: boolean,
+      node: {
+        ...string,
+        description: 'The id of the node, by which a client notices that an address leads to another.',
+      },
       state: string,
       gaps: integer,
       lagMs: number,
@@ -71,6 +75,7 @@ export const probeRoutes: readonly Route[] = [
       if (failed.length > 0) reply.code(503)
       return {
         ready: failed.length === 0,
+        node: node.id,
         state,
         gaps,
         lagMs,
