@@ -83,7 +83,7 @@ export class ConflictService {
       requirePermission(caller, 'read', space, prefix, true)
       this.#checkSpace(space)
       this.#node.firstCatchUp.check(space)
-    }
+    } else this.#node.firstCatchUp.checkDiscovered()
     if (filter.sort !== undefined) return this.#byDueTime(caller, filter, id, { limit, cursor })
     const listing = ['c1', space ?? null]
     const page = new PageItems<Conflict>(limit)
@@ -341,7 +341,8 @@ export class ConflictService {
     this.#checkSpace(space)
     const conflict = this.#node.conflicts.get(id, space === undefined ? {} : { space })
     if (conflict !== undefined && isSpaceVisible(caller, conflict.space)) return conflict
-    if (space !== undefined) this.#node.firstCatchUp.check(space)
+    if (space === undefined) this.#node.firstCatchUp.checkDiscovered()
+    else this.#node.firstCatchUp.check(space)
     throw new SkeinError('unknown_conflict', `conflict ${id} does not exist`, { id })
   }
 

@@ -41,6 +41,7 @@ export async function find(
   { text, limit = 20 }: { readonly text: string; readonly limit?: number },
   signal?: AbortSignal,
 ): Promise<FindResponse> {
+  service.node.firstCatchUp.checkDiscovered()
   const needle = text.toLowerCase()
   const [byKey, byValue]: [FoundEntry[], FoundEntry[]] = [[], []]
   const endMs = performance.now() + timeoutMs
