@@ -166,3 +166,22 @@ test('a memory with a huge name hides no others', async () => {
   expect((await call('read_graph', {})).entities).toContainEqual(bob)
   expect((await call('search_nodes', { query: 'tea' })).entities).toContainEqual(bob)
 })
+
+test('a deletion reports what it did not find', async () => {
+  const call = await agent()
+  const observations = ['lives in Oslo', 'prefers letters']
+  await call('create_entities', { entities: [{ name: 'bob', entityType: 'person', observations }] })
+  const deletions = [{ entityName: 'bob', observations: ['lives in Olso', 'prefers letters'] }]
+  const relations = [{ from: 'bob', to: 'ada', relationType: 'knows' }]
+  expect([
+    await call('delete_observations', { deletions }),
+    await call('delete_relations', { relations }),
+    await call('delete_entities', { entityNames: ['Bob'] }),
+    await call('delete_entities', { entityNames: ['bob'] }),
+  ]).toMatchObject([
+    { success: false, notFound: ['lives in Olso'] },
+    { success: false, notFound: relations },
+    { success: false, notFound: ['Bob'] },
+    { success: true },
+  ])
+})

@@ -1,8 +1,8 @@
 /**
  * MCP tools that present the shared memory as a knowledge graph. They have the names and schemas of the official memory
- * server, so that users can switch by changing one line. They differ in three ways: `create_entities` stores the
- * observations even if the entity exists, long responses are truncated, and each result names its author and time,
- * because any agent may have written it.
+ * server, so that users can switch by changing one line. They differ in four ways: `create_entities` stores the
+ * observations even if the entity exists, long responses are truncated, a deletion reports what it did not find, and
+ * each result names its author and time, because any agent may have written it.
  */
 import { splitIntoRequests } from '@skein/core/util'
 import type { MemoryAddition } from './mcp-graph-format.ts'
@@ -185,6 +185,12 @@ async function add(context: ToolContext, additions: readonly MemoryAddition[]): 
 
 const relationOf = ({ from, to, relationType }: Relation): MemoryAddition => ({ about: from, text: relationType, to })
 
+/** Lists what matched nothing, because a misquoted fact would otherwise remain while the agent believes it deleted. */
+function deletionResult(kind: string, notFound: readonly unknown[]): object {
+  if (notFound.length === 0) return { success: true, message: `${kind} deleted successfully` }
+  return { success: false, message: `${kind} in notFound matched nothing. Any others were deleted`, notFound }
+}
+
 export const memoryTools: readonly Tool[] = [
   tool({
     name: 'create_entities',
@@ -238,11 +244,15 @@ export const memoryTools: readonly Tool[] = [
     input: object({ entityNames: listOf(string) }),
     async run(context, { entityNames }) {
       const ids: string[] = []
-      for (const query of entityNames.flatMap((name) => [{ about: name, isExact: true }, { to: name }])) {
-        for await (const { id } of listRows(context, query)) ids.push(id)
+      const notFound: string[] = []
+      for (const name of entityNames) {
+        const before = ids.length
+        for (const query of [{ about: name, isExact: true }, { to: name }])
+          for await (const { id } of listRows(context, query)) ids.push(id)
+        if (ids.length === before) notFound.push(name)
       }
       await write(context, 'remove', [...new Set(ids)])
-      return { success: true, message: 'Entities deleted successfully' }
+      return deletionResult('Entities', notFound)
     },
   }),
   tool({
@@ -251,6 +261,7 @@ export const memoryTools: readonly Tool[] = [
     description: 'Delete incorrect facts',
     input: object({ deletions: listOf(object({ entityName: string, observations: listOf(string) })) }),
     async run(context, { deletions }) {
+      const notFound: string[] = []
       for (const { entityName: about, observations } of deletions) {
         const ids = observations.map((observation) => entryOf(about, keyOfText(observation)))
         const removed = await write(context, 'remove', ids)
@@ -259,11 +270,16 @@ export const memoryTools: readonly Tool[] = [
         const unmatched = new Set(observations.filter((_, at) => removed[at]?.[1] === false))
         const matchedIds: string[] = []
         if (unmatched.size === 0) continue
-        for await (const row of listRows(context, { about, isExact: true }))
-          if (unmatched.has(formatObservation(row)) || unmatched.has(truncate(memoryText(row)))) matchedIds.push(row.id)
+        const missing = new Set(unmatched)
+        for await (const row of listRows(context, { about, isExact: true })) {
+          const forms = [formatObservation(row), truncate(memoryText(row))].filter((form) => unmatched.has(form))
+          if (forms.length > 0) matchedIds.push(row.id)
+          for (const form of forms) missing.delete(form)
+        }
         await write(context, 'remove', matchedIds)
+        notFound.push(...missing)
       }
-      return { success: true, message: 'Observations deleted successfully' }
+      return deletionResult('Observations', notFound)
     },
   }),
   tool({
@@ -273,8 +289,9 @@ export const memoryTools: readonly Tool[] = [
     input: object({ relations }),
     async run(context, input) {
       const ids = input.relations.map(({ from, to, relationType }) => entryOf(from, keyOfText(relationType, to)))
-      await write(context, 'remove', ids)
-      return { success: true, message: 'Relations deleted successfully' }
+      const removed = await write(context, 'remove', ids)
+      const notFound = input.relations.filter((_, at) => removed[at]?.[1] === false)
+      return deletionResult('Relations', notFound)
     },
   }),
   tool({

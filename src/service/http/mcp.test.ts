@@ -476,3 +476,16 @@ test('a `skein mcp` process that resets its connection does not crash the node',
   // An unhandled `error` event in the meantime fails the test run.
   expect((await (await agent(it)).listTools()).tools).not.toEqual([])
 })
+
+test('a tool does not report success for a write that is not on disk', async () => {
+  const it = await node()
+  await it.node.space('fleet').budget('tokens').grant(10).durable
+  const client = await agent(it, { path: '/mcp?tools=work,docs,memory' })
+  using _stalled = vi.spyOn(it.node, 'whenStored').mockReturnValue(new Promise(() => undefined))
+  const results = await Promise.all([
+    call(client, 'spend_budget', { budget: 'tokens', amount: 1 }),
+    call(client, 'edit_document', { key: 'plan', replace: 'Ship it.' }),
+    call(client, 'add_observations', { observations: [{ entityName: 'bob', contents: ['lives in Oslo'] }] }),
+  ])
+  expect(results).toMatchObject(results.map(() => ({ error: 'outcome_unknown' })))
+})
