@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import wraps
 from typing import Any, Concatenate, ParamSpec, TypeVar
 
-from .client import Budget, Client, Conflicts, Space, connect
+from .client import Address, Budget, Client, Conflicts, Space, connect
 from .http import JSON, Stop, Token
 from .memory import Memory
 from .tasks import Attempt, Task, Tasks
@@ -20,7 +20,6 @@ from .tasks import Attempt, Task, Tasks
 P = ParamSpec("P")
 T = TypeVar("T")
 S = TypeVar("S")
-
 
 
 def _make_threads() -> None:
@@ -82,15 +81,14 @@ def iterated(method: Callable[Concatenate[S, P], Iterator[T]]) -> Callable[Conca
 
 
 def connect_async(
-    url: str | None = None,
+    node: str | Sequence[Address] | None = None,
     *,
     token: Token | None = None,
     agent: str | None = None,
-    retry_ms: int = 10_000,
-    other_nodes: Mapping[str, Token | None] = {},
+    timeout_ms: int = 10_000,
 ) -> AsyncClient:
     """Like `connect`, for asyncio."""
-    return AsyncClient(connect(url, token=token, agent=agent, retry_ms=retry_ms, other_nodes=other_nodes))
+    return AsyncClient(connect(node, token=token, agent=agent, timeout_ms=timeout_ms))
 
 
 class AsyncClient:

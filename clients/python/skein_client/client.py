@@ -6,19 +6,21 @@ import json
 import os
 import time
 from collections.abc import Generator, Iterator, Mapping, Sequence
-from contextlib import suppress
 from typing import Any, TypedDict
 from urllib.parse import quote
 from uuid import uuid4
 
 from .discovery import default_address, prefer_own_socket
-from .http import JSON, Http, Request, SkeinError, Token, omit_none, path, pause
+from .http import JSON, Node, Request, SkeinError, Token, omit_none, path, pause
 from .memory import Memory
+from .nodes import Nodes
 from .queries import CountResult, Index, QueryResult, Where, live_events, warn_of_missing_fields
 from .tasks import Tasks
 
 SCAN_WAIT_MS = 300_000
 """How long a query without an index may take. Untuned."""
+MAX_WAIT_MS = 60_000
+"""The longest that a node waits for a write concern, as in `limits.waitMs`."""
 
 
 class _Entry(TypedDict):
@@ -43,7 +45,7 @@ class _WriteResult(TypedDict):
 
 
 class WriteResult(_WriteResult, total=False):
-    """The result of a write. If `durable` is False, the write was still applied: do not resend it."""
+    """The result of a write. `durable` is False only with `wait="none"`."""
 
     result: Any
     results: list[Any]
@@ -76,32 +78,44 @@ Operation = Mapping[str, JSON]
 """`{"type": "record", "op": "set", "fields": {...}}`. docs/reference/types.md lists the operations."""
 
 
+Address = str | tuple[str, Token]
+"""The address of a node, or the address and a token for that node."""
+
+
 def connect(
-    url: str | None = None,
+    node: str | Sequence[Address] | None = None,
     *,
     token: Token | None = None,
     agent: str | None = None,
-    retry_ms: int = 10_000,
-    other_nodes: Mapping[str, Token | None] = {},
+    timeout_ms: int = 10_000,
 ) -> Client:
     """
-    Returns a client for the node at `url` (`http://host:port`, `https:` or `unix:/path/of/node.sock`). It defaults to
-    SKEIN_NODE, or else to the node that the `skein` command uses in this directory (and starts if necessary). `token`
-    defaults to SKEIN_TOKEN, and may be a function that returns the current token. Without a token, `agent` names the
-    writer, and a node of this user is reached through its socket.
-    Requests that get no response are retried for `retry_ms`.
+    Returns a client for the node at an address (`http://host:port`, `https:` or `unix:/path/of/node.sock`), or for a
+    list of nodes of one fleet. It uses the first that is ready until that one fails, and then moves to the next. A
+    request for a space that the node does not hold goes to one that does.
 
-    `other_nodes` maps the URLs of further nodes to their tokens (None: the same token). A request that fails with
-    `not_held` is repeated on one of them that holds the space.
+    `node` defaults to SKEIN_NODE, which may list several addresses with commas, or else to the node that the `skein`
+    command uses in this directory. `token` defaults to SKEIN_TOKEN, and may be a function that returns the current
+    token. Without a token, `agent` names the writer, and a node of this user is reached through its socket.
+
+    If no node responds for `timeout_ms`, a call fails with `peer_unreachable`, or with `outcome_unknown` if it has sent
+    a write.
     """
-    url = url or os.environ.get("SKEIN_NODE") or default_address()
+    if node is None:
+        node = os.environ.get("SKEIN_NODE") or default_address()
+    addresses = [address.strip() for address in node.split(",")] if isinstance(node, str) else node
+    if not addresses:
+        raise ValueError("node must name at least one address")
+    if timeout_ms <= 0:
+        raise ValueError(f"timeout_ms must be positive, not {timeout_ms}")
     agent = agent or os.environ.get("SKEIN_AGENT")
     token = token or os.environ.get("SKEIN_TOKEN") or None
 
-    def open_http(address: str, own_token: Token | None, others: Sequence[Http] = ()) -> Http:
-        return Http(address if own_token else prefer_own_socket(address), own_token, agent, retry_ms, others)
+    def node_at(address: Address) -> Node:
+        url, own_token = (address, token) if isinstance(address, str) else address
+        return Node(url if own_token else prefer_own_socket(url), own_token, agent)
 
-    return Client(open_http(url, token, [open_http(other, own or token) for other, own in other_nodes.items()]))
+    return Client(Nodes([node_at(address) for address in addresses], timeout_ms))
 
 
 def _local_query(local: bool) -> dict[str, str]:
@@ -109,39 +123,40 @@ def _local_query(local: bool) -> dict[str, str]:
 
 
 class Client:
-    """A client for one node. Thread-safe."""
+    """A client for one or more nodes of a fleet. Thread-safe."""
 
-    def __init__(self, http: Http) -> None:
-        self._http = http
-        self.conflicts = Conflicts(http)
-        self.memory = Memory(http, "memory")
+    def __init__(self, nodes: Nodes) -> None:
+        self._nodes = nodes
+        self.conflicts = Conflicts(nodes)
+        self.memory = Memory(nodes, "memory")
 
     def space(self, name: str) -> Space:
-        return Space(self._http, name)
+        return Space(self._nodes, name)
 
     def status(self) -> dict[str, Any]:
-        status: dict[str, Any] = self._http.get(path("status"))
+        status: dict[str, Any] = self._nodes.get(None, path("status"))
         return status
 
 
 class Space:
     """A space, with its entries, tasks and memories."""
 
-    def __init__(self, http: Http, name: str) -> None:
-        self._http = http
+    def __init__(self, nodes: Nodes, name: str) -> None:
+        self._nodes = nodes
         self.name = name
-        self.tasks = Tasks(http, name)
-        self.memory = Memory(http, name)
+        self.tasks = Tasks(nodes, name)
+        self.memory = Memory(nodes, name)
 
     def budget(self, key: str) -> Budget:
         return Budget(self, key)
 
     def get(self, key: str, *, local: bool = False) -> Entry | None:
         """
-        Returns an entry, or None if it does not exist. With `local`, a node in its first catch-up answers from what it
-        has so far, instead of failing with `catching_up`.
+        Returns an entry, or None if it does not exist. With `local`, the node answers from what it has so far, instead
+        of failing with `catching_up` or `replica_behind`.
         """
-        entry: Entry | None = self._http.find(path("spaces", self.name, "entries", key), _local_query(local))
+        target = path("spaces", self.name, "entries", key)
+        entry: Entry | None = self._nodes.find(self.name, target, _local_query(local))
         return entry
 
     def list(self, prefix: str = "", *, page_size: int | None = None, local: bool = False) -> Iterator[Entry]:
@@ -150,7 +165,7 @@ class Space:
         use `query`.
         """
         query = {"prefix": prefix, **omit_none(limit=page_size), **_local_query(local)}
-        return self._http.pages(path("spaces", self.name, "entries"), "entries", query)
+        return self._nodes.pages(self.name, path("spaces", self.name, "entries"), "entries", query)
 
     def query(
         self,
@@ -183,30 +198,32 @@ class Space:
 
     def create_index(self, fields: Sequence[str], *, prefix: str = "") -> bool:
         """Declares an index, which every node builds in the background. Returns False if it existed."""
-        response = self._http.post(path("spaces", self.name, "indexes"), {"prefix": prefix, "fields": fields})
+        body = {"prefix": prefix, "fields": fields}
+        response = self._nodes.write(self.name, path("spaces", self.name, "indexes"), body)
         return bool(response["created"])
 
     def drop_index(self, fields: Sequence[str], *, prefix: str = "") -> bool:
         """Removes an index from all nodes. Returns False if there was none."""
-        request = Request("POST", path("spaces", self.name, "indexes", "drop"), {"prefix": prefix, "fields": fields})
-        response = self._http.execute_if_found(request)
+        target, body = path("spaces", self.name, "indexes", "drop"), {"prefix": prefix, "fields": fields}
+        response = self._nodes.execute_if_found(Request("POST", target, body, space=self.name, is_write=True))
         return response is not None and bool(response["dropped"])
 
     def indexes(self) -> Sequence[Index]:
         """Returns the declared indexes, with the progress of those that the node is building."""
-        response = self._http.find(path("spaces", self.name, "indexes"))
+        response = self._nodes.find(self.name, path("spaces", self.name, "indexes"))
         return response["indexes"] if response else []
 
     def _scan(self, operation: str, body: JSON, local: bool) -> Any:
         """Returns None if the space does not exist."""
         target = path("spaces", self.name, operation)
-        result = self._http.execute_if_found(Request("POST", target, body, _local_query(local), wait_ms=SCAN_WAIT_MS))
+        request = Request("POST", target, body, _local_query(local), wait_ms=SCAN_WAIT_MS, space=self.name)
+        result = self._nodes.execute_if_found(request)
         warn_of_missing_fields(result, stacklevel=3)
         return result
 
     def history(self, key: str) -> Iterator[dict[str, Any]]:
         """Yields who changed an entry, when and why, oldest change first."""
-        return self._http.pages(path("spaces", self.name, "entries", key, "history"), "items", {})
+        return self._nodes.pages(self.name, path("spaces", self.name, "entries", key, "history"), "items", {})
 
     def set(
         self, key: str, fields: Mapping[str, JSON], *, reason: str | None = None, based_on: str | None = None
@@ -229,7 +246,8 @@ class Space:
     ) -> WriteResult:
         """
         Applies one operation. With `if_match`, it applies only if the entry still has that version on this node. Pass
-        your own `idempotency_key` to retry the call from another process.
+        your own `idempotency_key` to retry the call on the same node from another process. If `wait` names peers that
+        do not confirm within the client's timeout, the call fails with `replication_timeout`, but the write remains.
 
         `based_on` is the `version` of the entry that you read, or "" if `get` returned None. Changes by other agents
         after that read count as concurrent: they are not overwritten, and conflict rules apply.
@@ -249,9 +267,10 @@ class Space:
     def _barrier(self, timeout_ms: int) -> bool:
         """
         Returns whether every member, reachable or not, has this node's state of the space, and this node has all their
-        earlier writes. Returns False on a 0.3 node, which lacks the operation.
+        earlier writes.
         """
-        response = self._http.find(path("barrier"), {"space": self.name, "timeout": timeout_ms}, wait_ms=timeout_ms)
+        query = {"space": self.name, "timeout": timeout_ms}
+        response = self._nodes.find(self.name, path("barrier"), query, wait_ms=timeout_ms)
         return response is not None and not response["missing"]
 
     def transact(
@@ -294,21 +313,20 @@ class Space:
         and then each record that enters the result, is updated, or leaves it.
         """
         query = omit_none(space=self.name, prefix=prefix or None, key=key, since=since, select=select)
-        options = {name: "true" for name, is_enabled in (("values", values), ("remote", remote)) if is_enabled}
+        query.update({name: "true" for name, is_enabled in (("values", values), ("remote", remote)) if is_enabled})
         if where is not None or initial:
-            live = {**query, **options, "where": json.dumps(where or {}), "initial": json.dumps(initial)}
-            yield from live_events(self._http.events(path("watch"), live), initial, since is not None)
+            live = {**query, "where": json.dumps(where or {}), "initial": json.dumps(initial)}
+            yield from live_events(self._nodes.events(self.name, path("watch"), live), initial, since is not None)
             return
-        for event in self._http.events(path("watch"), query, options):
-            if event["kind"] == "change":
-                if remote and event["local"]:
-                    continue
-                # The node omits large values and documents; an older node omits all values.
-                if values and not event["deleted"] and "value" not in event:
-                    with suppress(SkeinError):
-                        entry = self.get(event["key"])
-                        if entry is not None:
-                            event.update(value=entry.get("value"))
+        for event in self._nodes.events(self.name, path("watch"), query):
+            # The node omits large values and documents.
+            if values and event["kind"] == "change" and not event["deleted"] and "value" not in event:
+                try:
+                    if entry := self.get(event["key"], local=True):
+                        event.update(value=entry.get("value"))
+                except SkeinError as error:
+                    if error.code not in ("response_too_large", "documents_failed"):
+                        raise
             yield event
 
     def _write(
@@ -326,7 +344,10 @@ class Space:
             del request_headers["idempotency-key"]
         if reason is not None:
             request_headers["skein-reason"] = quote(reason, safe="")
-        written: WriteResult = self._http.execute(Request(method, target, body, omit_none(**query), request_headers))
+        wait_ms = min(self._nodes.timeout_ms, MAX_WAIT_MS)
+        query = omit_none(**query, timeout=wait_ms)
+        request = Request(method, target, body, query, request_headers, wait_ms, self.name, is_write=True)
+        written: WriteResult = self._nodes.execute(request)
         return written
 
 
@@ -386,16 +407,16 @@ class Budget:
 class Conflicts:
     """Semantic conflicts: concurrent changes that merged, but violate a rule."""
 
-    def __init__(self, http: Http) -> None:
-        self._http = http
+    def __init__(self, nodes: Nodes) -> None:
+        self._nodes = nodes
 
     def list(self, space: str | None = None, *, state: str | None = None) -> Iterator[dict[str, Any]]:
         """Yields conflicts: the open ones by default, or those selected by `state` (`closed` or `all`)."""
-        return self._http.pages(path("conflicts"), "conflicts", omit_none(space=space, state=state))
+        return self._nodes.pages(space, path("conflicts"), "conflicts", omit_none(space=space, state=state))
 
     def get(self, id: str) -> dict[str, Any]:
         """Returns a conflict with the surrounding history."""
-        conflict: dict[str, Any] = self._http.get(path("conflicts", id))
+        conflict: dict[str, Any] = self._nodes.get(None, path("conflicts", id))
         return conflict
 
     def report(
@@ -412,7 +433,7 @@ class Conflicts:
         returns the same conflict. Other clients call this `raise`, which is a keyword in Python.
         """
         body = omit_none(space=space, keys=keys, reason=reason, severity=severity, dots=dots)
-        conflict: dict[str, Any] = self._http.post(path("conflicts"), body)["conflict"]
+        conflict: dict[str, Any] = self._nodes.write(space, path("conflicts"), body)["conflict"]
         return conflict
 
     def resolve(self, conflict: Mapping[str, Any], choice: Mapping[str, JSON], reason: str | None = None) -> None:
@@ -421,4 +442,4 @@ class Conflicts:
         `conflict_closed` if it was already resolved differently.
         """
         body = omit_none(revision=conflict["revision"], choice=choice, reason=reason)
-        self._http.post(path("conflicts", conflict["id"], "resolve"), body)
+        self._nodes.write(conflict["space"], path("conflicts", conflict["id"], "resolve"), body)

@@ -73,8 +73,8 @@ def effect(
                 try:
                     task = space.tasks.begin(id, input, lease_ms=lease_ms, effect=settings)
                 except SkeinError as error:
-                    first = space.tasks.get(id)
-                    if error.code != "idempotency_conflict" or first is None or first["input"] == input:
+                    first = space.tasks.get(id) if error.code == "idempotency_conflict" else None
+                    if first is None or first["input"] == input:
                         raise
                     input = first["input"]
                     continue

@@ -6,13 +6,16 @@ from collections.abc import Mapping, Sequence
 from threading import Lock
 from typing import TYPE_CHECKING
 
-from .http import JSON, TRANSIENT_CODES, SkeinError, Stop
+from .http import JSON, SkeinError, Stop
+from .nodes import TRANSIENT_CODES
 
 if TYPE_CHECKING:
     from .client import Space
 
 GROUP_CHARACTERS = 200_000
 """Maximum characters of the writes in one request. At four bytes each, they stay below `limits.deltaBytes`."""
+GROUP_FAILURES = TRANSIENT_CODES | {"peer_unreachable", "outcome_unknown"}
+"""Failures that no single write has caused. Resending each write would repeat the wait, or apply the write twice."""
 
 
 class _Write:
@@ -100,9 +103,8 @@ class GroupCommit:
                 )
         except BaseException as error:
             failure = error
-        # Resend the writes one by one to find the rejected one, unless the node is busy: it would reject each of them,
-        # and each only after the full retry period.
-        if isinstance(failure, SkeinError) and failure.code not in TRANSIENT_CODES and len(group) > 1:
+        # Resend the writes one by one to find the rejected one.
+        if isinstance(failure, SkeinError) and failure.code not in GROUP_FAILURES and len(group) > 1:
             for write in group:
                 self._send([write])
             return

@@ -1,15 +1,15 @@
-"""Requests to the HTTP API of a node. A request that gets no response is retried, and applied only once."""
+"""Connections to the HTTP API of one node. `nodes.py` chooses the node, and retries requests."""
 
 from __future__ import annotations
 
+import io
 import json
 import os
-import random
 import selectors
 import socket as sockets
 import threading
 import time
-from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from functools import partial
@@ -22,10 +22,10 @@ JSON = Any
 """A value that `json.dumps` accepts."""
 
 READ_TIMEOUT_S = 40.0
-"""A node that sends nothing for this long is considered down. A watch receives a keepalive every 15 seconds."""
+"""A connection that is silent for this long is lost, even if its node is up. Watches get a keepalive every 15 s."""
 
-MAX_BACKOFF_S = 2.0
-"""Maximum delay between two attempts of a request. Untuned."""
+PROBE_INTERVAL_S = 1.0
+"""While a call waits, a node that has sent nothing for this long is probed. Untuned."""
 
 MAX_IDLE_CONNECTIONS = 8
 """Maximum idle connections in the pool. Untuned."""
@@ -33,12 +33,12 @@ MAX_IDLE_CONNECTIONS = 8
 IDLE_S = 50.0
 """Idle connections expire after this time, because proxies close them after 60 seconds, sometimes silently."""
 
-TRANSIENT_CODES = frozenset({"busy", "catching_up", "closed", "rate_limited"})
-"""Codes of transient errors. The request changed nothing."""
+GATEWAY_STATUSES = (502, 503, 504)
+"""The statuses with which a proxy reports that the node did not respond."""
 
 
 class SkeinError(Exception):
-    """The node rejected a request. docs/reference/errors.md lists the codes."""
+    """The node rejected a request, or no node responded. docs/reference/errors.md lists the codes."""
 
     def __init__(self, status: int, problem: Mapping[str, Any]) -> None:
         super().__init__(str(problem.get("detail", f"HTTP status {status}")))
@@ -100,6 +100,14 @@ class Stop:
 _stop: ContextVar[Stop] = ContextVar("skein_stop", default=Stop())
 
 
+class NoResponse(Exception):
+    """The connection failed. With `is_silent`, the node did not even respond to a probe."""
+
+    def __init__(self, reason: str, is_silent: bool = False) -> None:
+        super().__init__(reason)
+        self.is_silent = is_silent
+
+
 def path(*parts: str) -> str:
     """`path("spaces", "a/b")` is `/v1/spaces/a%2Fb`."""
     return "/v1/" + "/".join(quote(part, safe="") for part in parts)
@@ -123,7 +131,11 @@ class Request(NamedTuple):
     headers: Mapping[str, str] = {}
     wait_ms: int = 0
     """How long the node may wait before it responds."""
+    space: str | None = None
+    """The space that the request reads or writes."""
+    is_write: bool = False
     is_retryable: bool = True
+    """False for a write that must not be sent twice, even to the same node."""
 
 
 Token = str | Callable[[], str]
@@ -158,180 +170,193 @@ def _connection_factory(url: str) -> Callable[..., HTTPConnection]:
     return partial(HTTPSConnection if parts.scheme == "https" else HTTPConnection, parts.hostname, parts.port)
 
 
-class Http:
-    """A connection pool for one node. Thread-safe."""
+class Connection:
+    """
+    A connection on which a node has responded. It is bound to that node, even if its address later leads to another.
+    """
 
-    def __init__(
-        self, url: str, token: Token | None, agent: str | None, retry_ms: int, others: Sequence[Http] = ()
-    ) -> None:
-        self._idle: list[tuple[int, float, HTTPConnection]] = []
-        self._others = others
-        self._node_id: str | None = None
-        self._url = url
+    def __init__(self, http: HTTPConnection) -> None:
+        self.http = http
+        self.node_id = ""
+        self.is_ready = False
+        """Whether the node was ready when this connection last asked it."""
+
+
+class Node:
+    """A connection pool for one address. Thread-safe."""
+
+    def __init__(self, url: str, token: Token | None, agent: str | None) -> None:
+        self._idle: list[tuple[int, float, Connection]] = []
+        self.url = url
+        self.heard_at = 0.0
+        """When the node last sent anything, by `time.monotonic`."""
+        self._probed_at = 0.0
         self._new_connection = _connection_factory(url)
-        self._retry_s = retry_ms / 1000
         self._headers: dict[str, str] = {}
         self._token = token
         if token is None and agent is not None:
             self._headers["skein-agent"] = quote(agent, safe="")
 
-    def get(self, target: str, query: Mapping[str, Any] = {}, *, wait_ms: int = 0) -> Any:
-        return self.execute(Request("GET", target, query=query, wait_ms=wait_ms))
-
-    def find(self, target: str, query: Mapping[str, Any] = {}, *, wait_ms: int = 0) -> Any:
-        """Like `get`, but returns None on `not_found`."""
-        return self.execute_if_found(Request("GET", target, query=query, wait_ms=wait_ms))
-
-    def execute_if_found(self, request: Request) -> Any:
-        """Like `execute`, but returns None on `not_found`."""
+    def connect(self, timeout_s: float, *, probe: bool = False) -> Connection:
+        """
+        Returns an idle connection, or a new one. A new one first asks the node for its id and readiness, so no request
+        is ever sent on a connection that the kernel accepted for a frozen process. With `probe`, an idle one asks too.
+        """
+        idle = self._take_idle()
+        if idle is not None and not probe:
+            return idle
+        connection = idle or Connection(self._new_connection(timeout=timeout_s))
         try:
-            return self.execute(request)
-        except SkeinError as rejection:
-            if rejection.code != "not_found":
-                raise
-            return None
+            with _io(connection, timeout_s) as http:
+                http.request("GET", "/readyz")
+                with http.getresponse() as response:
+                    report = _fields(response.read())
+            if not report and response.status in GATEWAY_STATUSES:
+                raise NoResponse(f"HTTP status {response.status}")
+        except BaseException as failure:
+            connection.http.close()
+            # The node may close an idle connection at any time.
+            if idle is not None and isinstance(failure, NoResponse) and not failure.is_silent:
+                return self.connect(timeout_s, probe=True)
+            raise
+        self.heard_at = time.monotonic()
+        connection.node_id, connection.is_ready = report.get("node", self.url), report.get("ready", True)
+        return connection
 
-    def post(self, target: str, body: JSON, *, wait_ms: int = 0) -> Any:
-        return self.execute(Request("POST", target, body, wait_ms=wait_ms))
+    def release(self, connection: Connection) -> None:
+        """Returns a connection without an unread response to the pool."""
+        # A connection that closed with its last response has no socket.
+        if connection.http.sock is not None and len(self._idle) < MAX_IDLE_CONNECTIONS:
+            self._idle.append((os.getpid(), time.monotonic() + IDLE_S, connection))
+        else:
+            connection.http.close()
 
-    def pages(self, target: str, items: str, query: Mapping[str, Any]) -> Iterator[Any]:
-        """Yields the items of all pages. A space that does not exist yields nothing."""
-        cursor: dict[str, str] = {}
-        while True:
-            page = self.find(target, {**query, **cursor})
-            yield from page[items] if page else ()
-            if not page or "cursor" not in page:
-                return
-            cursor = {"cursor": page["cursor"]}
-
-    def execute(self, request: Request) -> Any:
-        """
-        Returns the response body. Raises `SkeinError` if the node rejects the request, and `ConnectionError` if no
-        response arrives, in which case the outcome of a write is unknown.
-        """
-        end = time.monotonic() + (self._retry_s if request.is_retryable else 0)
-        pause_s = 0.05
-        while True:
-            try:
-                with self._send(request) as response:
-                    return json.loads(response.read() or b"null")
-            except (SkeinError, OSError, HTTPException) as failure:
-                if holder := self._holder(failure):
-                    return holder.execute(request)
-                self._check(failure, end)
-            pause(pause_s * random.uniform(0.5, 1))
-            pause_s = min(2 * pause_s, MAX_BACKOFF_S)
-
-    def events(
-        self, target: str, query: Mapping[str, Any], options: Mapping[str, str] = {}, since: Mapping[str, str] = {}
-    ) -> Iterator[Any]:
-        """
-        Yields server-sent events. After a lost connection, reconnects and resumes after the last event. If an older
-        node rejects `options`, the request is repeated without them. `since` holds the header that resumes a stream.
-        """
-        end = time.monotonic() + self._retry_s
-        while True:
-            try:
-                with self._send(Request("GET", target, query={**query, **options}, headers=since)) as response:
-                    for token, name, event in _events(response):
-                        end = time.monotonic() + self._retry_s
-                        if token is not None:
-                            since = {"last-event-id": token}
-                        if name == "failed":
-                            raise SkeinError(event["problem"]["status"], event["problem"])
-                        if name == "end" and event["reason"] == "over":
-                            return
-                        if name == "end" or (name == "gap" and event["cause"] == "slow"):
-                            break  # The node still has the missed events, and sends them after a reconnect.
-                        if name is not None:
-                            yield event
-            except (SkeinError, OSError, HTTPException) as failure:
-                if isinstance(failure, SkeinError) and failure.details.get("argument") in options:
-                    options = {}
-                    continue
-                if holder := self._holder(failure):
-                    # The holder cannot resume from this node's token, and reports that as a gap.
-                    yield from holder.events(target, query, options, since)
-                    return
-                self._check(failure, end)
-            pause(random.uniform(0.1, 0.5))
-
-    def _holder(self, failure: Exception) -> Http | None:
-        """If the failure is `not_held`, returns a reachable other node that it names as a holder."""
-        if not isinstance(failure, SkeinError) or failure.code != "not_held":
-            return None
-        holders = {holder["node"] for holder in failure.details.get("holders", ())}
-        for other in self._others:
-            with suppress(ConnectionError):
-                if other._node_id not in holders:
-                    other._node_id = other.execute(Request("GET", path("status"), is_retryable=False))["node"]
-                if other._node_id in holders:
-                    return other
-        return None
-
-    def _check(self, failure: Exception, end: float) -> None:
-        """Raises unless the request should be retried."""
-        is_expired = time.monotonic() >= end
-        if isinstance(failure, SkeinError):
-            if failure.code not in TRANSIENT_CODES or is_expired:
-                raise failure
-        elif _stop.get().is_set():
-            raise Stopped from failure
-        elif is_expired:
-            raise ConnectionError(f"no response from {self._url}: {failure}") from failure
+    def close_idle(self) -> None:
+        while (connection := self._take_idle()) is not None:
+            connection.http.close()
 
     @contextmanager
-    def _send(self, request: Request) -> Generator[HTTPResponse]:
-        headers = {**self._headers, **request.headers}
-        if self._token is not None:
-            headers["authorization"] = f"Bearer {self._token() if callable(self._token) else self._token}"
-        body = None
-        if request.body is not None:
-            body = json.dumps(request.body, allow_nan=False).encode()
-            headers["content-type"] = "application/json"
-        query = urlencode(request.query, doseq=True)
-        connection = self._connect(request)
+    def send(self, connection: Connection, request: Request, timeout_s: float) -> Generator[HTTPResponse]:
+        """
+        Sends a request, and releases the connection afterwards. Raises `SkeinError` if the node rejects it, and
+        `NoResponse` if the connection fails or the node leaves a probe unanswered for `timeout_s`.
+        """
+
+        def on_silence(silent_s: float) -> None:
+            if silent_s >= READ_TIMEOUT_S + request.wait_ms / 1000:
+                raise NoResponse(f"the connection was silent for {silent_s:.0f} s")
+            self._probe(silent_s, timeout_s)
+
+        def response_of(sock: socket, *args: Any, **options: Any) -> HTTPResponse:
+            reader: Any = _Reader(sock, self, on_silence)
+            return HTTPResponse(reader, *args, **options)
+
         is_reusable = False
         try:
-            with _stop.get().tracks(connection.sock):
-                connection.request(request.method, request.target + (query and f"?{query}"), body, headers)
-                response = connection.getresponse()
-                rejection = None if response.status < 400 else SkeinError(response.status, _problem(response.read()))
-                if rejection is None:
-                    yield response
-                # A connection that closes with this response has no socket.
-                is_reusable = response.isclosed() and connection.sock is not None
-                if rejection is not None:
-                    raise rejection
+            headers = {**self._headers, **request.headers}
+            if self._token is not None:
+                headers["authorization"] = f"Bearer {self._token() if callable(self._token) else self._token}"
+            body = None
+            if request.body is not None:
+                body = json.dumps(request.body, allow_nan=False).encode()
+                headers["content-type"] = "application/json"
+            query = urlencode(request.query, doseq=True)
+            with _io(connection, timeout_s) as http:
+                http.response_class = response_of  # type: ignore[assignment]
+                http.request(request.method, request.target + (query and f"?{query}"), body, headers)
+                with http.getresponse() as response:
+                    problem = None if response.status < 400 else _fields(response.read())
+                    if problem is None:
+                        yield response
+                    is_reusable = response.isclosed()
+            if problem is not None and "code" not in problem and response.status in GATEWAY_STATUSES:
+                raise NoResponse(f"HTTP status {response.status}")
+            if problem is not None:
+                raise SkeinError(response.status, problem)
         finally:
-            if is_reusable and len(self._idle) < MAX_IDLE_CONNECTIONS:
-                self._idle.append((os.getpid(), time.monotonic() + IDLE_S, connection))
-            else:
-                connection.close()
+            connection.http.response_class = HTTPResponse
+            if not is_reusable:
+                connection.http.close()
+            self.release(connection)
 
-    def _connect(self, request: Request) -> HTTPConnection:
-        """
-        Returns an idle connection, or a new one. The node may close an idle connection at any time, so a request that
-        must not be retried always gets a new one.
-        """
-        timeout = READ_TIMEOUT_S + request.wait_ms / 1000
-        while request.is_retryable:
+    def _probe(self, silent_s: float, timeout_s: float) -> None:
+        """Raises `NoResponse` if the node is down. All calls that wait for one node share its probes."""
+        now = time.monotonic()
+        if now - max(self.heard_at, self._probed_at) < PROBE_INTERVAL_S:
+            return
+        self._probed_at = now
+        try:
+            self.release(self.connect(max(timeout_s - PROBE_INTERVAL_S, timeout_s / 2), probe=True))
+        except NoResponse as failure:
+            self._probed_at = 0.0
+            # A node that refuses new connections may be shutting down, and still respond on its open ones.
+            if failure.is_silent or silent_s >= timeout_s:
+                raise
+
+    def _take_idle(self) -> Connection | None:
+        while True:
             try:
                 process, end, connection = self._idle.pop()
             except IndexError:
-                break
+                return None
             # A forked process must not reuse its parent's sockets.
-            if process == os.getpid() and time.monotonic() < end and _is_open(connection.sock):
-                connection.sock.settimeout(timeout)
+            if process == os.getpid() and time.monotonic() < end and _is_open(connection.http.sock):
                 return connection
-            connection.close()
-        connection = self._new_connection(timeout=timeout)
-        connection.connect()
-        return connection
+            connection.http.close()
 
     def __del__(self) -> None:
         for *_, connection in self._idle:
-            connection.close()
+            connection.http.close()
+
+
+@contextmanager
+def _io(connection: Connection, timeout_s: float) -> Generator[HTTPConnection]:
+    """Opens the connection if necessary. Within the block, its failures are raised as `NoResponse` or `Stopped`."""
+    http, stop = connection.http, _stop.get()
+    try:
+        if http.sock is None:
+            http.connect()
+        http.sock.settimeout(timeout_s)
+        with stop.tracks(http.sock):
+            yield http
+    except (OSError, HTTPException) as failure:
+        if stop.is_set():
+            raise Stopped from failure
+        raise NoResponse(str(failure) or type(failure).__name__, isinstance(failure, TimeoutError)) from failure
+
+
+class _Reader(io.RawIOBase):
+    """Reads a response, and calls `on_silence` for each `PROBE_INTERVAL_S` in which nothing arrives."""
+
+    def __init__(self, sock: socket, node: Node, on_silence: Callable[[float], None]) -> None:
+        self._sock = sock
+        self._node = node
+        self._on_silence = on_silence
+        # An open file keeps the socket open, although `HTTPConnection` closes it before the body of its last response.
+        self._file = sock.makefile("rb", 0)
+        sock.settimeout(PROBE_INTERVAL_S)
+
+    def makefile(self, _mode: str) -> io.BufferedReader:
+        """Lets `HTTPResponse` use this object in place of the socket."""
+        return io.BufferedReader(self)
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        started = time.monotonic()
+        while True:
+            try:
+                size = self._sock.recv_into(buffer)
+            except TimeoutError:
+                self._on_silence(time.monotonic() - started)
+            else:
+                self._node.heard_at = time.monotonic()
+                return size
+
+    def close(self) -> None:
+        self._file.close()
+        super().close()
 
 
 def _is_open(connection: socket) -> bool:
@@ -342,16 +367,16 @@ def _is_open(connection: socket) -> bool:
         return not selector.select(0)
 
 
-def _problem(body: bytes) -> Mapping[str, Any]:
-    """Parses an error body. The result is empty if the response came from a proxy, for example, and not a node."""
+def _fields(body: bytes) -> Mapping[str, Any]:
+    """Parses a JSON object. The result is empty if the response came from a proxy, for example, and not a node."""
     try:
-        problem: Any = json.loads(body)
-        return dict(problem)
+        fields: Any = json.loads(body)
+        return dict(fields)
     except (TypeError, ValueError):
         return {}
 
 
-def _events(lines: HTTPResponse) -> Iterator[tuple[str | None, str | None, Any]]:
+def parse_events(lines: HTTPResponse) -> Iterator[tuple[str | None, str | None, Any]]:
     """Yields the id, name and data of each event."""
     fields: dict[str, str] = {}
     for line in lines:

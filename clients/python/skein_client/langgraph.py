@@ -135,6 +135,8 @@ class SkeinSaver(BaseCheckpointSaver[int]):
         self.snapshots.delete(thread_id)
 
     def prune(self, thread_ids: Sequence[str], *, strategy: str = "keep_latest") -> None:
+        if strategy not in ("keep_latest", "delete"):
+            raise ValueError(f"strategy must be keep_latest or delete, not {strategy!r}")
         for thread in thread_ids:
             self.snapshots.delete(thread) if strategy == "delete" else self._prune(thread, 1)
 

@@ -8,7 +8,8 @@ from itertools import islice
 from typing import Any, TypedDict
 from uuid import uuid4
 
-from .http import JSON, Http, Request, omit_none, path
+from .http import JSON, Request, omit_none, path
+from .nodes import Nodes
 
 FACTS_PER_TRANSACTION = 200
 """Maximum facts per transaction. At 4,000 bytes each, it stays below `limits.deltaBytes`."""
@@ -46,8 +47,9 @@ class MemoryRecord(_MemoryRecord, total=False):
 class Memory:
     """The memory of a space."""
 
-    def __init__(self, http: Http, space: str) -> None:
-        self._http = http
+    def __init__(self, nodes: Nodes, space: str) -> None:
+        self._nodes = nodes
+        self._space = space
         self._path = path("memory", space)
 
     def add(
@@ -84,14 +86,15 @@ class Memory:
 
     def search(self, query: str, *, about: str | None = None, limit: int = 10) -> Sequence[MemoryRecord]:
         """Returns the memories that best match `query`. `about` limits the search to a subject and its descendants."""
-        response = self._http.post(self._path + "/search", omit_none(query=query, about=about, limit=limit))
+        body = omit_none(query=query, about=about, limit=limit)
+        response = self._nodes.execute(Request("POST", self._path + "/search", body, space=self._space))
         memories: Sequence[MemoryRecord] = response["memories"]
         return memories
 
     def list(self, about: str | None = None, *, key: str | None = None, exact: bool = False) -> Iterator[MemoryRecord]:
         """Yields all memories, grouped by subject. With `exact`, descendants of `about` are excluded."""
         query = omit_none(about=about, key=key, isExact="true" if exact else None)
-        return self._http.pages(self._path, "memories", query)
+        return self._nodes.pages(self._space, self._path, "memories", query)
 
     def remove(self, id: str, *, reason: str | None = None) -> bool:
         """Removes a memory, and returns whether it existed."""
@@ -104,9 +107,6 @@ class Memory:
 
     def change(self, body: Mapping[str, JSON], ttl_ms: int | None = None) -> Any:
         """Atomically adds `memories` and removes those whose ids are in `remove`."""
-        request = Request("POST", self._path, body, omit_none(ttlMs=ttl_ms), {"idempotency-key": uuid4().hex})
-        while True:
-            response = self._http.execute(request)
-            # If the disk is slow, resend: the node recognises the idempotency key and only waits again.
-            if response["durable"]:
-                return response["result"]
+        query, headers = omit_none(ttlMs=ttl_ms), {"idempotency-key": uuid4().hex}
+        request = Request("POST", self._path, body, query, headers, space=self._space, is_write=True)
+        return self._nodes.execute(request)["result"]

@@ -11,7 +11,8 @@ from types import TracebackType
 from typing import Any
 from uuid import uuid4
 
-from .http import JSON, Http, Request, SkeinError, Stop, Stopped, omit_none, path
+from .http import JSON, Request, SkeinError, Stop, Stopped, omit_none, path
+from .nodes import Nodes
 
 log = logging.getLogger("skein_client")
 
@@ -85,14 +86,16 @@ class Attempt:
 class Task(Attempt):
     """
     A task that this worker has taken. Inside `with task:`, heartbeats renew its lease. An exception fails the attempt.
-    If the block ends without an exception or a call of `finish`, the task is done with the result None.
+    If the block ends without an exception or a call of `finish`, the task is done with the result None. If another
+    worker has taken over the task, the block fails with `stale_fence`.
     """
 
-    def __init__(self, http: Http, space: str, taken: Mapping[str, Any]) -> None:
+    def __init__(self, nodes: Nodes, space: str, taken: Mapping[str, Any]) -> None:
         super().__init__(taken)
-        self._http = http
+        self._nodes = nodes
         self._space = space
         self._exited = threading.Event()
+        self._loss: SkeinError | None = None
         self.is_over = False
         """The attempt has ended, or another worker has taken over the task. The worker should stop."""
         self.on_lost: Callable[[], object] = lambda: None
@@ -144,6 +147,8 @@ class Task(Attempt):
         try:
             if not self.is_over:
                 self.finish() if error is None else self.fail(error)
+            elif self._loss is not None and error is None:
+                raise self._loss
         finally:
             self._exited.set()
 
@@ -151,7 +156,7 @@ class Task(Attempt):
         while not self._exited.wait(self.lease_ms / 3000):
             try:
                 self._post("heartbeat")
-            except (SkeinError, ConnectionError) as failure:
+            except SkeinError as failure:
                 log.warning("%s: the lease was not renewed: %s", self.id, failure)
                 if self.is_over:
                     return
@@ -163,9 +168,10 @@ class Task(Attempt):
     def _post(self, operation: str, **body: Any) -> None:
         request = {"task": self.id, "attempt": self.attempt, **body}
         try:
-            self._http.post(path("tasks", self._space, operation), request)
+            self._nodes.write(self._space, path("tasks", self._space, operation), request)
         except SkeinError as error:
             if error.code == "stale_fence" and not self.is_over:
+                self._loss = error
                 self.is_over = True
                 self.on_lost()
             raise
@@ -174,8 +180,8 @@ class Task(Attempt):
 class Tasks:
     """The task queue of a space."""
 
-    def __init__(self, http: Http, space: str) -> None:
-        self._http = http
+    def __init__(self, nodes: Nodes, space: str) -> None:
+        self._nodes = nodes
         self._space = space
 
     def add(
@@ -196,29 +202,30 @@ class Tasks:
         """
         fields = omit_none(effect=effect, after=after, priority=priority, attempts=attempts)
         body = {"task": task, "input": input, **fields, **more}
-        self._http.post(path("tasks", self._space), body)
+        self._nodes.write(self._space, path("tasks", self._space), body)
 
     def get(self, task: str, *, wait_ms: int = 0) -> dict[str, Any] | None:
         """Returns a task, or None. With `wait_ms`, waits until the task is done, cancelled or escalated."""
         view: dict[str, Any] | None
-        view = self._http.find(path("tasks", self._space, task), {"waitMs": wait_ms}, wait_ms=wait_ms)
+        view = self._nodes.find(self._space, path("tasks", self._space, task), {"waitMs": wait_ms}, wait_ms=wait_ms)
         return view
 
     def list(self, *, name: str | None = None, state: str | None = None) -> Iterator[dict[str, Any]]:
         """Yields tasks, for example those in the state `escalated`."""
-        return self._http.pages(path("tasks", self._space), "tasks", omit_none(name=name, state=state))
+        return self._nodes.pages(self._space, path("tasks", self._space), "tasks", omit_none(name=name, state=state))
 
     def decide(self, task: str, choice: str, reason: str | None = None) -> None:
         """Decides an escalated task: `retry`, `drop`, or another option of its escalation."""
         body = omit_none(task=task, choice=choice, reason=reason)
         # A decision is not retried, because the task may have been escalated for another reason by then.
-        self._http.execute(Request("POST", path("tasks", self._space, "decide"), body, is_retryable=False))
+        target = path("tasks", self._space, "decide")
+        self._nodes.execute(Request("POST", target, body, space=self._space, is_write=True, is_retryable=False))
 
     def begin(self, task: str, input: JSON = None, *, lease_ms: int = 30_000, **more: JSON) -> Task | None:
         """Adds a task like `add`, and takes it. Returns None if that is not possible now."""
         body = {"task": task, "input": input, "leaseMs": lease_ms, "request": uuid4().hex, **more}
-        taken = self._http.post(path("tasks", self._space, "begin"), body).get("task")
-        return taken and Task(self._http, self._space, taken)
+        taken = self._nodes.write(self._space, path("tasks", self._space, "begin"), body).get("task")
+        return taken and Task(self._nodes, self._space, taken)
 
     def ask(self, question: str, text: str, options: Sequence[str] = ()) -> str:
         """
@@ -237,8 +244,8 @@ class Tasks:
     def next(self, *names: str, wait_ms: int = 0, lease_ms: int = 30_000) -> Task | None:
         """Takes the next task with one of these names. Returns None if there is none within `wait_ms`."""
         body = {"names": names, "waitMs": wait_ms, "leaseMs": lease_ms, "request": uuid4().hex}
-        taken = self._http.post(path("tasks", self._space, "next"), body, wait_ms=wait_ms).get("task")
-        return taken and Task(self._http, self._space, taken)
+        taken = self._nodes.write(self._space, path("tasks", self._space, "next"), body, wait_ms=wait_ms).get("task")
+        return taken and Task(self._nodes, self._space, taken)
 
     def work(
         self,
@@ -265,8 +272,9 @@ class Tasks:
                     task = self.next(name, wait_ms=20_000, lease_ms=lease_ms)
             except Stopped:
                 return
-            except (ConnectionError, SkeinError) as failure:
-                if isinstance(failure, SkeinError) and not failure.retryable:
+            except SkeinError as failure:
+                # If a task was taken without a response, its lease expires and it is reassigned.
+                if not failure.retryable and failure.code != "outcome_unknown":
                     raise
                 log.warning("%s: %s", name, failure)
                 time.sleep(1)

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable
 from functools import partial
 from inspect import isawaitable
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any, Literal, get_args
 
 from .asynchronous import awaited
 from .http import JSON, SkeinError
@@ -24,6 +24,8 @@ Listener = Callable[[Any], object]
 
 async def begin(space: Space, turn: Attempt, key: str, if_busy: IfBusy) -> None:
     """Locks the conversation for this turn until the turn finishes, including while it waits for an operator."""
+    if if_busy not in get_args(IfBusy):
+        raise ValueError(f"if_busy must be wait, refuse or interrupt, not {if_busy!r}")
     current = asyncio.current_task()
     if isinstance(turn, Task) and current is not None:
         turn.on_lost = partial(asyncio.get_running_loop().call_soon_threadsafe, current.cancel)

@@ -12,6 +12,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 
 from skein_client import RejectedError, SkeinError, Stop, Stopped, Unknown, connect, connect_async
 from skein_client.queries import live_events
+from skein_client.turns import begin
 
 client = connect(agent="agent-py")
 space = client.space("fleet")
@@ -107,8 +108,17 @@ class Entries(unittest.TestCase):
         threading.Timer(0.2, stop.set).start()
         with self.assertRaises(Stopped), stop.scope():
             space.tasks.next("nothing", wait_ms=20_000)
-        with self.assertRaises(ConnectionError):
-            connect("http://127.0.0.1:1", retry_ms=0).status()
+        with self.assertRaisesRegex(SkeinError, "127.0.0.1:1: .*refused.*127.0.0.1:2: .*skein up") as failed:
+            connect("http://127.0.0.1:1, http://127.0.0.1:2", timeout_ms=1_000).space("s").set("k", {})
+        self.assertEqual(failed.exception.code, "peer_unreachable")
+
+    def test_a_write_fails_if_its_peers_do_not_confirm_it(self) -> None:
+        increment = {"type": "counter", "op": "incr", "by": 1}
+        with self.assertRaises(SkeinError) as failed:
+            connect(timeout_ms=1_500).space("fleet").write("unmet", increment, wait="peers:1")
+        self.assertEqual((failed.exception.code, failed.exception.retryable), ("replication_timeout", False))
+        self.assertFalse(space.write("unmet", increment, wait="none")["durable"])
+        self.assertEqual(space.get("unmet")["value"], 2)
 
     @unittest.skipUnless(hasattr(os, "fork"), "Windows has no fork")
     def test_a_forked_process_has_its_own_threads_and_connections(self) -> None:
@@ -157,32 +167,6 @@ class Watching(unittest.TestCase):
         self.assertEqual([event.get("value") for event in seen], [{"title": "Plan"}, None, None])
         space.set("w/1", {"size": 2})
         self.assertEqual(next(events)["value"], {"size": 2})
-
-    def test_a_watch_emulates_options_that_an_older_node_rejects(self) -> None:
-        def event(token, **data) -> str:
-            return f"id: {token}\nevent: change\ndata: {json.dumps({'kind': 'change', 'deleted': False, **data})}\n\n"
-
-        class Node(BaseHTTPRequestHandler):
-            def do_GET(self) -> None:
-                is_watch = self.path.startswith("/v1/watch?")
-                is_rejected = "values" in self.path or "remote" in self.path
-                self.send_response(400 if is_rejected else 200)
-                self.end_headers()
-                rejection = {"code": "invalid_argument", "details": {"argument": "values"}}
-                events = event("t1", key="a", local=True) + event("t2", key="b", local=False)
-                end = "event: end\ndata: {\"kind\": \"end\", \"reason\": \"over\"}\n\n"
-                response = json.dumps(rejection if is_rejected else {"value": "read"})
-                self.wfile.write((events + end if is_watch and not is_rejected else response).encode())
-
-            def log_message(self, *_) -> None:
-                pass
-
-        with HTTPServer(("127.0.0.1", 0), Node) as server:
-            threading.Thread(target=server.serve_forever, daemon=True).start()
-            events = connect(f"http://127.0.0.1:{server.server_port}").space("s").watch(values=True, remote=True)
-            seen = [(event["key"], event["value"]) for event in events]
-            server.shutdown()
-        self.assertEqual(seen, [("b", "read")])
 
     def test_a_watch_resumes_after_the_last_event(self) -> None:
         def event(token, name, **data) -> str:
@@ -269,6 +253,22 @@ class Work(unittest.TestCase):
         client.conflicts.resolve(client.conflicts.get(conflict["id"]), choice, "ada has it")
         self.assertEqual(space.tasks.get("mail/1")["receipt"], "mail-7")
         self.assertEqual(calls, [])
+
+    def test_a_worker_that_has_lost_its_task_does_not_end_well(self) -> None:
+        lost = threading.Event()
+        space.tasks.add("slow/1")
+        with self.assertRaises(SkeinError) as failed, space.tasks.next("slow", lease_ms=1_500) as task:
+            task.on_lost = lost.set
+            space.tasks.decide("slow/1", "drop")
+            self.assertTrue(lost.wait(60))
+        self.assertEqual(failed.exception.code, "stale_fence")
+
+    def test_a_misspelt_if_busy_cancels_no_turn(self) -> None:
+        first, second = space.tasks.begin("turn/1"), space.tasks.begin("turn/2")
+        asyncio.run(begin(space, first, "turns", "wait"))
+        with self.assertRaisesRegex(ValueError, "if_busy must be"):
+            asyncio.run(begin(space, second, "turns", "reject"))
+        self.assertEqual(space.tasks.get("turn/1")["state"], "running")
 
     def test_a_contradiction_is_reported_once(self) -> None:
         space.set("plan/deploy", {"text": "Deploy on Friday."})

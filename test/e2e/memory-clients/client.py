@@ -22,6 +22,6 @@ def call(action, about, text, old=None):
 for line in sys.stdin:
     try:
         answer = {"answer": call(*json.loads(line))}
-    except (SkeinError, ConnectionError) as failure:
+    except SkeinError as failure:
         answer = {"failure": str(failure)}
     print(json.dumps(answer), flush=True)

@@ -134,7 +134,7 @@ describe('a space that is not held', () => {
     const program = `
 try: s.connect("${main.url}").space("orders").get("o-1")
 except s.SkeinError as error: print(error.code, error.details["holders"][0]["name"])
-orders = s.connect("${main.url}", other_nodes={"http://127.0.0.1:9": None, "${holder.url}": None}).space("orders")
+orders = s.connect(["${main.url}", "http://127.0.0.1:9", "${holder.url}"]).space("orders")
 orders.set("o-1", {"status": "sent"})
 print(orders.get("o-1", local=True)["value"])`
     expect(await python(program)).toBe("not_held node-0\n{'status': 'sent'}\n")
@@ -278,7 +278,8 @@ describe('a first catch-up', () => {
     vi.spyOn(Fleet.prototype, 'synced').mockReturnValue(answered.promise)
     await using node = await openNode({ memory: true, join: first.status().addresses })
     await using http = await serve(node)
-    expect((await http.request('GET', '/v1/spaces')).body).toMatchObject({ code: 'catching_up' })
+    for (const path of ['/v1/spaces', '/v1/conflicts', '/v1/conflicts/c1', '/v1/find?text=o-1'])
+      expect((await http.request('GET', path)).body, path).toMatchObject({ code: 'catching_up' })
     answered.resolve()
     expect((await http.request('GET', '/v1/spaces')).status).toBe(200)
   }, 60_000)

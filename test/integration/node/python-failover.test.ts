@@ -1,0 +1,205 @@
+/** The Python client with several nodes, of which some are killed, frozen or not ready. */
+import { spawn, spawnSync } from 'node:child_process'
+import { createServer, connect as dial, type AddressInfo, type Socket } from 'node:net'
+import { join } from 'node:path'
+import { createInterface } from 'node:readline'
+import { describe, expect, test, vi } from 'vitest'
+import { TokenStore } from '../../../src/service/auth/tokens.ts'
+import { daemon, type Daemon } from '../../support/cli/cli.test-kit.ts'
+import { openNodeWithPlugins } from '../../support/node-with-plugins.ts'
+import { requesterOf, serveNode, temporaryDir } from '../../support/service/http/server.test-kit.ts'
+
+const hasPython = spawnSync('python3', ['-c', 'import sys; sys.exit(sys.version_info < (3, 10))']).status === 0
+
+/** Runs each line of its input, and prints the value of an expression or the `SkeinError` that the line raises. */
+const interpreter = `
+import asyncio, json, sys, threading, time
+from skein_client import *
+incr = {"type": "counter", "op": "incr", "by": 1}
+for line in sys.stdin:
+    source = json.loads(line)
+    try: code = compile(source, "test", "eval")
+    except SyntaxError: code = compile(source, "test", "exec")
+    try: print(json.dumps(eval(code)), flush=True)
+    except SkeinError as error: print(json.dumps({"code": error.code, "message": str(error)}), flush=True)`
+
+function python(environment: Readonly<Record<string, string>> = {}) {
+  const path = join(import.meta.dirname, '../../../clients/python')
+  const env = { PATH: process.env['PATH'], PYTHONPATH: path, PYTHONDONTWRITEBYTECODE: '1', ...environment }
+  const child = spawn('python3', ['-c', interpreter], { env, stdio: ['pipe', 'pipe', 'inherit'] })
+  const lines = createInterface(child.stdout)[Symbol.asyncIterator]()
+  const run = async (source: string): Promise<unknown> => {
+    child.stdin.write(`${JSON.stringify(source)}\n`)
+    const line = await lines.next()
+    if (line.done === true) throw new Error(`Python exited in: ${source}`)
+    return JSON.parse(line.value)
+  }
+  return Object.assign(run, { [Symbol.dispose]: () => void child.kill('SIGKILL') })
+}
+
+const joining = (...nodes: readonly Daemon[]): string[] => nodes.flatMap(({ ready }) => ['--join', ...ready.listen])
+
+async function whenReady({ ready }: Daemon, peers: number): Promise<void> {
+  await expect.poll(async () => (await fetch(`${ready.http}/readyz?peers=${peers}`)).status).toBe(200)
+}
+
+const valueAt = async ({ ready }: Daemon, key: string): Promise<unknown> =>
+  (await requesterOf(ready.http)('GET', `/v1/spaces/s/entries/${key}`)).body['value']
+
+describe.runIf(hasPython)('the Python client', () => {
+  test('keeps counting while each of three nodes is killed in turn, and applies no increment twice', async () => {
+    await using folder = await temporaryDir()
+    await using stack = new AsyncDisposableStack()
+    const nodes: Daemon[] = []
+    const start = async (at: number): Promise<void> => {
+      const others = nodes.filter((_, other) => other !== at)
+      nodes[at] = stack.use(await daemon(['--dir', folder.path(`node-${at}`), ...joining(...others)]))
+      await whenReady(nodes[at], others.length)
+    }
+    for (const at of [0, 1, 2]) await start(at)
+    using run = python({ SKEIN_NODE: nodes.map(({ ready }) => `unix:${ready.socket}`).join(',') })
+    await run(`
+client, stop, outcomes = connect(), threading.Event(), []
+def count():
+    while not stop.wait(0.005):
+        try: outcomes.append(client.space("s").write("n", incr)["durable"])
+        except SkeinError as error: outcomes.append(error.code)
+counting = threading.Thread(target=count)
+counting.start()`)
+    const acknowledged = async (): Promise<number> => Number(await run('outcomes.count(True)'))
+    const countsOn = async (): Promise<void> => expect.poll(acknowledged).toBeGreaterThan((await acknowledged()) + 20)
+
+    const killed = new Set<number>()
+    for (let round = 0; round < 3; round++) {
+      await countsOn()
+      const id = await run('client.status()["node"]')
+      const at = nodes.findIndex(({ ready }) => ready.node === id)
+      killed.add(at)
+      await nodes[at]?.stop('SIGKILL')
+      await countsOn()
+      await start(at)
+    }
+    await run('stop.set(); counting.join()')
+
+    expect(killed.size).toBe(3)
+    const failures = (await run('[outcome for outcome in outcomes if outcome is not True]')) as readonly string[]
+    expect(failures.filter((code) => code !== 'outcome_unknown')).toEqual([])
+    for (const node of nodes) {
+      expect((await requesterOf(node.ready.http)('POST', '/v1/synced?timeout=60000')).status).toBe(200)
+      expect(await valueAt(node, 'n')).toBeGreaterThanOrEqual(await acknowledged())
+      expect(await valueAt(node, 'n')).toBeLessThanOrEqual((await acknowledged()) + failures.length)
+    }
+  })
+
+  test('leaves a frozen node with its watches, does not repeat the write in flight, and fails without any node', async () => {
+    await using folder = await temporaryDir()
+    await using first = await daemon(['--dir', folder.path('first')])
+    await using second = await daemon(['--dir', folder.path('second'), ...joining(first)])
+    await whenReady(second, 1)
+    using run = python({ SKEIN_NODE: `${first.ready.http},${second.ready.http}` })
+    await run(`
+writer, reader, watcher = (connect().space("s") for _ in range(3))
+writer.set("job/1", {"a": 1})
+writer.write("n", incr, wait="peers:1")
+reader.get("n")
+changes, live = watcher.watch("job/", since="w0"), watcher.watch("job/", initial=True)`)
+    expect(await run('[next(events)["kind"] for events in (changes, live, live)]')).toEqual(['change', 'row', 'ready'])
+
+    first.child.kill('SIGSTOP')
+    expect(await run('writer.write("n", incr)')).toMatchObject({ code: 'outcome_unknown' })
+    expect(await run('reader.get("n")["value"]')).toBe(1)
+    // A new client sends nothing to the frozen node, although the kernel accepts its connection.
+    expect(await run('asyncio.run(connect_async().space("s").set("job/2", {"a": 1}))')).toMatchObject({ durable: true })
+    expect(await run('next(changes)')).toMatchObject({ kind: 'gap' })
+    expect(await run('next(live)')).toMatchObject({ kind: 'enter', key: 'job/2' })
+    await run('writer.set("job/3", {"a": 1})')
+    expect(await run('[next(changes)["key"], next(live)["key"]]')).toEqual(['job/3', 'job/3'])
+
+    second.child.kill('SIGSTOP')
+    const unsent = 'connect(timeout_ms=1000).space("s").write("n", incr)'
+    expect(await run(unsent)).toMatchObject({ code: 'peer_unreachable' })
+    for (const node of [first, second]) node.child.kill('SIGCONT')
+    expect((await requesterOf(second.ready.http)('POST', '/v1/synced?timeout=60000')).status).toBe(200)
+    expect([1, 2]).toContain(await valueAt(second, 'n'))
+  })
+
+  test('reads its own writes after a switch, or fails', async () => {
+    await using folder = await temporaryDir()
+    // The nodes are not linked yet, so the second has none of the writes.
+    await using first = await daemon(['--dir', folder.path('first')])
+    await using second = await daemon(['--dir', folder.path('second')])
+    using run = python({ SKEIN_NODE: `${first.ready.http},${second.ready.http}` })
+    await run(`
+client = connect(timeout_ms=1500)
+space, work = client.space("s"), client.space("work")
+space.set("order", {"status": "paid"})
+work.tasks.add("ship/1")
+client.memory.add("prefers letters", about="bob")`)
+    await first.stop('SIGKILL')
+
+    const reads = ['space.get("order")["value"]', 'work.tasks.get("ship/1")["state"]', 'len([*client.memory.list()])']
+    for (const read of [...reads, 'space.count()']) {
+      expect(await run(read)).toEqual({
+        code: 'replica_behind',
+        message: expect.stringContaining(second.ready.http) as string,
+      })
+    }
+    expect(await run('[space.get("order", local=True), client.space("other").get("order")]')).toEqual([null, null])
+    expect(await run('space.write("n", incr)')).toMatchObject({ durable: true })
+
+    await using _returned = await daemon(['--dir', folder.path('first'), ...joining(second)])
+    await expect.poll(() => run(`[${reads.join(', ')}]`)).toEqual([{ status: 'paid' }, 'ready', 1])
+  })
+
+  test('skips a node that has not joined, and uses the token of each node', async () => {
+    await using folder = await temporaryDir()
+    await using alone = await daemon(['--dir', folder.path('alone'), '--join', 'ws://127.0.0.1:9'])
+    const tokens = new TokenStore(folder.path('tokens.json'))
+    const { token } = tokens.create({ agent: 'ada', grants: [{ space: '*', permissions: ['read'] }] })
+    await using guarded = await serveNode(await openNodeWithPlugins({ memory: true }), { tokens })
+    using run = python()
+    await run(`client = connect(["${alone.ready.http}", ("${guarded.server.url}", "${token}")])`)
+    expect(await run('client.status()["node"]')).toBe(guarded.node.id)
+  })
+
+  test('does not resend a write to another node behind the same address', async () => {
+    await using first = await serveNode(await openNodeWithPlugins({ memory: true }))
+    await using second = await serveNode(await openNodeWithPlugins({ memory: true }))
+    let backend = first
+    const sockets = new Set<Socket>()
+    // A load balancer that loses the response to the first write, and then takes that node out of service.
+    await using balancer = createServer((client) => {
+      const upstream = dial(Number(new URL(backend.server.url).port), '127.0.0.1')
+      for (const socket of [client, upstream]) sockets.add(socket.on('error', () => undefined))
+      client.pipe(upstream).on('data', (data: Buffer) => {
+        if (backend === second || !data.includes('"durable"')) return void client.write(data)
+        backend = second
+        for (const socket of sockets) socket.destroy()
+      })
+    })
+    await new Promise<void>((resolve) => balancer.listen(0, '127.0.0.1', resolve))
+    using run = python({ SKEIN_NODE: `http://127.0.0.1:${(balancer.address() as AddressInfo).port}` })
+
+    // Concurrent checkpoints are written as a group, whose writes are resent one by one after a rejection.
+    await run(`
+from skein_client.group_commit import GroupCommit, _Write
+group = [_Write([{"key": key, "type": "list", "op": "insert", "at": 0, "values": [1]}], None, False) for key in "ab"]
+GroupCommit(connect().space("s"))._send(group)`)
+    expect(await run('[write.failure and write.failure.code for write in group]')).toEqual([
+      'outcome_unknown',
+      'outcome_unknown',
+    ])
+    expect(first.node.space('s').list('a').get().value).toEqual([1])
+    expect(await second.node.spaceNames()).toEqual([])
+  })
+
+  test('does not acknowledge a write that is not on disk', async () => {
+    await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
+    using _stalled = vi.spyOn(it.node, 'whenStored').mockReturnValue(new Promise(() => undefined))
+    using run = python({ SKEIN_NODE: it.server.url })
+    expect(await run('connect(timeout_ms=2000).space("s").write("n", incr)')).toEqual({
+      code: 'outcome_unknown',
+      message: expect.stringContaining('not on disk') as string,
+    })
+  })
+})
