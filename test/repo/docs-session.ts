@@ -2,7 +2,7 @@
  * Replays the terminal sessions of a page, and compares the actual output with the output that the page shows.
  * `sh` blocks only start nodes; their other commands (installation, aliases) are skipped. `console` blocks contain
  * commands with their output. A `js`, `json` or `yaml` block is saved under the file name in the sentence above it. The
- * `ts` blocks that precede a `node FILE.ts` are concatenated into that file.
+ * `ts` blocks that precede a `node FILE.mts` are concatenated into that file.
  */
 import { readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -53,7 +53,7 @@ export async function playSession(
     const environment = { SKEIN_NODE: defaultNode }
     if (words[0] === 'node') {
       const file = join(folder, words[1] ?? '')
-      if (file.endsWith('.ts')) await writeFile(file, program)
+      if (file.endsWith('.mts')) await writeFile(file, program)
       return runProgram(file, environment.SKEIN_NODE)
     }
     const { out, err } = await skein(words.slice(1).map(withRealAddresses), { environment, cwd: folder })

@@ -286,10 +286,10 @@ describe('generated tables', () => {
 
   function typeRows(): string {
     const rows = types.map(({ name, operations, merge, expiring }) => {
-      const calls = Object.entries(operations).map(
-        ([operation, { parameters }]) =>
-          `\`${operation}${parameters.length > 0 ? ` {${parameters.join(', ')}}` : ''}\``,
-      )
+      const calls = Object.entries(operations).map(([operation, { parameters, options = [] }]) => {
+        const names = [...parameters, ...options.map((option) => `${option}?`)]
+        return `\`${operation}${names.length > 0 ? ` {${names.join(', ')}}` : ''}\``
+      })
       return `| ${name} | ${calls.join(' · ')} | ${merge} | ${expiring === true ? 'yes' : 'no'} |\n`
     })
     return `| type | operations | how concurrent writes merge | may expire |\n| --- | --- | --- | --- |\n${rows.join('')}`
@@ -448,8 +448,8 @@ describe('the documents', () => {
         const code = `${models}${programOf(common)}${scripted}${programOf(section)}`
           // This SDK starts a process that requires an account.
           .replace("import { query } from '@anthropic-ai/claude-agent-sdk'\n", '')
-        await writeFile(join(folder, 'page.ts'), `${connectedTo(node.ready.http, code)}\nprocess.exit()`)
-        const ended = run('page.ts', folder)
+        await writeFile(join(folder, 'page.mts'), `${connectedTo(node.ready.http, code)}\nprocess.exit()`)
+        const ended = run('page.mts', folder)
         while ((await Promise.race([ended, sleep(100)])) === undefined) {
           for (const { id } of (await tasks.list({ state: 'escalated' })).tasks) await tasks.decide(id, 'yes')
         }
@@ -478,8 +478,8 @@ describe('the documents', () => {
     const folder = await projectFolder()
     try {
       await using node = code.includes("'skein/client'") ? await daemon(['--dir', join(folder, 'node')]) : undefined
-      await writeFile(join(folder, 'page.ts'), connectedTo(node?.ready.http, code))
-      const { status, stderrText } = await run('page.ts', folder)
+      await writeFile(join(folder, 'page.mts'), connectedTo(node?.ready.http, code))
+      const { status, stderrText } = await run('page.mts', folder)
       expect(stderrText).toBe('')
       expect(status).toBe(0)
     } finally {
@@ -516,7 +516,7 @@ function headingsOf(text: string): string[] {
   )
 }
 
-/** Creates a project in which `skein` is installed. */
+/** Creates a project in which `skein` is installed. Its type is the one that `npm init -y` writes. */
 async function projectFolder(): Promise<string> {
   const folder = await mkdtemp(join(tmpdir(), 'skein-docs-'))
   await mkdir(join(folder, 'node_modules'))
@@ -534,7 +534,7 @@ async function projectFolder(): Promise<string> {
   ]) {
     await symlink(join(root, 'node_modules', name), join(folder, 'node_modules', name), 'junction')
   }
-  await writeFile(join(folder, 'package.json'), '{ "type": "module" }')
+  await writeFile(join(folder, 'package.json'), '{ "type": "commonjs" }')
   return folder
 }
 

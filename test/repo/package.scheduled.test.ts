@@ -420,7 +420,7 @@ describe('docs/guide/embedding.md', async () => {
     withoutLibp2p.embedded = await node(folder, `await ${script}.catch(({ message }) => console.log(message))`)
     withoutLibp2p.daemon = await shell.run(`${up.trim()} 2>&1`)
     await shell.run(installLibp2p)
-    await writeFile(join(folder, 'agent.ts'), blocks('ts').join('\n'))
+    await writeFile(join(folder, 'agent.mts'), blocks('ts').join('\n'))
   }, 600_000)
 
   afterAll(() => shell[Symbol.asyncDispose]())
@@ -460,23 +460,23 @@ describe('docs/guide/embedding.md', async () => {
   })
 
   test('the program runs', async () => {
-    expect(await runProgram('node agent.ts')).toMatch(expectedOutput)
+    expect(await runProgram('node agent.mts')).toMatch(expectedOutput)
   })
 
   test('the program runs as a bundle in which Skein is external', async () => {
-    await using bundler = await rolldown({ input: join(folder, 'agent.ts'), platform: 'node', external: [/^skein/] })
-    await bundler.write({ file: join(folder, 'bundle.js') })
-    expect(await runProgram('node bundle.js')).toMatch(expectedOutput)
+    await using bundler = await rolldown({ input: join(folder, 'agent.mts'), platform: 'node', external: [/^skein/] })
+    await bundler.write({ file: join(folder, 'bundle.mjs') })
+    expect(await runProgram('node bundle.mjs')).toMatch(expectedOutput)
   })
 
   /** Checks the program and the other entry points. The project has no `@types/node` of its own. */
   async function typeErrors(modules: string, options: string): Promise<string> {
     const entries = ['client', 'worker', 'memory', 'testing']
     await writeFile(
-      join(folder, 'others.ts'),
+      join(folder, 'others.mts'),
       entries.map((name) => `export * as ${name} from 'skein/${name}'\n`),
     )
-    const args = `--strict --noEmit --target es2022 ${options} agent.ts others.ts`.split(' ')
+    const args = `--strict --noEmit --target es2022 ${options} agent.mts others.mts`.split(' ')
     return printed(folder, process.execPath, join(modules, 'typescript', 'bin', 'tsc'), ...args)
   }
 
@@ -497,7 +497,7 @@ describe('docs/guide/embedding.md', async () => {
     ['bun', '1.5.0'],
     ['deno', '2.9.6'],
   ])('under %s %s', (runtime, runtimeVersion) => {
-    /** The page's command for `agent.ts`. */
+    /** The page's command for `agent.mts`. */
     let command = ''
 
     beforeAll(async () => {
@@ -507,8 +507,8 @@ describe('docs/guide/embedding.md', async () => {
 
     test('the program runs', async () => {
       // As the page says, libp2p keeps a Deno process alive.
-      await writeFile(join(folder, 'exiting.ts'), "import './agent.ts'\nglobalThis.Deno?.exit()")
-      expect(await runProgram(command.replace('agent.ts', 'exiting.ts'))).toMatch(expectedOutput)
+      await writeFile(join(folder, 'exiting.mts'), "import './agent.mts'\nglobalThis.Deno?.exit()")
+      expect(await runProgram(command.replace('agent.mts', 'exiting.mts'))).toMatch(expectedOutput)
     })
 
     test('a node on LevelDB exchanges records, texts and documents with a Node.js peer, and keeps them', async () => {
@@ -533,8 +533,8 @@ describe('docs/guide/embedding.md', async () => {
         const isSharedYjs = stored.text('notes').asDoc() instanceof Y.Doc
         console.log(JSON.stringify({ values, isSharedYjs, runtime: typeof Bun === 'object' ? 'bun' : Deno && 'deno' }))
         await reopened.close()`
-      await writeFile(join(folder, 'peer.js'), program)
-      const shown = await runProgram(command.replace('agent.ts', 'peer.js'))
+      await writeFile(join(folder, 'peer.mjs'), program)
+      const shown = await runProgram(command.replace('agent.mts', 'peer.mjs'))
 
       const values = [
         { title: 'report', status: 'done' },

@@ -3,8 +3,8 @@
  * empty home directory.
  */
 import { execFileSync, spawnSync } from 'node:child_process'
-import { mkdir, readFile, writeFile } from 'node:fs/promises'
-import { delimiter, join } from 'node:path'
+import { mkdir, readFile, symlink, writeFile } from 'node:fs/promises'
+import { delimiter, dirname, join } from 'node:path'
 import { beforeAll, afterAll, expect, test } from 'vitest'
 import { linesOf, playSession } from './docs-session.ts'
 import { temporaryDir } from '../support/service/http/server.test-kit.ts'
@@ -50,6 +50,9 @@ type Block = readonly [kind: string, text: string]
 
 const blocksOf = (section: string): readonly Block[] =>
   Array.from(section.matchAll(/^```(\w+)\n([\s\S]*?)^```$/gm), ([, kind = '', text = '']) => [kind, text])
+
+/** Returns the output that a program announces in its last comment. */
+const promisedBy = (program = ''): string => (program.split('// prints:\n')[1] ?? '').replaceAll(/^\/\/ /gm, '')
 
 const startsNode = (command: string): boolean => /^(?:npm start|skein up\b)/.test(command)
 
@@ -120,14 +123,37 @@ test('the set-up commands, the programs and the demo of the README work in a fre
   expect(programs).toContain(await read('examples/data/two-replicas.ts'))
   expect(programs).toContain(await read('examples/testing/partition.test.ts'))
   await using terminals = new Terminals(clone, environment())
-  for (const program of programs) {
-    await writeFile(join(clone, 'program.ts'), program)
-    const printed = await terminals.run('npx node program.ts && echo succeeded')
-    const [, expected = ''] = program.split('// prints:\n')
-    expect(printed).toContain(`${expected.replaceAll(/^\/\/ /gm, '')}succeeded`)
-  }
+  const [, command = 'false'] = /^Run it in the clone with `(.*)`/m.exec(page) ?? []
+  expect(await terminals.run(`${command} && echo succeeded`)).toContain(`${promisedBy(programs[0])}succeeded`)
   expect(await terminals.run('skein demo --fast && echo succeeded')).toMatch(/^4\. Conflict[^]*^succeeded$/m)
 }, 900_000)
+
+test.each([
+  ['README.md', 2],
+  ['docs/guide/cluster-tests.md', 1],
+])('the programs of %s run in a project that `npm init -y` has made', async (path, count) => {
+  await using project = await temporaryDir()
+  const env = environment()
+  env['PATH'] = [dirname(process.execPath), env['PATH']].join(delimiter)
+  await using terminals = new Terminals(project.dir, env)
+  // Versions of npm before 11 write no type, with which Node accepts both kinds of module.
+  await terminals.run('npm init -y && npm pkg set type=commonjs')
+  // A link replaces the tarball, which takes a minute to build. The package test installs that.
+  await mkdir(project.path('node_modules'))
+  await symlink(checkout, project.path('node_modules/skein'), 'junction')
+
+  const text = (await read(path)).replace(/^Run it in the clone[^]*?^```$/m, '')
+  const programs = blocksOf(text).filter(([kind]) => kind === 'ts')
+  const instructions = [...text.matchAll(/save this as `(\S+)`, and run `(.*?)`/gi)]
+  expect(instructions).toHaveLength(count)
+  for (const [at, [, file = '', command = '']] of instructions.entries()) {
+    const [, program = ''] = programs[at] ?? []
+    await writeFile(project.path(file), program)
+    const printed = await terminals.run(`${command} && echo succeeded`)
+    expect(printed).toContain(`${promisedBy(program)}succeeded`)
+    if (file.includes('.test.')) expect(printed).toMatch(/ pass 1$/m)
+  }
+})
 
 test('the terminal sessions of the README print what it shows', async () => {
   await using place = await temporaryDir()
