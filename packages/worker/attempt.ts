@@ -136,7 +136,10 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
     return this.#whileHeld(() => this.#steps.ask(this, name, question, options))
   }
 
-  /** Completes the task. `write` runs in the same transaction, so either everything is recorded or nothing is. */
+  /**
+   * Completes the task. `write` runs in the same transaction. If another attempt has completed the task, this fails with
+   * `stale_fence` and does not run `write`, although the result of an effect is still recorded.
+   */
   async finish(result: Result, write?: (tx: Tx) => unknown): Promise<void> {
     const outcome = this.#outcomeOf(result)
     // If the provider has accepted the call but not completed it, skip `write`. The provider is polled later, and

@@ -91,3 +91,19 @@ test('[TA16] a node that was offline does not assign a task that was done in the
   await using after = await open()
   expect(await after.space('fleet').tasks.next(['review'])).toBeUndefined()
 })
+
+test('the late result of an effect is recorded, and its worker is told that its writes are not', async () => {
+  await using node = await openNode({ memory: true })
+  const space = node.space('shop')
+  const { tasks } = space
+  await tasks.add('pay/1', { input: 1, effect: { idempotencyWindowMs: 86_400_000 } })
+  const late = await tasks.next(['pay'], { leaseMs: 1_000 })
+  const next = await tasks.next(['pay'], { waitMs: 30_000 })
+  const finish = (attempt = ''): Promise<void> =>
+    tasks.finish('pay/1', attempt, { result: 1, receipt: 're_1' }, (tx) => tx.counter('paid').incr())
+  await finish(next?.attempt)
+  await finish(next?.attempt)
+  await expect(finish(late?.attempt)).rejects.toMatchObject({ code: 'stale_fence' })
+  expect(space.counter('paid').get().value).toBe(1)
+  expect((await tasks.get('pay/1'))?.attempts).toMatchObject([{ end: 'done' }, { end: 'done' }])
+})

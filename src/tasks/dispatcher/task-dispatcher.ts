@@ -327,16 +327,23 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     // external state, so it is recorded even if the lock was lost.
     if (this.#host.read(key)?.settings.effect === undefined) yield* this.#checkLock(key, attempt)
     const writer = { agent: space.agent, nowMs: this.#clocks.wallMs }
+    let isWorkSkipped = false
     const write = space.transact((tx) => {
       const entry = openTaskEntry(tx, key)
       const { end, isFirst } = finishAttempt(entry, attempt, outcome, writer)
       balanceCharges(tx, entry, this.#node)
       if (isFirst) work?.(tx)
+      else isWorkSkipped = work !== undefined
       return end
     })
     if (write.changed) this.#recordOutcome(space, key, attempt, write.result, outcome)
     yield* waitFor({ kind: 'stored', write })
     if (this.#isExclusive(key)) this.#host.start(this.exclusive.ended(key, write))
+    // If nothing changed, the call repeats one whose response was lost.
+    if (isWorkSkipped && write.changed) {
+      const message = `attempt ${attempt} no longer holds ${key}: its outcome is recorded, but its writes were not applied`
+      throw new SkeinError('stale_fence', message, { key })
+    }
   }
 
   /**
