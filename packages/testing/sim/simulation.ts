@@ -441,6 +441,8 @@ export class Simulation implements CheckerContext {
     if ((host.current?.machine.departure ?? 'none') !== 'none') return this.count('write: refused, the node is leaving')
     const attempt = makeWrite(action, host, this.spaceName(action.space), this.options, this.#settings.program)
     if (attempt === undefined) return
+    // A write that is rejected or changes nothing may still have created the space and declared its rules.
+    if ('refused' in attempt || attempt.dot === undefined) host.wrote()
     if ('refused' in attempt) {
       this.count(`write: ${attempt.refused}`)
       const space = host.replica?.find(this.spaceName(action.space))
