@@ -1,4 +1,4 @@
-/** A decision never hides a later write, and a pick yields the state that one side wrote. */
+/** A decision never hides a later write, and a pick changes only the cells in dispute. */
 import { describe, expect, test } from 'vitest'
 import { prng, type Prng } from '../base/prng.ts'
 import { cellKey } from '../crdt/change-set.ts'
@@ -13,7 +13,7 @@ import type { Choice } from './record/choice.ts'
 import { defaultRules, type RuleDeclaration } from './rule-set.ts'
 import { History, begin, remove, set, type Site, type Work } from '../../test/support/conflicts/conflicts.test-kit.ts'
 import { describeHistory } from '../../test/support/conflicts/conflicts.test-model.ts'
-import { hiddenWrites } from '../../test/support/conflicts/later-writes.test-model.ts'
+import { hiddenWrites, undisputedChanges } from '../../test/support/conflicts/later-writes.test-model.ts'
 import { isFullSize, seeds } from '../../test/support/random-runs.ts'
 
 const field: RuleDeclaration = { rule: 'field' }
@@ -176,7 +176,7 @@ test.each(['deltas', 'a snapshot'])('[M16] opposite picks merged through %s lose
   expectEverywhere(history, { text: first })
 })
 
-describe('[M17] a pick yields the state that one side wrote', () => {
+describe('[M17] a pick changes only the cells in dispute', () => {
   const rules: readonly RuleDeclaration[] = [
     field,
     { rule: 'field', fields: ['status'] },
@@ -194,7 +194,7 @@ describe('[M17] a pick yields the state that one side wrote', () => {
 
   test.each(rules)('under %j', (rule) => {
     const states = [
-      { status: 'done', amount: 10, owner: 'ada', tag: 'x' },
+      { status: 'done', amount: 10, cause: 'no stock', owner: 'cyd' },
       { status: 'cancelled', amount: 99, cause: 'no stock', owner: 'cyd' },
     ]
     for (const [side, state] of states.entries()) {
@@ -220,6 +220,80 @@ describe('[M17] a pick yields the state that one side wrote', () => {
     pick(left, 1)
     history.heal()
     expectEverywhere(history, { status: 'done', owner: 'ada', note: 'unrelated' })
+  })
+
+  /** Takes a card, reports progress and finishes it. */
+  const work =
+    (name: string): Work =>
+    (site) => {
+      set('k', { owner: name, status: 'doing', [`${name} began`]: true, updatedAt: `${name} 1` })(site)
+      set('k', { progress: 50, updatedAt: `${name} 2` })(site)
+      set('k', { status: 'done', result: name, updatedAt: `${name} 3` })(site)
+    }
+  const finishedBy = (name: string): object => ({
+    'ada began': true,
+    'bob began': true,
+    progress: 50,
+    status: 'done',
+    owner: name,
+    result: name,
+    updatedAt: `${name} 3`,
+  })
+
+  test.each([0, 1, 2, 3, 4, 5])('and keeps the latest values of the writer of branch %i', (branch) => {
+    const [history, left] = conflictOf(field, work('ada'), work('bob'))
+    pick(left, branch)
+    history.heal()
+    expectEverywhere(history, finishedBy(branch < 3 ? 'ada' : 'bob'))
+  })
+
+  test.each(['deltas', 'a snapshot'])('and opposite picks merged through %s empty no cell', (way) => {
+    const [history, left, right] = conflictOf(field, work('ada'), work('bob'))
+    pick(left, 1)
+    pick(right, 4)
+    if (way === 'deltas') left.pullAll(right)
+    else left.merge(right)
+    expect(left.read('k', record)).toEqual(finishedBy('ada'))
+    history.heal()
+    pick(right, 4)
+    history.heal()
+    expectEverywhere(history, finishedBy('bob'))
+  })
+
+  test('which include a value and the fields of an object in its place', () => {
+    const states = [{ c: 5 }, { c: { d: 1, e: 2 } }]
+    for (const [side, state] of states.entries()) {
+      const [history, left] = conflictOf(field, set('k', { c: 5 }), set('k', { c: { d: 1, e: 2 } }))
+      pick(left, side)
+      history.heal()
+      expectEverywhere(history, state)
+    }
+  })
+
+  test('but not other fields of an object that replaced a value on both sides', () => {
+    const [history, left] = conflictOf(
+      field,
+      set('k', { c: { d: 1 } }),
+      set('k', { c: { d: 2, e: 2 } }),
+      set('k', { c: 0 }),
+    )
+    pick(left, 0)
+    history.heal()
+    expectEverywhere(history, { c: { d: 1, e: 2 } })
+  })
+
+  test('and a result that violates an invariant becomes a conflict', () => {
+    const [history, left, right, third] = begin({ rule: field })
+    const schema = { not: { properties: { status: { enum: ['done'] } }, required: ['status', 'refund'] } }
+    third.declare([field, { rule: 'schema', schema }], 2)
+    history.heal()
+    set('k', { status: 'done' })(left)
+    set('k', { status: 'cancelled', refund: 99 })(right)
+    history.pass(10)
+    pick(left, 0)
+    history.pass(10)
+    expectEverywhere(history, { status: 'done', refund: 99 })
+    expect(right.open()).toMatchObject([{ rule: 'schema' }])
   })
 
   test('even if the case is too full to record the live values', () => {
@@ -298,7 +372,7 @@ describe('under the default rules', () => {
     expect(right.read('k', text)).toContain('later')
   })
 
-  test('[M17] a pick does not bring back a field that its side had removed', () => {
+  test('[M17] a removal against an update is decided in its own conflict', () => {
     const [history, left, right] = fleet(set('k', { status: 'open', card: 'old' }))
     left.write('k', record, 'unset', { paths: ['card'] })
     set('k', { status: 'done' })(left)
@@ -306,7 +380,24 @@ describe('under the default rules', () => {
     history.heal()
     pickWhere(left, 'field', ({ value }) => value === 'done')
     history.pass(10)
+    expectEverywhere(history, { status: 'done', card: 'new' })
+    pickWhere(left, 'delete', ({ act }) => act === 'drop')
+    history.pass(10)
     expectEverywhere(history, { status: 'done' })
+  })
+
+  test.each([
+    ['delete', {}],
+    ['put', { a: 1, b: 2, untouched: 0 }],
+  ])('[M17] a deletion disputes the whole entry: picking the %s', (picked, expected) => {
+    const [history, left, right] = fleet(set('k', { a: 0, untouched: 0 }))
+    set('k', { a: 1 })(left)
+    set('k', { b: 2 })(left)
+    remove('k')(right)
+    history.heal()
+    pickWhere(left, 'delete', ({ act }) => act === picked)
+    history.pass(10)
+    expectEverywhere(history, expected)
   })
 
   test('[M17] a pick also chooses the earlier changes of its side', () => {
@@ -396,6 +487,7 @@ test('[M16] in random histories, no site ever shows a decision in place of a lat
     }
     history.pass(15)
     history.sites.forEach(check)
+    expect(undisputedChanges(history.written), `seed ${seed}`).toEqual([])
     for (const { delta } of history.written) repairs.add(delta.reason ?? '')
   }
   if (!isFullSize) return

@@ -17,7 +17,7 @@ import type { Conflict } from './resolve/evidence.ts'
 import type { RuleDeclaration } from './rule-set.ts'
 import { caseKey } from './system-keys.ts'
 import { conflictsOf, describeHistory } from '../../test/support/conflicts/conflicts.test-model.ts'
-import { hiddenWrites } from '../../test/support/conflicts/later-writes.test-model.ts'
+import { hiddenWrites, undisputedChanges } from '../../test/support/conflicts/later-writes.test-model.ts'
 import { invariantDifferences, isInvariant } from '../../test/support/conflicts/invariants.test-model.ts'
 import { History, type Site } from '../../test/support/conflicts/conflicts.test-kit.ts'
 import { isFullSize, seeds } from '../../test/support/random-runs.ts'
@@ -251,7 +251,7 @@ function differences(history: History): string[] {
   mismatches.push(...invariantDifferences(first, history.written, rules))
   const roots = new Set(history.sites.map(({ space }) => [...space.tree.root].join(' ')))
   if (roots.size > 1) mismatches.push('the roots differ')
-  mismatches.push(...hiddenWrites(first.space, history.written))
+  mismatches.push(...hiddenWrites(first.space, history.written), ...undisputedChanges(history.written))
   const ids = first.all().flatMap(({ id, kind }) => (isInvariant({ rule: kind }) ? [] : [id]))
   for (const id of ids) if (!expected.has(id)) mismatches.push(`${id} was raised, but the oracle has no such conflict`)
   for (const [id, { branches, isOpen, about }] of expected) {

@@ -11,6 +11,7 @@ import type { AppliedDelta, Replica } from '../replica/replica.ts'
 import { localKey, prefixRange } from '../replica/row-keys.ts'
 import type { Space } from '../replica/space.ts'
 import { Audit } from './record/audit-log.ts'
+import type { Case } from './record/case.ts'
 import type { ConflictEvent } from './record/case-events.ts'
 import { ConflictJobs, noCapabilities, type ConflictCapabilities, type ConflictJob } from './resolve/conflict-jobs.ts'
 import { pendingGroupPrefix } from './meaning/unexamined-entry-groups.ts'
@@ -168,12 +169,14 @@ export class Conflicts {
    * violation behind that conflict is allowed.
    */
   admit(space: Space, change: ChangeSet): void {
-    const { held, invariants } = this.of(space)
+    const { held, invariants, cases } = this.of(space)
     const admission = invariants.admission(change)
     if (admission?.recordsEffect === true) return
+    const blocks = (conflict: Case): boolean =>
+      conflict.safe === 'hold' && !cases.isWithdrawn(conflict) && admission?.repairs(conflict) !== true
     for (const { entry } of held.size === 0 ? [] : change.touched()) {
       const { key } = entry
-      const id = held.holderOf(key, (conflict) => admission?.repairs(conflict) === true)
+      const id = held.find(key, blocks)?.id
       if (id === undefined) continue
       throw new SkeinError('entry_held', `${key} is held until conflict ${id} is closed`, { key, conflict: id })
     }

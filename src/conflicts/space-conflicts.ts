@@ -42,7 +42,7 @@ import { SubjectCases } from './detect/invariant-cases.ts'
 import { UncheckedMerges, uncheckedMergeRule } from './detect/unchecked-merges.ts'
 import type { Finding } from './record/finding.ts'
 import { Findings } from './record/pending-findings.ts'
-import { HeldEntries } from './record/held-entries.ts'
+import { protectsEntries, type HeldEntries } from './record/held-entries.ts'
 import { caseIdOf, rulesKey } from './system-keys.ts'
 import { PendingGroups } from './meaning/unexamined-entry-groups.ts'
 import { includesAgent } from './resolve/escalation-policy.ts'
@@ -102,7 +102,7 @@ export class SpaceConflicts {
     })
     this.repairs = new DecisionRepairs(space, replica, this.cases)
     this.#contention = new Contention(space)
-    this.held = new HeldEntries(space, replica, (id) => this.cases.read(id))
+    this.held = this.cases.held
     this.writer = new CaseWriter(config, this.cases, this.#findings, (head) => this.#detector.agree(head))
     const notify = (): void => config.requestWork({ kind: 'detect', space })
     this.groups = new PendingGroups({ space, replica, detectors: config.capabilities?.detectors, notify })
@@ -223,6 +223,7 @@ export class SpaceConflicts {
     for (const id of escalations.open.idsOn(key)) {
       if (id === escalation?.id) continue
       if (this.#findings.has(id)) this.#findings.drop(id)
+      if (this.held.has(id)) this.held.update(id)
       if (cases.isRecorded(id)) this.#config.jobs.watch(this.space, id)
       else escalations.open.set(id, none)
     }
@@ -244,7 +245,7 @@ export class SpaceConflicts {
     const { id, head, branches } = finding
     this.#audit({ what: 'found', id, rule: head.rule, agent: caseAuthor, details: [...branches.keys()] }, nowMs)
     this.writer.add(withDeleted ?? finding, isSoleWriter, withDeleted !== undefined, nowMs)
-    if (head.safe === 'hold') this.held.update(id)
+    if (protectsEntries(head)) this.held.update(id)
     this.#config.wake(this.writer.wakeAt)
   }
 
@@ -368,7 +369,8 @@ export class SpaceConflicts {
       if (cells.size === 0) continue
       if (!own) writer.caseArrived(nowMs)
       if (conflict === undefined) continue
-      if (conflict.safe === 'hold' || held.has(id)) held.update(id, conflict)
+      if (protectsEntries(conflict) || held.has(id)) held.update(id, conflict)
+      if (conflict.decides === 'person' && conflict.state === 'closed') this.#resumePolicies(conflict)
       // Count the closed conflict in the recurrence statistics. Skip a conflict that `caseAuthor` closed: its writers
       // turned out to agree, so it did no harm.
       if (cells.has('decision') && conflict.state === 'closed' && delta.agent !== caseAuthor) {
@@ -377,6 +379,13 @@ export class SpaceConflicts {
       if (isTaskEscalation(conflict) && conflict.state === 'closed') this.escalations.open.set(id, none)
       if (cells.has('decision')) this.invariants.closed(conflict)
       for (const change of changesOf(cells, conflict)) this.#report(event, change, conflict, nowMs)
+    }
+  }
+
+  /** Schedules a check of the other cases on the entries of a closed case, whose policies have waited for it. */
+  #resumePolicies(closed: Case): void {
+    for (const key of keysOf(closed)) {
+      for (const id of this.cases.openByKey.idsOn(key)) this.#config.jobs.examine(this.space, id)
     }
   }
 

@@ -180,7 +180,7 @@ export function branchOf(edits: Edits, touches: readonly Touch[]): Branch {
 
 /**
  * Returns a delta's changes to fields that are not in conflict, but that belong to the same records as the conflicting
- * changes `parts`. A decision on the case applies to these changes too. Their paths and values together are limited to
+ * changes `parts`. A pick also settles those on which the branches collide. Their paths and values together are limited to
  * `limits.caseValueBytes`.
  */
 function otherChangesOf({ puts, drops }: Edits, parts: readonly BranchPart[]): BranchPart[] {

@@ -1,17 +1,17 @@
 /**
- * Tracks the entries that are write-protected by an open conflict. A conflict protects its entries if its rule has
- * `safe: 'hold'`. Local writes to these entries are rejected until the conflict is resolved, while remote writes are
- * applied as usual.
+ * Tracks the entries that an open conflict protects. If its rule has `safe: 'hold'`, local writes to them are rejected
+ * until the conflict is resolved, while remote writes are applied as usual. If its rule has `decides: 'person'`, no
+ * policy decides another conflict on them.
  *
- * This index is derived from the cases and stored in local rows. Before a write is rejected, the case itself is read to
- * confirm that it still blocks the entry.
+ * This index is derived from the cases and stored in local rows. Each lookup reads the case itself, to confirm that it
+ * still protects the entry.
  */
 import { Writer, type Reader } from '../../base/encoding/msgpack.ts'
 import { none } from '../../base/collections/short-lists.ts'
 import type { Replica } from '../../replica/replica.ts'
 import { localKey } from '../../replica/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
-import { keysOf, type Case } from './case.ts'
+import { keysOf, type Case, type CaseHead } from './case.ts'
 import { ConflictsByKey } from './conflicts-by-key.ts'
 
 const rowsName = 'finding/held/'
@@ -31,18 +31,16 @@ export class HeldEntries extends ConflictsByKey {
     this.#read = read
   }
 
-  /**
-   * Returns the id of an open case that blocks writes to an entry, if any. Cases for which `isExempt` returns true are
-   * ignored.
-   */
-  holderOf(key: string, isExempt: (conflict: Case) => boolean = () => false): string | undefined {
-    return this.idsOn(key).find((id) => {
+  /** Returns an open case that protects an entry and for which `matches` returns true, if any. */
+  find(key: string, matches: (conflict: Case) => boolean): Case | undefined {
+    for (const id of this.idsOn(key)) {
       const conflict = this.#read(id)
-      return this.update(id, conflict).includes(key) && !isExempt(conflict as Case)
-    })
+      if (this.update(id, conflict).includes(key) && matches(conflict as Case)) return conflict
+    }
+    return undefined
   }
 
-  /** Recomputes the entries to which a case blocks writes, and returns their keys. */
+  /** Recomputes the entries that a case protects, and returns their keys. */
   update(id: string, conflict: Case | undefined = this.#read(id)): readonly string[] {
     const keys = heldBy(conflict)
     const isChanged = keys.join('\u0000') !== this.keysOf(id).join('\u0000')
@@ -90,12 +88,14 @@ export class HeldEntries extends ConflictsByKey {
   }
 }
 
-/**
- * Returns the keys of the entries to which a case blocks writes. An open case whose safe outcome is `hold` blocks every
- * entry involved. Other cases block none.
- */
+/** Reports whether a case protects its entries while it is open. */
+export function protectsEntries({ safe, decides }: CaseHead): boolean {
+  return safe === 'hold' || decides === 'person'
+}
+
+/** Returns the keys of the entries that a case protects. */
 function heldBy(conflict: Case | undefined): readonly string[] {
-  if (conflict?.safe !== 'hold' || conflict.state === 'closed') return none
+  if (conflict === undefined || !protectsEntries(conflict) || conflict.state === 'closed') return none
   const keys = keysOf(conflict)
   if (conflict.target === undefined || keys.includes(conflict.target.key)) return keys
   return [...keys, conflict.target.key].sort()

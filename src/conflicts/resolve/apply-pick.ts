@@ -1,6 +1,6 @@
 /**
- * Applies a `pick` decision: the entry becomes what the picked branch wrote, and each branch that collides with the
- * picked one is rolled back as a whole. A picked value that is still live is never rewritten, because its new timestamp
+ * Applies a `pick` decision: each disputed cell keeps the value of the picked side, and no other cell changes. A side
+ * is the writer of the picked branch, with its live values. A live value is never rewritten, because its new timestamp
  * would outrank later writes. A value written by a delta that is not part of the case is never replaced.
  */
 import { equalBytes } from '../../base/encoding/bytes.ts'
@@ -9,28 +9,26 @@ import { encodeValue } from '../../base/encoding/encode-value.ts'
 import { tryDecodeValue } from '../../base/encoding/msgpack.ts'
 import { isObject } from '../../base/encoding/value.ts'
 import { cellKey, type ChangeSet, type Entry } from '../../crdt/change-set.ts'
-import type { Delta } from '../../crdt/delta.ts'
-import type { Dot } from '../../crdt/version-vector.ts'
-import { hasDot, sameDot, type Siblings } from '../../crdt/cell-model-and-merge.ts'
+import { nodeOf, type Dot } from '../../crdt/version-vector.ts'
+import { hasDot, rootPath, type Sibling, type Siblings } from '../../crdt/cell-model-and-merge.ts'
 import { winningSibling } from '../../crdt/types/all-types.ts'
 import { claim, type ClaimState } from '../../crdt/types/claim.ts'
-import { dotName } from '../dot-codec.ts'
 import { restoreAgent } from '../system-keys.ts'
-import { isDecision } from '../record/case-paths.ts'
 import type { Branch, BranchPart, Case } from '../record/case.ts'
+import { ruleKind } from '../rules/all-rules.ts'
 import { hasFields } from '../rules/deletion.ts'
 import type { DisputeTarget } from '../rules/rule-interface.ts'
-import { sawUpTo, type SpaceView } from '../rules/space-view.ts'
-import { loggedRemovals } from '../detect/logged-removals.ts'
-import { CellSet, overlaps, type CellAddress } from './cell-set.ts'
-import { Collisions, allParts, followsAll, isInDispute, siblingsAt } from './disputed-cells.ts'
+import type { SpaceView } from '../rules/space-view.ts'
+import { CellSet, encloses, isObjectMarker, type CellAddress } from './cell-set.ts'
+import { allParts, followsAll, isInDispute } from './disputed-cells.ts'
 
-/**
- * Limits the number of recently active origins whose logs a rollback searches. Before restoring an earlier value, a
- * rollback searches these logs, and the log of the picked branch's origin, to check that no writer has removed the
- * value. Untuned.
- */
-const maxRemovingOrigins = 16
+interface LiveValue extends CellAddress {
+  readonly sibling: Sibling
+}
+
+interface RecordedChange extends BranchPart {
+  readonly branch: Branch
+}
 
 export class BranchPick {
   readonly #change: ChangeSet
@@ -39,17 +37,14 @@ export class BranchPick {
   readonly #picked: Branch
   readonly #entry: Entry
   readonly #type: number
-  readonly #changes: readonly BranchPart[]
-  readonly #losers: readonly Branch[]
-  /**
-   * The cells of the entry whose current value was written outside this case, that is, by neither a branch nor a
-   * decision. A pick must not replace such values.
-   */
-  readonly #later: CellSet<CellAddress>
-  readonly #isBuiltOn: boolean
-  readonly #loserChanges: CellSet<BranchPart & { readonly loser: Branch }>
-  readonly #branchChanges: CellSet<BranchPart>
-  readonly #deltas = new Map<string, Delta | undefined>()
+  readonly #isInvariant: boolean
+  /** The branches of the picked side, oldest first. */
+  readonly #side: readonly Branch[]
+  readonly #values: readonly LiveValue[]
+  readonly #live: CellSet<LiveValue>
+  /** What all branches did to the entry, oldest first. */
+  readonly #changes: readonly RecordedChange[]
+  readonly #changed: CellSet<RecordedChange>
 
   constructor(change: ChangeSet, space: SpaceView, conflict: Case, picked: Branch, { key, type }: DisputeTarget) {
     this.#change = change
@@ -58,145 +53,89 @@ export class BranchPick {
     this.#picked = picked
     this.#entry = space.entry(key)
     this.#type = type
-    this.#changes = allParts(picked).filter((part) => part.key === key)
-    this.#losers = losersOf(space, conflict.branches, picked)
-    this.#loserChanges = new CellSet(
-      this.#losers.flatMap((loser) => allParts(loser).map((part) => ({ ...part, loser }))),
+    this.#isInvariant = ruleKind(conflict.kind)?.invariant !== undefined
+    // Under an invariant, two writes of one agent may conflict, such as two receipts. Each branch is then a side.
+    const isSameWriter = ({ agent, origin }: Branch): boolean =>
+      agent === picked.agent && nodeOf(origin) === nodeOf(picked.origin)
+    this.#side = this.#isInvariant ? [picked] : conflict.branches.filter(isSameWriter)
+    this.#values = Array.from(this.#entry.cells(type).all()).flatMap(([path, siblings]) =>
+      siblings.map((sibling) => ({ key, type, path, sibling })),
     )
-    this.#branchChanges = new CellSet(conflict.branches.flatMap(allParts))
-    const later = Array.from(this.#entry.cells(type).all()).flatMap(([path, siblings]) =>
-      siblings.every((sibling) => isInDispute(conflict, sibling)) ? [] : [{ key, type, path }],
+    this.#live = new CellSet(this.#values)
+    this.#changes = conflict.branches.flatMap((branch) =>
+      allParts(branch).flatMap((part) => (part.key === key ? [{ ...part, branch }] : [])),
     )
-    this.#later = new CellSet(later)
-    // Record whether a document or list has been edited outside this case. Such edits may depend on its earlier
-    // content, which picking a deletion would remove.
-    this.#isBuiltOn = later.length > 0 && !hasFields(type)
+    this.#changed = new CellSet(this.#changes)
   }
 
   apply(): void {
-    const isDeletion = this.#changes.some(({ act }) => act === 'delete')
-    if (isDeletion && this.#isBuiltOn) return
-    for (const cell of this.#cells()) {
-      const live = this.#entry.cells(cell.type).get(cell.path)
-      const disputed = live.filter((sibling) => isInDispute(this.#case, sibling))
-      if (isDeletion) this.#replace(cell, disputed, undefined)
-      else if (cell.type === claim.id) this.#grantClaim(cell, live, disputed)
-      else if (hasFields(cell.type)) this.#resolveValue(cell, live, disputed)
+    const deletions = this.#changes.filter(({ act }) => act === 'delete')
+    const own = deletions.findLast(({ branch }) => this.#side.includes(branch))
+    const isUnseen = ({ branch }: RecordedChange): boolean => !followsAll(this.#space, this.#picked, [branch])
+    if (own !== undefined) this.#keepDeleted(own.branch)
+    else if (deletions.some(isUnseen)) this.#restoreDeleted()
+    if (hasFields(this.#type)) this.#keepValues()
+    else if (this.#type === claim.id && own === undefined) this.#grantClaim()
+  }
+
+  /** Removes the values that other sides wrote concurrently with the deletion of the entry. */
+  #keepDeleted(deletion: Branch): void {
+    // A later edit of a document or list may depend on its earlier content.
+    if (!hasFields(this.#type) && this.#values.some(({ sibling }) => !isInDispute(this.#case, sibling))) return
+    this.#remove(this.#values.filter(({ sibling }) => this.#escaped(sibling, deletion)))
+  }
+
+  #keepValues(): void {
+    for (const kept of this.#values) {
+      if (!hasDot(this.#side, kept.sibling)) continue
+      const isRival = (other: LiveValue): boolean => this.#isOpposing(other.sibling) && collide(kept, other)
+      this.#remove(this.#live.overlapping(kept).filter(isRival))
     }
-    if (!isDeletion) this.#restoreDeleted()
-  }
-
-  /** Returns the live cells of the entry, plus the cells that the picked branch or a losing branch changed. */
-  #cells(): Iterable<CellAddress> {
-    const { key } = this.#entry
-    const type = this.#type
-    const paths = new Set(Array.from(this.#entry.cells(type).all(), ([path]) => path))
-    for (const part of [this.#picked, ...this.#losers].flatMap(allParts)) {
-      if (part.key === key && part.type === type && part.act !== 'delete') paths.add(part.path)
+    const own = this.#changes.filter(({ branch }) => this.#side.includes(branch))
+    const sinceDeletion = own.slice(own.findLastIndex(({ act }) => act === 'delete') + 1)
+    const latest = new Map(sinceDeletion.filter(({ type }) => type === this.#type).map((each) => [each.path, each]))
+    for (const change of latest.values()) {
+      const related = this.#live.overlapping(change)
+      const isOwn = (live: LiveValue): boolean => hasDot(this.#side, live.sibling) && !isMarkerAbove(live, change)
+      if (related.some(isOwn)) continue
+      if (change.act === 'put') this.#reinstate(change, related)
+      else this.#remove(related.filter((live) => !encloses(live, change) && this.#escaped(live.sibling, change.branch)))
     }
-    return Array.from(paths, (path) => ({ key, type, path }))
-  }
-
-  #resolveValue(cell: CellAddress, live: Siblings, disputed: Siblings): void {
-    const others = disputed.filter((sibling) => !sameDot(sibling, this.#picked))
-    if (others.length < disputed.length) return this.#replace(cell, others, undefined)
-    const related = this.#changes.filter((part) => overlaps(part, cell))
-    const put = related.find(({ act, path }) => act === 'put' && path === cell.path)
-    if (related.length === 0) return this.#rollBack(cell, live)
-    // The picked value is no longer in the cell. Write it again only if it was overwritten by another side of this
-    // conflict, and no unrelated write has changed the cell since.
-    const isDisplaced = put !== undefined && !this.#hasLaterWrite(cell) && this.#hasDisputedValue(cell)
-    if (isDisplaced) this.#rewrite(cell, disputed, this.#picked, recordedValue(put, disputed))
-    else this.#replace(cell, disputed, undefined)
   }
 
   /**
-   * Writes a value from the earlier delta `source` again, with its original expiry time. If the value has expired, only
-   * removes the `replaced` siblings.
+   * Handles a value of the picked side that is no longer live. It is written again only if this conflict displaced it,
+   * so that a pick undoes neither a later write nor the decision of another conflict.
    */
-  #rewrite(cell: CellAddress, replaced: Siblings, source: Dot, value: Uint8Array): void {
-    const expires = this.#deltaAt(source)?.writes.find((write) => isAt(write, cell))?.expires ?? 0
-    const hasExpired = expires > 0 && expires <= this.#change.nowMs
-    if (hasExpired) this.#replace(cell, replaced, undefined)
-    else this.#replace(cell, replaced, value, expires)
-  }
-
-  /** Undoes the losing branches' changes to a cell that the picked branch did not write. */
-  #rollBack(cell: CellAddress, live: Siblings): void {
-    const change = this.#loserChanges.overlapping(cell).findLast((part) => isAt(part, cell))
-    const writer = change?.loser
-    const lost = live.filter(
-      (sibling) => hasDot(this.#losers, sibling) || (writer !== undefined && sibling.agent === restoreAgent),
-    )
-    if (lost.length < live.length) return this.#replace(cell, lost, undefined)
-    const last = live.findLast((sibling) => hasDot(this.#losers, sibling)) ?? writer
-    if (last === undefined || (live.length === 0 && change?.act !== 'drop')) return
-    const previous = this.#valueBefore(last, cell)
-    // Restore the value that the cell held before the losing write. If the log no longer shows that value, leave the
-    // losing value in place, which loses less data than removing the field.
-    if (previous !== undefined && !this.#hasLaterWrite(cell)) this.#replace(cell, lost, previous.value)
+  #reinstate(put: RecordedChange, related: readonly LiveValue[]): void {
+    const rivals = related.filter((live) => !isMarkerAbove(live, put))
+    const opposing = rivals.filter(({ sibling }) => this.#isOpposing(sibling))
+    const isPicked = put.branch === this.#picked
+    if (opposing.length < rivals.length) return this.#remove(isPicked ? opposing : [])
+    const overwrote = ({ branch }: RecordedChange): boolean =>
+      !this.#side.includes(branch) && followsAll(this.#space, branch, [put.branch])
+    const isDisplaced =
+      this.#isInvariant ||
+      this.#case.decisions.some(({ choice }) => choice.kind === 'pick' || choice.kind === 'write') ||
+      opposing.some(({ sibling }) => sibling.agent === restoreAgent) ||
+      (isPicked && this.#changed.overlapping(put).some(overwrote))
+    const expires = this.#expiryOf(put, put.branch)
+    if (opposing.length === 0 || !(isDisplaced || this.#hasExpired(expires))) return
+    this.#remove(opposing)
+    if (!this.#hasExpired(expires)) this.#replace(put, [], recordedValue(put, opposing), expires)
   }
 
   /**
-   * Returns what a cell held before the losing branches wrote to it, tracing back from the losing write `last`. Returns
-   * undefined if the log does not show the earlier value.
-   */
-  #valueBefore(last: Dot, cell: CellAddress): { readonly value: Uint8Array | undefined } | undefined {
-    let firstLoser = last
-    for (let dot: Dot | undefined = last; dot !== undefined;) {
-      const delta = this.#deltaAt(dot)
-      const write = delta?.writes.find((candidate) => isAt(candidate, cell))
-      if (delta === undefined || write === undefined) return undefined
-      if (!hasDot(this.#losers, dot)) {
-        const isRemoved = this.#isRemovedElsewhere(cell, dot, firstLoser)
-        if (isRemoved === true) break
-        return isRemoved === false && write.expires === 0 ? write : undefined
-      }
-      firstLoser = dot
-      // Do not roll back through an earlier decision, which would restore the values that it rejected.
-      if (isDecision(delta)) return undefined
-      dot = write.supersedes.at(-1)
-    }
-    return { value: undefined }
-  }
-
-  /**
-   * Reports whether an earlier value was also removed by a writer other than the losing branch, in which case a
-   * rollback must not restore it. `value` is the dot of the earlier write, and `loser` is the losing branch that
-   * replaced it. Only changes concurrent with `loser` are considered. Returns undefined if the log is too incomplete to
-   * tell.
-   */
-  #isRemovedElsewhere(cell: CellAddress, value: Dot, loser: Dot): boolean | undefined {
-    const space = this.#space
-    const origins = new Set([this.#picked.origin, ...space.recentOrigins(maxRemovingOrigins)])
-    origins.delete(loser.origin)
-    const unseen = Array.from(origins, (origin) => [origin, sawUpTo(space, loser, origin) + 1] as const)
-    const { removals, isComplete } = loggedRemovals(space).within(unseen, cell.key)
-    const removesValue = ({ writes, clears, ...removal }: Delta): boolean =>
-      writes.some((write) => isAt(write, cell) && hasDot(write.supersedes, value)) ||
-      (clears.some(({ key }) => key === cell.key) && followsAll(space, removal, [value]))
-    if (removals.some((removal) => !hasDot(this.#losers, removal) && removesValue(removal))) return true
-    return isComplete ? false : undefined
-  }
-
-  #deltaAt(dot: Dot): Delta | undefined {
-    const name = dotName(dot)
-    if (!this.#deltas.has(name)) this.#deltas.set(name, this.#space.delta(dot))
-    return this.#deltas.get(name)
-  }
-
-  /**
-   * If a losing branch deleted the entry, restores the deleted values that the case recorded. Skips cells that a branch
-   * changed or that have been written since.
+   * Restores the values that another side deleted, as far as the case recorded them. Skips cells that a branch changed
+   * or that have been written since.
    */
   #restoreDeleted(): void {
-    const { key } = this.#entry
-    if (!this.#losers.some(({ parts }) => parts.some(({ act }) => act === 'delete'))) return
     for (const ancestor of this.#case.ancestors) {
       for (const part of ancestor.parts) {
-        if (part.key !== key || part.type !== this.#type || part.value === undefined) continue
-        const isTaken = this.#hasLaterWrite(part) || this.#hasDisputedValue(part)
-        if (!isTaken && !this.#branchChanges.overlaps(part)) this.#rewrite(part, [], ancestor, part.value)
+        if (part.key !== this.#entry.key || part.type !== this.#type || part.value === undefined) continue
+        if (this.#live.overlaps(part) || this.#changed.overlaps(part)) continue
+        const expires = this.#expiryOf(part, ancestor)
+        if (!this.#hasExpired(expires)) this.#replace(part, [], part.value, expires)
       }
     }
   }
@@ -205,8 +144,11 @@ export class BranchPick {
    * Grants the claim to the agent that acquired it in the picked branch. If that agent is already the visible holder,
    * it keeps its fencing token. Otherwise it gets the next token, because fencing tokens must never decrease.
    */
-  #grantClaim(cell: CellAddress, live: Siblings, disputed: Siblings): void {
-    const granted = this.#changes.find((part) => isAt(part, cell))?.value
+  #grantClaim(): void {
+    const cell = { key: this.#entry.key, type: claim.id, path: rootPath }
+    const live = this.#values.map(({ sibling }) => sibling)
+    const disputed = live.filter((sibling) => isInDispute(this.#case, sibling))
+    const granted = allParts(this.#picked).find((part) => isAt(part, cell))?.value
     if (granted === undefined || disputed.length < live.length) return
     const tenure = tryDecodeValue(granted)
     if (!isObject(tenure))
@@ -221,14 +163,28 @@ export class BranchPick {
     this.#replace(cell, disputed, encodeValue({ ...tenure, fence: fence + 1 }))
   }
 
-  #hasLaterWrite(cell: CellAddress): boolean {
-    return this.#later.overlaps(cell)
+  /** Reports whether a value belongs to the case, and not to the picked side. */
+  #isOpposing(sibling: Sibling): boolean {
+    return isInDispute(this.#case, sibling) && !hasDot(this.#side, sibling)
   }
 
-  #hasDisputedValue(cell: CellAddress): boolean {
-    const cells = this.#entry.cells(cell.type)
-    if (cells.get(cell.path).length > 0) return true
-    return this.#branchChanges.overlapping(cell).some(({ path }) => cells.get(path).length > 0)
+  /** Reports whether an opposing value is live only because it was concurrent with a removal by the picked side. */
+  #escaped(sibling: Sibling, removal: Branch): boolean {
+    // A write with `basedOn` opposes a removal that its node had already received.
+    return this.#isOpposing(sibling) && (removal === this.#picked || !followsAll(this.#space, sibling, [removal]))
+  }
+
+  /** Returns when the value that the delta `source` wrote to a cell expires: 0 if never, or if the log is pruned. */
+  #expiryOf(cell: CellAddress, source: Dot): number {
+    return this.#space.delta(source)?.writes.find((write) => isAt(write, cell))?.expires ?? 0
+  }
+
+  #hasExpired(expires: number): boolean {
+    return expires > 0 && expires <= this.#change.nowMs
+  }
+
+  #remove(values: readonly LiveValue[]): void {
+    for (const value of values) this.#replace(value, [value.sibling], undefined)
   }
 
   #replace({ type, path }: CellAddress, replaced: Siblings, value: Uint8Array | undefined, expires: number = 0): void {
@@ -241,38 +197,15 @@ function isAt(part: CellAddress, { key, type, path }: CellAddress): boolean {
   return part.key === key && part.type === type && part.path === path
 }
 
-/**
- * Returns the branches that are rolled back when `picked` wins: those that collide with any branch on the winning side.
- * The winning side consists of:
- *
- * - the picked branch,
- * - the earlier branches that its writer had seen, and
- * - later branches that build on it. Such a branch does not contradict the picked branch, and its writer had seen the
- *   picked branch but no opposing branch.
- */
-function losersOf(space: SpaceView, branches: readonly Branch[], picked: Branch): readonly Branch[] {
-  // Reports whether a branch's value is still live in the same cell as the picked value. Such a branch opposes the
-  // picked one, even if the picked writer's node had received it. This happens after a write with `basedOn`, which does
-  // not overwrite values that its agent had not read.
-  const isLiveBeside = (branch: Branch): boolean =>
-    allParts(picked).some((part) => part.act === 'put' && hasDot(siblingsAt(space, part), branch))
-  const collidingWith = (side: readonly Branch[]): readonly Branch[] => {
-    const collisions = new Collisions(side)
-    return branches.filter((branch) => !side.includes(branch) && allParts(branch).some((part) => collisions.with(part)))
-  }
-  const past = branches.filter(
-    (branch) => branch !== picked && !isLiveBeside(branch) && followsAll(space, picked, [branch]),
-  )
-  const opposing = collidingWith([picked]).filter((branch) => !past.includes(branch))
-  const continuations = branches.filter(
-    (branch) =>
-      !opposing.includes(branch) &&
-      followsAll(space, branch, [picked]) &&
-      !opposing.some((opponent) => followsAll(space, branch, [opponent])),
-  )
-  const side = [picked, ...past, ...continuations]
-  const follows = (branch: Branch): boolean => !opposing.includes(branch) && followsAll(space, branch, side)
-  return collidingWith(side).filter((branch) => !follows(branch))
+/** Reports whether a value only marks a field that encloses `cell` as an object. */
+function isMarkerAbove(value: LiveValue, cell: CellAddress): boolean {
+  return isObjectMarker(value.sibling.value) && encloses(value, cell)
+}
+
+/** Reports whether a read can show only one of two values whose cells overlap. */
+function collide(a: LiveValue, b: LiveValue): boolean {
+  if (a.path === b.path) return !equalBytes(a.sibling.value, b.sibling.value)
+  return !isMarkerAbove(a, b) && !isMarkerAbove(b, a)
 }
 
 /**
@@ -280,9 +213,11 @@ function losersOf(space: SpaceView, branches: readonly Branch[], picked: Branch)
  * long value is looked for in the cell, where an automatic repair puts a copy after two concurrent decisions have
  * picked different sides.
  */
-function recordedValue({ value, omittedBytes }: BranchPart, live: Siblings): Uint8Array {
+function recordedValue({ value, omittedBytes }: BranchPart, live: readonly LiveValue[]): Uint8Array {
   if (value !== undefined) return value
-  const copies = live.filter((sibling) => sibling.agent === restoreAgent && sibling.value.length === omittedBytes)
+  const copies = live
+    .map(({ sibling }) => sibling)
+    .filter((sibling) => sibling.agent === restoreAgent && sibling.value.length === omittedBytes)
   const [copy] = copies
   if (copy !== undefined && copies.every((other) => equalBytes(other.value, copy.value))) return copy.value
   const problem = `the picked value (${omittedBytes} bytes) is no longer live and was too long to record`

@@ -8,10 +8,13 @@ export type CellAddress = Pick<BranchPart, 'key' | 'type' | 'path'>
 
 /** Whether two addresses name the same cell, or one names a field inside the other. */
 export function overlaps(a: CellAddress, b: CellAddress): boolean {
-  if (a.key !== b.key || a.type !== b.type) return false
-  if (a.path === b.path) return true
-  if (a.type !== record.id) return false
-  return isWithin(fieldNamesOf(a.path), fieldNamesOf(b.path)) || isWithin(fieldNamesOf(b.path), fieldNamesOf(a.path))
+  return (a.key === b.key && a.type === b.type && a.path === b.path) || encloses(a, b) || encloses(b, a)
+}
+
+/** Whether `inner` names a field that lies strictly inside the field `outer` of the same record. */
+export function encloses(outer: CellAddress, inner: CellAddress): boolean {
+  if (outer.key !== inner.key || outer.type !== record.id || inner.type !== record.id) return false
+  return isWithin(fieldNamesOf(outer.path), fieldNamesOf(inner.path))
 }
 
 /**

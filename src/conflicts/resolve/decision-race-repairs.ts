@@ -13,7 +13,7 @@
 import { limits } from '../../base/limits.ts'
 import { cellKey } from '../../crdt/change-set.ts'
 import type { CellWrite, Delta } from '../../crdt/delta.ts'
-import type { Dot } from '../../crdt/version-vector.ts'
+import { nodeOf, type Dot } from '../../crdt/version-vector.ts'
 import { hasDot, sameDot, type Sibling } from '../../crdt/cell-model-and-merge.ts'
 import type { Replica } from '../../replica/replica.ts'
 import type { MergedEntry } from '../../replica/space-observer-interface.ts'
@@ -98,7 +98,8 @@ export class DecisionRepairs {
       if (isDecided || delta.agent === restoreAgent) this.#retractOverRemoved(delta, key, replaced)
       if (!isDecided) continue
       const removed = replaced.filter((cell) => cell.key === key && siblingsAt(this.#space, cell).length === 0)
-      if (removed.length > 0) this.#restoreCrossed(key, removed.flatMap(valuesOf), (dot) => this.#hadSeen(delta, dot))
+      if (removed.length > 0)
+        this.#restoreCrossed(key, removed.flatMap(valuesOf), (dot) => sameDot(dot, delta) || this.#hadSeen(delta, dot))
     }
   }
 
@@ -236,11 +237,23 @@ export class DecisionRepairs {
       const picks = standingDecisions(decisions).filter(
         (decision) => decision.choice.kind === 'pick' && !hadSeenDecision(decision),
       )
-      const picked = picks.flatMap(({ choice }) => choice.branch ?? [])
       for (const value of removed) {
-        if (hasDot(picked, value.sibling)) this.#restorations.push({ ...value, isReopened: contradictory })
+        if (picks.some((pick) => this.#kept(pick, value)))
+          this.#restorations.push({ ...value, isReopened: contradictory })
       }
     }
+  }
+
+  /**
+   * Reports whether a pick kept a value. A pick keeps the values of its branch, and those other values from the same
+   * node whose rivals it removed. If the log has pruned the pick, it is assumed to have removed them.
+   */
+  #kept(pick: CaseDecision, value: CellValue): boolean {
+    const { branch } = pick.choice
+    if (branch === undefined || nodeOf(branch.origin) !== nodeOf(value.sibling.origin)) return false
+    if (sameDot(branch, value.sibling)) return true
+    const delta = this.#view.delta(pick)
+    return delta === undefined || new DeltaCells(delta, true).changes(value)
   }
 
   #decidedValues(key: string, include: (cell: CellAddress) => boolean): readonly DecidedValue[] {

@@ -35,7 +35,7 @@ function collide(a: BranchPart, b: BranchPart): boolean {
 }
 
 /** Indexes the changes of a set of branches, to test whether another change is incompatible with any of them. */
-export class Collisions {
+class Collisions {
   readonly #parts: CellSet<BranchPart>
   readonly #deleted: ReadonlySet<string>
   readonly #written: ReadonlySet<string>
@@ -151,7 +151,8 @@ export function hasViolationEnded(space: SpaceView, conflict: Case, rule: Confli
   }
 }
 
-function hasConflictingValues(space: SpaceView, key: string, rule: ConflictRule): boolean {
+/** Reports whether two live values of an entry conflict under a rule. */
+export function hasConflictingValues(space: SpaceView, key: string, rule: ConflictRule): boolean {
   const entry = space.entry(key)
   const cells = [...contestedCells(space, key)]
   for (const type of entry.types().length > 1 ? entry.types() : []) {

@@ -8,7 +8,8 @@
  *
  * - It skips a case that is acknowledged, assigned or snoozed, or that is not completely recorded.
  * - If a human has decided the case before, only the `person` policy acts, and it repeats the human's decision.
- * - If a rule requires a human, only a policy that names the rule may resolve its conflicts.
+ * - If a rule requires a human, only a policy that names the rule may resolve its conflicts. Meanwhile, no
+ *   policy resolves the conflicts that other rules raise on the same entries (`SpaceCases.step`).
  */
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'

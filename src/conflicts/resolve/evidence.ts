@@ -131,7 +131,7 @@ export const conflictFields = {
   },
   duplicateRisk: oneOf(['none', 'high'], '`high`: each branch may have had an external effect.'),
   advice: { ...string, description: 'What to do next.' },
-  canPick: { ...boolean, description: '`pick` is allowed: one branch can replace all others.' },
+  canPick: { ...boolean, description: '`pick` is allowed: one side can win in all disputed fields.' },
   canWriteValue: { ...boolean, description: '`write` with a value is allowed: the conflict is about a single value.' },
   decisions: listOf(decision),
   contradictory: boolean,

@@ -23,7 +23,13 @@ import { buildEvidence, type Conflict } from './evidence.ts'
 import type { Finding } from '../record/finding.ts'
 import type { Findings } from '../record/pending-findings.ts'
 import { caseKey, evidenceAgent, queueKey, decisionHistoryKey } from '../system-keys.ts'
-import { includesAgent, nextPolicyStep, type PolicyStep, type EscalationPolicy } from './escalation-policy.ts'
+import {
+  includesAgent,
+  isReservedAgent,
+  nextPolicyStep,
+  type PolicyStep,
+  type EscalationPolicy,
+} from './escalation-policy.ts'
 import { isTaskEscalation, taskEntry, escalatedTaskKey, type TaskEscalations } from './task-escalations.ts'
 import { readTriageState, jobNames, queueType, type TriageState, type ProposalInput } from '../record/case-triage.ts'
 import { parseJobStatus, setJobStatus, jobStatusPath, type JobStatusUpdate } from '../record/job-status.ts'
@@ -32,11 +38,14 @@ import { listVerdicts } from '../record/raised-case-verdicts.ts'
 import { checkChoice, checkRevision, stageDecision } from './stage-decision.ts'
 import { snapshotMergeRule } from '../detect/snapshot-conflicts.ts'
 import { ConflictsByKey } from '../record/conflicts-by-key.ts'
+import { HeldEntries } from '../record/held-entries.ts'
+import type { RuleSet } from '../rule-set.ts'
 import { ruleKind } from '../rules/all-rules.ts'
-import { byTime, type ConflictRule } from '../rules/rule-interface.ts'
+import { byTime, watches, type ConflictRule } from '../rules/rule-interface.ts'
 import { ruleView, type SpaceView } from '../rules/space-view.ts'
 import {
   currentBranches,
+  hasConflictingValues,
   hasViolationEnded,
   isOverwritten,
   revisionWithEntries,
@@ -49,7 +58,7 @@ import { Recurrences } from './recurrences.ts'
 import { decisionHistoryId, readDecisionHistory, type HistoryDecision } from '../record/decision-history.ts'
 
 interface Resolution extends Pick<CaseDecision, 'choice' | 'revision' | 'agent' | 'reason'> {
-  /** The decision comes from a policy, which may decide even if the rule requires a human. */
+  /** The decision comes from a policy, which may decide what requires a human if it names the rule. */
   readonly automatic?: true
 }
 
@@ -70,7 +79,7 @@ interface Outcome {
 }
 
 interface RulesInForce {
-  readonly set: { readonly escalation: EscalationPolicy; readonly rules: readonly ConflictRule[] }
+  readonly set: RuleSet
 }
 
 /** Maximum size of the cache of cases that have reached their limit on branches. Untuned. */
@@ -82,6 +91,7 @@ export class SpaceCases {
   readonly #findings: Findings
   readonly #rules: RulesInForce
   readonly escalations: TaskEscalations
+  readonly held: HeldEntries
   /** The open cases by the keys of their entries, excluding task escalations. */
   readonly openByKey: ConflictsByKey = new ConflictsByKey()
   readonly #view: SpaceView & { readonly name: string }
@@ -108,6 +118,7 @@ export class SpaceCases {
     this.#findings = findings
     this.#rules = rules
     this.escalations = escalations
+    this.held = new HeldEntries(space, replica, (id) => this.read(id))
   }
 
   get escalation(): EscalationPolicy {
@@ -138,12 +149,19 @@ export class SpaceCases {
 
   /**
    * Returns the reason why an open case no longer needs a decision, or undefined if it still does. A case about an
-   * external effect always needs one.
+   * external effect needs one for as long as its rule is in force.
    */
   closeReason(conflict: Case): string | undefined {
     if (conflict.state !== 'open') return undefined
     if (isTaskEscalation(conflict))
       return this.escalations.escalatedTask(conflict) ? undefined : 'the task is no longer escalated'
+    if (this.isWithdrawn(conflict)) return 'its rule was withdrawn'
+    const reason = this.#endReason(conflict)
+    return reason !== undefined && conflict.decides === 'person' && this.#wasPreempted(conflict) ? undefined : reason
+  }
+
+  /** Returns how writes have ended a conflict, or undefined if they have not. */
+  #endReason(conflict: Case): string | undefined {
     const kind = conflict.kind === snapshotMergeRule.name ? snapshotMergeRule : ruleKind(conflict.kind)
     if (kind === undefined || 'hasExternalEffects' in kind) return undefined
     // Keep the case open if two concurrent decisions differ, even if the invariant holds again. Both decisions may have
@@ -158,9 +176,54 @@ export class SpaceCases {
     return hasEnded ? 'the violation has ended' : undefined
   }
 
+  /** Reports whether the rule that raised a case is no longer among the rules of the space. */
+  isWithdrawn(conflict: Case): boolean {
+    const { version, rules, notEvaluated } = this.#rules.set
+    // During a snapshot merge, a case may arrive before the rules that raised it.
+    if (version === 0 || this.#space.snapshotMerge !== undefined) return false
+    // Task escalations and the pseudo-rules need no declaration.
+    if (isTaskEscalation(conflict) || ruleKind(conflict.kind) === undefined) return false
+    const isItsRule = ({ name, kind }: ConflictRule): boolean => name === conflict.rule && kind.name === conflict.kind
+    return !rules.some(isItsRule) && !notEvaluated.includes(conflict.rule)
+  }
+
+  /**
+   * Returns the name of another rule that reserves an entry of this case for a person, if any. A decision on this case
+   * could end that rule's conflict. The live values are checked as well as the cases, because the other case may not
+   * have arrived yet, or a person may have decided to keep both values.
+   */
+  #reservingRule(conflict: Case): string | undefined {
+    const isReserved = (other: Case): boolean =>
+      other.decides === 'person' && other.rule !== conflict.rule && this.closeReason(other) === undefined
+    const rules = this.#rules.set.rules.filter(
+      ({ name, decides, kind }) =>
+        decides === 'person' && name !== conflict.rule && kind.openWhile === 'values-conflict',
+    )
+    for (const key of keysOf(conflict)) {
+      const isViolated = (rule: ConflictRule): boolean =>
+        watches(rule, key) && hasConflictingValues(this.#view, key, rule)
+      const name = this.held.find(key, isReserved)?.rule ?? rules.find(isViolated)?.name
+      if (name !== undefined) return name
+    }
+    return undefined
+  }
+
+  /**
+   * Reports whether a policy has changed an entry of this case by deciding another conflict about one of its branches.
+   * That happens in a partition, where the policy's node has not received all branches.
+   */
+  #wasPreempted(conflict: Case): boolean {
+    const preempts = ({ agent, resolves }: CaseDecision): boolean =>
+      agent !== evidenceAgent && isReservedAgent(agent) && resolves.some((dot) => hasDot(conflict.branches, dot))
+    return keysOf(conflict).some((key) =>
+      this.decidedOn(key).some(({ rule, decisions }) => rule !== conflict.rule && decisions.some(preempts)),
+    )
+  }
+
   /** Returns the next step that the policies prescribe for a case. */
   step(conflict: Case, triage: TriageState): PolicyStep {
-    if (this.escalation.policies.length === 0) return { kind: 'nothing' }
+    if (this.escalation.policies.length === 0 || conflict.state === 'closed') return { kind: 'nothing' }
+    if (this.#reservingRule(conflict) !== undefined) return { kind: 'nothing' }
     const queue = this.#space.entry(queueKey(conflict.id)).cells(queueType.id)
     const wasCalled = (resolver: string): boolean => {
       const name = jobNames.ask(resolver, conflict.revision)
@@ -349,16 +412,7 @@ export class SpaceCases {
     if (isDuplicate === true) return { result: 'known', dot: undefined, batch: 0 }
     const conflict = this.#openCase(id)
     checkRevision(conflict, revision)
-    const { approvers } = this.escalation
-    if (
-      conflict.decides === 'person' &&
-      approvers.length > 0 &&
-      automatic !== true &&
-      !includesAgent(approvers, agent)
-    ) {
-      const message = `conflict ${id} must be decided by a person, and ${agent} is not listed in approvers`
-      throw new SkeinError('not_permitted', message, { id, agent })
-    }
+    if (automatic !== true) this.#checkApprover(conflict, choice, agent)
     checkChoice(conflict, choice)
     if (choice.kind === 'dismiss' && (reason ?? '').trim() === '') {
       throw new SkeinError('invalid_argument', 'resolve: dismiss requires a reason')
@@ -379,6 +433,19 @@ export class SpaceCases {
       this.decide(change, conflict, choice, reason)
       return 'closed' as const
     })
+  }
+
+  /** Throws if the space lists its approvers, and the choice decides what a rule reserves for them. */
+  #checkApprover(conflict: Case, { kind }: Choice, agent: string): void {
+    const { approvers } = this.escalation
+    if (approvers.length === 0 || includesAgent(approvers, agent)) return
+    const { id, decides } = conflict
+    const other =
+      decides !== 'person' && (kind === 'pick' || kind === 'write') ? this.#reservingRule(conflict) : undefined
+    if (decides !== 'person' && other === undefined) return
+    const cause = other === undefined ? '' : ` because of rule ${other}`
+    const message = `conflict ${id} must be decided by a person${cause}, and ${agent} is not listed in approvers`
+    throw new SkeinError('not_permitted', message, { id, agent })
   }
 
   /**

@@ -16,7 +16,7 @@ export const field = defineRule({
   severity: 'medium',
   safe: 'keep-last',
   advice:
-    'Pick a side, which rolls back the whole change of the others, or write a merged value. Until then the newer value is visible.',
+    'Pick a side, which wins in the fields that collide, or write a merged value. Until then the newer value is visible.',
   isPerEntry: true,
   openWhile: 'values-conflict',
   settings: { 'fields?': fieldNameList },
@@ -64,7 +64,7 @@ function isEmptyObject({ touch: { value } }: ConcurrentWrite): boolean {
 
 /**
  * Returns a verdict whose subject is the whole entry rather than the field. All fields of an entry thus share one case,
- * so fields that were written together are decided together.
+ * so one side wins in all fields that collide.
  */
 function verdictOnEntry({ touch: { key, type, path } }: ConcurrentWrite): RuleVerdict {
   return { subject: [key, type, none], target: { key, type, path } }

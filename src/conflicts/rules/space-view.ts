@@ -26,8 +26,6 @@ export interface SpaceView extends Values {
   floor(origin: OriginId): number
   delta(dot: Dot): Delta | undefined
   body(dot: Dot): Uint8Array | undefined
-  /** The origins that wrote most recently, the latest first. */
-  recentOrigins(count: number): readonly OriginId[]
   /** Returns a delta's position in this node's apply order, or undefined if it has been pruned from the log. */
   localSeq(dot: Dot): number | undefined
 }
@@ -43,11 +41,6 @@ export function ruleView(space: Space): SpaceView {
     floor: (origin) => space.logs.get(origin)?.floor ?? 1,
     delta: (dot) => deltaAt(space, dot),
     body: (dot) => bodyAt(space, dot),
-    recentOrigins: (count) =>
-      [...space.logs.values()]
-        .sort((a, b) => b.time - a.time)
-        .slice(0, count)
-        .map(({ origin }) => origin),
     localSeq: ({ origin, seq }) => space.logs.get(origin)?.entryOrRemainder(seq)?.localSeq,
   }
 }

@@ -60,6 +60,65 @@ test('[M16] the policy keep-last never reverts a shipped order', async () => {
   expect(keys.map((key) => bob.record(key).get().value)).toEqual(keys.map(() => ({ status: 'shipped' })))
 })
 
+test('[M17] the policy keep-last keeps the fields that only one agent wrote', async () => {
+  const policies = [{ name: 'the newest wins', resolution: 'keep-last', rules: ['field'] }] as const
+  const pair = await linked(defineSpace({ rules: [{ rule: 'field' }], policies }))
+  const { ada, bob, nodes } = pair
+  const keys = Array.from({ length: 40 }, (_, at) => `card/${at}`)
+  for (const key of keys) ada.record(key).set({ status: 'doing', updatedAt: 0 })
+  await synced(pair)
+  for (const key of keys) {
+    ada.record(key).set({ status: 'done', result: 'an hour of work', updatedAt: 1 })
+    bob.record(key).set({ label: 'urgent', updatedAt: 2 })
+  }
+  await expect.poll(async () => (await casesOn(nodes[1], { stage: 'resolved' })).length).toBe(keys.length)
+  await synced(pair)
+  const card = { value: { status: 'done', result: 'an hour of work', label: 'urgent' }, concurrent: [] }
+  expect(keys.map((key) => bob.record(key).get())).toMatchObject(keys.map(() => card))
+})
+
+test('[M22] a policy for one rule waits while another rule reserves the entry for a person', async () => {
+  const exclusive = {
+    rule: 'exclusive',
+    field: 'status',
+    values: [['shipped', 'cancelled']],
+    decides: 'person',
+  } as const
+  const policies = [{ name: 'the newest wins', resolution: 'keep-last', rules: ['field'] }] as const
+  const pair = await linked(defineSpace({ rules: [{ rule: 'field' }, exclusive], approvers: ['ops'], policies }))
+  const { ada, bob, nodes } = pair
+  ada.record('order').set({ status: 'shipped' })
+  bob.record('order').set({ status: 'cancelled' })
+  await expect.poll(async () => (await casesOn(nodes[0], { state: 'all' })).length).toBe(2)
+  // Once the policy has decided later conflicts, it has had its turn at the order.
+  for (const key of ['later', 'latest']) {
+    ada.record(key).set({ status: 'packed' })
+    bob.record(key).set({ status: 'labelled' })
+    await expect.poll(() => casesOn(nodes[0], { prefix: key, stage: 'resolved' })).toHaveLength(1)
+  }
+  expect(await casesOn(nodes[0], { prefix: 'order' })).toHaveLength(2)
+  const [{ id, revision, branches }] = (await casesOn(nodes[0], { rule: 'exclusive' })) as [Conflict]
+  const shipped = branches.find(({ changes }) => changes[0]?.value === 'shipped') as Conflict['branches'][number]
+  nodes[0].conflicts.resolve(id, { revision, choice: { kind: 'pick', branch: shipped.dot }, agent: 'ops' })
+  await expect.poll(() => casesOn(nodes[1])).toEqual([])
+  expect(bob.record('order').get().value).toEqual({ status: 'shipped' })
+})
+
+test.each<RuleDeclaration>([
+  { rule: 'bound', prefix: 'item/', field: 'price', max: 100 },
+  { rule: 'effect', prefix: 'item/', receipt: 'receipt', key: 'customer' },
+])('[M12] a withdrawn $rule rule holds no entry, and its conflicts close', async (rule) => {
+  const { ada, nodes } = await linked()
+  const keys = Array.from({ length: 10 }, (_, at) => `item/${at}`)
+  for (const key of keys) ada.record(key).set({ price: 150, receipt: key, customer: 'acme' })
+  nodes[0].space('s', defineSpace({ version: 1, rules: [rule] }))
+  await expect.poll(() => casesOn(nodes[1])).not.toEqual([])
+  expect(() => ada.record('item/0').set({ price: 170 })).toThrow(expect.objectContaining({ code: 'entry_held' }))
+  nodes[0].space('s', defineSpace({ version: 2, rules: [] }))
+  for (const key of keys) await ada.record(key).set({ price: 170 }).durable
+  for (const node of nodes) await expect.poll(() => casesOn(node)).toEqual([])
+})
+
 test('[M16] neither a slow resolver nor a stale decision reverts a correction or a deletion', async () => {
   const corrected = Promise.withResolvers<void>()
   let calls = 0

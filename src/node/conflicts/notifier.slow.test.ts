@@ -93,7 +93,7 @@ test('[M24] three nodes call a webhook once, signed and with all evidence', asyn
       kind: 'field',
       duplicateRisk: 'none',
       advice:
-        'Pick a side, which rolls back the whole change of the others, or write a merged value. Until then the newer value is visible.',
+        'Pick a side, which wins in the fields that collide, or write a merged value. Until then the newer value is visible.',
       keys: ['t-1'],
       branches: [{ agent: 'agent-a' }, { agent: 'agent-b' }],
       differences: [{ key: 't-1' }],

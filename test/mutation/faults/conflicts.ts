@@ -2,6 +2,7 @@
 import type { Fault } from '../fault.ts'
 
 const tests = ['src/conflicts/conflicts', 'src/conflicts/snapshot-conflicts', 'src/conflicts/record/case-events']
+const reserved = ['src/conflicts/conflicts-reserved.test.ts']
 const laterWrites = ['src/conflicts/conflicts-later-writes']
 
 export const conflictFaults: readonly Fault[] = [
@@ -153,18 +154,53 @@ export const conflictFaults: readonly Fault[] = [
     tests,
   },
   {
-    name: 'conflicts: a pick writes a live value again',
+    name: "conflicts: a pick removes the loser's other fields",
     file: 'src/conflicts/resolve/apply-pick.ts',
-    find: 'if (others.length < disputed.length) return this.#replace(cell, others, undefined)',
-    replace: 'if (others.length > disputed.length) return',
+    find: 'this.#remove(this.#live.overlapping(kept).filter(isRival))',
+    replace: 'this.#remove(this.#values.filter(({ sibling }) => this.#isOpposing(sibling)))',
     tests: laterWrites,
   },
   {
-    name: "conflicts: a pick does not roll back the loser's other fields",
+    name: 'conflicts: a pick ignores the other writes of its side',
     file: 'src/conflicts/resolve/apply-pick.ts',
-    find: 'if (related.length === 0) return this.#rollBack(cell, live)',
-    replace: 'if (related.length === 0) return',
+    find: 'this.#isInvariant ? [picked] : conflict.branches.filter(isSameWriter)',
+    replace: '[picked]',
     tests: laterWrites,
+  },
+  {
+    name: 'conflicts: opposite picks restore only the values of the picked branches',
+    file: 'src/conflicts/resolve/decision-race-repairs.ts',
+    find: 'return delta === undefined || new DeltaCells(delta, true).changes(value)',
+    replace: 'return false',
+    tests: laterWrites,
+  },
+  {
+    name: 'conflicts: a policy acts on an entry that another rule reserves for a person',
+    file: 'src/conflicts/resolve/space-cases.ts',
+    find: "if (this.#reservingRule(conflict) !== undefined) return { kind: 'nothing' }",
+    replace: '',
+    tests: reserved,
+  },
+  {
+    name: "conflicts: a policy's pick in a partition closes a person's conflict",
+    file: 'src/conflicts/resolve/space-cases.ts',
+    find: '&& this.#wasPreempted(conflict)',
+    replace: '&& false',
+    tests: reserved,
+  },
+  {
+    name: 'conflicts: a withdrawn rule holds its entries',
+    file: 'src/conflicts/replica-conflict-manager.ts',
+    find: '&& !cases.isWithdrawn(conflict)',
+    replace: '',
+    tests: reserved,
+  },
+  {
+    name: 'conflicts: the cases of a withdrawn rule stay open',
+    file: 'src/conflicts/resolve/space-cases.ts',
+    find: "if (this.isWithdrawn(conflict)) return 'its rule was withdrawn'",
+    replace: '',
+    tests: reserved,
   },
   {
     name: 'conflicts: the revision ignores the entries',
@@ -288,15 +324,15 @@ export const conflictFaults: readonly Fault[] = [
   {
     name: 'conflicts: writes to an entry that is held by a conflict are accepted',
     file: 'src/conflicts/record/held-entries.ts',
-    find: "if (conflict?.safe !== 'hold' || conflict.state === 'closed') return none",
-    replace: "if (conflict?.safe !== 'keep-first' || conflict.state === 'closed') return none",
+    find: "return safe === 'hold' || decides === 'person'",
+    replace: "return decides === 'person'",
     tests,
   },
   {
     name: 'conflicts: an entry stays held after its conflict is closed',
     file: 'src/conflicts/record/held-entries.ts',
-    find: "if (conflict?.safe !== 'hold' || conflict.state === 'closed') return none",
-    replace: "if (conflict?.safe !== 'hold') return none",
+    find: " || conflict.state === 'closed') return none",
+    replace: ') return none',
     tests,
   },
   {

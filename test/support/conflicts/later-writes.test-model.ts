@@ -1,7 +1,7 @@
 /**
- * Checks the guarantee that a decision never hides a write that follows all of its branches, whether that write came
- * before the decision or is concurrent with it. The check knows every delta and its writer's causal context, and shares
- * no code with the implementation.
+ * Checks two guarantees. A decision never hides a write that follows all of its branches, whether that write came before
+ * the decision or is concurrent with it. A pick changes only cells in dispute. The checks know every delta and its
+ * writer's causal context, and share no code with the implementation.
  */
 import { decodeValue } from '../../../src/base/encoding/msgpack.ts'
 import { dotName } from '../../../src/conflicts/dot-codec.ts'
@@ -49,9 +49,6 @@ export function hiddenWrites(space: Space, history: readonly KnownWrite[]): stri
     const changes = decided.writes.filter(({ key, type }) => !key.startsWith('\u0000') && valueTypes.includes(type))
     if (decision === undefined || changes.length === 0) return []
     const branches = decision.settles.map(([origin, seq]): Dot => ({ origin, seq }))
-    const picked = applied.find(
-      ({ delta }) => delta.origin === decision.branch?.[0] && delta.seq === decision.branch[1],
-    )
     const later = ofAgents.filter(
       (write) => !hasDot(branches, write.delta) && branches.every((branch) => covers(write.seen, branch)),
     )
@@ -62,16 +59,29 @@ export function hiddenWrites(space: Space, history: readonly KnownWrite[]): stri
       if (hasDot(change.supersedes, delta)) return true
       if (!hasDot(space.entry(change.key).cells(change.type).get(change.path), decided)) return false
       if (delta.clears.some(({ key, type }) => key === change.key && [0, change.type].includes(type))) return true
-      // A documented gap: a field that the loser removed is restored even if it was set and removed again since.
-      const isPicked = picked?.delta.writes.some((write) => overlap(write, change)) !== false
-      const isCellLive = (write: CellWrite): boolean =>
-        hasDot(space.entry(write.key).cells(write.type).get(write.path), delta)
-      const isGap = (write: CellWrite): boolean =>
-        wasSeen && !isPicked && change.supersedes.length === 0 && !isCellLive(write)
-      return delta.writes.some((write) => overlap(write, change) && !isGap(write))
+      return delta.writes.some((write) => overlap(write, change))
     }
     return later
       .filter((write) => changes.some((change) => hides(change, write)))
       .map(({ delta }) => `decision ${dotName(decided)} hides the later write ${dotName(delta)}`)
+  })
+}
+
+/** Describes each cell that a pick changed although no side deleted its entry, and at most one side wrote to it. */
+export function undisputedChanges(history: readonly KnownWrite[]): string[] {
+  return history.flatMap(({ delta: decided }) => {
+    const decision = parseCaseDecision(decided)
+    if (decision?.branch === undefined) return []
+    const branches = decision.settles.map(([origin, seq]): Dot => ({ origin, seq }))
+    const sides = history.flatMap(({ delta }) => (hasDot(branches, delta) ? [delta] : []))
+    const isDisputed = (change: CellWrite): boolean =>
+      sides.some(({ clears }) => clears.some(({ key }) => key === change.key)) ||
+      sides.filter(({ writes }) => writes.some((write) => overlap(write, change))).length > 1
+    return decided.writes
+      .filter((change) => !change.key.startsWith('\u0000') && valueTypes.includes(change.type) && !isDisputed(change))
+      .map(
+        ({ key, path }) =>
+          `pick ${dotName(decided)} changes ${key} ${namesOf(path).join('.')}, which is not in dispute`,
+      )
   })
 }
