@@ -3,7 +3,7 @@ import { spawn, type ChildProcess } from 'node:child_process'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
-const binPath = join(import.meta.dirname, '../../../bin/skein.js')
+export const binPath: string = join(import.meta.dirname, '../../../bin/skein.js')
 
 export interface CliResult {
   readonly code: number | null

@@ -1,9 +1,10 @@
 /** The controller that `skein up` starts, with a custom adapter, and the commands that it serves. */
+import { fork } from 'node:child_process'
 import { generateKeyPairSync } from 'node:crypto'
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
-import { expect, test } from 'vitest'
+import { expect, onTestFinished, test } from 'vitest'
 import { temporaryDir } from '../../../../test/support/service/http/server.test-kit.ts'
-import { daemon, skein, type CliResult } from '../../../../test/support/cli/cli.test-kit.ts'
+import { binPath, daemon, skein, type CliResult } from '../../../../test/support/cli/cli.test-kit.ts'
 
 const machines = `
 const resources = new Map()
@@ -169,4 +170,30 @@ test('a separate controller refuses a node that accepts peers without a fleet ke
     code: 1,
     err: expect.stringMatching(/could join as a member.*--fleet-key-file/s) as string,
   })
+})
+
+/** Starts a controller for the host `a` as `skein up` does: as a child process with an IPC channel. */
+function forkController(dir: string, node: string) {
+  const args = ['controller', '--host', 'a', '--dir', 'other', '--node', node]
+  const child = fork(binPath, args, { cwd: dir, execArgv: [], stdio: ['ignore', 'ignore', 'ignore', 'ipc'] })
+  onTestFinished(() => void child.kill('SIGKILL'))
+  return child
+}
+
+test('a controller that fails exits, and the node restarts it', async () => {
+  await using folder = await temporaryDir()
+  await writeFile(folder.path('skein.yaml'), 'agents: { host: a, sandbox: none }')
+  await using node = await daemon(['--dir', 'data', '--listen', 'none'], { cwd: folder.dir })
+  await expect.poll(node.log, soon).toContain('managing the agents')
+  const rival = forkController(folder.dir, node.ready.http)
+  await expect.poll(node.log, soon).toContain('another controller already uses the host name a')
+  rival.kill('SIGKILL')
+  await expect.poll(node.log, soon).toMatch(/the agent controller exited; restarting.*managing the agents/s)
+})
+
+test('a controller that cannot reach the node that started it exits', async () => {
+  await using folder = await temporaryDir()
+  await writeFile(folder.path('skein.yaml'), 'agents: { sandbox: none }')
+  const controller = forkController(folder.dir, `unix:${folder.path('node.sock')}`)
+  await expect.poll(() => controller.exitCode ?? 0, soon).toBeGreaterThan(0)
 })

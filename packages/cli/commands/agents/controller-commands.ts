@@ -40,7 +40,24 @@ const controllerTimeoutMs = 30_000
  */
 const shutdownGraceMs = 1_000
 
+/**
+ * Runs the controller until it is stopped, fails, or loses its parent process, `skein up`. In each case nothing is left
+ * that keeps the process alive, because the parent restarts a controller only once it has exited.
+ */
 async function run(call: Call): Promise<undefined> {
+  const stop = new AbortController()
+  // The IPC channel disconnects when the parent dies. This listener keeps the process alive until then.
+  process.once('disconnect', () => stop.abort())
+  try {
+    await runController(call, AbortSignal.any([call.stop, stop.signal]))
+    return undefined
+  } finally {
+    stop.abort()
+    if (process.connected) process.disconnect()
+  }
+}
+
+async function runController(call: Call, signal: AbortSignal): Promise<void> {
   const path = configPath(call)
   const section = path === undefined ? undefined : (await readConfig(path)).agents
   if (section === undefined) throw new UsageError(`${path ?? 'skein.yaml'} has no section \`agents\``)
@@ -51,22 +68,14 @@ async function run(call: Call): Promise<undefined> {
       import('@skein/agents/settings'),
       import('@skein/core/server'),
     ])
-  const parentExited = new AbortController()
-  const signal = AbortSignal.any([call.stop, parentExited.signal])
-  // The IPC channel disconnects when the parent process, `skein up`, dies. Stop the controller then.
-  process.once('disconnect', () => parentExited.abort())
   const settings = parseAgentsSettings(section)
   const host = call.text('host') ?? settings.host ?? hostname()
   const { address: node } = call.client()
   const token = call.environment['SKEIN_TOKEN'] || undefined
   const caller = token === undefined ? { agent: controllerAgentName(host) } : { token }
   const client = await connectToLocalNode(call, { signal, ...caller })
-  try {
-    if (settings.sandbox !== 'none') await requireClosedFleet(call.client())
-  } catch (error) {
-    await client.close({ timeoutMs: 0 })
-    throw error
-  }
+  await using _ = { [Symbol.asyncDispose]: () => client.close({ timeoutMs: shutdownGraceMs }) }
+  if (settings.sandbox !== 'none') await requireClosedFleet(call.client())
   const folder = join(resolve(dirOf(call)), 'agents')
   const custom = await loadCustomAdapters(settings.customAdapters)
   // Extract the path of the node's Unix socket, whose directory also holds the agents' sockets. The pattern excludes a
@@ -106,9 +115,6 @@ async function run(call: Call): Promise<undefined> {
   // the node.
   const deadline = once(signal, 'abort').then(() => sleep(shutdownGraceMs))
   await Promise.race([working, deadline])
-  await client.close({ timeoutMs: shutdownGraceMs })
-  if (process.connected) process.disconnect()
-  return undefined
 }
 
 /**
