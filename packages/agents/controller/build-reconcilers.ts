@@ -10,8 +10,10 @@ import type { ClientSpace } from '@skein/client'
 import {
   decodeDesiredState,
   decodeRecordedState,
+  decodeSweep,
   defaultEscalatedClasses,
   desiredStatePrefix,
+  observationFailure,
   recordedStatePrefix,
   type DriftClass,
 } from '@skein/core/tasks'
@@ -228,9 +230,14 @@ function channelOf(
       } catch (error) {
         if (!(error instanceof PartialListError)) throw error
         // Ignore a 401 or 404 for a bot that is no longer desired. A departing customer often deletes the bot first,
-        // which also removes its webhook.
+        // which also removes its webhook. A bot whose recorded state is deleted is never observed again, so one such
+        // response is not enough: the last sweep must have got it too.
+        const { failed = {} } = decodeSweep(entries.read(recordedStatePrefix + kind)) ?? {}
+        const isRejection = (reason = ''): boolean => /: 40[14] /.test(reason)
         const isGone = ([id, reason]: readonly [string, string]): boolean =>
-          entries.read(desiredPrefix + id) === undefined && /: 40[14] /.test(reason)
+          entries.read(desiredPrefix + id) === undefined &&
+          isRejection(reason) &&
+          (entries.read(recordedPrefix + id) === undefined || isRejection(observationFailure(failed, kind, id)))
         const others = Object.entries(error.reasons).filter((entry) => !isGone(entry))
         if (others.length > 0) throw new PartialListError(Object.fromEntries(others))
       }

@@ -63,6 +63,11 @@ function plan(space: SpaceHandle, fields: object = {}): void {
   space.record('want/plan/free').replace({ plan: 'free', runtime: { command: ['agent'] }, ...fields })
 }
 
+async function sweepTelegram({ tasks }: SpaceHandle, request: string): Promise<void> {
+  await tasks.add(`skein:telegram:look/${request}`, { input: { request } })
+  await tasks.get(`skein:telegram:look/${request}`, { waitMs: 30_000 })
+}
+
 test.concurrent('an agent is started, restarted when its process exits, and escalated at the third exit within a day', async ({
   expect,
 }) => {
@@ -385,9 +390,37 @@ test.concurrent('an agent starts once it is paid for and has a model key, and an
   expect(telegram.state.bots['7:secret']?.url).toBe(webhook)
   // The customer leaves, having already deleted the bot.
   delete telegram.state.bots['7:secret']
+  await sweepTelegram(space, 'revoked')
   space.record('want/agent/ada').set({ deleting: { at: Date.now(), by: 'ann' } })
   await expect.poll(() => space.record('want/agent/ada').get().exists, soon).toBe(false)
   expect(runtime.resources.size).toBe(0)
+})
+
+test.concurrent("a deleted agent's webhook is removed even if Telegram briefly rejects its token", async ({
+  expect,
+}) => {
+  await using fleet = await openFleet()
+  await using folder = await temporaryDir()
+  await using telegram = await fakeTelegram('7:secret')
+  await writeFile(folder.path('bot'), '7:secret')
+  const settings = { repair: 'now', secrets: folder.dir, adapters: { telegram: { url: telegram.url } } }
+  const controller = await fleet.start('a', { runtime: new FakeAdapter() }, settings)
+  const { space } = fleet
+  plan(space)
+  apply(space, 'ada', { channels: { telegram: { secret: 'bot', webhook: 'https://agents.example/ada' } } })
+  await expect.poll(() => conditions(space, 'ada')['Ready']?.is, soon).toBe('yes')
+  telegram.fail('unauthorized', { times: Infinity })
+  space.record('want/agent/ada').set({ deleting: { at: Date.now(), by: 'ann' } })
+  await expect.poll(() => space.record('want/telegram/ada').get().exists, soon).toBe(false)
+  await space.tasks.add('skein:telegram:look/ada/rejected', { input: { id: 'ada', request: 'ada/rejected' } })
+  await space.tasks.get('skein:telegram:look/ada/rejected', { waitMs: 30_000 })
+  // The next controller knows only the bots that are on record.
+  await controller.kill()
+  telegram.clearFaults()
+  await fleet.start('a', { runtime: new FakeAdapter() }, settings)
+  await sweepTelegram(space, 'recovered')
+  await expect.poll(() => space.record('want/agent/ada').get().exists, soon).toBe(false)
+  expect(telegram.state.bots['7:secret']?.url).toBe('')
 })
 
 test.concurrent("a process that predates its agent's record stays on its host, even while the payment cannot be observed", async ({
