@@ -1,10 +1,11 @@
-/** The Stripe webhook, which is open to the internet. */
+/** The Stripe webhook, which is open to the internet, and the polling for events. */
 import { createHmac } from 'node:crypto'
 import { connect, type Socket } from 'node:net'
 import { text } from 'node:stream/consumers'
-import { expect, test } from 'vitest'
+import { expect, onTestFinished, test, vi } from 'vitest'
 import { freePort } from '../../../test/cluster/ports.ts'
-import { serveWebhook } from './stripe-webhooks.ts'
+import type { Stripe } from '../../worker/adapters/stripe.ts'
+import { pollPayments, serveWebhook } from './stripe-webhooks.ts'
 
 test('stalled unauthenticated clients hold at most 256 connections, and cannot lock out a Stripe event', async () => {
   const stop = new AbortController()
@@ -40,4 +41,21 @@ test('stalled unauthenticated clients hold at most 256 connections, and cannot l
     stop.abort()
     for (const socket of sockets) socket.destroy()
   }
+})
+
+test('an event that cannot be processed is retried with backoff, until it succeeds', async () => {
+  vi.useFakeTimers()
+  onTestFinished(() => void vi.useRealTimers())
+  const stop = new AbortController()
+  const event = { id: 'evt_1', data: { object: { object: 'subscription', id: 'sub_1' } } }
+  const stripe = { list: (path: string) => (path === '/v1/events' ? [event] : []) } as unknown as Stripe
+  const onEvent = vi.fn<() => Promise<void>>().mockRejectedValue(new Error('no such subscription'))
+  const polling = pollPayments({ stripe, signal: stop.signal, onEvent, onSubscription: onEvent, log: () => undefined })
+  await vi.advanceTimersByTimeAsync(600_000)
+  expect(onEvent).toHaveBeenCalledTimes(6)
+  onEvent.mockResolvedValue()
+  await vi.advanceTimersByTimeAsync(1_200_000)
+  expect(onEvent).toHaveBeenCalledTimes(7)
+  stop.abort()
+  await polling
 })

@@ -30,6 +30,11 @@ const fullScanEveryMs = 300_000
  * is listed. Untuned.
  */
 const overlapS = 600
+/**
+ * An event that cannot be processed is retried after 1, 2, 4 and so on polls, up to this many. That is about the interval
+ * between full scans.
+ */
+const maxBackoffPolls = 32
 const passMs = 120_000
 /** How long Stripe retains events. */
 const eventRetentionS = 30 * 86_400
@@ -51,8 +56,12 @@ export async function pollPayments({
   log,
 }: PaymentFeedOptions): Promise<void> {
   const handledEvents = new Set<string>()
+  /** The events that could not be processed, each with its current backoff and the poll that retries it. */
+  const retries = new Map<string, { readonly backoff: number; readonly poll: number }>()
+  let poll = 0
   const scanQuery = { status: 'all', 'expand[]': 'data.latest_invoice.charge' }
   for (let scannedAtMs = -Infinity; !signal.aborted; await sleep(eventsEveryMs, signal).catch(() => undefined)) {
+    poll++
     const pass = AbortSignal.any([signal, AbortSignal.timeout(passMs)])
     // Awaits the work for one customer, and returns whether it succeeded. Errors are caught so that one customer's
     // failure, such as a plan that rejects the agent, does not hold up the others.
@@ -62,16 +71,24 @@ export async function pollPayments({
         return true
       } catch (error) {
         pass.throwIfAborted()
-        log(`failed to process payment ${id}, retrying soon: ${errorText(error)}`)
+        log(`failed to process payment ${id}, retrying later: ${errorText(error)}`)
         return false
       }
     }
     const readEvents = async (names: readonly string[], forS: number): Promise<void> => {
       const types = Object.fromEntries(names.map((name, index) => [`types[${index}]`, name]))
       const newer = { ...types, 'created[gte]': `${Math.floor(Date.now() / 1_000) - forS}` }
-      for await (const event of stripe.list<StripeEvent>('/v1/events', newer, pass))
-        if (!handledEvents.has(event.id) && (await succeeds(event.data.object.id, onEvent(event))))
+      for await (const event of stripe.list<StripeEvent>('/v1/events', newer, pass)) {
+        const retry = retries.get(event.id)
+        if (handledEvents.has(event.id) || poll < (retry?.poll ?? 0)) continue
+        if (await succeeds(event.data.object.id, onEvent(event))) {
           handledEvents.add(event.id)
+          retries.delete(event.id)
+        } else {
+          const backoff = retry === undefined ? 1 : Math.min(2 * retry.backoff, maxBackoffPolls)
+          retries.set(event.id, { backoff, poll: poll + backoff })
+        }
+      }
     }
     try {
       await readEvents([...subscriptionEvents, ...chargeEvents], overlapS)
