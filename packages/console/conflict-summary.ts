@@ -22,7 +22,7 @@ export function titleOf({ task, subject, keys, description }: Conflict): string 
   const [name, reason] = subject
   const id = task?.id ?? (typeof name === 'string' && name.startsWith('task/') ? name.slice('task/'.length) : undefined)
   if (reason === 'ask' && task !== undefined) return task.summary.replace(/\.$/, '')
-  const repair = reason === 'approve' ? repairApprovalPrompt(task?.input) : undefined
+  const repair = reason === 'approve' ? repairApprovalPrompt(task) : undefined
   if (repair !== undefined) return repair.title
   if (id === undefined) return `${keys.join(', ')}: ${description}`
   return escalationTitles[valueText(reason)]?.(id) ?? `${id} awaits a decision`
@@ -32,7 +32,7 @@ export function titleOf({ task, subject, keys, description }: Conflict): string 
 export function detailOf({ summary, description, subject, task, verdicts }: Conflict): string {
   if (verdicts !== undefined) return sentence(verdicts.map(verdictText).join('; '))
   const [, reason] = subject
-  const repair = reason === 'approve' ? repairApprovalPrompt(task?.input) : undefined
+  const repair = reason === 'approve' ? repairApprovalPrompt(task) : undefined
   if (repair !== undefined) return `${repair.detail}.`
   // For an approval, show the task's input, because that is what the user is asked to approve.
   if (task !== undefined && reason === 'approve') return `${task.summary} Input: ${valueText(task.input).slice(0, 200)}`
@@ -58,7 +58,7 @@ export function markOf(conflict: Conflict, nowMs: number): Shape {
  * `order-`.
  */
 export function similarityKeyOf({ space, rule, keys, subject, task }: Conflict): string {
-  const repair = subject[1] === 'approve' ? repairApprovalPrompt(task?.input) : undefined
+  const repair = subject[1] === 'approve' ? repairApprovalPrompt(task) : undefined
   if (repair !== undefined) return [space, rule, repair.alike].join('\n')
   const [, common = ''] = /^(.*[/-])/s.exec(keys[0] ?? '') ?? []
   return [space, rule, common, rule === 'question' ? valueText(subject[1]) : ''].join('\n')

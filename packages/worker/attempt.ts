@@ -63,6 +63,11 @@ export class Attempt<Input, Result, Tx> implements AsyncDisposable {
     return this.taken.id
   }
 
+  /** The `context` with which the task was added. */
+  get context(): Value | undefined {
+    return this.taken.context
+  }
+
   /**
    * The fencing token, which increases with each attempt at this task. An external resource can reject a token lower
    * than one it has seen.

@@ -97,6 +97,8 @@ export interface EffectPolicy<Input, Result, Tx> {
    * default.
    */
   readonly receiptWithinMs?: number
+  /** If both sides of a partition act, the task is done instead of being escalated as a duplicate. */
+  readonly allowDuplicates?: boolean
   /** URL template of the provider's page for the resource, such as `https://dashboard.stripe.com/refunds/{receipt}`. */
   readonly link?: string
 }
@@ -126,6 +128,11 @@ export interface AddOptions {
   readonly exclusive?: boolean
   /** Whether the task needs approval before its first attempt. */
   readonly approve?: boolean
+  /**
+   * What the caller observed, such as a time or a reason. Unlike the input, it may differ between callers that add the
+   * same task: one of them is kept.
+   */
+  readonly context?: Value
 }
 
 /** A task that can be invoked. Calling it adds the task and resolves with its result, whichever worker produces it. */
@@ -163,9 +170,10 @@ export type AnswerOptions<Answer extends string = string> =
 
 export interface QuestionOptions<Input, Answer extends string> {
   readonly key: (input: Input) => string
-  readonly ask: (input: Input) => string
+  /** `context` is the option of that name with which the question was added. */
+  readonly ask: (input: Input, context: Value | undefined) => string
   /** Without options, any text is a valid answer. */
-  readonly options?: AnswerOptions<Answer> | ((input: Input) => AnswerOptions<Answer>)
+  readonly options?: AnswerOptions<Answer> | ((input: Input, context: Value | undefined) => AnswerOptions<Answer>)
   /** The agent or operator who should answer. */
   readonly owner?: string
 }
@@ -225,7 +233,15 @@ const taskOptions = [
 export type AnyOptions<Input, Result, Tx> = Omit<TaskOptions<Input, Result, Tx>, 'undo'> &
   Partial<EffectOptions<Input, Result, Tx>>
 
-const onceOptions = ['receipt', 'idempotencyWindowMs', 'find', 'visibilityDelayMs', 'receiptWithinMs', 'link'] as const
+const onceOptions = [
+  'receipt',
+  'idempotencyWindowMs',
+  'find',
+  'visibilityDelayMs',
+  'receiptWithinMs',
+  'link',
+  'allowDuplicates',
+] as const
 
 /** The methods of a `TaskWorker` through which a reconciler defines its own tasks. */
 export interface TaskRegistry<Tx> {
@@ -267,6 +283,7 @@ export function defineTask<Input, Result, Tx>(name: string, options: AnyOptions<
     visibilityDelayMs = defaultVisibilityDelayMs,
     receiptWithinMs = defaultReceiptWithinMs,
     link,
+    allowDuplicates,
   } = checkOptions(once ?? {}, onceOptions) as EffectPolicy<Input, Result, Tx>
   if (find === undefined && once?.visibilityDelayMs !== undefined) {
     throw new SkeinError('invalid_argument', `task ${name}: visibilityDelayMs has no effect without find`)
@@ -309,6 +326,7 @@ export function defineTask<Input, Result, Tx>(name: string, options: AnyOptions<
           }),
           ...(find !== undefined && { visibilityDelayMs }),
           ...(link !== undefined && { link }),
+          ...(allowDuplicates === true && { allowDuplicates }),
         },
       }),
     }),
@@ -412,10 +430,11 @@ export function defineQuestion<Input, Answer extends string>(
     outcomeOf: done,
     keyOf: key as TaskDefinition['keyOf'],
     describe: (input, added) => {
-      const choices = (typeof choiceOptions === 'function' ? choiceOptions(input as Input) : choiceOptions) ?? []
+      const choices =
+        (typeof choiceOptions === 'function' ? choiceOptions(input as Input, added?.context) : choiceOptions) ?? []
       const isList = Array.isArray(choices)
       const options: readonly string[] = isList ? choices : Object.keys(choices)
-      const question = ask(input as Input)
+      const question = ask(input as Input, added?.context)
       return {
         ...newTask(input, added),
         ask: {

@@ -44,8 +44,8 @@ export async function verifyTask(
 }
 
 /** Adds a task and returns its result, if it completes within `waitMs`. */
-async function runTask(space: SpaceHandle, id: string, input: Value): Promise<unknown> {
-  await space.tasks.add(id, { input, attempts: maxAttempts })
+async function runTask(space: SpaceHandle, id: string, input: Value, context?: Value): Promise<unknown> {
+  await space.tasks.add(id, { input, ...(context !== undefined && { context }), attempts: maxAttempts })
   return (await space.tasks.get(id, { waitMs }))?.result
 }
 
@@ -53,7 +53,7 @@ async function queryProvider(space: SpaceHandle, task: TaskView, nowMs: number):
   const end = task.id.indexOf('/')
   const id = `${task.id.slice(0, end)}:find${task.id.slice(end)}/${Math.floor(nowMs / sharingWindowMs)}`
   const { input, idempotencyKey = '', attempts } = task
-  const lookup = asFields(await runTask(space, id, { input, idempotencyKey }))
+  const lookup = asFields(await runTask(space, id, { input, idempotencyKey }, task.context))
   const { at, error, result, receipt, findAfterMs: visibilityDelayMs } = lookup
   if (typeof at !== 'number') {
     return { at: nowMs, summary: 'No worker that can query the provider is running. Check the provider manually.' }

@@ -56,7 +56,7 @@ export {
   type EarlierRepair,
   type RepairPolicy,
   type RepairResult,
-  type StoredRepair,
+  type RepairInput,
 } from '../tasks/drift/repair-policy.ts'
 export { differenceNames } from '../tasks/drift/stored-field-names.ts'
 export { escalationReasons } from '../tasks/task-state.ts'

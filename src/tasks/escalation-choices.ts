@@ -115,7 +115,8 @@ function recommended(reason: EscalationReason, task: Task): string | undefined {
   const { effect } = task.settings
   if (reason === 'unknown')
     return effect?.visibilityDelayMs !== undefined && effect.idempotencyWindowMs === undefined ? 'repeat' : undefined
-  if (reason === 'approve') return repairApprovalPrompt(task.inputs[0])?.harmless
+  if (reason === 'approve')
+    return repairApprovalPrompt({ input: task.inputs[0], context: task.settings.context })?.harmless
   if (reason !== 'duplicate_effect') return undefined
   return `undo ${receiptsOf(task).at(-1) ?? ''}`
 }

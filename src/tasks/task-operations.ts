@@ -39,6 +39,7 @@ export const takenTaskSchema = object({
   },
   leaseMs: number,
   input: jsonValue,
+  'context?': jsonValue,
   previousAttempts: {
     ...listOf(attemptSchema),
     description: 'Earlier attempts that failed or were lost, oldest first.',

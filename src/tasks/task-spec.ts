@@ -46,6 +46,10 @@ const effect = object(
       'Set if the provider can be queried for the resource: the maximum delay until a new resource is visible.',
       maxLeaseMs,
     ),
+    'allowDuplicates?': {
+      ...boolean,
+      description: 'If both sides of a partition act, the task is done instead of being escalated as a duplicate.',
+    },
     // Operators click this link, so it must be an HTTP or HTTPS URL.
     'link?': {
       ...string,
@@ -71,6 +75,11 @@ export type Spend = ValueOf<typeof spend>
 
 export const newTask = {
   input: jsonValue,
+  'context?': {
+    ...jsonValue,
+    description:
+      'What the caller observed, such as a time or a reason. Unlike the input, it may differ between callers that add the same task: one of them is kept.',
+  },
   'priority?': { ...count('From 0 (first) to 4 (last); 2 by default.', lowestPriority) },
   'notBefore?': count('The earliest start time, in milliseconds since the Unix epoch.'),
   'after?': { ...listOf(taskId), maxItems: maxDependencies, description: 'The ids of tasks that must be done first.' },

@@ -187,6 +187,7 @@ export function createdResources(task: Task): readonly string[] {
 
 /** Reports whether the effect happened more than once, or may have, and no operator has accepted that. */
 function hasDuplicateEffect(task: Task, successes: readonly Attempt[]): boolean {
+  if (task.settings.effect?.allowDuplicates === true) return false
   if (successes.some(({ isKept }) => !isKept) && createdResources(task).length > 1) return true
   if (successes.length > 0) return mayHaveDuplicateEffect(task, successes)
   // No attempt succeeded, but an operator may have declared the task done. An attempt that is still in doubt may then

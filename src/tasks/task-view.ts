@@ -67,6 +67,7 @@ export const taskFields = {
     description: 'How long the task has made no progress. Set only if that is much longer than is typical.',
   },
   input: jsonValue,
+  'context?': { ...jsonValue, description: 'What the caller that added the task observed.' },
   priority: integer,
   'notBefore?': integer,
   'waitsUntil?': { ...integer, description: 'When a `waiting` task becomes ready.' },
@@ -162,6 +163,7 @@ export function viewOf(space: string, key: string, task: Task, schedulingOf: () 
     label: labelOf(phase, task),
     summary: describeState(phase, task, scheduling).replace(/[^.?!]$/, '$&.'),
     input: schedule?.task['input'] ?? input,
+    ...(settings.context !== undefined && { context: settings.context }),
     priority: task.priority,
     ...(task.notBefore > 0 && { notBefore: task.notBefore }),
     ...(scheduling?.untilMs !== undefined && { waitsUntil: scheduling.untilMs }),
@@ -266,9 +268,12 @@ export function stuckView(view: TaskView, stuckMs: number): TaskView {
 }
 
 /** Describes an effect's guarantee after a crash and during a partition. See docs/guide/effects.md. */
-function describeGuarantee({ idempotencyWindowMs, visibilityDelayMs }: Effect, isExclusive: boolean): string {
-  const both =
-    idempotencyWindowMs !== undefined ? 'both sides use that key' : 'both sides may act, and a duplicate is escalated'
+function describeGuarantee(
+  { idempotencyWindowMs, visibilityDelayMs, allowDuplicates }: Effect,
+  isExclusive: boolean,
+): string {
+  const unkeyed = `both sides may act${allowDuplicates === true ? '' : ', and a duplicate is escalated'}`
+  const both = idempotencyWindowMs !== undefined ? 'both sides use that key' : unkeyed
   const partitioned = `During a partition, ${isExclusive ? 'only one side acts' : both}.`
   if (idempotencyWindowMs !== undefined) {
     const late = visibilityDelayMs === undefined ? 'the task is escalated' : 'the provider is checked first'

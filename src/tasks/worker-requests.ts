@@ -25,13 +25,14 @@ export function attemptIdSuffix(rank: number, run: string, count: number): strin
 export function takenTask(space: string, key: string, begun: StartedAttempt): TakenTask {
   const { task, attempt, isDoubtful, isAccepted, hasWaited } = begun
   const id = idOfTask(key)
-  const { effect, exclusive, approve, spend, undo } = task.settings
+  const { context, effect, exclusive, approve, spend, undo } = task.settings
   return {
     id,
     attempt: attempt.id,
     fence: attempt.fence,
     leaseMs: attempt.leaseMs,
     input: task.inputs[0] ?? null,
+    ...(context !== undefined && { context }),
     previousAttempts: task.attempts
       .filter(({ end, note }) => end?.kind !== 'later' || note !== undefined)
       .map(attemptView),

@@ -762,18 +762,18 @@ export class AgentController {
     for (const kind of kinds) {
       for (const state of ['escalated', 'waiting'] as const) {
         const { tasks } = await this.#space.tasks.list({ name: `${systemTaskPrefix}${kind}:repair`, state })
-        for (const { id: task, input, attempts, summary, escalation } of tasks) {
+        for (const { id: task, input, context, attempts, summary, escalation } of tasks) {
           const failed = attempts.filter(
             ({ end, error }) => (end === 'failed' || end === 'unknown') && error !== killedError,
           )
           const isEscalated = escalation !== undefined
           if (failed.length === 0 && !isEscalated) continue
-          const { id, difference: { to = {} } = {} } = decodeRepair(input) ?? {}
+          const { id, difference: { to = {} } = {} } = decodeRepair({ input, context }) ?? {}
           const previous = this.#problems.get(`${kind}/${id}`)
           const escalationText =
             previous?.task === task
               ? previous.message
-              : await this.#describeEscalation(kind, id, repairApprovalPrompt(input)?.detail ?? summary)
+              : await this.#describeEscalation(kind, id, repairApprovalPrompt({ input, context })?.detail ?? summary)
           problems.set(`${kind}/${id}`, {
             task,
             message: failed.at(-1)?.error ?? (isEscalated ? escalationText : summary),

@@ -255,6 +255,7 @@ export function conflictLines(conflict: Conflict, nowMs: number): string[] {
     `conflict ${short(id)} in ${space}, ${severity}, ${stageText(conflict, nowMs)}, detected by rule ${rule}`,
     summary,
     ...(task !== undefined ? [`input: ${valueText(task.input)}`] : versions.length > 0 ? versions : sides),
+    ...(task?.context === undefined ? [] : [`context: ${valueText(task.context)}`]),
     ...(current === '' ? [] : [`now: ${current}`]),
     ...verdicts.map(verdictText),
     ...proposals.map(({ agent, choice, reason }) => {

@@ -35,9 +35,9 @@ test('drifted resources are listed in pages, with their repairs', async () => {
   for (let at = 0; at < 5; at++) put(space, `access/t-${at}`, at === 3 ? [] : [difference])
   put(space, 'vm-x/t-1', [{ ...difference, triage: 'lag', skipReason: 'it may still resolve by itself' }])
   space.record('seen/vm').set({ sweep: [{ at: 5, looked: 7, failed: { aws: 'down' }, drift: { missing: 1 } }] })
-  const input = encodeRepair({ id: 't-1', difference, number: 1, repeats: 0 })
-  await space.tasks.add('access:repair/t-1/different/shop/1', { input: input as unknown as Fields, approve: true })
-  await space.tasks.add('access:repair/t-2/different/shop/1', { input: { ...input, id: 't-2' } as unknown as Fields })
+  const { input, context } = encodeRepair({ id: 't-1', difference, number: 1, repeats: 0 })
+  await space.tasks.add('access:repair/t-1/different/shop/1', { input: { ...input }, context, approve: true })
+  await space.tasks.add('access:repair/t-2/different/shop/1', { input: { ...input, id: 't-2' }, context })
   await space.tasks.add('vm:sweep/all', { input: null })
   const sweep = await space.tasks.next(['vm:sweep'])
   await space.tasks.heartbeat('vm:sweep/all', sweep?.attempt ?? '', 'the last sweep failed')
@@ -207,8 +207,8 @@ test('a token sees only the kinds and tasks that it may read', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }), { tokens })
   const space = it.node.space('cloud')
   put(space, 'access/t-1', [difference])
-  const input = encodeRepair({ id: 't-1', difference, number: 1, repeats: 0 }) as unknown as Fields
-  await space.tasks.add('access:repair/t-1/different/shop/1', { input })
+  const { input, context } = encodeRepair({ id: 't-1', difference, number: 1, repeats: 0 })
+  await space.tasks.add('access:repair/t-1/different/shop/1', { input: { ...input }, context })
   const { token } = tokens.create({
     agent: 'a',
     grants: [{ space: 'cloud', prefix: 'seen/access/', permissions: ['read'] }],

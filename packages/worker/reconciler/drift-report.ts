@@ -177,7 +177,7 @@ export class DriftReport {
     const { pause, stale, tasks: name } = await this.kind(kind)
     const { tasks } = await this.#space.tasks.list({ name: `${name}:repair/${id}`, limit: maxRepairsRead })
     const repairs = tasks.filter((task) => {
-      const repair = decodeRepair(task.input)
+      const repair = decodeRepair(task)
       if (repair?.id !== id || task.state === 'done') return false
       return task.state !== 'cancelled' || drift.some(({ since }) => since === repair.difference.since)
     })

@@ -3,7 +3,7 @@
  * decisions. Each difference is escalated only once, and many similar differences share one escalation.
  */
 import { digestOf } from '@skein/core/encoding'
-import { asFields, sentence, SkeinError } from '@skein/core/common'
+import { asFields, sentence, type Value } from '@skein/core/common'
 import {
   decisionOptions,
   differenceNames,
@@ -169,11 +169,7 @@ export class DriftEscalations<Tx extends TaskWriter> {
         return [id, drift] as const
       }),
     )
-    await this.#escalation.add(choice).catch((error: unknown) => {
-      // Ignore an idempotency conflict. It means that a concurrent observation has just added the same escalation with
-      // different wording.
-      if (!(error instanceof SkeinError && error.code === 'idempotency_conflict')) throw error
-    })
+    await this.#escalation.add(choice)
     // If the same escalation was withdrawn earlier, reopen it.
     const isCancelled = (await this.#tasks.get(escalation))?.state === 'cancelled'
     if (isCancelled) await this.#tasks.decide(escalation, 'retry', 'the difference has recurred')
@@ -257,10 +253,13 @@ export function withDecision(difference: Difference, decisions: RepairDecisions)
 
 /**
  * Returns the key of the escalation task. The key is deterministic, so that a difference is escalated only once. A
- * difference that has changed, or that recurs later, gets a new key.
+ * difference that has changed, or that recurs later, gets a new key. The digest covers the whole input, so nodes that
+ * add the same task write the same input.
  */
-function keyOf({ ids, count, class: kind, system: adapter, since, why: reason }: EscalationSubject): string {
-  return `${count === 1 ? ids[0] : '*'}/${kind}/${adapter}/${since}-${digestOf([reason]).slice(0, 8)}`
+function keyOf(subject: EscalationSubject): string {
+  const { ids, count, class: kind, system: adapter, since } = subject
+  const digest = digestOf(subject as unknown as Value).slice(0, 8)
+  return `${count === 1 ? ids[0] : '*'}/${kind}/${adapter}/${since}-${digest}`
 }
 
 function escalationText({ count, ids, why: reason, all, system: adapter }: EscalationSubject): string {

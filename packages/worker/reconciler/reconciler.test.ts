@@ -215,7 +215,10 @@ test('[DR7] the third repair requires approval even if it was added without that
   for (const number of [1, 2, 3]) {
     it.shop.resources.set('a', { id: 'a', desiredId: 't-12', fields: { plan: 'free' } })
     const id = `access:repair/t-12/different/shop/${number}`
-    await it.space.tasks.add(id, { input: { id: 't-12', difference, number, repeats: 0 } })
+    await it.space.tasks.add(id, {
+      input: { id: 't-12', class: 'different', adapter: 'shop', number },
+      context: { difference, repeats: 0 },
+    })
     const task = await it.space.tasks.get(id, { waitMs: 30_000 })
     states.push(task?.escalation?.reason ?? task?.state)
   }
@@ -634,7 +637,10 @@ test.each([
     const forged = { class: 'different', system: 'shop', would: 'remove', to: { plan: 'team' } }
     const difference = { ...forged, triage: 'drift', confidence: 1, why: '', since: 0 }
     const id = 'access:repair/t-12/different/shop/1'
-    await it.space.tasks.add(id, { input: { id: 't-12', difference, number: 1, repeats: 0 } })
+    await it.space.tasks.add(id, {
+      input: { id: 't-12', class: 'different', adapter: 'shop', number: 1 },
+      context: { difference, repeats: 0 },
+    })
     it.work()
     expect(await it.space.tasks.get(id, { waitMs: 30_000 })).toMatchObject({ state: 'done', result })
     expect(it.shop.resources.get('a')?.fields).toEqual({ plan })

@@ -23,7 +23,6 @@ import {
   defaultEscalatedClasses,
   desiredSource,
   detectedCell,
-  differenceNames,
   driftClasses,
   earlierRepair,
   emptyRecordedState,
@@ -56,7 +55,7 @@ import {
   type RecordedState,
   type RepairPolicy,
   type RepairResult,
-  type StoredRepair,
+  type RepairInput,
   type Sweep,
 } from '@skein/core/tasks'
 import { compare, lagMs, evidenceSources } from './compare.ts'
@@ -268,7 +267,7 @@ export class Reconciler<Tx extends TaskWriter> {
   readonly #policy: RepairPolicy
   readonly #verify: ReconcilerOptions['verify']
   readonly #decide: ReconcilerOptions['decide']
-  readonly #repair: Callable<StoredRepair, unknown>
+  readonly #repair: Callable<RepairInput, unknown>
   readonly #escalations: DriftEscalations<Tx>
   readonly #observeTask: Callable<ObserveRequest, Fields | null>
   readonly #everyMs: number
@@ -366,7 +365,7 @@ export class Reconciler<Tx extends TaskWriter> {
         adapters[adapter]?.[action] !== undefined,
     }
     this.#repair = worker.task(`${name}:repair`, {
-      key: (input: StoredRepair) => repairKey(input.id, requestedDifference(input), input.number),
+      key: (input: RepairInput) => repairKey(input.id, input, input.number),
       attempts: repairAttempts,
       ...(options.rate !== undefined && { rate: options.rate }),
       ...(options.timeoutMs !== undefined && { timeoutMs: options.timeoutMs }),
@@ -381,11 +380,15 @@ export class Reconciler<Tx extends TaskWriter> {
         // attempt or another actor has repaired it, and the task is done.
         find: async (input, attempt) => {
           const { id } = input
-          const present = await this.#confirmDifference(id, requestedDifference(input), attempt.signal)
+          const requested = decodeRepair({ input, context: attempt.context })?.difference
+          const present = requested && (await this.#confirmDifference(id, requested, attempt.signal))
           if (present !== undefined) return void this.#confirmed.set(attempt, present)
           this.#noteChange(id, attempt.idempotencyKey)
           return { did: 'nothing' }
         },
+        // Both sides of a partition may make the same repair. If that creates the resource twice, the next observation
+        // reports the drift class `duplicate`.
+        allowDuplicates: true,
         visibilityDelayMs: Math.max(
           ...Object.values(adapters).map(
             (implementation) => implementation.visibilityDelayMs ?? defaultVisibilityDelayMs,
@@ -620,17 +623,9 @@ export class Reconciler<Tx extends TaskWriter> {
     // skipped if an operator has already decided on this difference.
     const repeats =
       difference.decision === undefined ? await this.#countRepeats(id, difference, earlier, observedMs) : 0
-    try {
-      await this.#repair.add(encodeRepair({ id, difference, number: last + 1, repeats }), {
-        approve: repeats === limits.repeatedRepairs,
-      })
-      return true
-    } catch (error) {
-      // An idempotency conflict means that a concurrent observation has just enqueued the same repair with different
-      // wording.
-      if (error instanceof SkeinError && error.code === 'idempotency_conflict') return false
-      throw error
-    }
+    const { input, context } = encodeRepair({ id, difference, number: last + 1, repeats })
+    await this.#repair.add(input, { context, approve: repeats === limits.repeatedRepairs })
+    return true
   }
 
   /**
@@ -726,8 +721,8 @@ export class Reconciler<Tx extends TaskWriter> {
 
   /** Withdraws pending approvals for repairs whose difference no longer exists. */
   async #withdrawRepairs(escalated: readonly TaskView[], present: readonly Drift[]): Promise<void> {
-    for (const { id: task, input, escalation } of escalated) {
-      const repair = decodeRepair(input)
+    for (const { id: task, input, context, escalation } of escalated) {
+      const repair = decodeRepair({ input, context })
       if (escalation?.reason !== 'approve' || repair === undefined) continue
       if (present.some((drift) => drift.id === repair.id && isSameDifference(drift, repair.difference))) continue
       await this.#tasks.decide(task, 'no', differenceGoneReason).catch(() => undefined)
@@ -805,7 +800,7 @@ export class Reconciler<Tx extends TaskWriter> {
     return present && { present, found: resource.found.get(difference.adapter) ?? [], failed }
   }
 
-  async #runRepair({ id }: StoredRepair, attempt: Attempt<StoredRepair, unknown, Tx>): Promise<RepairResult> {
+  async #runRepair({ id }: RepairInput, attempt: Attempt<RepairInput, unknown, Tx>): Promise<RepairResult> {
     const { present, found: [found, ...others] = [], failed = {} } = this.#confirmed.get(attempt) ?? {}
     const { plannedAction, adapter: name = '', to = {} } = present ?? {}
     const implementation = this.#adapters[name]
@@ -893,23 +888,19 @@ export class Reconciler<Tx extends TaskWriter> {
   }
 }
 
-function repairKey(id: string, { class: driftClass, adapter }: Difference, number: number | ''): string {
+function repairKey(
+  id: string,
+  { class: driftClass, adapter }: Pick<Difference, 'class' | 'adapter'>,
+  number: number | '',
+): string {
   return `${id}/${driftClass}/${adapter}/${number}`
-}
-
-/**
- * Returns the difference that a repair task's input describes. The input needs no validation, because it is used only
- * to select one of the differences that a fresh observation finds.
- */
-function requestedDifference({ difference }: StoredRepair): Difference {
-  return differenceNames.decode(difference) as unknown as Difference
 }
 
 /**
  * Ends the attempt with `outcome`, and then throws to abort the task's `run` function. If `run` returned normally, the
  * worker would treat its return value as the late result of a provider call, and record that after `outcome`.
  */
-async function endWith(attempt: Attempt<StoredRepair, unknown, unknown>, outcome: Outcome): Promise<never> {
+async function endWith(attempt: Attempt<RepairInput, unknown, unknown>, outcome: Outcome): Promise<never> {
   await attempt.end(outcome)
   throw new Error('the attempt has ended')
 }

@@ -101,7 +101,7 @@ function addEffect(
     doubts: inDoubtAttempts(task).map(({ id }) => id),
   }
   const name = taskName(key)
-  const repair = name.endsWith(repairSuffix) ? decodeRepair(input) : undefined
+  const repair = name.endsWith(repairSuffix) ? decodeRepair({ input, context: task.settings.context }) : undefined
   if (repair === undefined || end.kind !== 'done') {
     const error = 'error' in end ? end.error : undefined
     const receipt = end.kind === 'done' ? end.receipt : undefined

@@ -84,7 +84,7 @@ export class DriftMetrics implements NodeHooks {
     if (!name.endsWith(repairSuffix)) return
     const task = parseTask(record.read(space.entry(key).cells(record.id)))
     const phase = task && phaseOf(task)
-    const repair = decodeRepair(task?.inputs[0])
+    const repair = decodeRepair({ input: task?.inputs[0], context: task?.settings.context })
     if (phase?.kind !== 'done' || repair === undefined || asFields(phase.result)['did'] === 'nothing') return
     this.#node.observer.driftRepaired?.(name.slice(0, -repairSuffix.length), {
       ...repair,

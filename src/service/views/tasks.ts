@@ -89,7 +89,7 @@ export function taskPage(space: string, task: TaskResponse, others: readonly Par
   const { id, escalation, decision, spend, links = [], after = [], steps = [], progress } = task
   const { is, label } = taskState(task)
   const isOver = task.state === 'done' || task.state === 'cancelled'
-  const repair = escalation?.reason === 'approve' ? repairApprovalPrompt(task.input) : undefined
+  const repair = escalation?.reason === 'approve' ? repairApprovalPrompt(task) : undefined
   const { observation } = escalation ?? {}
   const isReserved = { true: 'reserved', false: 'not reserved', undefined: 'unknown whether reserved' }
   return {
@@ -106,6 +106,7 @@ export function taskPage(space: string, task: TaskResponse, others: readonly Par
       state: task.state,
       kind: task.kind,
       input: { value: task.input },
+      context: task.context === undefined ? undefined : { value: task.context },
       result: task.result === undefined ? undefined : { value: task.result },
       'current state': observation?.state === undefined ? undefined : { value: observation.state },
       receipt: task.receipt,

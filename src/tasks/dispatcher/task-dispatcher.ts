@@ -246,6 +246,7 @@ export class TaskDispatcher<Tx extends EntryHandles = EntryHandles> {
     // Scan for secrets after the write, which has already rejected an oversized input that would be slow to scan. A
     // secret aborts the transaction.
     rejectSecrets(task.input)
+    rejectSecrets(task.context ?? null, 'context')
     return isNew
   }
 

@@ -2,7 +2,9 @@
  * Formats the approval prompt that a reconciler raises before a repair. The console and the command line show the same
  * text.
  */
+import { asFields } from '../../base/encoding/value.ts'
 import { countText } from '../../base/text/format.ts'
+import type { RepairTask } from './repair-policy.ts'
 import { differenceNames } from './stored-field-names.ts'
 
 const verbs: Readonly<Record<string, string>> = {
@@ -32,9 +34,10 @@ interface RepairApprovalPrompt {
   readonly harmless?: 'yes' | 'no'
 }
 
-/** Builds the prompt from the input of the waiting task. Returns undefined if the task is not a repair. */
-export function repairApprovalPrompt(input: unknown): RepairApprovalPrompt | undefined {
-  const { id, difference, repeats } = (input ?? {}) as Readonly<Record<string, unknown>>
+/** Builds the prompt for the waiting task. Returns undefined if the task is not a repair. */
+export function repairApprovalPrompt(task: RepairTask | undefined): RepairApprovalPrompt | undefined {
+  const { id } = asFields(task?.input)
+  const { difference, repeats } = asFields(task?.context)
   const { plannedAction, reason, adapter }: Readonly<Record<string, unknown>> = differenceNames.decode(difference)
   const verb = typeof plannedAction === 'string' ? verbs[plannedAction] : undefined
   if (typeof id !== 'string' || typeof reason !== 'string' || verb === undefined) return undefined

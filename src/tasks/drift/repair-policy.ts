@@ -103,7 +103,7 @@ export function countsTowardRepairLimit(difference: Difference, isOwnHost: boole
 /** The suffix that turns a resource kind into the name of its repair task. */
 export const repairSuffix = ':repair'
 
-/** The input of a repair task. */
+/** A requested repair. */
 export interface Repair {
   readonly id: string
   readonly difference: Difference
@@ -120,7 +120,7 @@ export interface Repair {
 }
 
 /**
- * The result of a repair task. Together with the input, it forms the audit record. Users read it from the task, so the
+ * The result of a repair task. Together with the task's context, it forms the audit record. Users read it from the task, so the
  * names are part of the stored format.
  */
 export interface RepairResult {
@@ -135,18 +135,33 @@ export interface RepairResult {
   readonly doubts?: readonly string[]
 }
 
-/** A repair as its task stores it. */
-export interface StoredRepair extends Omit<Repair, 'difference'> {
-  readonly difference: Fields
+/**
+ * The input of a repair task. It holds only the parts of the task's id, so all nodes that add the task write the same
+ * input.
+ */
+export interface RepairInput extends Pick<Repair, 'id' | 'number'>, Pick<Difference, 'class' | 'adapter'> {}
+
+/** The parts of a task that describe a repair. */
+export interface RepairTask {
+  readonly input: unknown
+  readonly context?: unknown
 }
 
-export function encodeRepair({ difference, ...repair }: Repair): StoredRepair {
-  return { ...repair, difference: differenceNames.encode(difference) }
+/** Splits a repair into its task's input and context. The context holds what depends on the observer. */
+export function encodeRepair({ id, difference, number, repeats }: Repair): {
+  readonly input: RepairInput
+  readonly context: Fields
+} {
+  return {
+    input: { id, class: difference.class, adapter: difference.adapter, number },
+    context: { difference: differenceNames.encode(difference), repeats },
+  }
 }
 
-/** Validates the input of a repair task. Any member may add such a task, with arbitrary input. */
-export function decodeRepair(input: unknown): Repair | undefined {
-  const { id, difference: rawDifference, number, repeats } = asFields(input)
+/** Validates a repair task. Any member may add such a task, with arbitrary content. */
+export function decodeRepair({ input, context }: RepairTask): Repair | undefined {
+  const { id, number } = asFields(input)
+  const { difference: rawDifference, repeats } = asFields(context)
   const difference = decodeDifference(rawDifference)
   if (typeof id !== 'string' || difference === undefined) return undefined
   return { id, difference, number: Number(number), repeats: Number(repeats) }
@@ -172,16 +187,18 @@ export function earlierRepair({
   label,
   attempts,
   input,
+  context,
   result,
 }: {
   readonly state: string
   readonly label?: string
   readonly attempts: readonly { readonly at: number }[]
   readonly input: unknown
+  readonly context?: unknown
   readonly result?: unknown
 }): EarlierRepair {
   const { did, at } = asFields(result)
-  const difference = decodeRepair(input)?.difference
+  const difference = decodeRepair({ input, context })?.difference
   const isInDoubt = label === 'verification_required' || label === 'unknown_outcome'
   return {
     state:

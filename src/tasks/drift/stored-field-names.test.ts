@@ -94,9 +94,12 @@ test('detected differences keep their stored names', () => {
   })
 })
 
-test('the input of a repair task, and the resource in its result, keep their stored names', () => {
+test('a repair task, and the resource in its result, keep their stored names', () => {
   const repair = { id: 't-12', difference, number: 2, repeats: 1 }
-  const stored = { id: 't-12', difference: storedDifference, number: 2, repeats: 1 }
+  const stored = {
+    input: { id: 't-12', class: difference.class, adapter: difference.adapter, number: 2 },
+    context: { difference: storedDifference, repeats: 1 },
+  }
   expect(encodeRepair(repair)).toStrictEqual(stored)
   expect(decodeRepair(stored)).toStrictEqual(repair)
 
