@@ -42,7 +42,8 @@ export interface ProvisionerOptions {
 }
 
 /**
- * The common part of all task inputs. Inputs are replicated to every node, and their field names are a stored format.
+ * The common part of all task inputs. Several controllers add each task, so its id must determine its input. Inputs are
+ * replicated to every node, and their field names are a stored format.
  */
 interface SubscriptionInput {
   /** The subscription id. */
@@ -51,15 +52,15 @@ interface SubscriptionInput {
 interface AgentInput extends SubscriptionInput {
   readonly agent: string
 }
-interface EmailInput extends AgentInput {
+interface EmailInput extends SubscriptionInput {
   readonly about: EmailKind
   readonly until?: string
 }
 /**
  * A snapshot of a duplicate purchase, taken when it is escalated. The operator's decision thus applies to this payment,
- * whatever the customer pays or cancels in the meantime.
+ * whatever the customer pays or cancels in the meantime. It is the context of the question.
  */
-interface DuplicatePurchase extends SubscriptionInput {
+type DuplicatePurchase = {
   readonly plan: string
   readonly cents: number
   readonly currency: string
@@ -67,6 +68,7 @@ interface DuplicatePurchase extends SubscriptionInput {
   readonly charge?: string
   readonly canPayBack: boolean
 }
+interface RefundInput extends SubscriptionInput, Pick<DuplicatePurchase, 'charge'> {}
 interface DisputeInput extends AgentInput {
   readonly charge: string
 }
@@ -112,8 +114,8 @@ export class Provisioner {
   readonly #offboardTask: Callable<AgentInput, unknown>
   readonly #disputeTask: Callable<DisputeInput, unknown>
   readonly #emailTask: Callable<EmailInput, unknown>
-  readonly #duplicateQuestion: Callable<DuplicatePurchase, string>
-  readonly #refundTask: Callable<DuplicatePurchase, unknown>
+  readonly #duplicateQuestion: Callable<SubscriptionInput, string>
+  readonly #refundTask: Callable<RefundInput, unknown>
 
   constructor(options: ProvisionerOptions) {
     this.#options = options
@@ -125,11 +127,12 @@ export class Provisioner {
     })
     this.#offboardTask = worker.task(`${systemTaskPrefix}leave`, {
       ...workflow,
+      key: ({ id, agent }: AgentInput) => `${id}/${agent}`,
       run: (_input, attempt: Workflow<AgentInput>) => this.#offboard(attempt),
     })
     this.#disputeTask = worker.task(`${systemTaskPrefix}dispute`, {
       ...workflow,
-      key: ({ charge }: DisputeInput) => charge,
+      key: ({ charge, agent }: DisputeInput) => `${charge}/${agent}`,
       run: (_input, attempt: Workflow<DisputeInput>) => this.#handleDispute(attempt),
     })
     this.#emailTask = worker.task(`${systemTaskPrefix}letter`, {
@@ -138,32 +141,35 @@ export class Provisioner {
       once: { receipt: ({ id }: { readonly id: string }) => id, idempotencyWindowMs },
     })
     this.#duplicateQuestion = worker.question(duplicatePurchaseTaskName, {
-      key: ({ id }: DuplicatePurchase) => id,
-      ask: ({ id, plan }) =>
-        `A customer bought plan ${plan} twice within a day. Did they want two agents? ${linkOf(id)}`,
-      options: ({ id, canPayBack, ...money }) => ({
-        [twoAgents]: 'The customer gets a second agent and keeps paying for both.',
-        ...(canPayBack
-          ? {
-              [refundSecondPayment]: `The second subscription is cancelled, and the customer is refunded ${moneyText(money)}.`,
-            }
-          : { [refundManually]: `Skein does nothing. Cancel ${id} and refund ${moneyText(money)} at Stripe.` }),
-      }),
+      key: ({ id }: SubscriptionInput) => id,
+      ask: ({ id }, purchase) =>
+        `A customer bought plan ${(purchase as DuplicatePurchase).plan} twice within a day. Did they want two agents? ${linkOf(id)}`,
+      options: ({ id }, purchase) => {
+        const { canPayBack, ...money } = purchase as DuplicatePurchase
+        return {
+          [twoAgents]: 'The customer gets a second agent and keeps paying for both.',
+          ...(canPayBack
+            ? {
+                [refundSecondPayment]: `The second subscription is cancelled, and the customer is refunded ${moneyText(money)}.`,
+              }
+            : { [refundManually]: `Skein does nothing. Cancel ${id} and refund ${moneyText(money)} at Stripe.` }),
+        }
+      },
     })
     this.#refundTask = worker.task(`${systemTaskPrefix}pay-back`, {
-      key: ({ id, charge = id }: DuplicatePurchase) => charge,
+      key: ({ id, charge = id }: RefundInput) => charge,
       // A controller without the Stripe key for refunds defines no `run`, and so leaves the task to a controller that
       // has the key.
       ...(refunds && {
         // No idempotency key is sent, because with a key Stripe would replay a 500 response for a day. Retrying is
         // still safe: Stripe never refunds a charge twice.
-        run: async ({ id }: DuplicatePurchase, { signal }: Attempt<DuplicatePurchase, unknown, ClientTransaction>) => {
+        run: async ({ id }: RefundInput, { signal }: Attempt<RefundInput, unknown, ClientTransaction>) => {
           // Check that an operator has approved this refund. Any caller that may add tasks could have added this task
           // directly.
-          const { decision, input } = (await options.space.tasks.get(`${duplicatePurchaseTaskName}/${id}`)) ?? {}
+          const { decision, context } = (await options.space.tasks.get(`${duplicatePurchaseTaskName}/${id}`)) ?? {}
           if (decision?.choice !== refundSecondPayment)
             throw new RejectedError('the refund has not been approved', { nonRetryable: true })
-          const { charge } = input as unknown as DuplicatePurchase
+          const { charge } = context as DuplicatePurchase
           const change = { signal, isIdempotent: true }
           await refunds.call(`${subscriptionPath}/${id}`, { method: 'DELETE', mayBeAbsent: true, ...change })
           if (charge === undefined) return { id: 'none', amount: 0 }
@@ -222,7 +228,7 @@ export class Provisioner {
       // eventually deleted, whereas Stripe keeps reporting cancellations and disputes for up to a year.
       const until = new Date(1_000 * endS).toISOString().slice(0, 10)
       if (isProvisioned && isEnding && payment.ends !== recorded?.ends)
-        await this.#emailTask.add({ ...agentInput, about: 'until', until })
+        await this.#emailTask.add({ id, about: 'until', until })
       for (const [charge, { disputed }] of Object.entries(charges))
         if (disputed && recorded?.charges?.[charge]?.disputed !== true)
           await this.#disputeTask.add({ ...agentInput, charge })
@@ -292,13 +298,15 @@ export class Provisioner {
     const isNew = agent === undefined && plan?.hire !== undefined && !hasEnded(subscription)
     // If this subscription was already escalated as a duplicate purchase, follow the operator's decision, whatever has
     // changed since.
-    const escalated = (await space.tasks.get(`${duplicatePurchaseTaskName}/${id}`))?.input as
+    const escalated = (await space.tasks.get(`${duplicatePurchaseTaskName}/${id}`))?.context as
       | DuplicatePurchase
       | undefined
     const duplicate = escalated ?? (isNew ? await this.#doubleOf(subscription, plan, attempt.signal) : undefined)
-    if (duplicate !== undefined && (await attempt.do(this.#duplicateQuestion, duplicate)) !== twoAgents) {
-      if (!duplicate.canPayBack) return 'duplicate purchase, to be refunded manually at the provider'
-      const { amount } = asFields(((await attempt.do(this.#refundTask, duplicate)) as EffectResult<Refund>).result)
+    const choice = duplicate && (await attempt.do(this.#duplicateQuestion, { id }, { context: duplicate }))
+    if (duplicate !== undefined && choice !== twoAgents) {
+      if (choice !== refundSecondPayment) return 'duplicate purchase, to be refunded manually at the provider'
+      const refund = { id, ...(duplicate.charge !== undefined && { charge: duplicate.charge }) }
+      const { amount } = asFields(((await attempt.do(this.#refundTask, refund)) as EffectResult<Refund>).result)
       return `duplicate purchase, refunded ${moneyText({ ...duplicate, cents: Number(amount ?? 0) })}`
     }
     if (hasEnded(subscription)) return 'the subscription has ended'
@@ -315,7 +323,7 @@ export class Provisioner {
       await this.#apply(agent, { tenant, plan: plan.plan, billing, seats }, 'provisioned for a new subscription')
       await space.record(paymentsPrefix + id).set({ agent }).durable
     }
-    await this.#emailTask.add({ id, about: 'slow', agent }, { notBefore: new Date(Date.now() + slowMs) })
+    await this.#emailTask.add({ id, about: 'slow' }, { notBefore: new Date(Date.now() + slowMs) })
     const welcomeTaskId = `${agent}/hello-${id}`
     const welcomeTask = await space.tasks.get(welcomeTaskId)
     if (welcomeTask === undefined)
@@ -323,7 +331,7 @@ export class Provisioner {
     // If an operator has cancelled the agent's welcome task, for instance because the agent cannot reply, finish
     // without sending the welcome email.
     if (welcomeTask?.state === 'cancelled') return agent
-    if (welcomeTask?.state === 'done') await attempt.do(this.#emailTask, { id, about: 'hello', agent })
+    if (welcomeTask?.state === 'done') await attempt.do(this.#emailTask, { id, about: 'hello' })
     else await attempt.later(0, welcomeTaskId)
     return agent
   }
@@ -341,10 +349,10 @@ export class Provisioner {
     }
     if (!hasEnded(await this.#find(id, attempt.signal))) return 'the subscription has not ended'
     if (await hasResubscribed()) return 'resubscribed'
-    await attempt.do(this.#emailTask, { id, about: 'goodbye', agent })
+    await attempt.do(this.#emailTask, { id, about: 'goodbye' })
     await attempt.sleep('data', this.#retentionMs(agent))
     if (await hasResubscribed()) return 'resubscribed'
-    await attempt.do(this.#emailTask, { id, about: 'data', agent })
+    await attempt.do(this.#emailTask, { id, about: 'data' })
     const reason = 'the subscription has ended'
     if (this.#manifestOf(agent) !== undefined) {
       await this.#apply(agent, { onDelete: { keepVolume: '0s' } }, reason)
@@ -376,18 +384,18 @@ export class Provisioner {
   }
 
   async #sendEmail(
-    { id, about, agent, until = '' }: EmailInput,
+    { id, about, until = '' }: EmailInput,
     attempt: Workflow<EmailInput>,
   ): Promise<{ readonly id: string }> {
-    const { links, mail, space, stripe } = this.#options
+    const { entries, links, mail, space, stripe } = this.#options
     const { signal } = attempt
     // Reject unknown kinds of email. Version 0.3 had an email with a chat link, and may have left a task for one.
     if (!isEmailKind(about))
       throw new RejectedError(`unsupported kind of email: ${String(about)}`, { nonRetryable: true })
-    // Check that the subscription pays for this agent. Any caller that may add tasks could have added this one, in
-    // order to have one customer's data sent to another customer.
-    const isTheirs = asFields(this.#manifestOf(agent)?.['billing'])['subscription'] === id
-    if (!isTheirs) throw new RejectedError(`subscription ${id} does not pay for ${agent}`, { nonRetryable: true })
+    const agent = [...entries.keysUnder(agentPrefix)].find(
+      (name) => asFields(this.#manifestOf(name)?.['billing'])['subscription'] === id,
+    )
+    if (agent === undefined) throw new RejectedError(`subscription ${id} pays for no agent`, { nonRetryable: true })
     const hello = (await space.tasks.get(`${agent}/hello-${id}`)) ?? { state: undefined, result: undefined }
     if (mail === undefined || (about === 'slow' && hello.state === 'done')) return { id: 'none' }
     const subscription = await this.#find(id, signal)
@@ -449,9 +457,11 @@ export class Provisioner {
    */
   async #closeMootEscalations(): Promise<void> {
     const { tasks } = this.#options.space
-    for (const { id: taskId, input } of (await tasks.list({ name: duplicatePurchaseTaskName, state: 'escalated' }))
-      .tasks) {
-      const { id, charge, canPayBack } = input as unknown as DuplicatePurchase
+    for (const { id: taskId, input, context } of (
+      await tasks.list({ name: duplicatePurchaseTaskName, state: 'escalated' })
+    ).tasks) {
+      const { id } = input as unknown as SubscriptionInput
+      const { charge, canPayBack } = context as DuplicatePurchase
       const signal = AbortSignal.timeout(lookupTimeoutMs)
       const subscription = await this.#find(id, signal)
       const { id: last, amount_refunded: refundedCents = 0 } = subscription.latest_invoice?.charge ?? {}
@@ -491,7 +501,7 @@ export class Provisioner {
     if (!(await this.#isDouble(subscription, signal))) return undefined
     const { id: charge, amount: cents = 0, currency = '' } = subscription.latest_invoice?.charge ?? {}
     const canPayBack = this.#options.refunds !== undefined
-    return { id: subscription.id, plan, cents, currency, canPayBack, ...(charge !== undefined && { charge }) }
+    return { plan, cents, currency, canPayBack, ...(charge !== undefined && { charge }) }
   }
 
   /** Finds the former agent of a returning customer, by the link in their last email or by their customer id. */

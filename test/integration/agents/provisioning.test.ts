@@ -192,7 +192,9 @@ test.concurrent('refunds and disputes of older charges are each detected once, e
   const escalated = async (): Promise<readonly string[]> =>
     (await shop.space.tasks.list({ state: 'escalated' })).tasks.map(({ id }) => id)
   await expect.poll(async () => (await shop.deliverEvents(), await refunded()), soon).toBe(1)
-  await expect.poll(escalated, soon).toEqual([`skein:question/skein:dispute/${bob?.id}/dispute`])
+  await expect
+    .poll(escalated, soon)
+    .toEqual([`skein:question/skein:dispute/${bob?.id}/${agentOf(bob?.invoice.subscription ?? '')}/dispute`])
   // While no controller runs, the events age out of the polling window.
   await controller.kill()
   Object.assign(cyd ?? {}, { disputed: true, amount_refunded: 4900 })
@@ -294,7 +296,7 @@ test.concurrent('a leftover task for a chat link email from version 0.3 is cance
   await welcomed(shop, 'ada@shop.example')
   expect(shop.emails[0]?.text).toBe(`${agentOf(id)}: Say hello.`)
   const task = `skein:letter/${id}/link`
-  await shop.space.tasks.add(task, { input: { id, agent: agentOf(id), about: 'link' }, effect: {} })
+  await shop.space.tasks.add(task, { input: { id, about: 'link' }, effect: {} })
   await expect.poll(async () => (await shop.space.tasks.get(task))?.state, soon).toBe('cancelled')
   expect(emailsTo(shop, 'ada@shop.example')).toEqual(['hello'])
 })
@@ -306,7 +308,7 @@ test.concurrent('only customers who still pay are told that provisioning is dela
     const id = await shop.buy(`${name}@shop.example`)
     const file = { agent: name, tenant: 'acme', plan: 'pro', billing: { subscription: id } }
     shop.space.record(`want/agent/${name}`).set(file)
-    const input = { id, about: 'slow', agent: name }
+    const input = { id, about: 'slow' }
     await shop.space.tasks.add(`skein:letter/${id}/slow`, { input, effect: { idempotencyWindowMs: 86_400_000 } })
   }
   stateOf(shop, 'bob').status = 'canceled'
@@ -341,7 +343,9 @@ test.concurrent('a customer who cancels receives their entries and tasks, which 
     [`task/${agent}/hello-${id}`]: { input: 'Say hello.', state: 'done', result: `${agent}: Say hello.` },
     [`task/${agent}/message-1`]: { input: 'my PIN is 4711', state: 'done', result: `${agent}: my PIN is 4711` },
   })
-  await expect.poll(async () => (await shop.space.tasks.get(`skein:leave/${id}`))?.result, soon).toBe('offboarded')
+  await expect
+    .poll(async () => (await shop.space.tasks.get(`skein:leave/${id}/${agent}`))?.result, soon)
+    .toBe('offboarded')
   expect((await shop.space.tasks.list({ name: agent })).tasks).toEqual([])
   expect(await shop.space.tasks.get(`${agent}-2/message-1`)).toBeDefined()
   for (const key of [`task/${agent}/message-1`, `agent/${agent}/notes`]) {
@@ -376,7 +380,9 @@ test.concurrent('the link in the farewell email restores the same agent, even wi
   await shop.buy('ada.new@shop.example', { back: back ?? '' })
   await welcomed(shop, 'ada.new@shop.example')
   expect(shop.emails.at(-1)?.text).toMatch(`${agentOf(first)}: Your customer was away, and is back.`)
-  await expect.poll(async () => (await shop.space.tasks.get(`skein:leave/${first}`))?.result, soon).toBe('resubscribed')
+  await expect
+    .poll(async () => (await shop.space.tasks.get(`skein:leave/${first}/${agentOf(first)}`))?.result, soon)
+    .toBe('resubscribed')
   expect([...shop.agents.running.keys()]).toEqual([agentOf(first)])
   expect(emailsTo(shop, 'ada@shop.example')).toEqual(['hello', 'goodbye'])
 })
