@@ -93,6 +93,8 @@ export class Fake<State> implements AsyncDisposable {
   readonly state: State
   /** All requests so far, such as `GET /v1/models`. */
   readonly requests: string[] = []
+  /** The requests that met a fault, each with that fault. */
+  readonly faultedRequests: (readonly [request: string, fault: Fault])[] = []
   readonly #api: FakeApi<State>
   readonly #server: Server
   readonly #faults: { fault: Fault; on: string; after: number; left: number; lateMs: number }[] = []
@@ -141,6 +143,7 @@ export class Fake<State> implements AsyncDisposable {
     this.requests.push(`${method} ${path}`)
     const isRead = this.#api.isRead?.(request) ?? method === 'GET'
     const { fault, lateMs } = this.#nextFault(isRead)
+    if (fault !== undefined) this.faultedRequests.push([`${method} ${path}`, fault])
     if (fault === 'hanging') return
     const [status, message] = (fault && errors[fault]) ?? []
     if (status !== undefined) {

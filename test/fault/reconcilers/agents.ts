@@ -1,9 +1,11 @@
 /**
  * npm run test:suite -- agents: paid agents from manifests, on two hosts with real nodes, controllers and processes,
  * and fake providers. All of them are killed, partitioned and suspended at random, providers return wrong responses,
- * and the manifests change. Afterwards each agent must match its manifest, or have an open escalation. Nothing may
- * exist twice, and no untagged resource may have been touched.
- * The checker does not query a node or a controller: it reads the host's processes and the state of the providers.
+ * and the manifests change. Afterwards an operator approves every repair that needs approval, and then each agent must
+ * match its manifest and payments must be processed. Nothing may exist twice, no untagged resource may have been touched,
+ * and nothing else may be escalated.
+ * The checker does not ask a node or a controller about agents: it reads the host's processes and the state of the
+ * providers.
  */
 import { spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
@@ -18,7 +20,8 @@ import type { Fault } from '../../../packages/testing/fakes/fake-server.ts'
 import { newFleetKey } from '../../../src/node/security/fleet-key.ts'
 import { prng } from '../../../src/base/prng.ts'
 import { fakeModels, fakeStripe, fakeTelegram } from '../../../packages/testing/index.ts'
-import { httpRequest } from '../../cluster/http.ts'
+import type { TaskView } from '../../../src/tasks/task-view.ts'
+import { healthyTimeoutMs, httpRequest } from '../../cluster/http.ts'
 import { freePort } from '../../cluster/ports.ts'
 import { Proxies } from '../../../packages/testing/cluster/proxies.ts'
 
@@ -51,6 +54,8 @@ const nodeEnvironment = { ...process.env, SKEIN_FLEET_KEY: newFleetKey() }
 const ids = Array.from({ length: agentCount }, (_, at) => `a-${at}`)
 const tokenOf = (id: string): string => `${1 + ids.indexOf(id)}:secret`
 const webhookOf = (id: string): string => `https://agents.example/${id}`
+/** Like Stripe's own ids, these contain no hyphen. */
+const subscriptionOf = (id: string): string => `sub_${id.replace('-', '_')}`
 const stripe = await fakeStripe()
 const telegram = await fakeTelegram(...ids.map(tokenOf), '9999:stranger')
 const models = await fakeModels()
@@ -158,12 +163,22 @@ function programs(): readonly Program[] {
   })
 }
 
-/** Sends a request to one node, and to the other if it does not respond. */
-async function request(method: string, path: string, body?: unknown): Promise<Readonly<Record<string, unknown>>> {
+/** Sends a request to `node`. Without `node`, sends it to either, and to the other if that one does not respond. */
+async function request(
+  method: string,
+  path: string,
+  body?: unknown,
+  node?: number,
+): Promise<Readonly<Record<string, unknown>>> {
   let why = ''
-  for (let tries = below(2); tries < 60; tries++) {
-    const endpoint = endpoints[tries % nodeCount] as (typeof endpoints)[number]
-    const answer = await httpRequest(endpoint, method, path, { body, headers: { 'skein-agent': 'ann' } })
+  const untilMs = Date.now() + healMs
+  for (let tries = below(2); Date.now() < untilMs; tries++) {
+    const endpoint = endpoints[node ?? tries % nodeCount] as (typeof endpoints)[number]
+    const answer = await httpRequest(endpoint, method, path, {
+      body,
+      headers: { 'skein-agent': 'ann' },
+      timeoutMs: healthyTimeoutMs,
+    })
     if (answer.kind === 'response' && answer.status < 500) {
       if (answer.status < 400 || answer.status === 404) return answer.body
       throw new Error(`${method} ${path}: ${JSON.stringify(answer.body)}`)
@@ -182,7 +197,7 @@ interface File {
 /** The desired state, according to the manifests. */
 const files = new Map<string, File>()
 
-async function apply(changes: ReadonlyMap<string, File>): Promise<void> {
+async function apply(changes: ReadonlyMap<string, File>, node?: number): Promise<void> {
   const plan = { plan: 'pro', price: 'price_1', models: { pool: 'eu' } }
   const all = [...changes].map(([agent, { state, version }]) => ({
     agent,
@@ -193,29 +208,92 @@ async function apply(changes: ReadonlyMap<string, File>): Promise<void> {
     runtime: { command: ['sleep', `${1_000_000 + version}`] },
     channels: { telegram: { secret: agent, webhook: webhookOf(agent) } },
   }))
-  await request('POST', '/v1/agents/cloud', { manifests: [plan, ...all], now: true })
+  await request('POST', '/v1/agents/cloud', { manifests: [plan, ...all], now: true }, node)
   for (const [agent, file] of changes) files.set(agent, file)
 }
 
-async function escalations(): Promise<readonly string[]> {
+async function escalations(): Promise<readonly TaskView[]> {
   const { tasks = [] } = await request('GET', '/v1/tasks/cloud?state=escalated&limit=1000')
-  return (tasks as readonly { readonly id: string }[]).map(({ id }) => id)
+  return tasks as readonly TaskView[]
 }
 
 const counts = new Map<string, number>()
 const note = (what: string): void => void counts.set(what, (counts.get(what) ?? 0) + 1)
 
-/** Approves all bulk repairs, and some of the repeated repairs that require approval, as an operator would. */
-async function decideSome(): Promise<readonly string[]> {
-  const open = await escalations()
-  for (const task of open) {
-    const choice = task.includes(':choice/*/') ? 'repair' : task.includes(':repair/') && below(2) === 0 ? 'yes' : ''
-    if (choice === '') continue
-    note('escalations decided')
+/** Returns the decision that approves a repeated repair or a bulk repair, or undefined for any other escalation. */
+function approvalOf({ id, escalation }: TaskView): string | undefined {
+  if (escalation?.reason === 'approve') return 'yes'
+  return id.includes(':choice/') && escalation?.options.includes('repair') === true ? 'repair' : undefined
+}
+
+/** The escalations that none of the faults justifies, by task id. They count even if they are withdrawn later. */
+const needlessEscalations = new Map<string, string>()
+
+/** Approves repairs, as an operator would. Each approval is postponed unless `isPrompt` returns true. */
+async function approveRepairs(isPrompt = (): boolean => true): Promise<void> {
+  for (const task of await escalations()) {
+    const choice = approvalOf(task)
+    if (choice === undefined && !task.id.includes('stranger.pid')) needlessEscalations.set(task.id, task.summary)
+    if (choice === undefined || !isPrompt()) continue
+    note('repairs approved')
     // It may have been withdrawn.
-    await request('POST', '/v1/tasks/cloud/decide', { task, choice }).catch(() => undefined)
+    await request('POST', '/v1/tasks/cloud/decide', { task: task.id, choice }).catch(() => undefined)
   }
-  return open
+}
+
+/** The id of the last requested sweep of each kind. */
+const sweeps = new Map<string, string>()
+
+/** Requests a sweep of each kind whose last requested sweep is done. Periodic sweeps come only every five minutes. */
+async function requestSweeps(name: string): Promise<void> {
+  for (const kind of ['runtime-host-0', 'runtime-host-1', 'access', 'key', 'telegram']) {
+    const last = sweeps.get(kind)
+    if (last !== undefined && (await request('GET', `/v1/tasks/cloud/${encodeURIComponent(last)}`))['state'] !== 'done')
+      continue
+    const task = `skein:${kind}:look/${name}`
+    await request('POST', '/v1/tasks/cloud', { task, input: { request: name } })
+    sweeps.set(kind, task)
+  }
+}
+
+/**
+ * Adds a seat to a few subscriptions, and returns those whose new amount no controller records in time. The time is
+ * shorter than the interval between full scans, so the controllers must process Stripe's events.
+ */
+async function unprocessedPayments(): Promise<readonly string[]> {
+  const changed = new Set([...files.keys()].slice(0, 3).map(subscriptionOf))
+  const expected = stripe.state.subscriptions.flatMap(
+    ({
+      id,
+      items: {
+        data: [item],
+      },
+    }) => {
+      if (item === undefined || !changed.has(id)) return []
+      item.quantity = (item.quantity ?? 1) + 1
+      return [{ id, cents: item.quantity }]
+    },
+  )
+  for (const untilMs = Date.now() + healMs; ; await sleep(1_000)) {
+    const { customers = [] } = await request('GET', '/v1/customers/cloud')
+    const rows = customers as readonly { readonly subscription?: string; readonly cents?: number }[]
+    const missing = expected.filter(
+      ({ id, cents }) => !rows.some((row) => row.subscription === id && row.cents === cents),
+    )
+    if (missing.length === 0 || Date.now() > untilMs)
+      return missing.map(({ id }) => `the payment of ${id} was not processed`)
+  }
+}
+
+/**
+ * Reports whether Telegram has rejected the token of the agent's bot twice. A controller cannot tell that from a bot that
+ * its owner has deleted.
+ */
+function seemsRevoked(id: string): boolean {
+  const rejections = telegram.faultedRequests.filter(
+    ([line, fault]) => line.includes(`/bot${tokenOf(id)}/`) && (fault === 'empty' || fault === 'unauthorized'),
+  )
+  return rejections.length >= 2
 }
 
 /** Returns the differences from the manifests. */
@@ -229,7 +307,7 @@ function mismatches(): readonly (readonly [id: string, why: string])[] {
     }
     const desired = {
       commands: file?.state === 'running' ? [`sleep ${1_000_000 + file.version}`] : [],
-      webhook: file === undefined ? '' : webhookOf(id),
+      webhook: file !== undefined ? webhookOf(id) : seemsRevoked(id) ? found.webhook : '',
     }
     // An agent that was stopped before it ever ran has no webhook.
     const isRight = isDeepStrictEqual(found, desired) || isDeepStrictEqual(found, { ...desired, webhook: '' })
@@ -306,19 +384,22 @@ const actions: readonly (() => Promise<void>)[] = [
 
 async function change(): Promise<void> {
   const id = oneOf(ids)
+  // All changes to one agent go through one node. The other node may not have received the last change yet, and the
+  // outcome would then be undefined.
+  const node = ids.indexOf(id) % nodeCount
   const file = files.get(id)
   if (file !== undefined && below(5) === 0) {
     note('agents deleted')
-    await request('DELETE', `/v1/agents/cloud/${id}`)
+    await request('DELETE', `/v1/agents/cloud/${id}`, undefined, node)
     files.delete(id)
     return
   }
   // The record of a deleted agent remains until all its resources are gone. Applying its manifest before then would
   // only revive them.
-  if (file === undefined && 'record' in (await request('GET', `/v1/agents/cloud/${id}`))) return
+  if (file === undefined && 'record' in (await request('GET', `/v1/agents/cloud/${id}`, undefined, node))) return
   note('manifests changed')
   const state = below(4) === 0 ? 'stopped' : 'running'
-  await apply(new Map([[id, { state, version: (file?.version ?? 0) + below(2) }]]))
+  await apply(new Map([[id, { state, version: (file?.version ?? 0) + below(2) }]]), node)
 }
 
 process.stdout.write(`seed ${seed}, ${agentCount} agents, ${minutes} min, in ${dir}\n`)
@@ -329,22 +410,26 @@ const foreignProcess = spawn('sleep', ['999999'])
 writeFileSync(join(folder, 'stranger.pid'), `${foreignProcess.pid}`)
 Object.assign(telegram.state.bots['9999:stranger'] as object, { url: 'https://stranger.example' })
 // Subscriptions belong to the customers, so those of agents must not be touched either.
-for (const customer of ['cus_stranger', ...ids.map((id) => `cus_${id}`)]) {
+for (const id of ['stranger', ...ids]) {
   stripe.state.subscriptions.push({
-    id: `sub_${customer}`,
+    id: subscriptionOf(id),
     object: 'subscription',
     created: 1,
-    customer,
+    customer: `cus_${id}`,
     status: 'active',
     cancel_at_period_end: false,
-    items: { object: 'list', data: [{ id: 'si_0', price: { id: 'price_1' }, quantity: 1 }], has_more: false },
+    items: {
+      object: 'list',
+      data: [{ id: 'si_0', price: { id: 'price_1', unit_amount: 1 }, quantity: 1 }],
+      has_more: false,
+    },
     metadata: {},
   })
 }
 const foreignState = (): unknown => [
   foreignProcess.exitCode ?? foreignProcess.signalCode,
   telegram.state.bots['9999:stranger'],
-  stripe.state.subscriptions,
+  stripe.requests.filter((line) => !line.startsWith('GET ')),
 ]
 const foreignResources = structuredClone(foreignState())
 
@@ -353,49 +438,45 @@ await apply(new Map(ids.map((id) => [id, { state: 'running', version: 0 }])))
 const begunMs = Date.now()
 for (let left = mismatches(); left.length > 0; left = mismatches()) {
   if (Date.now() - begunMs > healMs) throw new Error(`the agents did not start: ${left.slice(0, 3).join('; ')}`)
-  await decideSome()
+  await approveRepairs()
   await sleep(1_000)
 }
 process.stdout.write(`  all agents match their manifests after ${Math.round((Date.now() - begunMs) / 1_000)} s\n`)
+const violations = [...(await unprocessedPayments())]
 
 const endMs = Date.now() + minutes * 60_000
 while (Date.now() < endMs) {
   await oneOf(actions)()
   await sleep(below(1_500))
-  if (below(6) === 0) await decideSome()
+  if (below(6) === 0) await approveRepairs(() => below(2) === 0)
 }
 
 proxies.clear()
 for (const item of providers) item.clearFaults()
-const healEndMs = Date.now() + healMs
+const healedMs = Date.now()
 let left = mismatches()
-for (let round = 0; ; round++) {
-  const open = await decideSome()
-  // One escalation may cover many resources.
-  const isEscalated = (id: string): boolean =>
-    open.some((task) => task.split('/').includes(id) || (task.includes(':choice/*/') && !task.includes('unowned')))
-  left = mismatches().filter(([id]) => !isEscalated(id))
-  if (left.length === 0 || Date.now() > healEndMs) break
-  // Sweeps come every five minutes.
-  for (const kind of round % 10 === 0 ? ['runtime-host-0', 'runtime-host-1', 'access', 'key', 'telegram'] : []) {
-    const task = `${kind}:look/heal-${round}`
-    await request('POST', '/v1/tasks/cloud', { task, input: { request: `heal-${round}` } })
-  }
+for (let round = 0; left.length > 0 && Date.now() - healedMs < healMs; round++) {
+  await approveRepairs()
+  if (round % 10 === 0) await requestSweeps(`heal-${round}`)
   await sleep(1_000)
+  left = mismatches()
 }
+process.stdout.write(
+  `  ${left.length} agents differ from their manifests ${Math.round((Date.now() - healedMs) / 1_000)} s after the last fault\n`,
+)
 
-const violations = left.map((item) => item.join(': '))
+violations.push(...left.map((item) => item.join(': ')), ...(await unprocessedPayments()))
 for (const id of ids) {
   const running = programs().filter(({ agent }) => agent === id).length
   if (running > 1) violations.push(`${id} exists twice`)
 }
 if (!isDeepStrictEqual(foreignState(), foreignResources)) violations.push('a foreign resource was touched')
-const open = await escalations()
+await approveRepairs()
+for (const [id, summary] of needlessEscalations) violations.push(`${id} was escalated: ${summary}`)
 foreignProcess.kill()
 await Promise.all([...ports.keys()].map(killNode))
 for (const [what, count] of counts) process.stdout.write(`  ${what}: ${count}\n`)
-process.stdout.write(`  open escalations: ${open.length}\n`)
 if (violations.length === 0) rmSync(dir, { recursive: true, force: true })
-else process.stdout.write(`${violations.join('\n')}\nopen: ${open.join(', ')}\nseed ${seed}; the data is in ${dir}\n`)
+else process.stdout.write(`${violations.join('\n')}\nseed ${seed}; the data is in ${dir}\n`)
 process.stdout.write(`${violations.length} violations\n`)
 process.exit(violations.length === 0 ? 0 : 1)
