@@ -99,8 +99,10 @@ const hosts = await Promise.all(
     }
     const { customAdapters: _printed, ...kept } = agents as { customAdapters?: string }
     writeFileSync(join(cwd, 'skein.yaml'), JSON.stringify({ agents: { ...kept, host: name, adapters } }))
-    const plan = local(files['pro.yaml']).replace('hire:', 'hire:\n  keepData: 12s')
+    // The customer who cancels must have time to resubscribe before the data is deleted, even on a busy host.
+    const plan = local(files['pro.yaml']).replace('hire:', 'hire:\n  keepData: 60s')
     writeFileSync(join(cwd, 'pro.yaml'), plan)
+    writeFileSync(join(cwd, 'brief.yaml'), plan.replace('keepData: 60s', 'keepData: 1s'))
     writeFileSync(
       join(cwd, 'team.yaml'),
       plan.replace('plan: pro', 'plan: team').replace('price: price_pro', 'price: price_team'),
@@ -251,6 +253,9 @@ async function pay(name: string, link = `${stripe.url}/buy/price_pro`): Promise<
   return stripe.state.subscriptions.find((subscription) => subscription.id === id) as FakeSubscription
 }
 const agentOf = ({ id }: FakeSubscription): string => `a-${id.slice(-10)}`
+/** Counts the processes of one customer's agent. Other agents may still be restarting after an earlier scenario. */
+const processCountOf = (subscription: FakeSubscription): number =>
+  running().filter((agent) => agent === agentOf(subscription)).length
 const answer = (question: string, text: string): Promise<CliResult> => at(a, 'tasks', 'decide', 'cloud', question, text)
 async function escalationAbout(id: string): Promise<string> {
   const find = async (): Promise<string | undefined> => (await escalations()).find((task) => task.includes(id))
@@ -390,15 +395,14 @@ const scenarios: Readonly<Record<string, () => Promise<void>>> = {
     isDelivering = true
   },
   async partition() {
-    const before = agentPids(a).length + agentPids(b).length
     proxies.set(0, 1, { partition: 'blackhole' })
     proxies.set(1, 0, { partition: 'blackhole' })
-    await pay('hal')
+    const subscription = await pay('hal')
     await welcomed('hal')
     await sleep(25_000)
-    const during = agentPids(a).length + agentPids(b).length - before
+    const during = processCountOf(subscription)
     proxies.clear()
-    const converged = await until('a single process', () => agentPids(a).length + agentPids(b).length === before + 1)
+    const converged = await until('a single process', () => processCountOf(subscription) === 1)
     await sleep(10_000)
     log(
       `both nodes get the event during a partition: ${during} processes, and one ${converged} after it heals; ${emailsTo('hal').length} welcome message, ${(await escalations()).length} escalations`,
@@ -428,15 +432,16 @@ const scenarios: Readonly<Record<string, () => Promise<void>>> = {
   async cancellation() {
     const subscription = await pay('gus')
     await welcomed('gus')
-    const before = agentPids(a).length + agentPids(b).length
     subscription.status = 'canceled'
     await until('the farewell email', () => emailsTo('gus').length === 2)
-    await until('the end', () => agentPids(a).length + agentPids(b).length === before - 1)
+    await until('the end', () => processCountOf(subscription) === 0)
     const [back] = /http\S+/.exec(emailsTo('gus')[1]?.text ?? '') ?? []
     const again = await pay('gus', back)
     await until('the welcome', () => emailsTo('gus').length === 3)
     log(`the customer cancels, and resubscribes through the link in the farewell email: "${emailsTo('gus')[2]?.text}"`)
-    await sleep(13_000)
+    const offboarding = `/v1/tasks/cloud/${encodeURIComponent(`skein:leave/${subscription.id}/${agentOf(subscription)}`)}`
+    await until('the retention period to pass', async () => (await ask(offboarding))['result'] === 'resubscribed')
+    await at(a, 'apply', 'brief.yaml')
     again.status = 'canceled'
     await until('the data', () => emailsTo('gus').length === 5)
     const agent = `a-${subscription.id.slice(-10)}`
