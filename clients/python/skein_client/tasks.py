@@ -65,6 +65,8 @@ class Attempt:
         self.id: str = taken["id"]
         self.attempt: str = taken["attempt"]
         self.input: Any = taken["input"]
+        self.context: Any = taken.get("context")
+        """What the caller that added the task observed."""
         self.fence: int = taken["fence"]
         """The fencing token, which increases with each attempt. Pass it to systems that can reject a stale one."""
         self.lease_ms: int = taken["leaseMs"]

@@ -159,6 +159,11 @@ function EscalationEvidence({ conflict }: { readonly conflict: Conflict }): VNod
             <dd><${ValueBlock} data=${input} /></dd>`,
       )}
       ${
+        task.context !== undefined &&
+        html`<dt>context</dt>
+          <dd><${ValueBlock} data=${task.context} /></dd>`
+      }
+      ${
         task.guarantee !== undefined &&
         html`<dt>guarantee</dt>
           <dd>${task.guarantee}</dd>`

@@ -29,6 +29,7 @@ test('an input with a secret is not stored, and an oversized input is rejected b
   const { tasks } = node.space('work')
   const secret = `sk_live_${'a'.repeat(24)}`
   await expect(tasks.add('pay/1', { input: { secret } })).rejects.toThrow('looks like a Stripe key')
+  await expect(tasks.add('pay/1', { input: null, context: secret })).rejects.toThrow('context looks like')
   expect(await tasks.get('pay/1')).toBeUndefined()
   const large = [secret, 'a'.repeat(300_000)]
   await expect(tasks.add('pay/1', { input: large })).rejects.toMatchObject({ code: 'too_large' })

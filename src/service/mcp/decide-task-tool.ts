@@ -27,7 +27,7 @@ export const decideTaskTool: Tool = tool({
     if (choice !== undefined && caller.agent !== undefined) {
       return context.write('decideTask', { space, task, choice, reason })
     }
-    const { escalation, summary, input } = await context.read('verifyTask', { space, task })
+    const { escalation, summary, input, context: observed } = await context.read('verifyTask', { space, task })
     const conflict = escalation && (await context.read('conflict', { conflict: escalation.conflict }))
     if (choice !== undefined && conflict?.decides !== 'person' && !isSystemTaskId(task)) {
       return context.write('decideTask', { space, task, choice, reason })
@@ -41,7 +41,7 @@ export const decideTaskTool: Tool = tool({
     return context.write('decideTask', {
       space,
       task,
-      choice: elicit(context, { space, task, summary, input, escalation }),
+      choice: elicit(context, { space, task, summary, input, observed, escalation }),
       reason: reason ?? "decided by the client's user",
     })
   },
@@ -54,14 +54,23 @@ function elicit(
     task,
     summary,
     input,
+    observed,
     escalation,
   }: Required<Pick<EscalatedTask, 'summary' | 'input' | 'escalation'>> & {
     readonly space: string
     readonly task: string
+    /** The task's context. */
+    readonly observed: unknown
   },
 ): string {
   const { observation, advice, options } = escalation
-  const facts = [`${task}: ${summary}`, JSON.stringify(input), observation && `Now: ${observation.summary}`, advice]
+  const facts = [
+    `${task}: ${summary}`,
+    JSON.stringify(input),
+    JSON.stringify(observed),
+    observation && `Now: ${observation.summary}`,
+    advice,
+  ]
   return context.elicit(facts.filter(Boolean).join('\n'), options, fallbackHint(space, task))
 }
 
