@@ -23,6 +23,17 @@ tests:
           values: '0x60 stale _x4 0x534',
         }
       - { series: 'skein_escalations_open{job="skein", instance="a", reason="duplicate_effect"}', values: '0x600' }
+      # One write in 200 is slow. At the end of an outage, 5,000 old changes arrive at once.
+      - {
+          series: 'skein_convergence_lag_seconds_bucket{job="skein", instance="a", origin="o", le="1"}',
+          values: '0+199x600',
+        }
+      - {
+          series: 'skein_convergence_lag_seconds_bucket{job="skein", instance="a", origin="o", le="+Inf"}',
+          values: '0+200x65 18200+200x534',
+        }
+      # The divergence grows during the restart. Otherwise a few deltas are in flight.
+      - { series: 'skein_vector_divergence{job="skein", instance="a"}', values: '0x60 100+100x4 3 0 7 2 2 9 1 4x527' }
       # An operator decides within seven hours.
       - { series: 'skein_conflict_age_seconds{job="skein", instance="a", severity="medium"}', values: '0+60x420 0x179' }
       - { series: 'skein_conflict_age_seconds{job="skein", instance="a", severity="high"}', values: '0x600' }
@@ -98,6 +109,73 @@ tests:
               runbook_url: docs/guide/troubleshooting.md#skeinhealthwarning
               console_url: '#/overview'
     promql_expr_test: *one
+
+  - name: a space has only one live holder
+    interval: 1m
+    input_series:
+      - { series: 'skein_health_problems{job="skein", instance="a", kind="redundancy"}', values: '0x5 1x40' }
+    promql_expr_test: *one
+
+  - name: one write in 50 takes over a second to arrive. The health report says so too, and one alert fires
+    interval: 1m
+    input_series:
+      - {
+          series: 'skein_convergence_lag_seconds_bucket{job="skein", instance="a", origin="o", le="1"}',
+          values: '0+98x60',
+        }
+      - {
+          series: 'skein_convergence_lag_seconds_bucket{job="skein", instance="a", origin="o", le="5"}',
+          values: '0+100x60',
+        }
+      - {
+          series: 'skein_convergence_lag_seconds_bucket{job="skein", instance="a", origin="o", le="+Inf"}',
+          values: '0+100x60',
+        }
+      - { series: 'skein_health_problems{job="skein", instance="a", kind="lag"}', values: '1x60' }
+    alert_rule_test:
+      - { eval_time: 15m, alertname: SkeinReplicationLag, exp_alerts: [] }
+      - eval_time: 30m
+        alertname: SkeinReplicationLag
+        exp_alerts:
+          - exp_labels: { job: skein, instance: a, severity: warning }
+            exp_annotations:
+              summary: 'Node a is 3s behind its peers. The target is 1s.'
+              runbook_url: docs/guide/troubleshooting.md#skeinreplicationlag
+              console_url: '#/fleet'
+    promql_expr_test: *one
+
+  - name: a change never arrives, so no lag is measured
+    interval: 1m
+    input_series:
+      - { series: 'skein_missing_age_seconds{job="skein", instance="a"}', values: '0+60x60' }
+    alert_rule_test:
+      - { eval_time: 15m, alertname: SkeinReplicationLag, exp_alerts: [] }
+      - eval_time: 30m
+        alertname: SkeinReplicationLag
+        exp_alerts:
+          - exp_labels: { job: skein, instance: a, severity: warning }
+            exp_annotations:
+              summary: 'Node a is 30m 0s behind its peers. The target is 1s.'
+              runbook_url: docs/guide/troubleshooting.md#skeinreplicationlag
+              console_url: '#/fleet'
+    promql_expr_test: *one
+
+  - name: one side of a partition keeps writing until the partition heals
+    interval: 1m
+    input_series:
+      - { series: 'skein_vector_divergence{job="skein", instance="a"}', values: '0x20 10+10x39 0x20' }
+      - { series: 'skein_vector_divergence{job="skein", instance="b"}', values: '0x80' }
+    alert_rule_test:
+      - { eval_time: 15m, alertname: SkeinDivergence, exp_alerts: [] }
+      - eval_time: 45m
+        alertname: SkeinDivergence
+        exp_alerts:
+          - exp_labels: { job: skein, instance: a, severity: warning }
+            exp_annotations:
+              summary: 'Node a and its peers differ by 250 changes, and the number keeps growing.'
+              runbook_url: docs/guide/troubleshooting.md#skeindivergence
+              console_url: '#/fleet'
+      - { eval_time: 65m, alertname: SkeinDivergence, exp_alerts: [] }
 
   - name: a node detects corruption once
     interval: 1m

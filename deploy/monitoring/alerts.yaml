@@ -24,13 +24,35 @@ groups:
           console_url: '#/overview'
 
       - alert: SkeinHealthWarning
-        expr: max by (namespace, job, kind) (skein_health_problems{kind=~"clock|node|rollout|tasks|budget|drift|maintenance"}) > 0
+        expr: max by (namespace, job, kind) (skein_health_problems{kind=~"clock|redundancy|node|rollout|tasks|budget|drift|maintenance"}) > 0
         for: 15m
         labels: { severity: warning }
         annotations:
           summary: 'Problems that require action today ({{ $labels.kind }}): {{ $value }}.'
           runbook_url: docs/guide/troubleshooting.md#skeinhealthwarning
           console_url: '#/overview'
+
+      # The target of one second is the one that `skein health` uses.
+      - alert: SkeinReplicationLag
+        expr: >-
+          histogram_quantile(0.99, sum without (origin) (rate(skein_convergence_lag_seconds_bucket[5m]))) > 1
+          or skein_missing_age_seconds > 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Node {{ $labels.instance }} is {{ $value | humanizeDuration }} behind its peers. The target is 1s.'
+          runbook_url: docs/guide/troubleshooting.md#skeinreplicationlag
+          console_url: '#/fleet'
+
+      # A busy node always lacks a few deltas that are in flight, so only steady growth counts.
+      - alert: SkeinDivergence
+        expr: skein_vector_divergence > skein_vector_divergence offset 15m
+        for: 20m
+        labels: { severity: warning }
+        annotations:
+          summary: 'Node {{ $labels.instance }} and its peers differ by {{ $value }} changes, and the number keeps growing.'
+          runbook_url: docs/guide/troubleshooting.md#skeindivergence
+          console_url: '#/fleet'
 
       - alert: SkeinIntegrityFailure
         expr: sum without (kind) (increase(skein_integrity_events_total[1h])) > 0

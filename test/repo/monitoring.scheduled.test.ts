@@ -9,6 +9,7 @@ import { describe, expect, test } from 'vitest'
 import { parse } from 'yaml'
 import { workingFleet } from '../support/cli/fleet.test-kit.ts'
 import { defaultDueMs } from '../../src/conflicts/record/case-triage.ts'
+import { lagTargetMs } from '../../packages/health/health-report.ts'
 import { temporaryDir } from '../support/service/http/server.test-kit.ts'
 import { metricPrefix, metricTable, type MetricDefinition } from '../../packages/cli/telemetry/metrics.ts'
 
@@ -65,6 +66,11 @@ describe('alerts', () => {
     const limits = [...expr.matchAll(/severity="(\w+)"\} > (\d+)/g)].map(([, severity, s]) => [severity, Number(s)])
     const { low: _, ...due } = defaultDueMs
     expect(limits).toEqual(Object.entries(due).map(([severity, ms]) => [severity, ms / 1000]))
+  })
+
+  test('the alert for lag has the target of the health report', () => {
+    const { expr = '' } = alerts.find(({ alert }) => alert === 'SkeinReplicationLag') ?? {}
+    expect([...expr.matchAll(/> ([\d.]+)/g)].map(([, s]) => 1000 * Number(s))).toEqual([lagTargetMs, lagTargetMs])
   })
 
   test('each fires in its situation, and none in a healthy fleet', ({ skip }) => {
