@@ -108,6 +108,7 @@ export function eventsOf(incidents: readonly Incident[]): readonly Event[] {
     return incident.kind === 'drift' ? [describeResources(incident), ` drifted (${state(incident)})`] : []
   }
   const ends = (incident: Incident): EventSentence => {
+    if (incident.isRemoved === true) return [name(incident), ' left or was forgotten']
     if (incident.kind === 'node') return [name(incident), ' became reachable again']
     if (incident.kind === 'budget') return ['Budget ', name(incident), ' was replenished']
     if (incident.kind === 'disk') return ['The disk of ', name(incident), ' accepted writes again']

@@ -1,7 +1,7 @@
 /** The `timeline` operation, which returns the fleet's recent history. */
 import { incidentKinds, type TimeSeries } from './event-text-and-forecasts.ts'
 import { operation } from '@skein/core/plugin'
-import { count, integer, listOf, number, object, oneOf, string, type Schema } from '@skein/core/schema'
+import { boolean, count, integer, listOf, number, object, oneOf, string, type Schema } from '@skein/core/schema'
 import { buildTimeline } from './timeline.ts'
 
 const span = {
@@ -35,6 +35,7 @@ export const timeline = object({
       name: { ...string, description: 'The name of the node, budget, agent or resource kind.' },
       since: integer,
       'until?': { ...integer, description: 'Absent while the incident is ongoing.' },
+      'isRemoved?': { ...boolean, description: 'The incident ended because the node left or was forgotten.' },
       'node?': string,
       'space?': string,
       'key?': string,

@@ -130,7 +130,10 @@ function outageIncidents(values: PastValues, subject: Omit<Incident, 'since'>): 
     if (isOutage(value)) {
       if (last?.since === -value) incidents.pop()
       incidents.push({ ...subject, since: -value })
-    } else if (last !== undefined && last.until === undefined) incidents.splice(-1, 1, { ...last, until: at })
+    } else if (last !== undefined && last.until === undefined) {
+      const isRemoved = value === null && subject.kind === 'node'
+      incidents.splice(-1, 1, { ...last, until: at, ...(isRemoved && { isRemoved }) })
+    }
   }
   return incidents
 }

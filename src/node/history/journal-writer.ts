@@ -153,6 +153,8 @@ export class JournalWriter implements NodeHooks {
       else if (state === 'dead') journal.set(name, isDown ? (journal.get(...name) ?? 0) : -nowMs)
       else if (isDown || journal.get(...name) === undefined) journal.set(name, 0)
       else return
+    } else if (event.kind === 'retired') {
+      journal.set(['node', event.node], null)
     } else if (event.kind === 'presence') {
       const { space: id, agent, node, value } = event.change
       const space = this.#node.replica.byId(id)?.name
