@@ -363,7 +363,9 @@ describe('the documents', () => {
   test.each(sample(['fleet', 'coding-agents', 'memory', 'troubleshooting'], 1))(
     'the commands in docs/guide/%s.md succeed on a single node',
     async (guide) => {
-      const blocks = [...(await read(`docs/guide/${guide}.md`)).matchAll(/^```(?:sh|bash)\n([\s\S]*?)^```$/gm)]
+      // That section needs a second node. packages/cli/recovery.test.ts runs it.
+      const page = (await read(`docs/guide/${guide}.md`)).replace(/^### Recover deleted data$.*?(?=^#)/ms, '')
+      const blocks = [...page.matchAll(/^```(?:sh|bash)\n([\s\S]*?)^```$/gm)]
       const lines = blocks.flatMap(([, block = '']) => block.replaceAll(/ \\\n/g, ' ').split('\n'))
       const commands = lines.map(wordsOf).filter(([program, name]) => program === 'skein' && name !== 'up')
       expect(commands.length).toBeGreaterThan(0)

@@ -30,7 +30,7 @@ export const backupCommands: readonly Command[] = [
     name: 'restore',
     summary: 'create a data directory from a backup',
     description:
-      'The directory must not exist. The restored node has a new identity, and can run alongside the original. To replace a lost node and take over its escrow rights, pass its `identity.key`.',
+      'The directory must not exist. The restored node has a new identity, and can run alongside the original. It links to no peer until you start it with --join. To replace a lost node and take over its escrow rights, pass its `identity.key`.',
     args: [{ name: 'FILE' }],
     options: {
       ...dirOption,
@@ -50,7 +50,11 @@ export const backupCommands: readonly Command[] = [
       }).catch((error: unknown) => {
         throw error === call.stop.reason ? new CommandRejectedError('stopped', `${dir} was not created`, '') : error
       })
-      return { data: { ...report, dir }, text: `${countText(report.rows, 'row')} restored into ${dir}` }
+      return {
+        data: { ...report, dir },
+        text: `${countText(report.rows, 'row')} restored into ${dir}`,
+        note: 'This node links to no peer until you start it with --join. It then also gets the deletions since the backup.',
+      }
     },
   },
 ]

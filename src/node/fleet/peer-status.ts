@@ -94,9 +94,11 @@ export interface KnownPeers {
   readonly addresses: readonly string[]
   readonly roster: readonly string[]
   readonly diskless: readonly string[]
+  /** See `restoredKey`. */
+  readonly isDetached?: boolean
 }
 
-const rowKey = localKey('peers')
+export const peersKey: Uint8Array = localKey('peers')
 /**
  * How many addresses of previously connected peers a node dials after a restart, besides its join addresses. The number
  * should be large enough that at least some of those peers respond. Untuned.
@@ -148,7 +150,7 @@ export class Peers {
 
   /** Reads the members known from earlier runs. An unreadable row must not prevent startup. */
   static read(rows: RowReader): readonly PeerRecord[] {
-    const row = rows.get(rowKey)
+    const row = rows.get(peersKey)
     if (row === undefined) return []
     const items: readonly unknown[] = asList(tryParseJson(new TextDecoder().decode(row)))
     return items.filter(isPeerRecord)
@@ -528,7 +530,7 @@ export class Peers {
     this.#savedMs = this.#node.now()
     this.#isDirty = false
     const row = new TextEncoder().encode(JSON.stringify([...this.#records.values()]))
-    this.#node.requestCommit(this.#node.replica.putLocal(rowKey, row), 'os')
+    this.#node.requestCommit(this.#node.replica.putLocal(peersKey, row), 'os')
   }
 }
 

@@ -87,7 +87,7 @@ export interface Peer {
 
 interface LinksConfig extends Pick<
   MachineConfig,
-  'fleet' | 'address' | 'join' | 'random' | 'isDiskless' | 'checkFleetKey'
+  'fleet' | 'address' | 'join' | 'random' | 'isDiskless' | 'isDetached' | 'checkFleetKey'
 > {
   readonly node: NodeId
   epoch(): string
@@ -320,7 +320,8 @@ export class Links {
    */
   opened(link: LinkId, outgoing: boolean, nowMs: number, proven?: NodeId, fleetKey?: Uint8Array): void {
     this.#opened.set(link, { link, outgoing, sinceMs: nowMs, proven, fleetKey })
-    if (!this.#searches.has(link)) this.#sendHello(link, nowMs)
+    // A detached node sends no hello, so that the peer never counts it as a member.
+    if (!this.#searches.has(link) && this.#config.isDetached !== true) this.#sendHello(link, nowMs)
   }
 
   #sendHello(link: LinkId, nowMs: number): void {
@@ -379,6 +380,7 @@ export class Links {
     // clone of the running process even has the same epoch, so also compare the hello's timestamp.
     const isOwn = hello.node === node && hello.epoch === this.#config.epoch()
     if (isOwn && this.#helloTimes.has(hello.nowMs)) return this.drop(link, nowMs)
+    if (this.#config.isDetached === true) return this.reject(link, 'detached', detachedReason(node), nowMs)
     if (this.#searches.delete(link)) {
       if (this.#peers.has(hello.node)) return this.drop(link, nowMs)
       this.#sendHello(link, nowMs)
@@ -668,6 +670,10 @@ export function isProbePacket(packet: Uint8Array): boolean {
   if (!probeCodes.has(packet[1])) return false
   const { frames, fault } = decodePacket(packet)
   return fault === undefined && frames.length === 1 && frames.every(isProbe)
+}
+
+function detachedReason(node: NodeId): string {
+  return `${node} was restored from a backup, and accepts no peer until it is started with a join address`
 }
 
 function formatSkew(skewMs: number): string {

@@ -229,6 +229,7 @@ export class Machine {
       address,
       join: config.join,
       isDiskless: config.isDiskless === true,
+      isDetached: config.isDetached === true,
       checkFleetKey: (other, key, minor) => config.checkFleetKey?.(other, key, minor),
       random: random.fork(3),
       epoch: () => this.replica.ownOrigin.slice(16),

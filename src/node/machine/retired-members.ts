@@ -13,7 +13,7 @@ import { localKey } from '../../replica/row-keys.ts'
 import { decodePacket, encodePacket } from '../../wire/codec.ts'
 import type { MemberStanding, NodeId } from '../../wire/frame-types.ts'
 
-const rowKey = localKey('retired')
+export const retiredKey: Uint8Array = localKey('retired')
 
 interface RetiredMembersConfig {
   readonly self: NodeId
@@ -32,7 +32,7 @@ export class RetiredMembers {
 
   constructor(config: RetiredMembersConfig) {
     this.#config = config
-    const row = config.rows.get(rowKey)
+    const row = config.rows.get(retiredKey)
     // An unreadable row must not prevent startup. The peers send its content again.
     const [frame] = row === undefined ? [] : decodePacket(row).frames
     if (frame?.kind === 'retired') for (const standing of frame.members) this.#standings.set(standing.node, standing)
@@ -100,7 +100,7 @@ export class RetiredMembers {
     if (evicted !== undefined) this.#standings.delete(evicted.node)
     this.#standings.set(node, standing)
     this.#unsent.set(node, standing)
-    this.#config.putLocal(rowKey, () => encodePacket([{ kind: 'retired', members: this.all, uniqueName: '' }]))
+    this.#config.putLocal(retiredKey, () => encodePacket([{ kind: 'retired', members: this.all, uniqueName: '' }]))
     if (isRetired !== wasRetired) this.#config.changed(node, isRetired)
   }
 

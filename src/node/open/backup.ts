@@ -1,12 +1,16 @@
 /**
  * Backs up a whole data directory to one file while the node keeps writing, and restores it. Like any node, a restored
- * one starts a new epoch when it opens, so it never reuses a dot issued after the backup.
+ * one starts a new epoch when it opens, so it never reuses a dot issued after the backup. It links to no
+ * peer until it is told to join: see restored-row.ts.
  */
 import { nodeKey } from '../storage/node-id-row.ts'
+import { restoredKey } from '../storage/restored-row.ts'
+import { peersKey } from '../fleet/peer-status.ts'
+import { retiredKey } from '../machine/retired-members.ts'
 import { randomBytes } from 'node:crypto'
 import { link, mkdtemp, open, readFile, rename, rm, type FileHandle } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
-import { binaryString, equalBytes } from '../../base/encoding/bytes.ts'
+import { binaryString } from '../../base/encoding/bytes.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { checkOptions } from '../../base/check-options.ts'
 import { advanceHashChain, backupBytes, chunkBytes, trailerBytes, backupHeader } from '../storage/backup-stream.ts'
@@ -85,7 +89,10 @@ export interface RestoreOptions {
   readonly onProgress?: (rows: number, of: number) => void
 }
 
-/** Creates the directory `to`, which must not exist, from a backup. The whole file is checked first. */
+/**
+ * Creates the directory `to`, which must not exist, from a backup. The whole file is checked first. The restored node
+ * dials no peer and accepts none until it is opened with `join`.
+ */
 export async function restore(file: string, to: string, options: RestoreOptions = {}): Promise<BackupReport> {
   const { identity, signal, onProgress } = checkOptions(options, ['identity', 'signal', 'onProgress'])
   const dir = resolve(to)
@@ -107,15 +114,17 @@ export async function restore(file: string, to: string, options: RestoreOptions 
       for await (const rows of readBackup(file, (checked) => (report = checked))) {
         signal?.throwIfAborted()
         const batch = store.batch()
-        // Restore the row with the node's id only if the caller supplied the node's identity key. The id is unusable
-        // without that key, and backups do not contain the key.
-        for (const [name, value] of rows) if (key !== undefined || !equalBytes(name, nodeKey)) batch.put(name, value)
+        for (const [name, value] of rows) batch.put(name, value)
         await store.write(batch, 'os')
         written += rows.length
         onProgress?.(written, report.rows)
       }
+      const last = store.batch()
+      last.put(restoredKey, new Uint8Array(0))
+      // Without the identity key, which backups do not contain, this is a new node, and has met no member yet.
+      if (key === undefined) for (const name of [nodeKey, peersKey, retiredKey]) last.del(name)
       // A final synced write makes all earlier ones durable too.
-      await store.write(store.batch(), 'disk')
+      await store.write(last, 'disk')
       owner = store.get(nodeKey)
     } finally {
       await store.close()

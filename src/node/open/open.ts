@@ -1,5 +1,6 @@
 /** Opens a node in this process. Only this file and the command line choose the store and the transports. */
 import { readNodeId } from '../storage/node-id-row.ts'
+import { isRestored } from '../storage/restored-row.ts'
 import type { Observer } from '../metrics/observer-interface.ts'
 import type { Durability } from '../../base/row-interfaces.ts'
 import { createHash, randomBytes } from 'node:crypto'
@@ -96,7 +97,7 @@ export interface OpenOptions {
   readonly credentials?: () => Promise<Credentials> | Credentials
   /**
    * Nodes to contact first, such as `host-a:7400`. This node learns of the other members from them, and remembers their
-   * addresses.
+   * addresses. A directory that was restored from a backup links to no peer until it has been opened with `join` once.
    */
   readonly join?: string | readonly string[]
   /**
@@ -353,14 +354,16 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
     // an identity key there.
     const identity = dir === undefined ? ephemeralIdentity() : await openIdentity(dir, readNodeId(store))
     if (dir !== undefined) await keyring?.load(dir)
-    const network = await networking?.(identity, {
+    const isDetached = isRestored(store) && join.length === 0 && bucket === undefined
+    const discovery: DiscoveryHooks = {
       // The transports start before the node does, so a discovery may have to wait for it.
       found: (node, address) =>
         void whenOpened.promise.then(({ driver }) =>
           driver.feed({ kind: 'discovered', node: node as NodeId, address }),
         ),
       isAlive: (node) => opened?.machine.membership.member(node as NodeId)?.state === 'alive',
-    })
+    }
+    const network = await networking?.(identity, isDetached ? undefined : discovery)
     const id = network?.name ?? identity.node
     opened = await SkeinNode.open({
       store,
@@ -536,7 +539,9 @@ function networkingOf(
   options: OpenOptions,
   keyring: Keyring | undefined,
   bucket: BucketStoreOptions | undefined,
-): ((identity: Identity & { readonly node: string }, discovery: DiscoveryHooks) => Promise<Networking>) | undefined {
+):
+  | ((identity: Identity & { readonly node: string }, discovery: DiscoveryHooks | undefined) => Promise<Networking>)
+  | undefined {
   const fleetKeys = keyring?.linkKeys ?? []
   // Custom transports define their own address syntax.
   const join = listOf('join', options.join).map((at) =>
@@ -671,7 +676,8 @@ interface TransportSetup {
   readonly advertise: readonly string[]
   readonly fleetKeys: readonly Uint8Array[]
   readonly identity: Identity
-  readonly discovery: DiscoveryHooks
+  /** Undefined if the node must not look for members. */
+  readonly discovery: DiscoveryHooks | undefined
 }
 
 type TransportKind = NonNullable<OpenOptions['transport']>
@@ -751,7 +757,7 @@ async function openLibp2p(
     fleetKeys,
     identity,
     relay,
-    ...(discover && { discover: { name: `_skein-${fleetIdOf(fleet)}._udp.local`, ...discovery } }),
+    ...(discover && discovery && { discover: { name: `_skein-${fleetIdOf(fleet)}._udp.local`, ...discovery } }),
     ...(onEvent && { onEvent }),
   })
 }

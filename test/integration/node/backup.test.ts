@@ -82,6 +82,38 @@ test('[B3] a truncated, corrupt or foreign file is rejected before anything is c
   expect(await readdir(dir)).not.toContain('made')
 })
 
+test.for(['a new identity', 'its old identity'])(
+  '[B4] a node restored with %s neither dials nor accepts its former fleet until it is told to join',
+  { timeout: 120_000 },
+  async (identity) => {
+    const patience = { timeout: 40_000 }
+    const original = await openNode({ dir: join(dir, 'data'), listen: 'ws://127.0.0.1:0' })
+    const [listen = ''] = original.status().addresses
+    await using peer = await openNode({ dir: join(dir, 'peer'), join: listen })
+    await original.space('s').register('k').set(1).reached({ peers: 1, timeoutMs: patience.timeout })
+    await backup(original, join(dir, 'one'))
+    await original.close()
+    await peer.deleteSpace('s')
+
+    const restored = join(dir, 'again')
+    const isSameNode = identity === 'its old identity'
+    await restore(join(dir, 'one'), restored, isSameNode ? { identity: join(dir, 'data', 'identity.key') } : {})
+    {
+      // The node listens where the peer keeps dialling.
+      await using node = await openNode({ dir: restored, listen })
+      await expect.poll(() => peer.status().unreachableSeeds[0]?.reason, patience).toMatch(/restored from a backup/)
+      expect(node.space('s').register('k').get().value).toBe(1)
+      expect(node.peers.hasConnected).toBe(false)
+      expect(node.peers.roster).toEqual(isSameNode ? [peer.id] : [])
+      expect(peer.peers.list().map(({ node }) => node)).toEqual([original.id])
+    }
+    // Its own address tells it to join, and one start with it is enough.
+    await (await openNode({ dir: restored, listen, join: listen })).close()
+    await using node = await openNode({ dir: restored, listen })
+    await expect.poll(() => node.peers.hasConnected, patience).toBe(true)
+  },
+)
+
 test('the identity of another node is rejected, and nothing is created', async () => {
   await filled()
   await (await openNode({ dir: join(dir, 'other') })).close()

@@ -1,0 +1,19 @@
+/**
+ * The row that marks a store as restored from a backup. Such a node is *detached*: it links to no peer until it is
+ * started with a join address. Otherwise its former fleet would repeat on it the deletions that the backup should undo.
+ */
+import { localKey } from '../../replica/row-keys.ts'
+import type { Store } from '../../store/store-interface.ts'
+
+export const restoredKey: Uint8Array = localKey('restored')
+
+export function isRestored(store: Store): boolean {
+  return store.get(restoredKey) !== undefined
+}
+
+/** Makes a restored store an ordinary one. */
+export function clearRestored(store: Store): Promise<void> {
+  const batch = store.batch()
+  batch.del(restoredKey)
+  return store.write(batch, 'disk')
+}
