@@ -150,7 +150,7 @@ export type {
   VerifyResult,
 } from './node/fleet/replication-progress.ts'
 export type { LeaveOptions, LeaveReport } from './node/fleet/leave.ts'
-export type { Peers, PeerStatus } from './node/fleet/peer-status.ts'
+export type { Peers, PeerStatus, RemoveOptions } from './node/fleet/peer-status.ts'
 export type { MemberState } from './wire/frame-types.ts'
 export type { Comparison } from './anti-entropy/outputs-and-limits.ts'
 export type { Connection, ConnectionHandlers, Transport, TransportEvent } from './transport/transport-interface.ts'

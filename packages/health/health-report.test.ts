@@ -206,6 +206,31 @@ test('an unhandled task is reported, unless a worker is waiting for tasks of its
   await worker.catch(() => undefined)
 })
 
+test('lag is reported once its p99 has stayed above one second, but a burst of old changes is not', async () => {
+  const { node, report } = await openService()
+  const arrive = (lagMs: number, agoMs: number, count: number): void => {
+    for (let at = 0; at < count; at++) node.writeLatency.arrival.add(lagMs, node.now() - agoMs)
+  }
+  // The samples must not move into another period while the test runs.
+  vi.spyOn(node, 'now').mockReturnValue(node.now())
+  for (const agoMs of [0, 20_000, 40_000]) arrive(900, agoMs, 100)
+  for (const agoMs of [0, 20_000]) arrive(hourMs, agoMs, 1_000)
+  expect(kinds(await report())).toEqual([])
+  arrive(2_000, 40_000, 2)
+  expect(await report()).toMatchObject({
+    summary: 'Changes take 2.0 s to reach node-1 (p99)',
+    problems: [{ kind: 'lag', selfHealing: false }],
+  })
+})
+
+test('a change that has been missing for over a minute is reported as lag', async () => {
+  const { node, report } = await openService()
+  vi.spyOn(node.fleet, 'health').mockReturnValue({ gaps: 3, lagMs: 120_000, queueBytes: 0 })
+  expect((await report()).problems).toMatchObject([
+    { kind: 'lag', summary: 'node-1 has been missing 3 changes for 2 min' },
+  ])
+})
+
 test('console screens without content are omitted', async () => {
   const { node, report } = await openService()
   expect((await report()).screens).toEqual([])

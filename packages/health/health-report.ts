@@ -49,7 +49,9 @@ export const problemKinds = [
   'data_loss',
   'disk',
   'clock',
+  'redundancy',
   'node',
+  'lag',
   'rollout',
   'tasks',
   'decision',
@@ -57,6 +59,8 @@ export const problemKinds = [
   'drift',
   'maintenance',
 ] as const
+
+type Redundancy = ReturnType<Service['node']['holders']['redundancy']>
 
 export type Health = ValueOf<typeof health>
 export type HealthProblem = Health['problems'][number]
@@ -67,11 +71,14 @@ const hourMs = 3_600_000
  * less time.
  */
 const slowStartMs = hourMs / 12
+/** The target for the p99 of the replication lag. The metrics page and the alert `SkeinReplicationLag` state it too. */
+export const lagTargetMs = 1_000
 /**
- * Replication lag above this is reported as a problem. Changes normally arrive within seconds. Untuned: even a node
- * that was offline for a long time catches up within this limit.
+ * Lag is a problem once it has exceeded its target in this many consecutive periods. One burst of old changes, as after
+ * an outage, spans at most two. Untuned.
  */
-const maxLagMs = hourMs / 2
+const lagPeriods = 3
+const lagPeriodMs = 20_000
 /** How long before its expiry a certificate should be renewed. */
 const renewMs = 7 * 24 * hourMs
 /**
@@ -84,6 +91,8 @@ const maxDistinctCauses = 3
  * unit would raise an alert. Untuned.
  */
 const minStrandedFraction = 0.01
+/** Maximum number of spaces that one problem names. */
+const maxNamedSpaces = 20
 /** Limits the problems of each kind, so that a thousand empty budgets do not hide an expiring certificate. */
 const maxProblemsPerKind = 20
 
@@ -131,7 +140,8 @@ async function buildReport(service: Service, caller: Caller): Promise<Health> {
   const plugins: readonly Plugin[] = node.plugins
   const checks = await Promise.all(plugins.flatMap((plugin) => plugin.loadHealthChecks?.() ?? []))
   const peers = await service.fleet.peers()
-  const fleet = fleetProblems(service, peers)
+  const redundancy = node.isPointInTime ? { unavailable: [], single: [] } : node.holders.redundancy()
+  const fleet = fleetProblems(service, peers, redundancy)
   const isIsolated = fleet.some(({ kind }) => kind === 'isolated')
   const agents = (await Promise.all(spaces.map((space) => listActiveAgents(service, caller, space, isIsolated)))).flat()
   // Collect the agents that are down. If this node is isolated, leave out agents on hosts that it cannot reach, because
@@ -146,7 +156,9 @@ async function buildReport(service: Service, caller: Caller): Promise<Health> {
     ...(await Promise.all(uncontrolled)).flat(),
     ...customerProblems,
     ...fleet,
-    ...(isIsolated ? [] : outageProblems(service, peers, customerProblems)),
+    ...(isIsolated ? [] : outageProblems(service, peers, customerProblems, redundancy)),
+    ...redundancyProblems(service, caller, redundancy, isIsolated),
+    ...lagProblems(service),
     ...(await Promise.all(spaces.map((space) => rolloutProblems(service, caller, space)))).flat(),
     ...conflictProblems(waiting, down),
     ...agents.filter(({ conditions }) => conditions.Running?.reason === 'copy').map(duplicateAgentProblem),
@@ -221,7 +233,11 @@ function nodeProblem(id: string, problem: NodeProblem): HealthProblem {
   return { ...problem, count: 1, page: ['node', id] }
 }
 
-function fleetProblems(service: Service, allPeers: readonly PeerView[]): readonly HealthProblem[] {
+function fleetProblems(
+  service: Service,
+  allPeers: readonly PeerView[],
+  redundancy: Redundancy,
+): readonly HealthProblem[] {
   const { node } = service
   const name = service.nameOf(node.id)
   const peers = allPeers.filter((peer) => peer.aheadMs !== undefined || isExpected(peer))
@@ -231,17 +247,6 @@ function fleetProblems(service: Service, allPeers: readonly PeerView[]): readonl
     return silencesMs.length === 0 ? {} : { since: node.now() - Math.min(...silencesMs) }
   }
   const own = localNodeProblems(service).map((problem) => nodeProblem(node.id, problem))
-  const { gaps, lagMs } = node.fleet.health()
-  if (lagMs > maxLagMs) {
-    const summary = `${name} has been missing ${countText(gaps, 'change')} for ${durationText(lagMs)}`
-    own.push(
-      createProblem(
-        'node',
-        [summary, 'It serves stale reads.', 'Start the node that has these changes.'],
-        ['node', node.id],
-      ),
-    )
-  }
   const tampering = node.driver.tampering.report(node.now())
   if (tampering !== undefined) {
     const peerNames = listText(tampering.nodes.map((id) => service.nameOf(id)))
@@ -254,7 +259,7 @@ function fleetProblems(service: Service, allPeers: readonly PeerView[]): readonl
   // reachable, because it does not prove that the network works.
   if (unreachable.length > 0 && !peers.some(isReachable)) {
     const detail = `The peers are down, or beyond a partition. Its view of ${listText(peers.map((peer) => service.nameOf(peer.node)))} may be stale.`
-    const remedy = `Check its network, and whether the peers are running. ${forgetHint(unreachable[0]?.node)}`
+    const remedy = `Check its network, and whether the peers are running.${forgetHint(unreachable, redundancy)}`
     own.push(createProblem('isolated', [`${name} cannot reach any peer`, detail, remedy], ['fleet'], sinceOf(peers)))
     unreachable.length = 0
   }
@@ -284,6 +289,7 @@ function outageProblems(
   service: Service,
   peers: readonly PeerView[],
   customerProblems: readonly HealthProblem[],
+  redundancy: Redundancy,
 ): readonly HealthProblem[] {
   // A peer that is rejected for clock skew is known to be running, and has its own problem.
   const outage = findOutage(peers.map((peer) => (peer.aheadMs === undefined ? peer : { ...peer, linked: true })))
@@ -293,12 +299,76 @@ function outageProblems(
   const { members, fleetSize, forMs } = outage
   const names = listText(members.map(({ node }) => service.nameOf(node)).sort())
   const detail = `No contact with ${names}. Writes on either side merge when contact resumes.`
-  const remedy = `Check the network, and whether the nodes are running. ${forgetHint(members[0]?.node)}`
+  const remedy = `Check the network, and whether the nodes are running.${forgetHint(members, redundancy)}`
   const since = forMs === undefined ? {} : { since: service.node.now() - forMs }
   return [createProblem('node', [outageText(members.length, fleetSize), detail, remedy], ['fleet'], since)]
 }
 
-const forgetHint = (node = ''): string => `If a node is permanently gone: \`skein peers forget ${node}\``
+/** Suggests forgetting an unreachable member, but never one that has the only copy of a space or of a change. */
+function forgetHint(unreachable: readonly PeerView[], { unavailable }: Redundancy): string {
+  const lastHolders = new Set(unavailable.flatMap(({ holders }) => holders))
+  const member = unreachable.find(({ node, missing }) => missing.locally === 0 && !lastHolders.has(node))
+  if (member === undefined) return ''
+  return ` If ${member.name ?? member.node} is permanently gone: \`skein peers forget ${member.node}\``
+}
+
+/** Reports the spaces that have no live holder, and those that have one. The latter is implied by isolation. */
+function redundancyProblems(
+  service: Service,
+  caller: Caller,
+  { unavailable, single }: Redundancy,
+  isIsolated: boolean,
+): readonly HealthProblem[] {
+  const report = (
+    kind: HealthProblem['kind'],
+    all: Redundancy['single'],
+    [condition, place, remedy]: readonly [condition: string, place: string, remedy: string],
+  ): readonly HealthProblem[] => {
+    const spaces = all.filter(({ space }) => isSpaceVisible(caller, space))
+    const count = spaces.length
+    if (count === 0) return []
+    const hosts = [...new Set(spaces.flatMap(({ holders }) => holders))].map((node) => service.nameOf(node))
+    const summary = `${countText(count, 'space')} ${count === 1 ? 'has' : 'have'} ${condition}`
+    const names = listText(spaces.map(({ space }) => space).sort(), maxNamedSpaces)
+    const detail = `${names} ${count === 1 ? 'is' : 'are'} ${place} ${listText(hosts.sort())}.`
+    return [createProblem(kind, [summary, detail, remedy], ['fleet'], { count })]
+  }
+  return [
+    ...report('data_loss', unavailable, [
+      'no live holder',
+      'only on the unreachable',
+      'Bring a holder back, and do not delete its data. If its disk is lost, recover the spaces from a backup.',
+    ]),
+    ...report('redundancy', isIsolated ? [] : single, [
+      'only one live holder',
+      'live only on',
+      'Start the other holders, or add the spaces to `--spaces` of another host.',
+    ]),
+  ]
+}
+
+/** Reports replication lag that stays above its target: changes that do not arrive, or that keep arriving late. */
+function lagProblems(service: Service): readonly HealthProblem[] {
+  const { node } = service
+  const name = service.nameOf(node.id)
+  const detail = `It serves stale reads. The target for the replication lag is ${durationText(lagTargetMs)}.`
+  const report = (summary: string, remedy: string): readonly HealthProblem[] => [
+    createProblem('lag', [summary, detail, remedy], ['node', node.id]),
+  ]
+  const { gaps, lagMs } = node.fleet.health()
+  if (lagMs > lagPeriods * lagPeriodMs) {
+    const summary = `${name} has been missing ${countText(gaps, 'change')} for ${durationText(lagMs)}`
+    return report(summary, 'Check its network and disk, and start the node that has these changes.')
+  }
+  const p99sMs = Array.from(
+    { length: lagPeriods },
+    (_, period) => node.writeLatency.arrival.total(node.now() - period * lagPeriodMs, lagPeriodMs)?.p99Ms ?? 0,
+  )
+  const p99Ms = Math.min(...p99sMs)
+  if (p99Ms <= lagTargetMs) return []
+  const summary = `Changes take ${durationText(p99Ms)} to reach ${name} (p99)`
+  return report(summary, 'Look for an overloaded network, disk or CPU, and check that the clocks agree.')
+}
 
 // --- customers --------------------------------------------------------------------------------------------------
 

@@ -16,7 +16,7 @@ export const health = object({
     object({
       kind: oneOf(
         problemKinds,
-        'In order of severity. `isolated`: this node reaches no peer. `customer`: an agent is down. `duplicate`: an agent or an effect, such as a payment, may have run twice. `data_loss`: corruption, or changes with only one replica. `disk`: a disk rejects writes. `clock`: excessive clock skew. `node`: a node is unreachable or catching up. `rollout`: a plan was rolled back. `tasks`: tasks make no progress. `decision`: decisions await an operator. `budget`: a budget is exhausted, or soon will be. `drift`: external resources differ from their desired state. `maintenance`: a certificate, a backup, log retention or the memory index needs attention.',
+        'In order of severity. `isolated`: this node reaches no peer. `customer`: an agent is down. `duplicate`: an agent or an effect, such as a payment, may have run twice. `data_loss`: corruption, a space without a live holder, or changes that only an unreachable node has. `disk`: a disk rejects writes. `clock`: excessive clock skew. `redundancy`: a space has only one live holder. `node`: a node is unreachable or catching up. `lag`: the replication lag of this node stays above one second. `rollout`: a plan was rolled back. `tasks`: tasks make no progress. `decision`: decisions await an operator. `budget`: a budget is exhausted, or soon will be. `drift`: external resources differ from their desired state. `maintenance`: a certificate, a backup, log retention or the memory index needs attention.',
       ),
       summary: string,
       detail: { ...string, description: 'The cause and the impact.' },

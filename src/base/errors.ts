@@ -182,8 +182,10 @@ const rows = {
       'Retry; clients do so automatically. In an embedded node, await `synced()` first. Pass `local` to accept the incomplete local state.',
   },
   last_copy: {
-    meaning: 'The space was not dropped, because no other live member with a disk keeps a copy.',
-    action: 'Let another host hold the space first. To remove it from the whole fleet, use `skein spaces delete`.',
+    meaning:
+      'A space was not dropped, or a member was not forgotten or evicted, because no other live host keeps a copy of the space.',
+    action:
+      'Let another host hold the space first, or start one that holds it. To give the space up, use `skein spaces delete`, or remove the member with `--yes` (`force`).',
   },
   busy: {
     meaning: 'Too many writes are waiting for the disk, or a client has too many pending requests.',

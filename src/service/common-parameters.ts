@@ -25,6 +25,11 @@ export const paging: FieldsOf<Paging> = {
   'cursor?': { ...string, description: 'The `cursor` of the previous page.' },
 }
 
+export const force = {
+  ...boolean,
+  description: 'Remove the node even if it may have the last copy of a space.',
+}
+
 export const timeoutMs: Schema<number> = count(
   `How long to wait, in milliseconds: ${defaultTimeoutMs} by default, at most ${limits.waitMs}.`,
   limits.waitMs,

@@ -150,6 +150,7 @@ test('[A1] the exported names are the reviewed ones', async () => {
     'ReclaimReport',
     'RecordHandle',
     'RegisterHandle',
+    'RemoveOptions',
     'ResolveOptions',
     'ResolverBody',
     'ResolverResponse',

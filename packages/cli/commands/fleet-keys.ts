@@ -5,6 +5,7 @@ import { oneLine, SkeinError } from '@skein/core/common'
 import { parseKeyFile } from '../config.ts'
 import { fleetKeyName, newFleetKey, parseFleetKey } from '@skein/core/keys'
 import { UsageError, type CommandResult, type Call, type Command } from '../command.ts'
+import { lastCopyOption } from './fleet-status.ts'
 import { longRequestTimeoutMs } from '../http-client.ts'
 import { programName } from '../program-name.ts'
 import { parseDurationArgument } from './entries.ts'
@@ -58,10 +59,10 @@ export const keyCommands: readonly Command[] = [
     description:
       'NODE is an id or a name. Run it once, on another node. Every member closes its links to NODE, rejects the old key, and stops waiting for NODE. The data that NODE has read or written stays where it is. A node that is under hostile control can interfere until all members have confirmed, and may have joined under further ids: stop it or block it if you can, and check the list of members that the command prints.',
     args: [{ name: 'NODE', repeatable: true }],
-    options: rotateOptions,
+    options: { ...rotateOptions, ...lastCopyOption },
     examples: ['skein peers evict host-c', 'skein peers evict 6dedb4efc6684685 host-d'],
     async run(call) {
-      const args = { nodes: call.args, ...(await rotateArguments(call)) }
+      const args = { nodes: call.args, force: call.has('yes'), ...(await rotateArguments(call)) }
       call.screen.progress('distributing the key …')
       return formatKeyStatus(await call.client().call('evict', args, { timeoutMs: longRequestTimeoutMs }))
     },

@@ -150,8 +150,12 @@ export class FleetKeys {
     return this.evict([], options)
   }
 
-  /** @internal See `Peers.evict`. */
-  async evict(members: readonly string[], options: RotateOptions): Promise<KeyStatus> {
+  /** @internal See `Peers.evict`. `check` gets the ids of the members before anything changes, and may throw. */
+  async evict(
+    members: readonly string[],
+    options: RotateOptions,
+    check?: (nodes: readonly NodeId[]) => void,
+  ): Promise<KeyStatus> {
     const {
       key,
       agent = this.#node.settings.agent,
@@ -169,6 +173,7 @@ export class FleetKeys {
     }
     const listed = [...keyring.members.keys()]
     const evicted = [...new Set(members.map((member) => this.#node.peers.identify(member, listed)))]
+    check?.(evicted)
     const request = { key: this.#newKey(key), node: this.#self, agent, evicted, members: this.#recipients(evicted) }
     const { state, configured } = keyring
     const next = state === undefined ? firstRotation(configured, request) : nextRotation(state, request)

@@ -5,18 +5,18 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { asFields, tryParseJson } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
-import { limits } from '../../base/limits.ts'
 import { covers, originId, type Dot, type ReadonlyVector } from '../../crdt/version-vector.ts'
 import { budget } from '../../crdt/types/budget.ts'
 import { localKey } from '../../replica/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
-import type { Generation, NodeId, SpaceId } from '../../wire/frame-types.ts'
+import type { NodeId, SpaceId } from '../../wire/frame-types.ts'
 import { spaceIdOf } from '../../wire/short-ids.ts'
 import type { EntryScans } from '../api/entry-scans.ts'
 import type { Driver } from '../driver/driver.ts'
 import type { MachineEvent } from '../machine/input-output.ts'
 import type { Peer } from '../machine/links.ts'
 import type { NodeCore } from '../node-core-interface.ts'
+import type { SpaceHolders } from './space-holders.ts'
 
 export interface DropOptions {
   /** How long to wait for another holder to confirm. The default is 10 s. */
@@ -29,8 +29,6 @@ const dropTimeoutMs = 10_000
 /** How long a drop waits for one holder's response before it asks the next. Untuned: a few round trips. */
 const responseTimeoutMs = 1_000
 const retryIntervalMs = 50
-/** Maximum number of other nodes' spaces whose names are remembered. Beyond it, an error names no holders. */
-const maxForeignSpaces = 2 * limits.spaces
 /** The response of a holder that keeps its copy. Any other response is the reason why it cannot be relied on. */
 const keeps = 'yes'
 
@@ -46,6 +44,7 @@ interface HeldSpacesHost extends Pick<
 > {
   readonly driver: Pick<Driver, 'step'>
   readonly scans: Pick<EntryScans, 'entries'>
+  readonly holders: Pick<SpaceHolders, 'generationOf' | 'dropped'>
   readonly peers: { names(): ReadonlyMap<string, string> }
   /** The channel for requests to holders, which reuse the frames of the arbiter RPC. */
   readonly exclusive: { readonly links: { keep(peer: NodeId, space: SpaceId): Promise<string | undefined> } }
@@ -54,8 +53,6 @@ interface HeldSpacesHost extends Pick<
 export class HeldSpaces {
   readonly #node: HeldSpacesHost
   readonly #network: SpacesSetting
-  /** The latest known generation of each space that peers hold and this node does not. */
-  readonly #foreign = new Map<string, number>()
   /** For each space that is being dropped, what the peer of each link has reported as stored since the drop began. */
   readonly #reports = new Map<Space, WeakMap<Peer, ReadonlyVector>>()
 
@@ -92,7 +89,7 @@ export class HeldSpaces {
 
   notHeld(name: string): SkeinError {
     const { machine, peers, replica } = this.#node
-    const generation = this.#foreign.get(name) ?? replica.dropped.get(name) ?? 1
+    const generation = this.#node.holders.generationOf(name) ?? replica.dropped.get(name) ?? 1
     const space = { id: spaceIdOf(name, generation) }
     const names = peers.names()
     const holders = [...machine.membership.members()]
@@ -105,13 +102,6 @@ export class HeldSpaces {
       space: name,
       holders,
     })
-  }
-
-  /** Called when a peer reports a space that this node does not hold. */
-  ignored({ name, generation }: Generation): void {
-    const [oldest] = this.#foreign.keys()
-    if (oldest !== undefined && this.#foreign.size >= maxForeignSpaces) this.#foreign.delete(oldest)
-    this.#foreign.set(name, Math.max(generation, this.#foreign.get(name) ?? 0))
   }
 
   event(event: MachineEvent): void {
@@ -230,6 +220,7 @@ export class HeldSpaces {
       this.#node.requestCommit(replica.batch, 'disk')
     if (stored === undefined || !dotsOf(space).every((dot) => covers(stored, dot))) return false
     replica.dropSpace(space)
+    this.#node.holders.dropped(space)
     replica.putLocal(rowKey, new TextEncoder().encode(JSON.stringify(Object.fromEntries(replica.dropped))))
     return true
   }

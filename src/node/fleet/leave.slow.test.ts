@@ -189,7 +189,7 @@ test('[FL18] on a diskless node, a write is not replicated once the only other h
   await job.space('s').counter('n').incr(1).reached(patient)
   await fleet.stop(1)
   await expect.poll(() => a.peers.list().filter(({ linked }) => linked)).toHaveLength(1)
-  await a.peers.forget(holder.id)
+  await a.peers.forget(holder.id, { force: true })
   await expect.poll(() => peersOf(job)).toEqual([a.id])
 
   const wait = { timeoutMs: 2_000 }

@@ -2,6 +2,7 @@
  * The other members as an operator sees them: their state, their lag, and which of them log pruning waits for. Known
  * members are persisted with their addresses, so that a restarted node can rejoin its fleet.
  */
+import { checkOptions } from '../../base/check-options.ts'
 import { SkeinError } from '../../base/errors.ts'
 import { limits } from '../../base/limits.ts'
 import { listOf, number, object, oneOf, string, boolean, integer, type ValueOf } from '../../base/schema.ts'
@@ -17,6 +18,7 @@ import type { MachineEvent } from '../machine/input-output.ts'
 import type { NodeCore } from '../node-core-interface.ts'
 import type { FleetKeys, KeyStatus, RotateOptions } from './fleet-keys.ts'
 import type { SpaceLag, Fleet } from './replication-progress.ts'
+import type { SpaceHolders } from './space-holders.ts'
 
 /** The peer fields shared by the node's API and its status. */
 export const peerFields = {
@@ -77,6 +79,11 @@ export interface PeerStatus extends ValueOf<typeof fields> {
 /** A member's state, without the fields that take time proportional to the number of spaces. */
 export type MemberStatus = Omit<PeerStatus, 'spaces' | 'nameCollisions' | 'name'>
 
+export interface RemoveOptions {
+  /** Removes the member even if it may have the last copy of a space. Without it, that fails with `last_copy`. */
+  readonly force?: boolean
+}
+
 /** The stored record of a member that this node has been linked to. */
 interface PeerRecord {
   readonly node: string
@@ -123,6 +130,7 @@ interface PeersHost extends Pick<
   readonly fleet: Pick<Fleet, 'lag' | 'nameCollisions'>
   readonly journal: Pick<Journal, 'get'>
   readonly keys: Pick<FleetKeys, 'evict'>
+  readonly holders: Pick<SpaceHolders, 'checkRemovable' | 'lastCopiesOn'>
 }
 
 export class Peers {
@@ -255,6 +263,14 @@ export class Peers {
     })
   }
 
+  /** @internal The other members that keep their data on a disk, live or not. */
+  hosts(): MemberStatus[] {
+    const { retired } = this.#node.machine
+    return this.members().filter(
+      ({ node, address, diskless }) => diskless !== true && !isBucket(address) && !retired.has(node as NodeId),
+    )
+  }
+
   /** Returns the display name of a node. If the node is unreachable, the journal may still have its name. */
   nameOf(id: string, names: ReadonlyMap<string, string> = this.names()): string {
     const name = names.get(id) ?? this.#node.journal.get('name', id)
@@ -307,10 +323,12 @@ export class Peers {
    * with their ids. Forgetting a member twice is not an error.
    *
    * If the member is still running and has the fleet key, it rejoins within seconds, and loses nothing. For that reason
-   * this method throws for a member that is connected, unless the roster is manual.
+   * this method throws for a member that is connected, unless the roster is manual. It throws `last_copy` if the member
+   * holds a space that no other live host holds, unless `force` is set.
    */
-  async forget(member: string): Promise<readonly string[]> {
+  async forget(member: string, options: RemoveOptions = {}): Promise<readonly string[]> {
     const { id, machine, settings } = this.#node
+    const { force } = checkOptions(options, ['force'])
     this.#node.checkReadable()
     if (typeof member !== 'string' || member === '') {
       throw new SkeinError('invalid_argument', 'a member must be a node id or a name')
@@ -332,6 +350,7 @@ export class Peers {
       throw new SkeinError('invalid_argument', message, { node: member })
     }
     const forgotten = nodes.length === 0 ? matches : nodes
+    if (force !== true) this.#node.holders.checkRemovable(forgotten)
     this.#retire(forgotten)
     await this.#node.flush().catch((error: unknown) => {
       // Forgetting is a remedy for a full disk. It has taken effect, and is stored once there is space.
@@ -343,14 +362,17 @@ export class Peers {
   /**
    * Locks members out of the fleet: rotates the fleet key without them, closes their links on every node, and retires
    * them. Each member is a node id or a name. Evict all suspect members in one call, and check that the result lists
-   * only members that you know. Otherwise like `node.keys.rotate`.
+   * only members that you know. Like `forget`, it may throw `last_copy`. Otherwise like `node.keys.rotate`.
    */
-  async evict(member: string | readonly string[], options: RotateOptions = {}): Promise<KeyStatus> {
+  async evict(member: string | readonly string[], options: RotateOptions & RemoveOptions = {}): Promise<KeyStatus> {
     const members = [member].flat()
     if (members.length === 0 || members.some((name) => typeof name !== 'string' || name === '')) {
       throw new SkeinError('invalid_argument', 'a member must be a node id or a name')
     }
-    return this.#node.keys.evict(members, options)
+    const { force, ...rotation } = options
+    return this.#node.keys.evict(members, rotation, (nodes) => {
+      if (force !== true) this.#node.holders.checkRemovable(nodes)
+    })
   }
 
   /** @internal Returns the id of the one other node that has this id or name. `alsoKnown` are further valid ids. */
@@ -432,9 +454,13 @@ export class Peers {
     }
   }
 
-  /** Retires the hosts that had a name before `successor` claimed it. One that is still running rejoins. */
+  /**
+   * Retires the hosts that had a name before `successor` claimed it. One that is still running rejoins. One that
+   * may have the last copy of a space stays, so that the health report shows the loss until an operator confirms it.
+   */
   #retireNamesakes(successor: string, name: string): void {
-    this.#retire(this.#hosts().filter((node) => node !== successor && this.#advertisedName(node) === name))
+    const namesakes = this.#hosts().filter((node) => node !== successor && this.#advertisedName(node) === name)
+    this.#retire(namesakes.filter((node) => this.#node.holders.lastCopiesOn([node]).length === 0))
   }
 
   #updateName(node: string): void {

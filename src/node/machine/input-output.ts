@@ -21,6 +21,7 @@ import type {
 } from '../../wire/frame-types.ts'
 import type { LinkId, LinkOutput, Peer } from './links.ts'
 import type { LendingRules } from './name-lender.ts'
+import type { ListUpdate } from './space-lists.ts'
 
 export interface MachineConfig
   extends
@@ -71,8 +72,10 @@ export interface MachineConfig
 export interface AnnouncementObserver {
   /** A peer holds a space that this node holds too. See `FirstCatchUp.listed`. */
   listed(space: Space, isNew: boolean, isFirst: boolean): void
-  /** A peer has reported a space that this node does not hold. */
-  ignored(space: Generation): void
+  /** A peer's list of spaces has changed, and this node has created those that it wants. */
+  holds(peer: Peer, update: ListUpdate): void
+  /** A peer has reported the deletion of a space, which this node may not hold. */
+  deleted(space: Generation): void
   /** A peer's announcement has been processed. */
   announced(): void
 }

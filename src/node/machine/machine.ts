@@ -881,6 +881,7 @@ export class Machine {
     const { added, removed, isFirst } = update
     const changed = [...added, ...removed]
     this.announcements.follow(peer, update, this.#wall(nowMs))
+    this.#config.announcements?.holds(peer, update)
     this.#links.sendAll(peer, readableBy(peer, this.announcements.deletionsAmong(update)))
     if (isFirst) this.rights.peerAnnounced(spaces)
     this.#announce(nowMs)

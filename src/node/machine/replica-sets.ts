@@ -63,9 +63,14 @@ export class ReplicaSets {
     return [...this.of(space), ...buckets]
   }
 
+  /** Reports whether the space is so new here that the members that will replicate it may not have listed it yet. */
+  isNew({ id }: Space): boolean {
+    return this.#newSpaces.has(id) || !this.ownSpaces.has(id)
+  }
+
   /** Returns the members that appear alive and, as far as is known, replicate the space or are about to. */
   of(space: Space): Member[] {
-    const isNew = this.#newSpaces.has(space.id) || !this.ownSpaces.has(space.id)
+    const isNew = this.isNew(space)
     return [...this.#host.members.members()].filter(
       ({ node, state }) => state !== 'dead' && state !== 'left' && (isNew || this.holds(space, node) !== false),
     )

@@ -247,6 +247,7 @@ export class SpaceAnnouncements {
       else if (!migrateToGeneration(replica, local, generation + 1, systemKeysMoved, nowMs))
         this.#noteDifference(local, node, generation, nowMs, 0)
     })
+    for (const space of spaces) this.#config.observer?.deleted(space)
     const [error] = failures.values()
     if (error !== undefined) this.#config.failed(error)
   }
@@ -342,10 +343,7 @@ export class SpaceAnnouncements {
     for (const space of reported) {
       // Skip spaces that this node neither wants nor has. A space that exists here is still processed if this node no
       // longer wants it, so that deletions reach it.
-      if (!this.#config.holds(space.name) && replica.find(space.name) === undefined) {
-        this.#config.observer?.ignored(space)
-        continue
-      }
+      if (!this.#config.holds(space.name) && replica.find(space.name) === undefined) continue
       // No fleet deletes and recreates a space often enough to reach this generation, so the report is a bug or an
       // attack.
       if (space.generation > limits.generation) continue

@@ -84,7 +84,10 @@ test('[S9] a list that exceeds a frame takes effect at once, as the first list o
   create(cluster, 0, limits.frameSpaces + 1)
   const sizes: (number | undefined)[] = []
   const announced = (): void => void sizes.push(cluster.machines[1]?.links.peer(nodeAt(0))?.spaces?.size)
-  cluster.add({ holds: () => false, announcements: { listed: () => undefined, ignored: () => undefined, announced } })
+  cluster.add({
+    holds: () => false,
+    announcements: { listed: () => undefined, holds: () => undefined, deleted: () => undefined, announced },
+  })
   expect(sizes).toEqual([limits.frameSpaces + 1])
   expect(cluster.faults()).toEqual([])
 })
@@ -96,7 +99,9 @@ test('[S9] a joining node creates the spaces of a long list over several steps, 
   create(cluster, 0, count)
   let unfetched = 0
   const listed = (_: unknown, isNew: boolean, isFirst: boolean): void => void (unfetched += Number(isNew && isFirst))
-  cluster.add({ announcements: { listed, ignored: () => undefined, announced: () => undefined } })
+  cluster.add({
+    announcements: { listed, holds: () => undefined, deleted: () => undefined, announced: () => undefined },
+  })
   // Each step announces the spaces that it has created.
   const steps = sent(cluster, 1).flatMap((frame) => (frame.kind === 'space-changes' ? [frame.added.length] : []))
   expect(steps).toEqual([limits.frameSpaces, limits.frameSpaces, 1])

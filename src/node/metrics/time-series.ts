@@ -94,9 +94,9 @@ export class LatencySeries {
     this.#histograms.at(nowMs).add(tookMs)
   }
 
-  /** Summarizes the whole window. Returns undefined if it has no sample. */
-  total(nowMs: number): Latency | undefined {
-    const intervals = this.#histograms.read(nowMs)
+  /** Summarizes the `spanMs` before `nowMs`, by default the whole window. Returns undefined if they have no sample. */
+  total(nowMs: number, spanMs: number = windowMs): Latency | undefined {
+    const intervals = this.#histograms.read(nowMs).filter(({ atMs }) => atMs > nowMs - spanMs)
     const all = new Histogram()
     for (const { value } of intervals) all.merge(value)
     return intervals.length === 0 ? undefined : all.summarize()

@@ -4,7 +4,7 @@ import { limits } from '../../base/limits.ts'
 import { listOf, object, string } from '../../base/schema.ts'
 import { keyStatus, type RotateOptions } from '../../node/fleet/fleet-keys.ts'
 import type { Caller } from '../auth/authorize.ts'
-import { timeoutMs } from '../common-parameters.ts'
+import { force, timeoutMs } from '../common-parameters.ts'
 import { operation } from '../operation.ts'
 
 const rotateParameters = {
@@ -57,11 +57,13 @@ export const fleetKeyOperations = [
     permission: 'admin',
     parameters: object({
       nodes: { ...listOf(string), maxItems: limits.retiredMembers, description: 'Node ids or names.' },
+      'force?': force,
       ...rotateParameters,
     }),
     response: keyStatus,
-    codes: [...rotateCodes, 'not_found'],
-    run: ({ node }, caller, { nodes, ...args }) => node.peers.evict(nodes, rotateOptions(caller, args)),
+    codes: [...rotateCodes, 'not_found', 'last_copy'],
+    run: ({ node }, caller, { nodes, force = false, ...args }) =>
+      node.peers.evict(nodes, { ...rotateOptions(caller, args), force }),
   }),
 ]
 
