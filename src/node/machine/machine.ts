@@ -229,6 +229,7 @@ export class Machine {
       address,
       join: config.join,
       isDiskless: config.isDiskless === true,
+      isDetached: config.isDetached === true,
       checkFleetKey: (other, key, minor) => config.checkFleetKey?.(other, key, minor),
       random: random.fork(3),
       epoch: () => this.replica.ownOrigin.slice(16),
@@ -880,6 +881,7 @@ export class Machine {
     const { added, removed, isFirst } = update
     const changed = [...added, ...removed]
     this.announcements.follow(peer, update, this.#wall(nowMs))
+    this.#config.announcements?.holds(peer, update)
     this.#links.sendAll(peer, readableBy(peer, this.announcements.deletionsAmong(update)))
     if (isFirst) this.rights.peerAnnounced(spaces)
     this.#announce(nowMs)
