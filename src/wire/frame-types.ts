@@ -80,6 +80,17 @@ export interface SpaceChanges {
 }
 
 /**
+ * Precedes the first `spaces` of a node that has never joined its fleet, and is repeated whenever a field changes. A
+ * peer that has not sent it has joined.
+ */
+export interface Joining {
+  readonly kind: 'joining'
+  readonly hasJoined: boolean
+  /** The sender and the nodes behind its seeds. Empty unless all of those have answered. */
+  readonly seeds: readonly NodeId[]
+}
+
+/**
  * Space tombstones: the deleted spaces, each with its last generation. If a space was recreated, the sender lists the
  * new generation in `spaces` instead.
  */
@@ -580,6 +591,7 @@ export type Frame =
   | Spaces
   | SpacesPart
   | SpaceChanges
+  | Joining
   | DeletedSpaces
   | DeletionFrame
   | Ping

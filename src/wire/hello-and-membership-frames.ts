@@ -8,6 +8,7 @@ import {
   idBytes,
   listPart,
   nodeId,
+  nodeIds,
   readDots,
   readFlags,
   readId,
@@ -137,6 +138,7 @@ export const memberFrames: FrameCodecs<
   | 'spaces'
   | 'spaces-part'
   | 'space-changes'
+  | 'joining'
   | 'tombstones'
   | 'deletion'
   | 'retired'
@@ -217,6 +219,7 @@ export const memberFrames: FrameCodecs<
   'ping-request': frameOf('ping-request', 0x0a, { seq: uint, target: nodeId, address, updates: updateList }),
   nack: frameOf('nack', 0x0b, { seq: uint }),
   members: frameOf('members', 0x0c, { wantsReply: bool, members: updateList }),
+  joining: frameOf('joining', 0x0e, { hasJoined: bool, seeds: nodeIds }),
 }
 
 /**

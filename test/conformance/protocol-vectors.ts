@@ -239,6 +239,7 @@ function frames(): Frame[] {
       confirmed: [nodeA],
     },
     { kind: 'spaces-part', spaces: [{ id, name: 'tasks', generation: 1 }] },
+    { kind: 'joining', hasJoined: false, seeds: [nodeA, nodeB] },
     { kind: 'space-changes', added: [], removed: [{ id, name: 'tasks', generation: 1 }] },
     { kind: 'ping', seq: 5, updates: [{ ...member, state: 'alive', by: nodeB }] },
     { kind: 'ack', seq: 5, updates: [{ ...member, state: 'suspect', by: nodeA }] },

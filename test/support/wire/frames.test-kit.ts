@@ -109,6 +109,11 @@ export const framesOfKind: Kinds = {
   reject: fc.record({ kind: fc.constant('reject'), code: text(16), reason: text(200) }),
   spaces: fc.record({ kind: fc.constant('spaces'), spaces: fc.array(held, { maxLength: 5 }) }),
   'spaces-part': fc.record({ kind: fc.constant('spaces-part'), spaces: fc.array(held, { maxLength: 5 }) }),
+  joining: fc.record({
+    kind: fc.constant('joining'),
+    hasJoined: fc.boolean(),
+    seeds: fc.array(node, { maxLength: 3 }),
+  }),
   'space-changes': fc.record({
     kind: fc.constant('space-changes'),
     added: fc.array(held, { maxLength: 5 }),
