@@ -15,7 +15,7 @@ const json = async (host: Daemon, ...words: readonly string[]): Promise<unknown>
   JSON.parse((await ask(host, ...words, '--json')).out)
 const joinOf = ({ ready }: Daemon): string[] => ['--join', ready.listen[0] ?? '']
 const startJob = ({ ready }: Daemon): Promise<SkeinNode> =>
-  openNode({ memory: true, join: ready.listen, listen: [], synced: 60_000 })
+  openNode({ memory: true, join: ready.listen, listen: [], joinTimeoutMs: 60_000 })
 
 /** Checks that a host has only these peers, that its log is bounded, and that no command reports a problem. */
 async function expectHealthy(host: Daemon, peers: readonly Daemon[]): Promise<void> {

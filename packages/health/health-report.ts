@@ -127,7 +127,9 @@ export function getHealthReport(service: Service, caller: Caller): Promise<Healt
 async function buildReport(service: Service, caller: Caller): Promise<Health> {
   const { node } = service
   const now = node.now()
-  const spaces = node.replica.spaces.flatMap(({ name }) => (isSpaceVisible(caller, name) ? [name] : []))
+  // A space in its first catch-up cannot be read yet, and must not hide the report that says why.
+  const isReadable = (name: string): boolean => isSpaceVisible(caller, name) && !node.firstCatchUp.isUnderWay(name)
+  const spaces = node.replica.spaces.flatMap(({ name }) => (isReadable(name) ? [name] : []))
   const plugins: readonly Plugin[] = node.plugins
   const checks = await Promise.all(plugins.flatMap((plugin) => plugin.loadHealthChecks?.() ?? []))
   const peers = await service.fleet.peers()

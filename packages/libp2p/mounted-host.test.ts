@@ -69,7 +69,11 @@ test('[FL40] two stock nodes sync over WebSocket, and keep running after Skein c
   const a = await open({ libp2p: { node: first, discover: false } })
   expect(a.status().addresses).toEqual([addressOf(first)])
   for (let i = 0; i < 30; i++) a.space('s').register(`large-${i}`).set(`${i}`.repeat(20_000))
-  const b = await open({ libp2p: { node: second, discover: false }, join: addressOf(first), synced: wait.timeoutMs })
+  const b = await open({
+    libp2p: { node: second, discover: false },
+    join: addressOf(first),
+    joinTimeoutMs: wait.timeoutMs,
+  })
   expect(b.space('s').register('large-29').get().value).toBe('29'.repeat(20_000))
   await b
     .space('s')
@@ -119,7 +123,7 @@ test('[FL41] mounted nodes sync through a stock relay', async () => {
   const [advertised = ''] = a.status().addresses
   expect(advertised).toBe(`${addressOf(relay)}/p2p-circuit/p2p/${hidden.peerId.toString()}`)
   for (let i = 0; i < 30; i++) a.space('s').register(`large-${i}`).set(`${i}`.repeat(20_000))
-  const b = await open({ libp2p: { node: await stockNode() }, join: advertised, synced: wait.timeoutMs })
+  const b = await open({ libp2p: { node: await stockNode() }, join: advertised, joinTimeoutMs: wait.timeoutMs })
   expect(b.space('s').register('large-29').get().value).toBe('29'.repeat(20_000))
 })
 
@@ -242,6 +246,7 @@ test('options that cannot work with a mounted node are rejected, and leave it as
   const mounted = await open({
     libp2p: { node },
     join: ['/ip4/127.0.0.1/udp/9/quic-v1', `/p2p/${stopped.peerId.toString()}`],
+    joinTimeoutMs: 0,
   })
   expect(await codeWith({})).toBe('address_in_use')
   expect(node.getProtocols()).toContain('/skein/2')

@@ -176,10 +176,10 @@ const rows = {
   },
   catching_up: {
     meaning:
-      'This node is fetching the space for the first time, so an entry that it lacks may exist. The request depends on that entry being absent, or lists entries.',
+      'This node has not joined its fleet yet, or is fetching the space for the first time, so an entry that it lacks may exist. The message says which, and why.',
     retry: true,
     action:
-      'Retry; clients do so automatically. In an embedded node, await `synced()` first. Pass `local` to accept the incomplete local state.',
+      'Retry; clients do so automatically. If a seed is unreachable or rejects the node, correct `join` or the fleet key. Pass `local` to accept the incomplete local state.',
   },
   last_copy: {
     meaning: 'The space was not dropped, because no other live member with a disk keeps a copy.',
@@ -354,6 +354,11 @@ const rows = {
     state: 'unchanged: the write is kept locally and is still being replicated',
     retry: true,
     action: 'Wait longer, or check the members that the message names.',
+  },
+  writes_lost: {
+    meaning: 'A diskless node was closed, and no peer confirmed its last writes. `spaces` in the details lists where.',
+    state: 'the node is closed; the writes are lost unless a peer received them',
+    action: 'Repeat the work, or give the node a `dir`. To wait longer, await `synced()` before closing.',
   },
   aborted: {
     meaning: 'The caller cancelled the operation.',

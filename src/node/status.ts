@@ -25,6 +25,7 @@ export const nodeStatus = {
   },
   join: listOf(string),
   unreachableSeeds,
+  'joining?': { ...string, description: 'Why the node has not joined its fleet yet. Until it has, it is not ready.' },
   'lastMember?': { ...boolean, description: 'All other members have left or were forgotten.' },
   opening: { type: 'object', additionalProperties: true } as Schema<OpeningReport>,
   'lastScrub?': object({ atMs: integer, damages: integer }, 'The most recent scrub of the store.'),

@@ -83,7 +83,7 @@ export class ConflictService {
       requirePermission(caller, 'read', space, prefix, true)
       this.#checkSpace(space)
       this.#node.firstCatchUp.check(space)
-    }
+    } else this.#node.firstCatchUp.checkDiscovered()
     if (filter.sort !== undefined) return this.#byDueTime(caller, filter, id, { limit, cursor })
     const listing = ['c1', space ?? null]
     const page = new PageItems<Conflict>(limit)

@@ -43,41 +43,20 @@ const compareTimeoutMs = 20_000
  */
 const confirmTimeoutMs = 200
 
-/**
- * How long a starting node waits for its first peer before it stops reporting that it is joining. The wait must end,
- * because this node may be the first of a new fleet. Untuned.
- */
-const joinTimeoutMs = 30_000
-
 export class FleetView {
   readonly #node: SkeinNode
   readonly #closing: AbortSignal
-  /** True until this node has everything that its peers had when it joined. */
-  isJoining: boolean
+  /** True until a restarted node has what its reachable peers stored in the meantime. */
+  isResuming: boolean
 
   /** `closing` aborts all waits when the server closes. */
   constructor(node: SkeinNode, closing: AbortSignal) {
     this.#node = node
     this.#closing = closing
-    this.isJoining = !node.isPointInTime && (node.hasSeeds || node.replica.frontier.roster.length > 0)
-    // Clear `isJoining` whether the join succeeds or fails. It can fail if the node closes in the meantime.
-    const ended = (): void => void (this.isJoining = false)
-    if (this.isJoining) void this.#join().then(ended, ended)
-  }
-
-  async #join(): Promise<void> {
-    const { fleet, replica } = this.#node
-    const signal = this.#closing
-    const isMissingData = (): boolean =>
-      fleet.awaitsReports || fleet.health().gaps > 0 || replica.spaces.some(({ catchingUp }) => catchingUp)
-    const succeeds = (work: Promise<void>): Promise<boolean> =>
-      work.then(
-        () => true,
-        () => false,
-      )
-    let isWaiting = (await succeeds(fleet.awaitFirstPeer({ timeoutMs: joinTimeoutMs, signal }))) || fleet.awaitsReports
-    while (isWaiting && !signal.aborted && this.#node.status().state !== 'closed')
-      isWaiting = !(await succeeds(this.#node.synced({ peers: 'alive', signal }))) && isMissingData()
+    this.isResuming = !node.isPointInTime && node.firstCatchUp.isRejoining
+    // The wait fails if the node closes in the meantime.
+    const ended = (): void => void (this.isResuming = false)
+    if (this.isResuming) void node.firstCatchUp.whileResuming().then(ended, ended)
   }
 
   /**

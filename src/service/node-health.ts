@@ -3,6 +3,7 @@
  * because an agent that is down must not take a healthy node out of service.
  */
 import { countText, durationText } from '../base/text/format.ts'
+import type { JoinObstacle } from '../node/fleet/first-catch-up.ts'
 import type { Service } from './service.ts'
 
 export interface NodeProblem {
@@ -21,6 +22,7 @@ export function localNodeProblems(service: Service): readonly NodeProblem[] {
   const { state, lastScrub } = node.status()
   const name = service.nameOf(node.id)
   const { offsetMs: offMs } = node.replica.wall
+  const { obstacle } = node.firstCatchUp
   const corruptCount = lastScrub?.damages ?? 0
   const corruption: NodeProblem = {
     kind: 'data_loss',
@@ -29,10 +31,10 @@ export function localNodeProblems(service: Service): readonly NodeProblem[] {
     remedy: 'Replace the disk.',
     selfHealing: false,
   }
-  const joining: NodeProblem = {
+  const resuming: NodeProblem = {
     kind: 'node',
     summary: `${name} is still catching up`,
-    detail: 'It is fetching the changes that its peers had when it joined.',
+    detail: 'It is fetching the changes that it missed while it was stopped.',
     remedy: 'Wait.',
     selfHealing: true,
   }
@@ -40,8 +42,20 @@ export function localNodeProblems(service: Service): readonly NodeProblem[] {
     ...(corruptCount === 0 ? [] : [corruption]),
     ...(state === 'open' ? [] : [diskProblem(name, state)]),
     ...(offMs === 0 ? [] : [clockProblem(name, offMs)]),
-    ...(fleet.isJoining ? [joining] : []),
+    ...(obstacle === undefined ? (fleet.isResuming ? [resuming] : []) : [joiningProblem(name, obstacle)]),
   ]
+}
+
+function joiningProblem(name: string, { reason, isFetching }: JoinObstacle): NodeProblem {
+  return {
+    kind: 'node',
+    summary: `${name} has not joined its fleet: ${reason}`,
+    detail: 'It is not ready, and requests fail with catching_up.',
+    remedy: isFetching
+      ? 'Wait.'
+      : 'Start its seeds, or correct its --join and its fleet key. A new fleet starts once all its seeds are running.',
+    selfHealing: isFetching,
+  }
 }
 
 export function diskProblem(name: string, state: string): NodeProblem {

@@ -59,10 +59,25 @@ export function redirected(transport: Transport, target: (address: string) => Pr
   }
 }
 
-async function resolveDnsAddress(address: string, scheme: Scheme): Promise<string> {
+/**
+ * Counts the nodes that an address stands for: 1 unless it is a `dns:` address, and 0 if its name does not resolve. A
+ * node may have an address of each IP version.
+ */
+export async function countNodesAt(address: string): Promise<number> {
+  if (!isDnsAddress(address)) return 1
+  const records = await lookup(splitDnsAddress(address).name, { all: true }).catch(() => [])
+  const distinct = [...new Set(records.map((record) => record.address))]
+  const v6Count = distinct.filter((ip) => isIPv6(ip)).length
+  return Math.max(v6Count, distinct.length - v6Count)
+}
+
+function splitDnsAddress(address: string): { readonly name: string; readonly port: string } {
   const at = address.lastIndexOf(':')
-  const name = address.slice(dnsPrefix.length, at)
-  const port = address.slice(at + 1)
+  return { name: address.slice(dnsPrefix.length, at), port: address.slice(at + 1) }
+}
+
+async function resolveDnsAddress(address: string, scheme: Scheme): Promise<string> {
+  const { name, port } = splitDnsAddress(address)
   if (name === '' || !/^\d{1,5}$/.test(port)) {
     throw new SkeinError('invalid_address', `invalid address ${address}: it must have the form dns:name:7400`, {
       address,

@@ -520,7 +520,7 @@ describe('docs/guide/embedding.md', async () => {
       const program = `
         import { openNode } from 'skein'
         import * as Y from 'yjs'
-        const node = await openNode({ dir: './data', join: ${JSON.stringify(peer.status().addresses)}, synced: 60_000 })
+        const node = await openNode({ dir: './data', join: ${JSON.stringify(peer.status().addresses)}, joinTimeoutMs: 60_000 })
         const space = node.space('shared')
         space.record('task').set({ status: 'done' })
         space.text('notes').insert(9, ' and ${runtime}')

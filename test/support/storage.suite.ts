@@ -42,7 +42,7 @@ export function storageSuite(name: string, { missing, open, bucket, rounds }: St
       // The members of a git remote are in the clone that this opens.
       await open()
       const fleetKey = newFleetKey()
-      const member = (): Promise<SkeinNode> => openNode({ bucket, fleetKey, synced: 100_000 })
+      const member = (): Promise<SkeinNode> => openNode({ bucket, fleetKey, joinTimeoutMs: 100_000 })
       const [ann, bob] = [await member(), await member()]
       ann.space('work').record('a').set({ by: 'ann' })
       await expect.poll(() => bob.space('work').record('a').get().value).toEqual({ by: 'ann' })

@@ -66,7 +66,12 @@ test('an operator grants a budget, inspects its rights holders, and releases the
 
 test('an operator sees the rights of a lost host in the health report, and reclaims them as `forget` offers', async () => {
   const cli = (...args: string[]): Promise<CliResult> => skein(args, { environment: { SKEIN_NODE: node.ready.http } })
-  const lost = await openNode({ dir: folder.path('lost'), join: node.ready.advertise, listen: [], synced: 60_000 })
+  const lost = await openNode({
+    dir: folder.path('lost'),
+    join: node.ready.advertise,
+    listen: [],
+    joinTimeoutMs: 60_000,
+  })
   await lost.space('shop').budget('ads').grant(300).reached({ timeoutMs: 60_000 })
   // Without its transports, the node cannot hand over its rights.
   await Promise.all(lost.driver.transports.map((transport) => transport.close()))

@@ -443,7 +443,8 @@ export async function sampleSyncStatus(
   fetchStatus: () => Promise<NodeView>,
 ): Promise<{ status: NodeView; isFlowing: boolean }> {
   const first = await fetchStatus()
-  if (first.fleet.gaps === 0 && first.fleet.joining !== true) return { status: first, isFlowing: false }
+  if (first.fleet.gaps === 0 && first.fleet.resuming !== true && first.joining === undefined)
+    return { status: first, isFlowing: false }
   await new Promise((resolve) => setTimeout(resolve, recheckDelayMs))
   const status = await fetchStatus()
   return { status, isFlowing: status.fleet.lagMs < recheckDelayMs }
@@ -456,6 +457,7 @@ export function describeSyncStatus(
 ): { readonly line: string; readonly tone: Tone } {
   const { state, peers: all, fleet } = status
   if (state !== 'open') return { line: `the node rejects writes: ${state}`, tone: 'bad' }
+  if (status.joining !== undefined) return { line: `no: not joined yet: ${oneLine(status.joining)}`, tone: 'bad' }
   if (fleet.gaps > 0 && !isFlowing) {
     const since = fleet.lagMs === 0 ? '' : `, the oldest for ${durationText(fleet.lagMs)}`
     const description = `missing ${countText(fleet.gaps, 'change')} from peers${since}`
@@ -463,7 +465,7 @@ export function describeSyncStatus(
   }
   const reachable = all.filter(isReachable)
   if (reachable.length === 0) return describeIsolated(status)
-  if (fleet.joining === true) return { line: 'no: this node is still catching up after joining', tone: 'bad' }
+  if (fleet.resuming === true) return { line: 'no: this node is still catching up after its restart', tone: 'bad' }
   const collisions = reachable.flatMap(({ node, nameCollisions }) =>
     nameCollisions.map((name) => `${oneLine(name)} at ${node}`),
   )

@@ -36,9 +36,11 @@ export async function run(call: Call): Promise<undefined> {
   try {
     const running = await start(config, customRules, 'fail', log, {
       ...(temporary !== undefined && { memory: true, durability: 'memory' }),
-      ...(hasPeers && { synced: syncTimeoutMs }),
+      joinTimeoutMs: syncTimeoutMs,
     })
     try {
+      // A node with a directory may have joined in an earlier run.
+      if (hasPeers && temporary === undefined) await running.node.synced({ peers: 'alive', timeoutMs: syncTimeoutMs })
       code = await runChild(call, childAddress(running, config.dir))
       if (hasPeers) await running.node.synced({ peers: 'alive', timeoutMs: syncTimeoutMs })
     } finally {

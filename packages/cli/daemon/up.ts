@@ -208,6 +208,8 @@ export async function start(
     ...(config.bucket !== undefined && { bucket: config.bucket }),
     // A plain seed never implies TLS, because a fleet moves to TLS one node at a time.
     join: config.join.map((seed) => (config.transport === 'ws' && !/^dns:|\//.test(seed) ? `ws://${seed}` : seed)),
+    // A daemon keeps trying to join, and meanwhile tells probes and clients why it has not.
+    joinTimeoutMs: 0,
     fleetKey: [config.fleetKey, ...config.oldFleetKeys].filter((key) => key !== undefined),
     ...(tls !== undefined && { tls }),
     ...(config.name !== undefined && { name: config.name }),

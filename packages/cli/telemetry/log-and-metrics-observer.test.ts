@@ -73,6 +73,7 @@ test('invalid data from a peer and failed dials are counted', async () => {
     memory: true,
     listen: 'ws://127.0.0.1:0',
     join: 'ws://127.0.0.1:1',
+    joinTimeoutMs: 0,
     observer: observer('one', metrics),
   })
   await using badPeer = openWsTransport()

@@ -115,13 +115,13 @@ test('embeddings replicate, and a node with another model reports the mismatch u
     calls.push(...texts)
     return embed(texts)
   }
-  const second = await open({ model: 'synonyms', embed: counting }, { join, synced: true })
+  const second = await open({ model: 'synonyms', embed: counting }, { join })
   expect(await search(second, 'mail')).toEqual({ keys: [letters], by: ['keyword', 'semantic'] })
   expect(calls).toEqual(['mail'])
 
   const longer = (texts: readonly string[]): Promise<number[][]> =>
     embed(texts).then((vectors) => vectors.map((vector) => [...vector, 0.5]))
-  const third = await open({ model: 'longer', embed: longer }, { join, synced: true })
+  const third = await open({ model: 'longer', embed: longer }, { join })
   expect(await search(third, 'mail')).toEqual({
     keys: [],
     by: ['keyword'],
@@ -160,7 +160,7 @@ test('an embedding that the writer did not compute is computed by another node a
   const letters = add(writer, 'customers/bob', 'prefers letters')
   vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'], shouldAdvanceTime: true })
   try {
-    const other = await open(synonyms, { join: writer.status().addresses, synced: true })
+    const other = await open(synonyms, { join: writer.status().addresses })
     expect(await search(other, 'mail')).toMatchObject({ keys: [], by: ['keyword'] })
     await vi.advanceTimersByTimeAsync(130_000)
     await expect.poll(async () => (await search(other, 'mail')).keys).toEqual([letters])

@@ -211,11 +211,13 @@ export class Cluster<Handle extends NodeHandle = SkeinNode> implements AsyncDisp
     await this.close()
   }
 
-  /** @internal Resolves once every node has a link to every other. */
+  /** @internal Resolves once every node has joined, and has a link to every other. */
   async awaitFullMesh(): Promise<void> {
     const isLinkedToAll = async (index: number): Promise<boolean> => {
       const { handle } = this.#member(index)
-      const peers = 'peers' in handle ? handle.peers.list() : (await handle.status()).peers
+      const status = await handle.status()
+      if (status.joining !== undefined) return false
+      const peers = 'peers' in status ? status.peers : (handle as SkeinNode).peers.list()
       return peers.filter(({ linked, state }) => linked && state === 'alive').length >= this.#members.length - 1
     }
     const isMeshed = async (): Promise<boolean> =>

@@ -90,6 +90,8 @@ export class EmbeddedMember implements ClusterMember<SkeinNode> {
     this.#node = await openNode({
       // A node without an observer prints a warning if it starts in isolation, which a test may well intend.
       observer: {},
+      // The nodes start one after another, and a test may restart one in a partition.
+      joinTimeoutMs: 0,
       ...this.#options,
       ...(this.#options.memory !== true && { dir: this.#dir }),
       ...network,
@@ -99,7 +101,10 @@ export class EmbeddedMember implements ClusterMember<SkeinNode> {
   }
 
   async stop(): Promise<void> {
-    await this.#node?.close()
+    await this.#node?.close().catch((error: unknown) => {
+      // A test that stops a partitioned diskless node intends the loss.
+      if (!(error instanceof SkeinError) || error.code !== 'writes_lost') throw error
+    })
     this.#attachment.bound(undefined)
   }
 

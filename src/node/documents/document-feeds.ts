@@ -17,7 +17,7 @@ import type { AppliedDelta } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
 import type { Receipt } from '../api/receipt.ts'
 import { entryVersion } from '../api/untyped-entry-read.ts'
-import { discoveryTimeoutMs, type FirstCatchUp } from '../fleet/first-catch-up.ts'
+import { rollCallTimeoutMs, type FirstCatchUp } from '../fleet/first-catch-up.ts'
 import type { HeldSpaces } from '../fleet/held-spaces.ts'
 import type { Fleet } from '../fleet/replication-progress.ts'
 import type { NodeHooks } from '../lifecycle-hooks.ts'
@@ -78,7 +78,7 @@ export class DocumentFeeds implements NodeHooks {
     await this.#fetches.get(name)
     let fetch = this.#fetches.get(name)
     if (fetch === undefined) {
-      fetch = this.#node.fleet.fetchLatest(name, discoveryTimeoutMs).finally(() => this.#fetches.delete(name))
+      fetch = this.#node.fleet.fetchLatest(name, rollCallTimeoutMs).finally(() => this.#fetches.delete(name))
       this.#fetches.set(name, fetch)
     }
     if (await fetch) return

@@ -1,141 +1,321 @@
 /**
- * Tracks the spaces that this node is fetching for the first time. Until such a fetch ends, a missing entry may simply
- * not have arrived, so the node must not report it as absent. See docs/internals/decisions/partial-replicas.md.
+ * Tracks whether this node has joined its fleet, and which spaces it is fetching for the first time. Until then, a
+ * missing entry may simply not have arrived, so the node must not report it as absent. See
+ * docs/internals/decisions/joining.md.
  *
- * A first catch-up has two phases:
- * 1. Discovery: a node that has never joined its fleet does not know which spaces exist. The phase ends when the
- *    members have announced their spaces, or when no peer can be reached.
- * 2. Transfer: each discovered space is incomplete until this node has everything that its linked holders reported. An
- *    incomplete space with no linked holder answers from its local state, so that an isolated node keeps working.
+ * A node with seeds joins in two phases, neither of which has a time limit:
+ * 1. Discovery: the node does not know which spaces exist. The phase ends when a member that has joined has announced
+ *    its spaces, or when the node founds a fleet. It resumes if the node loses its links to all such members.
+ * 2. Transfer: each discovered space is incomplete until this node has everything that its linked holders reported.
+ *
+ * A node that has joined fetches further spaces as in phase 2. There, an incomplete space with no linked holder answers
+ * from its local state, so that the node keeps working in a partition.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { asFields, asList, tryParseJson } from '../../base/encoding/value.ts'
 import { SkeinError } from '../../base/errors.ts'
+import { countText } from '../../base/text/format.ts'
 import { localKey } from '../../replica/row-keys.ts'
 import type { Space } from '../../replica/space.ts'
+import type { Joining, NodeId } from '../../wire/frame-types.ts'
+import { matchesSpacePattern, type NetworkConfig } from '../config.ts'
+import type { Driver } from '../driver/driver.ts'
 import type { NodeCore } from '../node-core-interface.ts'
+import { mayFound } from './founding.ts'
+import type { Peers } from './peer-status.ts'
 import type { Fleet } from './replication-progress.ts'
 
 const rowKey = localKey('first-catch-up')
 /**
- * How long discovery waits for a join address that neither accepts nor refuses the connection, and then for members
- * that do not answer the roll call. Untuned: several intercontinental round trips.
+ * How long a node waits for the members that do not answer a roll call, once another has. Untuned: several
+ * intercontinental round trips.
  */
-export const discoveryTimeoutMs = 2_000
-/** How long opening a node waits for the first catch-up. It exceeds the time that an isolated node needs to give up. */
-const openTimeoutMs = discoveryTimeoutMs + 500
+export const rollCallTimeoutMs = 2_000
+/** How long a starting node waits for a join that makes progress, before it serves requests. Untuned. */
+const startWaitMs = 2_500
 /** How long an asynchronous read waits for the first catch-up before it fails. Untuned. */
 const readTimeoutMs = 10_000
 /** The delay that `catching_up` asks clients to leave between attempts. Untuned. */
 const retryAfterMs = 100
 const pollIntervalMs = 5
+/** How often, and with how many dials at most, a joining node looks for further nodes behind a DNS name. Untuned. */
+const searchIntervalMs = 500
+const maxSearchDials = 4
+
+/** Why a node has not joined its fleet yet. */
+export interface JoinObstacle {
+  readonly reason: string
+  /** Whether the node has found its fleet, and only needs time. */
+  readonly isFetching: boolean
+}
 
 interface CatchUpHost extends Pick<
   NodeCore,
-  'replica' | 'machine' | 'store' | 'isOpen' | 'hasSeeds' | 'checkReadable'
+  'id' | 'replica' | 'machine' | 'store' | 'isOpen' | 'hasSeeds' | 'now' | 'checkReadable'
 > {
+  readonly seeds: readonly string[]
+  readonly driver: Pick<Driver, 'step' | 'lastConnectError'>
   readonly fleet: Pick<Fleet, 'discover' | 'fetch' | 'linkedHolders'>
+  readonly peers: Pick<Peers, 'hasKnownHosts'>
   persist(): void
 }
 
 export class FirstCatchUp {
   readonly #node: CatchUpHost
-  /** The node's `spaces` setting, as text. A different setting may select spaces that the node has never fetched. */
-  readonly #setting: string
-  /** Whether the members have announced their spaces to this node under its current `spaces` setting. */
-  #hasJoined = true
-  #isDiscovering = false
-  #isCallingRoll = false
+  readonly #network: NetworkConfig
+  /** The node's `spaces` setting. Undefined without a network, where the setting has no effect. */
+  readonly #setting: readonly string[] | undefined
+  /** The `spaces` setting with which this node last joined a fleet. Undefined if it never has. */
+  #joinedWith: readonly string[] | undefined
+  /** The names and patterns of the `spaces` setting for which this node has yet to join. */
+  #unjoined: readonly string[] = []
+  #hasCalledRoll = false
+  #isFounder = false
+  #isRejoining = false
   #isScheduled = false
+  /** How many nodes each seed stands for. A seed is missing while its name does not resolve. */
+  readonly #nodeCounts = new Map<string, number>()
+  /** The seeds that the peers were last told of. */
+  #announcedSeeds: readonly NodeId[] = []
   readonly #incomplete = new Set<Space>()
   /** The incomplete spaces for which a call of `Fleet.fetch` is running. */
   readonly #fetching = new Set<Space>()
 
-  constructor(node: CatchUpHost, spacesSetting: readonly string[]) {
+  constructor(node: CatchUpHost, network: NetworkConfig) {
     this.#node = node
-    this.#setting = JSON.stringify(spacesSetting)
+    this.#network = network
+    this.#setting = network.transports.length === 0 ? undefined : (network.spaces ?? ['*'])
   }
 
   /** Restores the state of the previous run. Call it after the replica has loaded, and before any link opens. */
   load(): void {
-    const { store, replica, machine } = this.#node
+    const { store, replica, hasSeeds, peers } = this.#node
     const row = asFields(tryParseJson(new TextDecoder().decode(store.get(rowKey))))
     const ids = new Set(asList(row['incomplete']))
     for (const space of replica.spaces) if (ids.has(space.id)) this.#incomplete.add(space)
-    const { isDiallingSeeds } = machine.links
-    this.#hasJoined = !isDiallingSeeds || (row['joinedWith'] === this.#setting && this.#incomplete.size === 0)
-    this.#isDiscovering = !this.#hasJoined
+    const joinedWith = Array.isArray(row['joinedWith']) ? asList(row['joinedWith']).map(String) : undefined
+    this.#joinedWith = joinedWith
+    this.#isRejoining = joinedWith !== undefined && this.#setting !== undefined
+    if (hasSeeds || (joinedWith !== undefined && peers.hasKnownHosts))
+      this.#unjoined = (this.#setting ?? []).filter((pattern) => joinedWith?.includes(pattern) !== true)
   }
 
-  /**
-   * Waits briefly for the first catch-up while the node opens. Embedded reads are synchronous and cannot wait, so this
-   * spares them `catching_up` unless the transfer is long.
-   */
+  /** Begins to join. Waits briefly unless a seed has failed, so that the first requests rarely get `catching_up`. */
   async start(): Promise<void> {
-    if (!this.#isDiscovering) return
-    void this.#endDiscoveryIfIsolated()
-    const isOver = (): boolean =>
-      !this.#isDiscovering && ![...this.#incomplete].some(({ name }) => this.isUnderWay(name))
-    await this.#pollUntil(isOver, openTimeoutMs)
+    const spaces = this.#setting
+    if (this.hasJoined) {
+      // The node must join again for a pattern that is removed now and added later.
+      if (spaces !== undefined && this.#joinedWith?.some((pattern) => !spaces.includes(pattern))) this.#joined()
+      return
+    }
+    inBackground(this.#join())
+    inBackground(this.#searchSeeds())
+    const { links } = this.#node.machine
+    const isProgressing = (): boolean => links.isDiallingSeeds || this.#seesFleet || this.#ownSeeds().length > 0
+    await this.#pollUntil(() => this.hasJoined || !isProgressing(), startWaitMs)
   }
 
-  async #endDiscoveryIfIsolated(): Promise<void> {
-    const { links } = this.#node.machine
-    const isAlone = (): boolean => links.count === 0
-    await this.#pollUntil(() => !this.#isDiscovering || (isAlone() && !links.isDiallingSeeds), discoveryTimeoutMs)
-    // A linked peer either announces its spaces, which leads to `joined`, or its link times out.
-    await this.#pollUntil(() => !this.#isDiscovering || isAlone(), Infinity)
-    this.#isDiscovering = false
+  /** False until a node with seeds has the data of its fleet for the first time. It then stays true across restarts. */
+  get hasJoined(): boolean {
+    return this.#unjoined.length === 0
+  }
+
+  /** Whether this node had joined a fleet before it started. */
+  get isRejoining(): boolean {
+    return this.#isRejoining
+  }
+
+  /** Says why this node has not joined. Undefined once it has. */
+  get obstacle(): JoinObstacle | undefined {
+    if (this.hasJoined) return undefined
+    if (!this.#seesFleet) return { reason: this.#describeSeeds(), isFetching: false }
+    const spaces = this.#isDiscovering ? 'the list of spaces' : countText(this.#unfetched().length, 'space')
+    return { reason: `it is still fetching ${spaces}`, isFetching: true }
+  }
+
+  /** What the peers must be told while this node has never joined. */
+  get announcement(): Joining | undefined {
+    if (this.hasJoined || this.#joinedWith !== undefined) return undefined
+    return { kind: 'joining', hasJoined: false, seeds: this.#announcedSeeds }
+  }
+
+  /** Waits until this node has joined. Rejects with `replication_timeout`, which says why it has not. */
+  async whenJoined(timeoutMs: number, signal?: AbortSignal): Promise<void> {
+    const { replica } = this.#node
+    await this.#waitUntil(() => this.hasJoined || replica.broken !== undefined, timeoutMs, signal)
+    if (replica.broken !== undefined) throw replica.broken
+    const { obstacle } = this
+    if (obstacle === undefined) return
+    const message = `could not join the fleet within ${timeoutMs} ms: ${obstacle.reason}`
+    throw new SkeinError('replication_timeout', message, { nodes: [] }, this.#node.driver.lastConnectError)
+  }
+
+  /** Whether this node has founded its fleet, or has the list of spaces of a linked member that has joined. */
+  get #seesFleet(): boolean {
+    const peers = [...this.#node.machine.links.peers]
+    return (
+      this.#isFounder || peers.some(({ spaces, joiningSeeds }) => spaces !== undefined && joiningSeeds === undefined)
+    )
+  }
+
+  get #isDiscovering(): boolean {
+    return !this.hasJoined && !(this.#hasCalledRoll && this.#seesFleet)
+  }
+
+  async #join(): Promise<void> {
+    const { fleet, machine } = this.#node
+    while (this.#node.isOpen) {
+      this.#hasCalledRoll = false
+      await this.#pollUntil(() => this.#seesFleet || this.#tryFounding(), Infinity)
+      if (!this.#node.isOpen) return
+      await fleet.discover(rollCallTimeoutMs, (node) => !machine.isDiskless(node))
+      this.#hasCalledRoll = true
+      this.announced()
+      await this.#pollUntil(() => this.#isDiscovering || this.#unfetched().length === 0, Infinity)
+      if (this.#node.isOpen && !this.#isDiscovering) return this.#joined()
+    }
+  }
+
+  #joined(): void {
+    const wasAnnounced = this.announcement !== undefined
+    this.#joinedWith = this.#setting
+    this.#unjoined = []
+    this.#save()
+    if (wasAnnounced) this.#tellPeers({ kind: 'joining', hasJoined: true, seeds: [] })
+  }
+
+  #tellPeers(frame: Joining): void {
+    const { driver, machine } = this.#node
+    driver.step(() => machine.announceJoining(frame, this.#node.now()))
+  }
+
+  /** Tells the peers which of this node's seeds have answered, and founds a fleet if none exists. */
+  #tryFounding(): boolean {
+    const { id, machine, peers } = this.#node
+    if (this.#joinedWith !== undefined && peers.hasKnownHosts) return false
+    const seeds = this.#ownSeeds()
+    if (seeds.join() !== this.#announcedSeeds.join()) {
+      this.#announcedSeeds = seeds
+      if (this.announcement !== undefined) this.#tellPeers(this.announcement)
+    }
+    this.#isFounder = mayFound(id as NodeId, (node) =>
+      node === id ? seeds : (machine.links.peer(node)?.joiningSeeds ?? []),
+    )
+    return this.#isFounder
+  }
+
+  /** Returns this node and the nodes behind its seeds, or none unless all of those have answered. */
+  #ownSeeds(): NodeId[] {
+    const { id, seeds, machine } = this.#node
+    if (seeds.some((address) => this.#countSilent(address) > 0)) return []
+    return [...new Set([id as NodeId, ...seeds.flatMap((address) => machine.links.nodesAt(address))])]
+  }
+
+  #countSilent(address: string): number {
+    return (this.#nodeCounts.get(address) ?? Infinity) - this.#node.machine.links.nodesAt(address).length
+  }
+
+  /** Dials the seeds that stand for several nodes, until all of those have answered. Each dial picks one at random. */
+  async #searchSeeds(): Promise<void> {
+    const { seeds, driver, machine } = this.#node
+    while (this.#node.isOpen && !this.hasJoined) {
+      for (const address of this.#seesFleet ? [] : seeds) {
+        const count = (await this.#network.countNodesAt?.(address)) ?? 1
+        if (count > 0) this.#nodeCounts.set(address, count)
+        else this.#nodeCounts.delete(address)
+        const dials = count > 1 && this.#node.isOpen ? Math.min(this.#countSilent(address), maxSearchDials) : 0
+        for (let at = 0; at < dials; at++) driver.step(() => machine.search(address, this.#node.now()))
+      }
+      await sleep(searchIntervalMs, undefined, { ref: false })
+    }
+  }
+
+  #describeSeeds(): string {
+    const { seeds, driver, machine } = this.#node
+    const failures = new Map(machine.links.unreachableSeeds.map(({ address, reason }) => [address, reason]))
+    const reasons = seeds.flatMap((address) => {
+      const [count = 1, silent] = [this.#nodeCounts.get(address), this.#countSilent(address)]
+      if (silent <= 0) return []
+      if (count > 1) {
+        const cause = driver.lastConnectError === undefined ? '' : `: ${driver.lastConnectError.message}`
+        return [`${silent} of the ${count} nodes at ${address} have not answered${cause}`]
+      }
+      const reason = failures.get(address) ?? 'no response yet'
+      return [reason.includes(address) ? reason : `${address}: ${reason}`]
+    })
+    if (reasons.length > 0) return reasons.join('; ')
+    return machine.links.count > 0 ? 'the peers that it reaches have not joined either' : 'it reaches no member'
   }
 
   /** Reports whether an entry that is missing from the space may only be waiting for the first catch-up. */
   isUnderWay(name: string): boolean {
-    if (!this.#isDiscovering && this.#incomplete.size === 0) return false
+    if (this.hasJoined && this.#incomplete.size === 0) return false
+    if (this.#isUndiscovered(name)) return true
     const space = this.#node.replica.find(name)
-    if (space === undefined) return this.#isDiscovering
-    if (this.#isDiscovering) return this.#incomplete.has(space) || space.replicaSet.size === 0
-    return this.#incomplete.has(space) && this.#node.fleet.linkedHolders(space).length > 0
+    return space !== undefined && this.#incomplete.has(space) && this.#sourcesOf(space).length > 0
+  }
+
+  /** Reports whether this node does not know if its fleet has the space, or has no way to fetch the rest of it. */
+  #isUndiscovered(name: string): boolean {
+    if (!this.#isDiscovering || !matchesSpacePattern(this.#unjoined, name)) return false
+    const space = this.#node.replica.find(name)
+    if (this.#joinedWith === undefined || space === undefined) return true
+    return space.replicaSet.size === 0 || this.#incomplete.has(space)
   }
 
   /** Throws `catching_up` if the first catch-up of the space is under way. */
   check(name: string, key?: string): void {
-    if (!this.isUnderWay(name)) return
-    const unknown = key === undefined ? 'which entries exist' : `whether ${key} exists`
-    const message = `this node is still fetching space ${name} for the first time, and cannot tell ${unknown}`
-    throw new SkeinError('catching_up', message, { space: name, ...(key !== undefined && { key }), retryAfterMs })
+    if (this.isUnderWay(name)) throw this.#unknown(name, key)
   }
 
-  /**
-   * Throws `catching_up` unless the first catch-up of the space has finished. Unlike `check`, it also throws on a node
-   * that was isolated before then.
-   */
+  /** Like `check`, but also throws for an incomplete space of which no holder is linked. */
   checkComplete(name: string, key: string): void {
-    const { replica, machine } = this.#node
-    const space = replica.find(name)
-    const isStranded = !this.#hasJoined && this.#node.hasSeeds && machine.links.hasForeignSeeds
-    if (!isStranded && (space === undefined || !this.#incomplete.has(space))) return
-    const message = `this node has not fetched space ${name} from its fleet yet, and cannot tell whether ${key} exists`
-    throw new SkeinError('catching_up', message, { space: name, key, retryAfterMs })
+    const space = this.#node.replica.find(name)
+    if (this.isUnderWay(name) || (space !== undefined && this.#incomplete.has(space))) throw this.#unknown(name, key)
+  }
+
+  /** Throws `catching_up` if the node has not found its fleet, which a write to the space might then never reach. */
+  checkWritable(name: string): void {
+    if (this.#isUndiscovered(name)) throw this.#catchingUp(`cannot write to space ${name}`, { space: name })
+  }
+
+  /** Throws `catching_up` if the node does not know yet which spaces exist. */
+  checkDiscovered(): void {
+    if (this.#isDiscovering) throw this.#catchingUp('cannot tell which spaces exist', {})
+  }
+
+  #unknown(space: string, key: string | undefined): SkeinError {
+    if (key === undefined) return this.#catchingUp(`cannot tell which entries space ${space} has`, { space })
+    return this.#catchingUp(`cannot tell whether ${key} exists in space ${space}`, { space, key })
+  }
+
+  #catchingUp(failure: string, details: Readonly<Record<string, string>>): SkeinError {
+    const { obstacle } = this
+    const cause =
+      obstacle === undefined
+        ? 'this node is still fetching the space for the first time'
+        : `this node has not joined its fleet yet: ${obstacle.reason}`
+    return new SkeinError('catching_up', `${failure}, because ${cause}`, { ...details, retryAfterMs })
   }
 
   /** Waits briefly while a node without links is making its first attempt to reach its peers, as after a restart. */
   async whileDialling(): Promise<void> {
     const { links } = this.#node.machine
-    await this.#pollUntil(() => links.count > 0 || !links.isDiallingSeeds, discoveryTimeoutMs)
+    await this.#pollUntil(() => links.count > 0 || !links.isDiallingSeeds, rollCallTimeoutMs)
   }
 
-  /** Throws `catching_up` if the node does not know yet which spaces exist. */
-  checkDiscovered(): void {
-    if (!this.#isDiscovering) return
-    const message = 'this node is still joining its fleet, and cannot tell which spaces exist'
-    throw new SkeinError('catching_up', message, { retryAfterMs })
+  /** Waits until a restarted node has what the reachable hosts stored in the meantime. */
+  async whileResuming(): Promise<void> {
+    const { fleet, machine, replica } = this.#node
+    await this.whileDialling()
+    await fleet.discover(rollCallTimeoutMs, (node) => !machine.isDiskless(node))
+    await this.#pollUntil(() => machine.links.count === 0 || machine.links.hasPeerAnnouncement, Infinity)
+    await fleet.fetch(replica.spaces, (space) => this.#sourcesOf(space))
   }
 
   /** Waits until the first catch-up of the space is no longer under way, the timeout expires, or `signal` aborts. */
-  async wait(name: string, timeoutMs: number = readTimeoutMs, signal?: AbortSignal): Promise<void> {
-    await this.#pollUntil(() => !this.isUnderWay(name) || signal?.aborted === true, timeoutMs)
-    this.#node.checkReadable()
-    if (signal?.aborted === true) throw new SkeinError('aborted', 'the wait was aborted', {}, signal.reason)
+  wait(name: string, timeoutMs: number = readTimeoutMs, signal?: AbortSignal): Promise<void> {
+    return this.#waitUntil(() => !this.isUnderWay(name), timeoutMs, signal)
   }
 
   /**
@@ -144,68 +324,75 @@ export class FirstCatchUp {
    * had the space before. A space that is created while two nodes are linked needs no catch-up.
    */
   listed(space: Space, isNew: boolean, isFirst: boolean): void {
-    const isUnfetched = isNew ? isFirst || this.#isDiscovering : isFirst && !this.#hasJoined
-    if (!isUnfetched || space.replicaSet.size > 0) return
+    const isUnfetched = isFirst && space.replicaSet.size === 0 && (isNew || !this.hasJoined)
+    if (this.#incomplete.has(space) || !(isUnfetched || this.#isUndiscovered(space.name))) return
     this.#incomplete.add(space)
     this.#save()
   }
 
   /** Called when a peer has announced its spaces. Continues the catch-up after the current step of the machine. */
   announced(): void {
-    if (this.#isScheduled || (this.#hasJoined && this.#incomplete.size === 0)) return
+    if (this.#isScheduled || (this.#joinedWith !== undefined && this.#incomplete.size === 0)) return
     this.#isScheduled = true
     setImmediate(() => {
       this.#isScheduled = false
       if (!this.#node.isOpen) return
-      void (this.#hasJoined ? this.#fetch() : this.#discover()).catch((error: unknown) => {
-        // The node was closed or has halted. The next start continues.
-        if (!(error instanceof SkeinError)) throw error
-      })
+      // A node without seeds is part of a fleet once another host has joined it, even if it is given seeds later.
+      if (this.hasJoined && this.#joinedWith === undefined && this.#node.peers.hasKnownHosts) this.#joined()
+      inBackground(this.#fetch())
     })
   }
 
-  async #discover(): Promise<void> {
-    if (this.#isCallingRoll) return
-    this.#isCallingRoll = true
-    await this.#node.fleet.discover(discoveryTimeoutMs)
-    this.#isCallingRoll = false
-    this.joined()
+  /**
+   * Returns the linked holders from which this node must fetch the space: the hosts that have joined, or else the other
+   * members that have, or else all. A killed job therefore delays nothing that a host has.
+   */
+  #sourcesOf(space: Space): NodeId[] {
+    if (this.#isUndiscovered(space.name)) return []
+    const { machine, fleet } = this.#node
+    const holders = fleet.linkedHolders(space).filter((node) => machine.membership.member(node)?.state !== 'dead')
+    const joined = holders.filter((node) => machine.links.peer(node)?.joiningSeeds === undefined)
+    const hosts = joined.filter((node) => !machine.isDiskless(node))
+    return [hosts, joined].find(({ length }) => length > 0) ?? holders
   }
 
-  /** Called when the reachable members have announced their spaces. */
-  joined(): void {
-    if (this.#hasJoined || !this.#node.machine.links.hasPeerAnnouncement) return
-    this.#hasJoined = true
-    this.#isDiscovering = false
-    this.#save()
-    this.announced()
+  /** Returns the incomplete spaces that can be fetched now. */
+  #unfetched(): Space[] {
+    return [...this.#incomplete].filter((space) => !space.deleted && this.#sourcesOf(space).length > 0)
   }
 
   async #fetch(): Promise<void> {
     for (const space of this.#incomplete) if (space.deleted) this.#incomplete.delete(space)
-    const spaces = [...this.#incomplete].filter(
-      (space) => !this.#fetching.has(space) && this.#node.fleet.linkedHolders(space).length > 0,
-    )
+    const spaces = this.#unfetched().filter((space) => !this.#fetching.has(space))
     if (spaces.length === 0) return
     for (const space of spaces) this.#fetching.add(space)
-    await this.#node.fleet.fetch(spaces)
+    await this.#node.fleet.fetch(spaces, (space) => this.#sourcesOf(space))
     for (const space of spaces) this.#fetching.delete(space)
     // A space is still incomplete if its holders went away. One of them may have returned already.
     this.announced()
   }
 
-  /** Called when this node has everything that the holders of the space reported. */
-  completed(space: Space): void {
-    if (this.#incomplete.delete(space)) this.#save()
+  /** Called during an exchange. `isInSync` reports whether this node has everything that a member has of the space. */
+  exchanged(space: Space, isInSync: (node: NodeId) => boolean): void {
+    const sources = this.#incomplete.has(space) ? this.#sourcesOf(space) : []
+    if (sources.length === 0 || !sources.every(isInSync)) return
+    this.#incomplete.delete(space)
+    this.#save()
   }
 
   /** Stores the state in the same batch as the changes that it describes. */
   #save(): void {
     this.#node.replica.putLocal(rowKey, () => {
       const incomplete = [...this.#incomplete].map(({ id }) => id)
-      return new TextEncoder().encode(JSON.stringify({ joinedWith: this.#hasJoined && this.#setting, incomplete }))
+      return new TextEncoder().encode(JSON.stringify({ joinedWith: this.#joinedWith, incomplete }))
     })
     queueMicrotask(() => this.#node.isOpen && this.#node.persist())
+  }
+
+  async #waitUntil(isDone: () => boolean, timeoutMs: number, signal: AbortSignal | undefined): Promise<void> {
+    await this.#pollUntil(() => isDone() || signal?.aborted === true, timeoutMs)
+    this.#node.checkReadable()
+    if (signal?.aborted === true) throw new SkeinError('aborted', 'the wait was aborted', {}, signal.reason)
   }
 
   async #pollUntil(isDone: () => boolean, timeoutMs: number): Promise<void> {
@@ -215,4 +402,11 @@ export class FirstCatchUp {
       waitedMs = performance.now() - startMs
     }
   }
+}
+
+function inBackground(work: Promise<void>): void {
+  work.catch((error: unknown) => {
+    // The node was closed or has halted. The next start continues.
+    if (!(error instanceof SkeinError)) throw error
+  })
 }

@@ -24,7 +24,13 @@ test('a node that reaches none of its seeds reports that in its status and as a 
   await gone.close()
   // This node has connected to a peer only in an earlier run.
   await using lost = await openNode({ dir, join: [nowhere] })
-  await using foreign = await openNode({ memory: true, join: [address], fleet: 'another', observer: {} })
+  await using foreign = await openNode({
+    memory: true,
+    join: [address],
+    fleet: 'another',
+    observer: {},
+    joinTimeoutMs: 0,
+  })
   const [warning] = await warned
   expect(warning).toMatchObject({ name: 'SkeinWarning', code: 'replication_timeout' })
   expect(warning.message).toContain(`cannot dial ${nowhere}: connect ECONNREFUSED`)
@@ -36,24 +42,23 @@ test('a node that reaches none of its seeds reports that in its status and as a 
     .toMatchObject([{ address, reason: expect.stringContaining('belong to different fleets') as string }])
 })
 
-test('with `synced`, openNode waits until the node has the data of its peers, and closes it if that fails', async () => {
+test('openNode waits until the node has the data of its peers, and closes it if that fails', async () => {
   await using folder = await temporaryDir()
   await using other = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
   const { addresses } = other.status()
   for (let i = 0; i < 500; i++) other.space('tasks').counter(`c-${i}`).incr()
-  await using here = await openNode({ memory: true, join: addresses, synced: true })
+  await using here = await openNode({ memory: true, join: addresses })
   expect(here.space('tasks').counter('c-499').get().value).toBe(1)
   expect(here.status().unreachableSeeds).toEqual([])
 
   const dir = folder.path('data')
-  await expect(openNode({ dir, join: nowhere, synced: 300 })).rejects.toMatchObject({
+  await expect(openNode({ dir, join: nowhere, joinTimeoutMs: 300 })).rejects.toMatchObject({
     code: 'replication_timeout',
-    message: expect.stringContaining('could not connect to any join address within 300 ms') as string,
+    message: expect.stringContaining('could not join the fleet within 300 ms: cannot dial') as string,
   })
   // The directory lock was released.
-  await using again = await openNode({ dir, join: addresses, synced: 10_000 })
+  await using again = await openNode({ dir, join: addresses, joinTimeoutMs: 10_000 })
   expect(again.space('tasks').counter('c-0').get().value).toBe(1)
 
-  await expect(openNode({ dir, synced: true })).rejects.toThrow('synced requires join or bucket')
-  await expect(openNode({ dir, join: addresses, synced: 0 })).rejects.toThrow('synced must be true or')
+  await expect(openNode({ dir, join: addresses, joinTimeoutMs: -1 })).rejects.toThrow('joinTimeoutMs')
 })

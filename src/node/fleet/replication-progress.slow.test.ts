@@ -140,8 +140,8 @@ test('after a clock was briefly an hour ahead, its claim expires on time and its
   const right = await open(ws(), [], { now: () => Date.now() + laterMs })
   let aheadMs = 3_600_000
   const wrong = await open(ws(), right.status().addresses, { now: () => Date.now() + aheadMs })
-  const claimed = wrong.space('tasks').claim('t-1').acquire(9_000)
-  const appended = wrong.space('tasks').log('news').append('early')
+  const claimed = wrong.space('tasks').as({ local: true }).claim('t-1').acquire(9_000)
+  const appended = wrong.space('tasks').as({ local: true }).log('news').append('early')
   aheadMs = 0
   await Promise.all([claimed.reached({ peers: 1 }), appended.reached({ peers: 1 })])
   const other = right.space('tasks').as({ agent: 'other' })
@@ -247,7 +247,7 @@ test('[FL2] right after a node has joined, `reached` waits for its peers instead
   const b = await open(ws(), a.status().addresses)
   expect(await b.space('s').counter('n').incr(1).reached()).toEqual([a.id])
   const lost = await open(ws(), ['ws://127.0.0.1:1'])
-  const receipt = lost.space('s').counter('n').incr(1)
+  const receipt = lost.space('s').as({ local: true }).counter('n').incr(1)
   await expect(receipt.reached({ timeoutMs: 50 })).rejects.toThrow('could not connect to any join address within')
 })
 
@@ -309,7 +309,7 @@ test('[FL13] a new node has all earlier data after `synced`, which fails if no p
   await b.synced()
   expect(b.space('tasks').record('t-1').get().value).toEqual({ status: 'doing' })
   const c = await open(ws(), ['ws://127.0.0.1:1'])
-  await expect(c.synced({ timeoutMs: 100 })).rejects.toThrow('could not connect to any join address within 100 ms')
+  await expect(c.synced({ timeoutMs: 100 })).rejects.toThrow('could not join the fleet within 100 ms')
 })
 
 test('[FL13] `synced` queries only deltas that peers are not known to have, even with many writers', async () => {
@@ -393,7 +393,7 @@ test('[FL16] `verify` lists a member that is down, and `peers` shows how many de
 
 test('[FL16] `verify` fails on a node that has reached none of its seeds', async () => {
   const node = await open(ws(), ['ws://127.0.0.1:9'])
-  node.space('tasks').register('k').set(1)
+  node.space('tasks').as({ local: true }).register('k').set(1)
   await expect(node.verify({ timeoutMs: 50 })).rejects.toMatchObject({ code: 'replication_timeout' })
 })
 
@@ -666,8 +666,8 @@ test("link churn writes no rows, and a forgotten member's stored version vectors
     await b.close()
     await until(() => !linked())
   }
-  // The member was stored when it first connected, and again when its name arrived.
-  expect(rows).toHaveLength(2)
+  // The member was stored when it first connected, and again when its name arrived. One row says that `a` has joined.
+  expect(rows).toHaveLength(3)
   const { frontier } = a.replica
   const { id } = a.replica.open('s')
   expect([...(frontier.vectorOf(id, node as NodeId) ?? [])]).toHaveLength(1)

@@ -68,6 +68,11 @@ export interface VerifyResult {
   readonly members: readonly MemberComparison[]
 }
 
+export interface SpaceDots {
+  readonly space: Space
+  readonly dots: readonly Dot[]
+}
+
 interface Progress {
   readonly reached: readonly NodeId[]
   readonly missing: readonly NodeId[]
@@ -101,7 +106,11 @@ const retryIntervalMs = 300
 interface FleetHost extends Pick<NodeCore, 'id' | 'machine' | 'now'> {
   readonly hasSeeds: boolean
   readonly driver: Pick<Driver, 'step' | 'lastConnectError'>
-  readonly firstCatchUp: { joined(): void; completed(space: Space): void }
+  readonly firstCatchUp: {
+    readonly hasJoined: boolean
+    whenJoined(timeoutMs: number, signal?: AbortSignal): Promise<void>
+    exchanged(space: Space, isInSync: (node: NodeId) => boolean): void
+  }
 }
 
 export class Fleet {
@@ -295,6 +304,25 @@ export class Fleet {
   }
 
   /**
+   * Asks for reports until `isKept` accepts all writes, given the members that may replicate their space. Returns the
+   * spaces of the other writes when the timeout expires.
+   */
+  async awaitCopies(
+    writes: readonly SpaceDots[],
+    isKept: (write: SpaceDots, replicas: readonly NodeId[]) => boolean,
+    timeoutMs: number,
+  ): Promise<Space[]> {
+    const round = this.#rollCall.begin()
+    const isDone = (write: SpaceDots): boolean => isKept(write, this.#possibleReplicas(write.space, round))
+    const open = (): SpaceDots[] => writes.filter((write) => !isDone(write))
+    using requests = new SpaceRequests<SpaceDots>(this.#node.machine.links)
+    const ask = ({ space, dots }: SpaceDots): void => this.#requestStored(space, dots)
+    const end = (): void => this.#rollCall.ping(this.#reachableMembers(), round)
+    await this.#wait(incrementalEvery(writes, isDone), timeoutMs, undefined, () => requests.send({ open, ask, end }))
+    return open().map(({ space }) => space)
+  }
+
+  /**
    * Waits until this node could disappear without a loss, and resolves with the peers that confirmed it. That takes a
    * successor for each space, and a witness of the retirement (see `Successors`).
    */
@@ -387,18 +415,6 @@ export class Fleet {
     } finally {
       this.#listeners.delete(listener)
     }
-  }
-
-  /**
-   * Whether some linked peer has not yet announced its spaces, or has not yet reported which deltas of those spaces it
-   * has stored. Until then, this node cannot know which deltas it is missing.
-   */
-  get awaitsReports(): boolean {
-    const { links, replica } = this.#node.machine
-    return (
-      [...links.peers].some(({ spaces }) => spaces === undefined) ||
-      replica.spaces.some((space) => this.#awaitsReport(space))
-    )
   }
 
   /** Reports whether a linked replica of the space has yet to report its state. */
@@ -495,6 +511,8 @@ export class Fleet {
       return new SkeinError('replication_timeout', `sync timed out after ${timeoutMs} ms: ${reason}`, { nodes })
     }
 
+    const { firstCatchUp } = this.#node
+    if (!firstCatchUp.hasJoined) await firstCatchUp.whenJoined(timeoutMs, signal)
     // A node that has met no member since it started would find no one to wait for, unless it waits for its roster.
     const { membership, replica } = this.#node.machine
     const hasMembers =
@@ -505,8 +523,6 @@ export class Fleet {
     const members = (): NodeId[] => (peers === 'all' ? this.#allMembers() : this.#reachableMembers())
     const silent = await this.#callRoll(round, members, peers, leftMs(), signal)
     if (!isEmpty(silent)) throw explain(silent)
-    const hasAnswered = (node: NodeId): boolean => this.#rollCall.hasAnswered(node, round)
-    if (typeof peers !== 'number' || members().every(hasAnswered)) this.#node.firstCatchUp.joined()
 
     const replicasOf = (space: Space): readonly NodeId[] =>
       peers === 'all' ? this.#possibleReplicas(space, round) : this.#reachableReplicas(space).map(({ node }) => node)
@@ -514,15 +530,13 @@ export class Fleet {
     if (!isEmpty(lagging)) throw explain(lagging)
   }
 
-  /**
-   * Waits until the reachable members have announced their spaces, or the timeout expires. Diskless members are not
-   * dialled for this, because many of them may have been killed.
-   */
-  async discover(timeoutMs: number, round: number = this.#rollCall.begin()): Promise<void> {
-    const { machine } = this.#node
-    const members = (): NodeId[] =>
-      this.#reachableMembers().filter((node) => !machine.isDiskless(node) || machine.links.peer(node) !== undefined)
-    await this.#callRoll(round, members, 'alive', timeoutMs, undefined)
+  /** Waits until the reachable members that `isAwaited` selects have announced their spaces, or the timeout expires. */
+  async discover(
+    timeoutMs: number,
+    isAwaited: (node: NodeId) => boolean,
+    round: number = this.#rollCall.begin(),
+  ): Promise<void> {
+    await this.#callRoll(round, () => this.#reachableMembers().filter(isAwaited), 'alive', timeoutMs, undefined)
   }
 
   /**
@@ -530,9 +544,11 @@ export class Fleet {
    * Returns false if that takes too long.
    */
   async fetchLatest(name: string, answerTimeoutMs: number): Promise<boolean> {
-    const { replica, replicaSets } = this.#node.machine
+    const { links, replica, replicaSets } = this.#node.machine
     const round = this.#rollCall.begin()
-    await this.discover(answerTimeoutMs, round)
+    // Diskless members are not dialled for this, because many of them may have been killed.
+    const isAwaited = (node: NodeId): boolean => !this.#node.machine.isDiskless(node) || links.peer(node) !== undefined
+    await this.discover(answerTimeoutMs, isAwaited, round)
     const space = replica.find(name)
     if (space === undefined) return true
     const holders = (): NodeId[] =>
@@ -543,9 +559,9 @@ export class Fleet {
     return isEmpty(await this.#exchange([space], holders, 'alive', reachTimeoutMs, undefined, 'receive'))
   }
 
-  /** Waits until this node has everything that the linked holders of these spaces have, or none is linked any more. */
-  async fetch(spaces: readonly Space[]): Promise<void> {
-    await this.#exchange(spaces, (space) => this.linkedHolders(space), 'alive', Infinity, undefined, 'receive')
+  /** Waits until this node has everything that the sources of these spaces have, or there is no source any more. */
+  async fetch(spaces: readonly Space[], sourcesOf: (space: Space) => readonly NodeId[]): Promise<void> {
+    await this.#exchange(spaces, sourcesOf, 'alive', Infinity, undefined, 'receive')
   }
 
   /** Returns the linked members and buckets that list the space. */
@@ -626,13 +642,9 @@ export class Fleet {
       if (stage.space.deleted) return allConfirmed
       const replicas = replicasOf(stage.space)
       const isOnlyCopy = peers === 'all' && replicas.length === 0 && this.#needsCopy(stage.dots)
-      const unconfirmed = unconfirmedOf(replicas, isOnlyCopy ? 1 : peers, (node) => isInSync(stage, node))
-      // An exchange with all replicas ends the first catch-up, so that a read after `synced` does not fail. A number of
-      // them is not enough, because those may have just joined too.
-      const isComplete =
-        typeof peers === 'number' ? replicas.every((node) => isInSync(stage, node)) : isEmpty(unconfirmed)
-      if (isComplete && replicas.length > 0) this.#node.firstCatchUp.completed(stage.space)
-      return unconfirmed
+      // Any exchange can end the first catch-up, so that a read after `synced` does not fail.
+      this.#node.firstCatchUp.exchanged(stage.space, (node) => isInSync(stage, node))
+      return unconfirmedOf(replicas, isOnlyCopy ? 1 : peers, (node) => isInSync(stage, node))
     }
     using requests = new SpaceRequests<(typeof stages)[number]>(machine.links)
     const asked = new Set<NodeId>()

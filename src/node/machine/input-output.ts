@@ -16,6 +16,7 @@ import type {
   FleetKeysFrame,
   Generation,
   MemberState,
+  Joining,
   NodeId,
   Run,
 } from '../../wire/frame-types.ts'
@@ -73,6 +74,8 @@ export interface AnnouncementObserver {
   ignored(space: Generation): void
   /** A peer's announcement has been processed. */
   announced(): void
+  /** Returns what a new peer must be told first, if this node has never joined its fleet. */
+  joining?(): Joining | undefined
 }
 
 /** Metrics hooks for hot paths, in addition to events. An absent callback costs nothing. */

@@ -66,6 +66,8 @@ export interface Peer {
   readonly isDiskless: boolean
   /** Whether the peer itself has announced, on this link, that it is leaving the fleet. */
   isLeaving: boolean
+  /** Undefined unless the peer has never joined its fleet. See `Joining.seeds`. */
+  joiningSeeds: readonly NodeId[] | undefined
   /** The latest roll call that the peer has answered on this link, or 0. */
   answeredRound: number
   /** The spaces whose state the peer has reported on this link. Earlier reports may predate a restore from a backup. */
@@ -124,6 +126,8 @@ interface Target {
    */
   join: boolean
   neighbour: NodeId | undefined
+  /** The nodes that have answered at this address, which may include this one. A DNS name may lead to several. */
+  answered: NodeId[]
   link: LinkId | undefined
   atMs: number
   /** When the link to the address was lost, or dialling first failed. Undefined while the link is up. */
@@ -181,9 +185,9 @@ export class Links {
   readonly #targets = new Map<string, Target>()
   /**
    * Links that were dialled only to discover which node is behind a join address. On these links, this node waits for
-   * the peer's hello before sending its own.
+   * the peer's hello before sending its own. The values are the addresses.
    */
-  readonly #searches = new Set<LinkId>()
+  readonly #searches = new Map<LinkId, string>()
   /**
    * The timestamps of the hellos that this node sent recently. A received hello with one of these timestamps reveals a
    * link from this node to itself.
@@ -212,9 +216,10 @@ export class Links {
     )
   }
 
-  /** Whether some join address may lead to another node: it is connected, being dialled, or failing. */
-  get hasForeignSeeds(): boolean {
-    return [...this.#targets.values()].some(({ join, link, lastError }) => join && (link ?? lastError) !== undefined)
+  /** Returns the linked peers that a join address leads to, and this node if it leads here. */
+  nodesAt(address: string): NodeId[] {
+    const { node, answered = [] } = this.#targets.get(address) ?? {}
+    return [...new Set(node === undefined ? answered : [node, ...answered])].filter((other) => this.#isPresent(other))
   }
 
   /** Join addresses without a link to a member. */
@@ -378,7 +383,9 @@ export class Links {
     // not prove that. A node started from a copy of the data directory has the same id, so compare the epoch too. A
     // clone of the running process even has the same epoch, so also compare the hello's timestamp.
     const isOwn = hello.node === node && hello.epoch === this.#config.epoch()
-    if (isOwn && this.#helloTimes.has(hello.nowMs)) return this.drop(link, nowMs)
+    const isSelf = isOwn && this.#helloTimes.has(hello.nowMs)
+    if (isSelf || hello.node !== node) this.#noteAnswer(link, hello.node)
+    if (isSelf) return this.drop(link, nowMs)
     if (this.#searches.delete(link)) {
       if (this.#peers.has(hello.node)) return this.drop(link, nowMs)
       this.#sendHello(link, nowMs)
@@ -438,6 +445,7 @@ export class Links {
       fleetKey: opened.fleetKey,
       isDiskless: hello.isDiskless === true,
       isLeaving: false,
+      joiningSeeds: undefined,
       answeredRound: 0,
       reportedSpaces: new WeakSet(),
       pendingFullDeltas: 0,
@@ -458,6 +466,17 @@ export class Links {
       if (target.waiting.length > 0) this.#send(link, target.waiting)
       target.waiting = []
     }
+  }
+
+  #noteAnswer(link: LinkId, node: NodeId): void {
+    for (const target of this.#targets.values()) {
+      if (target.join && (target.link === link || target.address === this.#searches.get(link)))
+        target.answered = [...target.answered.filter((other) => other !== node && this.#isPresent(other)), node]
+    }
+  }
+
+  #isPresent(node: NodeId): boolean {
+    return node === this.#config.node || this.#peers.has(node)
   }
 
   /**
@@ -553,11 +572,15 @@ export class Links {
     this.#searchAt = nowMs + searchEveryMs / 2 + this.#config.random.below(searchEveryMs)
     for (const { address, join, node } of this.#targets.values()) {
       const peer = node === undefined ? undefined : this.#peers.get(node)
-      if (!join || peer === undefined || peer.address === address) continue
-      const link = 2 * this.#nextLink++
-      this.#searches.add(link)
-      this.outputs.push({ kind: 'dial', link, address })
+      if (join && peer !== undefined && peer.address !== address) this.search(address)
     }
+  }
+
+  /** Dials a join address once more, to find out whether it also leads to another node. */
+  search(address: string): void {
+    const link = 2 * this.#nextLink++
+    this.#searches.set(link, address)
+    this.outputs.push({ kind: 'dial', link, address })
   }
 
   /** Restarts the wait for the peer's first list of spaces. */
@@ -615,6 +638,7 @@ export class Links {
         node: undefined,
         join: false,
         neighbour: undefined,
+        answered: [],
         link: undefined,
         atMs: 0,
         downMs: undefined,

@@ -39,6 +39,7 @@ import type {
   FleetKeysFrame,
   Frame,
   Members,
+  Joining,
   NodeId,
   Retired,
   RightsRequest,
@@ -446,6 +447,22 @@ export class Machine {
     return this.#finishStep(nowMs)
   }
 
+  /** Tells all peers how far this node is in joining its fleet. */
+  announceJoining(frame: Joining, wallMs: number): readonly Output[] {
+    for (const peer of this.#links.peers) this.#sendJoining(peer, frame)
+    return this.#finishStep(this.#monotonic(wallMs))
+  }
+
+  #sendJoining(peer: Peer, frame: Joining): void {
+    if (!this.replicaSets.buckets.has(peer.node)) this.#links.sendAll(peer, [frame])
+  }
+
+  /** Dials a join address once more, to find out whether it also leads to another node. */
+  search(address: string, wallMs: number): readonly Output[] {
+    this.#links.search(address)
+    return this.#finishStep(this.#monotonic(wallMs))
+  }
+
   /** Sends a request or response to one member, on a best-effort basis. */
   sendToMember(
     node: NodeId,
@@ -525,7 +542,7 @@ export class Machine {
 
   get links(): Pick<
     Links,
-    'count' | 'hasPeerAnnouncement' | 'hasForeignSeeds' | 'isDiallingSeeds' | 'peer' | 'peers' | 'unreachableSeeds'
+    'count' | 'hasPeerAnnouncement' | 'nodesAt' | 'isDiallingSeeds' | 'peer' | 'peers' | 'unreachableSeeds'
   > {
     return this.#links
   }
@@ -607,6 +624,8 @@ export class Machine {
 
   #up(peer: Peer, nowMs: number): void {
     const { node, address } = peer
+    const joining = this.#config.announcements?.joining?.()
+    if (joining !== undefined) this.#sendJoining(peer, joining)
     const list = this.#lists.wholeList(peer, nowMs)
     // Each leading part gets its own packet, because the peer handles a packet in one step.
     for (const part of list.slice(0, -1)) this.#links.sendAll(peer, [part])
@@ -715,6 +734,9 @@ export class Machine {
     switch (frame.kind) {
       case 'retired':
         return this.#onRetired(peer, frame, nowMs)
+      case 'joining':
+        peer.joiningSeeds = frame.hasJoined ? undefined : frame.seeds
+        return
       case 'fleet-keys':
         return void this.#out.push({ kind: 'fleet-keys', peer, frame })
       case 'spaces':

@@ -27,7 +27,7 @@ import type { NodePlugin } from '../plugin.ts'
 import { limits } from '../../base/limits.ts'
 import { openMemoryStore } from '../../store/memory-store.ts'
 import type { Store } from '../../store/store-interface.ts'
-import { isDnsAddress, withDnsAddresses } from '../../transport/dns.ts'
+import { countNodesAt, isDnsAddress, withDnsAddresses } from '../../transport/dns.ts'
 import { parseWsAddress } from '../../transport/ws-address.ts'
 import type { Libp2pNode, Libp2pTransportOptions } from '../../transport/libp2p-options.ts'
 import { isMultiaddress, multiaddressText, parseMultiaddress } from '../../transport/multiaddress.ts'
@@ -100,11 +100,11 @@ export interface OpenOptions {
    */
   readonly join?: string | readonly string[]
   /**
-   * Waits until this node and the live members have each other's changes, for this many
-   * milliseconds, or 10 s if `true`. On timeout, `openNode` closes the node and rejects with `replication_timeout`.
-   * Requires `join` or `bucket`.
+   * How long `openNode` waits until a node that has never joined its fleet has the fleet's data: 30,000 by default. It
+   * then closes the node, and rejects with `replication_timeout` and the reason. With 0, it returns a node that is still
+   * joining, whose requests fail with `catching_up` until it has joined.
    */
-  readonly synced?: boolean | number
+  readonly joinTimeoutMs?: number
   /** The name of the fleet, which must be the same on all its nodes. Nodes of other fleets are rejected. */
   readonly fleet?: string
   /**
@@ -227,7 +227,7 @@ export const openOptionsSchema = object({
   'bucket?': string,
   'credentials?': anything,
   'join?': anything,
-  'synced?': anything,
+  'joinTimeoutMs?': amount,
   'fleet?': string,
   'fleetKey?': anything,
   'keyRotation?': boolean,
@@ -260,24 +260,17 @@ const remoteSessionMs = 600_000
 /** Maximum length of a node's name. It fits a host name label, which has at most 63 bytes. Untuned. */
 const maxNameBytes = 64
 
+/** Untuned: enough for a host that dozens of nodes join at once. */
+const defaultJoinTimeoutMs = 30_000
+
 /**
  * Opens a node in this process. With `listen` or `join`, it joins a fleet. Open it once, share it, and close it on
- * exit.
+ * exit. The first start of a node with seeds resolves once the node has the data of its fleet.
  */
 export async function openNode(options: OpenOptions): Promise<SkeinNode> {
   const node = await open(options)
-  const { synced = false, observer } = options
-  if (synced === false) {
-    if (observer === undefined) warnIfIsolated(node)
-    return node
-  }
-  try {
-    await node.synced({ peers: 'alive', ...(synced !== true && { timeoutMs: synced }) })
-    return node
-  } catch (error) {
-    await node.close()
-    throw error
-  }
+  if (options.observer === undefined) warnIfIsolated(node)
+  return node
 }
 
 /**
@@ -316,6 +309,7 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
     agent,
     onCorruption = 'fail',
     cacheBytes = 32 * 1024 * 1024,
+    joinTimeoutMs = defaultJoinTimeoutMs,
   } = options
   if ((named === undefined) === !memory) throw invalid('exactly one of dir and memory: true must be set')
   // Resolve the path now, because the application may change its working directory while the node is open.
@@ -330,13 +324,6 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
   const keyring = fleetKeys.length === 0 ? undefined : new Keyring(fleetKeys)
   const bucketStore = bucketOf(options, keyring?.bucketKeys ?? [])
   const networking = networkingOf(options, keyring, bucketStore)
-  const { synced = false, join = [] } = options
-  if (typeof synced !== 'boolean' && !(typeof synced === 'number' && synced > 0)) {
-    throw invalid('synced must be true or a positive number of milliseconds')
-  }
-  if (synced !== false && join.length === 0 && bucket === undefined) {
-    throw invalid('synced requires join or bucket')
-  }
   const conflictEndpoints = options.conflicts && endpointsOf(options.conflicts)
   const { observer, customRules = [] } = options
   const arbiter = arbiterOf(options, bucketStore)
@@ -389,12 +376,13 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
       ...(observer && { observer: isolateObserver(typeof observer === 'function' ? observer(id) : observer) }),
     })
     whenOpened.resolve(opened)
+    if (joinTimeoutMs > 0) await opened.firstCatchUp.whenJoined(joinTimeoutMs)
     if (network?.name !== undefined) await resumeInheritedOrigin(opened, network.name)
     else if (dir === undefined && opened.hasSeeds) await awaitWriterName(opened)
     if (dir !== undefined) writeOwner(dir, { pid: process.pid, since: new Date().toISOString() })
     return opened
   } catch (error) {
-    await store.close()
+    await (opened ?? store).close().catch(() => undefined)
     throw error
   }
 }
@@ -418,25 +406,18 @@ async function resumeInheritedOrigin(node: SkeinNode, name: string): Promise<voi
   if (isSynced) node.driver.feed({ kind: 'epoch', epoch: name })
 }
 
-/** How long a diskless node waits for its first peer, and then for a writer name and its history. Untuned. */
-const firstPeerWaitMs = 1_000
+/** How long a diskless node waits for a writer name and its history. Untuned. */
 const nameWaitMs = 3_000
 const pollIntervalMs = 5
 
 /**
  * Gives a diskless node the time to lease a writer name from a host. If the application writes before the node has one,
- * the node adds an origin of its own to the space. The wait ends early if no join address responds.
+ * the node adds an origin of its own to the space.
  */
-async function awaitWriterName({ machine, driver }: SkeinNode): Promise<void> {
-  const waitWhile = async (isWaiting: () => boolean, maxMs: number): Promise<void> => {
-    for (let pollsLeft = maxMs / pollIntervalMs; pollsLeft > 0 && isWaiting(); pollsLeft--) await sleep(pollIntervalMs)
-  }
-  const { links, names } = machine
-  await waitWhile(
-    () => !links.hasPeerAnnouncement && (driver.lastConnectError === undefined || links.count > 0),
-    firstPeerWaitMs,
-  )
-  await waitWhile(() => names.borrower?.isPending === true, nameWaitMs)
+async function awaitWriterName({ machine }: SkeinNode): Promise<void> {
+  const isPending = (): boolean => machine.names.borrower?.isPending === true
+  for (let pollsLeft = nameWaitMs / pollIntervalMs; pollsLeft > 0 && isPending(); pollsLeft--)
+    await sleep(pollIntervalMs)
 }
 
 /**
@@ -583,6 +564,7 @@ function networkingOf(
     roster,
     holds,
     spaces: names,
+    countNodesAt,
     isDiskless: options.dir === undefined,
     hasUniqueName: options.uniqueName === true,
     // Custom transports do not use the node's keys.

@@ -13,7 +13,7 @@ import { createInterface } from 'node:readline'
 import { openNode } from '${new URL('../open/open.ts', import.meta.url).href}'
 
 const [agent, join] = process.argv.slice(1)
-const node = await openNode({ memory: true, agent, join, listen: 'ws://127.0.0.1:0', synced: true })
+const node = await openNode({ memory: true, agent, join, listen: 'ws://127.0.0.1:0' })
 const { tasks } = node.space('fleet')
 const task = await tasks.next(['review'], { waitMs: 20_000, leaseMs: 2_000 })
 await tasks.heartbeat(task.id, task.attempt, 'half')

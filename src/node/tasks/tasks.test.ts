@@ -37,7 +37,7 @@ test('an input with a secret is not stored, and an oversized input is rejected b
 test('[TA16] a node whose process stalled catches up with a peer before it writes for an attempt', async () => {
   const other = await openNode({ memory: true, listen: 'ws://127.0.0.1:0' })
   onTestFinished(() => other.close())
-  const node = await openNode({ memory: true, agent: 'ann', join: other.status().addresses, synced: true })
+  const node = await openNode({ memory: true, agent: 'ann', join: other.status().addresses })
   onTestFinished(() => node.close())
   const { tasks } = node.space('fleet')
   await tasks.add('review/40', { input: 1 })

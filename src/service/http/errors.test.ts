@@ -361,7 +361,9 @@ test('a reservation from before a restart cannot be used until all members have 
 })
 
 test('a node that has seeds but has reached none cannot verify', async () => {
-  await using it = await serveNode(await fleet('a', ['ws://127.0.0.1:9']))
+  await using it = await serveNode(
+    await openNodeWithPlugins({ memory: true, join: 'ws://127.0.0.1:9', joinTimeoutMs: 0 }),
+  )
   const met = it.node.fleet.awaitFirstPeer.bind(it.node.fleet)
   it.node.fleet.awaitFirstPeer = () => met({ timeoutMs: 10 })
   check(await it.request('GET', '/v1/verify'), 'replication_timeout')

@@ -225,7 +225,7 @@ test.each(['/v1/stream', '/mcp?suffix=a'])('an upgrade of %s that overlaps a shu
 test('a revocation on one node ends the streams on another, and binds a node that joins later', async () => {
   await using a = await serve({ listen: 'ws://127.0.0.1:0' })
   const join = a.node.status().addresses
-  await using b = await serve({ join, synced: true })
+  await using b = await serve({ join })
   b.node.space('tasks').register('k').set(1)
   const [first, second] = [jwt({ jti: 'first' }), jwt({ jti: 'second' })]
   const admin = jwt({ sub: 'operator', grants: ['admin'] })

@@ -53,6 +53,6 @@ export const nodeView = object({
     gaps: integer,
     lagMs: number,
     queueBytes: integer,
-    'joining?': { ...boolean, description: 'The node has not completed its initial sync.' },
+    'resuming?': { ...boolean, description: 'The node has restarted, and is fetching what it missed.' },
   }),
 })

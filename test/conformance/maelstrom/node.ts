@@ -117,7 +117,10 @@ async function main(): Promise<void> {
         holds: () => true,
       },
     })
-    send(own, src, { type: 'init_ok', msg_id: ++lastMessageId, in_reply_to: body.msg_id })
+    // Joining needs the messages that this loop has yet to read.
+    void node.firstCatchUp
+      .whenJoined(Infinity)
+      .then(() => send(own, src, { type: 'init_ok', msg_id: ++lastMessageId, in_reply_to: body.msg_id }))
     for (const one of early.splice(0)) handle(one)
   }
   await node?.close()

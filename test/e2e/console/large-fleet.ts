@@ -73,7 +73,8 @@ export async function statusOfPartitionedFleet(size: number, lostCount: number):
     }
   } finally {
     await network.close()
-    await settle(Promise.all(nodes.map((node) => node.close())))
+    // The writes of the partitioned nodes are lost.
+    await settle(Promise.allSettled(nodes.map((node) => node.close())))
     vi.useRealTimers()
   }
 }

@@ -803,7 +803,7 @@ test('a node accepts host:port addresses, as the command line does', async () =>
   await using c = await openNode({
     memory: true,
     join: a.status().listening[0]?.slice('ws://'.length) ?? '',
-    synced: 60_000,
+    joinTimeoutMs: 60_000,
   })
   expect(c.peers.list().map(({ node }) => node)).toEqual([a.id])
   for (const wrong of [{ listen: '127.0.0.1' }, { join: 'localhost' }])

@@ -122,7 +122,7 @@ test('repeated tampering on a link changes no data, and is a health problem', as
   onTestFinished(() => void proxy.close())
   await once(proxy, 'listening')
   const join = `ws://127.0.0.1:${(proxy.address() as AddressInfo).port}`
-  await using b = await openNode({ memory: true, fleetKey, name: 'b', join, synced: 60_000 })
+  await using b = await openNode({ memory: true, fleetKey, name: 'b', join, joinTimeoutMs: 60_000 })
   const service = new Service(a, await Idempotency.open(a))
   const problems = async (): Promise<string[]> =>
     (await getHealthReport(service, trustedCaller('local'))).problems.map(({ summary }) => summary)

@@ -171,7 +171,7 @@ test('[K19] the new key is stored only in a private file, and not in the store, 
   const events: unknown[] = []
   await using a = await open({ dir: folder.path('a'), fleetKey })
   const observer = { event: (event: unknown) => events.push(event) }
-  await using b = await open({ dir: folder.path('b'), fleetKey, join: addressOf(a), synced: 60_000, observer })
+  await using b = await open({ dir: folder.path('b'), fleetKey, join: addressOf(a), joinTimeoutMs: 60_000, observer })
   await a.keys.rotate({ key, ...wait })
   expect(b.keys.export()).toEqual([key])
   await backup(b, folder.path('backup'))
@@ -195,7 +195,7 @@ test('a running diskless node follows a rotation, and the exported key admits ne
   await using folder = await temporaryDir()
   const fleetKey = newFleetKey()
   await using a = await open({ dir: folder.path('a'), fleetKey })
-  const joining = { join: addressOf(a), synced: 60_000 }
+  const joining = { join: addressOf(a), joinTimeoutMs: 60_000 }
   await using job = await open({ memory: true, fleetKey, ...joining })
   await using b = await open({ dir: folder.path('b'), fleetKey, ...joining })
   await a.keys.rotate(wait)
@@ -204,7 +204,7 @@ test('a running diskless node follows a rotation, and the exported key admits ne
   await b.space('s').register('k').set('while evicted').durable
   await b.close()
 
-  await using staleJob = await open({ memory: true, fleetKey, join: addressOf(a) })
+  await using staleJob = await open({ memory: true, fleetKey, join: addressOf(a), joinTimeoutMs: 0 })
   expect(await rejectionOf(staleJob)).toContain('different fleet key')
   await using readmitted = await open({ dir: folder.path('b'), fleetKey: a.keys.export(), ...joining })
   await until(() => expect(a.space('s').register('k').get().value).toBe('while evicted'))

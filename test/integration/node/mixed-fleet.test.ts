@@ -68,7 +68,7 @@ test('[FL9] over libp2p, a node with another fleet key is rejected', async () =>
   const member = await open({ transport: 'libp2p', join, fleetKey })
   await until(() => linked(member) === 1)
   expect(member.peers.list().map(({ node }) => node)).toEqual([one.id])
-  await open({ transport: 'libp2p', join, fleetKey: newFleetKey() })
+  await open({ transport: 'libp2p', join, fleetKey: newFleetKey(), joinTimeoutMs: 0 })
   await until(() => rejections.includes('proof'))
   expect(linked(one)).toBe(1)
 })

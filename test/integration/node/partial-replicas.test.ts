@@ -148,7 +148,7 @@ describe('a first catch-up', () => {
     first.space('orders').record('o-1').set({ status: 'paid' })
     first.space('orders').claim('lock').acquire(600_000)
     await first.space('orders').tasks.add('ship/1', { input: 1 })
-    const options = { dir: folder.path('data'), join: first.status().addresses, agent: 'late' }
+    const options = { dir: folder.path('data'), join: first.status().addresses, agent: 'late', joinTimeoutMs: 0 }
     const resume = stallReplication()
     // The catch-up is interrupted by a restart, and continues afterwards.
     await (await openNode(options)).close()
@@ -223,7 +223,7 @@ describe('a first catch-up', () => {
     await using first = await openNode({ memory: true, listen })
     first.space('orders').record('o-1').set({ status: 'paid' })
     const resume = stallReplication()
-    await using node = await openNode({ memory: true, join: first.status().addresses })
+    await using node = await openNode({ memory: true, join: first.status().addresses, joinTimeoutMs: 0 })
     await using http = await serve(node)
     await using client = await connect({ node: http.url })
     const orders = client.space('orders')
@@ -246,8 +246,8 @@ describe('a first catch-up', () => {
   test('[S6] does not hold up a client behind a write that it has aborted', async () => {
     await using first = await openNode({ memory: true, listen })
     first.space('orders').record('o-1').set({ status: 'paid' })
-    stallReplication()
-    await using node = await openNode({ memory: true, join: first.status().addresses })
+    const resume = stallReplication()
+    await using node = await openNode({ memory: true, join: first.status().addresses, joinTimeoutMs: 0 })
     await using http = await serve(node)
     await using client = await connect({ node: http.url })
     const stop = new AbortController()
@@ -257,17 +257,18 @@ describe('a first catch-up', () => {
     stop.abort()
     await expect(aborted).rejects.toMatchObject({ code: 'outcome_unknown' })
     await later
+    resume()
   }, 60_000)
 
   test('[S5] does not end by syncing with another node that has just joined', async () => {
     await using first = await openNode({ memory: true, listen })
     first.space('orders').record('o-1').set({ status: 'paid' })
     stallReplication()
-    const open = () => openNode({ memory: true, listen, join: first.status().addresses })
+    const open = () => openNode({ memory: true, listen, join: first.status().addresses, joinTimeoutMs: 0 })
     const nodes = await Promise.all([open(), open()])
     await using node = nodes[0]
     await using _other = nodes[1]
-    await node.synced({ peers: 1, timeoutMs: 30_000 })
+    await expect(node.synced({ peers: 1, timeoutMs: 2_000 })).rejects.toThrow('still fetching 1 space')
     expect(() => node.space('orders').has('o-1')).toThrow(withCode('catching_up'))
   }, 60_000)
 
@@ -275,18 +276,14 @@ describe('a first catch-up', () => {
     await using first = await openNode({ memory: true, listen })
     const answered = Promise.withResolvers<void>()
     vi.spyOn(Fleet.prototype, 'discover').mockReturnValue(answered.promise)
-    vi.spyOn(Fleet.prototype, 'synced').mockReturnValue(answered.promise)
-    await using node = await openNode({ memory: true, join: first.status().addresses })
+    await using node = await openNode({ memory: true, join: first.status().addresses, joinTimeoutMs: 0 })
     await using http = await serve(node)
     expect((await http.request('GET', '/v1/spaces')).body).toMatchObject({ code: 'catching_up' })
     answered.resolve()
     expect((await http.request('GET', '/v1/spaces')).status).toBe(200)
   }, 60_000)
 
-  test('[S6] does not stop a node that reaches no peer, or a write right after joining', async () => {
-    await using lost = await openNode({ memory: true, join: 'ws://127.0.0.1:9', observer: {} })
-    expect(lost.space('orders').record('o-1').get().exists).toBe(false)
-
+  test('[S6] does not stop a write right after joining', async () => {
     await using first = await openNode({ memory: true, listen })
     first.space('orders').record('o-1').set({ status: 'paid' })
     await using joined = await openNode({ memory: true, join: first.status().addresses })
@@ -347,11 +344,11 @@ describe('dropping a space', () => {
       expect(await node.spaceNames()).toEqual([])
     }
     {
-      await using node = await openNode({ ...options, synced: true })
+      await using node = await openNode({ ...options })
       expect(() => node.space('orders')).toThrow('held by keeper')
       expect(node.replica.tombstones.size).toBe(0)
     }
-    await using node = await openNode({ ...options, spaces: ['*', 'orders'], synced: true })
+    await using node = await openNode({ ...options, spaces: ['*', 'orders'] })
     expect(origins).not.toContain(node.replica.origin)
     await node.space('orders').counter('n').incr().reached()
     expect(keeper.space('orders').counter('n').get().value).toBe(6)

@@ -15,7 +15,7 @@ async function openHost(): Promise<SkeinNode> {
 }
 
 const openJob = (host: SkeinNode): Promise<SkeinNode> =>
-  openNode({ memory: true, join: host.status().addresses, listen: [], synced: 30_000 })
+  openNode({ memory: true, join: host.status().addresses, listen: [], joinTimeoutMs: 30_000 })
 
 test('[R23] diskless nodes that join a host one after another continue one origin', async () => {
   const host = await openHost()

@@ -30,7 +30,7 @@ function spacesCalled(name: string): Spaces {
 const fleetKey = newFleetKey()
 
 function member(bucket: string): Promise<SkeinNode> {
-  return openNode({ bucket, fleetKey, synced: 100_000 })
+  return openNode({ bucket, fleetKey, joinTimeoutMs: 100_000 })
 }
 
 test.skipIf(missing)(
@@ -125,7 +125,7 @@ test.skipIf(missing)('[BU11] spent money does not come back when others overwrit
   for (const name of await logged()) {
     if (!before.includes(name)) await sendToBucket(bucket, { ...put, key: place.prefix + name })
   }
-  await expect(openNode({ bucket: place.name, fleetKey, synced: 8_000 })).rejects.toMatchObject({
+  await expect(openNode({ bucket: place.name, fleetKey, joinTimeoutMs: 8_000 })).rejects.toMatchObject({
     code: 'replication_timeout',
     message: expect.stringContaining('is missing changes') as string,
   })
@@ -192,7 +192,7 @@ test('a member whose name was taken rejects writes, with the reason', async () =
     close: end,
     [Symbol.asyncDispose]: end,
   }
-  await using node = await openNode({ memory: true, join: address, transports: [transport] })
+  await using node = await openNode({ memory: true, join: address, transports: [transport], joinTimeoutMs: 0 })
   const write = (): unknown => node.space('s').flag('f').enable()
   await expect.poll(() => node.status().state).toBe('failing')
   expect(write).toThrow(expect.objectContaining({ code: 'name_taken' }) as Error)

@@ -15,7 +15,7 @@ const missing = withBucketServer()
 const fleetKey = newFleetKey()
 
 function member(bucket: string, options: OpenOptions = {}): Promise<SkeinNode> {
-  return openNode({ bucket, fleetKey, synced: 100_000, ...options })
+  return openNode({ bucket, fleetKey, joinTimeoutMs: 100_000, ...options })
 }
 
 storageSuite('S3', {
@@ -79,7 +79,7 @@ test('a host without the bucket gets everything through another host, and never 
   const observer = { linkFailed: (address: string) => void failed.push(address) }
   await using ann = await openNode({ bucket, fleetKey, memory: true, listen: 'ws://127.0.0.1:0' })
   const join = ann.status().addresses[0] ?? ''
-  await using bob = await openNode({ memory: true, join, fleetKey, observer, synced: true })
+  await using bob = await openNode({ memory: true, join, fleetKey, observer })
   await using job = await member(bucket)
   const reaches = async (from: SkeinNode, to: SkeinNode, key: string): Promise<void> => {
     from.space('work').record(key).set({ key })
@@ -96,7 +96,12 @@ test('after an eviction, a bucket is written with the new key, and its old objec
   skip(missing !== undefined, missing)
   const [bucket, key] = ['s3://skein/rotation', newFleetKey()]
   await using host = await member(bucket, { listen: 'ws://127.0.0.1:0' })
-  await using evicted = await openNode({ memory: true, fleetKey, join: host.status().addresses, synced: 100_000 })
+  await using evicted = await openNode({
+    memory: true,
+    fleetKey,
+    join: host.status().addresses,
+    joinTimeoutMs: 100_000,
+  })
   host.space('work').register('before').set(1)
   await host.synced({ timeoutMs: 100_000 })
   await expect(host.peers.evict(evicted.id)).rejects.toThrow('--key-file')
@@ -112,6 +117,6 @@ test('after an eviction, a bucket is written with the new key, and its old objec
   const withOldKey = await Promise.all(objects.map(({ name }) => store.execute({ method: 'get', name })))
   expect(withOldKey.map(({ kind }) => kind)).toContain('sealed')
 
-  await using job = await member(bucket, { fleetKey: [fleetKey, key], synced: 60_000 })
+  await using job = await member(bucket, { fleetKey: [fleetKey, key], joinTimeoutMs: 60_000 })
   expect(['before', 'after'].map((name) => job.space('work').register(name).get().value)).toEqual([1, 2])
 })

@@ -58,7 +58,10 @@ async function fleetOn(): Promise<{ member: (withinMs?: number) => Promise<Skein
   await git(server.dir, 'update-ref', '-d', ref)
   process.chdir(clone)
   const fleetKey = newFleetKey()
-  return { clone, member: (withinMs = 100_000) => openNode({ bucket: 'git:origin', fleetKey, synced: withinMs }) }
+  return {
+    clone,
+    member: (withinMs = 100_000) => openNode({ bucket: 'git:origin', fleetKey, joinTimeoutMs: withinMs }),
+  }
 }
 
 const has = (node: SkeinNode, ...keys: readonly string[]): boolean =>
@@ -94,7 +97,7 @@ test('members with a new key continue where one with the old key has written', a
   await fleetOn()
   const fleetKey = newFleetKey()
   const member = (name: string, key = fleetKey): Promise<SkeinNode> =>
-    openNode({ bucket: 'git:origin', fleetKey: key, dir: join(lab, name), synced: 100_000 })
+    openNode({ bucket: 'git:origin', fleetKey: key, dir: join(lab, name), joinTimeoutMs: 100_000 })
   const old = await member('old', newFleetKey())
   await old.space('work').record('a').set({ a: 1 }).reached({ peers: 1, timeoutMs: 100_000 })
   await old.close()
@@ -106,9 +109,10 @@ test('members with a new key continue where one with the old key has written', a
 
 test('a node whose only peer is a git remote begins a task without waiting for it, and asks members that it has met', async () => {
   const clone = await newClone()
-  await git(clone, 'remote', 'set-url', 'origin', join(lab, 'nowhere.git'))
   process.chdir(clone)
   const fleetKey = newFleetKey()
+  await (await openNode({ bucket: 'git:origin', fleetKey, dir: join(lab, 'alone') })).close()
+  await git(clone, 'remote', 'set-url', 'origin', join(lab, 'nowhere.git'))
   const begin = async (task: string): Promise<[SkeinNode, number]> => {
     const node = await openNode({ bucket: 'git:origin', fleetKey, dir: join(lab, 'alone') })
     const asked = vi.spyOn(node, 'synced').mockResolvedValue()

@@ -49,7 +49,7 @@ export const probeRoutes: readonly Route[] = [
       failed: {
         ...listOf(string),
         description:
-          'The failed checks: each exceeded threshold, and also `state` (the disk rejects writes), `joining` (the initial sync is incomplete) and `clock` (the clock is wrong).',
+          'The failed checks: each exceeded threshold, and also `state` (the disk rejects writes), `joining` (the node has not joined its fleet, or is catching up after a restart) and `clock` (the clock is wrong).',
       },
       message: { ...string, description: "A human-readable description of this node's problems." },
     }),

@@ -27,7 +27,7 @@ export interface Commands {
 const waitMs = 45_000
 
 async function serve(life: MemberOptions): Promise<Commands> {
-  const node = await openNode({ ...life, synced: waitMs })
+  const node = await openNode({ ...life, joinTimeoutMs: waitMs })
   const space = node.space('jobs')
   return {
     async write(id) {

@@ -52,6 +52,8 @@ async function serve(config: ChildConfig): Promise<Commands> {
     listen: 'ws://127.0.0.1:0',
     advertise,
     join,
+    // The peers can dial this node only once it has reported its port.
+    joinTimeoutMs: 0,
     arbiter,
     arbiterSessionMs: sessionMs,
   })

@@ -42,23 +42,26 @@ export async function nodePair(
   second: ConflictEndpointOptions = conflicts,
 ): Promise<Pair> {
   const network = new MemoryNetwork()
-  const join = ['memory:ada', 'memory:bob']
+  const addresses = ['memory:ada', 'memory:bob']
   const open = async (agent: string, endpoints: ConflictEndpointOptions): Promise<SkeinNode> => {
     const transports = [network.transport({ address: `memory:${agent}` })]
-    const node = await openNode({ memory: true, agent, transports, join, conflicts: endpoints })
-    onTestFinished(() => node.close())
+    const node = await openNode({ memory: true, agent, transports, join: 'memory:ada', conflicts: endpoints })
+    onTestFinished(() => {
+      for (const address of addresses) network.thaw(address)
+      return node.close()
+    })
     return node
   }
   const nodes = [await open('ada', conflicts), await open('bob', second)] as const
   nodes[0].space('s', defineSpace(declared))
   nodes[1].space('s')
   const heal = async (): Promise<void> => {
-    for (const address of join) network.thaw(address)
+    for (const address of addresses) network.thaw(address)
     for (const node of nodes) await node.synced({ peers: 1, timeoutMs: eventually.timeout })
   }
   await heal()
   await expect.poll(() => nodes[1].conflicts.rules('s').version, eventually).toBe(1)
-  return { nodes, partition: () => join.forEach((address) => network.freeze(address)), heal }
+  return { nodes, partition: () => addresses.forEach((address) => network.freeze(address)), heal }
 }
 
 export function allConflicts(node: SkeinNode): Promise<Conflict[]> {
