@@ -66,7 +66,7 @@ const lag: Scenario = {
         const nodes = await Promise.all(
           Array.from({ length: members }, async (_, at) => {
             await sleep(50 * at)
-            return openNode({ bucket: `s3://skein/lag-${members}`, fleetKey, synced: 60_000 })
+            return openNode({ bucket: `s3://skein/lag-${members}`, fleetKey, joinTimeoutMs: 60_000 })
           }),
         )
         for (const node of nodes) {
@@ -178,7 +178,7 @@ const job: Scenario = {
     withBucket(async (fleetKey, dir) => {
       const bucket = 's3://skein/job'
       const count = 10_000
-      const host = await openNode({ bucket, fleetKey, synced: true })
+      const host = await openNode({ bucket, fleetKey })
       for (let from = 0; from < count; from += 1_000) {
         host.space('jobs').transact((tx) => {
           for (let at = from; at < from + 1_000; at++)

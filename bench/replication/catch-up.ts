@@ -49,7 +49,11 @@ async function catchUpMs(source: string, target: string, count: number): Promise
   await using sender = await openNode({ dir: source, listen: 'ws://127.0.0.1:0' })
   await untilIdle()
   return await processorMs(async () => {
-    await using receiver = await openNode({ dir: target, join: sender.status().listening, synced: syncTimeoutMs })
+    await using receiver = await openNode({
+      dir: target,
+      join: sender.status().listening,
+      joinTimeoutMs: syncTimeoutMs,
+    })
     const entries = receiver.status().spaces.find(({ name }) => name === 'tasks')?.entries
     if (entries !== count) throw new Error(`the new node has ${entries} of ${count} records`)
   })

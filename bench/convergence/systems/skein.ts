@@ -95,7 +95,9 @@ async function open({ index, nodes, variant, dir, listen, advertise, members }: 
     ...(durability === 'memory' ? { memory: true as const } : { dir, durability }),
     listen: addressOf(listen, isLibp2p),
     advertise: addressOf(advertise, isLibp2p),
-    join: members.filter((_, other) => other !== index).map((member) => addressOf(member, isLibp2p)),
+    // The first node founds the fleet, because some members may start late.
+    join: members.filter((_, other) => index > 0 && other !== index).map((member) => addressOf(member, isLibp2p)),
+    joinTimeoutMs: Infinity,
     agent: 'bench',
     observer: {
       applied({ body }) {

@@ -77,6 +77,7 @@ class PartitionedFleet implements AsyncDisposable {
         durability: 'os',
         transports: [this.network.transport({ address })],
         join: addresses.filter((other) => other !== address),
+        joinTimeoutMs: 0,
         customRules: [oneJobAtATime],
         observer: {
           applied: () => this.activity++,
@@ -90,6 +91,7 @@ class PartitionedFleet implements AsyncDisposable {
       })
       this.nodes.push(node)
     }
+    await Promise.all(this.nodes.map((node) => node.firstCatchUp.whenJoined(60_000)))
   }
 
   /** Waits until every node has exchanged all changes with this many peers. */

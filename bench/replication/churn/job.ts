@@ -47,7 +47,7 @@ async function runJob({ number, join, killedAfter, hasOwnProcess }: Job): Promis
     const applied = ({ own, body }: { readonly own: boolean; readonly body: Uint8Array }): void => {
       if (own) report.firstWriteBytes ||= body.length
     }
-    node = await openNode({ memory: true, join, listen: [], synced: timeoutMs, observer: { applied } })
+    node = await openNode({ memory: true, join, listen: [], joinTimeoutMs: timeoutMs, observer: { applied } })
     report.joinBytes = node.driver.traffic.sentBytes + node.driver.traffic.receivedBytes
     if (killedAfter !== 'joined') await work(node.space(spaceName), report, killedAfter)
   } catch (error) {
