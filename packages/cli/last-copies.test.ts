@@ -36,7 +36,7 @@ async function operate(node: SkeinNode) {
 
 const lastCopy = (names: string) => ({ code: 'last_copy', message: expect.stringMatching(`: ${names}$`) as string })
 
-test('[S12] lost copies are reported, and the last holder is forgotten only with --yes', slow, async () => {
+test('[S14] lost copies are reported, and the last holder is forgotten only with --yes', slow, async () => {
   await using fleet = await place([['shared'], ['shared', 'eu', 'us'], ['shared', 'eu', 'us'], ['shared']])
   {
     await using operator = await operate(fleet.nodes[0]!)
@@ -77,7 +77,7 @@ test('a dead host that is forgotten is not said to be reachable again', slow, as
   await expect.poll(() => operator.textOf('health'), patience).toMatch(/ left or was forgotten\.$/)
 })
 
-test('[S12] a space that was dropped here is tracked, and one that was deleted is not missed', slow, async () => {
+test('[S14] a space that was dropped here is tracked, and one that was deleted is not missed', slow, async () => {
   await using fleet = await cluster(3, { node: (index) => ({ spaces: [['moved*'], ['*'], ['old']][index] ?? [] }) })
   const [asked, lost, other] = fleet.nodes
   for (const space of ['moved', 'old']) await lost.space(space).counter('c').incr().reached()
@@ -90,7 +90,7 @@ test('[S12] a space that was dropped here is tracked, and one that was deleted i
     .toMatchObject({ code: 'last_copy', details: { spaces: ['moved'] } })
 })
 
-test('[S12] a host that returns with an empty disk does not hide the loss of a last copy', slow, async () => {
+test('[S14] a host that returns with an empty disk does not hide the loss of a last copy', slow, async () => {
   await using fleet = await place([['shared'], ['shared', 'eu']], true)
   const [asked, lost] = fleet.nodes
   await fleet.kill(1)
