@@ -4,8 +4,8 @@
 import { connect as connectSocket, isIP, type Socket as NetSocket } from 'node:net'
 import { connect as connectTls } from 'node:tls'
 import { WebSocket } from 'ws'
-import { limits, SkeinError, streamProtocol } from '@skein/core/common'
-import { defaultNodeDir, preferOwnSocket, socketPath } from '@skein/core/data-dir'
+import { limits, streamProtocol } from '@skein/core/common'
+import { defaultNodeDir, preferOwnSocket, waitForNode } from '@skein/core/data-dir'
 import { connectOver, type ConnectOptions, type SkeinClient } from './client.ts'
 import type { Dial } from './stream-connection.ts'
 
@@ -17,7 +17,7 @@ const maxErrorBodyBytes = 65_536
  * token, a URL of one of this user's nodes also stands for that node's socket.
  */
 export async function connect(options: ConnectOptions = {}): Promise<SkeinClient> {
-  const resolved = options.node === undefined ? withDefaults(options) : options
+  const resolved = options.node === undefined ? await withDefaults(options) : options
   const { node, token, otherNodes } = resolved
   if (token !== undefined || typeof node !== 'string') return connectOver(dialFromNode, resolved)
   const others = Array.isArray(otherNodes) && {
@@ -28,16 +28,10 @@ export async function connect(options: ConnectOptions = {}): Promise<SkeinClient
 
 type OtherNode = NonNullable<ConnectOptions['otherNodes']>[number]
 
-function withDefaults(options: ConnectOptions): ConnectOptions {
-  const { SKEIN_NODE: node, SKEIN_DIR: dir, SKEIN_TOKEN: token, SKEIN_AGENT: agent } = process.env
-  return { ...(token && { token }), ...(agent && { agent }), ...options, node: node || socketAddress(dir) }
-}
-
-function socketAddress(namedDir: string | undefined): string {
-  const dir = namedDir || defaultNodeDir()
-  const path = socketPath(dir)
-  if (path !== undefined) return `unix:${path}`
-  throw new SkeinError('invalid_argument', `the path ${dir} is too long for a Unix socket`, { dir })
+async function withDefaults(options: ConnectOptions): Promise<ConnectOptions> {
+  const { SKEIN_NODE: named, SKEIN_DIR: dir, SKEIN_TOKEN: token, SKEIN_AGENT: agent } = process.env
+  const node = named || (await waitForNode(() => dir || defaultNodeDir(), options.timeoutMs, options.signal))
+  return { ...(token && { token }), ...(agent && { agent }), ...options, node }
 }
 
 export const dialFromNode: Dial = (target, token, timeoutMs, handlers) => {

@@ -27,8 +27,10 @@ export {
 export {
   defaultNodeDir,
   defaultNodeUrl,
+  hasDaemon,
   ownNodeDirAt,
   preferOwnSocket,
   registerOwnNode,
+  waitForNode,
 } from '../node/storage/own-nodes.ts'
 export { ownVersion } from '../node/package-version.ts'

@@ -7,19 +7,28 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import socket
+import time
 from contextlib import suppress
 from pathlib import Path
 from shutil import which
 from subprocess import run
 from urllib.parse import urlsplit
 
-_DEFAULT_URL = "http://127.0.0.1:7401"
+_DEFAULT_ENTRY = "127.0.0.1-7401"
 _LOCAL_HOSTS = ("localhost", "0.0.0.0", "::", "::1")
+_SERVICE_DIR = Path("/var/lib/skein/node")
+_WAIT_S = 3
+"""How long to wait for a node that is not running, as the `skein` command does."""
 
 
 def default_address() -> str:
-    """Asks the `skein` command for its node. Without that command, looks for a node that is already running."""
+    """
+    Returns the socket of the node that the `skein` command uses here. If that node is down, waits briefly and raises
+    ConnectionError: no other node takes its place.
+    """
+    # Only the command knows the node of a git repository.
     if command := which("skein"):
         process = run([command, "status", "--json"], capture_output=True, text=True, check=False)
         with suppress(ValueError):
@@ -28,10 +37,22 @@ def default_address() -> str:
                 raise ConnectionError(f"{response['code']}: {response['message']}")
             if address := response.get("process", {}).get("address"):
                 return str(address)
+    deadline = time.monotonic() + _WAIT_S
+    while not _is_serving(directory := _default_dir()):
+        if time.monotonic() >= deadline:
+            is_service = directory == _SERVICE_DIR
+            start = "systemctl start skein" if is_service else f"skein up --dir {shlex.quote(str(directory))}"
+            advice = f"start it with `{start}`, or name another node in SKEIN_NODE"
+            raise ConnectionError(f"unreachable: the node of {directory} is not running: {advice}")
+        time.sleep(0.05)
+    return _socket_address(directory)
+
+
+def _default_dir() -> Path:
+    """The same rule as `defaultNodeDir` in own-nodes.ts. It does not depend on which nodes are running."""
     if named := os.environ.get("SKEIN_DIR"):
-        return _socket_address(Path(named).absolute())
-    home = Path.home() / ".skein"
-    return _socket_address(home if _is_serving(home) else _own_node_dir(_DEFAULT_URL) or home)
+        return Path(named).absolute()
+    return _dir_of_entry(_DEFAULT_ENTRY) or (_SERVICE_DIR if os.path.lexists(_SERVICE_DIR) else Path.home() / ".skein")
 
 
 def prefer_own_socket(address: str) -> str:
@@ -40,16 +61,22 @@ def prefer_own_socket(address: str) -> str:
     return address if directory is None else _socket_address(directory)
 
 
-def _own_node_dir(address: str) -> Path | None:
+def _dir_of_entry(name: str) -> Path | None:
     # RuntimeError means that the user has no home directory.
-    with suppress(OSError, ValueError, KeyError, RuntimeError):
-        name = _entry_name(address)
+    with suppress(OSError, RuntimeError):
         directory = Path((Path.home() / ".skein-nodes" / name).read_text("utf-8").strip())
-        owner_file = directory / "owner.json"
-        # The entry outlives its node. If the directory was in /tmp and is gone, another user may have created it again.
-        if hasattr(os, "geteuid") and owner_file.lstat().st_uid != os.geteuid():
+        # If the directory was in /tmp and is gone, another user may have created it again.
+        if directory.lstat().st_uid == (os.geteuid() if hasattr(os, "geteuid") else 0):
+            return directory
+    return None
+
+
+def _own_node_dir(address: str) -> Path | None:
+    with suppress(OSError, ValueError, KeyError):
+        name = _entry_name(address)
+        if (directory := _dir_of_entry(name)) is None:
             return None
-        owner = json.loads(owner_file.read_text("utf-8"))
+        owner = json.loads((directory / "owner.json").read_text("utf-8"))
         if _entry_name(owner["http"]) == name and _is_serving(directory):
             return directory
     return None

@@ -137,7 +137,7 @@ export async function up(call: Call): Promise<CommandResult | undefined> {
   const readyMs = Math.round(performance.now() - startedMs)
   const { node, http: server, listen, advertise } = running
   const url = server?.port === 0 ? undefined : server?.url
-  if (url !== undefined) register(config.dir, url, log)
+  register(config.dir, url, log)
   const facts = { dir: config.dir, http: url, listen, advertise, readyMs }
   log.node.info(facts, 'ready')
   screen.line(
@@ -400,8 +400,8 @@ function openSignedTokens(
   return new SignedTokens(node, { keyFile: jwtKeys, audience: jwtAudience, onKeyFileError })
 }
 
-/** Lets this user's clients find the node's socket by its URL. */
-function register(dir: string, url: string, log: Loggers): void {
+/** Lets this user's clients find the node, and wait for it while it is stopped. */
+function register(dir: string, url: string | undefined, log: Loggers): void {
   try {
     registerOwnNode(dir, url)
   } catch (error) {
