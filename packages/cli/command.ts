@@ -21,7 +21,7 @@ class Failure extends Error {
   }
 }
 
-/** The node cannot be reached, or the directory cannot be opened: exit code 3. */
+/** The node cannot be reached or is not ready, or the directory cannot be opened: exit code 3. */
 export class UnreachableError extends Failure {}
 
 /** The node responded with an error: exit code 1. */
@@ -90,7 +90,7 @@ export interface Call {
   texts(option: string): readonly string[]
   /**
    * Returns an HTTP client for the node that the command calls: the node named by `--node` or SKEIN_NODE, or else the
-   * local node.
+   * default node.
    */
   client(): Client
 }
@@ -110,6 +110,11 @@ export interface Command {
    * function, which is called for each invocation.
    */
   readonly local?: true | ((call: Call) => boolean)
+  /**
+   * Set if the command acts on one particular node, so that another cannot stand in for it. The command then rejects a
+   * list of nodes. If that depends on the arguments, give a function.
+   */
+  readonly singleNode?: true | ((call: Call) => boolean)
   /** Runs the command. Returns undefined if it has already printed its output. */
   run(call: Call): Promise<CommandResult | undefined>
 }
@@ -121,7 +126,10 @@ export const commonOptions: Options = {
 
 /** Options of every command that calls a node. */
 export const nodeOptions: Options = {
-  node: { placeholder: 'URL', help: 'The node to call (SKEIN_NODE; by default the local node).' },
+  node: {
+    placeholder: 'URL',
+    help: 'The node to call, or a comma-separated list to try (SKEIN_NODE; your default node).',
+  },
   agent: {
     placeholder: 'NAME',
     help: "The agent to attribute writes to (SKEIN_AGENT; operator). With a token, it is the token's agent.",
@@ -130,6 +138,11 @@ export const nodeOptions: Options = {
 
 /** The option of every command that works on a data directory. */
 export const dirOption: Options = { dir: { placeholder: 'DIR', help: 'The data directory (SKEIN_DIR; ~/.skein).' } }
+
+/** The option of every command that works on the data directory of an existing node. */
+export const nodeDirOption: Options = {
+  dir: { placeholder: 'DIR', help: 'The data directory (SKEIN_DIR; that of your default node).' },
+}
 
 /** The option of every command that records a reason. */
 export const reasonOption: Options = { reason: { placeholder: 'TEXT', help: 'The reason, which is recorded.' } }
@@ -153,6 +166,17 @@ export function usageOf(command: Command): string {
     return optional === true ? `[${label}]` : label
   })
   return ['skein', command.name, ...args].join(' ')
+}
+
+/** Throws if `option` is set although the command would ignore it, because the argument or option `required` is missing. */
+export function rejectWithout(call: Call, option: string, required: string): void {
+  if (call.has(option)) throw new UsageError(`--${option} requires ${required}`)
+}
+
+/** Throws if the command would ignore `--dir`, because a node is named as well. */
+export function rejectDirWithNode(call: Call): void {
+  if (call.has('dir') && (call.has('node') || call.environment['SKEIN_NODE']))
+    throw new UsageError('--dir selects a node, so it excludes --node and SKEIN_NODE')
 }
 
 export function parseIntegerArgument(text: string, name: string): number {

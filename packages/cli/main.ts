@@ -1,15 +1,23 @@
 /**
  * Entry point of the CLI: finds the command, parses its arguments, runs it and prints the result. Exit codes: 0 for
- * success; 1 for a negative result; 2 for invalid usage; 3 if the node is unreachable or the data directory cannot be
- * opened.
+ * success; 1 for a negative result; 2 for invalid usage; 3 if the node is unreachable or not ready, or the data
+ * directory cannot be opened.
  */
-import { didYouMean } from '@skein/core/common'
+import { didYouMean, SkeinError } from '@skein/core/common'
 import { ownVersion } from '@skein/core/data-dir'
 import { Client } from './http-client.ts'
-import { UsageError, toErrorReport, usageOf, type CommandResult, type Call, type Command } from './command.ts'
+import {
+  UnreachableError,
+  UsageError,
+  toErrorReport,
+  usageOf,
+  type CommandResult,
+  type Call,
+  type Command,
+} from './command.ts'
 import { matchCommand, parse, type ParsedArguments } from './parse-arguments.ts'
 import { programName } from './program-name.ts'
-import { findNode } from '@skein/client/discovery'
+import { findNodes } from '@skein/client/discovery'
 import { Screen } from './terminal.ts'
 
 const defaultAgent = 'operator'
@@ -44,20 +52,23 @@ async function main(words: readonly string[]): Promise<number> {
   if (match === undefined) return handleUnmatched(words, screen)
   const { command, rest } = match
   const isJson = rest.includes('--json')
+  let client: Client | undefined
   try {
     const parsed = parse(command, rest)
     if (parsed.options.has('help')) {
       await printHelp(command, screen)
       return 0
     }
-    let node = ''
-    const call = callOf(parsed, screen, () => node)
-    if (command.local !== true && command.local?.(call) !== true) node = await findNode(call)
+    let nodes: readonly string[] = []
+    const call: Call = callOf(parsed, screen, () => (client ??= clientOf(call, nodes)))
+    if (command.local !== true && command.local?.(call) !== true) nodes = await nodesFor(command, call)
     const result = await command.run(call)
     screen.clearProgress()
-    if (result === undefined) return 0
-    printResult(result, parsed.options.has('json'), screen)
-    return result.ok === false ? 1 : 0
+    if (result !== undefined) printResult(result, parsed.options.has('json'), screen)
+    // Checked here, so that no command can report a write as done that is less durable than the user asked for.
+    const unmet = client?.unmetWriteConcern
+    if (unmet !== undefined) screen.warn(unmet)
+    return result?.ok === false || unmet !== undefined ? 1 : 0
   } catch (error) {
     if (error instanceof UsageError) {
       printError(screen, isJson, {
@@ -73,9 +84,29 @@ async function main(words: readonly string[]): Promise<number> {
       report.code === 'unauthenticated'
         ? `Set SKEIN_TOKEN to a token from \`${programName} key agent new\`, or from operator.token in the node's data directory. For the node's own user, --node DIR needs no token.`
         : report.hint
-    printError(screen, isJson, { ...report, hint })
+    const partial = client?.hasWritten === true ? ['The earlier writes of this command were applied.'] : []
+    printError(screen, isJson, { ...report, hint: [hint, ...partial].filter(Boolean).join('\n') })
     return report.exit
   }
+}
+
+/** Returns the addresses of the nodes that a command may call. */
+async function nodesFor(command: Command, call: Call): Promise<readonly string[]> {
+  const nodes = await findNodes(call).catch((error: unknown) => {
+    const isDown = error instanceof SkeinError && error.code === 'peer_unreachable'
+    throw isDown ? new UnreachableError('unreachable', error.message, '') : error
+  })
+  const isSingle = command.singleNode === true || command.singleNode?.(call) === true
+  if (isSingle && nodes.length > 1)
+    throw new UsageError(`this command acts on one node: choose one of ${nodes.join(', ')} with --node`)
+  return nodes
+}
+
+function clientOf({ environment, text, screen }: Call, node: readonly string[]): Client {
+  const token = environment['SKEIN_TOKEN'] || undefined
+  // Send no default agent name if there is a token, because the node then takes the name from the token.
+  const agent = text('agent') ?? (environment['SKEIN_AGENT'] || (token === undefined ? defaultAgent : undefined))
+  return new Client({ node, token, agent, warn: (line) => screen.warn(`warning: ${line}`) })
 }
 
 /** Handles input that matches no command: prints the general or group help, or suggests a similar command. */
@@ -86,7 +117,7 @@ async function handleUnmatched(words: readonly string[], screen: Screen): Promis
   if (first === undefined || (first === 'help' && positionals.length === 1)) {
     if (words.includes('--version')) return version(screen)
     screen.line(introductoryHelp(commands, screen.columns, programName))
-    return words.length === 0 ? 2 : 0
+    return first === 'help' || words.some((word) => word === '--help' || word === '-h') ? 0 : 2
   }
   if (first === 'help') {
     if (positionals[1] === 'all') {
@@ -142,10 +173,9 @@ function version(screen: Screen): number {
   return 0
 }
 
-function callOf({ args, options }: ParsedArguments, screen: Screen, node: () => string): Call {
+function callOf({ args, options }: ParsedArguments, screen: Screen, client: () => Client): Call {
   const { env } = process
   const text = (option: string): string | undefined => options.get(option)?.at(-1)
-  let client: Client | undefined
   let stop: AbortSignal | undefined
   return {
     args,
@@ -160,13 +190,7 @@ function callOf({ args, options }: ParsedArguments, screen: Screen, node: () => 
     has: (option) => options.has(option),
     text,
     texts: (option) => options.get(option) ?? [],
-    client: () =>
-      (client ??= new Client({
-        node: node(),
-        token: env['SKEIN_TOKEN'] || undefined,
-        // Send no default agent name if there is a token, because the node then takes the name from the token.
-        agent: text('agent') ?? (env['SKEIN_AGENT'] || (env['SKEIN_TOKEN'] ? undefined : defaultAgent)),
-      })),
+    client,
   }
 }
 

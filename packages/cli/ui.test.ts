@@ -32,6 +32,7 @@ test('a background node opens a port for the console, which requires a token', a
   await using folder = await temporaryDir()
   const home = { cwd: folder.dir }
   try {
+    await skein(['mcp'], home)
     const { out } = await skein(['ui'], home)
     const request = requesterOf(new URL(out).origin)
     expect((await request('GET', '/v1/me')).status).toBe(401)

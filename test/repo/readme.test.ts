@@ -149,8 +149,6 @@ test('the examples of managed agents and of a refund work in the same clone', as
     await play(blocksOf(refund), environment())
   } finally {
     await stopAgent()
-    // Stop the user's node, which the last program started.
-    spawnSync(join(home, 'npm', 'bin', 'skein'), ['down'], { env: environment() })
   }
 }, 900_000)
 

@@ -34,5 +34,6 @@ export const benchCommand: Command = {
     'skein bench --local 3 --delay 40ms',
   ],
   local: (call) => call.has('local'),
+  singleNode: true,
   run: async (call) => (await import('./run.ts')).runBench(call),
 }

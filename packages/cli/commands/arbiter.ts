@@ -1,7 +1,7 @@
 /** Commands that check the arbiter of exclusive tasks and migrate the fleet to another one. */
 import type { ArbiterCheckResult } from '@skein/core/storage-checks'
 import type { ArbiterStatus } from '@skein/core/plugin'
-import { UsageError, type CommandResult, type Call, type Command } from '../command.ts'
+import { UsageError, rejectWithout, type CommandResult, type Call, type Command } from '../command.ts'
 
 const checkTimeoutMs = 60_000
 
@@ -10,6 +10,7 @@ const checkTimeoutMs = 60_000
  * storage before any node is configured to use it.
  */
 async function checkLocally(call: Call, address: string): Promise<CommandResult> {
+  if (call.has('node')) throw new UsageError('ADDRESS is checked from this process, so it excludes --node')
   const [{ randomUUID }, { examine }, { openExternalArbiter, parseArbiterUrl }] = await Promise.all([
     import('node:crypto'),
     import('@skein/core/storage-checks'),
@@ -59,9 +60,11 @@ export const arbiterCommands: readonly Command[] = [
     },
     examples: ['skein arbiter check', 'skein arbiter check s3://acme-skein/prod'],
     local: ({ args }) => args.length > 0,
+    singleNode: true,
     async run(call) {
       const [address] = call.args
       if (address !== undefined) return checkLocally(call, address)
+      rejectWithout(call, 'key-file', 'ADDRESS')
       const result = await call.client().call('checkArbiter', {}, { timeoutMs: checkTimeoutMs })
       return formatCheck(result.status.name, result, result.status)
     },
@@ -73,6 +76,7 @@ export const arbiterCommands: readonly Command[] = [
       'Required after moving to another arbiter, restoring the arbiter from a backup, or losing its data. First set the new address on all nodes and restart them. Exclusive tasks wait until this command has run. Tasks that a node held under the previous arbiter are treated as having unknown outcomes. With --force, the command does not wait for unreachable nodes: if one of them still uses the previous arbiter, a task may run twice.',
     options: { force: { help: 'Do not wait for unreachable nodes.' } },
     examples: ['skein arbiter accept'],
+    singleNode: true,
     async run(call) {
       const { status } = await call
         .client()

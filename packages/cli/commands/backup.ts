@@ -13,6 +13,7 @@ export const backupCommands: readonly Command[] = [
       'Includes history and budgets. The file appears only when it is complete. An existing file is never overwritten.',
     args: [{ name: 'FILE' }],
     examples: ['skein backup before-upgrade.skein'],
+    singleNode: true,
     async run(call) {
       const [file = ''] = call.args
       // Loaded on demand, because it imports the store implementations.

@@ -8,6 +8,7 @@ import {
   UsageError,
   reasonOption,
   parseIntegerArgument,
+  toErrorReport,
   type CommandResult,
   type Call,
   type Command,
@@ -71,6 +72,7 @@ export const budgetCommands: readonly Command[] = [
       ...reasonOption,
     },
     examples: ['skein budget refill shop refunds 50000 --every "0 0 1 * *" --zone Europe/Berlin'],
+    singleNode: true,
     async run(call) {
       const [, , text = ''] = call.args
       const [every = '0 0 1 * *', timeZone = 'UTC'] = [call.text('every'), call.text('zone')]
@@ -86,6 +88,7 @@ export const budgetCommands: readonly Command[] = [
     args: [space, budget, amount],
     options: reasonOption,
     examples: ['skein budget revoke shop refunds 200'],
+    singleNode: true,
     run: (call) => change(call, 'revoke'),
   },
   {
@@ -96,6 +99,7 @@ export const budgetCommands: readonly Command[] = [
     args: [space, budget, { name: 'ID' }],
     options: reasonOption,
     examples: ['skein budget refund shop refunds 3f2a0c0b51d2e6f4-7'],
+    singleNode: true,
     async run(call) {
       const [, , id = ''] = call.args
       return applyAndReport(call, { op: 'refund', id }, `released ${id}`)
@@ -198,7 +202,11 @@ async function applyAndReport(
 ): Promise<CommandResult> {
   const [inSpace = '', key = ''] = call.args
   await applyEntryOperation(call, { type: 'budget', ...operation })
-  const value = await read(call.client(), inSpace, key)
+  const value = await read(call.client(), inSpace, key).catch((error: unknown) => {
+    if (toErrorReport(error) === undefined) throw error
+  })
+  // The change has succeeded, and reporting a failed read would invite a retry that applies it twice.
+  if (value === undefined) return { data: { space: inSpace, key }, text: oneLine(done) }
   const spendable = value.spendable < value.available ? `, ${value.spendable} of it spendable` : ''
   const text = oneLine(`${done}: ${key} has ${value.available} available${spendable}`)
   return { data: { space: inSpace, key, ...value }, text }

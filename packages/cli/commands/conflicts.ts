@@ -10,7 +10,7 @@ import { CommandRejectedError, UsageError, countOption, parseOperations, reasonO
 import type { CommandResult, Call, Cell, Command, Options, Tone } from '../command.ts'
 import { programName } from '../program-name.ts'
 import { agoText, short } from '../terminal.ts'
-import { unmetWriteConcernText, parseDurationArgument, waitOption } from './entries.ts'
+import { parseDurationArgument, waitOption } from './entries.ts'
 
 const id = { name: 'ID' } as const
 const spaceOption: Options = { space: { placeholder: 'SPACE', help: 'Search only this space.' } }
@@ -309,15 +309,13 @@ async function list(call: Call): Promise<CommandResult> {
     ]
   })
   const columns = ['id', 'severity', 'space', 'entries', 'rule', 'agents', 'raised', 'state']
-  const more = hasMore ? ' More conflicts exist: raise --limit.' : ''
-  return {
-    data: conflicts,
-    text: { columns, rows, none: 'no conflicts' },
-    ...(conflicts.length > 0 &&
-      call.screen.isTerminal && {
-        note: `${programName} conflicts show ${short(conflicts[0]?.id ?? '')} shows the details of a conflict.${more}`,
-      }),
-  }
+  const notes = [
+    ...(conflicts.length > 0 && call.screen.isTerminal
+      ? [`${programName} conflicts show ${short(conflicts[0]?.id ?? '')} shows the details of a conflict.`]
+      : []),
+    ...(hasMore ? ['More conflicts exist: raise --limit.'] : []),
+  ]
+  return { data: conflicts, text: { columns, rows, none: 'no conflicts' }, note: notes.join(' ') }
 }
 
 /** Orders by descending severity, then oldest first. */
@@ -370,9 +368,9 @@ async function actionArgs(call: Call, conflict?: string) {
 }
 
 function actionResult(response: ActionResponse, describe: (conflict: Conflict) => string): CommandResult {
-  const { changed, reached, conflict } = response
+  const { changed, conflict } = response
   const text = !changed ? 'nothing to change' : conflict === undefined ? 'done' : describe(conflict)
-  return { data: response, text, note: unmetWriteConcernText(response), ok: reached?.met !== false }
+  return { data: response, text }
 }
 
 function stageSummary(conflict: Conflict): string {

@@ -11,6 +11,7 @@ import {
   toErrorReport,
   parseValue,
   parseIntegerArgument,
+  rejectWithout,
 } from '../command.ts'
 import type { CommandResult, Call, Command, Options, Table } from '../command.ts'
 import { duration } from '../parse-sizes-and-durations.ts'
@@ -266,6 +267,7 @@ export const entryCommands: readonly Command[] = [
       'skein log --audit orders',
       'skein log --audit --export /srv/audit/node-5.jsonl',
     ],
+    singleNode: (call) => call.has('audit'),
     async run(call) {
       if (call.has('audit')) {
         const { auditLog, exportToFile } = await import('./audit.ts')
@@ -273,6 +275,7 @@ export const entryCommands: readonly Command[] = [
         if (call.has('export')) return exportToFile(call)
         return auditLog(call)
       }
+      rejectWithout(call, 'export', '--audit')
       const [space] = call.args
       if (call.args.length < 2) {
         const lists =
@@ -393,20 +396,8 @@ function requestTimeoutFor({ timeoutMs = 0 }: ReturnType<typeof parseWriteOption
   return { timeoutMs: responseTimeoutMs + timeoutMs }
 }
 
-/**
- * Returns a note for a write that was applied but is not yet on the local disk, or not yet on the required peers.
- * Returns an empty string if the write concern was met.
- */
-export function unmetWriteConcernText({ durable, reached }: Pick<WriteOutcome, 'durable' | 'reached'>): string {
-  if (durable && reached?.met !== false) return ''
-  const missing = durable ? `not yet replicated to ${reached?.missing.join(', ') || 'enough peers'}` : 'not yet on disk'
-  return `${missing}: the write is applied locally, and the node continues to persist and replicate it`
-}
-
-/** Formats the result of a write. The exit code is 1 if the write concern was not met in time. */
+/** Formats the result of a write. `main.ts` reports a write concern that was not met in time. */
 export function writeResult(response: WriteOutcome, call: Call): CommandResult {
   const text = response.changed ? 'written' : 'nothing to change'
-  if (call.text('wait') === 'none') return { data: response, text: `${text}, without waiting for the disk` }
-  const note = unmetWriteConcernText(response)
-  return { data: response, text, note, ok: note === '' }
+  return { data: response, text: call.text('wait') === 'none' ? `${text}, without waiting for the disk` : text }
 }

@@ -7,6 +7,7 @@ import { findOutage, outageText } from '@skein/core/views'
 import { pagesOf, longRequestTimeoutMs, type Client } from '../http-client.ts'
 import {
   UsageError,
+  rejectWithout,
   type Call,
   type CommandResult,
   type Cell,
@@ -14,7 +15,7 @@ import {
   type Options,
   type Tone,
 } from '../command.ts'
-import { explicitNodeOf, nodeDirOf, toDialableUrl } from '@skein/client/discovery'
+import { namedNodesOf, nodeDirOf, toDialableUrl } from '@skein/client/discovery'
 import { clock, agoText, sizeText } from '../terminal.ts'
 import { parseDurationArgument } from './entries.ts'
 import { verifyNodeAudit, verifyAuditFile } from './audit.ts'
@@ -84,6 +85,7 @@ export const fleetCommands: readonly Command[] = [
       'Waits until another host has all writes of the space on disk, and hands over the budget rights of this node. Refuses to drop the last copy. Afterwards this node rejects requests for the space with `not_held`. To hold it again, start the node with the exact name in --spaces.',
     args: [{ name: 'SPACE' }],
     examples: ['skein spaces drop run-17'],
+    singleNode: true,
     async run(call) {
       const [space = ''] = call.args
       const { dropped, holder } = await call.client().call('dropSpace', { space }, { timeoutMs: longRequestTimeoutMs })
@@ -106,7 +108,7 @@ export const fleetCommands: readonly Command[] = [
       // Tolerate an error or missing fields: nodes of older versions lack the `health` operation, or name its fields
       // differently.
       const { summary = '', problems: [worst] = [] } = (await client.call('health').catch(() => undefined)) ?? {}
-      const owner = explicitNodeOf(call) === undefined ? liveOwner(nodeDirOf(call)) : undefined
+      const owner = namedNodesOf(call).length === 0 ? liveOwner(nodeDirOf(call)) : undefined
       // The Python client finds its node through `address`.
       const processInfo = owner && {
         ...owner,
@@ -193,6 +195,7 @@ export const fleetCommands: readonly Command[] = [
       'The node hands over its budget rights, waits until another host has stored all its data, and is removed from the roster of every node. Its data directory may then be deleted. If it is started again, it rejoins. If no host confirms, the command fails, and the node keeps running as a member. For a restart or an upgrade, just stop the node.',
     options: { timeout: { placeholder: 'TIME', help: 'How long to wait for another host (10s).' } },
     examples: ['skein leave', 'skein leave --timeout 30s'],
+    singleNode: true,
     async run(call) {
       const timeoutMs = parseDurationArgument(call.text('timeout') ?? '10s', 's')
       call.screen.progress('handing over …')
@@ -218,6 +221,7 @@ export const fleetCommands: readonly Command[] = [
     summary: 'list the nodes for which history is retained; with NODE, add one',
     args: [{ name: 'NODE', optional: true }],
     examples: ['skein peers roster', 'skein peers roster 6dedb4efc6684685'],
+    singleNode: true,
     async run(call) {
       const [node] = call.args
       const client = call.client()
@@ -228,6 +232,7 @@ export const fleetCommands: readonly Command[] = [
   {
     name: 'sync',
     summary: 'run anti-entropy with all peers now',
+    description: 'Exits with 1 if a session fails, or a member is unreachable.',
     args: [optionalSpace],
     examples: ['skein sync', 'skein sync tasks'],
     async run(call) {
@@ -246,10 +251,14 @@ export const fleetCommands: readonly Command[] = [
       ])
       const columns = ['space', 'peer', 'outcome', 'deltas', 'cells', 'bytes']
       const none = 'no peers to sync with'
+      const status = await statusOf(call.client())
+      const isolated = status.peers.some(isReachable) ? undefined : describeIsolated(status)
+      const missing = describeOutage(status.peers) ?? (isolated?.tone === 'bad' ? 'no peer is reachable' : undefined)
       return {
         data: sessions,
         text: { columns, rows, none },
-        ok: sessions.every(({ outcome }) => outcome !== 'failed'),
+        ...(missing !== undefined && { note: missing }),
+        ok: missing === undefined && sessions.every(({ outcome }) => outcome !== 'failed'),
       }
     },
   },
@@ -264,12 +273,15 @@ export const fleetCommands: readonly Command[] = [
       file: { placeholder: 'FILE', help: 'With --audit: check an exported copy. Requires no node.' },
     },
     examples: ['skein verify', 'skein verify tasks --json', 'skein verify --audit'],
+    local: (call) => call.has('file'),
+    singleNode: (call) => call.has('audit'),
     async run(call) {
       if (call.has('audit')) {
         if (call.args.length > 0) throw new UsageError('--audit checks the whole node, not one space')
         const file = call.text('file')
         return file === undefined ? verifyNodeAudit(call) : verifyAuditFile(file)
       }
+      rejectWithout(call, 'file', '--audit')
       call.screen.progress('verifying …')
       const response = await call.client().call('verify', { space: call.args[0] }, { timeoutMs: longRequestTimeoutMs })
       const tones = {
@@ -329,7 +341,7 @@ function statusOf(client: Client): Promise<NodeView> {
 
 async function peers(call: Call): Promise<CommandResult> {
   if (call.has('clocks')) return showClocks(call)
-  if (call.text('space') !== undefined) throw new UsageError('--space requires --clocks')
+  rejectWithout(call, 'space', '--clocks')
   const response = await call.client().call('peers')
   const outage = describeOutage(response.peers)
   const lines = [...(outage === undefined ? [] : [outage]), ...unreachableSeedLines(response)]

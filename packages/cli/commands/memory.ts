@@ -48,10 +48,10 @@ export const memoryCommands: readonly Command[] = [
       }
       const ttl = call.text('ttl')
       const ttlMs = ttl === undefined ? undefined : parseDurationArgument(ttl, 's')
-      const { result, durable } = await changeMemories(call, { memories: [memory], reason: call.text('reason'), ttlMs })
+      const { result } = await changeMemories(call, { memories: [memory], reason: call.text('reason'), ttlMs })
       const [added] = result.memories
       const message = added?.isNew === false && key === undefined ? 'already stored' : 'remembered'
-      const note = added?.isFound === false ? notIndexedNote : durable ? undefined : 'not durable yet'
+      const note = added?.isFound === false ? notIndexedNote : undefined
       return { data: added, text: message, ...(note !== undefined && { note }) }
     },
   },
@@ -112,6 +112,7 @@ export const memoryCommands: readonly Command[] = [
       'The first embedded memory determines the model of a space. This command switches the space to the model of this node, and recomputes all embeddings in the background. It also improves embeddings that version 0.2 computed.',
     options: spaceOption,
     examples: ['skein memory embed'],
+    singleNode: true,
     async run(call) {
       const response = await call.client().call('embedMemories', { space: spaceOf(call) })
       return { data: response, text: `recomputing all embeddings with ${response.model}` }
@@ -166,7 +167,6 @@ async function* listMemories(call: Call, subject?: string): AsyncGenerator<Memor
   const pages = pagesOf(call.client(), 'memories', { space: spaceOf(call), about: subject, limit: 1_000 })
   for await (const { memories } of pages) {
     yield* memories
-    if (call.stop.aborted) return
   }
 }
 

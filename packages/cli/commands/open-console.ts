@@ -1,12 +1,19 @@
 /** Prints a link that opens a node's console in a browser, without exposing a token in the URL. */
 import { writeFileSync } from 'node:fs'
-import { dirname } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { liveOwner, ownNodeDirAt, portRequestPath, tokensPath } from '@skein/core/data-dir'
+import { liveOwner, portRequestPath, tokensPath } from '@skein/core/data-dir'
 import { Client, responseTimeoutMs } from '../http-client.ts'
-import { dirOption, UnreachableError, type Call, type Command, type CommandResult } from '../command.ts'
-import { explicitNodeOf, findNode, nodeDirOf, resolveNodeAddress, toDialableUrl } from '@skein/client/discovery'
+import {
+  nodeDirOption,
+  rejectDirWithNode,
+  UnreachableError,
+  type Call,
+  type Command,
+  type CommandResult,
+} from '../command.ts'
+import { namedNodesOf, nodeDirOf, toDialableUrl } from '@skein/client/discovery'
 import { programName } from '../program-name.ts'
+import { dataDirAt } from '../select-node.ts'
 
 const pollIntervalMs = 25
 
@@ -15,12 +22,14 @@ export const uiCommand: Command = {
   summary: 'print a link that opens the console of a node in a browser',
   description:
     'The link contains a single-use login code, valid for one minute. For a node of your own, it starts a session with all permissions that lasts 12 hours, or until the node restarts. With SKEIN_TOKEN, it logs in with that token instead. A background node opens a loopback port for the console, which requires a token.',
-  options: dirOption,
+  options: nodeDirOption,
   examples: ['skein ui', 'skein ui --node https://node-5.internal:7401'],
+  singleNode: true,
   async run(call) {
+    rejectDirWithNode(call)
     const token = call.environment['SKEIN_TOKEN'] || undefined
-    const node = resolveNodeAddress(await findNode(call))
-    const dir = dataDirOf(call, node)
+    const node = call.client().address
+    const dir = namedNodesOf(call).length === 0 ? nodeDirOf(call) : dataDirAt(node)
     if (dir !== undefined) {
       const url = await portUrlOf(dir)
       // Request the code through the socket, so that the token is not sent to the port.
@@ -32,13 +41,6 @@ export const uiCommand: Command = {
     await call.client().call('me')
     return { data: { url: pageAt(node) }, text: pageAt(node) }
   },
-}
-
-/** Returns the data directory of the node at this address, or undefined if it is not a node of this user. */
-function dataDirOf(call: Call, node: string): string | undefined {
-  if (explicitNodeOf(call) === undefined) return nodeDirOf(call)
-  const socket = /^unix:(?:\/\/)?(.+)$/.exec(node)?.[1]
-  return socket === undefined ? ownNodeDirAt(node) : dirname(socket)
 }
 
 /** Returns the URL of a node's port. If it is a background node, first asks it to open one. */

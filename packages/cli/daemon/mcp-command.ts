@@ -1,10 +1,10 @@
-import type { Command } from '../command.ts'
+import { UsageError, rejectDirWithNode, type Command } from '../command.ts'
 
 export const mcpCommand: Command = {
   name: 'mcp',
   summary: 'serve MCP tools to an agent over stdio',
   description:
-    "Uses the local node. If none is running, it starts one in ~/.skein, which all of this user's agents share. Without --agent, the agent is named after its client.",
+    'Uses the same node as other commands, and moves on within a list of nodes. If you run no node with `skein up`, it starts one in ~/.skein, which all of your agents share. Without --agent, the agent is named after its client.',
   options: {
     tools: {
       placeholder: 'SETS',
@@ -15,9 +15,11 @@ export const mcpCommand: Command = {
   },
   examples: ['skein mcp', 'skein mcp --tools work,memory --agent reviewer'],
   local: () => true,
-  // Loaded on demand: no other command needs the library for MCP.
-  run: async (call) =>
-    call.has('repository')
-      ? (await import('../commands/coding-agents/mcp.ts')).serveRepository(call)
-      : (await import('./mcp-proxy.ts')).serve(call),
+  async run(call) {
+    rejectDirWithNode(call)
+    // Loaded on demand: no other command needs the library for MCP.
+    if (!call.has('repository')) return (await import('./mcp-proxy.ts')).serve(call)
+    if (call.has('tools')) throw new UsageError('--repository has its own tools, so it excludes --tools')
+    return (await import('../commands/coding-agents/mcp.ts')).serveRepository(call)
+  },
 }

@@ -1,5 +1,6 @@
 /** `skein mcp`, started as an MCP client would start it. */
-import { readFile, readdir } from 'node:fs/promises'
+import { existsSync } from 'node:fs'
+import { readFile, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { Client, type ClientOptions } from '@modelcontextprotocol/client'
@@ -149,6 +150,33 @@ test('without a running node, all agents of a user share one, which outlives the
     expect(await later.call('list_tasks', {})).toMatchObject({ tasks: [{ id: 'review/1' }] })
   }
   expect(await later.call('list_tasks', {})).toMatchObject({ tasks: [{ id: 'review/1' }] })
+})
+
+test('a fresh configuration starts a node, but not beside a daemon that is down', async () => {
+  await using home = await temporaryDir()
+  const environment = { HOME: home.dir, USERPROFILE: home.dir }
+  const stopped = await daemon(['--dir', 'first', '--http', 'none'], { cwd: home.dir })
+  await stopped.stop()
+  await using worker = await agent('codex', [], {}, environment)
+  const task = { task: 'review/1', input: null }
+  const message = expect.stringContaining('skein up') as string
+  expect(await worker.call('add_task', task)).toMatchObject({ isError: true, message })
+  expect(existsSync(home.path('.skein'))).toBe(false)
+
+  await rm(home.path('first'), { recursive: true })
+  expect(await worker.call('add_task', task)).toMatchObject({ added: true })
+  expect((await skein(['tasks', 'fleet'], { cwd: home.dir })).out).toContain('review/1')
+})
+
+test.each(['SIGKILL', 'SIGSTOP'] as const)('after %s, a session moves to the next node', async (signal) => {
+  await using first = await daemon(['--dir', folder.path(signal)])
+  await using worker = await agent('codex', [], {}, { SKEIN_NODE: `${first.ready.http},${node.ready.http}` })
+  const interrupted = worker.call('next_task', { names: ['none'], waitMs: 20_000 })
+  await worker.call('list_tasks', {})
+  first.child.kill(signal)
+  expect(await interrupted).toMatchObject({ isError: true, error: 'outcome_unknown', isRetryable: false })
+  expect(await worker.call('add_task', { task: `moved/${signal}`, input: null })).toMatchObject({ added: true })
+  expect((await skein(['tasks', 'fleet', 'moved', '--node', node.ready.http])).out).toContain(signal)
 })
 
 test('commands find the node that the agents of a user share, in the default directory', async () => {

@@ -1,5 +1,5 @@
 /**
- * `skein mcp`: a stdio proxy that forwards an MCP client's messages to the local node. The node runs the MCP server,
+ * `skein mcp`: a stdio proxy that forwards an MCP client's messages to a node. The node runs the MCP server,
  * which keeps each agent's own process small.
  *
  * While no node is reachable, the proxy tries to connect again on each tool call. If it still cannot connect, the call
@@ -11,7 +11,7 @@ import { errorTable, limits, SkeinError, tryParseJson, type ErrorCode } from '@s
 import { Client, responseTimeoutMs } from '../http-client.ts'
 import type { Call } from '../command.ts'
 import { readLines } from '../read-lines.ts'
-import { findNode } from '@skein/client/discovery'
+import { findNodes } from '@skein/client/discovery'
 
 /**
  * How long to keep trying to reconnect to the node, which may only be restarting. This is below the 60 s after which
@@ -62,7 +62,7 @@ export async function serve(call: Call): Promise<undefined> {
       for (const [id, { method }] of pending) {
         if (method !== 'tools/call' || !isNode) continue
         pending.delete(id)
-        fail(id, 'peer_unreachable', 'the node stopped during this call, which may have been executed')
+        fail(id, 'outcome_unknown', 'the node was lost during this call, which may have been executed')
       }
       ;({ server, isNode } = await open())
       if (isEnded) server.end()
@@ -106,11 +106,12 @@ interface Server {
 }
 
 /**
- * Returns a function that opens an MCP connection to the node. If the user named no node, the function starts the local
- * node when necessary. If no node can be reached, it returns an in-process fallback server.
+ * Returns a function that opens an MCP connection to the node. Given a list of nodes, each call chooses among them
+ * again. If no node can be reached, it returns an in-process fallback server.
  */
 function createConnector(call: Call, suffix: string): () => Promise<Server> {
-  const { environment } = call
+  const { environment, text, screen } = call
+  const warn = (line: string): void => screen.warn(`warning: ${line}`)
   const token = environment['SKEIN_TOKEN'] || undefined
   const agent = call.text('agent') ?? (environment['SKEIN_AGENT'] || undefined)
   const [tools, space] = [call.text('tools'), environment['SKEIN_SPACE']]
@@ -120,7 +121,7 @@ function createConnector(call: Call, suffix: string): () => Promise<Server> {
   return async () => {
     for (const untilMs = performance.now() + retryWindowMs; ; await sleep(retryIntervalMs)) {
       try {
-        const client = new Client({ node: await findNode(call), token, agent })
+        const client = new Client({ node: await findNodes({ environment, text, mayStart: true }), token, agent, warn })
         const { socket } = await client.open('GET', `/mcp?${query.toString()}`, {
           headers,
           timeoutMs: responseTimeoutMs,

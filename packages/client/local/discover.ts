@@ -1,14 +1,23 @@
 /**
- * Node discovery. Uses the node that the user named. If none was named, uses the node that is running locally, or
- * starts a node for the current data directory. Commands, `skein mcp`, `skein init`, the agent controller and `connect`
- * all use this module. The code that starts a node is loaded lazily, because a node is usually running already.
+ * Node discovery, for commands and for `connect`. The options, the environment and the registry of this user's nodes
+ * determine one node. If it is down, the caller waits briefly and fails: no other node takes its place. A node is started
+ * only if the user has asked for that, with `skein init` or `skein mcp`. The code that starts it is loaded lazily.
  *
  * Discovery yields only Unix sockets in this user's directories, never a port: any user of the host can listen on one.
  */
 import { isAbsolute, resolve } from 'node:path'
 import type { ConnectOptions, SkeinClient } from '../client.ts'
 import type { NodeToStart } from './start-node.ts'
-import { defaultDataDir, defaultNodeDir, isListening, liveOwner, ownVersion, socketPath } from '@skein/core/data-dir'
+import {
+  defaultDataDir,
+  defaultNodeDir,
+  hasDaemon,
+  isListening,
+  liveOwner,
+  ownVersion,
+  socketPath,
+  waitForNode,
+} from '@skein/core/data-dir'
 import {
   commonDirOf,
   dataDirForFleet,
@@ -25,10 +34,17 @@ type Environment = Readonly<Record<string, string | undefined>>
 export interface NodeSelector {
   readonly environment: Environment
   readonly text: (option: string) => string | undefined
+  /** Set by `skein mcp`, which must work on a host where no node has been set up. See `isStartedOnDemand`. */
+  readonly mayStart?: boolean
 }
 
-export function explicitNodeOf({ text, environment }: NodeSelector): string | undefined {
-  return text('node') ?? (environment['SKEIN_NODE'] || undefined)
+/** How long a command waits for a node that is not running: long enough for a quick restart. Untuned. */
+const commandWaitMs = 3_000
+
+/** Returns the addresses in `--node` or SKEIN_NODE, which are separated by commas. */
+export function namedNodesOf({ text, environment }: NodeSelector): readonly string[] {
+  const list = text('node') ?? (environment['SKEIN_NODE'] || undefined)
+  return list?.split(',').map((node) => node.trim()) ?? []
 }
 
 /** Resolves a data directory to the address of its socket. Any other address is returned unchanged. */
@@ -49,7 +65,7 @@ export function dirOf(selector: NodeSelector): string {
   return resolve(explicitDirOf(selector) ?? defaultDataDir())
 }
 
-/** Returns the data directory of the node that clients use. Unlike `dirOf`, it follows a running `skein up --dir`. */
+/** Returns the data directory of the node that clients use. Unlike `dirOf`, it follows `skein up --dir`. */
 export function nodeDirOf(selector: NodeSelector): string {
   return resolve(explicitDirOf(selector) ?? defaultNodeDir())
 }
@@ -60,33 +76,45 @@ export function toDialableUrl(url: string): string {
 }
 
 /**
- * Returns the node's address, starting the node if necessary. An explicitly named node is returned without checking
- * that it responds.
+ * Reports whether the caller starts the node of its directory. That holds for a repository's node, which `skein init`
+ * asked for. `skein mcp` also starts the node of its `--dir`, and without that option, a node for a user who has no daemon.
  */
-export async function findNode(
+function isStartedOnDemand(selector: NodeSelector): boolean {
+  if (readRepositorySpace(explicitDirOf(selector)) !== undefined) return true
+  return selector.mayStart === true && (selector.text('dir') !== undefined || !hasDaemon())
+}
+
+/**
+ * Returns the addresses of the nodes that the user has named, without checking them. If there are none, returns the
+ * socket of the local node, once that accepts connections.
+ */
+export async function findNodes(
   selector: NodeSelector,
   options?: { readonly waitUntilReady: boolean },
-): Promise<string> {
-  const explicitNode = explicitNodeOf(selector)
-  if (explicitNode !== undefined) return explicitNode
-  const dir = nodeDirOf(selector)
+): Promise<readonly string[]> {
+  const named = namedNodesOf(selector)
+  if (named.length > 0) return named
+  if (!isStartedOnDemand(selector)) return [await waitForNode(() => nodeDirOf(selector), commandWaitMs)]
+  const dir = dirOf(selector)
   const socket = socketPath(dir)
   const { startedBy = ownVersion() } = liveOwner(dir) ?? {}
   const isReady = socket !== undefined && startedBy === ownVersion() && (await isListening({ path: socket }))
-  if (isReady) return `unix:${socket}`
-  const { startNode } = await import('./start-node.ts')
-  const node = await startOptionsOf(selector)
-  await startNode(node, options)
-  return `unix:${socketPath(node.dir)}`
+  if (!isReady) await (await import('./start-node.ts')).startNode(await startOptionsOf(selector), options)
+  return [`unix:${socket}`]
 }
 
-/** Returns a client for a long-running process. The client restarts a local node that has exited. */
+/** Connects to the first of these addresses or data directories that responds. The client library is loaded lazily. */
+export async function connectToNodes(nodes: readonly string[], options: ConnectOptions): Promise<SkeinClient> {
+  const [first = '', ...others] = nodes.map(resolveNodeAddress)
+  return (await import('../index.ts')).connect({ ...options, node: others.length === 0 ? first : [first, ...others] })
+}
+
+/** Returns a client for a long-running process. If the node is started on demand, the client also restarts it. */
 export async function connectToLocalNode(selector: NodeSelector, options: ConnectOptions = {}): Promise<SkeinClient> {
-  const explicitNode = explicitNodeOf(selector)
-  // Only the node of `dirOf` is started on demand. If an operator runs the node elsewhere, the client waits for it.
-  const dir = explicitNode === undefined ? nodeDirOf(selector) : undefined
-  const node = explicitNode ?? (dir === dirOf(selector) ? undefined : dir)
-  if (node !== undefined) return (await import('../index.ts')).connect({ ...options, node: resolveNodeAddress(node) })
+  const named = namedNodesOf(selector)
+  if (named.length > 0) return connectToNodes(named, options)
+  if (!isStartedOnDemand(selector))
+    return connectToNodes([await waitForNode(() => nodeDirOf(selector), options.timeoutMs, options.signal)], options)
   const initial = await startOptionsOf(selector)
   // Compute the start options again before each restart of the node, because `skein init` may have joined this machine
   // to a fleet in the meantime. If that fails, as when the working directory is gone, keep the initial options.

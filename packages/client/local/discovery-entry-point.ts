@@ -1,10 +1,11 @@
 /** The entry point `@skein/client/discovery`: finds the node of a directory or repository. Every command loads it. */
 export {
   connectToLocalNode,
+  connectToNodes,
   dirOf,
-  explicitNodeOf,
-  findNode,
+  findNodes,
   listenOf,
+  namedNodesOf,
   nodeDirOf,
   nodeOfFleet,
   resolveNodeAddress,

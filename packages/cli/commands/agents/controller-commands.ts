@@ -182,7 +182,7 @@ async function moveAll(call: Call, from: string, to: string | undefined): Promis
   const agents = listing.flatMap((page) => page.agents)
   const rows: string[][] = []
   for (const { agent } of agents.filter(({ phase }) => phase !== undefined)) {
-    const placement = await placementOf(call, space, agent).catch(() => undefined)
+    const placement = await ifFound(placementOf(call, space, agent))
     const host = hosts[rows.length % hosts.length]
     if (placement?.host !== from) continue
     const mayMove = host !== undefined && (!placement.hasVolume || call.has('without-volume'))
@@ -212,6 +212,7 @@ export const controllerCommands: readonly Command[] = [
       ...dirOption,
     },
     examples: ['skein controller --node https://node-1:7401 --config skein.yaml'],
+    singleNode: true,
     run,
   },
   {
@@ -264,6 +265,7 @@ export const controllerCommands: readonly Command[] = [
     async run(call) {
       const [[id = ''], host, lost] = [call.args, call.text('to'), call.text('from')]
       if (lost !== undefined && id === '') return moveAll(call, lost, host)
+      if (lost !== undefined) throw new UsageError('--from moves all agents of a host, so it excludes AGENT')
       if (host === undefined) throw new UsageError('--to HOST is required')
       const space = agentSpace(call)
       const { host: from, hasVolume } = await placementOf(call, space, id)

@@ -72,7 +72,7 @@ async function joinFleet(call: Call, root: string, localSpace: string): Promise<
     const timeout = AbortSignal.timeout(joinTimeoutMs)
     const onWaiting = (): void =>
       call.screen.warn('Waiting up to a minute to be admitted. A machine that has already joined must be online.')
-    const [{ findNode }, { stopNode }] = await Promise.all([
+    const [{ findNodes }, { stopNode }] = await Promise.all([
       import('@skein/client/discovery'),
       import('@skein/client/background-node'),
     ])
@@ -84,7 +84,7 @@ async function joinFleet(call: Call, root: string, localSpace: string): Promise<
     saveFleetAccess(root, dir, fleet)
     await stopNode(dir)
     // Start the node without waiting until it is ready. The next command that needs the node waits for it.
-    await findNode(call, { waitUntilReady: false })
+    await findNodes(call, { waitUntilReady: false })
     return isNew
       ? 'Created a new fleet. To add another machine, run `skein init` in its clone.'
       : 'Joined the fleet. Agents on this machine now coordinate with those on the others.'

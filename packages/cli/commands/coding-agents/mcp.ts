@@ -60,9 +60,12 @@ export async function serveRepository(call: Call): Promise<undefined> {
     ])
     const space = environment['SKEIN_SPACE'] || (await spaceAt(dir))
     if (space === undefined) throw new Error(`${dir} is not inside a git repository`)
-    const client = await connectToLocalNode(call, {
-      ...(environment['SKEIN_TOKEN'] && { token: environment['SKEIN_TOKEN'] }),
-    })
+    const client = await connectToLocalNode(
+      { environment, text: call.text, mayStart: true },
+      {
+        ...(environment['SKEIN_TOKEN'] && { token: environment['SKEIN_TOKEN'] }),
+      },
+    )
     const host = hostname()
     const agent = call.text('agent') ?? (environment['SKEIN_AGENT'] || `${kind}-${id.slice(-4)}@${host}`)
     const isInFleet = readFleetKey(fleetDirOf(dir)) !== undefined
