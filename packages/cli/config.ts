@@ -353,7 +353,7 @@ export function variableOf(name: SettingName): string {
 }
 
 /** Environment variables of the CLI that are not node settings. */
-const otherVariables: readonly string[] = ['SKEIN_CONFIG', 'SKEIN_NODE', 'SKEIN_TOKEN', 'SKEIN_AGENT']
+const otherVariables: readonly string[] = ['SKEIN_CONFIG', 'SKEIN_NODE', 'SKEIN_TOKEN', 'SKEIN_AGENT', 'SKEIN_SPACE']
 /**
  * Matches the environment variables that Kubernetes injects into containers if a service is named `skein` or `skein-…`.
  * They start with `SKEIN_`, but must not be reported as unknown settings.

@@ -140,7 +140,7 @@ test('a purge names unreachable members, whose disks still hold the value', asyn
     name === 'purge' ? { done: ['a'], waiting: [] } : name === 'peers' ? { peers } : { items: [{}] },
   )
   const result = await runCommand(['purge', 's', 'k'], { client: () => client })
-  expect(result).toMatchObject({ ok: true, note: 'unreachable, and purged only when they return: b' })
+  expect(result).toMatchObject({ ok: false, note: 'unreachable, and purged only when they return: b' })
 })
 
 test('`ls` shows the first page of entries before it requests the next one', async () => {
@@ -169,15 +169,12 @@ test('a server with a non-Skein response to a watch is reported as not a node', 
   await expect(runCommand(['watch', 's'], { client: () => client })).rejects.toMatchObject({ code: 'no_node' })
 })
 
-test('if the node disconnects before it responds, the hint is to check the write and to start a node', async () => {
+test('if the node disconnects before it responds, the outcome of a write is unknown, and a read fails', async () => {
   await using server = createServer((request) => request.socket.destroy()).listen(0, '127.0.0.1')
   await once(server, 'listening')
   const client = new Client({ node: `127.0.0.1:${portOf(server)}`, token: undefined, agent: undefined })
   const more: Partial<Call> = { client: () => client }
-  await expect(runCommand(['incr', 's', 'n'], more)).rejects.toMatchObject({
-    code: 'unreachable',
-    hint: expect.stringContaining('check before you retry') as string,
-  })
+  await expect(runCommand(['incr', 's', 'n'], more)).rejects.toMatchObject({ code: 'outcome_unknown' })
   await expect(runCommand(['get', 's', 'n'], more)).rejects.toMatchObject({
     code: 'unreachable',
     hint: expect.stringContaining('Start a node') as string,
@@ -345,6 +342,42 @@ describe('Ctrl-C while lines are piped', () => {
     child.stdout.resume()
     expect(await ended).toEqual([null, 'SIGINT'])
   })
+})
+
+test.each([
+  'log s k --export audit.jsonl',
+  'verify --file audit.jsonl',
+  'spaces rules s --version 2',
+  'arbiter check --key-file keys',
+  'arbiter check s3://bucket/prefix --node http://127.0.0.1:1',
+  'agents move ada --from host-a --to host-b',
+  'doctor --bucket s3://bucket/prefix --dir data',
+  'mcp --dir data',
+  'ui --dir data',
+  'key agent new ada',
+  'down',
+])('`%s` fails instead of ignoring an option, or the remote node in SKEIN_NODE', async (line) => {
+  await expect(runCommand(line.split(' '))).rejects.toThrow(UsageError)
+})
+
+test('an interrupted export of memories does not pass for a complete one', async () => {
+  await using folder = await temporaryDir()
+  const memory = { id: 'm', about: 'bob', value: { type: 'fact', text: 'prefers letters' }, by: 'ada' }
+  const client = fakeClient((_, { cursor }) => ({
+    memories: [memory],
+    ...(cursor === undefined && { cursor: 'next' }),
+  }))
+  const more: Partial<Call> = { client: () => client, stop: AbortSignal.abort() }
+  expect(await runCommand(['memory', 'export', folder.path('out')], more)).toMatchObject({ data: { memories: 2 } })
+})
+
+test('if the node is lost, `agents move --from` does not report that the host has no agents', async () => {
+  const gone = new UnreachableError('unreachable', 'the node is away', '')
+  const client = fakeClient((name) => {
+    if (name === 'get') throw gone
+    return { present: [], agents: [{ agent: 'ada', phase: 'ready' }] }
+  })
+  await expect(runCommand(['agents', 'move', '--from', 'host-a'], { client: () => client })).rejects.toBe(gone)
 })
 
 test('del rejects --ttl', async () => {

@@ -1,4 +1,4 @@
-/** Applied writes must not be reported as failures, because a retry would apply them twice. */
+/** What a command reports about a write. An applied write is not a failure, because a retry would apply it twice. */
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
@@ -47,6 +47,8 @@ test('a caller that may write but not read can increment a counter', async () =>
   expect(result).toEqual({ code: 0, out: 'written\n', err: '' })
   const admin = { environment: { SKEIN_NODE: `unix:${node.ready.socket}` } }
   expect((await skein(['get', 'stats', 'n'], admin)).out).toBe('1\n')
+  const granted = await skein(['budget', 'grant', 'stats', 'eur', '5', '--new'], { environment })
+  expect(granted).toEqual({ code: 0, out: 'granted 5\n', err: '' })
   const two = { environment: { ...environment, SKEIN_TOKEN: `${created.out}${created.out}` } }
   expect(await skein(['get', 'stats', 'n'], two)).toMatchObject({
     code: 2,
@@ -74,3 +76,44 @@ test('a write that the node rejects exits with 1, for every error code', async (
   const result = await skein(['incr', 'stats', 'n', '--node', `http://127.0.0.1:${port}`])
   expect(result).toEqual({ code: 1, out: '', err: 'store_full: the disk is full\nFree space.\n' })
 })
+
+/** Starts a server that responds to each operation with the status and the body that `respond` returns. */
+async function scriptedNode(respond: (operation: string) => readonly [status: number, body: object]) {
+  const server = createServer((request, response) => {
+    const [status, body] = respond(request.url?.split('/').at(-1) ?? '')
+    response.writeHead(status).end(JSON.stringify(body))
+  })
+  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+  const environment = { SKEIN_NODE: `http://127.0.0.1:${(server.address() as AddressInfo).port}` }
+  return Object.assign(server, { environment })
+}
+
+test.each([
+  ['set s k a=1', ''],
+  ['budget grant s eur 5 --new', ''],
+  ['drift pause s all', ''],
+  ['agents repair off', ''],
+  [`conflicts ack ${'7'.repeat(32)}`, ''],
+  ['memory add bob text', ''],
+  ['import --replace', '{"space":"s","key":"k","type":"register","value":1}'],
+])('`%s` exits with 1 if its write is not yet on disk', async (line, input) => {
+  await using node = await scriptedNode(() => [202, { changed: true, durable: false, result: { memories: [] } }])
+  const { code, err } = await skein(line.split(' '), { environment: node.environment, input })
+  expect([code, err]).toEqual([1, expect.stringContaining('not yet on disk')])
+})
+
+test('a command that fails after a write says that the write was applied', async () => {
+  await using node = await scriptedNode((operation) =>
+    operation === 'addTask' ? [200, { added: true }] : [403, { code: 'forbidden', detail: 'no read permission' }],
+  )
+  const { code, err } = await skein(['tasks', 'add', 's', 'review/1', '--wait', '5s'], {
+    environment: node.environment,
+  })
+  expect([code, err]).toEqual([1, expect.stringContaining('earlier writes of this command were applied')])
+})
+
+test('a node that has not caught up yields the exit code of an unreachable node, not that of a missing entry', async () => {
+  await using node = await scriptedNode(() => [503, { code: 'catching_up', detail: 'cannot tell whether k exists' }])
+  const result = await skein(['get', 's', 'k'], { environment: node.environment })
+  expect(result).toEqual({ code: 3, out: '', err: 'catching_up: cannot tell whether k exists\n' })
+}, 60_000)

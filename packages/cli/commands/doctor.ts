@@ -1,12 +1,12 @@
 /** Checks a data directory while its node is stopped, and makes only repairs that lose no data. */
 import { countText } from '@skein/core/common'
 import type { CommandResult, Call, Cell, Command, Tone } from '../command.ts'
-import { UnreachableError, UsageError, dirOption } from '../command.ts'
+import { UnreachableError, UsageError, nodeDirOption } from '../command.ts'
 import { readTextFile } from '../read-files.ts'
 import { programName } from '../program-name.ts'
 import { openingLines, sizeText } from '../terminal.ts'
 import { originLimitWarning } from './fleet-status.ts'
-import { dirOf } from '@skein/client/discovery'
+import { dataDirOf } from '../select-node.ts'
 
 interface Finding {
   readonly check: string
@@ -30,7 +30,7 @@ export const doctorCommand: Command = {
   description:
     'Reads every file and entry, and cleans up after a crash. Reports corruption and exits with 1. With --quarantine, a corrupt directory is renamed, so that the node can start empty and resync from its peers. Changes that no peer has can be recovered only from a backup.',
   options: {
-    ...dirOption,
+    ...nodeDirOption,
     quarantine: { help: 'Rename a corrupt directory. Nothing is deleted.' },
     bucket: {
       placeholder: 'ADDRESS',
@@ -47,6 +47,7 @@ export const doctorCommand: Command = {
 }
 
 async function checkBucket(call: Call): Promise<CommandResult> {
+  if (call.has('dir')) throw new UsageError('--bucket checks a bucket instead of a directory, so it excludes --dir')
   const [{ SkeinError }, { checkBucket }, { parseBucketUrl, storageAt }, { resolveConfig }, { parseFleetKeys }] =
     await Promise.all([
       import('@skein/core/common'),
@@ -80,7 +81,7 @@ async function checkBucket(call: Call): Promise<CommandResult> {
 }
 
 async function examine(call: Call): Promise<CommandResult> {
-  const dir = dirOf(call)
+  const dir = dataDirOf(call)
   // Loaded on demand, since these import the whole node.
   const [
     { rmSync },

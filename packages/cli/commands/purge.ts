@@ -41,7 +41,7 @@ export const purgeCommand: Command = {
   name: 'purge',
   summary: 'remove a leaked value from all nodes, with its history',
   description:
-    'Deletes the entry, and makes every node remove its values from history and files. Waits for the other nodes, and lists those that have not finished. A purge does not affect backups, exports, applications that have read the value, unreachable nodes until they return, or writes that this node has not seen. Rotate the secret as well.',
+    'Deletes the entry, and makes every node remove its values from history and files. Waits for the other nodes, and exits with 1 while a member has not finished. A purge does not affect backups, exports, applications that have read the value, unreachable nodes until they return, or writes that this node has not seen. Rotate the secret as well.',
   args: [{ name: 'SPACE' }, { name: 'KEY' }],
   options: {
     reason: { placeholder: 'TEXT', help: 'The reason, which is recorded.' },
@@ -82,6 +82,11 @@ export const purgeCommand: Command = {
     const unreachable = await unreachableMembers(client, report)
     const absent =
       unreachable.length === 0 ? '' : `unreachable, and purged only when they return: ${unreachable.join(', ')}`
-    return { data: report, text, note: [note, late, absent].filter(Boolean).join('\n'), ok: late === '' }
+    return {
+      data: report,
+      text,
+      note: [note, late, absent].filter(Boolean).join('\n'),
+      ok: late === '' && absent === '',
+    }
   },
 }

@@ -2,7 +2,7 @@
 import { countText } from '@skein/core/common'
 import type { ArgumentsOf } from '@skein/core/plugin'
 import { ifFound } from '../http-client.ts'
-import { UsageError, parseIntegerArgument, type Command } from '../command.ts'
+import { UsageError, parseIntegerArgument, rejectWithout, type Command } from '../command.ts'
 import { inputText } from '../read-files.ts'
 
 export const rulesCommand: Command = {
@@ -27,6 +27,7 @@ export const rulesCommand: Command = {
       const text = `${countText(response.rules.rules.length, 'rule')} of version ${response.rules.version} in ${space}`
       return { data: response.rules, text }
     }
+    rejectWithout(call, 'version', 'FILE')
     const rules = await fetchRules()
     const rows = rules.rules.map(({ rule, name, prefix, severity, safe, decides, ...settings }) => [
       name ?? rule,

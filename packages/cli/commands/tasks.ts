@@ -265,7 +265,7 @@ export const taskCommands: readonly Command[] = [
       if (from === undefined) throw new UsageError('--from NODE is required')
       if (!call.has('yes')) {
         const text = `--yes would let other nodes continue ${task}. If node ${from} is still running it, it may happen twice.`
-        return { data: { released: false }, text }
+        return { data: { released: false }, text, ok: false }
       }
       const request = { space: inSpace, task, from, reason: call.text('reason') }
       return { data: await call.client().call('releaseTask', request), text: 'released' }

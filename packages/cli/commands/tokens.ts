@@ -6,12 +6,12 @@ import { existsSync } from 'node:fs'
 import { allPermissions, parseGrant, type Grant } from '@skein/core/permissions'
 import type { TokenStore } from '@skein/core/auth'
 import { countText } from '@skein/core/common'
-import { UnreachableError, UsageError, dirOption, type Call, type Command } from '../command.ts'
+import { UnreachableError, UsageError, nodeDirOption, type Call, type Command } from '../command.ts'
 import { programName } from '../program-name.ts'
 import { tokensPath } from '@skein/core/data-dir'
 import { renderResultPage } from '../render-result-page.ts'
 import { parseDurationArgument } from './entries.ts'
-import { nodeDirOf } from '@skein/client/discovery'
+import { dataDirOf } from '../select-node.ts'
 
 export const tokenCommands: readonly Command[] = [
   {
@@ -21,7 +21,7 @@ export const tokenCommands: readonly Command[] = [
       "The token is shown only once. Every request to the node's port needs a token; its socket needs none. The permissions are read, write, work (on tasks), spend (from budgets), resolve, run (processes on hosts, through agent and plan records) and admin. A grant covers all spaces, one SPACE, or the keys that begin with PREFIX.",
     args: [{ name: 'AGENT' }],
     options: {
-      ...dirOption,
+      ...nodeDirOption,
       grant: {
         placeholder: 'PERMISSIONS[:SPACE[/PREFIX]]',
         repeatable: true,
@@ -50,7 +50,7 @@ export const tokenCommands: readonly Command[] = [
   {
     name: 'key agent list',
     summary: 'list the tokens of agents',
-    options: dirOption,
+    options: nodeDirOption,
     examples: ['skein key agent list'],
     local: true,
     async run(call) {
@@ -71,7 +71,7 @@ export const tokenCommands: readonly Command[] = [
     name: 'key agent revoke',
     summary: 'revoke a token; the node rejects it within a second',
     args: [{ name: 'ID' }],
-    options: dirOption,
+    options: nodeDirOption,
     examples: ['skein key agent revoke 1f2e3d4c5b6a'],
     local: true,
     async run(call) {
@@ -101,7 +101,7 @@ export function parseGrantOption(text: string): Partial<Grant> & Pick<Grant, 'pe
 }
 
 async function openTokenStore(call: Call): Promise<TokenStore> {
-  const dir = nodeDirOf(call)
+  const dir = dataDirOf(call)
   if (!existsSync(dir)) {
     throw new UnreachableError(
       'store_foreign',

@@ -1,7 +1,8 @@
 /** Commands that run a node. Their implementations are loaded on demand, since they import the whole node. */
-import { dirOption, type Command } from '../command.ts'
-import { dirOf } from '@skein/client/discovery'
+import { nodeDirOption, type Command } from '../command.ts'
+import { liveOwner } from '@skein/core/data-dir'
 import { settingOptions } from '../config-flags.ts'
+import { dataDirOf } from '../select-node.ts'
 
 export const upCommand: Command = {
   name: 'up',
@@ -19,21 +20,23 @@ export const upCommand: Command = {
 
 export const downCommand: Command = {
   name: 'down',
-  summary: 'stop the background node that commands and agents started on this host',
+  summary: 'stop a background node, which `skein mcp`, `skein init` or `openOrConnect` started',
   description:
-    'A background node exits a few minutes after its last client disconnects, and restarts on demand. Its log is `node.log` in its data directory.',
-  options: dirOption,
+    'A background node exits a few minutes after its last client disconnects, and those that started it restart it on demand. Its log is `node.log` in its data directory. Exits with 1 if the node was started otherwise, and keeps running.',
+  options: nodeDirOption,
   examples: ['skein down'],
   local: true,
   async run(call) {
     const { stopNode, waitForPendingStart } = await import('@skein/client/background-node')
-    const dir = dirOf(call)
+    const dir = dataDirOf(call)
     await waitForPendingStart(dir)
     const stopped = await stopNode(dir)
-    return {
-      data: { dir, stopped },
-      text: stopped ? `stopped the node of ${dir}` : `${dir} has no background node. Ctrl-C stops \`skein up\``,
-    }
+    const data = { dir, stopped }
+    if (stopped) return { data, text: `stopped the node of ${dir}` }
+    const { pid } = liveOwner(dir) ?? {}
+    if (pid === undefined) return { data, text: `the node of ${dir} is not running` }
+    const text = `the node of ${dir} is not a background node, and keeps running: stop it with Ctrl-C, or \`kill ${pid}\``
+    return { data, text, ok: false }
   },
 }
 

@@ -18,9 +18,16 @@ import { start, stop, type RunningNode } from './up.ts'
 const syncTimeoutMs = 60_000
 
 export async function run(call: Call): Promise<undefined> {
-  const { config: configured, customRules, errors, sources } = await resolveSettings(call)
+  const { config: configured, customRules, errors, warnings, sources } = await resolveSettings(call)
   if (errors.length > 0) throw new UsageError(errors.map(formatConfigProblem).join('\n'))
   const isDefault = (name: keyof ConfigValues): boolean => sources[name] === 'default'
+  const hasPeers = configured.bucket !== undefined || configured.join.length > 0
+  const { SKEIN_NODE: named } = call.environment
+  if (named && !hasPeers && isDefault('dir')) {
+    throw new UsageError(
+      `the command would write to an empty, temporary node instead of SKEIN_NODE (${named}): pass --join, or run the command directly`,
+    )
+  }
   // Even an in-memory node needs a directory for its socket and for any tokens that the command creates.
   const temporary = isDefault('dir') ? mkdtempSync(join(tmpdir(), 'skein-')) : undefined
   const config: ConfigValues = {
@@ -31,7 +38,7 @@ export async function run(call: Call): Promise<undefined> {
     ...(isDefault('log') && { log: { all: 'warn', components: {} } }),
   }
   const log = openLog({ levels: config.log, pretty: process.stderr.isTTY, colour: false, sink: process.stderr })
-  const hasPeers = config.bucket !== undefined || config.join.length > 0
+  for (const warning of warnings) log.config.warn(formatConfigProblem(warning))
   let code: number
   try {
     const running = await start(config, customRules, 'fail', log, {
