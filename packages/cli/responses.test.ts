@@ -380,6 +380,13 @@ test('if the node is lost, `agents move --from` does not report that the host ha
   await expect(runCommand(['agents', 'move', '--from', 'host-a'], { client: () => client })).rejects.toBe(gone)
 })
 
+test('`sync` fails if a member is unreachable, although no session has failed', async () => {
+  const peer = { node: 'b', state: 'dead', onRoster: true, missing: { locally: 0, onPeer: 3 } }
+  const client = fakeClient(() => ({ sessions: [], peers: [peer] }))
+  const note = expect.stringContaining('1 of 2 nodes unreachable') as string
+  expect(await runCommand(['sync'], { client: () => client })).toMatchObject({ ok: false, note })
+})
+
 test('del rejects --ttl', async () => {
   await expect(runCommand(['del', 's', 'k', '--ttl', '1h'])).rejects.toThrow(UsageError)
 })

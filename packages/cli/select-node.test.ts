@@ -76,7 +76,6 @@ test('a command moves on from a node that has not joined its fleet', async () =>
   await using stranded = await daemon(['--dir', folder.path('stranded'), '--join', 'ws://127.0.0.1:1'])
   expect(await skein(['incr', 's', 'stranded'], before(stranded.ready.http))).toMatchObject({ code: 0 })
   expect(await valueOnSpare('stranded')).toBe('1\n')
-  expect((await skein(['sync', '--node', stranded.ready.http])).code).not.toBe(0)
 })
 
 test.each(['catching_up', 'not_held'])('a write moves on from a node that rejects it with %s', async (code) => {

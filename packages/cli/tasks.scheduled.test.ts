@@ -136,7 +136,7 @@ test('an effect with an unknown outcome shows its guarantee and the commands tha
     '',
   ])
   const release = ['tasks', 'release', 'shop', 'refund/o-9', '--from', here] as const
-  expect(await output(release)).toContain('it may happen twice')
+  expect(await run(release)).toMatchObject({ code: 1, out: expect.stringContaining('it may happen twice') as string })
   expect((await run([...release, '--yes'])).err).toContain('the task is not exclusive')
   await output(['tasks', 'decide', 'shop', 'refund/o-9', 'done', 're_51'])
   expect(await json(['tasks', 'show', 'shop', 'refund/o-9'])).toMatchObject({ state: 'done', receipt: 're_51' })

@@ -251,9 +251,7 @@ export const fleetCommands: readonly Command[] = [
       ])
       const columns = ['space', 'peer', 'outcome', 'deltas', 'cells', 'bytes']
       const none = 'no peers to sync with'
-      const status = await statusOf(call.client())
-      const isolated = status.peers.some(isReachable) ? undefined : describeIsolated(status)
-      const missing = describeOutage(status.peers) ?? (isolated?.tone === 'bad' ? 'no peer is reachable' : undefined)
+      const missing = describeOutage((await call.client().call('peers')).peers)
       return {
         data: sessions,
         text: { columns, rows, none },

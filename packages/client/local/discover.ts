@@ -105,8 +105,7 @@ export async function findNodes(
 
 /** Connects to the first of these addresses or data directories that responds. The client library is loaded lazily. */
 export async function connectToNodes(nodes: readonly string[], options: ConnectOptions): Promise<SkeinClient> {
-  const [first = '', ...others] = nodes.map(resolveNodeAddress)
-  return (await import('../index.ts')).connect({ ...options, node: others.length === 0 ? first : [first, ...others] })
+  return (await import('../index.ts')).connect({ ...options, node: nodes.map(resolveNodeAddress).join(',') })
 }
 
 /** Returns a client for a long-running process. If the node is started on demand, the client also restarts it. */
