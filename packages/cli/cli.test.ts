@@ -317,7 +317,10 @@ test('[PU1] a purged value is in no file of three nodes, nor of a fourth that wa
   for (const name of ['p1', 'p2', 'p3', 'p4']) expect(await inFiles(name), name).toEqual([...secrets, kept])
   await offline.stop()
 
-  const report = (await json(['purge', 'tasks', 't-1', '--reason', 'leaked'], atB)) as Record<string, string[]>
+  const purge = await run(['purge', 'tasks', 't-1', '--reason', 'leaked', '--json'], atB)
+  // The disk of the offline node still has the value.
+  expect(purge.code).toBe(1)
+  const report = JSON.parse(purge.out) as Record<string, string[]>
   expect(report['waiting']).toEqual([])
   expect(report['done']?.toSorted()).toEqual([a, b, c].map(({ ready }) => ready.node).toSorted())
   for (const name of ['p1', 'p2', 'p3']) expect(await inFiles(name), name).toEqual([kept])
