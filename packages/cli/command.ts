@@ -86,7 +86,7 @@ export interface Call {
   /** Aborts on Ctrl-C and SIGTERM. For commands that run until they are stopped. */
   readonly stop: AbortSignal
   has(option: string): boolean
-  text(option: string): string | undefined
+  readonly text: (option: string) => string | undefined
   texts(option: string): readonly string[]
   /**
    * Returns an HTTP client for the node that the command calls: the node named by `--node` or SKEIN_NODE, or else the

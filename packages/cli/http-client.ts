@@ -431,7 +431,7 @@ class NodeAddress {
         socket.unshift(head)
         resolve(response)
       })
-      request.on('error', (error) => reject(signal.aborted ? signal.reason : this.#unreachable(error)))
+      request.on('error', (error) => reject(signal.aborted ? (signal.reason as Error) : this.#unreachable(error)))
       request.on('timeout', () => request.destroy(this.#timedOut(timeoutMs)))
       request.end(body === undefined ? undefined : JSON.stringify(body))
     })

@@ -36,7 +36,7 @@ async function readyNode(onCall: Parameters<typeof createServer>[1] & object) {
     request.method === 'GET' ? response.end('{}') : onCall(request, response),
   ).listen(0, '127.0.0.1')
   await once(server, 'listening')
-  onTestFinished(() => void server.close().closeAllConnections())
+  onTestFinished(() => server.close().closeAllConnections())
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`
 }
 
@@ -67,7 +67,7 @@ test('a read moves on from a node that freezes during the request', async () => 
   // It responds to the readiness probe, and to nothing after it. On its own, `count` would wait for five minutes.
   const frozen = createServer((request, response) => request.url === '/readyz' && response.end()).listen(0, '127.0.0.1')
   await once(frozen, 'listening')
-  onTestFinished(() => void frozen.close().closeAllConnections())
+  onTestFinished(() => frozen.close().closeAllConnections())
   const { port } = frozen.address() as AddressInfo
   expect(await skein(['count', 's', 'read'], before(`http://127.0.0.1:${port}`))).toMatchObject({ code: 0 })
 })
