@@ -198,7 +198,7 @@ export class Client {
     const onEvent: ConnectOptions['onEvent'] = (event) => {
       if (event.kind === 'disconnected' && !isDown) warn?.(`${event.error.message}; reconnecting`)
       if (event.kind === 'connected' && isDown) warn?.(`connected to node ${event.node}`)
-      if (event.kind !== 'write-failed') isDown = event.kind === 'disconnected'
+      isDown = event.kind === 'disconnected'
     }
     const nodes = [...new Set([this.#current, ...this.#listed])].map(({ address }) => address)
     return connectToNodes(nodes, {

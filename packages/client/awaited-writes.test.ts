@@ -48,7 +48,8 @@ describe.each(['node', 'client'] as const)('awaiting a write on a %s', (host) =>
     expect(await codeOf(() => bob.claim('deploy').acquire(60_000))).toBe('claim_held')
     expect(await codeOf(() => bob.record('user/2').set({ mail: 'ada@example.com' }))).toBe('constraint_violation')
     expect(await codeOf(() => bob.transact((tx) => tx.budget('tokens').spend(1000)))).toBe('budget_exceeded')
-    expect(await codeOf(() => bob.record('k').set({ a: 1 }, ...([{ basedOn: 'v' }] as never)))).toBe('invalid_argument')
+    // @ts-expect-error: JavaScript callers can pass options that `set` does not have.
+    expect(await codeOf(() => bob.record('k').set({ a: 1 }, { basedOn: 'v' }))).toBe('invalid_argument')
     // The application has seen these failures, so they are not reported again.
     await it.client.flush()
   })

@@ -1,3 +1,6 @@
+// oxlint-disable-next-line typescript/no-explicit-any -- as in `Promise`, so that a handler may declare its parameter
+type RejectionHandler<Result> = ((error: any) => Result | PromiseLike<Result>) | null
+
 /**
  * The base class of receipts, which makes `await write` wait until the write is durable, resolve with its result, and
  * throw its rejection. A receipt is not a real promise, because most writes are never awaited one by one, and a promise
@@ -10,13 +13,13 @@ export abstract class AwaitableWrite<Result> {
   // oxlint-disable-next-line unicorn/no-thenable -- being awaitable is the purpose of this class
   then<Fulfilled = Result, Rejected = never>(
     onFulfilled?: ((result: Result) => Fulfilled | PromiseLike<Fulfilled>) | null,
-    onRejected?: ((error: unknown) => Rejected | PromiseLike<Rejected>) | null,
+    onRejected?: RejectionHandler<Rejected>,
   ): Promise<Fulfilled | Rejected> {
     return this.outcome().then(onFulfilled, onRejected)
   }
 
   catch<Rejected = never>(
-    onRejected?: ((error: unknown) => Rejected | PromiseLike<Rejected>) | null,
+    onRejected?: RejectionHandler<Rejected>,
   ): Promise<Result | Rejected> {
     return this.outcome().catch(onRejected)
   }

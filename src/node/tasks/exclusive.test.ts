@@ -61,7 +61,8 @@ async function pair(sessionMs = 60_000): Promise<Pair> {
   const heal = (): void => ['memory:ann', 'memory:bob'].forEach((item) => network.thaw(item))
   onTestFinished(async () => {
     heal()
-    await Promise.all([ann.close(), bob.close()])
+    await bob.close()
+    await ann.close()
   })
   return {
     ann,

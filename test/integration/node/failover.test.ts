@@ -206,7 +206,8 @@ test('a request that writes is not repeated on another node', async () => {
 test('every operation that HTTP serves with GET is resent to another node, and no other but those that only read', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   const readsWithBody = new Set(['query', 'count', 'searchMemories', 'synced'])
-  for (const [name, { http }] of it.server.service.operations) {
+  for (const [key, { http }] of it.server.service.operations) {
+    const name = String(key)
     if (http === undefined) continue
     expect.soft(kindOf(name, {}) === 'read', name).toBe(http.startsWith('GET ') || readsWithBody.has(name))
   }
