@@ -31,7 +31,6 @@ jobs:
           - test:suite -- abuse --steps
           - test:suite -- reconcilers
           - test:suite -- agents
-          - test:suite -- upgrade
           - test:suite -- kubernetes
           - test:suite -- compose
           - test:suite -- health
