@@ -18,9 +18,7 @@ export abstract class AwaitableWrite<Result> {
     return this.outcome().then(onFulfilled, onRejected)
   }
 
-  catch<Rejected = never>(
-    onRejected?: RejectionHandler<Rejected>,
-  ): Promise<Result | Rejected> {
+  catch<Rejected = never>(onRejected?: RejectionHandler<Rejected>): Promise<Result | Rejected> {
     return this.outcome().catch(onRejected)
   }
 
