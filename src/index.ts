@@ -78,8 +78,6 @@ export type { DetectorSide } from './conflicts/meaning/candidate-pairs.ts'
 export type { Passage, PassageSide } from './conflicts/meaning/edited-passages.ts'
 export type { ConflictVerdict } from './conflicts/record/raised-case-verdicts.ts'
 export type { ConflictEvent } from './conflicts/record/case-events.ts'
-export type { CustomRule } from './node/conflicts/custom-rules.ts'
-export type { ConflictCandidate, ConcurrentChange } from './conflicts/rules/custom.ts'
 export { defaultRules, type RuleDeclaration, type RuleSet } from './conflicts/rule-set.ts'
 export type { Decider, SafeOutcome, Severity } from './conflicts/rules/rule-interface.ts'
 

@@ -304,11 +304,6 @@ export const settings = {
     reader: urlText,
     help: 'The public URL of the console, such as `https://skein.example/`. Conflict notifications then link to it.',
   },
-  customRules: {
-    reader: listReader(plainText('FILE')),
-    fallback: [],
-    help: 'Modules that export `customRules`, the functions of custom rules. Use the same value on all nodes.',
-  },
   embeddingsModel: {
     reader: plainText('NAME'),
     help: 'The embedding model for semantic search of memories, such as `Xenova/all-MiniLM-L6-v2`. Without `embeddingsUrl` it runs locally, which requires the package `@huggingface/transformers`.',

@@ -29,13 +29,8 @@ export async function inputText(path: string = '-'): Promise<string> {
  * group-readable, as is common for files mounted into a container.
  */
 export function hasSecretPermissions(path: string): boolean {
-  const isOwn = statSync(path, { throwIfNoEntry: false })?.uid === process.getuid?.()
-  return !hasModeBits(isOwn ? 0o077 : 0o007, path)
-}
-
-/**
- * Reports whether the file's mode has any of these permission bits. Always false on Windows, which has no such bits.
- */
-export function hasModeBits(bits: number, path: string): boolean {
-  return process.platform !== 'win32' && ((statSync(path, { throwIfNoEntry: false })?.mode ?? 0) & bits) !== 0
+  // Windows has no permission bits.
+  if (process.platform === 'win32') return true
+  const stats = statSync(path, { throwIfNoEntry: false })
+  return stats === undefined || (stats.mode & (stats.uid === process.getuid?.() ? 0o077 : 0o007)) === 0
 }

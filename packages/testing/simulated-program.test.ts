@@ -7,12 +7,8 @@ import { program, runScenario, shrink, spaceOf, generateScenario, type Checker, 
 const refunds = program({
   space: defineSpace({
     schema: z.object({ receipt: z.string().startsWith('re_') }),
-    rules: [
-      { rule: 'effect', receipt: 'receipt' },
-      { rule: 'custom', function: 'one job', functionVersion: 1, prefix: 'job-' },
-    ],
+    rules: [{ rule: 'effect', receipt: 'receipt' }],
   }),
-  customRules: [{ name: 'one job', version: 1, run: () => true }],
   write: (space, { below }) => {
     const key = below(2)
     if (below(4) === 0) space.counter(`job-${key}`).incr()

@@ -11,15 +11,13 @@ import {
   type CrdtType,
   type Space,
 } from '@skein/core/internal'
-import type { CustomRule, SpaceDefinition, SpaceSchemas, Transaction } from '@skein/core'
+import type { SpaceDefinition, SpaceSchemas, Transaction } from '@skein/core'
 import type { Host } from './sim/node-driver.ts'
 import type { Program, Writer } from './sim/program-interface.ts'
 
 export interface ProgramOptions<Schemas extends SpaceSchemas> {
   /** Schemas and rules, as `defineSpace` returns them. */
   readonly space?: SpaceDefinition<Schemas>
-  /** The functions of rules of kind `custom`. The simulation calls them directly, not in a separate process. */
-  readonly customRules?: readonly CustomRule[]
   /**
    * Called in a transaction for each write of the scenario. It may throw the rejections that applications must expect,
    * such as `claim_held`; the run then continues without that write.
@@ -29,17 +27,11 @@ export interface ProgramOptions<Schemas extends SpaceSchemas> {
 
 /** Creates a program for `runScenario(scenario, { program })`. */
 export function program<Schemas extends SpaceSchemas = SpaceSchemas>(options: ProgramOptions<Schemas>): Program {
-  const { space: definition = {}, customRules = [], write } = checkOptions(options, ['space', 'customRules', 'write'])
+  const { space: definition = {}, write } = checkOptions(options, ['space', 'write'])
   checkDefinition(definition)
   if (typeof write !== 'function') throw new SkeinError('invalid_argument', 'write must be a function')
-  const functionOf = (name: string, version: number): CustomRule | undefined =>
-    customRules.find((rule) => rule.name === name && rule.version === version)
   return {
     rules: definition.rules,
-    custom: {
-      has: (name, version) => functionOf(name, version) !== undefined,
-      run: (name, version, meetings) => meetings.map((meeting) => functionOf(name, version)?.run(meeting) === true),
-    },
     write(change, space, writer, requestRights) {
       const short = new Map<string, SkeinError>()
       try {

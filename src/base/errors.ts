@@ -456,11 +456,6 @@ const rows = {
     state: 'the existing rules remain in force',
     action: 'Update that application, or declare the rules under a version higher than both.',
   },
-  rule_suspended: {
-    meaning: "A custom rule's function threw, timed out or did not respond. It is no longer called.",
-    state: 'the write was applied without being checked by this rule',
-    action: 'Fix the function, register it under a higher version, and declare the rules with that version.',
-  },
   constraint_violation: {
     meaning: "The write would violate a `unique`, `reference`, `bound` or `schema` rule on this node's replica.",
     action:

@@ -93,17 +93,10 @@ test('two deletions of the same passage are no conflict', () => {
   expect(left.ids()).toEqual([])
 })
 
-test.each<readonly [RuleDeclaration, Work, Work]>([
-  [{ rule: 'schema', schema: { not: { required: ['a', 'b'] } } }, set('plan', { a: 1 }), set('plan', { b: 1 })],
-  [
-    { rule: 'custom', function: 'both-doing', functionVersion: 1 },
-    set('plan', { status: 'doing' }),
-    set('plan', { status: 'doing' }),
-  ],
-])('rule $rule compares across many writes with many fields each', (rule, first, second) => {
-  const [, left, right] = begin({ rule })
-  first(left)
-  second(right)
+test('rule schema compares across many writes with many fields each', () => {
+  const [, left, right] = begin({ rule: { rule: 'schema', schema: { not: { required: ['a', 'b'] } } } })
+  set('plan', { a: 1 })(left)
+  set('plan', { b: 1 })(right)
   const fields = Array.from({ length: 10 }, (_, at) => `f${at}`)
   for (let at = 0; at < 50; at++) set('plan', Object.fromEntries(fields.map((name) => [name, at])))(right)
   right.pullAll(left)

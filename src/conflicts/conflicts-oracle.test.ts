@@ -39,7 +39,6 @@ const rules: readonly RuleDeclaration[] = [
   { rule: 'bound', keys: ['n-0', 'n-1'], min: 0 },
   { rule: 'text' },
   { rule: 'document' },
-  { rule: 'custom', function: 'both-doing', functionVersion: 1, keys: ['k-0', 'k-1'] },
   {
     rule: 'schema',
     schema: {

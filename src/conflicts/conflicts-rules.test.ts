@@ -207,23 +207,6 @@ const scenarios: readonly Scenario[] = [
     ],
   },
   {
-    rule: {
-      rule: 'custom',
-      name: 'one at a time',
-      function: 'both-doing',
-      functionVersion: 1,
-      keys: ['job-1', 'job-2'],
-    },
-    title: 'two mutually exclusive jobs are both started',
-    left: set('job-1', { status: 'doing' }),
-    right: set('job-2', { status: 'doing', by: 'me' }),
-    read: [
-      ['job-1', record],
-      ['job-2', record],
-    ],
-    harmless: [set('job-2', { status: 'done' }), set('job-3', { status: 'doing' })],
-  },
-  {
     rule: { rule: 'text' },
     title: 'a sentence is rewritten and concurrently corrected',
     before: type('note', 0, 'We meet on Monday at noon.'),

@@ -16,7 +16,6 @@ import type { ConflictEvent } from './record/case-events.ts'
 import { ConflictJobs, noCapabilities, type ConflictCapabilities, type ConflictJob } from './resolve/conflict-jobs.ts'
 import { pendingGroupPrefix } from './meaning/unexamined-entry-groups.ts'
 import { heldRowPrefix } from './record/held-entries.ts'
-import type { CustomFunctions } from './rules/custom.ts'
 import type { SpaceCases } from './resolve/space-cases.ts'
 import { SpaceConflicts } from './space-conflicts.ts'
 
@@ -32,10 +31,9 @@ export interface ConflictsConfig {
   /** The external endpoints that this node can call. */
   readonly capabilities?: ConflictCapabilities | undefined
   requestWork(event: ConflictWorkEvent): void
-  readonly custom?: CustomFunctions | undefined
   /** Retention period of the audit log. By default the newest lines are kept, regardless of age. */
   readonly auditMs?: number | undefined
-  /** Called when a custom function is suspended, or when declared rules lose to another rule set. */
+  /** Called when declared rules lose to another rule set. */
   failed?(error: SkeinError): void
 }
 

@@ -127,20 +127,6 @@ describe('snapshot merges', () => {
     expect(conflicts.map(({ id }) => id)).toContain(first.ids()[0])
   })
 
-  test('[M11] a custom function gets everything that a delta did to its entries', () => {
-    const [history, left, right] = twoSites()
-    left.declare([{ rule: 'custom', function: 'both-doing', functionVersion: 1 }], 2)
-    history.heal()
-    set('job', { status: 'doing', by: 'left', at: 1 })(left)
-    set('job', { status: 'doing', by: 'right', at: 2 })(right)
-    const conflicts = syncAfterPruning(history, left, right).sort((a, b) => a.kind.localeCompare(b.kind))
-    expect(conflicts).toMatchObject([
-      { kind: 'custom', subject: ['job'] },
-      { kind: 'unchecked', subject: ['custom'] },
-    ])
-    expect(right.failures).toEqual([])
-  })
-
   test('[M11] a removal that the other side may have made is reported', () => {
     for (const removal of [remove('k'), (site: Site) => void site.write('k', record, 'unset', { paths: ['a'] })]) {
       const [history, left, right] = twoSites()

@@ -87,7 +87,7 @@ export class SpaceConflicts {
     this.#config = config
     const { space, replica, rows } = config
     this.#findings = new Findings(space, replica, rows)
-    this.rules = new ActiveRules(space, config.custom, (error) => config.failed?.(error))
+    this.rules = new ActiveRules(space, (error) => config.failed?.(error))
     this.escalations = new TaskEscalations(space)
     this.cases = new SpaceCases(space, replica, this.#findings, this.rules, this.escalations, (conflict) =>
       this.invariants.closeReason(conflict),
@@ -121,8 +121,8 @@ export class SpaceConflicts {
    * the rules that this node does not evaluate.
    */
   get stats(): { readonly pending: number; readonly missed: number; readonly notEvaluated: readonly string[] } {
-    const missed = this.rules.missed + this.groups.missed + this.#unchecked.missed
-    const notEvaluated = [...this.rules.notEvaluated, ...this.groups.notEvaluated]
+    const missed = this.groups.missed + this.#unchecked.missed
+    const notEvaluated = [...this.rules.set.notEvaluated, ...this.groups.notEvaluated]
     return { pending: this.#findings.size, missed: this.#detector.missed + missed, notEvaluated }
   }
 
@@ -298,9 +298,8 @@ export class SpaceConflicts {
         this.#config.wake(-Infinity)
       },
     }
-    const view = { ...ruleView(space), custom: this.rules.custom.bind(this.rules) }
     const deltaRules = rules.filter(({ kind }) => kind.invariant === undefined)
-    this.#detector = new ConflictDetector(view, deltaRules, this.cases)
+    this.#detector = new ConflictDetector(ruleView(space), deltaRules, this.cases)
     this.#unchecked.use(this.rules.set)
     if (this.rules.set.version > 0) this.invariants.use(rules)
     this.#defineIndexes()

@@ -9,7 +9,6 @@ export { findingRows, type Conflicts, type ConflictWorkEvent } from '../conflict
 export type { ConflictCapabilities, ConflictJob } from '../conflicts/resolve/conflict-jobs.ts'
 export { canPick, canWriteValue } from '../conflicts/resolve/stage-decision.ts'
 export { declareRules } from '../conflicts/rule-set.ts'
-export type { CustomFunctions } from '../conflicts/rules/custom.ts'
 export { caseIdOf, casePrefix } from '../conflicts/system-keys.ts'
 export type { ChangeSet } from '../crdt/change-set.ts'
 export type { Chain } from '../crdt/delta.ts'

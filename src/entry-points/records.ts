@@ -5,4 +5,3 @@
 export { dotOf } from '../conflicts/dot-codec.ts'
 export { findChainBreak } from '../conflicts/record/audit-log.ts'
 export { severities } from '../conflicts/rules/rule-interface.ts'
-export { RegisteredRules } from '../node/conflicts/custom-rules.ts'

@@ -352,24 +352,6 @@ describe('the bundle', () => {
     expect(await node(project, script)).toMatch(/^SkeinError: .*at checkPlugins \(\S+core-node.*at (async )?openNode /s)
   })
 
-  test('a custom rule runs in its sandbox, which has worker threads', async () => {
-    const script = `
-      import { setTimeout } from 'node:timers/promises'
-      import { defineSpace, openNode } from 'skein'
-      const customRules = [{ name: 'always', version: 1, run: () => true }]
-      await using node = await openNode({ memory: true, customRules })
-      const rules = [{ rule: 'custom', function: 'always', functionVersion: 1, keys: ['job'] }]
-      const jobs = node.space('jobs', defineSpace({ rules }))
-      jobs.record('job').set({ status: 'todo' })
-      const basedOn = jobs.record('job').get().version
-      jobs.as({ agent: 'a', basedOn }).record('job').set({ status: 'done' })
-      jobs.as({ agent: 'b', basedOn }).record('job').set({ status: 'cancelled' })
-      const conflicts = () => jobs.record('job').get().conflicts ?? []
-      for (let tries = 0; tries < 3_000 && conflicts().length === 0; tries++) await setTimeout(20)
-      console.log(node.conflicts.get(conflicts()[0]).rule)`
-    expect(await node(project, script)).toBe('custom\n')
-  })
-
   test('a client starts a background node, which serves the console and metrics', async () => {
     const script = `
       import { readFileSync } from 'node:fs'

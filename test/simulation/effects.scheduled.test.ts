@@ -18,7 +18,7 @@ function violations(seed: number): readonly string[] {
     snapshotCrashes: 0,
     lost: [],
   } as const
-  const program = { rules: undefined, custom: { has: () => false, run: () => [] }, write: () => undefined }
+  const program = { rules: undefined, write: () => undefined }
   const scenario = { options: { ...options, ...calm, restartAll: false }, actions: [] }
   return runScenario(scenario, { program, checkers: [...allCheckers, simulatedEffects()] }).violations.map(
     ({ message }) => message,

@@ -24,7 +24,6 @@ export const jobs: readonly string[] = Array.from({ length: 8 }, (_, at) => `tas
 
 export const program: Program = {
   rules: undefined,
-  custom: { has: () => false, run: () => [] },
   write(change: ChangeSet, space: Space, { agent, nowMs, below }: Writer) {
     const key = jobs[below(jobs.length)] as string
     const task = taskOf(space, key)

@@ -15,7 +15,7 @@ import {
   type SpaceHandle,
 } from '../../../src/index.ts'
 import { MemoryNetwork } from '../../../test/support/transport/memory-transport.test-kit.ts'
-import { oneJobAtATime, type ConflictScenario } from './scenarios.ts'
+import type { ConflictScenario } from './scenarios.ts'
 import type { StepContext } from './steps.ts'
 import { isExpected, judgeScenario, type Agent, type Judgement, type Observation, type WriteError } from './scoring.ts'
 
@@ -78,7 +78,6 @@ class PartitionedFleet implements AsyncDisposable {
         transports: [this.network.transport({ address })],
         join: addresses.filter((other) => other !== address),
         joinTimeoutMs: 0,
-        customRules: [oneJobAtATime],
         observer: {
           applied: () => this.activity++,
           event: (event) => {

@@ -3,7 +3,7 @@
  * from how the rules are implemented: a pair is a contradiction if the merged state is wrong or has lost an update, and
  * harmless otherwise, also if it was wrong for a while and one agent repaired it before the replicas met.
  */
-import type { CustomRule, RuleDeclaration } from '../../../src/index.ts'
+import type { RuleDeclaration } from '../../../src/index.ts'
 import {
   acquire,
   addTo,
@@ -52,12 +52,6 @@ export interface ConflictScenario extends Traits {
   readonly setup: readonly Step[]
   readonly first: readonly Step[]
   readonly second: readonly Step[]
-}
-
-export const oneJobAtATime: CustomRule = {
-  name: 'one job at a time',
-  version: 1,
-  run: ({ entries }) => Object.values(entries).filter((state) => state === 'running').length > 1,
 }
 
 const mayBeRejected = { mayBeRejected: true } as const
@@ -291,15 +285,6 @@ const groups: readonly Group[] = [
     harmless: [
       ['two counters', [incr('order', 1)], [incr('order', 2)]],
       ['the other type was deleted', [assign('order', 1), noOrder], [status('open')]],
-    ],
-  },
-  {
-    rules: [{ rule: 'custom', function: oneJobAtATime.name, functionVersion: 1, keys: ['job-1', 'job-2'] }],
-    setup: [assign('job-1', 'waiting'), assign('job-2', 'waiting')],
-    contradictions: [['two jobs run', [assign('job-1', 'running')], [assign('job-2', 'running')]]],
-    harmless: [
-      ['one job runs', [assign('job-1', 'done')], [assign('job-2', 'running')]],
-      ['one job has ended', [assign('job-1', 'running'), assign('job-1', 'done')], [assign('job-2', 'running')]],
     ],
   },
   {

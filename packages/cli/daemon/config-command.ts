@@ -7,8 +7,7 @@ import { formatConfigProblem, resolveSettings } from './resolve-settings.ts'
 export const configCheckCommand: Command = {
   name: 'config check',
   summary: 'print every setting with its source, and all errors',
-  description:
-    'Takes the options of `up`, but starts no node. It loads the modules in `customRules`. Exits with 1 if `up` would not start.',
+  description: 'Takes the options of `up`, but starts no node. Exits with 1 if `up` would not start.',
   options: settingOptions,
   examples: ['skein config check', 'skein config check --config skein.json --retention-ms 2d'],
   local: true,

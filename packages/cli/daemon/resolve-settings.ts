@@ -1,18 +1,13 @@
 /** Resolves and validates a node's settings from flags, the environment and files. */
-import { resolve } from 'node:path'
-import { pathToFileURL } from 'node:url'
-import { RegisteredRules } from '@skein/core/records'
-import type { CustomRule } from '@skein/core'
 import { flagOf, resolveConfig, settingNames } from '../config.ts'
 import type { ConfigValues, ConfigProblem, ResolvedConfig, SettingName } from '../config.ts'
 import type { Certificates } from '../certificates.ts'
 import type { Call } from '../command.ts'
-import { hasModeBits, hasSecretPermissions, readTextFile } from '../read-files.ts'
+import { hasSecretPermissions, readTextFile } from '../read-files.ts'
 import { dirOf } from '@skein/client/discovery'
 import { configPath, readConfig } from '../config-flags.ts'
 
 interface ResolvedSettings extends ResolvedConfig {
-  readonly customRules: readonly CustomRule[]
   /** The configuration file, if it has an `agents` section for the controller. */
   readonly agentsFile?: string
 }
@@ -36,25 +31,8 @@ export async function resolveSettings(call: Call): Promise<ResolvedSettings> {
     readKeyFile: (file) => ({ text: readTextFile(file), isPrivate: hasSecretPermissions(file) }),
   })
   const { config, sources, errors, warnings } = resolved
-  const ruleProblem = (message: string): ConfigProblem => ({
-    setting: 'customRules',
-    source: sources.customRules,
-    message,
-  })
-  let customRules: readonly CustomRule[] = []
   const extraErrors: ConfigProblem[] = []
   const extraWarnings: ConfigProblem[] = []
-  for (const file of config.customRules) {
-    try {
-      // Import the file's rules, and construct a `RegisteredRules` only to validate them. The constructor throws if two
-      // files define the same rule name and version.
-      const all = [...customRules, ...(await importRules(file))]
-      void new RegisteredRules(all)
-      customRules = all
-    } catch (error) {
-      extraErrors.push(ruleProblem(`${file}: ${error instanceof Error ? error.message : String(error)}`))
-    }
-  }
   let isSandboxed = true
   if (file?.agents !== undefined) {
     const { parseAgentsSettings } = await import('@skein/agents/settings')
@@ -64,7 +42,6 @@ export async function resolveSettings(call: Call): Promise<ResolvedSettings> {
       extraErrors.push({ setting: undefined, source: file.path, message: (error as Error).message })
     }
   }
-  const writableRuleFiles = config.customRules.filter((file) => hasModeBits(0o022, file))
   for (const [setting, files] of certificateFiles(config)) {
     const { readCertificates, validityWarning } = await import('../certificates.ts')
     const problem = (message: string): ConfigProblem => ({ setting, source: sources[setting], message })
@@ -122,15 +99,8 @@ export async function resolveSettings(call: Call): Promise<ResolvedSettings> {
       ...(sources.dir === 'default' && { dir: dirOf(call) }),
       ...(isKeylessController && peerSetting === undefined && { listen: undefined }),
     },
-    customRules,
     errors: [...errors, ...extraErrors],
-    warnings: [
-      ...warnings,
-      ...extraWarnings,
-      ...writableRuleFiles.map((file) =>
-        ruleProblem(`other users can write ${file}, which runs with this node's privileges`),
-      ),
-    ],
+    warnings: [...warnings, ...extraWarnings],
   }
 }
 
@@ -144,13 +114,6 @@ function certificateFiles({ tlsCert, tlsKey, tlsCa, httpCert, httpKey }: ConfigV
     ['httpCert', { cert: httpCert, key: httpKey }],
   ]
   return all.filter(([, { cert, ca }]) => (cert ?? ca) !== undefined)
-}
-
-/** Imports the custom rules of a module, which executes its code. */
-async function importRules(file: string): Promise<readonly CustomRule[]> {
-  const { customRules } = (await import(pathToFileURL(resolve(file)).href)) as { readonly customRules?: unknown }
-  if (!Array.isArray(customRules)) throw new TypeError('the module must export an array named customRules')
-  return customRules as readonly CustomRule[]
 }
 
 export function formatConfigProblem({ source, message }: ConfigProblem): string {

@@ -18,7 +18,7 @@ import { start, stop, type RunningNode } from './up.ts'
 const syncTimeoutMs = 60_000
 
 export async function run(call: Call): Promise<undefined> {
-  const { config: configured, customRules, errors, warnings, sources } = await resolveSettings(call)
+  const { config: configured, errors, warnings, sources } = await resolveSettings(call)
   if (errors.length > 0) throw new UsageError(errors.map(formatConfigProblem).join('\n'))
   const isDefault = (name: keyof ConfigValues): boolean => sources[name] === 'default'
   const hasPeers = configured.bucket !== undefined || configured.join.length > 0
@@ -41,7 +41,7 @@ export async function run(call: Call): Promise<undefined> {
   for (const warning of warnings) log.config.warn(formatConfigProblem(warning))
   let code: number
   try {
-    const running = await start(config, customRules, 'fail', log, {
+    const running = await start(config, 'fail', log, {
       ...(temporary !== undefined && { memory: true, durability: 'memory' }),
       joinTimeoutMs: syncTimeoutMs,
     })

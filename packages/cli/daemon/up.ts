@@ -12,7 +12,6 @@ import {
   openNode,
   type CommandOptions,
   type ConflictEndpointOptions,
-  type CustomRule,
   type NotificationBody,
   type OpenOptions,
   type SkeinNode,
@@ -91,7 +90,7 @@ export interface RunningNode {
 export async function up(call: Call): Promise<CommandResult | undefined> {
   const startedMs = performance.now()
   limitHeapGrowth()
-  const { config, customRules, agentsFile, errors, warnings, sources } = await resolveSettings(call)
+  const { config, agentsFile, errors, warnings, sources } = await resolveSettings(call)
   if (errors.length > 0) {
     throw new UsageError(
       `${errors.map(formatConfigProblem).join('\n')}\n\`${programName} config check\` shows all settings`,
@@ -129,7 +128,6 @@ export async function up(call: Call): Promise<CommandResult | undefined> {
   const http = isRepositoryNode && sources.http === 'default' ? { host: '127.0.0.1', port: 0 } : config.http
   const running = await start(
     { ...config, http },
-    customRules,
     call.has('quarantine') ? 'quarantine' : 'fail',
     log,
     fleetOptions,
@@ -182,7 +180,6 @@ export async function up(call: Call): Promise<CommandResult | undefined> {
 
 export async function start(
   config: ConfigValues,
-  customRules: readonly CustomRule[],
   onCorruption: 'fail' | 'quarantine',
   log: Loggers,
   { embeddings = embeddingsOf(config), ...overrides }: Omit<OpenOptions, 'plugins'> & MemoryOptions = {},
@@ -218,7 +215,6 @@ export async function start(
     // A node that accepts signed tokens must know which of them were revoked.
     spaces: config.jwtKeys === undefined ? config.spaces : [...config.spaces, revocationSpace],
     conflicts: conflictOptionsOf(config, log),
-    customRules,
     plugins: defaultPlugins({ hasConsole: config.ui === 'console', ...(embeddings && { embeddings }) }),
     ...(config.arbiter !== undefined && { arbiter: config.arbiter }),
     ...(config.arbiterKeyFile !== undefined && { arbiterKeyFile: config.arbiterKeyFile }),

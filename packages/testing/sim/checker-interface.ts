@@ -1,7 +1,7 @@
 /**
  * The interface of checkers, which observe a run independently: they receive its events and report violated invariants.
  */
-import type { AppliedDelta, ConflictJob, CustomFunctions, MachineEvent, Space } from '@skein/core/internal'
+import type { AppliedDelta, ConflictJob, MachineEvent, Space } from '@skein/core/internal'
 import type { Host, NodeRun } from './node-driver.ts'
 import type { Ledger } from './acknowledged-writes.ts'
 import type { SimOptions } from './random-options.ts'
@@ -17,8 +17,6 @@ export interface Violation {
 export interface CheckerContext {
   readonly now: number
   readonly options: SimOptions
-  /** The functions that rules of kind `custom` refer to. */
-  readonly functions: CustomFunctions | undefined
   readonly hosts: readonly Host[]
   readonly ledger: Ledger
   readonly spaceNames: readonly string[]

@@ -220,7 +220,6 @@ export class Host implements NetworkHost {
       random: prng(this.#chance.uint32()),
       holds: (name) => this.#holds(name),
       capabilities: options.rules && options.notifies ? notifierCapabilities : undefined,
-      custom: context.functions,
     })
     this.current = { number, machine, storedBatch: 0, reach: new Map() }
     this.#writing = false

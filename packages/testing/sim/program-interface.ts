@@ -1,5 +1,5 @@
 /** The interface of a user-supplied program for the simulated agents, which replaces the default workload. */
-import type { ChangeSet, Committed, Conflicts, CustomFunctions, Space } from '@skein/core/internal'
+import type { ChangeSet, Committed, Conflicts, Space } from '@skein/core/internal'
 import type { RuleSet } from '@skein/core'
 
 /** The writing agent, and the node and space that it writes to. */
@@ -21,8 +21,6 @@ export interface Writer {
 export interface Program {
   /** The rules for all spaces. Without rules, nothing counts as a conflict. */
   readonly rules: RuleSet | undefined
-  /** The functions that rules of kind `custom` refer to. */
-  readonly custom: CustomFunctions
   /**
    * Called before each write of the scenario. It may resolve a conflict instead, and then returns the committed
    * decision. If it returns undefined, `write` is called.

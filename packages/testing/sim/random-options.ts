@@ -62,7 +62,7 @@ export interface SimOptions {
   readonly rules: boolean
   /**
    * Whether to use the extended set of conflict rules. Some of these rules block writes to an entry while its conflict
-   * is open. Others cover schemas, documents and custom functions.
+   * is open. Others cover schemas, texts and documents.
    */
   readonly extendedRules: boolean
   /** Nodes send notifications about open conflicts. */

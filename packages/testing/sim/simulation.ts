@@ -19,7 +19,6 @@ import {
   tablesOfSpace,
   type ConflictJob,
   type ContentChange,
-  type CustomFunctions,
   type MachineConfig,
   type MachineEvent,
   type NodeId,
@@ -38,7 +37,7 @@ import type { SimOptions } from './random-options.ts'
 import type { Program } from './program-interface.ts'
 import { describe, type Action, type ActionOf, type Scenario } from './scenario.ts'
 import { completeScenario, type ScenarioSpec } from './scenario-defaults.ts'
-import { makeWrite, workloadFunctions } from './workload.ts'
+import { makeWrite } from './workload.ts'
 
 /** How long a healed fleet may take to converge: redialling, rejoining, and about log2(nodes) rounds of gossip. */
 export function convergenceMs(nodes: number): number {
@@ -96,7 +95,6 @@ export interface RunSettings {
 
 export class Simulation implements CheckerContext {
   readonly options: SimOptions
-  readonly functions: CustomFunctions | undefined
   readonly hosts: readonly Host[]
   readonly network: SimNetwork
   readonly ledger: Ledger = new Ledger()
@@ -130,7 +128,6 @@ export class Simulation implements CheckerContext {
     const { program } = settings
     const rules = program?.rules !== undefined
     this.options = program === undefined ? scenario.options : { ...scenario.options, rules, extendedRules: rules }
-    this.functions = this.options.extendedRules ? (program?.custom ?? workloadFunctions) : undefined
     this.retention = scenario.options.retention
     this.#snapshotCrashesLeft = scenario.options.snapshotCrashes
     this.#snapshotCrashChance = prng(scenario.options.seed).fork(8)

@@ -20,7 +20,6 @@ import {
   type ChangeSet,
   type Committed,
   type CrdtType,
-  type CustomFunctions,
   type Prng,
   type Space,
 } from '@skein/core/internal'
@@ -141,18 +140,7 @@ const extendedRules = declareRules([
   { rule: 'unique', name: 'unique c', prefix: 'record/', field: 'c' },
   { rule: 'text' },
   { rule: 'document', safe: 'hold' },
-  { rule: 'custom', function: 'one x', functionVersion: 1 },
 ])
-
-/**
- * The function of the workload's custom rule, under which two concurrent writes of the value 'x' conflict. The
- * simulation calls it directly, whereas a real node runs such functions in a worker.
- */
-export const workloadFunctions: CustomFunctions = {
-  has: (name, version) => name === 'one x' && version === 1,
-  run: (_, __, candidates) =>
-    candidates.map(({ changes }) => changes.every(({ writes }) => writes.some(({ value }) => value === 'x'))),
-}
 
 /**
  * Declares the workload's conflict rules if the space has none. With a probability of 25 %, then resolves a random open

@@ -153,11 +153,9 @@ export class ConflictDetector {
   }
 
   #evaluate(builder: FindingBuilder, rule: ConflictRule, others: readonly Candidate[], own: Candidate): boolean {
-    const { kind } = rule
-    const verdicts = kind.evaluateAll?.(others, own, rule, this.#space)
     let isFound = false
-    for (const [at, other] of others.entries()) {
-      const verdict = verdicts === undefined ? kind.evaluate(other, own, rule, this.#space) : verdicts[at]
+    for (const other of others) {
+      const verdict = rule.kind.evaluate(other, own, rule)
       if (verdict === undefined) continue
       isFound = true
       builder.add(rule, verdict, other, own)

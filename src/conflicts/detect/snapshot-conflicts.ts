@@ -16,7 +16,7 @@ import { dotName } from '../dot-codec.ts'
 import { Edits, rebuildDeltas, touchOf, type Put } from '../rules/delta-edits.ts'
 import { branchOf } from './finding-builder.ts'
 import { deletion, hasFields } from '../rules/deletion.ts'
-import { watches, type ConflictRule, type RuleKind, type Values } from '../rules/rule-interface.ts'
+import { watches, type ConflictRule, type RuleKind } from '../rules/rule-interface.ts'
 
 /** The pseudo-rule for reporting an entry whose removal may have been concurrent with a write. */
 export const snapshotMergeRule: Pick<RuleKind, 'name' | 'description' | 'severity' | 'safe' | 'decides' | 'advice'> = {
@@ -100,7 +100,7 @@ export function detectSnapshotConflicts(
   const theirs = deltasOf((side) => side.theirs).map((delta) => new DeltaTouches(new Edits(delta)))
   const findings = new Map<string, UnnamedFinding & { readonly branches: Map<string, Branch> }>()
   for (const rule of rules) {
-    if (rule.kind.readsCurrentValues === true || !key.startsWith(rule.prefix)) continue
+    if (!key.startsWith(rule.prefix)) continue
     for (const local of ours) for (const remote of theirs) evaluateRule(findings, rule, local, remote)
   }
   const ambiguous = isWatched(rules, key) ? ambiguousCells(sides, own.isComplete) : []
@@ -204,7 +204,7 @@ function evaluateRule(
   for (const touch of touchesOf(local.edits, rule) ?? none) {
     const { bucket } = touch
     for (const remoteTouch of remote.in(rule, bucket)) {
-      const verdict = rule.kind.evaluate(candidateOf(touch, local), candidateOf(remoteTouch, remote), rule, noValues)
+      const verdict = rule.kind.evaluate(candidateOf(touch, local), candidateOf(remoteTouch, remote), rule)
       if (verdict === undefined) continue
       const name = JSON.stringify([rule.name, verdict.subject])
       const finding = findings.get(name) ?? { head: caseHead(rule, verdict, []), branches: new Map<string, Branch>() }
@@ -214,10 +214,4 @@ function evaluateRule(
       }
     }
   }
-}
-
-const noValues: Values = {
-  entry: (): never => {
-    throw new RangeError('rules that read current values cannot be evaluated during a snapshot merge')
-  },
 }

@@ -36,7 +36,7 @@ export const uncheckedMergeRule: Pick<RuleKind, 'name' | 'description' | 'severi
  * The kinds of rule that compare writes to different entries. Under these rules, any two concurrent writes may
  * conflict.
  */
-const crossEntryRules = new Set(['stale', 'fence', 'custom'])
+const crossEntryRules = new Set(['stale', 'fence'])
 /**
  * The kinds of rule that compare edits within one text or document. They can miss a conflict only if both sides of a
  * merge edited the same entry.

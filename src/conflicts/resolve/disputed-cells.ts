@@ -166,7 +166,7 @@ export function hasConflictingValues(space: SpaceView, key: string, rule: Confli
     return (touchesOf(touches.edits, rule) ?? []).map((touch) => candidateOf(touch, touches))
   })
   const conflicts = (a: Candidate, b: Candidate): boolean =>
-    a.of !== b.of && a.touch.bucket === b.touch.bucket && rule.kind.evaluate(a, b, rule, space) !== undefined
+    a.of !== b.of && a.touch.bucket === b.touch.bucket && rule.kind.evaluate(a, b, rule) !== undefined
   return candidates.some((a, at) => candidates.slice(at + 1).some((b) => conflicts(a, b)))
 }
 

@@ -1,7 +1,6 @@
 /** The registry of rule kinds. To add a kind, write its file and list it here. */
 import type { RuleKind } from './rule-interface.ts'
 import { bound } from './bounded-sum.ts'
-import { custom } from './custom.ts'
 import { deletion } from './deletion.ts'
 import { documentOverlap } from './document.ts'
 import { doubleClaim } from './double-claim.ts'
@@ -33,7 +32,6 @@ export const ruleKinds = [
   stale,
   typesUnderOneKey,
   schema,
-  custom,
   textOverlap,
   documentOverlap,
   meaning,

@@ -205,24 +205,6 @@ export function putsInMap(
   })
 }
 
-/**
- * Returns all changes that a delta made to the entries that a rule covers. A rule covers the entries in its `keys`
- * setting or, without that setting, the entries under its prefix.
- */
-export function touchesOfEntries(
-  { puts, drops, deletions }: Edits,
-  { prefix, settings }: ConflictRule,
-  bucketOf: (key: string) => string,
-): readonly Touch[] {
-  const keys = settings['keys'] as readonly string[] | undefined
-  const isOfRule = ({ key }: { readonly key: string }): boolean =>
-    keys === undefined ? key.startsWith(prefix) : keys.includes(key)
-  return [
-    ...[...puts, ...drops].filter(isOfRule).map((write) => touchOf(write, bucketOf(write.key))),
-    ...deletions.filter(isOfRule).map(({ key, type }) => deletionOf(key, type, bucketOf(key))),
-  ]
-}
-
 export function touchOf(write: CellWrite, bucket: string): Touch {
   const { key, type, path, value, supersedes } = write
   return { bucket, act: value === undefined ? 'drop' : 'put', key, type, path, value, supersedes }

@@ -4,17 +4,15 @@
  * Second, `evaluate` decides whether two concurrent changes to the same item conflict. A new kind of rule is one file
  * in `rules/` and one line in `all-rules.ts`.
  *
- * Rules are pure. Where possible they evaluate deltas rather than cells, so every node with the same two deltas reaches
- * the same verdict, in whatever order it received the others. A custom rule also reads current values. Invariants are
- * evaluated on the state; see `invariant-interface.ts`.
+ * Rules are pure. They evaluate deltas rather than cells, so every node with the same two deltas reaches the same
+ * verdict, in whatever order it received the others. Invariants are evaluated on the state; see
+ * `invariant-interface.ts`.
  */
 import type { Value } from '../../base/encoding/value.ts'
 import type { Path, TypeId } from '../../crdt/cell-model-and-merge.ts'
-import type { Entry } from '../../crdt/change-set.ts'
 import { compareDots, type Dot, type ReadonlyVector } from '../../crdt/version-vector.ts'
 import type { Edits } from './delta-edits.ts'
 import type { Invariant } from './invariant-interface.ts'
-import type { ConflictCandidate } from './custom.ts'
 import type { SchemaFields } from '../../base/schema.ts'
 import type { RuleSettings } from './common-setting-schemas.ts'
 import type { ConcurrentValue } from './compare-concurrent-values.ts'
@@ -86,16 +84,6 @@ export interface DisputeTarget {
   readonly path?: Path
 }
 
-/** Gives a rule access to the current values of entries, for rules that judge several cells together. */
-export interface Values {
-  entry(key: string): Entry
-  /** Calls a rule's custom function for a batch of candidates. A result is undefined if it could not be obtained. */
-  custom?(
-    rule: ConflictRule,
-    getCandidates: () => readonly (ConflictCandidate | undefined)[],
-  ): readonly (boolean | undefined)[]
-}
-
 /** A write's declaration that its writer had read an entry, and up to which version. */
 interface DeclaredRead {
   readonly touch: Touch
@@ -149,8 +137,6 @@ export interface RuleKind<Name extends string = string, Settings extends SchemaF
    * open only while at least two of its branches have live values.
    */
   readonly openWhile?: 'values-conflict' | 'sides-live'
-  /** Rules of this kind evaluate current values, not only the two deltas. */
-  readonly readsCurrentValues?: true
   /** The settings specific to this kind, in addition to those common to all rules. */
   readonly settings: Settings
   /** Checks settings that depend on each other. Throws `invalid_argument`. */
@@ -173,23 +159,13 @@ export interface RuleKind<Name extends string = string, Settings extends SchemaF
    * Returns a verdict if two concurrent changes to the same watched item conflict, or else undefined. Must be symmetric
    * in `a` and `b`.
    */
-  evaluate(a: ConcurrentWrite, b: ConcurrentWrite, rule: ConflictRule, values: Values): RuleVerdict | undefined
+  evaluate(a: ConcurrentWrite, b: ConcurrentWrite, rule: ConflictRule): RuleVerdict | undefined
   /**
    * Compares a write that used `basedOn` with an earlier change that the write's agent had not read. The node applied
    * the earlier change first, so the write may have modified that change's content, which a truly concurrent write
    * cannot do. Provide this method if the rule must detect such modifications. `evaluate` is called as well.
    */
   readonly evaluateSuccessive?: (earlier: Edits, later: Edits, key: string) => RuleVerdict | undefined
-  /**
-   * Like `evaluate`, but compares one change with many others in a single call. Provide this if individual calls are
-   * expensive.
-   */
-  evaluateAll?(
-    others: readonly ConcurrentWrite[],
-    own: ConcurrentWrite,
-    rule: ConflictRule,
-    values: Values,
-  ): readonly (RuleVerdict | undefined)[]
   /** Reports whether the concurrent values in the disputed cell turn out to agree, leaving nothing to decide. */
   agree?(values: readonly ConcurrentValue[], rule: ConflictRule): boolean
 }

@@ -2,14 +2,15 @@
 import { decodeDelta, type Delta } from '../../crdt/delta.ts'
 import { covers, type Dot, type OriginId, type Seen } from '../../crdt/version-vector.ts'
 import type { Space } from '../../replica/space.ts'
-import type { Values } from './rule-interface.ts'
+import type { Entry } from '../../crdt/change-set.ts'
 
 /** The part of an origin's log that a writer had not seen: every delta from this sequence number on. */
 export type Unseen = readonly [origin: OriginId, from: number]
 
-export interface SpaceView extends Values {
+export interface SpaceView {
   /** The id of the space, the same on every node. */
   readonly id: string
+  entry(key: string): Entry
   /**
    * Returns what an origin had seen of the other origins when it wrote its last delta. `unseen` returns the opposite:
    * the ranges of the logs that it had not seen.

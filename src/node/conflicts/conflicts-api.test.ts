@@ -381,3 +381,16 @@ test('[M9] invalid calls fail with their error codes', async () => {
   node.space('s', tasks)
   expect(await node.conflicts.stats()).toMatchObject([{ rulesVersion: 2, rules: ['claim'] }])
 })
+
+test('[M20] an application that declares older rules gets an error event', async () => {
+  const codes: string[] = []
+  const observer = {
+    event: (event: { readonly kind: string; readonly code?: string }) => void codes.push(event.code ?? ''),
+  }
+  await using node = await openNode({ memory: true, observer })
+  node.space('s', defineSpace({ rules: [{ rule: 'field' }], version: 2 }))
+  node.space('s', defineSpace({ rules: [{ rule: 'delete' }], version: 1 }))
+  await node.flush()
+  expect(node.conflicts.rules('s')).toMatchObject({ version: 2, rules: [{ rule: 'field' }] })
+  expect(codes.filter((code) => code === 'rules_outdated')).toHaveLength(1)
+})

@@ -118,7 +118,7 @@ export const conflictStats = object({
   notEvaluated: {
     ...listOf(string),
     description:
-      'Rules that this node cannot evaluate: they need a newer version, are suspended, or use a function that is not registered.',
+      'Rules that this node cannot evaluate: they need a newer version, or a detector that this node does not have.',
   },
   'closedBy?': {
     ...object({ policy: integer, person: integer, agent: integer }),

@@ -27,7 +27,7 @@ import type { ListUpdate } from './space-lists.ts'
 export interface MachineConfig
   extends
     Omit<ReplicaConfig, 'changed' | 'beforeWrite' | 'beforeCreate' | 'outdatedMember'>,
-    Pick<ConflictsConfig, 'capabilities' | 'custom' | 'auditMs'> {
+    Pick<ConflictsConfig, 'capabilities' | 'auditMs'> {
   /** 16 hexadecimal digits. Nodes of other fleets are rejected. */
   readonly fleet: string
   /** Where other nodes can dial this one; empty if they cannot. */

@@ -14,7 +14,6 @@ import type { Retention } from '../../replica/log-pruning.ts'
 import { SkeinNode } from '../node.ts'
 import { matchesSpacePattern, type NetworkConfig } from '../config.ts'
 import type { ArbiterSource } from '../arbiter/verified-arbiter.ts'
-import { RegisteredRules, type CustomRule } from '../conflicts/custom-rules.ts'
 import { removeOwner, writeOwner, readOwner } from '../storage/data-dir-files.ts'
 import { isLoopback } from '../../base/loopback.ts'
 import { parseFleetKeys } from '../security/fleet-key.ts'
@@ -187,8 +186,6 @@ export interface OpenOptions {
    * the same on all nodes.
    */
   readonly arbiterSessionMs?: number
-  /** The functions of rules of kind `custom`. A rule refers to one by name and version. */
-  readonly customRules?: readonly CustomRule[]
   /** Callbacks for logs and metrics, or a function that returns them for the id of the node. */
   readonly observer?: Observer | ((node: string) => Observer)
   /** Called when a connection between nodes is rejected or ends with an error. */
@@ -246,7 +243,6 @@ export const openOptionsSchema = object({
   'arbiter?': anything,
   'arbiterKeyFile?': string,
   'arbiterSessionMs?': { ...number, minimum: minSessionMs },
-  'customRules?': arrayOf(anything),
   'observer?': anything,
   'onTransportEvent?': anything,
 } satisfies Record<`${keyof OpenOptions}?`, Schema>)
@@ -326,11 +322,10 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
   const bucketStore = bucketOf(options, keyring?.bucketKeys ?? [])
   const networking = networkingOf(options, keyring, bucketStore)
   const conflictEndpoints = options.conflicts && endpointsOf(options.conflicts)
-  const { observer, customRules = [] } = options
+  const { observer } = options
   const arbiter = arbiterOf(options, bucketStore)
   const isRemote = arbiter?.name.startsWith('git:') === true
   const { arbiterSessionMs: sessionMs = isRemote ? remoteSessionMs : undefined } = options
-  const custom = new RegisteredRules(customRules)
   const plugins = checkPlugins(options.plugins ?? [])
   const hooks = await Promise.all(plugins.flatMap((plugin) => plugin.loadHooks?.() ?? []))
   let opened: SkeinNode | undefined
@@ -367,7 +362,6 @@ async function open(options: OpenOptions): Promise<SkeinNode> {
       // original.
       randomId: () => randomBytes(8).toString('hex'),
       now: Date.now,
-      custom,
       ...(options.name !== undefined && { name: checkNodeName(options.name) }),
       release: ownVersion(),
       ...(network && { network }),

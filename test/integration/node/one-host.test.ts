@@ -201,8 +201,10 @@ test('a node that cannot start reports the reason', async () => {
   await expect(openOrConnect({ dir: join(folder.dir, 'a'), colour: 'red' } as never)).rejects.toThrow(
     /colour is not a known field/,
   )
-  const customRules = [{ name: 'f', version: 1, decide: () => undefined }] as never
-  await expect(openOrConnect({ dir: join(folder.dir, 'b'), customRules })).rejects.toThrow(/must not contain functions/)
+  const conflicts = { targets: [{ name: 'team', notify: () => undefined }] }
+  await expect(openOrConnect({ dir: join(folder.dir, 'b'), conflicts } as never)).rejects.toThrow(
+    /must not contain functions/,
+  )
   writeFileSync(join(folder.dir, 'file'), '')
   await expect(openOrConnect({ dir: join(folder.dir, 'file') })).rejects.toMatchObject({
     code: 'store_permission',

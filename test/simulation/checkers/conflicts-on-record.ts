@@ -16,9 +16,8 @@ import { isObject } from '../../../src/base/encoding/value.ts'
 import { caseIdOf, casePrefix, evidenceAgent } from '../../../src/conflicts/system-keys.ts'
 import type { Branch, Case } from '../../../src/conflicts/record/case.ts'
 import { Edits, isField } from '../../../src/conflicts/rules/delta-edits.ts'
-import type { ConflictRule, ConcurrentWrite, Touch, Values } from '../../../src/conflicts/rules/rule-interface.ts'
+import type { ConflictRule, ConcurrentWrite, Touch } from '../../../src/conflicts/rules/rule-interface.ts'
 import { record } from '../../../src/crdt/types/record.ts'
-import { customFunctionOf, type CustomFunctions } from '../../../src/conflicts/rules/custom.ts'
 import type { Conflicts } from '../../../src/conflicts/replica-conflict-manager.ts'
 import type { Space } from '../../../src/replica/space.ts'
 import { entryKeyOf, spaceRange, table } from '../../../src/replica/row-keys.ts'
@@ -98,7 +97,7 @@ export function conflictsOnRecord(context: CheckerContext): Checker {
           // The log may have deltas of the same step that follow this one.
           if (a === undefined || !isUsers(a.delta) || covers(a.seen, b.delta)) continue
           for (const rule of rules) {
-            for (const thread of threadsOf(a, b, rule, space, context.functions)) {
+            for (const thread of threadsOf(a, b, rule)) {
               const name = `${dotName(a.delta)} ${dotName(b.delta)} ${thread}`
               const pair = due.get(name) ?? { a, b, rule: rule.name, thread, hosts: new Set() }
               due.set(name, pair)
@@ -189,22 +188,12 @@ function checkInvariants(context: CheckerContext, host: Host, space: Space, conf
 }
 
 /** The subjects of the conflicts between two deltas under a rule, as threads. */
-function threadsOf(
-  one: Written,
-  other: Written,
-  rule: ConflictRule,
-  space: Space,
-  functions: CustomFunctions | undefined,
-): Set<string> {
+function threadsOf(one: Written, other: Written, rule: ConflictRule): Set<string> {
   const threads = new Set<string>()
-  const values: Values = {
-    entry: (key) => space.entry(key),
-    custom: (_, meetings) => meetings().map((each) => each && functions?.run(...customFunctionOf(rule), [each])[0]),
-  }
   for (const a of touchesOf(one, rule)) {
     for (const b of touchesOf(other, rule)) {
       if (a.bucket !== b.bucket) continue
-      const verdict = rule.kind.evaluate(rivalOf(one.delta, a), rivalOf(other.delta, b), rule, values)
+      const verdict = rule.kind.evaluate(rivalOf(one.delta, a), rivalOf(other.delta, b), rule)
       if (verdict !== undefined) threads.add(decisionHistoryId(rule.name, verdict.subject))
     }
   }
@@ -238,9 +227,7 @@ function look(context: CheckerContext, host: Host, space: Space, conflicts: Conf
       const isWhole = branches.every((one, at) => isAllOf(known.branches[at] as Branch, touchesOf(one, rule)))
       context.count(isWhole ? 'conflict: a case is looked at' : 'conflict: a case stands on parts of deltas')
       for (const one of isWhole ? branches : []) {
-        const isAgainst = branches.some(
-          (other) => isApart(one, other) && threadsOf(one, other, rule, space, context.functions).has(thread),
-        )
+        const isAgainst = branches.some((other) => isApart(one, other) && threadsOf(one, other, rule).has(thread))
         if (!isAgainst) wrong(`${label} has ${dotName(one.delta).slice(16)}, which is against nobody`)
       }
     }

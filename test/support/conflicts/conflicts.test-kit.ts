@@ -11,7 +11,6 @@ import type { Conflict } from '../../../src/conflicts/resolve/evidence.ts'
 import type { EscalationDeclaration } from '../../../src/conflicts/resolve/escalation-policy.ts'
 import { jobNames, roundOf, type ProposalInput } from '../../../src/conflicts/record/case-triage.ts'
 import { declareRules, type RuleDeclaration } from '../../../src/conflicts/rule-set.ts'
-import type { CustomFunctions, ConflictCandidate } from '../../../src/conflicts/rules/custom.ts'
 import { caseIdOf } from '../../../src/conflicts/system-keys.ts'
 import { LeafRanges, SnapshotStaging } from '../../../src/replica/snapshot-merge.ts'
 import { encodeSnapshot } from '../../../src/crdt/canonical-snapshot.ts'
@@ -52,22 +51,6 @@ export type ExternalJobOutcome =
       readonly agent: string
       readonly reason: string | undefined
     }
-
-/** True if both changes set a status to `doing`. */
-function areBothDoing({ changes }: ConflictCandidate): boolean {
-  return changes.every(({ writes }) =>
-    writes.some(({ path, value }) => JSON.stringify(path) === '["status"]' && value === 'doing'),
-  )
-}
-
-/** Custom functions that run in this process rather than in the sandbox. */
-const functions: CustomFunctions = {
-  has: (name, version) => ['both-doing', 'broken'].includes(name) && version === 1,
-  run: (name, _, candidates) => {
-    if (name === 'broken') throw new Error('it is broken')
-    return candidates.map(areBothDoing)
-  },
-}
 
 export class Site {
   readonly number: number
@@ -117,7 +100,6 @@ export class Site {
       event: (event) => this.events.push(event),
       capabilities: history.capabilities,
       requestWork: (event) => this.#onWork(event),
-      custom: functions,
       failed: (error) => this.failures.push(error.message),
     })
     return [replica, conflicts]

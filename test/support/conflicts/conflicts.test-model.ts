@@ -317,13 +317,6 @@ const evaluators: Record<string, Evaluator> = {
         .map((at) => [key, ...(JSON.parse(at) as string[])])
     })
   },
-  // Models only the function `both-doing`: both deltas set a status to `doing`.
-  custom: (a, b, rule) => {
-    const keys = rule['keys'] as string[]
-    const isDoing = ({ facts }: Act): boolean =>
-      facts.some(({ key, names, value }) => keys.includes(key) && same(names, ['status']) && value === 'doing')
-    return isDoing(a) && isDoing(b) ? [keys] : []
-  },
   types: (a, b) => pairs(a, b).flatMap(([x, y]) => (x.key === y.key && x.type !== y.type ? [[x.key]] : [])),
 }
 
