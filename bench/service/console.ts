@@ -188,64 +188,26 @@ async function journalBytes(nodes: number, budgets: number, events: number): Pro
   return sizeBytes
 }
 
-const past: Scenario = {
-  name: 'an earlier moment',
-  measures:
-    'A page of tasks and one of entries, as they were before most of the changes that a space of 18,000 entries has had, and as they are. Also the bytes of the journal a day.',
-  run: ({ quick }: Plan): Promise<Outcome> =>
-    inFolder(async (dir) => {
-      await using node = await openNodeWithPlugins({ dir })
-      await using server = await createHttp({ node, auth: 'none', port: 0 })
-      const space = node.space('shop')
-      const [entries, changes] = quick ? [3_000, 10_000] : [18_000, 60_000]
-      let atMs = 0
-      for (let at = 0; at < changes; at++) {
-        const written = space.record(`order/${at % entries}`).set({ amount: at, customer: `c-${at % 97}` })
-        if (at % 1_000 === 999) await written.durable
-        if (at === entries - 1) {
-          await written.durable
-          await sleep(5)
-          atMs = Date.now()
-          await sleep(5)
-        }
-      }
-      const tookMs = async (path: string): Promise<number> => {
-        const startMs = performance.now()
-        const answer = await fetch(`${server.url}/v1/spaces/shop/${path}`)
-        if (!answer.ok) throw new Error(await answer.text())
-        await answer.arrayBuffer()
-        return performance.now() - startMs
-      }
-      const list = 'entries?prefix=order%2F&limit=50'
-      await tookMs(list)
-      const [first, again, now] = [
-        await tookMs(`${list}&at=${atMs}`),
-        await tookMs(`${list}&at=${atMs}`),
-        await tookMs(list),
-      ]
-      const figure = (name: string, unit: Figure['unit'], value: number): Figure => ({
-        name,
-        unit,
-        value: exactly(value),
-      })
-      return {
-        figures: [
-          figure('a list of then, first', 'ms', first),
-          figure('a list of then, again', 'ms', again),
-          figure('the present list', 'ms', now),
-          figure('journal a day, 3 nodes and 3 budgets', 'kB', (await journalBytes(3, 3, 0)) / 1_000),
-          figure(
-            'journal a day, 30 nodes, 50 budgets, 5,000 events',
-            'kB',
-            (await journalBytes(30, 50, 5_000)) / 1_000,
-          ),
-        ],
-      }
-    }),
+const journalSize: Scenario = {
+  name: 'the journal',
+  measures: 'The bytes that the journal of recent events takes a day.',
+  async run(): Promise<Outcome> {
+    const figure = (name: string, sizeBytes: number): Figure => ({
+      name,
+      unit: 'kB',
+      value: exactly(sizeBytes / 1_000),
+    })
+    return {
+      figures: [
+        figure('journal a day, 3 nodes and 3 budgets', await journalBytes(3, 3, 0)),
+        figure('journal a day, 30 nodes, 50 budgets, 5,000 events', await journalBytes(30, 50, 5_000)),
+      ],
+    }
+  },
 }
 
 export const webConsole: Suite = {
   name: 'console',
-  description: 'the web console in Chromium: bytes, first content, live updates, earlier moments',
-  scenarios: [first, live, past],
+  description: 'the web console in Chromium: bytes, first content, live updates, the size of the journal',
+  scenarios: [first, live, journalSize],
 }

@@ -136,22 +136,14 @@ test('a token sees only the agents whose presence, tasks or findings it may read
   expect(await namesFor('')).toEqual(['payer fleet', 'reviewer fleet', 'present fleet', 'found fleet'])
 })
 
-test('agents stay listed when their node becomes unreachable, and a point-in-time read shows their earlier state', async () => {
+test('agents stay listed when their node becomes unreachable', async () => {
   await using it = await serveNode(await openNodeWithPlugins({ memory: true }))
   const { journal } = it.node
   await it.node.space('fleet').register('x').set(1).durable
-  journal.set(['node', 'n1'], 0)
   journal.set(['name', 'n1'], 'cairo')
-  journal.set(['agent', 'fleet', 'billing-7'], 'n1')
-  journal.write(false)
-  await sleep(5)
-  const beforeMs = Date.now()
-  await sleep(5)
   journal.set(['node', 'n1'], -Date.now())
   journal.set(['agent', 'fleet', 'billing-7'], `n1@${Date.now()}`)
-  const ask = async (query: string) => (await it.request('GET', `/v1/agents${query}`)).body['agents']
-  expect(await ask('')).toMatchObject([
+  expect((await it.request('GET', '/v1/agents')).body['agents']).toMatchObject([
     { agent: 'billing-7', state: 'offline', cause: 'was on cairo, which is unreachable', node: 'n1' },
   ])
-  expect(await ask(`?at=${beforeMs}`)).toMatchObject([{ agent: 'billing-7', state: 'idle', node: 'n1' }])
 })

@@ -110,14 +110,10 @@ async function collectFacts(service: Service, caller: Caller, name: string): Pro
     for (const [[, of, agent = ''], where] of node.journal.all('agent')) {
       const { peer, goneMs } = parseAgentLocation(where)
       const isUnreachable = Number(node.journal.get('node', peer) ?? 0) < 0
-      if (of !== name || agents.has(agent) || (goneMs !== undefined && !isUnreachable)) continue
-      const facts = factsOf(agent)
-      if (goneMs === undefined) facts.node = peer
-      else {
-        const peerName = node.journal.get('name', peer)
-        const cause = `was on ${typeof peerName === 'string' ? peerName : peer.slice(0, 8)}, which is unreachable`
-        Object.assign(facts, { lastNode: peer, problem: { state: 'offline', cause, since: goneMs } })
-      }
+      if (of !== name || agents.has(agent) || goneMs === undefined || !isUnreachable) continue
+      const peerName = node.journal.get('name', peer)
+      const cause = `was on ${typeof peerName === 'string' ? peerName : peer.slice(0, 8)}, which is unreachable`
+      Object.assign(factsOf(agent), { lastNode: peer, problem: { state: 'offline', cause, since: goneMs } })
     }
   }
   let read = 0
@@ -189,7 +185,7 @@ export async function* listManagedAgents(
   { node }: Service,
   caller: Caller,
   name: string,
-  isLastKnown: boolean = node.isPointInTime,
+  isLastKnown: boolean = false,
 ): AsyncGenerator<ManagedAgent, void, void> {
   const prefix = desiredKey('agent', '')
   const space = node.space(name).as({ local: true })

@@ -161,7 +161,6 @@ export const agentOperations = [
       ),
       'cursor?': string,
     }),
-    asOfPrefix: taskPrefix,
     codes: ['not_found', 'invalid_key', 'invalid_token'],
     isLarge: true,
     run: (service, caller, query) => listAgents(service, caller, query),

@@ -111,16 +111,6 @@ test.each<[unknown, RegExp]>([
   expect([status, JSON.stringify(body)]).toEqual([400, expect.stringMatching(message)])
 })
 
-test('a query at an earlier time does not see later rows of the index', async () => {
-  const space = it.node.space('past', defineSpace({ indexes: [{ fields: ['n'] }] }))
-  await space.record('a').set({ n: 1 }).durable
-  const at = (space.read('a')?.by.at ?? 0) + 1
-  await expect.poll(() => it.node.now(), { timeout: 60_000 }).toBeGreaterThan(at + 1)
-  await space.record('a').set({ n: 2 }).durable
-  const { body } = await it.request('POST', `/v1/spaces/past/query?at=${at}`, { body: { where: { n: 1 } } })
-  expect(body).toMatchObject({ rows: [{ key: 'a', value: { n: 1 } }] })
-})
-
 test('a caller queries only the prefixes that it may read, and needs admin to change indexes', async () => {
   const space = it.node.space('tenants', defineSpace({ indexes: [{ fields: ['n'] }] }))
   for (const key of ['ann/1', 'bob/1', 'bob/2']) await space.record(key).set({ n: 1 }).durable

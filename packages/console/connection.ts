@@ -9,11 +9,10 @@ import type {} from '@skein/health/plugin'
 import type {} from '@skein/memory/plugin'
 import type {} from '@skein/worker/plugin'
 import { signal } from '@preact/signals'
-import { countText, errorTable, SkeinError } from '@skein/core/common'
+import { errorTable, SkeinError } from '@skein/core/common'
 import { dialFromWeb, PendingWrite, Session, type StreamAddress, type WatchListener } from '@skein/client/session'
 import { randomId } from '@skein/core/util'
 import type { CallName, CallParameters, ResponseOf } from '@skein/core/plugin'
-import { pointInTime } from './route.ts'
 
 export interface Problem {
   readonly code: string
@@ -42,12 +41,6 @@ const tokenStorageKey = 'skein-token'
 
 /** Wraps a problem in a throwable error. */
 const toError = (problem: Problem): Error & Problem => Object.assign(new Error(problem.detail), problem)
-
-const pastIsReadOnly = toError({
-  code: 'earlier',
-  detail: 'A past point in time is read-only',
-  action: 'Return to the present.',
-})
 
 const session: Session = new Session({
   dial: dialFromWeb,
@@ -80,38 +73,7 @@ async function resolveAddress(): Promise<StreamAddress> {
 }
 
 /** The current time by the node's clock. */
-export const presentNow = (): number => session.now()
-/**
- * The time that the console is showing: the past point in time that the user selected, or else the current time by the
- * node's clock.
- */
-export const nodeNow = (): number => pointInTime() ?? presentNow()
-
-/** Operations that support point-in-time reads. */
-const pointInTimeOperations = new Set([
-  'agents',
-  'budget',
-  'budgets',
-  'conflict',
-  'conflictStats',
-  'conflicts',
-  'count',
-  'drift',
-  'driftResource',
-  'find',
-  'get',
-  'health',
-  'list',
-  'listTasks',
-  'peers',
-  'prefixes',
-  'query',
-  'spaces',
-  'status',
-  'task',
-  'taskCounts',
-])
-export const supportsPointInTime = (operation: string): boolean => pointInTimeOperations.has(operation)
+export const nodeNow = (): number => session.now()
 
 /** Redeems the code from a `skein ui` link for a token, and connects. */
 export async function startSession(code: string | undefined): Promise<void> {
@@ -128,22 +90,6 @@ export async function startSession(code: string | undefined): Promise<void> {
   session.dial()
 }
 
-/**
- * Describes the data that cannot be shown for the selected past point in time, because its history is no longer in the
- * log. The text names the missing spaces and counts the missing entries.
- */
-export const missingParts = signal('')
-
-interface MissingHistory {
-  readonly omittedEntries?: number
-  readonly omittedSpaces?: readonly string[]
-}
-
-function noteMissing({ omittedEntries = 0, omittedSpaces = [] }: MissingHistory): void {
-  const parts = [...omittedSpaces, ...(omittedEntries > 0 ? [countText(omittedEntries, 'entry', 'entries')] : [])]
-  if (parts.length > 0) missingParts.value = parts.join(', ')
-}
-
 function problemOf(error: unknown): Error & Problem {
   const { code, message: detail, hint: action } = error as SkeinError
   return toError({ code, detail, state: errorTable[code].state, action })
@@ -154,12 +100,10 @@ export async function queryNode<Name extends CallName>(
   operation: Name,
   ...[args]: CallParameters<Name>
 ): Promise<ResponseOf<Name>> {
-  const at = supportsPointInTime(operation) ? pointInTime() : undefined
-  const message = { do: operation, ...(at !== undefined && { at }), ...Object(args) } as Arguments
+  const message = { do: operation, ...Object(args) } as Arguments
   const response = await session.request(message, 'read').catch((error: unknown) => {
     throw problemOf(error)
   })
-  if (at !== undefined) noteMissing(response as MissingHistory)
   return response as ResponseOf<Name>
 }
 
@@ -175,7 +119,6 @@ export async function write<Name extends CallName>(
   operation: Name,
   ...[args]: CallParameters<Name>
 ): Promise<ResponseOf<Name>> {
-  if (pointInTime() !== undefined) throw pastIsReadOnly
   if (idempotentWrites.includes(operation)) return queryNode(operation, ...([args] as CallParameters<Name>))
   try {
     const pending = new PendingWrite(session, '')

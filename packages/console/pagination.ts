@@ -4,7 +4,7 @@ import { useRef, useState } from 'preact/hooks'
 import type { CallInput, CallName, CallParameters, ResponseOf } from '@skein/core/plugin'
 import { html } from './html.ts'
 import { useKeys } from './shortcuts.ts'
-import { queryNode, supportsPointInTime } from './connection.ts'
+import { queryNode } from './connection.ts'
 import { useLoaded, type Freshness, type Loaded } from './use-query.ts'
 
 interface Paged<Result> extends Loaded<Result> {
@@ -40,12 +40,7 @@ export function usePages<Name extends CallName>(
       if (!isEmpty || cursor === undefined) return page
     }
   }
-  const loaded = useLoaded(
-    `${list} ${cursors.at(-1)}`,
-    operation && (() => read(operation)),
-    freshness,
-    operation !== undefined && supportsPointInTime(operation),
-  )
+  const loaded = useLoaded(`${list} ${cursors.at(-1)}`, operation && (() => read(operation)), freshness)
   const { cursor } = (loaded.value ?? {}) as Page
   const last = useRef<ResponseOf<Name>>(undefined)
   if (loaded.value !== undefined) last.current = loaded.value

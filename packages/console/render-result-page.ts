@@ -5,9 +5,18 @@
 import type { ComponentChildren, VNode } from 'preact'
 import { isSentence, type Detail, type Facts, type List, type ResultPage, type Sentence } from '@skein/core/views'
 import { html } from './html.ts'
-import { Empty, Heading, StateLabel, TerminalCommand, Time, ValueBlock, thead, valueText } from './components.ts'
+import {
+  Empty,
+  Heading,
+  StateLabel,
+  TerminalCommand,
+  Time,
+  ValueBlock,
+  clockTime,
+  thead,
+  valueText,
+} from './components.ts'
 import { to } from './route.ts'
-import { clockTime } from './timeline-state.ts'
 
 export const amountText = (amount: number): string => amount.toLocaleString('en')
 

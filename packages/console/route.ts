@@ -1,5 +1,5 @@
 /**
- * Hash-based routing: `#/data/orders/order-1?at=...`. The route is in the fragment, so the console works under any path
+ * Hash-based routing: `#/data/orders?prefix=order-`. The route is in the fragment, so the console works under any path
  * prefix.
  */
 import { signal, type Signal } from '@preact/signals'
@@ -27,15 +27,9 @@ function decoded(part: string): string {
   }
 }
 
-/** Returns the past point in time that all screens show, or undefined for the present. */
-export function pointInTime(): number | undefined {
-  const at = Number(route.value.query['at'])
-  return at > 0 && !Number.isNaN(new Date(at).getTime()) ? at : undefined
-}
-
-/** Builds a link to a screen at the same point in time. Undefined values are omitted from the query. */
+/** Builds a link to a screen. Undefined values are omitted from the query. */
 export function to(path: readonly string[], query: Readonly<Record<string, string | undefined>> = {}): string {
-  const parameters = Object.entries({ at: route.value.query['at'], ...query }).filter(
+  const parameters = Object.entries(query).filter(
     (pair): pair is [string, string] => pair[1] !== undefined && pair[1] !== '',
   )
   const search = new URLSearchParams(parameters).toString()

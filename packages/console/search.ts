@@ -38,12 +38,11 @@ export const navItems: readonly NavItem[] = [
   { name: 'audit', label: 'Audit', key: 'a', isOptional: true },
 ]
 
-/**
- * Returns a search result for each screen. The links are built on each call, so that they carry the point in time
- * currently being viewed.
- */
-const screenResults = (): readonly SearchResult[] =>
-  navItems.map(({ name, label }) => ({ icon: name, label, href: to([name]) }))
+const screenResults: readonly SearchResult[] = navItems.map(({ name, label }) => ({
+  icon: name,
+  label,
+  href: to([name]),
+}))
 
 const maxResultsPerKind = 5
 
@@ -113,7 +112,7 @@ function useSearchResults(typed: string): { readonly results: readonly SearchRes
   const names = [...new Set(agents.value?.agents.map(({ agent }) => agent))].filter(matches)
   const taskOf = ({ key }: FoundEntry): string => key.slice('task/'.length)
   const results: readonly SearchResult[] = [
-    ...screenResults().filter(({ label }) => matches(label)),
+    ...screenResults.filter(({ label }) => matches(label)),
     ...(conflicts.value?.conflicts ?? [])
       .filter(({ id, summary }) => hasText && (id.startsWith(query) || matches(summary)))
       .slice(0, maxResultsPerKind)

@@ -14,7 +14,6 @@ import { TerminalCommand, Empty, Heading, Icon, StatusIcon, StateLabel, Time } f
 import { go, route, to, type ScreenRoute } from './route.ts'
 import { screens } from './screens/all-screens.ts'
 import { setTheme, themeOf, type Theme } from './theme.ts'
-import { PointInTimeBanner } from './timeline.ts'
 
 /** Maps each detail screen to its navigation item. */
 const parents: Readonly<Record<string, string>> = {
@@ -90,7 +89,6 @@ export function Shell(): VNode {
     </header>
     <main id="main">
       <${DisconnectedBanner} />
-      <${PointInTimeBanner} hasTimeline=${current === 'timeline'} />
       ${kind === 'unauthenticated' ? html`<${NoToken} />` : html`<${Screen} key=${pageOf(route.value)} />`}
     </main>
     <nav class="tabbar" aria-label="Screens">

@@ -3,10 +3,9 @@
  * one result.
  */
 import { signal, type Signal } from '@preact/signals'
-import { useEffect, useMemo, useRef } from 'preact/hooks'
-import { queryNode, connection, supportsPointInTime, watch, type Problem } from './connection.ts'
+import { useEffect, useMemo } from 'preact/hooks'
+import { queryNode, connection, watch, type Problem } from './connection.ts'
 import type { CallName, CallParameters, ResponseOf } from '@skein/core/plugin'
-import { pointInTime } from './route.ts'
 
 export interface Loaded<Result> {
   /** The latest result. It is kept while a refresh is pending, or if one has failed. */
@@ -58,26 +57,19 @@ export function useQuery<Name extends CallName>(
 ): Loaded<ResponseOf<Name>> & { readonly refresh: () => void } {
   const cacheKey = JSON.stringify([operation, args ?? {}, freshness])
   const read = operation === undefined ? undefined : () => queryNode(operation, ...([args] as CallParameters<Name>))
-  return useLoaded(cacheKey, read, freshness, operation !== undefined && supportsPointInTime(operation))
+  return useLoaded(cacheKey, read, freshness)
 }
 
 /** Loads the health report, which the shell and several screens share. */
 export const useHealth = (isEnabled = true): ReturnType<typeof useQuery<'health'>> =>
   useQuery(isEnabled ? 'health' : undefined, {}, { after: [{ do: 'watchConflicts' }], everyMs: 5_000 })
 
-/**
- * Like `useQuery`, for a result that takes several requests. `name` is its cache key. A point-in-time result is never
- * refreshed, since the past does not change.
- */
+/** Like `useQuery`, for a result that takes several requests. */
 export function useLoaded<Result>(
-  name: string,
+  cacheKey: string,
   read: (() => Promise<Result>) | undefined,
-  liveFreshness: Freshness = {},
-  isPointInTime = true,
+  freshness: Freshness = {},
 ): Loaded<Result> & { readonly refresh: () => void } {
-  const at = isPointInTime ? pointInTime() : undefined
-  const cacheKey = at === undefined ? name : `${at} ${name}`
-  const freshness = at === undefined ? liveFreshness : {}
   const query = useMemo(() => {
     const cached = queryCache.get(cacheKey) ?? new LiveQuery(read, freshness)
     queryCache.set(cacheKey, cached)
@@ -93,11 +85,7 @@ export function useLoaded<Result>(
       for (const [oldest] of hidden.slice(0, -maxInactiveQueries)) queryCache.delete(oldest)
     }
   }, [query])
-  const loaded = query.loaded.value as Loaded<Result>
-  const last = useRef<{ readonly name: string; readonly loaded: Loaded<Result> }>(undefined)
-  if (loaded.value !== undefined || loaded.problem !== undefined) last.current = { name, loaded }
-  // Keep showing the previous result until the one for the new point in time arrives.
-  return { ...(last.current?.name === name ? last.current.loaded : loaded), refresh: () => void query.load(true) }
+  return { ...(query.loaded.value as Loaded<Result>), refresh: () => void query.load(true) }
 }
 
 class LiveQuery {

@@ -5,7 +5,6 @@
 import { signal } from '@preact/signals'
 import type { Permission } from '@skein/core/permissions'
 import { me } from './connection.ts'
-import { pointInTime } from './route.ts'
 
 const storageKey = 'skein-name'
 
@@ -27,9 +26,7 @@ export function setMyName(name: string): void {
 
 /**
  * Reports whether the console should offer an action that needs this permission. Returns false if none of the token's
- * grants includes the permission. While the user views the past, it also returns false for every permission except
- * `read`. This only affects the display: the node enforces the actual permissions.
+ * grants includes the permission. This only affects the display: the node enforces the actual permissions.
  */
 export const isUserPermitted = (permission: Permission): boolean =>
-  (permission === 'read' || pointInTime() === undefined) &&
-  (me.value === undefined || me.value.grants.some(({ permissions }) => permissions.includes(permission)))
+  me.value === undefined || me.value.grants.some(({ permissions }) => permissions.includes(permission))

@@ -49,7 +49,6 @@ export const budgetOperations = [
     permission: 'any',
     parameters: object({ 'space?': { ...string, description: 'Only this space. By default, all spaces.' } }),
     response: object({ budgets: listOf(budgetView) }),
-    asOfPrefix: '',
     codes: ['not_found'],
     isLarge: true,
     run: async (service, caller, { space }) => ({ budgets: await listBudgets(service, caller, space) }),
@@ -62,7 +61,6 @@ export const budgetOperations = [
     permission: 'read',
     parameters: object({ space: string, key: string }),
     response: budgetDetail,
-    asOfPrefix: '',
     codes: ['not_found'],
     isLarge: true,
     async run(service, caller, { space, key }) {

@@ -418,7 +418,7 @@ async function missingControllerProblems(
   isIsolated: boolean,
 ): Promise<readonly HealthProblem[]> {
   const space = node.space(name).as({ local: true })
-  if (node.isPointInTime || readControllerStatus(space).hasController) return []
+  if (readControllerStatus(space).hasController) return []
   const agents = allAgents.filter((agent) => agent.space === name)
   const plans = await Array.fromAsync(space.scan(desiredKey('plan', ''), '', ({ key }) => key, caller.id))
   const isSelling = plans.some((key) => hasPermission(caller, 'read', name, key) && 'hire' in recordOf(space, key))
@@ -596,7 +596,7 @@ async function taskAndResourceProblems(
   caller: Caller,
   down: readonly Agent[],
 ): Promise<readonly HealthProblem[]> {
-  const { journal, isPointInTime } = service.node
+  const { journal } = service.node
   const nowMs = service.node.now()
   /**
    * The journal still has entries for spaces that have been deleted. The loops below use this to skip those entries.
@@ -619,7 +619,7 @@ async function taskAndResourceProblems(
     ] as const
     problems.push(createProblem('tasks', texts, ['tasks'], { count, space }))
   }
-  const { past } = isPointInTime ? { past: [] } : await journal.read(nowMs - hourMs / 2)
+  const { past } = await journal.read(nowMs - hourMs / 2)
   const histories = new Map(past.map(([name, values]) => [JSON.stringify(name), values]))
   const waiting = new Map<string, Awaited<ReturnType<typeof tasksByBudget>>>()
   for (const [name, left] of journal.all('budget')) {

@@ -40,7 +40,6 @@ export const healthOperations = [
     permission: 'any',
     parameters: object({}),
     response: health,
-    asOfPrefix: '',
     codes: [],
     isLarge: true,
     run: (service, caller) => getHealthReport(service, caller),

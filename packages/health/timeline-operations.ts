@@ -23,7 +23,6 @@ export const timeline = object({
     ...listOf(span),
     description: 'Periods in which this node was not running, and so recorded nothing about nodes and agents.',
   },
-  'logSince?': { ...integer, description: 'The earliest time for which point-in-time reads (`at`) are complete.' },
   nodes: listOf(object({ node: string, name: string, unreachable: listOf(span), lagging: listOf(span) })),
   budgets: listOf(object({ space: string, key: string, remaining: timeSeries })),
   incidents: listOf(

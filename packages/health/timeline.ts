@@ -5,9 +5,7 @@
 import type { TimeSeries, Incident } from './event-text-and-forecasts.ts'
 import { asList, type Value } from '@skein/core/common'
 import {
-  completeSince,
   hasPermission,
-  isSpaceVisible,
   parseAgentLocation,
   type Caller,
   type JournalName,
@@ -79,13 +77,11 @@ export async function buildTimeline(
     ),
     ...seriesOfKind('drift').flatMap(([[, space = '', name = ''], values]) => driftIncidents(values, space, name)),
   ]
-  const completeMs = logSince(service, caller)
   return {
     from: fromMs,
     to: toMs,
     now: nowMs,
     gaps: journal.gaps,
-    ...(completeMs !== undefined && { logSince: completeMs }),
     nodes: [own, ...nodes],
     budgets: budgets.toSorted((a, b) => remainingFraction(a) - remainingFraction(b)).slice(0, maxBudgets),
     incidents,
@@ -95,16 +91,6 @@ export async function buildTimeline(
 /** Returns a budget's remaining amount as a fraction of its peak. */
 function remainingFraction({ remaining }: Timeline['budgets'][number]): number {
   return (remaining.at(-1)?.[1] ?? 0) / Math.max(1, ...remaining.map(([, amount]) => amount))
-}
-
-/**
- * Returns the earliest time from which the logs of all spaces that the caller may see are complete. Returns undefined
- * if no log has ever been pruned.
- */
-function logSince({ node }: Service, caller: Caller): number | undefined {
-  const spaces = node.replica.spaces.filter(({ name }) => isSpaceVisible(caller, name))
-  const pruned = spaces.flatMap(({ logs }) => [...logs.values()].filter(({ floor }) => floor > 1))
-  return pruned.length === 0 ? undefined : pruned.reduce((latest, log) => Math.max(latest, completeSince(log, 0)), 0)
 }
 
 /**

@@ -7,8 +7,6 @@ import { Memories } from './node/node-indexes.ts'
 export const memoryHealth: HealthChecks = {
   screens: { memory: [memoryPrefix, filePrefix] },
   problems({ node }, caller, space) {
-    // `memory` is undefined if the space has not been indexed, or if `node` is a view of a past state, which has no
-    // index.
     const memory = node.hooks.find((hooks) => hooks instanceof Memories)?.ifIndexed(node.replica.find(space))
     if (memory === undefined || !hasPermission(caller, 'read', space, memoryPrefix, true)) return []
     const { pendingEmbeddings, failure, exhaustedWriters } = memory.backlog

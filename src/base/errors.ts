@@ -421,11 +421,6 @@ const rows = {
     retry: true,
     action: 'Wait longer, or use the node that wrote them.',
   },
-  history_pruned: {
-    meaning:
-      "This node's log has been pruned past that time, or the value at that time was overwritten and is no longer retained.",
-    action: 'Request a later time, or use a node with longer log retention (`retentionMs`).',
-  },
   undo_unavailable: {
     meaning: 'Edits of a text cannot be reverted completely, because they are no longer recorded. Nothing was changed.',
     action: 'Undo only later edits with `since`, or edit the text.',

@@ -220,10 +220,7 @@ export interface CrdtType<T = unknown> {
    * writer had seen.
    */
   readonly overwrites?: true
-  /**
-   * Set for document types, whose value depends on every write ever made and not only on the live siblings. The value
-   * that such an entry had at an earlier time cannot be read.
-   */
+  /** Set for document types, whose value depends on every write ever made and not only on the live siblings. */
   readonly isDocument?: true
   /**
    * Set if the type merges concurrent writes inside a value, as Automerge does. A cell with a single sibling may then

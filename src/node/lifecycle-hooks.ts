@@ -8,7 +8,7 @@ import type { Commit } from './driver/group-commit.ts'
  * component implements only the hooks that it needs.
  */
 export interface NodeHooks {
-  /** Called when the node has opened, before it connects to any peer. Never called for a point-in-time view. */
+  /** Called when the node has opened, before it connects to any peer. */
   start?(): void | Promise<void>
   applied?(change: AppliedDelta): void
   /**

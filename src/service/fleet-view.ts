@@ -6,7 +6,6 @@
  */
 import { SkeinError } from '../base/errors.ts'
 import { durationText } from '../base/text/format.ts'
-import type { Value } from '../base/encoding/value.ts'
 import { covers, type Dot } from '../crdt/version-vector.ts'
 import type { Space } from '../replica/space.ts'
 import type {
@@ -15,7 +14,6 @@ import type {
   SpaceLag,
   SyncReport as FleetReport,
 } from '../node/fleet/replication-progress.ts'
-import type { JournalName } from '../node/history/journal.ts'
 import type { SkeinNode } from '../node/node.ts'
 import type { PeerStatus } from '../node/fleet/peer-status.ts'
 import type { reached } from './operations/common-response-schemas.ts'
@@ -53,7 +51,7 @@ export class FleetView {
   constructor(node: SkeinNode, closing: AbortSignal) {
     this.#node = node
     this.#closing = closing
-    this.isResuming = !node.isPointInTime && node.firstCatchUp.isRejoining
+    this.isResuming = node.firstCatchUp.isRejoining
     // The wait fails if the node closes in the meantime.
     const ended = (): void => void (this.isResuming = false)
     if (this.isResuming) void node.firstCatchUp.whileResuming().then(ended, ended)
@@ -64,12 +62,6 @@ export class FleetView {
    * briefly for the response.
    */
   async peers(): Promise<readonly PeerView[]> {
-    if (this.#node.isPointInTime) {
-      const { journal } = this.#node
-      return [...journal.all('node')].map((record) =>
-        peerAsOf(record, this.#node.now(), journal.get('name', record[0][1] ?? '')),
-      )
-    }
     await this.#node.fleet.confirm(confirmTimeoutMs)
     return this.#node.peers.list().map((peer) => peerView(peer, this.#node))
   }
@@ -166,34 +158,6 @@ function peerView({ address, blocksMs, lastSeenMs, spaces, ...peer }: PeerStatus
     missing: { locally: sum(spaces, 'missingLocally'), onPeer: sum(spaces, 'missingOnPeer') },
     queueBytes: [...host.machine.links.peers].find((link) => link.node === peer.node)?.queue.heldBytes ?? 0,
     pruning: blocksMs === undefined ? undefined : `blocked for ${durationText(blocksMs)}`,
-  }
-}
-
-/** Builds the view of a peer at a past time, from the little that the journal records. */
-function peerAsOf(
-  [[, node = ''], value]: readonly [name: JournalName, value: Value],
-  atMs: number,
-  name: Value | undefined,
-): PeerView {
-  // The journal encodes a peer's state as one number. A value of 0 or more is the number of changes that the peer is
-  // missing. A negative value means that the peer was unreachable, and is the negated start time of that outage.
-  const missing = Number(value)
-  return {
-    node,
-    ...(typeof name === 'string' && { name }),
-    address: undefined,
-    state: missing < 0 ? 'dead' : 'alive',
-    lastSeenAgoMs: missing < 0 ? atMs + missing : 0,
-    unreachableForMs: missing < 0 ? atMs + missing : undefined,
-    missing: { locally: 0, onPeer: Math.max(0, missing) },
-    nameCollisions: [],
-    unreplicatedSpaces: 0,
-    zone: '',
-    version: '',
-    linked: missing >= 0,
-    onRoster: true,
-    queueBytes: 0,
-    pruning: undefined,
   }
 }
 

@@ -1,7 +1,6 @@
-/** The screen of one entry: its value now or at a point in time, concurrent values, open conflicts and history. */
+/** The screen of one entry: its value, concurrent values, open conflicts and history. */
 import type { VNode } from 'preact'
 import { useLayoutEffect, useRef, useState } from 'preact/hooks'
-import type { HistoryItem } from '@skein/core'
 import type { EntryResponse } from '@skein/core/plugin'
 import { html } from '../html.ts'
 import { useKeys } from '../shortcuts.ts'
@@ -9,11 +8,10 @@ import { connection } from '../connection.ts'
 import { useQuery, type Loaded } from '../use-query.ts'
 import { isUserPermitted } from '../user-name.ts'
 import { QueryResult, TerminalCommand, Failure, StatusIcon, Time, ValueBlock, valueText } from '../components.ts'
-import { pointInTime, replaceQuery, route, to } from '../route.ts'
+import { to } from '../route.ts'
 import { Edit } from './data-edit.ts'
-import { Restore } from './data-restore.ts'
 import { isEditable } from './data-edit-operations.ts'
-import { HistoryList, HistorySlider, useHistory } from './data-history.ts'
+import { HistoryList, useHistory } from './data-history.ts'
 
 const previewItems = 100
 /**
@@ -32,12 +30,8 @@ export function EntryScreen({ space, name }: { readonly space: string; readonly 
   const current = useQuery('get', { space, key: name }, { after })
   const isLarge = current.problem?.code === 'response_too_large'
   const preview = useQuery(isLarge ? 'get' : undefined, { space, key: name, limit: previewItems }, { after })
-  const at = pointInTime()
-  const past = useQuery(at === undefined ? undefined : 'get', { space, key: name, at })
-  const shown = at === undefined ? (isLarge ? preview : current) : past
   const history = useHistory(space, name, current.problem?.code ?? current.value?.version)
-  const canEdit = current.problem === undefined && at === undefined && mayEdit(current.value)
-  const restoreAt = Number(route.value.query['restore'] ?? 0)
+  const canEdit = current.problem === undefined && mayEdit(current.value)
   const edit = (): void => setEditing(canEdit && connection.value.kind === 'live')
   useKeys({ e: { label: 'edit this entry', press: edit } })
   useLayoutEffect(() => heading.current?.focus({ preventScroll: true }), [])
@@ -51,95 +45,30 @@ export function EntryScreen({ space, name }: { readonly space: string; readonly 
       }
     </div>
     <${Conflicts} space=${space} ids=${current.value?.conflicts ?? []} />
-    ${history.value && history.value.length > 0 && html`<${HistorySlider} changes=${history.value} />`}
-    <${Contents} shown=${shown} changes=${history.value} />
-    ${isLarge && at === undefined && html`<p class="small soft">Showing the first ${previewItems} items.</p>`}
+    <${Contents} shown=${isLarge ? preview : current} />
+    ${isLarge && html`<p class="small soft">Showing the first ${previewItems} items.</p>`}
     ${history.problem && history.problem.code !== 'not_found' && html`<${Failure} problem=${history.problem} />`}
     ${history.value && html`<${HistoryList} changes=${history.value} />`}
-    ${
-      at !== undefined &&
-      past.value !== undefined &&
-      isEditable(past.value.type) &&
-      !managedKeys.test(name) &&
-      html`<p>
-        <a class="link" href=${to(['data', space, name], { at: undefined, restore: String(at) })}
-          >Restore this value…</a
-        >
-      </p>`
-    }
     <${TerminalCommand} argv=${['skein', 'get', space, name]} />
-    ${isEditing && current.value && html`<${Edit} space=${space} entry=${current.value} close=${() => setEditing(false)} />`}
-    ${
-      canEdit &&
-      current.value &&
-      restoreAt > 0 &&
-      html`<${Restore}
-        key=${restoreAt}
-        space=${space}
-        now=${current.value}
-        at=${restoreAt}
-        changes=${history.value ?? []}
-        close=${() => replaceQuery({ restore: undefined })}
-      />`
-    }`
+    ${isEditing && current.value && html`<${Edit} space=${space} entry=${current.value} close=${() => setEditing(false)} />`}`
 }
 
-function Contents({
-  shown,
-  changes,
-}: {
-  readonly shown: Loaded<EntryResponse>
-  readonly changes: readonly HistoryItem[] | undefined
-}): VNode {
-  const at = pointInTime()
-  const absence = absenceText(shown.problem?.code, at)
-  if (absence !== undefined) return html`<p class="soft">${absence}</p>`
-  return html`<${QueryResult} from=${shown}>
-    ${(entry: EntryResponse) => html`<${EntryValue} entry=${entry} marked=${highlightedFields(entry, changes, at)} />`}
-  <//>`
+function Contents({ shown }: { readonly shown: Loaded<EntryResponse> }): VNode {
+  if (shown.problem?.code === 'not_found') return html`<p class="soft">This entry does not exist.</p>`
+  return html`<${QueryResult} from=${shown}>${(entry: EntryResponse) => html`<${EntryValue} entry=${entry} />`}<//>`
 }
 
-/**
- * Returns a message for the read errors that only mean that there is no value to show. Returns undefined for real
- * errors.
- */
-function absenceText(code: string | undefined, at: number | undefined): string | undefined {
-  if (code === 'not_found')
-    return at === undefined ? 'This entry does not exist.' : 'The entry did not exist at that time.'
-  if (code === 'invalid_argument' && at !== undefined) {
-    return 'This type does not support point-in-time reads. The history lists its operations.'
-  }
-  return undefined
-}
-
-/**
- * Returns the record fields to highlight. When viewing the past time `at`, these are the fields written by the last
- * change up to that time. When viewing the present, they are the fields that have concurrent values.
- */
-function highlightedFields(
-  { concurrent = [] }: EntryResponse,
-  changes: readonly HistoryItem[] = [],
-  at?: number,
-): ReadonlySet<unknown> {
-  const last = at === undefined ? undefined : changes.findLast((change) => change.at <= at)?.at
-  const paths =
-    at === undefined
-      ? concurrent.map(({ value }) => (value as { readonly path?: unknown } | null)?.path)
-      : changes.filter((change) => change.at === last).flatMap((change) => change.changes.map(({ path }) => path))
+/** Returns the names of the record fields that have concurrent values. */
+function concurrentFields({ concurrent = [] }: EntryResponse): ReadonlySet<unknown> {
+  const paths = concurrent.map(({ value }) => (value as { readonly path?: unknown } | null)?.path)
   return new Set(paths.map((path) => (Array.isArray(path) ? (path[0] as unknown) : path)))
 }
 
-function EntryValue({
-  entry,
-  marked,
-}: {
-  readonly entry: EntryResponse
-  readonly marked: ReadonlySet<unknown>
-}): VNode {
+function EntryValue({ entry }: { readonly entry: EntryResponse }): VNode {
   const { type, value, by, concurrent = [] } = entry
   return html`${
       type === 'record' && typeof value === 'object' && value !== null
-        ? html`<${Fields} value=${value} marked=${marked} />`
+        ? html`<${Fields} value=${value} marked=${concurrentFields(entry)} />`
         : html`<${ValueBlock} data=${value} />`
     }
     <p class="small soft footnote">A ${type}, written by ${by.agent} <${Time} relative at=${by.at} />.</p>

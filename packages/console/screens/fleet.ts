@@ -8,10 +8,9 @@ import { outageText } from '@skein/core/views'
 import { Heading, QueryResult, StateLabel, TerminalCommand, Time, count, thead, timeText } from '../components.ts'
 import type { Shape } from '../components.ts'
 import { html } from '../html.ts'
-import { pointInTime, route, to } from '../route.ts'
+import { route, to } from '../route.ts'
 import { useKeys } from '../shortcuts.ts'
 import { useQuery } from '../use-query.ts'
-import { AgentsScreen } from './agents.ts'
 import { HistoryCharts } from './fleet-charts.ts'
 import { FleetGraph } from './fleet-graph.ts'
 import { VersionVectors } from './fleet-matrix.ts'
@@ -22,11 +21,6 @@ import { FleetTabs } from './fleet-tabs.ts'
 const everyMs = 2_000
 
 export function FleetScreen(): VNode {
-  // The node keeps no replication status of the past. The agents screen shows which nodes were up at that time.
-  return pointInTime() === undefined ? html`<${ReplicationScreen} />` : html`<${AgentsScreen} />`
-}
-
-function ReplicationScreen(): VNode {
   const { space } = route.value.query
   const loaded = useQuery('replication', { space }, { everyMs })
   // Keep the previous space on the screen while another one loads.

@@ -21,7 +21,7 @@ import { nodeNow } from '../connection.ts'
 import { useQuery } from '../use-query.ts'
 import { isUserPermitted, myName } from '../user-name.ts'
 import { QueryResult, TerminalCommand, Empty, Failure, Heading, StatusIcon, Time, count } from '../components.ts'
-import { go, pointInTime, route, to } from '../route.ts'
+import { go, route, to } from '../route.ts'
 
 type Tab = 'approvers' | 'mine' | 'snoozed' | 'others' | 'closed'
 
@@ -177,7 +177,6 @@ function EmptyTab({ tab }: { readonly tab: Tab }): VNode {
   return html`<${Empty} title=${empty[tab]}>
     ${
       !hasRules &&
-      pointInTime() === undefined &&
       html`<p>No space has rules yet. Rules define which concurrent changes count as conflicts:</p>
         <${TerminalCommand} argv=${['skein', 'spaces', 'rules', 'orders', 'rules.json']} />`
     }

@@ -6,7 +6,7 @@ import { html } from '../html.ts'
 import { useKeys } from '../shortcuts.ts'
 import { useQuery } from '../use-query.ts'
 import { QueryResult, TerminalCommand, Empty, Heading, count } from '../components.ts'
-import { go, pointInTime, route, to } from '../route.ts'
+import { go, route, to } from '../route.ts'
 import { AgentTable } from './agents.ts'
 import { quantityText, describeNodes, latencyText, reportText } from './fleet-model.ts'
 import { InlineCode, useWorstProblem } from './overview.ts'
@@ -43,7 +43,7 @@ export function NodeScreen(): VNode {
                   </ul>
                 </section>`
               }
-              ${pointInTime() === undefined && html`<${Details} node=${node} status=${view} />`}
+              <${Details} node=${node} status=${view} />
               <${Rights} node=${node} />
               <section><${TerminalCommand} argv=${['skein', peer === undefined ? 'status' : 'peers']} /></section>
             </aside>

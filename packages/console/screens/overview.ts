@@ -13,6 +13,7 @@ import {
   StatusIcon,
   TerminalCommand,
   Time,
+  clockTime,
   count,
   spanText,
   timeText,
@@ -20,8 +21,7 @@ import {
 } from '../components.ts'
 import { to } from '../route.ts'
 import { useRowKeys } from '../pagination.ts'
-import { Events } from '../timeline.ts'
-import { clockTime, useTimeline } from '../timeline-state.ts'
+import { Events, useTimeline } from '../timeline.ts'
 
 const everyMs = 2_000
 /** Rows per list; as many as fit on a screen. */
@@ -141,7 +141,7 @@ function healthyHeading(
  * The heading that summarizes the fleet's health. While the console is disconnected, the title starts with the time of
  * the report, so that stale data does not look current.
  */
-export function HealthHeading({
+function HealthHeading({
   data: { summary, detail, affected, problems },
   atMs = 0,
 }: {
@@ -302,7 +302,7 @@ function TimelineSummary({ data }: { readonly data: Timeline }): VNode {
     <section>
       <h2>Recent events</h2>
       <${Events} data=${data} limit=${maxEvents} />
-      <p class="small"><a class="link" href=${to(['timeline'])}>Full timeline</a></p>
+      <p class="small"><a class="link" href=${to(['timeline'])}>All events</a></p>
     </section>`
 }
 

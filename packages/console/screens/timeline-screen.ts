@@ -1,17 +1,12 @@
-/** A chart of the last few hours, on which the user selects the point in time that all screens show. */
+/** The screen of all recent events, of which the overview shows only the latest. */
 import type { VNode } from 'preact'
-import type { Health, Timeline } from '@skein/health'
+import type { Timeline } from '@skein/health'
 import { html } from '../html.ts'
-import { useHealth } from '../use-query.ts'
-import { QueryResult } from '../components.ts'
-import { TimelineView } from '../timeline.ts'
-import { useTimeline } from '../timeline-state.ts'
-import { HealthHeading } from './overview.ts'
+import { Heading, QueryResult } from '../components.ts'
+import { Events, useTimeline } from '../timeline.ts'
 
 export function TimelineScreen(): VNode {
-  const health = useHealth()
-  return html`<${QueryResult} from=${health}
-      >${(report: Health) => html`<${HealthHeading} data=${report} atMs=${health.atMs} />`}<//
-    >
-    <${QueryResult} from=${useTimeline()}>${(timeline: Timeline) => html`<${TimelineView} data=${timeline} />`}<//>`
+  return html`<${QueryResult} from=${useTimeline()}>
+    ${(timeline: Timeline) => html`<${Heading} title="Events of the last 6 hours" /><${Events} data=${timeline} />`}
+  <//>`
 }

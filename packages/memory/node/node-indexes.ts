@@ -26,13 +26,11 @@ export function memoriesFactory(embeddings: EmbeddingsOptions | undefined): (nod
   return (node) => new Memories(node, model)
 }
 
-/**
- * Returns the node's `Memories`. Throws for a point-in-time view of a node, because only the current state is indexed.
- */
+/** Returns the node's `Memories`. Throws if the node does not have the memory plugin. */
 export function memoriesOf(node: SkeinNode): Memories {
   const memories = node.hooks.find((hooks) => hooks instanceof Memories)
   if (memories !== undefined) return memories
-  throw new SkeinError('invalid_argument', 'memory search needs the current state of a node with the memory plugin')
+  throw new SkeinError('invalid_argument', 'memory search needs a node with the memory plugin')
 }
 
 export class Memories implements NodeHooks {

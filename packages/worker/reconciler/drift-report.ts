@@ -252,8 +252,6 @@ export class DriftReport {
 
   /** For a kind that controllers observe, describes the missing controller, if the one that it needs is absent. */
   async #absentController(kind: string): Promise<string | undefined> {
-    // Presence has no history.
-    if (this.#node.isPointInTime) return undefined
     const hosts = controllerHosts(this.#space)
     if (hosts.size === 0) return 'no controller is running'
     const [, host] = /^runtime-(.+)$/.exec(kind) ?? []

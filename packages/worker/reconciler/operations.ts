@@ -27,7 +27,6 @@ export const driftOperations = [
       ...paging,
     }),
     response: driftResponse,
-    asOfPrefix: recordedStatePrefix,
     codes: ['not_found', 'invalid_token', 'invalid_key'],
     isLarge: true,
     run: async (service, caller, { space, resource, ...query }) =>
@@ -42,7 +41,6 @@ export const driftOperations = [
     permission: 'checked-inside',
     parameters: object({ space: string, kind: string, resource: string }),
     response: resourceDetails,
-    asOfPrefix: recordedStatePrefix,
     codes: ['not_found', 'invalid_key'],
     isLarge: true,
     run: async (service, caller, { resource: id, ...query }) =>

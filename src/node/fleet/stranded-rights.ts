@@ -56,7 +56,6 @@ export const reclaimReport = object({ dryRun: boolean, budgets: listOf(budgetRec
 export interface ReclaimReport extends ValueOf<typeof reclaimReport> {}
 
 interface StrandedRightsHost extends Pick<NodeCore, 'id' | 'replica' | 'machine' | 'now' | 'requestRights'> {
-  readonly isPointInTime: boolean
   readonly fleet: Pick<Fleet, 'barrier'>
   readonly scans: Pick<EntryScans, 'entries'>
   handleOf(space: Space): SpaceHandle
@@ -75,12 +74,12 @@ export class StrandedRights {
     return origin === replica.origin ? (id as NodeId) : machine.names.memberOf(nodeOf(origin as OriginId))
   }
 
-  /** Classifies the member that holds an origin's rights. A point-in-time node has no members, so all are reachable. */
+  /** Classifies the member that holds an origin's rights. */
   stateOf(origin: string, space: Space): HolderState {
-    const { id, replica, machine, isPointInTime } = this.#node
+    const { id, replica, machine } = this.#node
     const node = this.holderOf(origin)
     if (origin === poolOrigin) return 'gone'
-    if (node === id || isPointInTime) return 'reachable'
+    if (node === id) return 'reachable'
     // A peer that has dropped the space leaves its reservations behind, and the transfers that were in transit.
     const peer = machine.links.peer(node)
     if (peer !== undefined) return peer.spaces?.has(space.id) === false ? 'gone' : 'reachable'

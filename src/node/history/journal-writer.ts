@@ -8,7 +8,7 @@ import { asFields, type Value } from '../../base/encoding/value.ts'
 import { isField } from '../../conflicts/rules/delta-edits.ts'
 import { budget } from '../../crdt/types/budget.ts'
 import { decodeRefill } from '../../crdt/types/budget-ledger.ts'
-import { recordedStatePrefix, decodeSweep, type Sweep } from '../../tasks/drift/resource-state-codec.ts'
+import { recordedStatePrefix, type Sweep } from '../../tasks/drift/resource-state-codec.ts'
 import type { MachineEvent } from '../machine/input-output.ts'
 import type { AppliedDelta } from '../../replica/replica.ts'
 import type { Space } from '../../replica/space.ts'
@@ -18,7 +18,7 @@ import { minuteMs, parseAgentLocation, type JournalName, type Journal } from './
 import type { DriftMetrics } from '../metrics/reconciler-drift.ts'
 import type { NodeCore } from '../node-core-interface.ts'
 import type { Driver } from '../driver/driver.ts'
-import type { Fleet, ReachOptions } from '../fleet/replication-progress.ts'
+import type { Fleet } from '../fleet/replication-progress.ts'
 import type { Peers } from '../fleet/peer-status.ts'
 import type { NodeTasks } from '../tasks/node-tasks.ts'
 import type { NodeHooks } from '../lifecycle-hooks.ts'
@@ -39,12 +39,6 @@ const inFlightDeltas = 10
 const dayMs = 86_400_000
 const agentPrefix = `${recordedStatePrefix}agent/`
 const confirmMs = 200
-/**
- * If this node was down for at least this long, the journal is backfilled for that period. The backfill samples at most
- * `maxBackfillPoints` points in time, because each needs a point-in-time read. Untuned.
- */
-const minBackfillMs = 5 * minuteMs
-const maxBackfillPoints = 24
 
 /** The journal's caller name in the fair scheduler. */
 const callerName = 'journal'
@@ -57,12 +51,6 @@ interface JournalWriterHost extends Pick<NodeCore, 'replica' | 'machine' | 'sche
   readonly drift: Pick<DriftMetrics, 'sweeps'>
   readonly tasks: Pick<NodeTasks, 'inUse'>
   handleOf(space: Space): SpaceHandle
-  space(name: string): SpaceHandle
-  synced(options: ReachOptions): Promise<void>
-  asOf(
-    atMs: number,
-    caller: string,
-  ): Promise<Pick<JournalWriterHost, 'replica' | 'handleOf' | 'space'> & AsyncDisposable>
 }
 
 export class JournalWriter implements NodeHooks {
@@ -74,7 +62,7 @@ export class JournalWriter implements NodeHooks {
    * until its balance rises above that value.
    */
   readonly #shortfalls = new Map<string, number>()
-  #started: Promise<number | undefined> | undefined
+  #started: Promise<void> | undefined
   #timer: NodeJS.Timeout | undefined
   #writeTimer: NodeJS.Timeout | undefined
   #budgetTimer: NodeJS.Timeout | undefined
@@ -89,49 +77,9 @@ export class JournalWriter implements NodeHooks {
     void this.#begin(this.#started)
   }
 
-  async #begin(started: Promise<number | undefined>): Promise<void> {
-    const lastMs = await started.catch(ignoreSkeinError)
-    const startMs = this.#node.now()
+  async #begin(started: Promise<void>): Promise<void> {
+    await started.catch(ignoreSkeinError)
     await this.#sample().catch(ignoreSkeinError)
-    if (lastMs === undefined || startMs - lastMs < minBackfillMs) return
-    // Backfilling needs the changes that peers made during the downtime. Wait at most a minute for an unreachable
-    // member.
-    await this.#node.synced({ peers: 'alive', timeoutMs: minuteMs }).catch(ignoreSkeinError)
-    await this.#backfill(lastMs, startMs).catch(ignoreSkeinError)
-  }
-
-  /** Reconstructs from the log the state of budgets and drift at points during this node's downtime. */
-  async #backfill(fromMs: number, toMs: number): Promise<void> {
-    const { journal } = this.#node
-    const stepMs = Math.max(minBackfillMs, (toMs - fromMs) / maxBackfillPoints)
-    const emptySince = new Map<string, number>()
-    for (let atMs = fromMs + stepMs; atMs < toMs; atMs += stepMs) {
-      await using pastNode = await this.#node.asOf(atMs, 'journal')
-      const values: (readonly [JournalName, Value])[] = []
-      for (const [name] of journal.all('budget')) {
-        const space = pastNode.replica.find(name[1] ?? '')
-        if (space === undefined) continue
-        const { granted, available } = pastNode
-          .handleOf(space)
-          .budget(name[2] ?? '')
-          .get().value
-        if (granted === 0) continue
-        const nameKey = JSON.stringify(name)
-        if (available > 0) emptySince.delete(nameKey)
-        else if (!emptySince.has(nameKey)) emptySince.set(nameKey, atMs)
-        values.push([name, available > 0 ? available : -(emptySince.get(nameKey) ?? atMs)])
-      }
-      for (const [kind, , { name }] of this.#node.drift.sweeps()) {
-        const sweep = decodeSweep(pastNode.space(name).record(`${recordedStatePrefix}${kind}`).get().value)
-        const differs = sweep && driftOf(sweep, atMs)
-        if (differs) values.push([['drift', name, kind], differs])
-      }
-      journal.add(atMs, values)
-    }
-    for (const [nameKey, atMs] of emptySince) {
-      const name = JSON.parse(nameKey) as JournalName
-      if (Number(journal.get(...name) ?? 0) < 0) journal.set(name, -atMs)
-    }
   }
 
   stop(): void {

@@ -58,9 +58,9 @@ export interface JournalHost {
 
 /**
  * The kinds of journal row. `changes` holds only changed values. `all` and `start` hold all values, and are written
- * hourly and at startup. `added` holds values reconstructed from the log for a time when this node was not running.
+ * hourly and at startup.
  */
-const kinds = { changes: 0, all: 1, start: 2, added: 3 } as const
+const kinds = { changes: 0, all: 1, start: 2 } as const
 
 export const journalRetentionMs: number = 7 * 86_400_000
 export const minuteMs = 60_000
@@ -117,8 +117,8 @@ export class Journal {
     this.#changed.add(text)
   }
 
-  /** Continues the journal of an earlier run. Returns the time of the last row of that run, if there was any. */
-  async start(): Promise<number | undefined> {
+  /** Continues the journal of an earlier run. */
+  async start(): Promise<void> {
     const nowMs = this.#host.now()
     let lastMs = 0
     for await (const rows of this.#host.range(prefixRange(rowsKey))) {
@@ -136,7 +136,6 @@ export class Journal {
     }
     this.#lastMs = Math.max(lastMs, this.#lastMs)
     this.#write('start', nowMs)
-    return lastMs === 0 ? undefined : lastMs
   }
 
   /**
@@ -152,7 +151,7 @@ export class Journal {
     if (isDue) this.#store()
   }
 
-  #write(kind: Exclude<keyof typeof kinds, 'added'>, nowMs: number): void {
+  #write(kind: keyof typeof kinds, nowMs: number): void {
     const isFull = kind !== 'changes'
     if (isFull) {
       this.#lastFullRowMs = nowMs
@@ -172,18 +171,8 @@ export class Journal {
     // Rows are keyed by time, so keep the times strictly increasing, even if two events coincide or the clock is set
     // back.
     this.#lastMs = Math.max(nowMs, this.#lastMs + 1)
-    this.#enqueue(this.#lastMs, [kinds[kind], names, ...values])
-  }
-
-  /** Backfills values reconstructed from the log for a time when this node was not running. */
-  add(atMs: number, values: readonly (readonly [name: JournalName, value: Value])[]): void {
-    const names = values.map(([name]) => JSON.stringify(name))
-    this.#enqueue(atMs, [kinds.added, names, ...values.flatMap(([, value], number) => [number, value])])
-  }
-
-  #enqueue(atMs: number, row: Value): void {
-    const key = rowKey(atMs)
-    const value = encodeValue(row).slice()
+    const key = rowKey(this.#lastMs)
+    const value = encodeValue([kinds[kind], names, ...values]).slice()
     const name = toHex(key)
     this.#waiting.set(name, [key, value])
     this.#next.push(name)
@@ -247,11 +236,9 @@ class JournalReader {
     // Skip rows until the first one that holds all values, because the name indexes in `changes` rows refer to such a
     // row.
     if (before === undefined && !isFull) return
-    if (kind !== kinds.added) {
-      if (before === undefined ? at > this.#fromMs : kind === kinds.start || at - before > maxRowGapMs)
-        this.#gaps.push([before ?? this.#fromMs, at])
-      this.#beforeMs = at
-    }
+    if (before === undefined ? at > this.#fromMs : kind === kinds.start || at - before > maxRowGapMs)
+      this.#gaps.push([before ?? this.#fromMs, at])
+    this.#beforeMs = at
     const listed = asList(names).filter((name) => typeof name === 'string')
     this.#names = isFull ? listed : [...this.#names, ...listed]
     const included = new Set<string>()

@@ -16,7 +16,6 @@ import { SpaceTasks, type SpaceTasksHost } from './dispatcher-driver.ts'
 const defaultRetentionMs = 30 * 86_400_000
 
 interface TasksHost extends SpaceTasksHost, Pick<NodeCore, 'checkReadable'> {
-  readonly isPointInTime: boolean
   readonly driver: { wrote(): void }
 }
 
@@ -45,7 +44,7 @@ export class NodeTasks {
     if (space.deleted) throw new SkeinError('space_deleted', `space ${space.name} was deleted`)
     const existing = this.inUse.get(space)
     if (existing !== undefined) return existing
-    if (!node.isPointInTime && node.machine.conflicts.of(space).indexTasks()) queueMicrotask(() => node.driver.wrote())
+    if (node.machine.conflicts.of(space).indexTasks()) queueMicrotask(() => node.driver.wrote())
     const tasks = new SpaceTasks(node, space, this.#observer)
     this.inUse.set(space, tasks)
     return tasks

@@ -425,18 +425,6 @@ test('a full disk, a failed store and a closed node have their own error codes',
   check(await request('GET', '/healthz'), 'closed')
 })
 
-test('an entry cannot be read at a time that the log no longer covers', async () => {
-  await using it = await serveNode(await memory())
-  const request = requesterOf(it.server.url)
-  await request('POST', op('k'), set(1))
-  await sleep(5)
-  const atMs = Date.now()
-  await sleep(5)
-  await request('POST', op('k'), set(2))
-  await it.node.prune({ retentionMs: 0 })
-  check(await request('GET', `/v1/spaces/s/entries/k?at=${atMs}`), 'history_pruned')
-})
-
 test("a person's typing cannot be undone", async () => {
   await using it = await serveNode(await memory())
   const typed = new Y.Doc()

@@ -48,7 +48,6 @@ export const statusOf: Readonly<Partial<Record<ErrorCode, number>>> = {
   fleet_key_required: 409,
   peer_outdated: 409,
   space_deleted: 410,
-  history_pruned: 410,
   undo_unavailable: 410,
   version_mismatch: 412,
   not_permitted: 403,

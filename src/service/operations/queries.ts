@@ -106,7 +106,6 @@ export const queryOperations = [
       'cursor?': { ...string, description: 'Where the next page begins. Absent on the last page.' },
       ...planReport,
     }),
-    asOfPrefix: '',
     codes: readCodes,
     isLarge: true,
     // A scan can take seconds, and must end when its caller disconnects.
@@ -125,7 +124,6 @@ export const queryOperations = [
     permission: 'read',
     parameters: object(filter),
     response: object({ count: integer, ...planReport }),
-    asOfPrefix: '',
     codes: readCodes,
     isLarge: true,
     waits: () => 1,

@@ -57,12 +57,8 @@ describeInBrowser('one node', (stage) => {
     expect(tab.errors).toEqual([])
   })
 
-  test('on a phone, search finds an order by part of its number, and one field is restored', async () => {
-    const order = node.space('shop').record('order-04417')
-    await order.set({ address: 'Rua 5', status: 'paid' }).durable
-    const [first] = await node.space('shop').history('order-04417')
-    await new Promise((resolve) => setTimeout(resolve, 5))
-    await order.set({ address: 'Rua 7', status: 'sent' }).durable
+  test('on a phone, search finds an order by part of its number', async () => {
+    await node.space('shop').record('order-04417').set({ address: 'Rua 5', status: 'paid' }).durable
     await using tab = await openScreen('inbox', 390)
     const { page } = tab
     await page.getByRole('button', { name: 'Search' }).last().click()
@@ -70,11 +66,6 @@ describeInBrowser('one node', (stage) => {
     await page.getByRole('option', { name: 'order-04417' }).waitFor()
     await page.keyboard.press('Enter')
     await page.getByRole('heading', { name: 'order-04417' }).waitFor()
-    await page.evaluate(`location.hash = '#/data/shop/order-04417?at=${first?.at}'`)
-    await page.getByRole('link', { name: 'Restore this value…' }).click()
-    await page.getByRole('checkbox', { name: 'address' }).check()
-    await page.getByRole('button', { name: 'Restore 1 field' }).click()
-    await expect.poll(() => order.get().value).toEqual({ address: 'Rua 5', status: 'sent' })
     expect(tab.errors).toEqual([])
   })
 

@@ -5,8 +5,7 @@ import type { SkeinNode } from '../../../src/node/node.ts'
 const minuteMs = 60_000
 const [lima, cairo] = ['71c2a90b6dd04e1f', '0fd23b11c8a94470']
 
-/** Writes the journal. Returns a time at which one of the nodes was unreachable. */
-export async function writeIncidentJournal(node: SkeinNode): Promise<number> {
+export async function writeIncidentJournal(node: SkeinNode): Promise<void> {
   const endMs = Date.now() - minuteMs
   let nowMs = endMs - 400 * minuteMs
   const past = new Journal({
@@ -40,5 +39,4 @@ export async function writeIncidentJournal(node: SkeinNode): Promise<number> {
   for (const kind of ['node', 'name', 'agent', 'budget'] as const)
     for (const [name, value] of past.all(kind)) node.journal.set(name, value)
   node.journal.write(true)
-  return endMs - 80 * minuteMs
 }

@@ -35,13 +35,12 @@ describeWithFleet('every screen', (stage) => {
   let routes: readonly string[]
   beforeAll(async () => {
     const [conflict] = await Array.fromAsync(stage.fleet.one.conflicts.list({ space: 'shop', rule: 'one receipt' }))
-    const outageMs = await writeIncidentJournal(stage.fleet.one)
+    await writeIncidentJournal(stage.fleet.one)
     writeManagedAgents(stage.fleet.one)
     routes = [
       'overview',
       'timeline',
       'inbox',
-      `timeline?at=${outageMs}`,
       `conflict/${conflict?.id}`,
       'fleet',
       'agents',
@@ -89,8 +88,8 @@ describeWithFleet('every screen', (stage) => {
   test('the screenshots for the guide can be generated', async () => {
     const folder = join(import.meta.dirname, '../../../docs/guide')
     await visit('light', async (page, route) => {
-      const name = route.includes('?at=') ? 'past' : (route.split('/')[0] ?? '')
-      if (!['overview', 'past', 'conflict'].includes(name)) return
+      const name = route.split('/')[0] ?? ''
+      if (!['overview', 'conflict'].includes(name)) return
       await page.setViewportSize({ width: 1280, height: 800 })
       const picture = await page.screenshot({ type: 'png' })
       expect(picture.length).toBeGreaterThan(10_000)

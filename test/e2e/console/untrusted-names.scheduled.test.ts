@@ -42,14 +42,10 @@ describeInBrowser('one node', (stage) => {
     expect(tab.errors).toEqual([])
   })
 
-  test.each(['constructor', '__proto__', '%E0%A4%A', 'data/shop/refund-9?at=99999999999999999'])(
-    'the route #/%s opens a screen',
-    async (address) => {
-      await using tab = await openTab(stage.browser, `${server.url}/#/${address}`)
-      if (address.startsWith('data')) await tab.page.getByText('A record, written by cyd').waitFor()
-      expect(tab.errors).toEqual([])
-    },
-  )
+  test.each(['constructor', '__proto__', '%E0%A4%A'])('the route #/%s opens a screen', async (address) => {
+    await using tab = await openTab(stage.browser, `${server.url}/#/${address}`)
+    expect(tab.errors).toEqual([])
+  })
 
   test('a side of a conflict that had seen all others is shown as such', async () => {
     await using tab = await openTab(stage.browser, `${server.url}/#/inbox`)

@@ -178,7 +178,6 @@ describe('a first catch-up', () => {
       '/v1/budgets/orders/eur',
       '/v1/conflicts?space=orders',
       '/v1/agents?space=orders',
-      `${path}?at=${node.now() - 1}`,
     ]
     for (const report of reports) expect.soft(await http.request('GET', report), report).toMatchObject(catchingUp)
     const counts = await http.request('POST', '/v1/call/taskCounts', { body: { space: 'orders' } })
