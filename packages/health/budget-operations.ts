@@ -1,10 +1,9 @@
-/** Service operations that report budgets with their history and burn rate. */
+/** Service operations that report budgets. */
 import { SkeinError } from '@skein/core/common'
 import { describeBudget, listBudgets } from './budget-reports.ts'
 import { operation } from '@skein/core/plugin'
-import { anything, integer, listOf, number, object, string, type Schema } from '@skein/core/schema'
+import { anything, integer, listOf, object, string, type Schema } from '@skein/core/schema'
 import type { BudgetValue } from '@skein/core'
-import type { TimeSeries } from './event-text-and-forecasts.ts'
 
 const fields = {
   space: string,
@@ -14,8 +13,6 @@ const fields = {
     description:
       'The value of the budget entry: `granted`, `spent`, `held`, `revoked`, `available` (unspent), `spendable` (held by nodes that are up), `stranded` (held by nodes that are gone), `overspent`, `rights` and `reservations`.',
   } as Schema<BudgetValue>,
-  'hourly?': { ...integer, description: 'The burn rate per hour, measured over the last 30 minutes.' },
-  'emptyAt?': { ...integer, description: 'When the budget will be exhausted at this rate.' },
   'emptySince?': { ...integer, description: 'Since when the budget has been unable to satisfy a request.' },
 }
 
@@ -23,20 +20,10 @@ export const budgetView = object(fields)
 
 export const budgetDetail = object({
   ...fields,
-  remaining: {
-    type: 'array',
-    items: listOf(number),
-    description: 'The remaining amount over the last day, as pairs of time and amount.',
-  } as Schema<TimeSeries>,
-  'baseline?': {
-    ...integer,
-    description: 'Typical hourly spending: the median of the last 7 days. Requires a full day of history.',
-  },
   holders: listOf(object({ node: string, name: string, state: string, rights: integer })),
   spenders: {
-    ...listOf(object({ agent: string, amount: integer, 'baseline?': integer })),
-    description:
-      'Spending by agent in the last hour. `baseline` is the median of the earlier hours that the log covers.',
+    ...listOf(object({ agent: string, amount: integer })),
+    description: 'Spending by agent in the last hour.',
   },
   waiting: { ...listOf(object({ id: string, summary: string })), description: 'Tasks blocked on this budget.' },
 })
@@ -45,7 +32,7 @@ export const budgetOperations = [
   operation({
     name: 'budgets',
     http: 'GET /v1/budgets',
-    summary: 'Lists the budgets that the caller may read, ordered by time of exhaustion.',
+    summary: 'Lists the budgets that the caller may read, exhausted ones first.',
     permission: 'any',
     parameters: object({ 'space?': { ...string, description: 'Only this space. By default, all spaces.' } }),
     response: object({ budgets: listOf(budgetView) }),
@@ -57,7 +44,7 @@ export const budgetOperations = [
     name: 'budget',
     http: 'GET /v1/budgets/{space}/{key}',
     summary:
-      'Returns a budget with its history, the agents that spend from it, the tasks blocked on it, and the nodes that hold its escrow rights.',
+      'Returns a budget with the agents that spend from it, the tasks blocked on it, and the nodes that hold its escrow rights.',
     permission: 'read',
     parameters: object({ space: string, key: string }),
     response: budgetDetail,

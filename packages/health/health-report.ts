@@ -16,7 +16,7 @@ import {
 } from '@skein/agents/status'
 import { paymentsPrefix } from '@skein/agents'
 import { asList, countText, durationText, listText, valueText } from '@skein/core/common'
-import { driftText, forecastExhaustion } from './event-text-and-forecasts.ts'
+import { driftText } from './event-text.ts'
 import type { Conflict } from '@skein/core'
 import {
   auditHead,
@@ -38,7 +38,7 @@ import { desiredStatePrefix, isSystemTaskId, recordedStatePrefix } from '@skein/
 import { commandText, findOutage, isExpected, isReachable, outageText, reclaimBudgetAction } from '@skein/core/views'
 import type { health } from './operations.ts'
 import type { ValueOf } from '@skein/core/schema'
-import { toTimeSeries, tasksByBudget } from './timeline.ts'
+import { tasksByBudget } from './timeline.ts'
 
 /** The kinds of problem, most severe first. */
 export const problemKinds = [
@@ -619,23 +619,17 @@ async function taskAndResourceProblems(
     ] as const
     problems.push(createProblem('tasks', texts, ['tasks'], { count, space }))
   }
-  const { past } = await journal.read(nowMs - hourMs / 2)
-  const histories = new Map(past.map(([name, values]) => [JSON.stringify(name), values]))
   const waiting = new Map<string, Awaited<ReturnType<typeof tasksByBudget>>>()
-  for (const [name, left] of journal.all('budget')) {
-    const [, space = '', key = ''] = name
-    if (isDeleted(space)) continue
+  for (const [[, space = '', key = ''], left] of journal.all('budget')) {
+    if (Number(left) >= 0 || isDeleted(space)) continue
     const isReported = down.some(({ agent, cause }) => key === `tokens/${agent}` && cause?.reason === 'no_tokens')
-    const endsAt = forecastExhaustion(toTimeSeries(histories.get(JSON.stringify(name)) ?? []), nowMs) ?? Infinity
-    const isEmpty = Number(left) < 0
-    if (!hasPermission(caller, 'read', space, key) || isReported || (!isEmpty && endsAt > nowMs + hourMs)) continue
+    if (!hasPermission(caller, 'read', space, key) || isReported) continue
     const tasks = waiting.get(space) ?? (await tasksByBudget(service, caller, space))
     waiting.set(space, tasks)
-    const count = isEmpty ? (tasks.get(key)?.length ?? 0) : 0
-    const summary = `Budget ${key} is ${isEmpty ? 'exhausted' : 'nearly exhausted'}`
+    const count = tasks.get(key)?.length ?? 0
+    const summary = `Budget ${key} is exhausted`
     const texts = [summary, `Blocked tasks: ${count}.`, 'Grant more, or stop the agent that is spending it.'] as const
-    const when = isEmpty ? { since: -Number(left) } : { endsAt }
-    problems.push(createProblem('budget', texts, ['budgets', space, key], { count, ...when }))
+    problems.push(createProblem('budget', texts, ['budgets', space, key], { count, since: -Number(left) }))
   }
   for (const [[, space = '', kind = ''], value] of journal.all('drift')) {
     const [count, driftClass, since] = asList(value)

@@ -1,5 +1,5 @@
 /** The `timeline` operation, which returns the fleet's recent history. */
-import { incidentKinds, type TimeSeries } from './event-text-and-forecasts.ts'
+import { incidentKinds } from './event-text.ts'
 import { operation } from '@skein/core/plugin'
 import { boolean, count, integer, listOf, number, object, oneOf, string, type Schema } from '@skein/core/schema'
 import { buildTimeline } from './timeline.ts'
@@ -13,7 +13,7 @@ const timeSeries = {
   type: 'array',
   items: listOf(number),
   description: 'Pairs of a time and the value from then on.',
-} as Schema<TimeSeries>
+} as Schema<readonly (readonly [at: number, amount: number])[]>
 
 export const timeline = object({
   from: integer,

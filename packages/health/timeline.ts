@@ -1,8 +1,8 @@
 /**
  * Builds the timeline between two times from this node's journal: the state of its peers, budget levels, and the events
- * that `packages/health/event-text-and-forecasts.ts` renders as sentences.
+ * that `packages/health/event-text.ts` renders as sentences.
  */
-import type { TimeSeries, Incident } from './event-text-and-forecasts.ts'
+import type { Incident } from './event-text.ts'
 import { asList, type Value } from '@skein/core/common'
 import {
   hasPermission,
@@ -176,7 +176,7 @@ function driftIncidents(values: PastValues, space: string, name: string): readon
   return incidents
 }
 
-export function toTimeSeries(values: PastValues): TimeSeries {
+function toTimeSeries(values: PastValues): Timeline['budgets'][number]['remaining'] {
   const points = values.flatMap(([at, left]) => (left === null ? [] : [[at, Math.max(0, Number(left))] as const]))
   const step = Math.ceil(points.length / maxPoints)
   return points.filter((_, at) => at % step === 0 || at === points.length - 1)

@@ -16,7 +16,6 @@ export {
   budgetsPage,
   createBudgetAction,
   reclaimBudgetAction,
-  spendingAnomaly,
   type Budget,
 } from '../service/views/budgets.ts'
 export {

@@ -1,4 +1,4 @@
-/** Lists budgets, showing which are exhausted or soon will be. Each links to its own page. */
+/** Lists budgets, showing which are exhausted. Each links to its own page. */
 import type { VNode } from 'preact'
 import type { ResponseOf } from '@skein/core/plugin'
 import { budgetsPage } from '@skein/core/views'

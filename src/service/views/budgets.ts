@@ -1,4 +1,4 @@
-/** Views of budgets: how long they will last, which agents spend them, and which nodes hold the rights. */
+/** Views of budgets: how much is left, which agents spend them, and which nodes hold the rights. */
 import { countText } from '../../base/text/format.ts'
 import type { ResponseOf } from '../operation-types.ts'
 import {
@@ -12,24 +12,6 @@ import {
 
 export type Budget = ResponseOf<'budget'>
 
-/**
- * An agent's spending is flagged as anomalous once it reaches this multiple of the agent's baseline, its usual
- * spending. Untuned.
- */
-const anomalyFactor = 3
-
-/** Returns an agent's spending as a multiple of its baseline, if that multiple is anomalous. */
-export function spendingAnomaly({ amount, baseline = 0 }: Budget['spenders'][number]): number | undefined {
-  const times = baseline > 0 ? Math.round(amount / baseline) : 0
-  return times >= anomalyFactor ? times : undefined
-}
-
-function baselineText(spender: Budget['spenders'][number]): Detail | Sentence {
-  const times = spendingAnomaly(spender)
-  if (times !== undefined) return { is: 'warn', label: `${times} × baseline` }
-  return spender.baseline === undefined ? undefined : sentence`${spender.baseline}`
-}
-
 export function createBudgetAction(space: string, key: string): NextAction {
   return { label: 'create it', command: 'budget grant --new', args: [space, key, 'AMOUNT'] }
 }
@@ -40,10 +22,6 @@ export function reclaimBudgetAction(space: string, key: string): NextAction {
 
 export function budgetsPage({ budgets }: ResponseOf<'budgets'>): ResultPage {
   const empty = budgets.filter(({ value }) => value.available <= 0).length
-  const next = budgets.find(({ emptyAt }) => emptyAt !== undefined)
-  const lasts =
-    next?.emptyAt === undefined ? undefined : sentence`${next.key} lasts until about ${{ time: next.emptyAt }}`
-  const others = lasts && sentence`, and ${lasts}`
   const rows = budgets.map((budget) => ({
     space: budget.space,
     budget: { name: budget.key, at: ['budgets', budget.space, budget.key] },
@@ -52,14 +30,13 @@ export function budgetsPage({ budgets }: ResponseOf<'budgets'>): ResultPage {
     reserved: budget.value.held,
     available: availableDetail(budget),
     spendable: budget.value.spendable,
-    'per hour': budget.hourly,
     exhausted: emptyText(budget),
   }))
   return {
     title:
       empty > 0
-        ? sentence`${empty} of ${countText(budgets.length, 'budget')} ${empty === 1 ? 'is' : 'are'} exhausted${others}`
-        : (lasts ?? [budgets.length === 0 ? 'There are no budgets' : 'No budget is close to exhaustion']),
+        ? sentence`${empty} of ${countText(budgets.length, 'budget')} ${empty === 1 ? 'is' : 'are'} exhausted`
+        : [budgets.length === 0 ? 'There are no budgets' : 'No budget is exhausted'],
     lists: [{ rows, minor: ['granted', 'spent', 'reserved'], empty: newBudget }],
   }
 }
@@ -72,7 +49,7 @@ const newBudget = {
 }
 
 export function budgetPage(budget: Budget): ResultPage {
-  const { space, key, value, hourly, baseline, emptyAt, emptySince, spenders, waiting, holders } = budget
+  const { space, key, value, emptySince, spenders, waiting, holders } = budget
   const { granted, revoked, spent, held, available, spendable, stranded, overspent, refill, reservations } = value
   const unreachable = holders
     .filter(({ state, rights }) => rights > 0 && isUnreachable(state) && state !== 'gone')
@@ -81,23 +58,17 @@ export function budgetPage(budget: Budget): ResultPage {
     return { label, command: `budget ${change}`, args: [space, key, argument] }
   }
   const spentLately = spenders.reduce((sum, { amount }) => sum + amount, 0)
-  const worst = spenders.find(spendingAnomaly)
   const open = Object.entries(reservations)
   return {
     title:
       available > 0
-        ? emptyAt === undefined
-          ? sentence`Budget ${key} has ${available} left`
-          : sentence`Budget ${key} lasts until about ${{ time: emptyAt }}`
+        ? sentence`Budget ${key} has ${available} left`
         : emptySince === undefined
           ? sentence`Budget ${key} is exhausted`
           : sentence`Budget ${key} was exhausted at ${{ time: emptySince }}`,
     summary: sentencesOf(
       waiting.length > 0 &&
         sentence`${countText(waiting.length, 'task')} ${waiting.length === 1 ? 'is' : 'are'} blocked on it.`,
-      worst && sentence`${worst.agent} has spent ${spendingAnomaly(worst)} times its baseline in the last hour.`,
-      hourly !== undefined &&
-        sentence`The burn rate is ${hourly} per hour${baseline === undefined ? '' : sentence`, against a baseline of ${baseline}`}.`,
       refill && sentence`It refills to ${refill.amount} on the schedule ${refill.every} (${refill.timeZone}).`,
       unreachable > 0 && sentence`${unreachable} cannot be spent until the nodes that hold the rights are reachable.`,
       stranded > 0 && sentence`${stranded} are stranded on nodes that are gone.`,
@@ -118,12 +89,7 @@ export function budgetPage(budget: Budget): ResultPage {
         name: 'Spent in the last hour',
         rows: spenders.map((spender) => ({
           agent: { name: spender.agent, at: ['agent', spender.agent], space },
-          amount: {
-            amount: spender.amount,
-            of: spentLately,
-            is: spendingAnomaly(spender) === undefined ? undefined : 'warn',
-          },
-          baseline: baselineText(spender),
+          amount: { amount: spender.amount, of: spentLately },
         })),
       },
       {
@@ -163,16 +129,11 @@ export function budgetPage(budget: Budget): ResultPage {
   }
 }
 
-function availableDetail({ value: { available, granted }, emptyAt }: Pick<Budget, 'value' | 'emptyAt'>): Detail {
-  return { amount: available, of: granted, is: available <= 0 ? 'danger' : emptyAt === undefined ? undefined : 'warn' }
+function availableDetail({ value: { available, granted } }: Pick<Budget, 'value'>): Detail {
+  return { amount: available, of: granted, is: available <= 0 ? 'danger' : undefined }
 }
 
-function emptyText({
-  value,
-  emptyAt,
-  emptySince,
-}: Pick<Budget, 'value' | 'emptyAt' | 'emptySince'>): Sentence | undefined {
-  if (emptyAt !== undefined) return sentence`about ${{ time: emptyAt }}`
+function emptyText({ value, emptySince }: Pick<Budget, 'value' | 'emptySince'>): Sentence | undefined {
   return emptySince === undefined || value.available > 0 ? undefined : sentence`since ${{ time: emptySince }}`
 }
 

@@ -101,7 +101,7 @@ export interface ResultPage {
 /**
  * A template tag that builds a sentence.
  *
- *     sentence`${budget.key} lasts until about ${{ time: emptyAt }}`
+ *     sentence`${budget.key} was exhausted at ${{ time: emptySince }}`
  */
 export function sentence(strings: readonly string[], ...parts: readonly (Detail | Sentence)[]): Sentence {
   return strings.flatMap((text, at): Sentence => {

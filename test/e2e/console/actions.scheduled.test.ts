@@ -49,7 +49,7 @@ describeInBrowser('one node', (stage) => {
     await page.keyboard.press('j')
     await page.keyboard.press('Enter')
     await page.getByRole('heading', { name: /^Budget tokens/ }).waitFor()
-    await page.keyboard.press('1')
+    await page.getByLabel('Amount').fill('100')
     await page.getByRole('button', { name: 'Grant 100' }).waitFor()
     await page.keyboard.press('Control+Enter')
     await page.getByRole('heading', { name: 'Budget tokens has 100 left' }).waitFor()

@@ -286,7 +286,7 @@ export const layers: readonly Layer[] = [
   {
     path: 'packages/health/',
     purpose:
-      'The health report (current problems, their impact and remedies), the timeline of recent events, and budget forecasts.',
+      'The health report (current problems, their impact and remedies), the timeline of recent events, and budget reports.',
   },
   {
     path: 'packages/testing/sim/',
@@ -310,7 +310,7 @@ export const layers: readonly Layer[] = [
       'src/crdt/handles/where-text.ts',
       'src/entry-points/views.ts',
       'packages/client/session-entry-point.ts',
-      'packages/health/event-text-and-forecasts.ts',
+      'packages/health/event-text.ts',
       'packages/memory/memory-type-and-subjects.ts',
     ],
     packages: preact,

@@ -1,7 +1,4 @@
-/**
- * Renders recent events as sentences, and forecasts when budgets will be exhausted. The console and `skein health`
- * share this wording.
- */
+/** Renders recent events as sentences. The console and `skein health` share this wording. */
 import { countText } from '@skein/core/common'
 import type { ValueOf } from '@skein/core/schema'
 import type { timeline } from './timeline-operations.ts'
@@ -15,46 +12,6 @@ export interface Incident extends Readonly<ValueOf<typeof timeline>['incidents']
  * such as a node or a budget, and can be rendered as a link to it.
  */
 export type EventSentence = readonly (string | { readonly text: string; readonly incident: Incident })[]
-
-/** Pairs of time and amount, in chronological order. */
-export type TimeSeries = readonly (readonly [at: number, amount: number])[]
-
-const minuteMs = 60_000
-
-/**
- * A forecast measures the burn rate over the last `rateWindowMs`. It requires that the remaining amount fell at least
- * `minSpendings` times in that window.
- */
-const rateWindowMs = 30 * minuteMs
-const minSpendings = 10
-const stepMs = 5 * minuteMs
-
-/**
- * Returns a budget's burn rate per millisecond, or undefined if there was too little recent spending to estimate it.
- */
-export function burnRate(series: TimeSeries, atMs: number): number | undefined {
-  let spendings = 0
-  let spent = 0
-  let previous: number | undefined
-  for (const [at, left] of series) {
-    if (at > atMs) break
-    if (previous !== undefined && at > atMs - rateWindowMs && left < previous) {
-      spendings++
-      spent += previous - left
-    }
-    previous = left
-  }
-  return spendings < minSpendings ? undefined : spent / rateWindowMs
-}
-
-/** Forecasts when a budget will be exhausted at its current burn rate, rounded to 5 minutes. */
-export function forecastExhaustion(series: TimeSeries, atMs: number): number | undefined {
-  const left = series.findLast(([at]) => at <= atMs)?.[1] ?? 0
-  const rate = burnRate(series, atMs)
-  if (rate === undefined || left <= 0) return undefined
-  const next = Math.ceil((atMs + 1) / stepMs) * stepMs
-  return Math.max(next, Math.round((atMs + left / rate) / stepMs) * stepMs)
-}
 
 const name = (incident: Incident): EventSentence[number] => ({ text: incident.name, incident })
 
